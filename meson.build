@@ -68,15 +68,13 @@ if not raft_dep.found()
   raft_dep = raft.get_variable('raft_dep')
 endif
 
-# Every schema is compiled with these options. The SDK builds typed messages from the generated traits and names.
-# The embedded binary schema is stored in the journal. flatc would warn about every camelCase field of an existing schema.
-flatc = find_program('flatc')
-flatc_args = ['--cpp', '--cpp-std', 'c++17', '--scoped-enums', '--gen-name-strings', '--reflect-types',
-  '--no-warnings', '--bfbs-gen-embed', '--bfbs-builtins']
 # Usage: custom_target(input: 'NAME.fbs', kwargs: compile_schema)
+find_program('flatc')
+lockstep_flatc = find_program('schemas/lockstep-flatc')
+meson.override_find_program('lockstep-flatc', lockstep_flatc)
 compile_schema = {
   'output': ['@BASENAME@_generated.h', '@BASENAME@_bfbs_generated.h'],
-  'command': [flatc, flatc_args, '-o', '@OUTDIR@', '@INPUT@'],
+  'command': [lockstep_flatc, '-o', '@OUTDIR@', '@INPUT@'],
 }
 
 # The folders add to these source lists, and tests/meson.build builds them.

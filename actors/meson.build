@@ -48,6 +48,7 @@ actors_tests = files(
   'src/state_descriptor_test.cpp',
   'src/state_view_test.cpp',
   'src/string_test.cpp',
+  'src/table_test.cpp',
   'src/undo_log_test.cpp',
   'src/vector_test.cpp',
 )

@@ -19,7 +19,6 @@ using namespace lockstep::testing;
 NAME, ACCEPTS, HANDLER = 'static constexpr auto name = "bank";', "using Accepts = lockstep::Accepts<Deposit>;", \
     "void on(const Deposit&, Context&) {}"
 FEED = f"{NAME} {ACCEPTS} {HANDLER} Stream<4096, Balance> feed;"
-PADDING = "padding bytes, which make the state hash nondeterministic; reorder or widen its fields"
 FLOAT = "float or double, whose results differ .* use lockstep::Fixed"
 POINTER = "contains a pointer, .* a key, an index or a lockstep::Pool handle"
 
@@ -33,12 +32,10 @@ def actor(body):
 
 
 CASES = {
-    "padding": (PADDING, state("«std::uint32_t rejected = 0;|»")),
-    "padding_in_element": (PADDING, state("std::array<Account, 4> accounts;",
-                                          "struct Account { std::int64_t balance = 0; «bool frozen = false;|» };")),
-    "padding_in_map": ('padding_after.*Seat.*"held".* 7',
-                       """struct Seat { std::uint64_t owner = 0; «bool held = false;|» std::int64_t price = 0; };
-                          void use_seats() { const Map<std::uint64_t, Seat> seats; }"""),
+    "bit_field": ("contains a bit-field .* use whole integers", state("std::uint8_t flags«: 3|» = 0;")),
+    "unknown_index": ("needs a Table that declares exactly one index with that name",
+                      """struct Seat { int number; int price; };
+                         auto cheapest(const Table<&Seat::number, Index<"price", &Seat::price>>& seats) { return seats.by<«"prize"|"price"»>(); }"""),
     "float": (FLOAT, state("«double rate = 0;|»")),
     "float_in_container": (FLOAT, state("Map<std::uint64_t, Vector<«double|std::int64_t»>> rates;")),
     "long_double": ("long double, .* use lockstep::Fixed", state("«std::uint64_t zero = 0; long double rate = 0;|»")),
@@ -68,10 +65,18 @@ CASES = {
     "wrong_argument": ("arguments do not match .* pass one value per field, in schema order",
                        actor(f"""{NAME} {ACCEPTS}
                            void on(const Deposit& m, Context& cx) {{ cx.reply<Balance>(m.account(), «"all"|m.amount()»); }}""")),
+    "unknown_field": ("amuont", actor(f"""{NAME} {ACCEPTS}
+                           void on(const Deposit& m, Context& cx) {{ cx.reply<Balance>(Fields<Balance>{{.«amuont|amount» = m.amount()}}); }}""")),
+    "swapped_fields": ("designator order for field .*account", actor(f"""{NAME} {ACCEPTS}
+                           void on(const Deposit&, Context& cx) {{ cx.reply<Balance>({{«.amount = 1, .account = 2|.account = 2»}}); }}""")),
+    "temporary_in_table": ("named field of table.. cannot hold a temporary string",
+                           'auto step() { return table<Do>({.text = «std::string("a")|"a"»}); }'),
+    "reply_to_unlisted": ("first argument of a ReplyTo is not listed in Accepts",
+                          actor(f"{NAME} {ACCEPTS} {HANDLER} using Replies = lockstep::Replies<ReplyTo<«Balance|Deposit», void>>;")),
     "not_received": ("target actor does not list this message in Receives; add it there",
                      actor(f"""{NAME} {ACCEPTS} using Sends = lockstep::Sends<Deposit, Withdraw>;
                          void on(const Deposit& m, Context& cx) {{ cx.send<«Withdraw|Deposit»>(ref<Bank>(1), 1U, m.amount()); }}""")),
-    "not_a_message": ("message list is not a message; list tables or structs that flatc generated",
+    "not_a_message": ("message list is not a message; list tables or structs that lockstep-flatc generated",
                       "struct Plain {}; Receives<Deposit«, Plain|»> list;"),
     "duplicate_message": ("listed twice, or the names .* list each once, or rename",
                           actor(f"{NAME} using Accepts = lockstep::Accepts<Deposit«, Deposit|»>; {HANDLER}")),

@@ -45,6 +45,8 @@ class Application;
 
 namespace detail {
 
+struct ReplyCheck;
+
 template <class Actor, class M>
 consteval bool check_received() {
   constexpr bool received = Lists<Actor, M>;
@@ -101,12 +103,24 @@ class Context {
   [[nodiscard]] Budget budget() const;
 
   /// Replies to the client whose request caused this handler to run, directly or through other actors. Pass one
-  /// argument per field of M, in schema order. If several handlers reply to one request, the client gets only the first
-  /// reply. The reply is discarded if the cause was a timer. A field that runs code while it is encoded, such as a lazy
-  /// range, must not reply, send, publish or set a timer; that traps with TrapKind::misuse.
+  /// argument per field of M in schema order, or named fields. If several handlers reply to one request, the client
+  /// gets only the first reply. The reply is discarded if the cause was a timer. A field that runs code while it is
+  /// encoded, such as a lazy range, must not reply, send, publish or set a timer; that traps with TrapKind::misuse.
   template <Message M, class... Args>
   void reply(const Args&... fields) {
     stage_.add<M>(fields...);
+  }
+
+  /// Refuses the request with the error M. When the handler returns, its writes and its other effects are discarded, so
+  /// write `return cx.refuse<M>(...)`. The client gets the M, over HTTP with status 409. If the message came from
+  /// call(), the caller's failed() gets TrapKind::refused instead. Unlike a trap, a refusal is neither logged nor
+  /// counted. After send() or a timer it is an ordinary trap, and in answered() or failed() it traps with
+  /// TrapKind::misuse.
+  template <Message M, class... Args>
+  void refuse(const Args&... fields) {
+    if (delivery_->is_outcome())
+      detail::trap(TrapKind::misuse, "answered() and failed() cannot refuse(), because the request has taken effect");
+    stage_.refuse<M>(fields...);
   }
 
   /// Sends an M to an actor, to be handled after this handler returns. Aborts this handler unless M is listed in Sends.
@@ -223,8 +237,48 @@ class Context {
     log_->write(line.text());
   }
 
+  // Each function that builds a message also takes named fields: `cx.reply<Trade>({.buyer = b, .seller = s})`.
+
+  template <Message M>
+  void reply(const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { reply<M>(fields...); });
+  }
+  template <Message M>
+  void refuse(const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { refuse<M>(fields...); });
+  }
+  template <Message M>
+  void answer(const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { answer<M>(fields...); });
+  }
+  template <Message M, class To>
+  void send(Ref<To> to, const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { send<M>(to, fields...); });
+  }
+  template <Message M, class To>
+  void call(Ref<To> to, const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { call<M>(to, fields...); });
+  }
+  template <Message M, detail::IsStream AnyStream>
+  StreamPosition publish(AnyStream& stream, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return publish<M>(stream, fields...); });
+  }
+  template <Message M>
+  TimerId at(Time deadline, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return at<M>(deadline, fields...); });
+  }
+  template <Message M>
+  TimerId after(Duration delay, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return after<M>(delay, fields...); });
+  }
+  template <Message M>
+  TimerId every(Duration period, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return every<M>(period, fields...); });
+  }
+
  private:
   friend class ActorHost;
+  friend struct detail::ReplyCheck;
 
   /// Prepares for a handler of the actor that owns `header`.
   void begin(const Delivery& delivery, const ActorType& type, ActorHeader& header) {

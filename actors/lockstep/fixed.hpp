@@ -11,6 +11,8 @@
 ///     Money total = *price * 3;                  // Exact.
 ///     Money tax = total.times(Fixed<4>::of_units(725), lockstep::Rounding::half_even);  // 7.25%.
 
+#include <fmt/format.h>
+
 #include <charconv>
 #include <compare>
 #include <cstdint>
@@ -32,8 +34,6 @@ enum class Rounding : std::uint8_t {
 };
 
 namespace detail {
-
-__extension__ using Int128 = __int128;
 
 [[noreturn, gnu::cold, gnu::noinline]] inline void throw_overflow() {
   throw std::overflow_error("lockstep::Fixed: the result does not fit into 64 bits");
@@ -73,6 +73,52 @@ __extension__ using Int128 = __int128;
   return quotient;
 }
 
+/// Enough for a sign, 20 digits and a decimal point.
+inline constexpr std::size_t fixed_text_bytes = 24;
+
+/// Implements Fixed::parse(), and returns the number of units.
+[[nodiscard]] constexpr std::optional<std::int64_t> parse_fixed(std::string_view text, unsigned digits) {
+  const bool negative = text.starts_with('-');
+  if (negative || text.starts_with('+')) text.remove_prefix(1);
+  if (text.empty() || text.front() == '.' || text.back() == '.') return std::nullopt;
+  std::int64_t units = 0;
+  unsigned after_point = 0;
+  bool point = false;
+  const auto append = [&units](int digit) {  // Builds the negated value, so that INT64_MIN does not overflow.
+    return !__builtin_mul_overflow(units, 10, &units) && !__builtin_sub_overflow(units, digit, &units);
+  };
+  for (const char c : text) {
+    if (c == '.' && !point && digits > 0) {
+      point = true;
+      continue;
+    }
+    if (c < '0' || c > '9' || (point && after_point == digits) || !append(c - '0')) return std::nullopt;
+    after_point += point ? 1 : 0;
+  }
+  for (; after_point < digits; ++after_point) {
+    if (!append(0)) return std::nullopt;
+  }
+  if (!negative && units == INT64_MIN) return std::nullopt;
+  return negative ? units : -units;
+}
+
+/// Implements Fixed::format().
+inline std::string_view format_fixed(std::int64_t units, unsigned digits, char (&text)[fixed_text_bytes]) {
+  const auto one = static_cast<std::uint64_t>(power_of_ten(digits));
+  const std::uint64_t bits = static_cast<std::uint64_t>(units);
+  const std::uint64_t magnitude = units < 0 ? std::uint64_t{0} - bits : bits;
+  char* at = text;
+  if (units < 0) *at++ = '-';
+  at = std::to_chars(at, text + fixed_text_bytes, magnitude / one).ptr;
+  if (digits > 0) {
+    *at++ = '.';
+    std::uint64_t rest = magnitude % one;
+    for (unsigned i = digits; i-- > 0; rest /= 10) at[i] = static_cast<char>('0' + rest % 10);
+    at += digits;
+  }
+  return {text, static_cast<std::size_t>(at - text)};
+}
+
 }  // namespace detail
 
 template <unsigned Digits>
@@ -83,19 +129,25 @@ class Fixed {
   static constexpr unsigned digits = Digits;
   static constexpr std::int64_t one = detail::power_of_ten(Digits);  ///< The stored integer that represents 1.0.
 
+  /// The type in which a message stores a `lockstep.DecimalN` field. It converts to and from Fixed implicitly.
+  enum class Field : std::int64_t { Zero };
+
   constexpr Fixed() = default;
+  constexpr Fixed(Field field) : units_(static_cast<std::int64_t>(field)) {}
+  constexpr operator Field() const { return static_cast<Field>(units_); }
   [[nodiscard]] static constexpr Fixed of_units(std::int64_t units) { return Fixed(units); }
-  [[nodiscard]] static constexpr Fixed of(std::int64_t whole) {
-    return Fixed(detail::narrow(detail::Int128{whole} * one));
-  }
+  [[nodiscard]] static constexpr Fixed of(std::int64_t whole) { return Fixed(detail::narrow(Int128{whole} * one)); }
   /// Converts from another precision.
   template <unsigned Other>
   [[nodiscard]] static constexpr Fixed of(Fixed<Other> other, Rounding rounding) {
-    return Fixed(detail::narrow(detail::divide(detail::Int128{other.units()} * one, Fixed<Other>::one, rounding)));
+    return Fixed(detail::narrow(detail::divide(Int128{other.units()} * one, Fixed<Other>::one, rounding)));
   }
   /// Parses text such as "-12.5". Never rounds. Returns nullopt on invalid syntax, on overflow, or if there are more
   /// than `Digits` decimal places (even zeros).
-  [[nodiscard]] static constexpr std::optional<Fixed> parse(std::string_view text);
+  [[nodiscard]] static constexpr std::optional<Fixed> parse(std::string_view text) {
+    const std::optional<std::int64_t> units = detail::parse_fixed(text, Digits);
+    return units ? std::optional(Fixed(*units)) : std::nullopt;
+  }
 
   [[nodiscard]] constexpr std::int64_t units() const { return units_; }
   /// Returns the value rounded to an integer.
@@ -128,21 +180,21 @@ class Fixed {
   /// times() and divided_by() round the exact result to `Digits` decimal places.
   template <unsigned Other>
   [[nodiscard]] constexpr Fixed times(Fixed<Other> factor, Rounding rounding) const {
-    return Fixed(detail::narrow(detail::divide(detail::Int128{units_} * factor.units(), Fixed<Other>::one, rounding)));
+    return Fixed(detail::narrow(detail::divide(Int128{units_} * factor.units(), Fixed<Other>::one, rounding)));
   }
   template <unsigned Other>
   [[nodiscard]] constexpr Fixed divided_by(Fixed<Other> divisor, Rounding rounding) const {
     if (divisor.units() == 0) throw std::domain_error("lockstep::Fixed: division by zero");
-    return Fixed(detail::narrow(detail::divide(detail::Int128{units_} * Fixed<Other>::one, divisor.units(), rounding)));
+    return Fixed(detail::narrow(detail::divide(Int128{units_} * Fixed<Other>::one, divisor.units(), rounding)));
   }
   [[nodiscard]] constexpr Fixed divided_by(std::int64_t divisor, Rounding rounding) const {
     return divided_by(Fixed<0>::of_units(divisor), rounding);
   }
 
-  /// Buffer size for format(): enough for a sign, 20 digits and a decimal point.
-  static constexpr std::size_t text_bytes = 24;
+  /// Buffer size for format().
+  static constexpr std::size_t text_bytes = detail::fixed_text_bytes;
   /// Writes the value with all decimal places ("-12.50") and returns a view into `text`.
-  std::string_view format(char (&text)[text_bytes]) const;
+  std::string_view format(char (&text)[text_bytes]) const { return detail::format_fixed(units_, Digits, text); }
   [[nodiscard]] std::string to_string() const {
     char text[text_bytes];
     return std::string(format(text));
@@ -150,54 +202,14 @@ class Fixed {
 
   friend constexpr bool operator==(Fixed, Fixed) = default;
   friend constexpr auto operator<=>(Fixed, Fixed) = default;
+  friend constexpr bool operator==(Fixed a, Field b) { return a.units_ == Fixed(b).units_; }
+  friend constexpr auto operator<=>(Fixed a, Field b) { return a.units_ <=> Fixed(b).units_; }
 
  private:
   explicit constexpr Fixed(std::int64_t units) : units_(units) {}
 
   std::int64_t units_ = 0;
 };
-
-template <unsigned Digits>
-constexpr std::optional<Fixed<Digits>> Fixed<Digits>::parse(std::string_view text) {
-  const bool negative = text.starts_with('-');
-  if (negative || text.starts_with('+')) text.remove_prefix(1);
-  if (text.empty() || text.front() == '.' || text.back() == '.') return std::nullopt;
-  std::int64_t units = 0;
-  unsigned after_point = 0;
-  bool point = false;
-  const auto append = [&units](int digit) {  // Builds the negated value, so that INT64_MIN does not overflow.
-    return !__builtin_mul_overflow(units, 10, &units) && !__builtin_sub_overflow(units, digit, &units);
-  };
-  for (const char c : text) {
-    if (c == '.' && !point && Digits > 0) {
-      point = true;
-      continue;
-    }
-    if (c < '0' || c > '9' || (point && after_point == Digits) || !append(c - '0')) return std::nullopt;
-    after_point += point ? 1 : 0;
-  }
-  for (; after_point < Digits; ++after_point) {
-    if (!append(0)) return std::nullopt;
-  }
-  if (!negative && units == INT64_MIN) return std::nullopt;
-  return Fixed(negative ? units : -units);
-}
-
-template <unsigned Digits>
-std::string_view Fixed<Digits>::format(char (&text)[text_bytes]) const {
-  const std::uint64_t bits = static_cast<std::uint64_t>(units_);
-  const std::uint64_t magnitude = units_ < 0 ? std::uint64_t{0} - bits : bits;
-  char* at = text;
-  if (units_ < 0) *at++ = '-';
-  at = std::to_chars(at, text + text_bytes, magnitude / static_cast<std::uint64_t>(one)).ptr;
-  if constexpr (Digits > 0) {
-    *at++ = '.';
-    std::uint64_t rest = magnitude % static_cast<std::uint64_t>(one);
-    for (unsigned i = Digits; i-- > 0; rest /= 10) at[i] = static_cast<char>('0' + rest % 10);
-    at += Digits;
-  }
-  return {text, static_cast<std::size_t>(at - text)};
-}
 
 template <unsigned Digits>
 struct ContainerTraits<Fixed<Digits>> {
@@ -207,3 +219,12 @@ struct ContainerTraits<Fixed<Digits>> {
 };
 
 }  // namespace lockstep
+
+/// Prints a Fixed in Context::log().
+template <unsigned Digits>
+struct fmt::formatter<lockstep::Fixed<Digits>> : formatter<string_view> {
+  auto format(lockstep::Fixed<Digits> value, format_context& context) const {
+    char text[lockstep::Fixed<Digits>::text_bytes];
+    return formatter<string_view>::format(value.format(text), context);
+  }
+};

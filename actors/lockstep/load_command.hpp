@@ -46,6 +46,10 @@ class LoadCommand {
     is_query_ = requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };
     payload_ = builder_.encode<M>(fields...);
   }
+  template <Message M, class Actor>
+  void ask(Ref<Actor> to, const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { ask<M>(to, fields...); });
+  }
 
   [[nodiscard]] const Address& to() const { return to_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }

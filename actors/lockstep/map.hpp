@@ -2,8 +2,8 @@
 #pragma once
 
 /// Map is an ordered map for actor state, with the interface of std::map and O(log n) operations. Keys are integers,
-/// enums, Fixed, small aggregates with operator<=>, or String (looked up by std::string_view). Values may be any valid
-/// state type. Use it only inside a handler. It is move-only; call clone() to copy it.
+/// enums, Fixed, String (looked up by std::string_view), or aggregates of these with operator<=>. Values may be any
+/// valid state type. Use it only inside a handler. It is move-only; call clone() to copy it.
 ///
 ///     lockstep::Map<std::uint64_t, std::int64_t> accounts;
 ///     auto& from = accounts[7];
@@ -13,14 +13,25 @@
 /// References and iterators stay valid when other keys are inserted or erased. detail/basic_map.hpp declares the
 /// functions that Map shares with HashMap.
 
+#include <functional>
+
 #include "lockstep/detail/basic_map.hpp"
 #include "lockstep/detail/map_tree.hpp"
 
 namespace lockstep {
 
-template <class K, class V>
-class Map : public detail::BasicMap<Map<K, V>, K, V, detail::MapTree<K, V>> {
-  using Base = detail::BasicMap<Map, K, V, detail::MapTree<K, V>>;
+namespace detail {
+template <class K, class Order>
+inline constexpr bool is_descending = is_one_of<Order, std::greater<>, std::greater<K>>;
+}
+
+/// `Order` is std::less<>, or std::greater<> for descending order.
+template <class K, class V, class Order = std::less<>>
+class Map : public detail::BasicMap<Map<K, V, Order>, K, V, detail::MapTree<K, V, detail::is_descending<K, Order>>> {
+  static_assert(
+      detail::is_descending<K, Order> || detail::is_one_of<Order, std::less<>, std::less<K>>,
+      "lockstep: the order must be std::less<> or std::greater<>; for another order, use a struct as the key");
+  using Base = detail::BasicMap<Map, K, V, detail::MapTree<K, V, detail::is_descending<K, Order>>>;
   using Base::index;
 
  public:
@@ -30,7 +41,7 @@ class Map : public detail::BasicMap<Map<K, V>, K, V, detail::MapTree<K, V>> {
 
   Map() = default;
 
-  /// lower_bound() returns the first entry with a key >= `key`, and upper_bound() the first with a key > `key`.
+  /// lower_bound() returns the first entry that is not before `key`, and upper_bound() the first that is after it.
   [[nodiscard]] iterator lower_bound(Key key) { return {index(), index().lower_bound(key)}; }
   [[nodiscard]] const_iterator lower_bound(Key key) const { return {index(), index().lower_bound(key)}; }
   [[nodiscard]] iterator upper_bound(Key key) { return {index(), index().upper_bound(key)}; }
@@ -45,10 +56,10 @@ class Map : public detail::BasicMap<Map<K, V>, K, V, detail::MapTree<K, V>> {
 };
 static_assert(sizeof(Map<std::uint64_t, std::uint64_t>) == 16);
 
-template <class K, class V>
-struct ContainerTraits<Map<K, V>> {
+template <class K, class V, class Order>
+struct ContainerTraits<Map<K, V, Order>> {
   static constexpr std::string_view kind = "map/3";
-  static constexpr std::uint64_t parameter = 0;
+  static constexpr std::uint64_t parameter = detail::is_descending<K, Order> ? 1 : 0;
   using Elements = TypeList<K, V>;
 };
 

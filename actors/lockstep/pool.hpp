@@ -62,6 +62,7 @@ class alignas(8) Pool {
       to->generation = from->generation;
       to->next_free = from->next_free;
       if (from->in_use()) ::new (static_cast<void*>(to->bytes)) T(detail::clone_of(from->object()));
+      detail::note_padding(&to->object(), 1);
     }
     copy.free_ = free_;
     copy.size_ = size_;
@@ -91,6 +92,7 @@ class alignas(8) Pool {
       to->generation = base_generation_;
     }
     ::new (static_cast<void*>(to->bytes)) T(std::move(value));
+    detail::note_padding(&to->object(), 1);
     to->generation += 1;
     ++size_;
     return {index, to->generation};
@@ -100,7 +102,7 @@ class alignas(8) Pool {
   [[nodiscard]] T* find(Handle<T> handle) {
     Slot* const at = lookup(handle);
     if (at == nullptr) return nullptr;
-    detail::record_write(&at->object(), 1);
+    detail::record_element_write(&at->object(), 1);
     return &at->object();
   }
   [[nodiscard]] const T* find(Handle<T> handle) const { return peek(handle); }
@@ -134,7 +136,7 @@ class alignas(8) Pool {
     for (std::uint32_t index = 0; index < high_; ++index) {
       Slot* const at = slot(index);
       if (!at->in_use()) continue;
-      detail::record_write(&at->object(), 1);
+      detail::record_element_write(&at->object(), 1);
       visit(Handle<T>{index, at->generation}, at->object());
     }
   }
@@ -227,6 +229,7 @@ class alignas(8) Pool {
       }
     }
     for (std::uint32_t chunk = 0; chunk < max_chunks && !directory()[chunk].is_null(); ++chunk) {
+      detail::forget_padding<T>(directory()[chunk], chunk_bytes(chunk));
       detail::free_block(directory()[chunk], chunk_bytes(chunk));
     }
     detail::free_block(directory_, max_chunks * sizeof(Link));

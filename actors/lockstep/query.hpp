@@ -25,8 +25,24 @@ class Query {
   void reply(const Args&... fields) {
     stage_.add<M>(fields...);
   }
+  template <Message M>
+  void reply(const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { reply<M>(fields...); });
+  }
+
+  /// Refuses the query with the error M, as Context::refuse() does.
+  template <Message M, class... Args>
+  void refuse(const Args&... fields) {
+    stage_.refuse<M>(fields...);
+  }
+  template <Message M>
+  void refuse(const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { refuse<M>(fields...); });
+  }
 
  private:
+  friend struct detail::ReplyCheck;
+
   const Delivery& delivery_;
   EffectStage& stage_;
 };

@@ -10,6 +10,7 @@
 ///     using Calls = lockstep::Calls<lockstep::Call<Credit, Credited>>;
 ///     using Creates = lockstep::Creates<Deposit, Credit>;
 ///     using Keys = lockstep::Keys<0, 15>;
+///     using Replies = lockstep::Replies<lockstep::ReplyTo<Withdraw, Balance, lockstep::Refusal<Overdrawn>>>;
 ///
 /// If no actor type declares Sends or Calls, the threads that run actors need not wait for messages from each other.
 
@@ -42,9 +43,9 @@ struct MessageList {
   template <class M>
   static constexpr bool contains = (std::same_as<M, Ms> || ...);
 
-  static_assert((Message<Ms> && ...),
-                "lockstep: a type in a message list is not a message; list tables or structs that flatc generated "
-                "with lockstep's options (pkg-config --variable=flatc_options lockstep)");
+  static_assert(
+      (Message<Ms> && ...),
+      "lockstep: a type in a message list is not a message; list tables or structs that lockstep-flatc generated");
   static_assert(distinct<Ms...>(),
                 "lockstep: a message is listed twice, or the names of two messages have the same hash; list each once, "
                 "or rename one of them in its schema");
@@ -77,6 +78,23 @@ struct Calls : detail::MessageList<typename Cs::RequestType...> {};
 /// TrapKind::no_actor. Without this list, every message except a query creates the actor.
 template <class... Ms>
 struct Creates : detail::MessageList<Ms...> {};
+
+/// Marks an error in a ReplyTo: a message that the handler may pass to refuse().
+template <Message Error>
+struct Refusal {};
+
+/// Declares what a client can get for `Request`. Each outcome is a message, a Refusal, or `void` for no reply. OpenAPI
+/// then gives the request these exact types. A handler of `Request` with any other outcome traps with TrapKind::misuse.
+/// The replies of later handlers, such as answered(), must be listed too, but are not checked.
+template <Message Request, class... Outcomes>
+struct ReplyTo {
+  static_assert(sizeof...(Outcomes) != 0, "lockstep: a ReplyTo needs at least one reply; use void for no reply");
+  using RequestType = Request;
+};
+
+/// Lists at most one ReplyTo for each message in Accepts. A request without one can have any reply.
+template <class... Rs>
+struct Replies : detail::MessageList<typename Rs::RequestType...> {};
 
 /// An inclusive range of actor keys.
 struct KeyRange {

@@ -173,6 +173,10 @@ class Command {
     payload_ = builder_.encode<M>(fields...);
     asked_ = true;
   }
+  template <Message M, class Actor>
+  void ask(Ref<Actor> to, const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { ask<M>(to, fields...); });
+  }
 
   /// Returns a writer for replying immediately, without involving an actor.
   [[nodiscard]] Writer reply() {

@@ -111,12 +111,12 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
     return index;
   }
   void construct(T* element, T&& value) {
-    detail::record_write(element, 1);
+    detail::record_element_write(element, 1);
     ::new (static_cast<void*>(element)) T(std::move(value));
     ++size_;
   }
   void remove(T* element) {
-    detail::record_write(element, 1);
+    detail::record_element_write(element, 1);
     detail::destroy(element, 1);
     detail::vacate(element, 1);
     --size_;
@@ -127,8 +127,9 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
     const std::uint64_t larger = data_.is_null() ? first : std::uint64_t{capacity()} * 2;
     const Link link = detail::allocate_block(larger * sizeof(T));
     T* const to = detail::block_at<T>(link);
-    detail::record_write(to, larger);
+    detail::record_element_write(to, larger);
     for (std::uint32_t i = 0; i < size_; ++i) detail::relocate(to + ((head_ + i) & (larger - 1)), slot(i), 1);
+    detail::forget_padding<T>(data_, std::uint64_t{capacity()} * sizeof(T));
     detail::free_outgrown_block(data_, std::uint64_t{capacity()} * sizeof(T));
     data_ = link;
     log2_capacity_ = static_cast<std::uint8_t>(std::countr_zero(larger));
@@ -139,6 +140,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
       if constexpr (!std::is_trivially_destructible_v<T>) {
         for (std::uint32_t i = 0; i < old.size_; ++i) detail::destroy(old.slot(i), 1);
       }
+      detail::forget_padding<T>(old.data_, std::uint64_t{old.capacity()} * sizeof(T));
       detail::free_block(old.data_, std::uint64_t{old.capacity()} * sizeof(T));
     });
   }

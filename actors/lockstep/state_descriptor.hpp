@@ -129,20 +129,20 @@ class StateTable {
       if (std::is_class_v<T>) return "struct";
       if (std::is_same_v<T, bool>) return "bool";
       if (std::is_floating_point_v<T>) return "float";
-      return std::is_signed_v<T> ? "int" : "uint";
+      return std::is_signed_v<T> || std::is_same_v<T, Int128> ? "int" : "uint";
     }
   }
   template <class T, class... Parts, std::size_t... Index>
   void add_parts(std::uint32_t owner, TypeList<Parts...>, std::index_sequence<Index...>) {
     if constexpr (Container<T>) {
-      (add_part(owner, {}, add<std::remove_cv_t<Parts>>()), ...);
+      (add_part(owner, {}, 0, add<std::remove_cv_t<Parts>>()), ...);
     } else {
-      (add_part(owner, field_name<T, Index>, add<std::remove_cv_t<Parts>>()), ...);
+      (add_part(owner, field_name<T, Index>, field_offsets<T>[Index], add<std::remove_cv_t<Parts>>()), ...);
     }
   }
   std::pair<std::uint32_t, bool> find_or_add(const char* identity, std::string_view kind, std::uint32_t bytes,
                                              std::uint32_t alignment);
-  void add_part(std::uint32_t owner, std::string_view name, std::uint32_t type);
+  void add_part(std::uint32_t owner, std::string_view name, std::size_t offset, std::uint32_t type);
 
   std::vector<const char*> identities_;  // For each entry of types_, a unique address that identifies its C++ type.
   std::vector<StateType> types_;

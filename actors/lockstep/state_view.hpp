@@ -48,7 +48,6 @@ namespace detail {
 class StateConverter;
 class StateReader;
 void copy_state(const StateView& old, const StateTable& table, std::byte* object);
-__extension__ using WideInt = __int128;
 }  // namespace detail
 
 class StateView {
@@ -84,6 +83,8 @@ class StateView {
   [[nodiscard]] T as() const {
     if constexpr (std::same_as<T, std::string_view>) {
       return string();
+    } else if constexpr (detail::is_one_of<T, Int128, UInt128>) {
+      return static_cast<T>(wide_integer(std::same_as<T, Int128>));
     } else if constexpr (std::same_as<T, double>) {
       return real();
     } else {
@@ -108,7 +109,7 @@ class StateView {
   /// Returns the value on one line, with at most `limit` elements of each container. With a limit, a stream shows only
   /// the range of its event numbers.
   [[nodiscard]] std::string text(std::uint64_t limit = all) const;
-  /// Returns the whole value as JSON. A map is an array of {"key", "value"}, and a Pool an array of {"index",
+  /// Returns the whole value as JSON. A map or Table is an array of {"key", "value"}, and a Pool an array of {"index",
   /// "generation", "value"}. A String that is not UTF-8 is {"hex"}. Infinity and NaN are strings.
   /// A stream is an array of {"number", "value"}, and an event is {"type", "fields"}.
   [[nodiscard]] std::string json() const;
@@ -122,7 +123,8 @@ class StateView {
 
   [[nodiscard]] std::string_view string() const;
   [[nodiscard]] double real() const;
-  [[nodiscard]] detail::WideInt integer(detail::WideInt min, detail::WideInt max) const;
+  [[nodiscard]] Int128 wide_integer(bool is_signed) const;
+  [[nodiscard]] Int128 integer(Int128 min, Int128 max) const;
 
   const StateDescriptor* descriptor_;
   std::span<const std::byte> image_;

@@ -10,6 +10,7 @@
 ///     if (name.view().starts_with("eu-")) ...
 
 #include <compare>
+#include <concepts>
 #include <string_view>
 
 #include "lockstep/detail/elements.hpp"
@@ -19,7 +20,8 @@ namespace lockstep {
 class alignas(8) String {
  public:
   String() = default;
-  explicit String(std::string_view text) { assign(text); }
+  String(std::string_view text) { assign(text); }
+  String(const char* text) { assign(text); }
   String(String&& other) noexcept { swap(other); }
   String& operator=(String&& other) noexcept {
     if (this != &other) {
@@ -51,6 +53,7 @@ class alignas(8) String {
     assign(text);
     return *this;
   }
+  String& operator=(std::convertible_to<const char*> auto text) { return *this = std::string_view(text); }
   void append(std::string_view text) {
     const std::size_t size = size_ + text.size();
     if (size > capacity()) return replace(view(), text);
@@ -73,9 +76,11 @@ class alignas(8) String {
     size_ = 0;
   }
 
-  friend bool operator==(const String& a, const String& b) { return a.view() == b.view(); }
+  friend bool operator==(const String& a, const std::same_as<String> auto& b) { return a.view() == b.view(); }
   friend bool operator==(const String& a, std::string_view b) { return a.view() == b; }
-  friend std::strong_ordering operator<=>(const String& a, const String& b) { return a.view() <=> b.view(); }
+  friend std::strong_ordering operator<=>(const String& a, const std::same_as<String> auto& b) {
+    return a.view() <=> b.view();
+  }
   friend std::strong_ordering operator<=>(const String& a, std::string_view b) { return a.view() <=> b; }
 
  private:

@@ -99,6 +99,10 @@ class TestKitCore {
     if constexpr (detail::check_accepted<A, M>())
       send_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
+  template <Message M, class Actor>
+  void send(Ref<Actor> to, const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { send<M>(to, fields...); });
+  }
 
   /// Does what `lockstep resolve --abandon` does, for every stuck call. The failed() handlers run before this returns.
   void abandon_stuck_calls();
@@ -117,6 +121,10 @@ class TestKitCore {
     if constexpr (detail::check_accepted<A, M>())
       query_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
+  template <Message M, class Actor>
+  void query(Ref<Actor> to, const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { query<M>(to, fields...); });
+  }
 
   /// Consumes the oldest pending reply, which must be an M, and passes it to `check`. Returns true if it was an M.
   template <Message M, class Check>
@@ -130,6 +138,18 @@ class TestKitCore {
   bool expect() {
     return expect<M>([](const M&) {});
   }
+  /// Like expect(), for a request that the actor refused with an M.
+  template <Message M, class Check>
+  bool expect_refusal(Check&& check) {
+    const std::byte* const payload = take_reply(message_id<M>, M::GetFullyQualifiedName(), true);
+    if (payload != nullptr) check(decode<M>(payload));
+    return payload != nullptr;
+  }
+  template <Message M>
+  bool expect_refusal() {
+    return expect_refusal<M>([](const M&) {});
+  }
+
   /// Expects that the oldest unchecked request failed with `kind`. expect_no_reply() expects success without a reply.
   bool expect_trap(TrapKind kind);
   bool expect_no_reply();
@@ -195,7 +215,7 @@ class TestKitCore {
                                                       StreamPosition after);
   void open_batch();
   void close_batch();
-  [[nodiscard]] const std::byte* take_reply(std::uint32_t message_type, const char* name);
+  [[nodiscard]] const std::byte* take_reply(std::uint32_t message_type, const char* name, bool is_refusal = false);
   [[nodiscard]] StateView state_of(const Address& address, const char* type) const;
 
   std::unique_ptr<Core> core_;

@@ -36,6 +36,7 @@ enum class TrapKind : std::uint16_t {
   null_pointer = 23,     ///< The handler dereferenced a null pointer, such as an absent field of a message.
   assertion = 24,        ///< An assert() failed.
   abandoned = 25,        ///< An operator ended a stuck call. The callee's handler has committed.
+  refused = 26,          ///< The handler called refuse().
 };
 
 struct TrapKindInfo {
@@ -69,6 +70,7 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::null_pointer, "null_pointer", "null pointer dereference"},
     {TrapKind::assertion, "assertion", "assertion failed"},
     {TrapKind::abandoned, "abandoned", "an operator ended the call after its answer"},
+    {TrapKind::refused, "refused", "the handler refused the message"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.

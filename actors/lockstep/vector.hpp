@@ -64,7 +64,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   [[nodiscard]] const T* data() const { return detail::readable(elements(), size_); }
   /// Saves all elements for undo, so that any of them can be written through the pointer.
   [[nodiscard]] T* data() {
-    if (size_ != 0) detail::record_write(elements(), size_);
+    if (size_ != 0) detail::record_element_write(elements(), size_);
     return elements();
   }
   template <class Element>
@@ -111,7 +111,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
       return this->end();
     }
     T* const first = elements() + index;
-    detail::record_write(first, size_ - index);
+    detail::record_element_write(first, size_ - index);
     detail::destroy(first, count);
     detail::relocate(first, first + count, size_ - index - count);
     size_ -= static_cast<std::uint32_t>(count);
@@ -175,7 +175,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     detail::require(index <= size_, "Vector insert position is out of range");
     if (count > capacity_ - size_) reserve_for(std::uint64_t{size_} + count);
     T* const gap = elements() + index;
-    detail::record_write(gap, size_ - index + count);
+    detail::record_element_write(gap, size_ - index + count);
     detail::relocate(gap + count, gap, size_ - index);
     size_ += count;
     return gap;
@@ -185,12 +185,13 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   void prepare_resize(std::size_t size) {
     if (size <= size_) return static_cast<void>(erase(size, size_ - size));
     if (size > capacity_) reserve(std::max(size, std::size_t{size_} * 2));
-    detail::record_write(elements() + size_, size - size_);
+    detail::record_element_write(elements() + size_, size - size_);
   }
   void free_all() const noexcept {
     if (data_.is_null()) return;
     detail::dispose(*this, std::is_trivially_destructible_v<T> ? 0 : size_ * sizeof(T), [](const Vector& old) {
       detail::destroy(old.elements(), old.size_);
+      detail::forget_padding<T>(old.data_, std::uint64_t{old.capacity_} * sizeof(T));
       detail::free_block(old.data_, std::uint64_t{old.capacity_} * sizeof(T));
     });
   }
@@ -198,7 +199,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     if (size_ == capacity_) [[unlikely]]
       reserve_for(std::uint64_t{size_} + 1);
     T* const slot = elements() + size_;
-    detail::record_write(slot, 1);
+    detail::record_element_write(slot, 1);
     ::new (static_cast<void*>(slot)) T(std::move(value));
     ++size_;
     return *slot;
@@ -208,9 +209,10 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     const Link link = detail::allocate_block(std::uint64_t{capacity} * sizeof(T));
     if (size_ != 0) {
       T* const to = detail::block_at<T>(link);
-      detail::record_write(to, size_);
+      detail::record_element_write(to, size_);
       detail::relocate(to, elements(), size_);
     }
+    detail::forget_padding<T>(data_, std::uint64_t{capacity_} * sizeof(T));
     detail::free_outgrown_block(data_, std::uint64_t{capacity_} * sizeof(T));
     data_ = link;
     capacity_ = capacity;

@@ -35,7 +35,7 @@ enum class FrameKind : std::uint8_t {
 struct FrameHeader {
   std::uint32_t length = 0;  ///< Payload size in bytes.
   FrameKind kind{};
-  std::uint8_t flags = 0;  ///< Must be 0, except for flag_stale on a query.
+  std::uint8_t flags = 0;  ///< Must be 0, except for flag_stale on a query and flag_refused on a reply.
   /// Lets the node discard cached replies numbered below `request - ack_distance`. A value of 0 acknowledges all
   /// earlier requests. Must be 0 in frames other than requests.
   std::uint16_t ack_distance = 0;
@@ -52,6 +52,8 @@ static_assert(offsetof(FrameHeader, key) == 24);
 
 /// Query flag that permits a stale read, which followers can also serve.
 inline constexpr std::uint8_t flag_stale = 1U << 0;
+/// Reply flag: the actor refused the request with this message, and nothing changed.
+inline constexpr std::uint8_t flag_refused = 1U << 0;
 
 inline constexpr std::uint64_t protocol_magic = 0x50455453'4b434f4c;  ///< The bytes "LOCKSTEP".
 inline constexpr std::uint16_t protocol_version = 2;

@@ -49,6 +49,19 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
   }
 }
 
+void detail::ReplyCheck::run(const EffectStage& stage, std::span<const DeclaredReply> declared) {
+  const bool is_refusal = pending_trap() == TrapKind::refused;
+  if (pending_trap() != TrapKind::none && !is_refusal) return;
+  Effects effects{stage.staged()};
+  while (effects != effects.end() && (*effects).kind != EffectKind::reply) ++effects;
+  if (effects == effects.end() && !stage.staged().empty()) return;  // A later handler may reply.
+  const std::uint32_t type = effects == effects.end() ? 0 : (*effects).message_type;
+  for (const DeclaredReply& each : declared)
+    if (each.message_type == type && each.is_refusal == is_refusal) return;
+  first_trap = {TrapKind::misuse, type == 0 ? "the handler did not reply, but its ReplyTo does not list void"
+                                            : "the handler's reply or refusal is not listed in its ReplyTo"};
+}
+
 Application Application::as_release(std::uint32_t number, std::vector<std::string> retired) const {
   return {actors_, message_schemas_, number, std::move(retired)};
 }

@@ -201,7 +201,61 @@ void Arena::note_full_log() const {
   detail::note_trap(TrapKind::write_budget, "handler_write_bytes", log_.budget_bytes());
 }
 
+// Padding.
+
+void Arena::note_padded(const void* first, std::size_t count, ClearPadding clear) noexcept {
+  if (count == 0 || mode_ == Mode::query || !contains(first)) return;
+  needs_finish_ = true;
+  add_padding_note({offset_of(first), count, clear});
+}
+
+void Arena::forget_padded(Link link, std::uint32_t bytes) noexcept {
+  if (!padding_notes_.empty() && !link.is_null()) add_padding_note({offset_of(link), block_bytes_for(bytes), nullptr});
+}
+
+/// Removes duplicates before the list grows, so that its size depends on the number of objects and not of writes.
+void Arena::add_padding_note(const PaddingNote& note) {
+  if (padding_notes_.size() == padding_notes_.capacity()) [[unlikely]] {
+    const detail::SavedErrno saved;
+    drop_forgotten_notes();
+    // Of two notes with the same start and type, keep the one with more objects.
+    const auto place = [](const PaddingNote& each) {
+      return std::pair(each.offset, std::bit_cast<std::uintptr_t>(each.clear));
+    };
+    std::ranges::sort(padding_notes_, {}, [&](const PaddingNote& each) { return std::pair(place(each), ~each.count); });
+    padding_notes_.erase(std::ranges::unique(padding_notes_, {}, place).begin(), padding_notes_.end());
+    padding_notes_.reserve(std::max<std::size_t>(std::bit_ceil(2 * padding_notes_.size()), 256));
+  }
+  padding_notes_.push_back(note);
+}
+
+/// Applies and removes the calls of forget_padded(). Two blocks are either the same or disjoint.
+void Arena::drop_forgotten_notes() {
+  for (std::size_t i = 0; i != padding_notes_.size(); ++i) padding_notes_[i].order = i;
+  const auto freed =
+      std::ranges::partition(padding_notes_, [](const PaddingNote& each) { return each.clear != nullptr; });
+  if (freed.empty()) return;
+  std::ranges::sort(freed, {}, [](const PaddingNote& each) { return std::pair(each.offset, each.order); });
+  const auto was_freed = [&](const PaddingNote& written) {
+    const auto next = std::ranges::upper_bound(freed, written.offset, {}, &PaddingNote::offset);
+    return next != freed.begin() && written.offset - next[-1].offset < next[-1].count && next[-1].order > written.order;
+  };
+  padding_notes_.erase(std::remove_if(padding_notes_.begin(), freed.begin(), was_freed), padding_notes_.end());
+}
+
+void Arena::clear_noted_padding() {
+  drop_forgotten_notes();
+  for (const PaddingNote& note : padding_notes_) note.clear(at_offset(note.offset), note.count);
+  padding_notes_.clear();
+}
+
 // Commit and rollback.
+
+[[gnu::noinline]] void Arena::finish_other() {
+  needs_finish_ = false;
+  for (const Outgrown& block : outgrown_) check_unchanged(block);
+  clear_noted_padding();
+}
 
 inline void Arena::add_to_hash(std::uint64_t page, HashSum change) {
   add_change(pages_[page], *sum_, to_digest(change));
@@ -294,6 +348,7 @@ inline void Arena::end_allocations() {
 
 void Arena::undo() {
   LOCKSTEP_ASSERT(mode_ == Mode::handler, "a FinalStep or QueryStep must end before undo()");
+  padding_notes_.clear();
   std::ranges::copy(log_.root(), first_block_data());
   log_.for_each([this](const UndoLog::Entry& entry) {
     if (entry.is_zeros()) {
@@ -329,6 +384,7 @@ FinalStep::FinalStep(Arena& arena, std::size_t root_bytes) : arena_(arena), curr
 }
 
 FinalStep::~FinalStep() {
+  arena_.clear_noted_padding();
   arena_.commit();
   arena_.log_.set_unlimited(false);
   arena_.mode_ = Arena::Mode::handler;
@@ -552,6 +608,7 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
 
 void Arena::free_outgrown(Link link, std::uint32_t bytes) noexcept {
   if (mode_ != Mode::handler) return free(link, bytes);
+  needs_finish_ = true;
   if (outgrown_count_ == 0) {
     dispose_at_commit({}, [](const void*) {
       for (const Outgrown& block : current().outgrown_) current().free(block.link, block.bytes);

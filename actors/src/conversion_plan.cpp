@@ -23,9 +23,9 @@ std::string hook_advice(std::uint32_t from) {
 std::optional<ConversionStep> container_step(std::string_view kind) {
   using enum Conversion::Step;
   static constexpr std::pair<std::string_view, ConversionStep> steps[] = {
-      {"string/1", string}, {"array", array},         {"optional/1", optional}, {"vector/1", vector},
-      {"ring/2", ring},     {"pool/1", pool},         {"map/3", map},           {"hash_map/3", map},
-      {"stream/1", stream}, {"held_stream/1", stream}};
+      {"string/1", string}, {"array", array},          {"optional/1", optional}, {"vector/1", vector},
+      {"ring/2", ring},     {"pool/1", pool},          {"map/3", map},           {"hash_map/3", map},
+      {"stream/1", stream}, {"held_stream/1", stream}, {"table/1", table}};
   for (const auto& [name, step] : steps) {
     if (name == kind) return step;
   }
@@ -41,15 +41,15 @@ bool holds_all_values(const StateType& was, TargetType is) {
 
 /// Returns the factor that converts a stored Fixed or duration to the new type's unit, such as 1000 from seconds to
 /// milliseconds. Returns 0 if the factor is not a whole number.
-WideInt unit_ratio(const StateType& was, TargetType is) {
-  WideInt old_unit = 1;
-  WideInt new_unit = 1;
+Int128 unit_ratio(const StateType& was, TargetType is) {
+  Int128 old_unit = 1;
+  Int128 new_unit = 1;
   if (was.kind == "fixed") {
     for (std::uint64_t i = 0; i < is->parameter; ++i) old_unit *= 10;
     for (std::uint64_t i = 0; i < was.parameter; ++i) new_unit *= 10;
   } else if (was.parameter != is->parameter) {
-    old_unit = WideInt{was.parameter >> 32} * (is->parameter & UINT32_MAX);
-    new_unit = WideInt{is->parameter >> 32} * (was.parameter & UINT32_MAX);
+    old_unit = Int128{was.parameter >> 32} * (is->parameter & UINT32_MAX);
+    new_unit = Int128{is->parameter >> 32} * (was.parameter & UINT32_MAX);
   }
   return new_unit != 0 && old_unit % new_unit == 0 ? old_unit / new_unit : 0;
 }
@@ -75,7 +75,8 @@ bool has_same_layout(const StateDescriptor& old, const StateType& was, TargetTyp
       was.enumerators != is->enumerators || was.parts.size() != is->parts.size())
     return false;
   for (std::size_t i = 0; i < was.parts.size(); ++i) {
-    if (was.parts[i].name != is->parts[i].name || !has_same_layout(old, old.type(was.parts[i]), is.part(i), seen))
+    if (was.parts[i].name != is->parts[i].name || was.parts[i].offset != is->parts[i].offset ||
+        !has_same_layout(old, old.type(was.parts[i]), is.part(i), seen))
       return false;
   }
   return true;
@@ -84,6 +85,7 @@ bool has_same_layout(const StateDescriptor& old, const StateType& was, TargetTyp
 /// Returns true if a struct or array can be converted by copying its bytes unchanged.
 bool is_plain_copy(const Conversion& whole) {
   return whole.hook == nullptr && whole.was->bytes == whole.is->bytes && whole.parts.size() == whole.is->parts.size() &&
+         whole.parts.size() == whole.was->parts.size() &&
          std::ranges::all_of(whole.parts, [](const Conversion::Part& part) {
            return part.conversion->step == ConversionStep::copy && part.old_offset == part.new_offset;
          });
@@ -164,9 +166,20 @@ bool ConversionPlan::plan_container(Conversion& container, const std::string& pa
     container.parts.push_back({&plan(was, is.part(0), path, owner)});
     return true;
   }
+  if (step == table) {
+    if (old_step != table && old_step != map) return false;
+    container.parts.push_back({&plan(old_.type(was.parts[1]), is.part(1), path + "[]", owner)});
+    // The key of a map is not necessarily a field of its value, so it is compared with the primary key.
+    if (old_step == map) container.parts.push_back({&plan(old_.type(was.parts[0]), is.part(0), path + "[key]", owner)});
+    std::set<std::pair<const StateType*, std::uint32_t>> seen;
+    if (was.parameter != is->parameter || !has_same_layout(old_, old_.type(was.parts[0]), is.part(0), seen))
+      reordered_keys_.insert(&old_.type(was.parts[0]));
+    return true;
+  }
+  const bool stays_map = step == map && (old_step == map || old_step == table);
   const bool stays_sequence =
       (step == vector || step == ring) && (old_step == array || old_step == vector || old_step == ring);
-  if (!stays_sequence && (old_step != step || was.parameter > is->parameter)) return false;
+  if (!stays_sequence && !stays_map && (old_step != step || was.parameter > is->parameter)) return false;
   for (std::size_t i = 0; i < was.parts.size(); ++i) {
     const char* const subscript = step == optional ? "" : i + 1 < was.parts.size() ? "[key]" : "[]";
     container.parts.push_back({&plan(old_.type(was.parts[i]), is.part(i), path + subscript, owner)});
@@ -175,7 +188,8 @@ bool ConversionPlan::plan_container(Conversion& container, const std::string& pa
   if (step == map) {
     const Conversion& key = *container.parts[0].conversion;
     const bool stays_sorted = is->kind.starts_with("map") && key.step == integer && !key.renumbered;
-    if (was.kind != is->kind || !(key.step == copy || key.step == string || stays_sorted))
+    if (was.kind != is->kind || was.parameter != is->parameter ||
+        !(key.step == copy || key.step == string || stays_sorted))
       reordered_keys_.insert(&old_.type(was.parts[0]));
   }
   return true;

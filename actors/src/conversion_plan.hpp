@@ -27,7 +27,7 @@ struct TargetType {
 [[nodiscard]] std::string_view name_after_renames(const TypeCode* owner, std::string_view name);
 
 struct Conversion {
-  enum class Step { copy, integer, real, string, structure, array, optional, vector, ring, pool, map, stream };
+  enum class Step { copy, integer, real, string, structure, array, optional, vector, ring, pool, map, table, stream };
   /// Describes how to convert one part of a value: a struct's field, or a container's keys or elements.
   struct Part {
     const Conversion* conversion = nullptr;
@@ -41,7 +41,7 @@ struct Conversion {
   Step step = Step::structure;
   std::vector<Part> parts = {};
   decltype(MigrateHook::run) hook = nullptr;
-  WideInt scale = 1;  ///< Factor that converts a stored integer to its new unit, such as 1000 from seconds to ms.
+  Int128 scale = 1;  ///< Factor that converts a stored integer to its new unit, such as 1000 from seconds to ms.
   /// Set if an enum's values changed. Maps each old value that is still valid to its new value.
   std::optional<std::map<std::int64_t, std::int64_t>> renumbered = {};
 };

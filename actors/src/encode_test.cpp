@@ -43,6 +43,42 @@ Payload full_order(MessageBuilder& builder) {
                                        0.5, std::uint8_t{9}));
 }
 
+TEST_CASE("named fields give the same bytes as fields in order") {
+  MessageBuilder builder(max_bytes);
+  const auto named = [&]<class M>(std::type_identity<M>, const Fields<M>& fields) {
+    return Payload(detail::with_arguments<M>(fields, [&](const auto&... each) { return builder.encode<M>(each...); }));
+  };
+  const auto is_same = [](const Payload& a, std::span<const std::byte> b) { return std::ranges::equal(a.span(), b); };
+  const std::vector<Level> levels{{100, 1}, {101, 2}};
+  const Payload order =
+      named(std::type_identity<Order>(),
+            {.id = 7,
+             .amount = -5,
+             .memo = std::string("memo"),
+             .legs = std::array{table<Leg>({.account = 1, .amount = -1}), table<Leg>({.account = 2, .amount = -2})},
+             .levels = levels,
+             .numbers = std::vector<std::uint32_t>{1, 2, 3},
+             .side = Side::Sell,
+             .best = levels[0],
+             .first = table<Leg>(3U, -3),
+             .names = std::array{"first", "second"},
+             .urgent = true,
+             .ratio = 0.5,
+             .small = 9});
+  CHECK(is_same(order, full_order(builder).span()));
+  const Order& read = decode<Order>(order.bytes);
+  const Payload forwarded =
+      named(std::type_identity<Order>(), {.memo = read.memo(), .best = read.best(), .first = read.first()});
+  CHECK(is_same(forwarded, builder.encode<Order>(0U, 0, "memo", absent, absent, absent, Side::Buy, levels[0],
+                                                 read.first(), absent, false, 0.0, std::uint8_t{0})));
+  const Payload with_text = named(std::type_identity<Do>(), {.b = 2, .text = "text"});
+  CHECK(is_same(with_text, builder.encode<Do>(0U, 0U, 2U, "text")));
+  const Payload without_text = named(std::type_identity<Do>(), {.b = 2});
+  CHECK(is_same(without_text, builder.encode<Do>(0U, 0U, 2U, absent)));
+  const Payload level = named(std::type_identity<Level>(), {.size = 3});
+  CHECK(is_same(level, builder.encode<Level>(0, 3U)));
+}
+
 TEST_CASE("every field type round-trips") {
   MessageBuilder builder(max_bytes);
   const Payload payload = full_order(builder);

@@ -107,6 +107,8 @@ class SchemaLoader {
 
   bool load_enum(const reflection::Enum& from, Enum& enumeration) const {
     enumeration.bit_flags = attribute(from, "bit_flags") != nullptr;
+    for (std::uint32_t decimals = 1; decimals <= 18; ++decimals)
+      if (from.name()->string_view() == "lockstep.Decimal" + std::to_string(decimals)) enumeration.decimals = decimals;
     for (const reflection::EnumVal* value : *from.values()) {
       std::optional<Type> member = Type{};
       if (const auto* type = value->union_type(); type != nullptr && base_type_of(*type) == reflection::Obj)
@@ -154,6 +156,8 @@ class SchemaLoader {
       return Type{.kind = Kind::union_value, .enumeration = enumeration};
     if (base < reflection::UType || base > reflection::Double) return std::nullopt;
     const auto bytes = static_cast<std::uint32_t>(flatbuffers::GetTypeSize(base));
+    if (base == reflection::Long && enumeration != nullptr && enumeration->decimals != 0)
+      return Type{.kind = Kind::signed_integer, .bytes = bytes, .alignment = bytes, .decimals = enumeration->decimals};
     return Type{.kind = scalar_kind(base), .bytes = bytes, .alignment = bytes, .enumeration = enumeration};
   }
 

@@ -5,6 +5,8 @@
 
 #include "actors/src/state_converter.hpp"
 #include "actors/testing/sample_state.hpp"
+#include "lockstep/set.hpp"
+#include "lockstep/table.hpp"
 
 namespace lockstep::migrate_test {
 
@@ -54,6 +56,47 @@ std::string converted(Old value) {
   static Old stored;
   stored = value;
   return migrated<Box<Old>, Box<New>>([](Box<Old>& box) { box.value = stored; });
+}
+
+struct Seat {
+  int16_t number = 0;
+  String holder;
+  auto operator<=>(const Seat&) const = default;
+};
+struct WiderSeat {
+  String holder;
+  int64_t number = 0;
+  bool is_paid = true;
+  auto operator<=>(const WiderSeat&) const = default;
+};
+
+TEST_CASE("an upgrade rebuilds the indexes of a Table, and converts sets and the order of a map") {
+  using Seats = Box<Table<&Seat::number>>;
+  const auto fill = [](Seats& seats) {
+    seats.value.insert({1, "the holder with a long name"});
+    seats.value.insert({2, "alice"});
+    seats.value.insert({3, "alice"});
+  };
+  using Indexed = Box<Table<&WiderSeat::number, Index<"holder", &WiderSeat::holder>>>;
+  CHECK(migrated<Seats, Indexed>(fill, [](Indexed& seats) {
+          for (const WiderSeat* seat; (seat = seats.value.by<"holder">().get_if("alice")) != nullptr;)
+            seats.value.erase(seat->number);
+        }) == R"({value: {1: {holder: "the holder with a long name", number: 1, is_paid: true}}})");
+  CHECK(migrated<Seats, Box<Table<&Seat::holder>>>(fill).starts_with("failed: .value[3]: another row has the same"));
+  CHECK(migrated<Seats, Box<Map<int32_t, Seat, std::greater<>>>>(fill).starts_with("{value: {3: "));
+  CHECK(
+      compare(describe_state<Seats>(), describe_state<Box<Table<&Seat::number, Index<"a", &Seat::holder>>>>()).size() ==
+      1);
+
+  using ByNumber = Box<Map<int16_t, Seat>>;
+  CHECK(migrated<ByNumber, Indexed>([](ByNumber& seats) { seats.value[4] = {4, "bob"}; }).starts_with("{value: {4: "));
+  CHECK(migrated<ByNumber, Indexed>([](ByNumber& seats) { seats.value[4] = {5, "bob"}; }).contains("key differs"));
+
+  using Keys = Box<HashSet<Seat>>;
+  CHECK(migrated<Keys, Box<Set<WiderSeat>>>([](Keys& keys) {
+          keys.value.insert({7, "the holder with a long name"});
+        }) == R"({value: {{holder: "the holder with a long name", number: 7, is_paid: true}}})");
+  CHECK(converted<Int128>(UINT64_MAX) == "{value: 18446744073709551615}");
 }
 
 TEST_CASE("a number is converted only if its new type is wider") {

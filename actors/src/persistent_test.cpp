@@ -71,6 +71,10 @@ struct Nested {
   std::uint64_t a;
   Inner inner;
 };
+struct Flags {
+  std::uint8_t a : 1;
+  std::uint8_t b : 7;
+};
 struct Double {
   double a;
 };
@@ -157,13 +161,14 @@ TEST_SUITE("persistent") {
     CHECK(Persistent<Bytes>);
     CHECK(Persistent<Times>);
     CHECK(Persistent<Empty>);
+    CHECK(Persistent<Nested>);
+    CHECK(Persistent<UInt128>);
     CHECK(Persistent<OptedIn>);
     CHECK(lockstep::check_state<Arrays>());
   }
 
   TEST_CASE("each kind of invalid actor state is detected, including in nested types") {
-    CHECK(fault<Inner> == StateFault::padding);
-    CHECK(fault<Nested> == StateFault::padding);
+    CHECK(fault<Flags> == StateFault::bit_field);
     CHECK(fault<Double> == StateFault::floating_point);
     CHECK(fault<LongDouble> == StateFault::long_double);
     CHECK(fault<Char> == StateFault::plain_char);

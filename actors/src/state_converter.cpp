@@ -120,8 +120,8 @@ void StateConverter::convert(const Conversion& how, std::uint64_t at, std::byte*
 }
 
 void StateConverter::convert_integer(const Conversion& how, std::uint64_t at, std::byte* to) const {
-  const WideInt stored = load_integer(*how.was, bytes(at, how.was->bytes));
-  WideInt value = stored;
+  const Int128 stored = load_integer(*how.was, bytes(at, how.was->bytes));
+  Int128 value = stored;
   if (how.renumbered) {
     const auto found = how.renumbered->find(static_cast<std::int64_t>(stored));
     if (found == how.renumbered->end())
@@ -130,7 +130,7 @@ void StateConverter::convert_integer(const Conversion& how, std::uint64_t at, st
           stored));
     value = found->second;
   } else if (how.scale != 1) {
-    const WideInt end = WideInt{1} << (std::min(how.is->bytes, 8U) * 8 - (how.is->kind == "int" ? 1 : 0));
+    const Int128 end = Int128{1} << (std::min(how.is->bytes, 8U) * 8 - (how.is->kind == "int" ? 1 : 0));
     if (stored > (end - 1) / how.scale || stored < -end / how.scale)
       throw StateError(fmt::format("the stored value {} overflows when it is scaled to the new type's unit", stored));
     value *= how.scale;
@@ -166,6 +166,7 @@ void StateConverter::convert_container(const Conversion& how, std::uint64_t at, 
   if (how.step == Conversion::Step::string) return reinterpret_cast<String*>(to)->assign(old.bytes());
   if (how.step == Conversion::Step::pool) return convert_pool(how, old, to);
   if (how.step == Conversion::Step::map) return convert_map(how, old, to);
+  if (how.step == Conversion::Step::table) return convert_table(how, old, to);
   if (how.step == Conversion::Step::stream) return convert_stream(how, old, to);
   convert_sequence(how, old, to);
 }
@@ -259,20 +260,45 @@ void StateConverter::convert_stream(const Conversion& how, const StateReader& ol
         "the HeldStream's events do not fit in the new stream; raise its capacity, or release() them before upgrading");
 }
 
-void StateConverter::convert_map(const Conversion& how, const StateReader& old, std::byte* to) {
-  const Conversion& key = *how.parts[0].conversion;
-  std::vector<std::byte> buffer(key.is->bytes);
-  const auto convert_key = [&](const StateView& old_key) -> std::string_view {
-    if (key.step == Conversion::Step::string) return StateReader(old_key, walk_).bytes();
-    if (key.step == Conversion::Step::copy) return bytes(old_key.offset(), buffer.size());
-    std::ranges::fill(buffer, std::byte{0});
-    construct_value(key.is, buffer.data());
-    convert(key, old_key.offset(), buffer.data());
-    return {reinterpret_cast<const char*>(buffer.data()), buffer.size()};
-  };
+/// Converts each row outside the table, because its new primary key and index entries depend on the result.
+void StateConverter::convert_table(const Conversion& how, const StateReader& old, std::byte* to) {
+  const Conversion& row = *how.parts[0].conversion;
+  std::vector<std::byte> buffer(row.is->bytes), key;
   old.for_each([&](const StateEntry& entry) {
     try {
-      std::byte* const value = how.is.code().insert(to, convert_key(*entry.key));
+      std::ranges::fill(buffer, std::byte{0});
+      construct_value(row.is, buffer.data());
+      convert(row, entry.value.offset(), buffer.data());
+      if (how.parts.size() == 2 &&
+          !how.is.code().has_key(buffer.data(), convert_key(*how.parts[1].conversion, *entry.key, key)))
+        throw StateError(
+            "the map's key differs from the row's primary key; list the field in Retires and fill the Table in "
+            "migrate()");
+      if (!how.is.code().insert_row(to, buffer.data()))
+        throw StateError("another row has the same primary key, or the same fields in a UniqueIndex");
+    } catch (...) {
+      rethrow_within(entry.path());
+    }
+    return true;
+  });
+}
+
+/// Returns the bytes of a converted key, which may be in `buffer`.
+std::string_view StateConverter::convert_key(const Conversion& key, const StateView& old,
+                                             std::vector<std::byte>& buffer) {
+  if (key.step == Conversion::Step::string) return StateReader(old, walk_).bytes();
+  if (key.step == Conversion::Step::copy) return bytes(old.offset(), key.is->bytes);
+  buffer.assign(key.is->bytes, std::byte{0});
+  construct_value(key.is, buffer.data());
+  convert(key, old.offset(), buffer.data());
+  return {reinterpret_cast<const char*>(buffer.data()), buffer.size()};
+}
+
+void StateConverter::convert_map(const Conversion& how, const StateReader& old, std::byte* to) {
+  std::vector<std::byte> buffer;
+  old.for_each([&](const StateEntry& entry) {
+    try {
+      std::byte* const value = how.is.code().insert(to, convert_key(*how.parts[0].conversion, *entry.key, buffer));
       if (value == nullptr) throw StateError("the converted key equals another key; merge the entries in migrate()");
       convert(*how.parts[1].conversion, entry.value.offset(), value);
     } catch (...) {

@@ -41,7 +41,10 @@ class StateConverter {
   void convert_optional(const Conversion& how, std::uint64_t at, std::byte* to);
   void convert_sequence(const Conversion& how, const StateReader& old, std::byte* to);
   void convert_pool(const Conversion& how, const StateReader& old, std::byte* to);
+  [[nodiscard]] std::string_view convert_key(const Conversion& key, const StateView& old,
+                                             std::vector<std::byte>& buffer);
   void convert_map(const Conversion& how, const StateReader& old, std::byte* to);
+  void convert_table(const Conversion& how, const StateReader& old, std::byte* to);
   void convert_stream(const Conversion& how, const StateReader& old, std::byte* to);
   void convert_element(const Conversion& how, std::uint64_t at, std::byte* to, std::uint64_t index);
 

@@ -65,11 +65,11 @@ bool is_identifier(std::string_view name) {
 bool has_valid_fields(const StateType& type, const std::vector<StateType>& types) {
   std::uint64_t offset = 0;
   for (const StatePart& field : type.parts) {
-    if (field.offset != offset || !is_identifier(field.name)) return false;
+    if (field.offset < offset || !is_identifier(field.name)) return false;
     if (std::ranges::count(type.parts, field.name, &StatePart::name) != 1) return false;
-    offset += types[field.type].bytes;
+    offset = std::uint64_t{field.offset} + types[field.type].bytes;
   }
-  return type.parts.empty() || offset == type.bytes;
+  return offset <= type.bytes;
 }
 
 bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
@@ -87,7 +87,7 @@ bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
   if (kind == "int" || kind == "uint" || kind == "float")
     return parts == 0 && std::has_single_bit(type.bytes) && type.bytes <= 16;
   if (family == "string" || family == "event") return parts == 0;
-  if (family == "map" || family == "hash_map") return parts == 2;
+  if (family == "map" || family == "hash_map" || family == "table") return parts == 2;
   if (parts != 1) return false;
   const StateType& element = types[type.parts[0].type];
   if (kind == "array") return type.parameter == 0 || type.parameter == type.bytes / element.bytes;
@@ -120,6 +120,7 @@ std::string type_name(const std::vector<StateType>& types, const StateType& type
     name += (&part == type.parts.data() ? "<" : ", ") + type_name(types, types[part.type], levels - 1);
   if (type.kind == "array") name += fmt::format(", {}", type.parameter);
   if (type.kind == "duration") name += fmt::format(", {}/{} s", type.parameter >> 32, type.parameter & UINT32_MAX);
+  if (family_of(type) == "map" && type.parameter != 0) name += ", descending";
   return name + ">";
 }
 
@@ -144,7 +145,9 @@ class LayoutComparison {
   void compare_types(const Pair& pair) {
     const auto& [path, was, is] = pair;
     const bool resized = was.parts.empty() && is.parts.empty() && was.bytes != is.bytes;
-    if (family_of(was) != family_of(is) || was.parameter != is.parameter || resized) {
+    if (was.kind == is.kind && family_of(was) == "table" && was.parameter != is.parameter) {
+      changes_.push_back({path, "changed its primary key or indexes"});
+    } else if (family_of(was) != family_of(is) || was.parameter != is.parameter || resized) {
       changes_.push_back({path, fmt::format("changed type from {} to {}", before_.name_of(was), after_.name_of(is))});
     } else if (was.kind != is.kind) {
       changes_.push_back({path, fmt::format("changed container format from {} to {}", was.kind, is.kind)});
@@ -153,6 +156,9 @@ class LayoutComparison {
     } else if (seen_.emplace(&was, &is).second) {
       if (was.alignment != is.alignment)
         alignments_.push_back({path, fmt::format("changed alignment from {} to {}", was.alignment, is.alignment)});
+      else if (was.bytes != is.bytes ||
+               !std::ranges::equal(was.parts, is.parts, {}, &StatePart::offset, &StatePart::offset))
+        alignments_.push_back({path, "changed the alignment of a field"});
       was.kind == "struct" ? compare_fields(pair) : compare_elements(pair);
     }
   }
@@ -299,12 +305,8 @@ std::pair<std::uint32_t, bool> detail::StateTable::find_or_add(const char* ident
   return {index, true};
 }
 
-void detail::StateTable::add_part(std::uint32_t owner, std::string_view name, std::uint32_t type) {
-  std::vector<StatePart>& parts = types_[owner].parts;
-  // State has no padding, so each field starts where the previous one ends.
-  const std::uint32_t offset =
-      name.empty() || parts.empty() ? 0 : parts.back().offset + types_[parts.back().type].bytes;
-  parts.push_back({std::string(name), offset, type});
+void detail::StateTable::add_part(std::uint32_t owner, std::string_view name, std::size_t offset, std::uint32_t type) {
+  types_[owner].parts.push_back({std::string(name), static_cast<std::uint32_t>(offset), type});
 }
 
 }  // namespace lockstep

@@ -28,9 +28,19 @@ std::uint64_t pool_slot_bytes(const StateType& object) {
   return align_up(align_up(slot_prefix_bytes, object.alignment) + object.bytes, alignof(std::uint32_t));
 }
 
-std::string_view key_bytes(const StateView& key) {
+void append_key(const StateView& key, bool is_nested, std::string& bytes) {
   StateWalk walk;
-  return StateReader(key, walk).bytes();
+  const StateReader reader(key, walk);
+  if (!reader.is_scalar() && reader.size() != 0)
+    return reader.for_each([&](const StateEntry& part) { return append_key(part.value, true, bytes), true; });
+  if (is_nested && reader.kind() == StateReader::Kind::string) return append_nested_string(reader.bytes(), bytes);
+  bytes += reader.bytes();
+}
+
+std::string key_bytes(const StateView& key) {
+  std::string bytes;
+  append_key(key, false, bytes);
+  return bytes;
 }
 
 }  // namespace
@@ -45,7 +55,7 @@ StateReader::Kind StateReader::kind_of(const StateType& type) {
       {"ring/2", Kind::ring},         {"pool/1", Kind::pool},
       {"map/3", Kind::map},           {"hash_map/3", Kind::hash_map},
       {"stream/1", Kind::stream},     {"held_stream/1", Kind::stream},
-      {"event/1", Kind::event}};
+      {"event/1", Kind::event},       {"table/1", Kind::map}};
   for (const auto& [name, kind] : kinds) {
     if (name == type.kind) return kind;
   }
@@ -79,7 +89,9 @@ T StateReader::load(std::uint64_t offset) const {
 
 template <class Header>
 Header StateReader::header() const {
-  require(type_.bytes == sizeof(Header), "the state descriptor gives the wrong size for this type");
+  // The indexes of a Table follow its map.
+  const bool fits = type_.bytes == sizeof(Header) || (kind_ == Kind::map && type_.bytes > sizeof(Header));
+  require(fits, "the state descriptor gives the wrong size for this type");
   return load<Header>(view_.offset_);
 }
 
@@ -302,7 +314,8 @@ bool StateReader::visit_tree(std::uint64_t link_at, std::uint32_t parent_level, 
   for (std::uint64_t i = 0; i < node.count; ++i) {
     if (key != nullptr && i + 1 < node.count) {
       const StateView next_label = child(0, block + labels_at + (i + 1) * part(0).bytes);
-      if (compare_keys(view_.descriptor(), part(0), *key, key_bytes(next_label)) >= 0) continue;
+      const auto order = compare_keys(view_.descriptor(), part(0), *key, key_bytes(next_label));
+      if (type_.kind == "map/3" && type_.parameter != 0 ? order <= 0 : order >= 0) continue;
     }
     const std::uint64_t subtree = block + links_at + i * sizeof(Link);
     if (skips(subtree)) continue;
@@ -395,6 +408,10 @@ std::optional<StateEntry> StateReader::find(std::string_view key) const {
     if (key_bytes(*entry.key) == key) found = entry;
     return !found;
   };
+  if (kind_ == Kind::hash_map && !part(0).kind.starts_with("string") && !is_packed(view_.descriptor(), part(0))) {
+    for_each(match);
+    return found;
+  }
   if (kind_ == Kind::hash_map) {
     const std::uint32_t buckets = header<StoredHashMap>().buckets;
     require(buckets != 0, "the hash table has no buckets");

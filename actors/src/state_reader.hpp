@@ -84,6 +84,10 @@ class StateReader {
     return kind_ == Kind::number || kind_ == Kind::string || kind_ == Kind::event;
   }
   [[nodiscard]] bool is_map() const { return kind_ == Kind::map || kind_ == Kind::hash_map; }
+  /// A set is a map whose values are empty structs. A Table has Kind::map.
+  [[nodiscard]] bool is_set() const {
+    return is_map() && part(1).kind == "struct" && part(1).parts.empty() && part(1).bytes == 1;
+  }
   /// Returns the value's bytes. For a String, these are its characters. For a stream event, they include its message.
   /// For other types, they exclude the blocks that the value points to.
   [[nodiscard]] std::string_view bytes() const;
@@ -95,7 +99,7 @@ class StateReader {
   [[nodiscard]] std::vector<StateEntry> entries(std::uint64_t first, std::uint64_t limit) const;
   /// Returns a field, an element or a Pool slot by position, or an event by number. The value must not be a map.
   [[nodiscard]] std::optional<StateEntry> at(std::uint64_t index) const;
-  /// Returns the map entry whose key has the stored bytes `key`.
+  /// Returns the map entry whose key has the stored bytes `key` (see state_text.hpp).
   [[nodiscard]] std::optional<StateEntry> find(std::string_view key) const;
 
   /// Returns the offset of a container's top-level storage, such as its element array or root node, or 0 if none.

@@ -12,8 +12,6 @@
 namespace lockstep::detail {
 namespace {
 
-__extension__ using WideBits = unsigned __int128;
-
 /// Returns nullopt if `bytes` is not UTF-8.
 std::optional<std::string> json_string(std::string_view bytes) {
   // Make a NUL-terminated copy, because EscapeString() reads past the end if the last UTF-8 character is incomplete.
@@ -48,8 +46,8 @@ void skip_spaces(std::string_view& text) {
   while (text.starts_with(' ')) text.remove_prefix(1);
 }
 
-std::string take_string(std::string_view& text) {
-  if (!text.starts_with('"')) return std::string(take_before(text, "]"));
+std::string take_string(std::string_view& text, const char* delimiters) {
+  if (!text.starts_with('"')) return std::string(take_before(text, delimiters));
   text.remove_prefix(1);
   std::string bytes(take_before(text, "\"\\"));
   while (text.starts_with('\\')) {
@@ -69,10 +67,10 @@ std::string take_string(std::string_view& text) {
   return bytes;
 }
 
-std::string integer_text(const StateType& type, WideInt value) {
+std::string integer_text(const StateType& type, Int128 value) {
   if (type.kind == "bool" && value <= 1) return value == 1 ? "true" : "false";
   const bool negative = value < 0 && type.kind != "uint";
-  const auto bits = static_cast<WideBits>(value);
+  const auto bits = static_cast<UInt128>(value);
   const std::size_t decimals = type.kind == "fixed" ? type.parameter : 0;
   std::string digits = fmt::format("{:0{}}", negative ? -bits : bits, decimals + 1);
   if (decimals != 0) digits.insert(digits.size() - decimals, 1, '.');
@@ -82,7 +80,7 @@ std::string integer_text(const StateType& type, WideInt value) {
 std::string take_integer(const StateDescriptor& descriptor, const StateType& type, std::string_view& text) {
   const std::string_view word = take_before(text, " ,}]");
   if (const auto named = type.enumerators.find(word); named != type.enumerators.end()) {
-    const WideInt value = named->second;
+    const Int128 value = named->second;
     return std::string(reinterpret_cast<const char*>(&value), type.bytes);
   }
   std::string padded(word);
@@ -90,7 +88,7 @@ std::string take_integer(const StateDescriptor& descriptor, const StateType& typ
     if (!word.contains('.')) padded += '.';
     padded.resize(std::max(padded.size(), padded.find('.') + 1 + type.parameter), '0');
   }
-  WideBits bits = word == "true" ? 1 : 0;
+  UInt128 bits = word == "true" ? 1 : 0;
   for (const char c : padded) {
     if (c >= '0' && c <= '9') bits = bits * 10 + static_cast<unsigned>(c - '0');
   }
@@ -106,6 +104,34 @@ std::uint64_t part_count(const StateType& type) {
   return type.kind == "array" ? type.parameter : type.parts.size();
 }
 
+/// Removes a number or a String from the start of a key's stored bytes, and returns it.
+std::string_view take_scalar(const StateType& type, std::string_view& bytes) {
+  const auto take = [&bytes](std::size_t count) {
+    if (count > bytes.size()) throw StateError("a key must consist of numbers and strings");
+    return std::exchange(bytes, bytes.substr(count)).substr(0, count);
+  };
+  std::uint32_t length = type.bytes;
+  if (type.kind.starts_with("string")) std::memcpy(&length, take(sizeof length).data(), sizeof length);
+  return take(length);
+}
+
+/// Compares the parts at the start of two keys, and removes them if they are equal.
+std::strong_ordering compare_next_parts(const StateDescriptor& descriptor, const StateType& type, std::string_view& a,
+                                        std::string_view& b) {
+  const StateType& stored = stored_type(descriptor, type);
+  if ((stored.kind != "struct" && stored.kind != "array") || stored.parts.empty()) {
+    const std::string_view left = take_scalar(stored, a), right = take_scalar(stored, b);
+    if (!is_integer(stored)) return left <=> right;
+    const Int128 x = load_integer(stored, left), y = load_integer(stored, right);
+    return stored.kind == "uint" ? static_cast<UInt128>(x) <=> static_cast<UInt128>(y) : x <=> y;
+  }
+  for (std::uint64_t i = 0; i < part_count(stored); ++i) {
+    const StateType& part = descriptor.type(stored.parts[stored.kind == "struct" ? i : 0]);
+    if (const auto order = compare_next_parts(descriptor, part, a, b); order != 0) return order;
+  }
+  return std::strong_ordering::equal;
+}
+
 }  // namespace
 
 const StateType& stored_type(const StateDescriptor& descriptor, const StateType& type) {
@@ -118,9 +144,9 @@ bool is_integer(const StateType& type) {
   return type.kind == "int" || type.kind == "uint" || type.kind == "bool" || type.kind == "fixed";
 }
 
-WideInt load_integer(const StateType& type, std::string_view bytes) {
+Int128 load_integer(const StateType& type, std::string_view bytes) {
   const bool negative = (bytes.back() & 0x80) != 0 && (type.kind == "int" || type.kind == "fixed");
-  WideInt value = negative ? -1 : 0;
+  Int128 value = negative ? -1 : 0;
   std::memcpy(&value, bytes.data(), bytes.size());
   return value;
 }
@@ -137,7 +163,7 @@ double load_real(std::string_view bytes) {
 std::string scalar_text(const StateType& type, std::string_view bytes) {
   if (type.kind == "float") return fmt::format("{}", load_real(bytes));
   if (!is_integer(type)) return quoted_text(bytes);
-  const WideInt value = load_integer(type, bytes);
+  const Int128 value = load_integer(type, bytes);
   for (const auto& [name, number] : type.enumerators) {
     if (number == static_cast<std::int64_t>(value)) return name;
   }
@@ -161,11 +187,26 @@ void take_token(std::string_view& text, std::string_view token) {
   text.remove_prefix(token.size());
 }
 
+bool is_packed(const StateDescriptor& descriptor, const StateType& key) {
+  if (key.kind != "struct" && key.kind != "array") return !key.kind.contains('/');
+  std::uint64_t bytes = 0;
+  for (const StatePart& part : key.parts) {
+    if (!is_packed(descriptor, descriptor.type(part))) return false;
+    bytes += descriptor.type(part).bytes;
+  }
+  return key.kind == "array" || bytes == key.bytes;
+}
+
+void append_nested_string(std::string_view text, std::string& bytes) {
+  const auto length = static_cast<std::uint32_t>(text.size());
+  bytes.append(reinterpret_cast<const char*>(&length), sizeof length).append(text);
+}
+
 std::string take_key(const StateDescriptor& descriptor, const StateType& type, std::string_view& text) {
   const StateType& stored = stored_type(descriptor, type);
   skip_spaces(text);
   if (is_integer(stored)) return take_integer(descriptor, stored, text);
-  if (stored.kind.starts_with("string")) return take_string(text);
+  if (stored.kind.starts_with("string")) return take_string(text, "]");
   const bool is_struct = stored.kind == "struct";
   if (!is_struct && stored.kind != "array")
     throw StateError(fmt::format("a key of type {} cannot be looked up", descriptor.name_of(type)));
@@ -174,28 +215,21 @@ std::string take_key(const StateDescriptor& descriptor, const StateType& type, s
   for (std::uint64_t i = 0; i < part_count(stored); ++i) {
     if (i != 0) take_token(text, ",");
     if (is_struct) take_token(text, stored.parts[i].name + ":");
-    bytes += take_key(descriptor, descriptor.type(stored.parts[is_struct ? i : 0]), text);
+    const StateType& part = descriptor.type(stored.parts[is_struct ? i : 0]);
+    skip_spaces(text);
+    if (part.kind.starts_with("string"))
+      append_nested_string(take_string(text, ",}]"), bytes);
+    else
+      bytes += take_key(descriptor, part, text);
   }
   take_token(text, is_struct ? "}" : "]");
   if (bytes.empty()) bytes += '\0';  // An empty struct occupies one byte.
-  if (bytes.size() != type.bytes) throw StateError("a key must consist of integers");
   return bytes;
 }
 
 std::strong_ordering compare_keys(const StateDescriptor& descriptor, const StateType& type, std::string_view a,
                                   std::string_view b) {
-  const StateType& stored = stored_type(descriptor, type);
-  if (stored.kind == "uint")
-    return static_cast<WideBits>(load_integer(stored, a)) <=> static_cast<WideBits>(load_integer(stored, b));
-  if (is_integer(stored)) return load_integer(stored, a) <=> load_integer(stored, b);
-  if (stored.kind != "struct" && stored.kind != "array") return a <=> b;
-  for (std::uint64_t i = 0, at = 0; i < part_count(stored); ++i) {
-    const StateType& part = descriptor.type(stored.parts[stored.kind == "struct" ? i : 0]);
-    const auto order = compare_keys(descriptor, part, a.substr(at, part.bytes), b.substr(at, part.bytes));
-    if (order != 0) return order;
-    at += part.bytes;
-  }
-  return std::strong_ordering::equal;
+  return type.kind.starts_with("string") ? a <=> b : compare_next_parts(descriptor, type, a, b);
 }
 
 }  // namespace lockstep::detail

@@ -2,7 +2,8 @@
 #pragma once
 
 /// Converts numbers, strings and map keys between their stored bytes and text, for StateView. The stored bytes of a
-/// String are its characters.
+/// String are its characters. Those of a struct or array are the stored bytes of its parts, without padding, and with a
+/// 32-bit length before each String.
 
 #include <compare>
 #include <string>
@@ -16,12 +17,17 @@ namespace lockstep::detail {
 [[nodiscard]] const StateType& stored_type(const StateDescriptor& descriptor, const StateType& type);
 /// Returns true for an integer, a bool or a Fixed.
 [[nodiscard]] bool is_integer(const StateType& type);
-[[nodiscard]] WideInt load_integer(const StateType& type, std::string_view bytes);
+[[nodiscard]] Int128 load_integer(const StateType& type, std::string_view bytes);
 [[nodiscard]] double load_real(std::string_view bytes);
 
 /// These functions format a number or a String as plain text or as JSON.
 [[nodiscard]] std::string scalar_text(const StateType& type, std::string_view bytes);
 [[nodiscard]] std::string scalar_json(const StateType& type, std::string_view bytes);
+
+/// Returns true if the stored bytes of a key are the same as its bytes in memory.
+[[nodiscard]] bool is_packed(const StateDescriptor& descriptor, const StateType& key);
+/// Appends a String that is a part of a key to the key's stored bytes.
+void append_nested_string(std::string_view text, std::string& bytes);
 
 /// Removes a key from the start of `text` and returns its stored bytes. Throws StateError if the key is invalid.
 [[nodiscard]] std::string take_key(const StateDescriptor& descriptor, const StateType& type, std::string_view& text);

@@ -70,8 +70,8 @@ std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk)
     if (!text.empty()) text += ", ";
     if (is_struct) text += fmt::format("{}: ", entry.name);
     if (is_numbered) text += fmt::format("{}: ", *entry.index);
-    if (entry.key) text += text_of(*entry.key, StateView::all, walk) + ": ";
-    text += text_of(entry.value, limit, walk);
+    if (entry.key) text += text_of(*entry.key, StateView::all, walk) + (reader.is_set() ? "" : ": ");
+    if (!reader.is_set()) text += text_of(entry.value, limit, walk);
   }
   if (!is_struct && reader.size() > limit)
     text += fmt::format("{}{} more", limit == 0 ? "" : ", ", reader.size() - limit);
@@ -89,8 +89,8 @@ std::string json_of(const StateView& view, StateWalk& walk) {
   std::string text;
   for (const StateEntry& entry : reader.entries(0, StateView::all)) {
     if (!text.empty()) text += ", ";
-    const std::string value = json_of(entry.value, walk);
-    if (entry.key) {
+    const std::string value = json_of(reader.is_set() ? *entry.key : entry.value, walk);
+    if (entry.key && !reader.is_set()) {
       text += fmt::format(R"({{"key": {}, "value": {}}})", json_of(*entry.key, walk), value);
     } else if (reader.kind() == StateKind::pool) {
       text += fmt::format(R"({{"index": {}, "generation": {}, "value": {}}})", *entry.index, entry.generation, value);
@@ -276,7 +276,17 @@ double StateView::real() const {
   return detail::load_real(reader.bytes());
 }
 
-detail::WideInt StateView::integer(detail::WideInt min, detail::WideInt max) const {
+Int128 StateView::wide_integer(bool is_signed) const {
+  StateWalk walk;
+  const StateReader reader(*this, walk);
+  if (!detail::is_integer(reader.type())) throw_wrong_type(*this, "an integer");
+  const Int128 bits = detail::load_integer(reader.type(), reader.bytes());
+  if (bits < 0 && is_signed == (reader.type().kind == "uint"))
+    throw StateError(fmt::format("{} is outside the range of the requested type", text()));
+  return bits;
+}
+
+Int128 StateView::integer(Int128 min, Int128 max) const {
   // Fast path for a plain integer, which avoids creating a StateReader. A migrate() hook may read millions of them.
   using namespace std::string_view_literals;
   if ((type_->kind == "int"sv || type_->kind == "uint"sv) && type_->bytes <= 8 &&
@@ -287,7 +297,7 @@ detail::WideInt StateView::integer(detail::WideInt min, detail::WideInt max) con
   StateWalk walk;
   const StateReader reader(*this, walk);
   if (!detail::is_integer(reader.type())) throw_wrong_type(*this, "an integer");
-  const detail::WideInt value = detail::load_integer(reader.type(), reader.bytes());
+  const Int128 value = detail::load_integer(reader.type(), reader.bytes());
   if (value < min || value > max || (value < 0 && reader.type().kind == "uint"))
     throw StateError(fmt::format("{} is outside the requested range of {} to {}", text(), min, max));
   return value;

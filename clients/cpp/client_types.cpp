@@ -5,9 +5,10 @@
 
 namespace lockstep {
 
-Reply::Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload)
+Reply::Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload, bool is_refusal)
     : request_(request),
       message_type_(message_type),
+      is_refusal_(is_refusal),
       bytes_(payload.size()),
       units_(std::make_unique_for_overwrite<Unit[]>((payload.size() + sizeof(Unit) - 1) / sizeof(Unit) + 1)) {
   if (!payload.empty()) std::memcpy(units_.get(), payload.data(), payload.size());

@@ -56,7 +56,8 @@ void Requester::on_response(const Response& response) {
   silent_failovers_ = 0;
   if (!response.was_pending) return;
   if (response.kind == Response::Kind::reply)
-    completions_.push_back({response.request, Reply(response.request, response.message_type, response.payload)});
+    completions_.push_back(
+        {response.request, Reply(response.request, response.message_type, response.payload, response.is_refusal)});
   else
     completions_.push_back({response.request, std::unexpected(response.to_error())});
 }

@@ -14,8 +14,10 @@ using wire::WireError;
 
 /// Decodes a reply, stream_item or error frame.
 Response decode_response(const Frame& frame) {
-  Response response{
-      .request = frame.header.request, .message_type = frame.header.message_type, .payload = frame.payload};
+  Response response{.is_refusal = (frame.header.flags & wire::flag_refused) != 0,
+                    .request = frame.header.request,
+                    .message_type = frame.header.message_type,
+                    .payload = frame.payload};
   if (frame.header.kind == FrameKind::stream_item) response.kind = Response::Kind::stream_item;
   if (frame.header.kind != FrameKind::error) return response;
   response.kind = Response::Kind::error;

@@ -288,6 +288,7 @@ struct Response {
     stream_item,  ///< `request` is the id of the subscription.
   };
   Kind kind = Kind::reply;
+  bool is_refusal = false;
   bool was_pending = true;  ///< False if the request had already completed or was abandoned.
   std::uint64_t request = 0;
   std::uint32_t message_type = 0;

@@ -460,6 +460,13 @@ Codec::Answered HttpCodec::send_reply(Connection& connection, const ReplyFrame& 
         std::unexpected(lookup != nullptr ? lookup->problem : waited_too_long());  // The sequencer may make a lookup.
   else if (reply.outcome != Outcome::no_reply)
     json = std::unexpected(problem_of(error_of(reply)));
+  if (reply.is_refusal()) [[unlikely]] {
+    const Problem refused{.kind = problems::refused,
+                          .message = json ? "the actor refused the request" : json.error().message,
+                          .refusal = std::string(json.value_or(""))};
+    exchange_of(connection).respond(outbox_.open(connection), refused);
+    return {1};
+  }
   json ? exchange_of(connection).respond(outbox_.open(connection), "200 OK", *json) : report(connection, json.error());
   return {1};
 }

@@ -37,6 +37,10 @@ Json enum_schema(const Enum& enumeration) {
 }
 
 Json integer_schema(const Type& type) {
+  if (type.decimals != 0)
+    return {{"type", "string"},
+            {"format", "decimal"},
+            {"pattern", fmt::format(R"(^[-+]?[0-9]+(\.[0-9]{{1,{}}})?$)", type.decimals)}};
   const IntegerRange range = range_of(type);
   if (type.bytes < 8)
     return {{"type", "integer"},
@@ -150,6 +154,7 @@ constexpr std::string_view common_parts = R"json({
           "description": "Whether this attempt took effect."},
         "field": {"type": "string", "description": "The invalid field or header."},
         "trap": {"type": "string", "description": "Why the handler failed."},
+        "refusal": {"type": "object", "description": "The type and body of the actor's error."},
         "leader": {"type": "string", "description": "The URL of the leader."}}}}}}}
 })json";
 
@@ -180,14 +185,43 @@ Json operation(const ActorType& actor, std::string_view verb, std::string_view n
   return made;
 }
 
-Json message_path(const ActorType& actor, const fbs::Object& type, bool is_query) {
+/// Replaces the responses of an operation by those that the actor has declared, if any.
+void declare_replies(Json& operation, const Handler& handler, const fbs::MessageTypes& types) {
+  const auto response = [](const char* description, const Json& schema) {
+    return Json{{"description", description}, {"content", {{"application/json", {{"schema", schema}}}}}};
+  };
+  const auto object = [](const Json& properties) {
+    Json schema{{"type", "object"}, {"properties", properties}};
+    for (const auto& each : properties.items()) schema["required"].push_back(each.key());
+    return schema;
+  };
+  Json replies, refusals;
+  for (const DeclaredReply& each : handler.replies) {
+    if (each.message_type == 0)
+      replies["oneOf"].push_back(object({{"type", {{"type", "null"}}}, {"body", {{"type", "null"}}}}));
+    else if (types.find(each.message_type) != nullptr)
+      (each.is_refusal ? refusals : replies)["oneOf"].push_back(tagged_schema(each.message_name));
+  }
+  if (!replies.is_null()) operation["responses"]["200"] = response("The actor's reply.", replies);
+  if (refusals.is_null()) return;
+  const Json text{{"type", "string"}};
+  const Json error = object({{"code", text}, {"message", text}, {"executed", text}, {"refusal", refusals}});
+  operation["responses"]["409"] =
+      response("The actor refused the request, and nothing changed.", object({{"error", error}}));
+}
+
+Json message_path(const ActorType& actor, const Handler& handler, const fbs::MessageTypes& types) {
+  const fbs::Object& type = *types.find(handler.message_type);
+  const bool is_query = handler.is_query();
   Json path;
   path["post"] =
       operation(actor, is_query ? "query" : "send", type.name, {is_query ? "read" : "idempotency", "redirect"});
   path["post"]["requestBody"]["required"] = !type.fields.empty();
   path["post"]["requestBody"]["content"]["application/json"]["schema"] = fbs::schema_reference(type.name);
+  declare_replies(path["post"], handler, types);
   if (!is_query) return path;
   path["get"] = operation(actor, "get", type.name, {"read", "redirect"});
+  declare_replies(path["get"], handler, types);
   for (const fbs::Field& field : type.fields) {
     if (field.deprecated) continue;
     Json parameter{{"name", field.name}, {"in", "query"}, {"required", field.required || type.type.is_inline()}};
@@ -228,7 +262,7 @@ std::string openapi_document(const Application& application) {
   document["info"] = {{"title", join(application.actors(), ", ", &ActorType::name)},
                       {"version", std::to_string(application.release())}};
   Json& schemas = document["components"]["schemas"];
-  // Handlers do not declare their replies, so a reply can have any type.
+  // A request that has no ReplyTo can get a reply of any type.
   for (const std::string& name : types.names()) {
     schemas[name] = fbs::json_schema(*types.find(name_id(name)));
     schemas["lockstep-Reply"]["oneOf"].push_back(tagged_schema(name));
@@ -237,7 +271,7 @@ std::string openapi_document(const Application& application) {
     const std::string prefix = fmt::format("/v1/{}/{{key}}/", escape_segment(actor.name));
     for (const Handler& handler : actor.handlers)
       if (const fbs::Object* const type = types.find(handler.message_type); type != nullptr && handler.from_clients)
-        document["paths"][prefix + type->name] = message_path(actor, *type, handler.is_query());
+        document["paths"][prefix + type->name] = message_path(actor, handler, types);
     for (const StreamType& stream : actor.streams)
       if (stream.is_public)
         document["paths"][prefix + "streams/" + escape_segment(stream.name)] = stream_path(actor, stream, types);

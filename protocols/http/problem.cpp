@@ -14,7 +14,7 @@ std::string Problem::json() const {
   std::string text = fmt::format(R"({{"error":{{"code":"{}")", kind.code);
   for (const auto& [name, value] : members)
     if (!value.empty()) text += fmt::format(R"(,"{}":{})", name, json_text(std::string(value)));
-  return text + "}}";
+  return text + (refusal.empty() ? "" : R"(,"refusal":)" + refusal) + "}}";
 }
 
 Problem problem_of(const wire::ErrorBody& error) {

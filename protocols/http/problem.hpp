@@ -32,6 +32,7 @@ inline constexpr ProblemKind forbidden{"403 Forbidden", "forbidden", WireError::
 inline constexpr ProblemKind not_found{"404 Not Found", "not_found", WireError::unknown_type};
 inline constexpr ProblemKind no_actor{"404 Not Found", "no_actor", WireError::trapped};
 inline constexpr ProblemKind wrong_method{"405 Method Not Allowed", "method_not_allowed", WireError::unsupported};
+inline constexpr ProblemKind refused{"409 Conflict", "refused", WireError::trapped};
 inline constexpr ProblemKind reply_lost{"410 Gone", "reply_lost", WireError::reply_lost, "yes"};
 inline constexpr ProblemKind too_large{"413 Content Too Large", "too_large", WireError::too_large};
 inline constexpr ProblemKind key_mismatch{"422 Unprocessable Content", "idempotency_mismatch", WireError::stale};
@@ -54,6 +55,7 @@ struct Problem {
   std::string_view trap = {};
   std::string leader = {};
   std::string headers = {};  ///< Additional header lines, each ending in CRLF.
+  std::string refusal = {};  ///< The actor's error, as JSON with "type" and "body".
 
   /// Returns the response body, on one line.
   [[nodiscard]] std::string json() const;

@@ -15,6 +15,7 @@
 #include "base/text.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/message_types.hpp"
+#include "lockstep/fixed.hpp"
 
 namespace lockstep::fbs {
 namespace {
@@ -329,6 +330,19 @@ bool declares(const Enum& enumeration, std::uint64_t bits) {
   return bits == 0;
 }
 
+/// Rejects a JSON number with a fraction, because the sender or the parser may have rounded it.
+JsonResult<std::uint64_t> parse_decimal_field(std::uint32_t decimals, const JsonValue& in) {
+  const std::string whole = in.kind == JsonKind::natural    ? std::to_string(in.bits)
+                            : in.kind == JsonKind::negative ? std::to_string(static_cast<std::int64_t>(in.bits))
+                                                            : "";
+  if (const auto units = detail::parse_fixed(whole.empty() ? in.text : whole, decimals))
+    return static_cast<std::uint64_t>(*units);
+  char min[detail::fixed_text_bytes], max[detail::fixed_text_bytes];
+  return in.error(fmt::format(R"(must be a string with at most {}, from "{}" to "{}")",
+                              pluralize(decimals, "decimal place"), detail::format_fixed(INT64_MIN, decimals, min),
+                              detail::format_fixed(INT64_MAX, decimals, max)));
+}
+
 /// Converts a JSON number or decimal string to an integer. Returns nullopt if it is invalid or outside `range`.
 std::optional<std::uint64_t> integer_within(const IntegerRange& range, const JsonValue& in) {
   if (in.kind == JsonValue::Kind::negative || in.text.starts_with('-')) {
@@ -348,6 +362,7 @@ IntegerRange range_of(const Type& integer) {
 }
 
 JsonResult<std::uint64_t> parse_integer(const Type& type, const JsonValue& in, JsonStyle style) {
+  if (type.decimals != 0) return parse_decimal_field(type.decimals, in);
   const IntegerRange range = range_of(type);
   const std::optional<std::uint64_t> number = integer_within(range, in);
   if (number && style == JsonStyle::exact) return *number;

@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "lockstep/detail/flat_view.hpp"
+#include "lockstep/fixed.hpp"
 #include "protocols/json/message_json.hpp"
 
 namespace lockstep::fbs {
@@ -135,7 +136,10 @@ class JsonPrinter {
     const std::uint64_t sign = is_signed ? std::uint64_t{1} << (8 * type.bytes - 1) : 0;
     const std::uint64_t bits = (load_bits(at, type.bytes) ^ sign) - sign;
     const std::string names = type.enumeration == nullptr ? "" : enum_names(*type.enumeration, bits);
-    if (!names.empty() || (is_web_ && bits == 0 && type.enumeration != nullptr && type.enumeration->bit_flags)) {
+    if (type.decimals != 0) {
+      char text[detail::fixed_text_bytes];
+      out_.append("\"").append(detail::format_fixed(static_cast<std::int64_t>(bits), type.decimals, text)).append("\"");
+    } else if (!names.empty() || (is_web_ && bits == 0 && type.enumeration != nullptr && type.enumeration->bit_flags)) {
       string(names);
     } else if (type.kind == Kind::boolean && (bits <= 1 || is_web_)) {
       out_ += bits != 0 ? "true" : "false";

@@ -91,16 +91,18 @@ TEST_CASE("a nested buffer shares no vtable with its enclosing message") {
 
 TEST_CASE("vectors with a key are sorted") {
   const auto* sorted = R"({"entries": [{"name": "a"},{"name": "b"}],"ranks": [{"score": -1},{"score": 2}]})";
-  CHECK(built<Index>(std::tuple(table<Entry>("b"), table<Entry>("a")), std::array{Rank(2), Rank(-1)}) == sorted);
-  CHECK(printed<Index>(must(parsed<Index>(
+  CHECK(built<drawing::Index>(std::tuple(table<Entry>("b"), table<Entry>("a")), std::array{Rank(2), Rank(-1)}) ==
+        sorted);
+  CHECK(printed<drawing::Index>(must(parsed<drawing::Index>(
             R"({"entries": [{"name": "b"},{"name": "a"}],"ranks": [{"score": 2},{"score": -1}]})"))) == sorted);
 }
 
 TEST_CASE("building an invalid message traps") {
   const flatbuffers::String* const missing = nullptr;
   CHECK(built<Label>(missing, std::uint8_t{1}).contains("Label lacks a required field"));
-  CHECK(built<Index>(std::tuple(table<Entry>("a"), table<Entry>(missing)), absent).contains("Entry lacks a required"));
-  CHECK(built<Index>(std::tuple(absent), absent).contains("must not be absent"));
+  CHECK(built<drawing::Index>(std::tuple(table<Entry>("a"), table<Entry>(missing)), absent)
+            .contains("Entry lacks a required"));
+  CHECK(built<drawing::Index>(std::tuple(absent), absent).contains("must not be absent"));
   CHECK(built<Figure>(Shape::Label, table<Circle>(1), absent, absent).contains("must have the type"));
   CHECK(built<Figure>(Shape::NONE, absent, absent, std::tuple("c")).contains("one type for each value"));
 }

@@ -416,6 +416,12 @@ void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply
   const std::size_t start = output.size();
   switch (reply.outcome) {
     case Outcome::reply:
+      if (reply.is_refusal()) [[unlikely]] {
+        const fbs::Object* const type = intake_.message_types().find(reply.message_type);
+        out.error(
+            fmt::format("REFUSED {}; the command changed nothing", type != nullptr ? type->name : "by the actor"));
+        break;
+      }
       try {
         const resp::Reply message{slot.shape, reply.message_type, payload};
         const auto write = [&] {

@@ -109,7 +109,7 @@ TEST_CASE("every kind of field passes through an actor and the stored schema") {
     CHECK(must(decoder.json(message_id<Drawing>, builder.encode<Drawing>(m))) == full_drawing);
   });
   kit.send<shapes::Circle>(easel, 1);
-  kit.expect<Index>([](const Index& m) { CHECK(m.entries()->LookupByKey("circle") != nullptr); });
+  kit.expect<drawing::Index>([](const auto& m) { CHECK(m.entries()->LookupByKey("circle") != nullptr); });
   CHECK_THROWS_AS(kit.send<drawing::Envelope>(easel, "hello", absent), TestFailure);
 }
 

@@ -5,6 +5,7 @@
 #include <cstring>
 #include <iterator>
 
+#include "actors/src/state_text.hpp"
 #include "base/aligned_buffer.hpp"
 #include "lockstep/detail/stored_containers.hpp"
 
@@ -327,6 +328,7 @@ void ValueLocator::watch_entry(const StateType& map, std::string_view key, const
   const StateType& key_type = descriptor_.type(map.parts[0]);
   const StateType& value_type = descriptor_.type(map.parts[1]);
   missing_ = {key, detail::StateReader::kind_of(key_type) == detail::StateReader::Kind::string,
+              detail::is_packed(descriptor_, key_type),
               round_up(round_up(key_type.bytes, value_type.alignment) + value_type.bytes, key_type.alignment)};
 }
 
@@ -348,6 +350,7 @@ bool ValueLocator::may_have_moved(const WrittenImage& image) const {
 /// absent. `offset` may point at unrelated data, so all reads are bounds-checked.
 bool ValueLocator::has_missing_key(std::span<const std::byte> image, std::uint64_t offset) const {
   const std::string_view key = missing_->key;
+  if (!missing_->is_string && !missing_->is_packed) return true;  // The caller then looks the key up.
   if (missing_->is_string) {
     if (word_at(image, offset) != key.size()) return false;
     offset += offsetof(detail::StoredString, data);

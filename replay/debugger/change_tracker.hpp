@@ -140,6 +140,7 @@ class ValueLocator {
   struct MissingEntry {
     std::string_view key;
     bool is_string;
+    bool is_packed;  ///< See detail::is_packed().
     std::uint64_t bytes;
   };
 

@@ -29,6 +29,8 @@ DecodedMessage decode_outcome(const Replayer& replayer, const Address& caller, s
 EffectRecord decode_effect(const Replayer& replayer, const EffectHeader& effect) {
   const bool is_send = effect.kind == EffectKind::send;
   const std::string target = is_send ? replayer.directory().name_of(effect.target()) : "";
+  if (effect.kind == EffectKind::reply && effect.trap == TrapKind::refused)
+    return {"refuse", "", decode_message(replayer.directory(), effect.message_type, effect.payload())};
   if (effect.trap != TrapKind::none) return {"failure", target, {std::string(trap_name(effect.trap))}};
   const auto role = effect.role;
   if (is_send && role == MessageRole::outcome)
@@ -77,7 +79,9 @@ std::vector<std::string> InvocationRecord::lines(std::size_t max_changes) const 
   if (changes.size() > max_changes) result.push_back("and " + pluralize(changes.size() - max_changes, "more change"));
   for (const TimerRecord& timer : timers_cancelled) result.push_back(timer_record_text("cancel", timer));
   for (const TimerRecord& timer : timers_set) result.push_back(timer_record_text("set", timer));
-  if (trap != TrapKind::none)
+  if (trap == TrapKind::refused)
+    result.emplace_back("refused, and rolled back");
+  else if (trap != TrapKind::none)
     result.push_back(fmt::format("TRAP {}: {}", trap_name(trap), trap_what.empty() ? trap_text(trap) : trap_what));
   for (const EffectRecord& effect : effects) result.push_back(effect.text());
   if (stopped) result.emplace_back("stop the actor");

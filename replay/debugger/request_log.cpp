@@ -6,7 +6,7 @@
 namespace lockstep {
 
 DecodedMessage RequestOutcome::decode(const DataDirectory& directory) const {
-  if (kind == "reply") return decode_message(directory, message_type, payload);
+  if (message_type != 0) return decode_message(directory, message_type, payload);
   return {trap == TrapKind::none ? "" : std::string(trap_name(trap))};
 }
 
@@ -32,6 +32,7 @@ void RequestLog::replied(std::uint64_t seq, const EffectHeader& reply) {
   if (outcome == nullptr) return;
   *outcome = {kinds[std::to_underlying(reply.kind)], reply.trap};
   if (reply.kind != EffectKind::reply) return;
+  if (reply.trap == TrapKind::refused) outcome->kind = "refused";
   outcome->message_type = reply.message_type;
   outcome->payload.assign(reply.payload().begin(), reply.payload().end());
 }

@@ -14,8 +14,8 @@
 namespace lockstep {
 
 struct RequestOutcome {
-  /// "reply", "no_reply", "trap", "incomplete" (a later handler trapped), "stuck", "retry" (of a request that ran
-  /// earlier), "rejected", or "pending" if the request has no outcome yet.
+  /// "reply", "refused", "no_reply", "trap", "incomplete" (a later handler trapped), "stuck", "retry" (of a request
+  /// that ran earlier), "rejected", or "pending" if the request has no outcome yet.
   std::string_view kind = "pending";
   TrapKind trap = TrapKind::none;
   std::uint32_t message_type = 0;

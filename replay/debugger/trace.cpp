@@ -276,7 +276,9 @@ void to_json(nlohmann::json& out, const TraceSummary& summary) {
 void PerfettoEvents::add(const CausalTree& tree) {
   for (const TracedInvocation& invocation : tree.invocations) {
     const InvocationRecord& record = invocation.record;
-    const std::string name = record.message.type + (record.trap != TrapKind::none ? " (trap)" : "");
+    const std::string name = record.message.type + (record.trap == TrapKind::refused ? " (refused)"
+                                                    : record.trap != TrapKind::none  ? " (trap)"
+                                                                                     : "");
     emit(invocation, {{"ph", "X"}, {"name", name}, {"dur", TracedInvocation::nominal_ns / 1000}, {"args", record}});
     if (!record.timers_set.empty()) emit(invocation, flow_event("s", "timer", record.id));
     if (!record.parent) continue;

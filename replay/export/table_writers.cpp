@@ -281,7 +281,7 @@ int compare_decimals(void*, int left_bytes, const void* left_data, int right_byt
 }
 
 struct DecimalSum {
-  detail::WideInt units;
+  Int128 units;
   std::size_t decimals;
 
   /// Returns false on overflow.
@@ -289,7 +289,7 @@ struct DecimalSum {
     bool overflows = false;
     for (; decimals < term.fraction.size(); ++decimals) overflows |= __builtin_mul_overflow(units, 10, &units);
     std::string digits = std::string(term.whole).append(term.fraction).append(decimals - term.fraction.size(), '0');
-    detail::WideInt value = 0;
+    Int128 value = 0;
     for (const char digit : digits) {
       overflows |= __builtin_mul_overflow(value, 10, &value);
       overflows |= __builtin_add_overflow(value, term.is_negative ? '0' - digit : digit - '0', &value);

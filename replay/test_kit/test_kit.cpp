@@ -306,7 +306,7 @@ struct Received {
 std::string describe(const ReplyFrame& frame) {
   switch (frame.outcome) {
     case Outcome::reply:
-      return fmt::format("a message of type {:08x}", frame.message_type);
+      return fmt::format("a {} of type {:08x}", frame.is_refusal() ? "refusal" : "message", frame.message_type);
     case Outcome::trapped:
       return fmt::format("trap {}", trap_name(static_cast<TrapKind>(frame.detail)));
     case Outcome::incomplete:
@@ -573,10 +573,12 @@ void TestKitCore::close_batch() {
   core_->run_requests();
 }
 
-const std::byte* TestKitCore::take_reply(std::uint32_t message_type, const char* name) {
-  const bool is_expected = core_->take(name, [&](const ReplyFrame& frame) {
-    return frame.outcome == Outcome::reply && frame.message_type == message_type;
-  });
+const std::byte* TestKitCore::take_reply(std::uint32_t message_type, const char* name, bool is_refusal) {
+  const bool is_expected =
+      core_->take(fmt::format("{}{}", is_refusal ? "the refusal " : "", name), [&](const ReplyFrame& frame) {
+        return frame.outcome == Outcome::reply && frame.message_type == message_type &&
+               frame.is_refusal() == is_refusal;
+      });
   return is_expected ? core_->taken->payload() : nullptr;
 }
 

@@ -52,6 +52,9 @@ struct ReplyFrame {
   std::uint8_t zero = 0;
   std::uint16_t replies = 1;  ///< Number of client frames (a request and its retries) that this reply answers.
   std::uint32_t detail = 0;
+
+  /// A refusal is a reply whose `detail` is TrapKind::refused.
+  [[nodiscard]] bool is_refusal() const { return outcome == Outcome::reply && detail != 0; }
 };
 static_assert(sizeof(ReplyFrame) == 32 && offsetof(ReplyFrame, outcome) == 24 && offsetof(ReplyFrame, replies) == 26);
 

@@ -198,7 +198,7 @@ template <Path path>
   if (path == Path::general && observer_ != nullptr) observer_->prepare_stack();
   environment_.reset();
   handle(reinterpret_cast<std::byte*>(&header + 1), message, context_);
-  arena_.check_outgrown();
+  arena_.finish_handler();
   if (stage_.has_stopped() || (!is_request && (context_.owes_answer_ || delivery.is_runaway))) [[unlikely]]
     check_limits(delivery);
 }
@@ -256,18 +256,21 @@ void ActorHost::remove_stopped() {
 /// Discards a failed handler's replies and messages, and stages a failure report instead. The report goes to the actor
 /// that made the call, or to the client if the message was not a call.
 [[gnu::noinline]] void ActorHost::stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap) {
+  const bool is_call = delivery.role == MessageRole::call;
+  const bool is_refusal = trap == TrapKind::refused && (delivery.sender.type == 0 || is_call);
   const std::uint64_t request = delivery.session != 0 ? delivery.request : 0;
   TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
   if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
   source.payload = delivery.is_outcome() ? delivery.call_request : delivery.payload;
-  traps_.report(source, trap, context_.log_);
+  is_refusal ? detail::clear_trap() : traps_.report(source, trap, context_.log_);
   if (const ActorType* const type = application_.actor(delivery.target.type)) {
     metrics_.of(*type).messages_total.add();
-    metrics_.of(*type).traps_total.add();
+    if (!is_refusal) metrics_.of(*type).traps_total.add();
   }
+  if (is_refusal && !is_call) return stage_.keep_only_refusal();
   EffectHeader report{.kind = delivery.sender.type == 0 ? EffectKind::trap : EffectKind::incomplete, .trap = trap};
   if (delivery.is_outcome()) report.kind = EffectKind::stuck;
-  if (delivery.role == MessageRole::call) {
+  if (is_call) {
     report.send_to(delivery.sender, MessageRole::outcome);
     report.message_type = delivery.message_type;
     report.answer = delivery.answer;
@@ -432,7 +435,10 @@ const EffectHeader& ActorHost::reply(const Delivery& query) {
     trap = dispatch.type->queries_initial_state ? query_initial_state(*dispatch.type, *dispatch.handler, query)
                                                 : TrapKind::no_actor;
   }
-  if (trap != TrapKind::none) {
+  if (trap == TrapKind::refused) {
+    detail::clear_trap();
+    stage_.keep_only_refusal();
+  } else if (trap != TrapKind::none) {
     // Pass no log sink: a replay does not run queries, and must produce the same actor log as the live node.
     traps_.report({query.target, query.message_type, query.cause_seq, query.request, {}, query.payload}, trap, nullptr);
     if (const ActorType* const type = application_.actor(query.target.type)) metrics_.of(*type).traps_total.add();

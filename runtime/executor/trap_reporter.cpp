@@ -76,7 +76,9 @@ void TrapReporter::note_exception(Code code) {
   try {
     throw;
   } catch (const TrapError& error) {
-    detail::note_trap(row_of(error.kind) != 0 ? error.kind : TrapKind::misuse, error.what, error.limit);
+    // Only refuse() may cause a refusal, because it also provides the message.
+    detail::note_trap(row_of(error.kind) != 0 && error.kind != TrapKind::refused ? error.kind : TrapKind::misuse,
+                      error.what, error.limit);
   } catch (const std::bad_array_new_length& error) {  // An ordinary trap: all replicas throw it, unlike bad_alloc.
     note_text(error.what());
   } catch (const std::bad_alloc& error) {

@@ -2,8 +2,8 @@
 #include "journal/disk/disk.hpp"
 
 #include <cerrno>
-#include <csignal>
 #include <chrono>
+#include <csignal>
 #include <cstring>
 #include <filesystem>
 #include <set>

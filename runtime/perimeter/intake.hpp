@@ -115,6 +115,7 @@ class Intake {
   /// handled yet.
   [[nodiscard]] bool is_blocked() const;
 
+  [[nodiscard]] const fbs::MessageTypes& message_types() const { return application_.message_types(); }
   [[nodiscard]] std::uint32_t release() const { return application_.release(); }
   [[nodiscard]] std::size_t max_payload_bytes() const { return max_payload_bytes_; }
   /// Returns true while an upgrade delays all requests.

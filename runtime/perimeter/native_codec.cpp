@@ -305,6 +305,7 @@ Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame
   }
   FrameHeader header;
   header.kind = FrameKind::reply;
+  header.flags = reply.detail != 0 ? wire::flag_refused : 0;
   header.length = static_cast<std::uint32_t>(payload.size());
   header.request = reply.request;
   header.message_type = reply.message_type;

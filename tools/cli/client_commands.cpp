@@ -240,11 +240,14 @@ Result<void> send_and_print(const Application& application, const MessageOptions
   Result<std::string> text = options.json ? R"("type":"","body":null)" : "no reply";
   if (!reply->is_empty()) text = received_text(decoder, *reply, options.json);
   if (!text)
-    return fail(text.error().code, fmt::format("the {} succeeded, but its reply cannot be printed: {}", options.noun(),
-                                               text.error().message));
+    return fail(text.error().code,
+                fmt::format("the {} {}, but its reply cannot be printed: {}", options.noun(),
+                            reply->is_refusal() ? "was refused" : "succeeded", text.error().message));
   fmt::print("{}\n",
              options.json ? fmt::format(R"({{"schema":"lockstep.{}/1",{}}})", options.command(), *text) : *text);
-  return {};
+  if (!reply->is_refusal()) return {};
+  std::fflush(stdout);
+  return fail(ErrorCode::incomplete, fmt::format("{} refused the {}", options.actor, options.noun()));
 }
 
 void add_message_command(cli::Command parent, const Application& application, bool is_query, const char* help) {

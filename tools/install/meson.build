@@ -2,14 +2,16 @@
 # The SDK: one library and the headers under lockstep/. Applications find it as a Meson subproject, with pkg-config or
 # with CMake's find_package. docs/reference/sdk.md shows all three.
 public_include_directories = ['../../actors', '../../base/include', '../../clients/cpp/include']
-public_args = ['-ffp-contract=off', '-fsigned-char']
-flatc_options = ' '.join(flatc_args)
+# g++ would only warn when a named field narrows an integer.
+public_args = ['-ffp-contract=off', '-fsigned-char', '-Werror=narrowing']
+# For a build that runs flatc itself, and so does without named fields and decimals.
+flatc_options = run_command(lockstep_flatc, '--print-options', check: true).stdout().strip()
 
 if meson.is_subproject()
   meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, test_kit_lib],
     compile_args: public_args + own_actor_args,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
-    variables: {'flatc_options': flatc_options}))
+    variables: {'flatc_options': flatc_options, 'flatc': lockstep_flatc.full_path()}))
   subdir_done()
 endif
 
@@ -22,6 +24,9 @@ installed_lib = custom_target(input: archives, output: 'liblockstep.a', install:
   command: [find_program('merge_archives.sh'), '@OUTPUT@', '@INPUT@'], install_dir: get_option('libdir'))
 meson.add_install_script('install_headers.sh', get_option('includedir'), meson.current_source_dir(),
   public_include_directories, install_tag: 'devel')
+
+install_data('../../schemas/lockstep-flatc', install_dir: get_option('bindir'), install_tag: 'devel')
+install_data('../../schemas/lockstep.fbs', install_dir: get_option('includedir') / 'lockstep', install_tag: 'devel')
 
 requires = []
 foreach library : [dw_dep, flatbuffers_dep, fmt_dep, openssl_dep, raft_dep, sqlite_dep, toml_dep, uring_dep, zstd_dep]
@@ -42,9 +47,9 @@ public_args += actor_args + clang_args + '-specs=${libdir}/lockstep/gcc.specs'
 # Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.
 import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
   libraries: ['-L${libdir}', '-llockstep', '-pthread'], requires: requires, extra_cflags: public_args,
-  unescaped_variables: {'flatc_options': flatc_options})
+  unescaped_variables: {'flatc_options': flatc_options, 'flatc': '${prefix}' / get_option('bindir') / 'lockstep-flatc'})
 
 foreach name : ['lockstep-config.cmake', 'lockstep-config-version.cmake']
   configure_file(input: name + '.in', output: name, install_dir: get_option('libdir') / 'cmake/lockstep',
-    install_tag: 'devel', configuration: {'version': meson.project_version(), 'flatc_options': flatc_options})
+    install_tag: 'devel', configuration: {'version': meson.project_version()})
 endforeach

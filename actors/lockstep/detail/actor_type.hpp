@@ -15,13 +15,20 @@
 
 #include "lockstep/context.hpp"
 #include "lockstep/detail/message.hpp"
-#include "lockstep/detail/persistent.hpp"
+#include "lockstep/detail/padding.hpp"
 #include "lockstep/detail/stream_type.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
 #include "lockstep/state_descriptor.hpp"
 
 namespace lockstep {
+
+/// One outcome of a ReplyTo.
+struct DeclaredReply {
+  std::uint32_t message_type = 0;  ///< 0 for no reply.
+  const char* message_name = nullptr;
+  bool is_refusal = false;
+};
 
 /// Dispatches one message type to one actor type. `reply` is set for a read-only query, and `handle` for any other
 /// message.
@@ -31,9 +38,10 @@ struct Handler {
   bool (*verify)(std::span<const std::byte> payload) = nullptr;
   void (*handle)(std::byte* root, const std::byte* payload, Context&) = nullptr;
   void (*reply)(const std::byte* root, const std::byte* payload, Query&) = nullptr;
-  bool from_clients = false;  ///< The message is listed in Accepts.
-  bool creates = false;       ///< The message creates the actor if it does not exist.
-  KeyRange keys = {};         ///< The valid keys of the actor type.
+  bool from_clients = false;                    ///< The message is listed in Accepts.
+  bool creates = false;                         ///< The message creates the actor if it does not exist.
+  KeyRange keys = {};                           ///< The valid keys of the actor type.
+  std::span<const DeclaredReply> replies = {};  ///< Empty if the actor declares none for this message.
 
   /// Returns true for a read-only handler, whose messages are not journaled.
   [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
@@ -120,30 +128,79 @@ consteval bool check_handler() {
   return Handles<A, M> != HandlesQuery<A, M>;
 }
 
+template <class Outcome>
+inline constexpr DeclaredReply declared_reply{message_id<Outcome>, Outcome::GetFullyQualifiedName()};
+template <class Error>
+inline constexpr DeclaredReply declared_reply<Refusal<Error>>{message_id<Error>, Error::GetFullyQualifiedName(), true};
+template <>
+inline constexpr DeclaredReply declared_reply<void>{};
+
+template <class Declaration>
+struct ReplyTable;
+template <class Request, class... Outcomes>
+struct ReplyTable<ReplyTo<Request, Outcomes...>> {
+  static constexpr DeclaredReply value[] = {declared_reply<Outcomes>...};
+};
+
+template <class A, class M, class... Rs>
+consteval std::span<const DeclaredReply> find_replies(Replies<Rs...>) {
+  static_assert(
+      (AcceptsOf<A>::template contains<typename Rs::RequestType> && ...),
+      "lockstep: the first argument of a ReplyTo is not listed in Accepts; name the request, then its replies");
+  std::span<const DeclaredReply> found;
+  ((found = std::same_as<typename Rs::RequestType, M> ? std::span<const DeclaredReply>(ReplyTable<Rs>::value) : found),
+   ...);
+  return found;
+}
+
+template <class A, class M>
+inline constexpr std::span<const DeclaredReply> replies_of = [] {
+  if constexpr (requires { typename A::Replies; }) {
+    return find_replies<A, M>(typename A::Replies{});
+  } else {
+    return std::span<const DeclaredReply>();
+  }
+}();
+
+/// Makes the handler of a client's message fail if its outcome is not in `declared`.
+struct ReplyCheck {
+  static void run(const Context& cx, std::span<const DeclaredReply> declared) {
+    if (cx.sender().type == 0) run(cx.stage_, declared);
+  }
+  static void run(const Query& query, std::span<const DeclaredReply> declared) { run(query.stage_, declared); }
+  static void run(const EffectStage& stage, std::span<const DeclaredReply> declared);
+};
+
 template <class A>
 void construct(std::byte* root) {
   ::new (static_cast<void*>(root)) A{};
+  clear_padding<A>(root, 1);
 }
 
 template <class A>
 void start(std::byte* root, Context& cx) {
   std::launder(reinterpret_cast<A*>(root))->start(cx);
+  clear_padding<A>(root, 1);
 }
 
 template <class A, class M>
 void handle(std::byte* root, const std::byte* payload, Context& cx) {
   std::launder(reinterpret_cast<A*>(root))->on(decode<M>(payload), cx);
+  if constexpr (!replies_of<A, M>.empty()) ReplyCheck::run(cx, replies_of<A, M>);
+  clear_padding<A>(root, 1);
 }
 
 template <class A, class M>
 void reply(const std::byte* root, const std::byte* payload, Query& query) {
   std::launder(reinterpret_cast<const A*>(root))->on(decode<M>(payload), query);
+  if constexpr (!replies_of<A, M>.empty()) ReplyCheck::run(query, replies_of<A, M>);
 }
 
 template <class A, class M>
 consteval Handler handler() {
   Handler result{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
   result.from_clients = AcceptsOf<A>::template contains<M>;
+  result.replies = replies_of<A, M>;
   if constexpr (requires { typename A::Keys; }) result.keys = A::Keys::range;
   if constexpr (check_handler<A, M>()) {
     if constexpr (Handles<A, M>) {
@@ -184,6 +241,7 @@ void handle_outcome(std::byte* root, const std::byte* payload, Context& cx) {
   } else {
     handle_failure<A, Request>(actor, outcome, cx);
   }
+  clear_padding<A>(root, 1);
 }
 
 template <class A, class Request, class Answer>

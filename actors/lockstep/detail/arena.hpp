@@ -262,10 +262,20 @@ class Arena {
   /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
   /// the most recent such blocks keep their contents until commit. Writing to one fails the handler (TrapKind::misuse).
   void free_outgrown(Link link, std::uint32_t bytes) noexcept;
-  /// Fails the handler if it wrote to a block after passing it to free_outgrown(). Call when the handler returns.
-  void check_outgrown() const {
-    if (outgrown_count_ != 0) [[unlikely]]
-      for (const Outgrown& block : outgrown_) check_unchanged(block);
+
+  /// Zeroes the padding of consecutive objects of one type (padding.hpp).
+  using ClearPadding = void (*)(std::byte* first, std::size_t count);
+  /// Notes that the step may write to the padding of `count` objects, which it has passed to before_write().
+  void note_padded(const void* first, std::size_t count, ClearPadding clear) noexcept;
+  /// Cancels the note_padded() calls for a block that is about to be freed.
+  void forget_padded(Link link, std::uint32_t bytes) noexcept;
+  void clear_noted_padding();
+
+  /// Call when a handler returns. Clears padding, and fails the handler if it wrote to a block after passing it to
+  /// free_outgrown().
+  void finish_handler() {
+    if (needs_finish_) [[unlikely]]
+      finish_other();
   }
 
   /// Returns true if a container should postpone destroying `bytes` of elements until commit, because destroying them
@@ -385,6 +395,13 @@ class Arena {
     /// Hash of the block when its container moved out of it. A later change reveals a write through a stale reference.
     std::uint64_t hash = 0;
   };
+  /// A call of note_padded(), or of forget_padded() if `clear` is null. `count` is then the size of the block.
+  struct PaddingNote {
+    std::uint64_t offset;
+    std::uint64_t count;
+    ClearPadding clear;
+    std::size_t order = 0;
+  };
   struct Disposal {
     alignas(16) std::byte object[max_disposed_bytes];
     void (*dispose)(const void* copy);
@@ -482,6 +499,9 @@ class Arena {
   [[nodiscard]] bool push_free_block(Link link, std::uint32_t list, std::size_t used_bytes);
   void dispose_block(Link link, std::uint32_t list, std::size_t used_bytes);
 
+  void finish_other();
+  void add_padding_note(const PaddingNote& note);
+  void drop_forgotten_notes();
   void check_unchanged(const Outgrown& block) const;
   void release(Outgrown& block);
   [[gnu::cold]] void release_outgrown_for(std::uint32_t list);
@@ -504,6 +524,7 @@ class Arena {
   Mode mode_ = Mode::handler;
   bool is_observed_ = false;
   bool has_used_allocator_ = false;
+  bool needs_finish_ = false;
   UndoLog log_;
   WriteObserver* observer_ = nullptr;
 
@@ -518,6 +539,8 @@ class Arena {
   // The old blocks of the containers that grew most recently, as a circular buffer. They are freed only later, so that
   // a write through a stale reference can be detected.
   Outgrown outgrown_[8];
+
+  std::vector<PaddingNote> padding_notes_;
 };
 
 // The next two functions handle the usual case: the block is small, nothing watches it, and the undo log has room.

@@ -81,6 +81,40 @@ class MapIterator {
   Position at_;
 };
 
+/// The iterator of a set or Table. It yields `Part::of(entry)` for the entries of a map.
+template <class Base, class Part>
+class EntryPartIterator {
+ public:
+  using iterator_category = typename Base::iterator_category;
+  using reference = decltype(Part::of(*Base()));
+  using value_type = std::remove_cvref_t<reference>;
+  using difference_type = std::ptrdiff_t;
+  using pointer = const value_type*;
+
+  EntryPartIterator() = default;
+  explicit EntryPartIterator(Base entry) : entry_(entry) {}
+
+  [[nodiscard]] const Base& base() const { return entry_; }
+  reference operator*() const { return Part::of(*entry_); }
+  pointer operator->() const { return &**this; }
+  EntryPartIterator& operator++() { return ++entry_, *this; }
+  EntryPartIterator operator++(int) { return EntryPartIterator(entry_++); }
+  EntryPartIterator& operator--()
+    requires std::bidirectional_iterator<Base>
+  {
+    return --entry_, *this;
+  }
+  EntryPartIterator operator--(int)
+    requires std::bidirectional_iterator<Base>
+  {
+    return EntryPartIterator(entry_--);
+  }
+  friend bool operator==(const EntryPartIterator&, const EntryPartIterator&) = default;
+
+ private:
+  Base entry_;
+};
+
 template <class Derived, class K, class V, class Index>
 class alignas(8) BasicMap {
   using Traits = KeyTraits<K>;
@@ -278,8 +312,8 @@ class alignas(8) BasicMap {
     constexpr bool fills_block = Index::block_bytes() == sizeof(value_type);
     const Link link = Arena::current().allocate_inline(Index::block_bytes(), fills_block ? sizeof(value_type) : 0);
     value_type& entry = fills_block ? Index::entry(link) : writable(Index::entry(link));
-    ::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key));
-    ::new (static_cast<void*>(&entry.second)) V(std::forward<Value>(value)...);
+    clear_padding_of(*::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key)));
+    note_padding(::new (static_cast<void*>(&entry.second)) V(std::forward<Value>(value)...), 1);
     return link;
   }
   void remove(Position position) {
@@ -291,6 +325,7 @@ class alignas(8) BasicMap {
   }
   static void free_entry(Link link) noexcept {
     destroy(&Index::entry(link), 1);
+    forget_padding<V>(link, Index::block_bytes());
     Arena::current().free_inline(link, Index::block_bytes(), Index::block_bytes());
   }
 

@@ -34,7 +34,7 @@ namespace lockstep {
 
 enum class EffectKind : std::uint8_t {
   nothing = 0,     ///< The client's request completed without a reply.
-  reply = 1,       ///< Reply to the originating client.
+  reply = 1,       ///< Reply to the originating client. It is a refusal if `trap` is TrapKind::refused.
   send = 2,        ///< Message to an actor.
   trap = 3,        ///< Reports that the handler failed. Its replies and sends were discarded.
   incomplete = 4,  ///< Like `trap`, but earlier handlers of the same request took effect.
@@ -140,6 +140,18 @@ class EffectStage {
       return reinterpret_cast<EffectHeader*>(payload)[-1];
     }
   }
+
+  /// Replaces the buffered replies and messages by the refusal `M`, and makes the handler fail when it returns. Does
+  /// nothing if the handler has failed already.
+  template <Message M, class... Args>
+  void refuse(const Args&... args) {
+    if (detail::pending_trap() != TrapKind::none) return;
+    use_.bytes = use_.effects = use_.timers = 0;
+    add<M>(args...).trap = TrapKind::refused;
+    detail::note_trap(TrapKind::refused, M::GetFullyQualifiedName());
+  }
+  /// Discards all that was buffered after a refusal.
+  void keep_only_refusal() { use_ = {.bytes = static_cast<std::uint32_t>((*Effects{staged()}).size())}; }
 
   /// Encodes an `M` at the address that `place(bytes)` returns, and pads it with zeros to a multiple of 16 bytes.
   /// `place` may overwrite or move the text of a string argument.

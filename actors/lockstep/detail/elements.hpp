@@ -20,7 +20,7 @@
 #include <utility>
 
 #include "lockstep/detail/arena.hpp"
-#include "lockstep/detail/persistent.hpp"
+#include "lockstep/detail/padding.hpp"
 
 namespace lockstep::detail {
 
@@ -85,11 +85,31 @@ void record_write(T* object) {
   }
 }
 
+/// Has the padding of elements cleared when the handler returns. Call it after saving them in the undo log.
+template <class T>
+void note_padding([[maybe_unused]] const T* first, [[maybe_unused]] std::size_t count) noexcept {
+  if constexpr (has_padding<T>) Arena::current().note_padded(first, count, clear_padding<T>);
+}
+
+/// Call before freeing a block whose elements may have been passed to note_padding().
+template <class T>
+void forget_padding([[maybe_unused]] Link link, [[maybe_unused]] std::uint64_t bytes) noexcept {
+  if constexpr (has_padding<T>) Arena::current().forget_padded(link, static_cast<std::uint32_t>(bytes));
+}
+
+/// Prepares `count` elements of an application's type for writing.
+template <class T>
+void record_element_write(T* first, std::size_t count) {
+  record_write(first, count);
+  note_padding(first, count);
+}
+
 /// Saves an object in the undo log and returns it for writing.
 template <std::size_t offset = unknown_offset, class T>
 [[nodiscard]] T& writable(const T& object) {
   T& result = const_cast<T&>(object);
   record_write<offset>(&result);
+  note_padding(&result, 1);
   return result;
 }
 
@@ -105,16 +125,22 @@ V& writable_value(const V& value) {
 /// in the undo log.
 template <class T>
 const T* readable(const T* first, [[maybe_unused]] std::size_t count = 1) {
-  if constexpr (has_mutable_member<T>()) Arena::current().preserve(first, count * sizeof(T));
+  if constexpr (has_mutable_member<T>()) {
+    Arena::current().preserve(first, count * sizeof(T));
+    note_padding(first, count);
+  }
   return first;
 }
 
-/// Saves two objects in the undo log and swaps them. `a` is saved in a separate statement, so that the order of the log
-/// entries does not depend on the compiler.
+/// Saves two objects in the undo log and swaps them.
 template <class T>
-void swap_saved(const T& a, const T& b) {
-  T& first = writable(a);
-  std::swap(first, writable(b));
+void swap_saved(const T& first, const T& second) {
+  T &a = const_cast<T&>(first), &b = const_cast<T&>(second);
+  record_write(&a);
+  record_write(&b);
+  std::swap(a, b);
+  clear_padding_of(a);
+  clear_padding_of(b);
 }
 
 /// Frees the contents of a container by calling `Free{}(container)`. If that could fill the undo log, the call is made

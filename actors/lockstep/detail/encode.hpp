@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "lockstep/detail/message.hpp"
+#include "lockstep/detail/named_fields.hpp"
 #include "lockstep/detail/scalar_table.hpp"
 #include "lockstep/detail/table_encoder.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
@@ -36,7 +37,7 @@ namespace lockstep::detail {
 
 template <class Field, class Arg>
 inline constexpr bool is_scalar_or_text =
-    is_scalar_field<Field> ? is_scalar_field<Arg>
+    is_scalar_field<Field> ? ScalarFits<Arg, Field>
                            : std::same_as<Field, flatbuffers::Offset<flatbuffers::String>> && !std::is_pointer_v<Arg> &&
                                  !std::is_null_pointer_v<Arg> && ByteString<Arg> && !MaybeValue<Arg>;
 

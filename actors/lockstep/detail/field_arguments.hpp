@@ -19,6 +19,7 @@
 
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/scalar_table.hpp"
+#include "lockstep/fixed.hpp"
 
 namespace lockstep {
 
@@ -60,9 +61,19 @@ concept BuildsField = requires(const T& build, flatbuffers::FlatBufferBuilder& f
   { build(fbb) } -> std::convertible_to<Field>;
 };
 
+/// The type of the message field that holds an `Arg`, if that is a Fixed.
+template <class Arg>
+struct DecimalOf : std::type_identity<void> {};
+template <unsigned digits>
+struct DecimalOf<Fixed<digits>> : std::type_identity<typename Fixed<digits>::Field> {};
+
+/// A member of Fields<M> (named_fields.hpp) that has erased the type of its argument.
+template <class T>
+concept IsErased = requires { typename T::Erased; };
+
 /// A scalar argument must be of the same kind as the field and no wider.
 template <class Arg, class Field>
-concept ScalarFits = std::same_as<Arg, Field> ||
+concept ScalarFits = std::same_as<Arg, Field> || std::same_as<typename DecimalOf<Arg>::type, Field> ||
                      (std::is_integral_v<Arg> && std::is_integral_v<Field> && !std::same_as<Arg, bool> &&
                       !std::same_as<Field, bool> && sizeof(Arg) <= sizeof(Field)) ||
                      (std::is_floating_point_v<Arg> && std::is_floating_point_v<Field> && sizeof(Arg) <= sizeof(Field));
@@ -127,6 +138,8 @@ template <class Field, class Arg>
 constexpr bool field_accepts() {
   if constexpr (is_scalar_field<Field>) {
     return ScalarFits<Arg, Field>;
+  } else if constexpr (IsErased<Arg>) {
+    return std::same_as<typename Arg::Erased, Field>;
   } else if constexpr (OmitsField<Arg> || BuildsField<Arg, Field>) {
     return true;
   } else if constexpr (MaybeValue<Arg>) {

@@ -6,6 +6,7 @@
 /// one field, but each element counts towards `max_initialisers`; lockstep::Array avoids that limit. persistent.hpp
 /// reports unsupported types.
 
+#include <array>
 #include <cstddef>
 #include <string_view>
 #include <type_traits>
@@ -167,9 +168,9 @@ namespace detail {
 /// Provides the addresses of T's fields in constant expressions, without constructing a T.
 template <class T>
 union Unconstructed {
-  constexpr Unconstructed() : none() {}
+  constexpr Unconstructed() : bytes() {}
   constexpr ~Unconstructed() {}
-  char none;
+  char bytes[sizeof(T)];
   T value;
 };
 template <class T>
@@ -191,6 +192,26 @@ struct SelectField {
     }
   }
 };
+
+/// Finds the offset of each field by comparing addresses. The last element is sizeof(T). Not a constant expression if a
+/// field has no address of its own, as a bit-field.
+template <class T>
+constexpr std::array<std::size_t, field_count<T> + 1> find_field_offsets() {
+  return with_fields(unconstructed<T>.value, [](const auto&... fields) {
+    std::size_t end = 0;
+    [[maybe_unused]] const auto find = [&end](const auto& field) {
+      while (static_cast<const void*>(unconstructed<T>.bytes + end) != __builtin_addressof(field)) ++end;
+      return std::exchange(end, end + sizeof field);
+    };
+    return std::array<std::size_t, field_count<T> + 1>{find(fields)..., sizeof(T)};
+  });
+}
+
+template <class T>
+concept HasAddressableFields = requires { typename std::bool_constant<find_field_offsets<T>().back() != 0>; };
+
+template <class T>
+inline constexpr auto field_offsets = find_field_offsets<T>();
 
 constexpr bool is_identifier_char(char c) {
   return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' || c == '$' ||

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Key traits for Map and HashMap. A key is an integer, an enum, a Fixed, a small aggregate of these with operator<=>,
-/// or a String (looked up by std::string_view). Unlike std::hash, the hashes are the same in every process and build.
+/// Key traits for Map and HashMap. A key is an integer, an enum, a Fixed, a String (looked up by std::string_view), or
+/// an aggregate of these with operator<=>. Unlike std::hash, the hashes are the same in every process and build.
 ///
 /// A client can choose keys whose hash() collides. Use it only where that has a bounded cost, as in one leaf of a Map.
 /// A hash table must use keyed_hash().
@@ -44,7 +44,7 @@ namespace lockstep::detail {
 template <class K>
 struct KeyTraits {
   static_assert(std::is_trivially_copyable_v<K> && Persistent<K>,
-                "lockstep: a map key must be an integer, an enum, a Fixed, a small aggregate of these, or a String");
+                "lockstep: a key must be an integer, an enum, a Fixed, a String, or an aggregate of these");
   using Arg = std::conditional_t<sizeof(K) <= 16, K, const K&>;
 
   [[nodiscard]] static Arg view(const K& key) { return key; }
@@ -70,6 +70,56 @@ struct KeyTraits<String> {
   [[nodiscard]] static std::uint64_t hash(Arg key) { return xxh3_64(std::as_bytes(std::span(key.data(), key.size()))); }
   [[nodiscard]] static std::uint64_t keyed_hash(const HashSecret& secret, Arg key) {
     return siphash13(secret, std::as_bytes(std::span(key)));
+  }
+};
+
+/// A key whose bytes do not identify it, because it has padding or a String. It is hashed field by field.
+template <class K>
+  requires(std::is_aggregate_v<K> && Persistent<K> && (has_padding<K> || !std::is_trivially_copyable_v<K>))
+struct KeyTraits<K> {
+  using Arg = const K&;
+
+  [[nodiscard]] static Arg view(const K& key) { return key; }
+  [[nodiscard]] static K make(Arg key) { return clone_of(key); }
+  [[nodiscard]] static bool less(Arg a, Arg b) { return a < b; }
+  [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
+  [[nodiscard]] static bool bytes_less(Arg a, Arg b) {
+    int order = 0;
+    for_each_part(a, b, [&]<class Traits>(Traits, const auto& left, const auto& right) {
+      if (order == 0) order = Traits::bytes_less(left, right) ? -1 : Traits::bytes_less(right, left) ? 1 : 0;
+    });
+    return order < 0;
+  }
+  [[nodiscard]] static std::uint64_t hash(Arg key) {
+    std::uint64_t hash = 0;
+    for_each_part(key, key, [&]<class Traits>(Traits, const auto& part, const auto&) {
+      hash = hash_word(Traits::hash(part), hash);
+    });
+    return hash;
+  }
+  [[nodiscard]] static std::uint64_t keyed_hash(const HashSecret& secret, Arg key) {
+    std::uint64_t words[2] = {};
+    for_each_part(key, key, [&]<class Traits>(Traits, const auto& part, const auto&) {
+      words[1] = Traits::keyed_hash(secret, part);
+      words[0] = siphash13(secret, std::as_bytes(std::span(words)));
+    });
+    return words[0];
+  }
+
+ private:
+  /// Calls visit(traits, part of a, part of b) for each field or array element.
+  static void for_each_part(Arg a, Arg b, const auto& visit) {
+    const auto visit_part = [&]<class Part>(const Part& left, const Part& right) {
+      static_assert(!std::is_array_v<Part>, "lockstep: use lockstep::Array instead of a C array in this key");
+      visit(KeyTraits<Part>{}, KeyTraits<Part>::view(left), KeyTraits<Part>::view(right));
+    };
+    if constexpr (Container<K>) {
+      for (std::size_t i = 0; i != a.size(); ++i) visit_part(a[i], b[i]);
+    } else {
+      with_fields(a, [&](const auto&... left) {
+        with_fields(b, [&](const auto&... right) { (visit_part(left, right), ...); });
+      });
+    }
   }
 };
 

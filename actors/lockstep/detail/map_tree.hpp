@@ -51,7 +51,7 @@ struct MapNode {
       relocate(labels + index + 1, labels + index, count - index);
       relocate(links + index + 1, links + index, count - index);
     }
-    std::construct_at(labels + index, std::move(label));
+    clear_padding_of(*std::construct_at(labels + index, std::move(label)));
     links[index] = link;
     ++count;
   }
@@ -106,18 +106,28 @@ static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offse
 template <class K>
 using MapInner = MapNode<K, map_inner_capacity(sizeof(K))>;
 
+/// True for an integer or enum of at most 64 bits. std::is_scalar would depend on the compiler's options for Int128.
+template <class K>
+inline constexpr bool is_word_key = std::is_scalar_v<K> && sizeof(K) <= 8;
+
+/// The traits of a key in a Map that is sorted in descending order.
+template <class K>
+struct DescendingKeyTraits : KeyTraits<K> {
+  [[nodiscard]] static bool less(KeyArg<K> a, KeyArg<K> b) { return KeyTraits<K>::less(b, a); }
+};
+
 /// Counts the keys in a sorted array of at most 127 that are <= `key`. Uses a binary search without branches on the
 /// keys, whose steps are powers of two (Shar's method: Knuth, TAOCP volume 3, section 6.2.1).
-template <class K>
+template <class Traits, class K>
 [[nodiscard, gnu::always_inline]] inline std::size_t count_up_to(const K* keys, std::size_t count, KeyArg<K> key) {
   if (count == 0) return 0;
   const auto advance = [&](std::size_t at, std::size_t to) __attribute__((always_inline)) {
-    const bool passes = !KeyTraits<K>::less(key, KeyTraits<K>::view(keys[to - 1]));
+    const bool passes = !Traits::less(key, Traits::view(keys[to - 1]));
     return __builtin_expect_with_probability(passes, 1, 0.5) ? to : at;
   };
   const int steps = 63 ^ __builtin_clzll(count);
   std::size_t at = advance(0, count + 1 - (std::size_t{1} << steps));
-  if constexpr (std::is_scalar_v<K>) {  // Unrolled, a step takes three instructions.
+  if constexpr (is_word_key<K>) {  // Unrolled, a step takes three instructions.
     // clang-format off
     switch (steps) {
       case 6: at = advance(at, at + 32); [[fallthrough]];
@@ -140,9 +150,9 @@ template <class K>
 /// while this counter is unchanged.
 inline constinit thread_local std::uint64_t map_leaf_removals = 0;
 
-template <class K, class V>
+template <class K, class V, bool is_descending = false>
 class MapTree {
-  using Traits = KeyTraits<K>;
+  using Traits = std::conditional_t<is_descending, DescendingKeyTraits<K>, KeyTraits<K>>;
   using Key = KeyArg<K>;
   using Inner = MapInner<K>;
 
@@ -175,6 +185,21 @@ class MapTree {
   [[nodiscard]] Position upper_bound(Key key) const {
     const Position at = lower_bound(key);
     return !at.link.is_null() && has_key(at.link, key) ? next(at) : at;
+  }
+
+  /// Returns the first entry whose key does not satisfy `is_before`, as std::partition_point does.
+  [[nodiscard]] Position partition_point(const auto& is_before) const {
+    if (size_ == 0) return {};
+    Link node = root_;
+    while (level_of(node) != 0) {
+      const Inner& inner = inner_at(node);
+      node =
+          inner.links[std::partition_point(inner.labels + 1, inner.labels + inner.count, is_before) - inner.labels - 1];
+    }
+    const MapLeaf& leaf = leaf_at(node);
+    const Link* const found =
+        std::partition_point(leaf.links, leaf.links + leaf.count, [&](Link link) { return is_before(key_of(link)); });
+    return position_from(leaf, static_cast<std::uint32_t>(found - leaf.links));
   }
 
   /// Returns the current position of an entry. Traps if the entry is not in the tree.
@@ -254,7 +279,7 @@ class MapTree {
  private:
   // True if equal keys have equal bytes, so that find() can rule out a key by its hash alone. False for struct keys:
   // their operator< may ignore some fields, so equivalent keys may have different hashes.
-  static constexpr bool has_bytewise_equality = std::is_scalar_v<K> || std::is_same_v<K, String>;
+  static constexpr bool has_bytewise_equality = is_word_key<K> || std::is_same_v<K, String>;
 
   struct Slot {  // Small enough to be returned in registers.
     const MapLeaf* leaf = nullptr;
@@ -277,7 +302,7 @@ class MapTree {
   }
   [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
   [[nodiscard]] static std::uint8_t label_of(Key key) {
-    if constexpr (std::is_scalar_v<K>) {  // Without the square, keys that are 16 apart would often collide.
+    if constexpr (is_word_key<K>) {  // Without the square, keys that are 16 apart would often collide.
       const auto mixed = static_cast<std::uint32_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 32U);
       return static_cast<std::uint8_t>(mixed * mixed >> 24U | 1U);
     }
@@ -336,7 +361,7 @@ class MapTree {
     for (std::uint32_t level = reinterpret_cast<const std::uint32_t*>(node)[offsetof(MapLeaf, level) / 4];
          level != 0;) {
       auto& inner = *reinterpret_cast<Inner*>(node);
-      const std::size_t child = count_up_to(inner.labels + 1, inner.count - 1, key);
+      const std::size_t child = count_up_to<Traits>(inner.labels + 1, inner.count - 1, key);
       if (path != nullptr) path->steps[path->depth++] = {&inner, static_cast<std::uint32_t>(child)};
       node = bytes_at<is_contiguous>(inner.links[child]);
       prefetch<0, sizeof(MapLeaf)>(node);

@@ -42,6 +42,7 @@ struct Type {
   std::uint32_t alignment = 4;
   const Object* object = nullptr;     ///< Set for a struct, a table and a nested buffer.
   const Enum* enumeration = nullptr;  ///< Set for an enum, a union and a union's tag.
+  std::uint32_t decimals = 0;         ///< N for a `lockstep.DecimalN`, which is a signed integer without `enumeration`.
 
   [[nodiscard]] bool is_inline() const { return kind <= Kind::structure; }
 };
@@ -79,6 +80,7 @@ struct Enum {
   };
   std::vector<Value> values;
   bool bit_flags = false;
+  std::uint32_t decimals = 0;  ///< N for a `lockstep.DecimalN`.
 
   /// Returns null if no value has these bits.
   [[nodiscard]] const Value* find(std::uint64_t bits) const;

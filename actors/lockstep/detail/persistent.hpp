@@ -2,7 +2,7 @@
 #pragma once
 
 /// Compile-time checks of actor state types. State is hashed and snapshotted as raw bytes, so its representation must
-/// be deterministic. Integers, enums, bool, fixed arrays, lockstep containers and unpadded aggregates of these qualify.
+/// be deterministic. Integers, enums, bool, fixed arrays, lockstep containers and aggregates of these qualify.
 /// `check_state<T>()` enforces the rules.
 ///
 /// The checks cannot detect an address that is stored in an integer. That mistake shows up as a hash mismatch when the
@@ -20,6 +20,9 @@
 #include "lockstep/detail/fields.hpp"
 
 namespace lockstep {
+
+__extension__ using Int128 = __int128;
+__extension__ using UInt128 = unsigned __int128;
 
 /// Allows float and double in T and its members:
 ///
@@ -75,7 +78,7 @@ enum class StateFault {
   base_class,
   union_type,
   too_many_fields,
-  padding,
+  bit_field,
   alignment,
 };
 
@@ -83,6 +86,11 @@ namespace detail {
 
 template <class T>
 concept IsStream = Container<T> && requires { T::retention; };
+
+/// True if the elements of the container T are part of its own bytes.
+template <Container T>
+inline constexpr bool stores_inline =
+    ContainerTraits<T>::kind == "array" || ContainerTraits<T>::kind.starts_with("optional");
 
 template <class T, class... Seen>
 inline constexpr bool is_one_of = (std::is_same_v<T, Seen> || ...);
@@ -103,7 +111,7 @@ consteval StateFault scalar_fault() {
   } else if constexpr (std::is_same_v<T, char> || std::is_same_v<T, wchar_t>) {
     return StateFault::plain_char;
   } else {
-    return std::is_integral_v<T> ? StateFault::none : StateFault::pointer;
+    return std::is_integral_v<T> || is_one_of<T, Int128, UInt128> ? StateFault::none : StateFault::pointer;
   }
 }
 
@@ -123,10 +131,8 @@ consteval StateFault class_fault() {
     return StateFault::alignment;
   } else if constexpr (field_count<T> > max_fields) {
     return StateFault::too_many_fields;
-  } else if constexpr (field_count<T> == 0) {
-    return StateFault::none;  // An empty struct is valid: its one padding byte is never written.
   } else {
-    return sum_of_sizes(FieldTypes<T>{}) == sizeof(T) ? StateFault::none : StateFault::padding;
+    return HasAddressableFields<T> ? StateFault::none : StateFault::bit_field;
   }
 }
 
@@ -198,8 +204,7 @@ consteval bool are_const(TypeList<Fields...>) {
 template <class T>
 consteval bool has_mutable_member() {
   if constexpr (Container<T>) {
-    constexpr std::string_view kind = ContainerTraits<T>::kind;
-    if constexpr (kind == "array" || kind.starts_with("optional")) return any_has_mutable_member(parts_of<T>());
+    if constexpr (stores_inline<T>) return any_has_mutable_member(parts_of<T>());
   } else if constexpr (std::is_class_v<T> && own_fault<T>() == StateFault::none) {
     return !are_const(FieldTypes<const T>{}) || any_has_mutable_member(parts_of<T>());
   }
@@ -218,40 +223,6 @@ template <class T>
 concept PersistentElement = detail::fault_of<T, true>() == StateFault::none;
 
 namespace detail {
-
-/// Holds a field's name, so that the name appears in a compiler error as a template argument.
-template <std::size_t Size>
-struct FieldName {
-  char text[Size + 1] = {};
-};
-
-template <class T, std::size_t Index>
-consteval auto printable_field_name() {
-  FieldName<field_name<T, Index>.size()> name;
-  for (std::size_t i = 0; i < field_name<T, Index>.size(); ++i) name.text[i] = field_name<T, Index>[i];
-  return name;
-}
-
-/// Returns the index of the first field that is followed by padding, and the size of that padding (0 if T has none).
-template <class T, class... Fields>
-consteval std::pair<std::size_t, std::size_t> find_padding(TypeList<Fields...>) {
-  constexpr std::size_t sizes[] = {sizeof(Fields)...};
-  constexpr std::size_t alignments[] = {alignof(Fields)...};
-  std::size_t end = sizes[0];
-  for (std::size_t next = 1; next < sizeof...(Fields); end += sizes[next++]) {
-    if (end % alignments[next] != 0) return {next - 1, alignments[next] - end % alignments[next]};
-  }
-  return {sizeof...(Fields) - 1, sizeof(T) - end};
-}
-
-template <class Struct, auto AfterField, std::size_t PaddingBytes>
-consteval bool padding_after() {
-  static_assert(PaddingBytes == 0,
-                "lockstep: state has padding bytes, which make the state hash nondeterministic; reorder or widen its "
-                "fields, or fill the gap with a field. The adjacent padding_after note shows the struct, the field "
-                "before the gap and the size of the gap");
-  return false;
-}
 
 /// Fails to compile with the message for `Fault`. `T` is otherwise unused: it gives each faulty type its own
 /// instantiation, so that the compiler reports them all.
@@ -276,7 +247,7 @@ consteval bool explain() {
                 "lockstep: state has virtual functions, which add a vtable pointer; use an enum field and a switch");
   static_assert(Fault != StateFault::std_container,
                 "lockstep: state contains a std container, which stores pointers and allocates outside the arena; use "
-                "lockstep::Vector, String, Map, HashMap, Ring, Pool, Optional or Array");
+                "lockstep::Vector, String, Map, HashMap, Set, Table, Ring, Pool, Optional or Array");
   static_assert(Fault != StateFault::opaque_class,
                 "lockstep: state contains a class with constructors or private fields, which cannot be inspected; make "
                 "it a plain aggregate, or use a lockstep container");
@@ -288,6 +259,8 @@ consteval bool explain() {
   static_assert(Fault != StateFault::too_many_fields,
                 "lockstep: state has more than 32 fields in one struct (or long C arrays); group them into nested "
                 "structs and use lockstep::Array for fixed arrays");
+  static_assert(Fault != StateFault::bit_field,
+                "lockstep: state contains a bit-field or a packed struct; use whole integers or bool");
   static_assert(Fault != StateFault::alignment,
                 "lockstep: state requires more than the arena's 16-byte alignment; remove the alignas");
   return Fault == StateFault::none;
@@ -309,9 +282,6 @@ consteval bool check_part() {
   constexpr StateFault own = own_fault<T>();
   if constexpr (is_one_of<T, Seen...> || (own == StateFault::floating_point && Floats)) {
     return true;
-  } else if constexpr (own == StateFault::padding) {
-    constexpr auto gap = find_padding<T>(FieldTypes<T>{});
-    return padding_after<T, printable_field_name<T, gap.first>(), gap.second>();
   } else if constexpr (own != StateFault::none) {
     return explain<T, own>();
   } else {

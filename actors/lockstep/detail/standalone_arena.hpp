@@ -45,6 +45,7 @@ class StandaloneArena final : private ArenaOwner {
 
   [[nodiscard]] Arena& arena() { return arena_; }
   void commit() {
+    arena_.clear_noted_padding();
     arena_.commit();
     begin_step();
   }

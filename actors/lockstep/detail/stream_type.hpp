@@ -120,8 +120,7 @@ struct StreamSearch {
 
   template <class Owner, class... Fields, std::size_t... Index>
   constexpr void add_fields([[maybe_unused]] std::uint32_t offset, TypeList<Fields...>, std::index_sequence<Index...>) {
-    // State has no padding, so each field starts where the previous one ends.
-    ((add_field<Owner, Index, std::remove_cv_t<Fields>>(offset), offset += std::uint32_t{sizeof(Fields)}), ...);
+    (add_field<Owner, Index, std::remove_cv_t<Fields>>(offset + std::uint32_t{field_offsets<Owner>[Index]}), ...);
   }
 
   template <class Owner, std::size_t Index, class Field>

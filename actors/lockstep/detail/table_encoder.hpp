@@ -85,6 +85,9 @@ class TableEncoder {
   }
 
  private:
+  template <class, bool>
+  friend class ErasedField;
+
   /// Describes the union field being written. Other fields ignore it.
   struct UnionField {
     fbs::TypeTable members = nullptr;
@@ -162,6 +165,8 @@ class TableEncoder {
     }
     if constexpr (is_scalar_field<Field>) {
       return static_cast<Field>(value);
+    } else if constexpr (IsErased<Arg>) {
+      return value.make(*this, context);
     } else if constexpr (OmitsField<Arg>) {
       return Field();
     } else if constexpr (BuildsField<Arg, Field>) {

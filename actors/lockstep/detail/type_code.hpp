@@ -10,7 +10,7 @@
 #include <span>
 #include <vector>
 
-#include "lockstep/detail/persistent.hpp"
+#include "lockstep/detail/padding.hpp"
 #include "lockstep/migrate.hpp"
 
 namespace lockstep {
@@ -36,6 +36,10 @@ struct TypeCode {
   /// Set for a map. Inserts a key, given as its stored bytes. Returns the address of the new entry's value, or null if
   /// the key already exists.
   std::byte* (*insert)(std::byte* map, std::string_view key) = nullptr;
+  /// Set for a Table. Takes over the bytes of a row. Returns false if its primary key or a unique index is taken.
+  bool (*insert_row)(std::byte* table, std::byte* row) = nullptr;
+  /// Set for a Table. Returns true if a row has this primary key, which is given as in insert().
+  bool (*has_key)(const std::byte* row, std::string_view key) = nullptr;
   std::vector<MigrateHook> hooks;
   std::span<const std::string_view> retires;
   std::span<const std::string_view> renames;
@@ -48,15 +52,41 @@ inline constexpr bool is_cursor_type = false;
 template <class K>
 inline constexpr bool is_cursor_type<Cursor<K>> = true;
 
+/// Returns use(key), where `key` takes over the bytes `stored`.
+template <class M>
+auto with_stored_key(std::string_view stored, const auto& use) {
+  using K = std::remove_cvref_t<typename M::Key>;
+  if constexpr (std::is_same_v<K, std::string_view>) {
+    return use(stored);
+  } else {
+    K key{};
+    if constexpr (!std::is_trivially_destructible_v<K>) std::destroy_at(&key);
+    std::memcpy(static_cast<void*>(&key), stored.data(), sizeof key);
+    return use(key);
+  }
+}
+
 template <class M>
 std::byte* insert_stored_key(std::byte* map, std::string_view stored) {
-  std::remove_cvref_t<typename M::Key> key{};
-  if constexpr (std::is_same_v<decltype(key), std::string_view>) {
-    key = stored;
-  } else {
-    std::memcpy(static_cast<void*>(&key), stored.data(), sizeof key);
-  }
-  return reinterpret_cast<std::byte*>(reinterpret_cast<M*>(map)->add_migrated(key));
+  return with_stored_key<M>(stored, [map](const auto& key) {
+    return reinterpret_cast<std::byte*>(reinterpret_cast<M*>(map)->add_migrated(key));
+  });
+}
+
+template <class T>
+bool has_stored_key(const std::byte* row, std::string_view stored) {
+  return with_stored_key<T>(stored, [row](typename T::Key key) {
+    const typename T::Key own = T::key_of(*std::launder(reinterpret_cast<const typename T::Row*>(row)));
+    return !(key < own) && !(own < key);
+  });
+}
+
+template <class T>
+bool insert_stored_row(std::byte* table, std::byte* stored) {
+  auto& row = *std::launder(reinterpret_cast<typename T::Row*>(stored));
+  const bool is_new = reinterpret_cast<T*>(table)->insert(std::move(row));
+  std::destroy_at(&row);
+  return is_new;
 }
 
 template <class T, std::uint32_t Release>
@@ -65,6 +95,7 @@ concept MigratesFrom = requires(T& object, const StateView& old) { object.migrat
 template <class T, std::uint32_t Release>
 void run_hook(std::byte* object, const StateView& old) {
   std::launder(reinterpret_cast<T*>(object))->migrate(From<Release>{}, old);
+  clear_padding<T>(object, 1);
 }
 
 template <class T, std::uint32_t Release, class View>
@@ -113,8 +144,13 @@ void fill_type_code(TypeCode& code) {
     if constexpr (ContainerTraits<T>::kind != "array" && !std::is_trivially_destructible_v<T>)
       code.destroy = [](std::byte* object) { reinterpret_cast<T*>(object)->~T(); };
     if constexpr (requires { typename T::mapped_type; }) code.insert = insert_stored_key<T>;
+    if constexpr (requires { typename T::EntryMap; }) code.insert = insert_stored_key<typename T::EntryMap>;
+    if constexpr (requires { typename T::Row; }) {
+      code.insert_row = insert_stored_row<T>;
+      code.has_key = has_stored_key<T>;
+    }
   } else if constexpr (std::is_class_v<T>) {
-    code.construct = [](std::byte* zeros) { ::new (static_cast<void*>(zeros)) T{}; };
+    code.construct = [](std::byte* zeros) { clear_padding_of(*::new (static_cast<void*>(zeros)) T{}); };
     code.is_cursor = is_cursor_type<T>;
     if constexpr (requires { typename T::Retires; }) code.retires = T::Retires::names;
     if constexpr (requires { typename T::Renames; }) code.renames = T::Renames::names;

@@ -37,7 +37,8 @@ class RequestFailed(Error):
     """The server responded with an error.
 
     `code` is a stable name, such as "invalid_field". `field` is the path of an invalid field, and `trap` tells how a
-    handler failed. `status` is the HTTP status, or 200 if the error ended a running subscription."""
+    handler failed. If the code is "refused", `refusal` is the actor's error: a dict with "type" and "body".
+    `status` is the HTTP status, or 200 if the error ended a running subscription."""
 
     def __init__(self, status: int, body: bytes | str):
         super().__init__(status, body)
@@ -50,6 +51,7 @@ class RequestFailed(Error):
             self.executed = "no" if 400 <= status < 500 else "unknown"
         self.status = status
         self.field, self.trap, self.leader = error.get("field"), error.get("trap"), error.get("leader")
+        self.refusal = error.get("refusal")
 
     def __str__(self):
         return f"{self.code}: {self.message}"

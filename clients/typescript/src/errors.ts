@@ -35,6 +35,8 @@ export class RequestFailed extends LockstepError {
   readonly trap?: string;
   /** The leader's URL, if the code is "not_leader". */
   readonly leader?: string;
+  /** The actor's error, if the code is "refused". `Refusal<paths, Actor, Request>` is its exact type. */
+  readonly refusal?: { type: string; body: any };
 
   constructor(readonly status: number, body: string) {
     const error = parseError(status, body);
@@ -44,6 +46,7 @@ export class RequestFailed extends LockstepError {
     this.field = error.field;
     this.trap = error.trap;
     this.leader = error.leader;
+    this.refusal = error.refusal;
   }
 }
 

@@ -3,5 +3,5 @@
 export { Client } from "./client.js";
 export { LockstepError, OutcomeUnknown, RequestFailed, Unavailable } from "./errors.js";
 export type { ClientOptions, Fetch } from "./members.js";
-export type { Fields, Message, Reply, StreamEvent } from "./schema.js";
+export type { Fields, Message, Refusal, Reply, StreamEvent } from "./schema.js";
 export type { StreamItem, Subscription } from "./subscription.js";

@@ -36,6 +36,15 @@ export type Reply<Paths, Actor extends string, Name extends string> = IfTyped<
   At<Paths, Actor, Name> extends { post: infer Operation } ? Success<Operation> : never,
   Message
 >;
+/** The errors with which an actor has declared that it may refuse a request. */
+export type Refusal<Paths, Actor extends string, Name extends string> = IfTyped<
+  Paths,
+  At<Paths, Actor, Name> extends { post: { responses: { 409: infer Response } } }
+    ? Content<Response> extends { error: { refusal: infer Declared } } ? Declared : never
+    : never,
+  Message
+>;
+
 export type StreamEvent<Paths, Actor extends string, Name extends string> = IfTyped<
   Paths,
   At<Paths, Actor, `streams/${Name}`> extends { get: infer Operation } ? Success<Operation> : never,

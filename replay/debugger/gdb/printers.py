@@ -11,7 +11,8 @@ import gdb.printing
 
 from .debuggee import read, read_control
 
-ELEMENT_TYPES = {"String": 0, "Fixed": 0, "Optional": 1, "Vector": 1, "Ring": 1, "Pool": 1, "Map": 2, "HashMap": 2}
+ELEMENT_TYPES = {"String": 0, "Fixed": 0, "Optional": 1, "Vector": 1, "Ring": 1, "Pool": 1, "Map": 2, "HashMap": 2,
+                 "Set": 1, "HashSet": 1, "Table": 0}
 REFERENCES = (gdb.TYPE_CODE_REF, gdb.TYPE_CODE_RVALUE_REF)
 
 
@@ -60,13 +61,13 @@ class Container:
         return f"lockstep::{self._name} of size {self._layout['size']}"
 
     def display_hint(self):
-        return "array" if self._name in ("Vector", "Ring") else "map"
+        return "array" if self._name in ("Vector", "Ring", "Set", "HashSet", "Table") else "map"
 
     def children(self):
         for number, (key, offset) in enumerate(self._layout["entries"]):
             if self.display_hint() == "map":
                 yield f"key {number}", key if self._name == "Pool" else self._value_at(key, self._elements[0])
-            yield f"[{number}]", self._value_at(offset, self._elements[-1])
+            yield f"[{number}]", self._value_at(key, self._elements[0]) if self._name.endswith("Set") else self._value_at(offset, self._elements[-1])
 
     def _value_at(self, offset, element):
         address = self._control.address_of(offset)
@@ -108,8 +109,13 @@ class Printers(gdb.printing.PrettyPrinter):
 
     def _container(self, name, value_type, data):
         elements = [value_type.template_argument(i) for i in range(ELEMENT_TYPES[name])]
+        if name.endswith("Set") or name == "Table":  # Each starts with the map that holds its entries.
+            entries = value_type
+            while not re.match(r"lockstep::(Map|HashMap|detail::TableMap)<", entries.strip_typedefs().tag):
+                entries = entries.fields()[0].type
+            elements = [entries.template_argument(i) for i in range(2)]
         layout = self._inspector.ask_about_arena(
-            "container", data, type=(name, len(data), value_type.alignof), limit=element_limit() + 1,
+            "container", data, type=(name.replace("Set", "Map").replace("Table", "Map"), len(data), value_type.alignof), limit=element_limit() + 1,
             elements=[describe_element(element) for element in elements],
             parameter=int(value_type.template_argument(0)) if name == "Fixed" else 0)
         if not elements:

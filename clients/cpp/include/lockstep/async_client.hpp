@@ -67,11 +67,19 @@ class AsyncClient {
   [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
     return queue<M>(std::uint8_t{0}, to, fields...);
   }
+  template <Message M, class Actor>
+  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return send<M>(to, fields...); });
+  }
   /// Queues a query of the connected member's local state. A follower may lag, without bound if it is partitioned.
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor> to, const Args&... fields) {
     static_assert(is_query<M, Actor>, "lockstep: query_stale() requires a message that the actor handles as a query");
     return queue<M>(wire::flag_stale, to, fields...);
+  }
+  template <Message M, class Actor>
+  [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor> to, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return query_stale<M>(to, fields...); });
   }
   /// Queues an already encoded message. See wire::FrameHeader for `flags`.
   [[nodiscard]] ClientResult<std::uint64_t> send_encoded(wire::FrameKind kind, const Address& to,

@@ -48,6 +48,10 @@ class Client {
   [[nodiscard]] ClientResult<Reply> request(Ref<Actor> to, const Args&... fields) {
     return collect_or_abandon(send<M>(to, fields...));
   }
+  template <Message M, class Actor>
+  [[nodiscard]] ClientResult<Reply> request(Ref<Actor> to, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return request<M>(to, fields...); });
+  }
 
   /// Queries the connected member's local state. A follower may lag, without bound if it is partitioned. On a
   /// standalone node this is equivalent to request().
@@ -55,11 +59,19 @@ class Client {
   [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor> to, const Args&... fields) {
     return collect_or_abandon(async_.query_stale<M>(to, fields...));
   }
+  template <Message M, class Actor>
+  [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor> to, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return query_stale<M>(to, fields...); });
+  }
 
   /// Queues `M` and returns its request number. It is sent by the next flush() or collect(), or when the buffer fills.
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
     return wait_for_room(async_.send<M>(to, fields...));
+  }
+  template <Message M, class Actor>
+  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return send<M>(to, fields...); });
   }
   /// Queues an already encoded message. See wire::FrameHeader for `flags`.
   [[nodiscard]] ClientResult<std::uint64_t> send_encoded(wire::FrameKind kind, const Address& to,

@@ -91,12 +91,14 @@ using ClientResult = std::expected<T, ClientError>;
 class Reply {
  public:
   Reply() = default;
-  Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload);
+  Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload, bool is_refusal = false);
 
   [[nodiscard]] std::uint64_t request() const { return request_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
   /// Returns true if the request executed but the actor sent no reply message.
   [[nodiscard]] bool is_empty() const { return message_type_ == 0; }
+  /// Returns true if the message is the error with which the actor refused the request. Nothing changed.
+  [[nodiscard]] bool is_refusal() const { return is_refusal_; }
   [[nodiscard]] std::span<const std::byte> payload() const {
     return {reinterpret_cast<const std::byte*>(units_.get()), bytes_};
   }
@@ -114,6 +116,7 @@ class Reply {
   };
   std::uint64_t request_ = 0;
   std::uint32_t message_type_ = 0;
+  bool is_refusal_ = false;
   std::size_t bytes_ = 0;
   std::unique_ptr<Unit[]> units_;
 };

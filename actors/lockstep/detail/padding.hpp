@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+/// The padding of actor state must be zero when it is hashed, but a compiler may write anything to it, as in a struct
+/// assignment. The SDK therefore clears the padding of every object that a handler could write, when it returns.
+/// Types without padding cost nothing.
+
+#include <algorithm>
+#include <cstring>
+#include <memory>
+
+#include "lockstep/detail/persistent.hpp"
+
+namespace lockstep::detail {
+
+template <class T>
+consteval bool find_padding();
+
+/// True if T, or anything stored inline in T, has bytes that belong to no field.
+template <class T>
+inline constexpr bool has_padding = find_padding<std::remove_cv_t<T>>();
+
+template <class... Parts>
+consteval bool any_has_padding(TypeList<Parts...>) {
+  return (has_padding<Parts> || ...);
+}
+
+template <class T>
+consteval bool find_padding() {
+  if constexpr (Container<T>) {
+    if constexpr (stores_inline<T>) return any_has_padding(parts_of<T>());
+  } else if constexpr (std::is_class_v<T> && own_fault<T>() == StateFault::none) {
+    return sum_of_sizes(FieldTypes<T>{}) != sizeof(T) || any_has_padding(FieldTypes<T>{});
+  }
+  return false;
+}
+
+/// Zeroes the padding of `count` consecutive objects of type T.
+template <class T>
+void clear_padding(std::byte* first, std::size_t count);
+
+template <class T, class... Fields, std::size_t... Index>
+void clear_gaps(std::byte* object, TypeList<Fields...>, std::index_sequence<Index...>) {
+  constexpr auto offsets = field_offsets<T>;
+  std::memset(object, 0, offsets[0]);  // All of an empty struct.
+  (std::memset(object + offsets[Index] + sizeof(Fields), 0, offsets[Index + 1] - offsets[Index] - sizeof(Fields)), ...);
+  (clear_padding<std::remove_cv_t<Fields>>(object + offsets[Index], 1), ...);
+}
+
+template <class Outer, class Element>
+void clear_elements(std::byte* object, TypeList<Element>) {
+  clear_padding<std::remove_cv_t<Element>>(object, std::max<std::size_t>(ContainerTraits<Outer>::parameter, 1));
+}
+
+template <class T>
+void clear_padding([[maybe_unused]] std::byte* first, [[maybe_unused]] std::size_t count) {
+  if constexpr (has_padding<T>) {
+    for (; count != 0; --count, first += sizeof(T)) {
+      if constexpr (Container<T>) {
+        clear_elements<T>(first, parts_of<T>());
+      } else {
+        clear_gaps<T>(first, FieldTypes<T>{}, std::make_index_sequence<field_count<T>>{});
+      }
+    }
+  }
+}
+
+template <class T>
+void clear_padding_of(T& object) {
+  if constexpr (has_padding<T>) clear_padding<T>(reinterpret_cast<std::byte*>(std::addressof(object)), 1);
+}
+
+}  // namespace lockstep::detail

@@ -1,0 +1,391 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+/// A Table holds rows by primary key, and keeps its secondary indexes consistent with them, as Boost.MultiIndex does.
+///
+///     struct Order { std::uint64_t id; lockstep::String account; lockstep::Fixed<2> price; std::uint32_t quantity; };
+///     lockstep::Table<&Order::id,
+///                     lockstep::Index<"account", &Order::account>,
+///                     lockstep::Index<"priority", lockstep::descending<&Order::price>>> bids;
+///
+///     bids.insert({.id = 7, .account = "alice", .price = price, .quantity = 10});
+///     for (const Order& order : bids.by<"account">().equal_range("alice")) ...
+///     bids.modify(bids.by<"priority">().front().id, [](Order& best) { best.quantity -= 1; });
+///
+/// Rows are const, and only modify() changes one. References and iterators stay valid until their row is erased. An
+/// iterator of an index also becomes invalid when the row's fields in that index change. Each operation takes O(log n)
+/// time per index. An upgrade rebuilds the indexes, so a release can add, change or remove them. Use a Table only
+/// inside a handler. It is move-only; call clone() to copy it.
+
+#include <ranges>
+#include <tuple>
+
+#include "lockstep/address.hpp"
+#include "lockstep/map.hpp"
+#include "lockstep/migrate.hpp"
+
+namespace lockstep {
+namespace detail {
+
+template <auto member>
+struct DescendingField {};
+
+/// Describes a field that a Table sorts by. `selector` is a pointer to a member, or descending<> of one.
+template <auto selector, bool descends = false>
+struct Column;
+
+template <class R, class Field, Field R::* member, bool descends>
+struct Column<member, descends> {
+  using Row = R;
+  using Type = Field;
+  using Traits = KeyTraits<Field>;
+  static constexpr bool is_descending = descends;
+  struct Pointer {
+    Field R::* value;
+  };
+
+  [[nodiscard]] static const Field& of(const Row& row) { return row.*member; }
+  [[nodiscard]] static std::weak_ordering compare(KeyArg<Field> a, KeyArg<Field> b) {
+    const int order = Traits::less(a, b) ? -1 : Traits::less(b, a) ? 1 : 0;
+    return descends ? 0 <=> order : order <=> 0;
+  }
+  [[nodiscard]] static consteval std::string_view name() { return name_in_signature<Row, Pointer{member}>(); }
+};
+
+template <auto member, DescendingField<member> selector>
+struct Column<selector> : Column<member, true> {};
+
+/// A std::tuple that is an aggregate, and so valid actor state.
+template <class First, class... Rest>
+struct Chain {
+  First first;
+  Chain<Rest...> rest;
+};
+template <class First>
+struct Chain<First> {
+  First first;
+};
+
+template <std::size_t index>
+[[nodiscard]] auto& element_of(auto& chain) {
+  if constexpr (index == 0) {
+    return chain.first;
+  } else {
+    return element_of<index - 1>(chain.rest);
+  }
+}
+
+/// A copy of the fields of a row by which an index sorts it.
+template <class... Columns>
+struct IndexKey {
+  Chain<typename Columns::Type...> fields;
+
+  [[nodiscard]] static IndexKey of(const auto& row) { return {{chain_of<Columns...>(row)}}; }
+
+  /// Compares the first fields with `prefix`, which has one value for each of them.
+  template <class... Prefix>
+  [[nodiscard]] std::weak_ordering compare(const Prefix&... prefix) const {
+    return compare_from<Columns...>(fields, prefix...);
+  }
+  [[nodiscard]] bool matches(const auto& row) const { return compare(Columns::Traits::view(Columns::of(row))...) == 0; }
+  friend bool operator<(const IndexKey& a, const IndexKey& b) {
+    return [&]<std::size_t... index>(std::index_sequence<index...>) {
+      return a.compare(Columns::Traits::view(element_of<index>(b.fields))...) < 0;
+    }(std::index_sequence_for<Columns...>{});
+  }
+
+ private:
+  template <class First, class... Rest>
+  static Chain<typename First::Type, typename Rest::Type...> chain_of(const auto& row) {
+    if constexpr (sizeof...(Rest) == 0) {
+      return {clone_of(First::of(row))};
+    } else {
+      return {clone_of(First::of(row)), chain_of<Rest...>(row)};
+    }
+  }
+  template <class First, class... Rest>
+  static std::weak_ordering compare_from(const auto& chain, KeyArg<typename First::Type> value, const auto&... more) {
+    const std::weak_ordering order = First::compare(First::Traits::view(chain.first), value);
+    if constexpr (sizeof...(more) != 0) {
+      if (order == 0) return compare_from<Rest...>(chain.rest, more...);
+    }
+    return order;
+  }
+};
+
+/// A Map whose tree is accessible, so that an index can store links to its entries.
+template <class K, class V>
+struct TableMap : BasicMap<TableMap<K, V>, K, V, MapTree<K, V>> {
+  TableMap() = default;
+  using BasicMap<TableMap, K, V, MapTree<K, V>>::index;
+};
+
+template <NameLiteral literal, bool unique, auto... selectors>
+struct IndexDeclaration {
+  static_assert(sizeof...(selectors) != 0, "lockstep: an index needs a name and at least one field, as in &Order::id");
+  static constexpr std::string_view name = literal.text;
+  static constexpr bool is_unique = unique;
+  using Columns = std::tuple<Column<selectors>...>;
+  /// The primary key tells apart the rows that have equal fields.
+  template <class Primary>
+  using Key = std::conditional_t<unique, IndexKey<Column<selectors>...>, IndexKey<Column<selectors>..., Primary>>;
+
+  [[nodiscard]] static consteval std::uint64_t signature() {
+    std::uint64_t hash = unique ? 1 : 2;
+    ((hash = hash_word(name_id(Column<selectors>::name()) * 2ULL + Column<selectors>::is_descending, hash)), ...);
+    return hash;
+  }
+};
+
+struct ValueOfEntry {
+  static const auto& of(const auto& entry) { return entry.second; }
+};
+
+template <class Rows>
+struct RowOfLink {
+  static const auto& of(const auto& entry) { return block_at<typename Rows::value_type>(entry.second)->second; }
+};
+
+/// The rows of a Table in the order of one index. It refers to the table.
+template <class Entries, class Rows, class Columns>
+class IndexView {
+  using Row = typename Rows::mapped_type;
+  template <std::size_t index>
+  using Value = KeyArg<typename std::tuple_element_t<index, Columns>::Type>;
+
+ public:
+  using iterator = EntryPartIterator<typename Entries::const_iterator, RowOfLink<Rows>>;
+
+  explicit IndexView(const Entries& entries) : entries_(&entries) {}
+
+  [[nodiscard]] std::size_t size() const { return entries_->size(); }
+  [[nodiscard]] bool empty() const { return entries_->empty(); }
+  [[nodiscard]] iterator begin() const { return iterator(entries_->begin()); }
+  [[nodiscard]] iterator end() const { return iterator(entries_->end()); }
+  /// These two functions trap if the table is empty.
+  [[nodiscard]] const Row& front() const { return *begin(); }
+  [[nodiscard]] const Row& back() const { return *std::prev(end()); }
+
+  /// The following functions take values for the first fields of the index, or for all of them.
+  [[nodiscard]] iterator lower_bound(const Value<0>& first, const auto&... more) const {
+    return partition_point([&](const auto& key) { return key.compare(first, more...) < 0; }, more...);
+  }
+  [[nodiscard]] iterator upper_bound(const Value<0>& first, const auto&... more) const {
+    return partition_point([&](const auto& key) { return key.compare(first, more...) <= 0; }, more...);
+  }
+  [[nodiscard]] std::ranges::subrange<iterator> equal_range(const Value<0>& first, const auto&... more) const {
+    return {lower_bound(first, more...), upper_bound(first, more...)};
+  }
+  /// Returns the first matching row, or null.
+  [[nodiscard]] const Row* get_if(const Value<0>& first, const auto&... more) const {
+    const iterator found = lower_bound(first, more...);
+    return found != end() && found.base()->first.compare(first, more...) == 0 ? &*found : nullptr;
+  }
+
+ private:
+  [[nodiscard]] iterator partition_point(const auto& is_before, const auto&... more) const {
+    static_assert(sizeof...(more) < std::tuple_size_v<Columns>, "lockstep: the lookup has more values than its index");
+    return iterator({entries_->index(), entries_->index().partition_point(is_before)});
+  }
+
+  const Entries* entries_;
+};
+
+}  // namespace detail
+
+/// Makes an index sort a field from the largest value to the smallest.
+template <auto member>
+inline constexpr detail::DescendingField<member> descending{};
+
+/// Declares an index that sorts the rows by `fields`, and then by primary key. Each field has a key type of Map.
+template <detail::NameLiteral name, auto... fields>
+struct Index : detail::IndexDeclaration<name, false, fields...> {};
+
+/// Like Index, but no two rows may have the same values in all `fields`.
+template <detail::NameLiteral name, auto... fields>
+struct UniqueIndex : detail::IndexDeclaration<name, true, fields...> {};
+
+template <auto primary_key, class... Indexes>
+class Table {
+  static_assert(std::is_member_object_pointer_v<decltype(primary_key)>,
+                "lockstep: the first argument of Table is its primary key, as in Table<&Order::id>");
+  using Primary = detail::Column<primary_key>;
+  using Rows = detail::TableMap<typename Primary::Type, typename Primary::Row>;
+  template <class Declared>
+  using KeyIn = typename Declared::template Key<Primary>;
+  template <class Declared>
+  using EntriesOf = detail::TableMap<KeyIn<Declared>, Link>;
+
+ public:
+  using Row = typename Primary::Row;
+  using Key = typename Rows::Key;  ///< Key parameter type, as in Map.
+  using key_type = typename Primary::Type;
+  using value_type = Row;
+  using const_iterator = detail::EntryPartIterator<typename Rows::const_iterator, detail::ValueOfEntry>;
+  using iterator = const_iterator;
+
+  Table() = default;
+
+  [[nodiscard]] Table clone() const {
+    Table copy;
+    for (const Row& row : *this) static_cast<void>(copy.insert(detail::clone_of(row)));
+    return copy;
+  }
+
+  [[nodiscard]] static Key key_of(const Row& row) { return Primary::Traits::view(Primary::of(row)); }
+
+  [[nodiscard]] std::size_t size() const { return rows().size(); }
+  [[nodiscard]] bool empty() const { return rows().empty(); }
+  /// The table itself iterates in the order of the primary key.
+  [[nodiscard]] iterator begin() const { return iterator(rows().begin()); }
+  [[nodiscard]] iterator end() const { return iterator(rows().end()); }
+  [[nodiscard]] iterator find(Key key) const { return iterator(rows().find(key)); }
+  [[nodiscard]] iterator lower_bound(Key key) const {
+    return iterator({rows().index(), rows().index().lower_bound(key)});
+  }
+  [[nodiscard]] iterator upper_bound(Key key) const {
+    return iterator({rows().index(), rows().index().upper_bound(key)});
+  }
+  [[nodiscard]] bool contains(Key key) const { return rows().contains(key); }
+  /// Returns the row, or null if `key` is absent.
+  [[nodiscard]] const Row* get_if(Key key) const { return rows().peek(key); }
+  /// Traps if `key` is absent.
+  [[nodiscard]] const Row& at(Key key) const { return rows().at(key); }
+
+  /// Returns the rows in the order of the index that has this name.
+  template <detail::NameLiteral name>
+  [[nodiscard]] auto by() const {
+    constexpr std::size_t matches = (std::size_t{Indexes::name == name.text} + ... + 0);
+    static_assert(matches == 1, "lockstep: by<NAME>() needs a Table that declares exactly one index with that name");
+    constexpr std::size_t number = [] {
+      std::size_t before = 0;
+      static_cast<void>(((Indexes::name != name.text && ++before < sizeof...(Indexes)) && ...));
+      return matches == 0 ? 0 : before;
+    }();
+    using Declared = std::tuple_element_t<number, std::tuple<Indexes...>>;
+    return detail::IndexView<EntriesOf<Declared>, Rows, typename Declared::Columns>(
+        detail::element_of<number + 1>(maps_));
+  }
+
+  /// Adds a row. Returns false and changes nothing if another row has its primary key or its fields of a UniqueIndex.
+  bool insert(Row row) {
+    bool is_taken = contains(key_of(row));
+    for_each_index([&]<class Declared>(Declared, auto& entries, auto) {
+      if constexpr (Declared::is_unique) is_taken = is_taken || entries.contains(KeyIn<Declared>::of(row));
+    });
+    if (is_taken) return false;
+    const key_type key = detail::clone_of(Primary::of(row));
+    const auto added = maps_.first.try_emplace(Primary::Traits::view(key), std::move(row)).first;
+    const Link link = added.position_in(rows().index()).link;
+    for_each_index([&]<class Declared>(Declared, auto& entries, auto) {
+      entries.try_emplace(KeyIn<Declared>::of(row_at(link)), link);
+    });
+    return true;
+  }
+
+  /// Calls `change(row)` with a mutable row, and then updates the indexes. Traps if `key` is absent, or if `change`
+  /// alters the primary key or violates a UniqueIndex. `change` must not erase or modify the same row through the
+  /// table.
+  template <class Change>
+  void modify(Key key, Change&& change) {
+    const Link link = rows().index().find(key).link;
+    detail::require(!link.is_null(), "modify() was called with a key that is not in the Table");
+    const Row& row = row_at(link);
+    const auto before = keys_of<Indexes...>(std::size_t{0}, row);
+    try {
+      change(detail::writable(row));
+    } catch (...) {
+      if (detail::pending_trap() == TrapKind::none) reindex(link, before);  // The handler may catch the exception.
+      throw;
+    }
+    reindex(link, before);
+  }
+
+  std::size_t erase(Key key) {
+    const iterator row = find(key);
+    if (row == end()) return 0;
+    erase(row);
+    return 1;
+  }
+  iterator erase(iterator row) {
+    for_each_index([&]<class Declared>(Declared, auto& entries, auto) { entries.erase(KeyIn<Declared>::of(*row)); });
+    return iterator(maps_.first.erase(row.base()));
+  }
+  /// Removes the row at an iterator of an index. Returns the next position in that index.
+  template <class Entry>
+  auto erase(detail::EntryPartIterator<Entry, detail::RowOfLink<Rows>> row) {
+    const auto next = std::next(row);
+    erase(key_of(*row));
+    return next;
+  }
+  /// Removes the rows for which `predicate(row)` is true. Returns the number removed.
+  template <class Predicate>
+  std::size_t erase_if(Predicate&& predicate) {
+    const std::size_t before = size();
+    for (iterator row = begin(); row != end();) row = predicate(*row) ? erase(row) : std::next(row);
+    return before - size();
+  }
+  void clear() noexcept { *this = Table(); }
+
+  /// Calls `visit(row)` for at most `limit` rows after `cursor`. Returns true and resets the cursor if no rows remain.
+  /// `visit` may insert, modify and erase rows. See cursor.hpp.
+  template <class Visit>
+  bool sweep(Cursor<key_type>& cursor, std::size_t limit, Visit&& visit) {
+    return maps_.first.sweep(cursor, limit, [&](const key_type&, const Row& row) { visit(row); });
+  }
+
+  friend bool operator==(const Table& a, const Table& b) { return a.rows() == b.rows(); }
+
+ private:
+  [[nodiscard]] const Rows& rows() const { return maps_.first; }
+  [[nodiscard]] static const Row& row_at(Link link) {
+    return detail::block_at<typename Rows::value_type>(link)->second;
+  }
+
+  /// Returns `first`, followed by the row's key in each of these indexes.
+  template <class... Declared, class First>
+  [[nodiscard]] static detail::Chain<First, KeyIn<Declared>...> keys_of(First first, [[maybe_unused]] const Row& row) {
+    if constexpr (sizeof...(Declared) == 0) {
+      return {std::move(first)};
+    } else {
+      return [&]<class Next, class... Later>(TypeList<Next, Later...>) -> detail::Chain<First, KeyIn<Declared>...> {
+        return {std::move(first), keys_of<Later...>(KeyIn<Next>::of(row), row)};
+      }(TypeList<Declared...>{});
+    }
+  }
+
+  /// Calls visit(declaration, entries, position) for each index. `position` is a constant: its place in a Chain.
+  void for_each_index([[maybe_unused]] const auto& visit) {
+    [&]<std::size_t... number>(std::index_sequence<number...>) {
+      (visit(Indexes{}, detail::element_of<number + 1>(maps_), std::integral_constant<std::size_t, number + 1>{}), ...);
+    }(std::index_sequence_for<Indexes...>{});
+  }
+
+  void reindex(Link link, const auto& before) {
+    const auto& entry = *detail::block_at<typename Rows::value_type>(link);
+    detail::require(Primary::compare(Primary::Traits::view(entry.first), key_of(entry.second)) == 0,
+                    "modify() must not change the primary key; erase the row and insert another");
+    for_each_index([&]<class Declared>(Declared, auto& entries, auto position) {
+      const auto& old_key = detail::element_of<position>(before);
+      if (old_key.matches(entry.second)) return;
+      detail::require(entries.erase(old_key) == 1, "the argument of modify() erased or modified its own row");
+      detail::require(entries.try_emplace(KeyIn<Declared>::of(entry.second), link).second,
+                      "modify() gave two rows the same fields in a UniqueIndex");
+    });
+  }
+
+  detail::Chain<Rows, EntriesOf<Indexes>...> maps_;  // Tools read the first map, and ignore the indexes.
+};
+
+template <auto primary_key, class... Indexes>
+struct ContainerTraits<Table<primary_key, Indexes...>> {
+  static constexpr std::string_view kind = "table/1";
+  /// Changes with the fields of the primary key or of any index.
+  static constexpr std::uint64_t parameter = [] {
+    std::uint64_t hash = name_id(detail::Column<primary_key>::name());
+    ((hash = detail::hash_word(Indexes::signature(), hash)), ...);
+    return hash;
+  }();
+  using Elements = TypeList<typename detail::Column<primary_key>::Type, typename detail::Column<primary_key>::Row>;
+};
+
+}  // namespace lockstep

@@ -96,6 +96,8 @@ Result<void> write_project(const std::string& path, const std::string& name, con
     if (file != system.file && (file == meson_system.file || file == cmake_system.file)) continue;
     std::string text = entry[1];
     for (const auto& [from, to] : replacements) text = replace_text(text, from, to);
+    // write_text_file() reports a directory that could not be created.
+    if (file.contains('/')) ::mkdir((path + "/" + file.substr(0, file.find('/'))).c_str(), 0777);
     LOCKSTEP_TRY(write_text_file(path + "/" + file, text, file.ends_with(".sh") ? 0777 : 0666));
   }
   return {};

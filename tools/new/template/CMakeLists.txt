@@ -8,6 +8,9 @@ lockstep_add_schema(project-name-messages messages.fbs)
 link_libraries(lockstep::lockstep project-name-messages)
 add_compile_options(-Wall -Wextra)
 
+add_library(project-name-actors STATIC counter.cpp)
+target_precompile_headers(project-name-actors PRIVATE pch/sdk.hpp)
+link_libraries(project-name-actors)
 add_executable(project-name main.cpp)
 add_executable(project-name-test counter_test.cpp)
 

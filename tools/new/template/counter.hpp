@@ -11,14 +11,12 @@ struct Counter {
   static constexpr auto name = "project_name.Counter";  // Stored in the journal. Never change it.
   using Schema = AddBinarySchema;
   using Accepts = lockstep::Accepts<Add, Get>;
+  using Replies = lockstep::Replies<lockstep::ReplyTo<Add, Total>, lockstep::ReplyTo<Get, Total>>;
 
   std::uint64_t total = 0;
 
-  void on(const Add& m, lockstep::Context& cx) {
-    total += m.amount();
-    cx.reply<Total>(total);
-  }
-  void on(const Get&, lockstep::Query& q) const { q.reply<Total>(total); }
+  void on(const Add& m, lockstep::Context& cx);
+  void on(const Get& m, lockstep::Query& q) const;
 };
 
 }  // namespace project_name

@@ -1,0 +1,2 @@
+// The build precompiles this header.
+#include <lockstep/actor.hpp>

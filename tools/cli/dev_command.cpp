@@ -16,6 +16,7 @@
 #include <optional>
 #include <random>
 #include <string>
+#include <thread>
 #include <vector>
 
 #include "base/child_process.hpp"
@@ -190,6 +191,11 @@ Result<void> DevDirectory::load(std::uint32_t nodes) {
                                               pluralize(nodes_, "node")));
   for (const nlohmann::json& number : ports) {
     auto port = ReservedPort::take(number.get<std::uint16_t>());
+    // A killed node holds its port until the kernel has torn down its io_uring, which is after the process has ended.
+    for (int attempt = 0; !port && attempt < 150; ++attempt) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(20));
+      port = ReservedPort::take(number.get<std::uint16_t>());
+    }
     if (!port)
       return fail(ErrorCode::busy,
                   fmt::format("the cluster in {} needs port {}, which is in use; stop the program that uses it", path_,

@@ -150,6 +150,23 @@ class Cluster:
             log.write(node.log_text())
         return node
 
+    def restart_exited(self):
+        for i in self.running():
+            if not self.nodes[i].running():
+                self.wait_exit(i)
+                self.launch(i)
+
+    def wait_halted(self):
+        """Restarts crashing members until a majority has halted. Returns their hosts. The remaining member may never
+        learn that the crashing request was committed, because halted members do not lead."""
+        def halted():
+            self.restart_exited()
+            statuses = {i: self.nodes[i].try_status() for i in self.running()}
+            hosts = [i for i, status in statuses.items() if "halted" in status]
+            return all(statuses.values()) and len(hosts) >= 2 and hosts
+
+        return wait_until("a majority halts", halted, self.logs)
+
     def pause(self, i):
         self.nodes[i].process.send_signal(signal.SIGSTOP)
         # Signal delivery is asynchronous: wait until every thread has stopped.

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from node import Node, Process, Redis, capture, run, wait_until
+from node import Node, Process, Redis, capture, run
 from programs import ledgers
 from support import fails, patched_build, run_json, with_resp
 from upgrade_demo import Ledger, OldClient
@@ -183,18 +183,11 @@ def test_hot_fix_then_upgrade():
         build = cluster.status(0)["build"]
         redis = cluster.redis()
         redis.send(Redis.encode("DEPOSIT", 1, -666))
-
-        def have_halted():
-            for i in cluster.running():
-                if not cluster.nodes[i].running():
-                    cluster.wait_exit(i)
-                    cluster.launch(i)
-            return all(node.try_status().get("halted") for node in cluster.nodes)
-
-        wait_until("all members halt", have_halted, cluster.logs)
-        cluster.stop()
+        halted = cluster.wait_halted()
+        cluster.stop(*halted)
+        cluster.end()
         fixed = patched_build(cluster.program, build, f"{cluster.work}/fixed", (b"LEDGER_CRASHES", b"LEDGER_REPAIRS"))
-        run(fixed, "replay", "verify", "--data", cluster.data(0))
+        run(fixed, "replay", "verify", "--data", cluster.data(halted[0]))
         os.replace(fixed, cluster.program)
         cluster.start(0, 1, 2)
         client.wait_rounds()

@@ -36,46 +36,37 @@ def queries_fail_alone(cluster):
     cluster.wait("other queries work", lambda: poison_total(node) == 1)
 
 
-def restart_exited(cluster):
-    for i in cluster.running():
-        if not cluster.nodes[i].running():
-            cluster.wait_exit(i)
-            cluster.launch(i)
-
-
 def halt(cluster):
-    """Sends the value that crashes the program, and restarts members until all have halted. Returns the ID of the
-    crashing invocation."""
+    """Sends the value that crashes the program, and waits until the cluster halts. Returns the ID of the crashing
+    invocation, and the admin address of a halted member."""
     redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
     redis.send(Redis.encode("ADD", crash_value))
-
-    def supervise():
-        restart_exited(cluster)
-        halted = [cluster.nodes[i].try_status().get("halted") for i in cluster.running()]
-        return all(halted) and {each["invocation"] for each in halted}
-
-    invocation, = wait_until("all members halt", supervise, cluster.logs)
-    return invocation
+    halted = cluster.wait_halted()
+    invocation, = {cluster.nodes[i].status()["halted"]["invocation"] for i in halted}
+    return invocation, cluster.admin(halted[0])
 
 
-def skip(cluster, invocation, *options):
-    cluster.wait("the skip is decided",
-                 lambda: capture(lockstep, "skip", invocation, "--admin", cluster.admin(0), *options).returncode == 0)
+def skip(cluster, invocation, admin, *options):
+    def is_decided():
+        cluster.restart_exited()
+        return capture(lockstep, "skip", invocation, "--admin", admin, *options).returncode == 0
+
+    wait_until("the skip is decided", is_decided, cluster.logs)
 
 
 def halted_cluster_resumes(cluster):
-    invocation = halt(cluster)
+    invocation, admin = halt(cluster)
     fails(None, [f"lockstep skip {invocation} --admin"], lockstep, "cluster", "status", "--admin", *cluster.admins())
-    fails(2, [f"crashed twice on {invocation}"], lockstep, "skip", invocation + "0", "--admin", cluster.admin(0))
-    skip(cluster, invocation)
+    fails(2, [f"crashed twice on {invocation}"], lockstep, "skip", invocation + "0", "--admin", admin)
+    skip(cluster, invocation, admin)
     assert poison_add(cluster, 1) == 2
 
 
 def absent_members_agree(cluster):
     cluster.stop(2)
-    invocation = halt(cluster)
-    fails(5, ["node 3 did not reply"], lockstep, "skip", invocation, "--admin", cluster.admin(0))
-    skip(cluster, invocation, "--ignore-unreachable")
+    invocation, admin = halt(cluster)
+    fails(5, ["node 3 did not reply"], lockstep, "skip", invocation, "--admin", admin)
+    skip(cluster, invocation, admin, "--ignore-unreachable")
     assert poison_add(cluster, 1) == 3
     cluster.start(2)  # This member would crash if it executed the invocation.
     # The new member has the fix, so it would compute a different sum if it executed the skipped invocation.
@@ -106,7 +97,7 @@ def test_a_crash_is_skipped_without_an_operator(new_cluster):
     redis.send(Redis.encode("ADD", crash_value) * 5)
 
     def serves_again():
-        restart_exited(cluster)
+        cluster.restart_exited()
         statuses = [node.try_status() for node in cluster.nodes]
         return all(status.get("ready") for status in statuses) and any(status["alerts"] for status in statuses)
 

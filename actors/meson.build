@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 actors_sources = files(
+  'src/address.cpp',
   'src/application.cpp',
   'src/arena.cpp',
   'src/calls.cpp',
@@ -30,6 +31,7 @@ actors_lib = static_library('lockstep_actors', actors_sources, dependencies: [ac
 actors_dep = declare_dependency(link_with: actors_lib, dependencies: actors_deps)
 
 actors_tests = files(
+  'src/address_test.cpp',
   'src/application_test.cpp',
   'src/arena_test.cpp',
   'src/containers_test.cpp',

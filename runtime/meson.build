@@ -45,6 +45,7 @@ runtime_sources = files(
   'executor/actor_metrics.cpp',
   'executor/backlog.cpp',
   'executor/execution.cpp',
+  'executor/global_queries.cpp',
   'executor/reply_store.cpp',
   'executor/scrubber.cpp',
   'executor/snapshot_capture.cpp',
@@ -144,6 +145,7 @@ runtime_tests = files(
   'executor/effect_router_test.cpp',
   'executor/executor_test.cpp',
   'executor/handler_log_test.cpp',
+  'executor/keys_test.cpp',
   'executor/principal_test.cpp',
   'executor/reply_store_test.cpp',
   'executor/session_table_test.cpp',
@@ -171,6 +173,7 @@ runtime_tests = files(
 threads_tests += files(
   'core/runner_test.cpp',
   'executor/executor_threads_test.cpp',
+  'executor/global_queries_test.cpp',
   'io/connection_test.cpp',
   'io/disk_test.cpp',
   'io/network_test.cpp',

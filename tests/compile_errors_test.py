@@ -76,6 +76,14 @@ CASES = {
     "not_received": ("target actor does not list this message in Receives; add it there",
                      actor(f"""{NAME} {ACCEPTS} using Sends = lockstep::Sends<Deposit, Withdraw>;
                          void on(const Deposit& m, Context& cx) {{ cx.send<«Withdraw|Deposit»>(ref<Bank>(1), 1U, m.amount()); }}""")),
+    "string_for_integer_key": ("has integer keys; pass a number to ref",
+                               actor(f"{NAME} {ACCEPTS} {HANDLER}") + 'auto at = ref<Bank>(«"one"|1»).address();'),
+    "capturing_reader": ("must not capture; pass plain values",
+                         actor(f"{NAME} {ACCEPTS} {HANDLER}") +
+                         "auto peek(GlobalQuery& q, int n) { return q.read(ref<Bank>(1), [«n|»](const Bank&, int m) { return m«+ n|»; }, n); }"),
+    "not_listable": ("add `static constexpr bool listable",
+                     actor(f"{NAME} {ACCEPTS} {HANDLER} «|static constexpr bool listable = true;»") +
+                     "auto all(GlobalQuery& q) { return q.list<Bank>(); }"),
     "not_a_message": ("message list is not a message; list tables or structs that lockstep-flatc generated",
                       "struct Plain {}; Receives<Deposit«, Plain|»> list;"),
     "duplicate_message": ("listed twice, or the names .* list each once, or rename",

@@ -1,10 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An Address identifies an actor by type and key. It is the same on every replica and in every run.
+/// An Address identifies an actor by type and key. It is the same on every replica and in every run. A key is an
+/// integer, unless the actor type declares StringKeys or UuidKeys (docs/guides/actors.md, "Keys"). All types here are
+/// plain values that can be stored in actor state.
+///
+///     lockstep::ref<Account>(7)
+///     lockstep::ref<Book>("AAPL")
+///     lockstep::ref<Order>("123e4567-e89b-12d3-a456-426614174000")
 
+#include <algorithm>
 #include <compare>
+#include <concepts>
+#include <cstddef>
 #include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
 #include <string_view>
 
 namespace lockstep {
@@ -22,26 +34,185 @@ using Principal = std::uint64_t;
 /// The principal of a client that presented no token or certificate, and of a timer.
 inline constexpr Principal anonymous = 0;
 
-struct Address {
-  std::uint32_t type = 0;  ///< name_id() of the actor type, or 0 for no actor (a client).
+inline constexpr std::size_t max_key_bytes = 64;
+
+/// The text of a string or UUID key, followed by zeros.
+struct StringKey {
+  std::uint8_t bytes[max_key_bytes] = {};
+
+  /// Returns an empty key, which no actor has, if `text` is too long or contains a zero byte.
+  [[nodiscard]] static constexpr StringKey of(std::string_view text) {
+    StringKey key;
+    if (text.size() <= max_key_bytes && !text.contains('\0'))
+      std::ranges::transform(text, key.bytes, [](char c) { return static_cast<std::uint8_t>(c); });
+    return key;
+  }
+  [[nodiscard]] constexpr bool empty() const { return bytes[0] == 0; }
+  [[nodiscard]] std::string_view view() const {
+    const std::string_view padded(reinterpret_cast<const char*>(bytes), max_key_bytes);
+    return padded.substr(0, padded.find('\0'));
+  }
+  operator std::string_view() const { return view(); }
+
+  /// Returns the bytes that a record or message holds: the text, padded to a multiple of 16.
+  [[nodiscard]] std::span<const std::byte> stored() const {
+    std::size_t size = 0;
+    while (size != max_key_bytes && bytes[size] != 0) size += 16;
+    return std::as_bytes(std::span(bytes, size));
+  }
+  [[nodiscard]] static StringKey from_stored(std::span<const std::byte> stored);
+
+  friend constexpr auto operator<=>(const StringKey&, const StringKey&) = default;
+};
+
+/// An Address without the text of its key. It selects the actor's shard. Two string keys can share a ShortAddress.
+struct ShortAddress {
+  std::uint32_t type = 0;
   std::uint32_t zero = 0;
   std::uint64_t key = 0;
 
-  friend constexpr bool operator==(const Address&, const Address&) = default;
-  friend constexpr auto operator<=>(const Address&, const Address&) = default;
+  friend constexpr auto operator<=>(const ShortAddress&, const ShortAddress&) = default;
 };
-static_assert(sizeof(Address) == 16);
+
+/// Addresses are ordered by type, and then by key. Strings compare as unsigned bytes.
+struct Address {
+  std::uint32_t type = 0;  ///< name_id() of the actor type, or 0 for no actor (a client).
+  std::uint32_t zero = 0;
+  std::uint64_t key = 0;      ///< An integer key, or the hash of `string_key`.
+  StringKey string_key = {};  ///< Empty if the key is an integer.
+
+  [[nodiscard]] static Address of(std::uint32_t type, const StringKey& key);
+  constexpr operator ShortAddress() const { return {type, 0, key}; }
+
+  friend constexpr bool operator==(const Address&, const Address&) = default;
+  friend constexpr std::strong_ordering operator<=>(const Address& a, const Address& b) {
+    if (a.type != b.type) return a.type <=> b.type;
+    if (a.string_key.empty() && b.string_key.empty()) return a.key <=> b.key;
+    const std::strong_ordering order = a.string_key.view() <=> b.string_key.view();
+    return order != 0 ? order : a.key <=> b.key;
+  }
+};
+static_assert(sizeof(ShortAddress) == 16 && sizeof(Address) == 80);
+
+/// The valid keys of an actor type.
+struct KeyRule {
+  enum class Kind : std::uint32_t { integer, string, uuid };
+
+  std::uint64_t first = 0;  ///< The range of integers, inclusive. It is empty for the other kinds.
+  std::uint64_t last = UINT64_MAX;
+  Kind kind = Kind::integer;
+  std::uint32_t max_bytes = 0;  ///< The length of the longest string.
+
+  [[nodiscard]] constexpr bool is_integer() const { return kind == Kind::integer; }
+  [[nodiscard]] constexpr bool contains(std::uint64_t key) const { return first <= key && key <= last; }
+  /// A string must be UTF-8 without control characters. A UUID must be in lower case.
+  [[nodiscard]] bool contains(std::string_view key) const;
+  [[nodiscard]] bool contains(const Address& actor) const {
+    return actor.string_key.empty() ? contains(actor.key) : contains(actor.string_key.view());
+  }
+  /// Converts a key that a user wrote. Returns nullopt if it is invalid. Accepts a UUID in either case.
+  [[nodiscard]] std::optional<Address> parse(std::uint32_t actor_type, std::string_view key) const;
+  /// Returns text such as "an integer from 0 to 15".
+  [[nodiscard]] std::string describe() const;
+  /// Returns one valid key.
+  [[nodiscard]] std::string example() const;
+};
+
+// An actor type can declare one of the next three as `using Keys = ...`. A client's message to another key is rejected
+// before it is journaled.
+
+/// The integers from `first` to `last`, inclusive. An actor's message to another key fails with TrapKind::invalid_key.
+template <std::uint64_t first, std::uint64_t last>
+struct Keys {
+  static_assert(first <= last, "lockstep: Keys<first, last> requires first <= last");
+  static constexpr KeyRule rule{first, last};
+};
+
+/// Strings of 1 to `max_bytes` bytes of UTF-8, without control characters. A handler that sends a message to another
+/// key traps with TrapKind::invalid_key.
+template <std::uint32_t max_bytes = max_key_bytes>
+struct StringKeys {
+  static_assert(max_bytes >= 1 && max_bytes <= max_key_bytes, "lockstep: StringKeys allows 1 to 64 bytes");
+  static constexpr KeyRule rule{1, 0, KeyRule::Kind::string, max_bytes};
+};
+
+/// Like StringKeys, for UUIDs in the hyphenated form of RFC 9562. Upper case is converted to lower case.
+struct UuidKeys {
+  static constexpr KeyRule rule{1, 0, KeyRule::Kind::uuid, 36};
+};
+
+namespace detail {
+
+template <class Actor>
+consteval KeyRule key_rule() {
+  if constexpr (requires { typename Actor::Keys; }) {
+    return Actor::Keys::rule;
+  } else {
+    return {};
+  }
+}
+
+/// Formats the key in a name such as `bank.Branch/3` or `Book/AAPL`, without allocating. A string is put in quotes if
+/// it has a character that could end the name, as in `Book/"BRK.B"`.
+class PrintedKey {
+ public:
+  explicit PrintedKey(const Address& actor);
+  [[nodiscard]] std::string_view view() const { return {text_, size_}; }
+
+ private:
+  char text_[2 * max_key_bytes + 2];
+  std::size_t size_ = 0;
+};
+
+/// Returns a name such as `bank.Branch/3`.
+[[nodiscard]] std::string actor_name(std::string_view type_name, const Address& actor);
+/// Removes a key in the quotes of PrintedKey from the start of `text`, and returns it. Returns nullopt if there is
+/// none.
+[[nodiscard]] std::optional<std::string> take_quoted_key(std::string_view& text);
+
+}  // namespace detail
 
 /// The address of an actor of type `Actor`. Sending it a message that it does not handle is a compile error.
-template <class Actor>
+template <class Actor, class Key = std::uint64_t>
 struct Ref {
-  std::uint64_t key = 0;
-  [[nodiscard]] constexpr Address address() const { return {name_id(Actor::name), 0, key}; }
+  Key key = {};
+
+  /// Returns true if the actor type allows this key.
+  [[nodiscard]] bool is_valid() const { return detail::key_rule<Actor>().contains(address()); }
+
+  [[nodiscard]] constexpr Address address() const {
+    constexpr KeyRule rule = detail::key_rule<Actor>();
+    if constexpr (std::same_as<Key, StringKey>) {
+      static_assert(!rule.is_integer(),
+                    "lockstep: the actor type has integer keys; pass a number to ref(), or add `using Keys = "
+                    "lockstep::StringKeys<>;` to the type");
+      return rule.parse(name_id(Actor::name), key).value_or(Address{name_id(Actor::name)});
+    } else {
+      static_assert(rule.is_integer(), "lockstep: the actor type has string or UUID keys; pass a string to ref()");
+      return {name_id(Actor::name), 0, key};
+    }
+  }
 };
+
+template <class Actor>
+using StringRef = Ref<Actor, StringKey>;
 
 template <class Actor>
 [[nodiscard]] constexpr Ref<Actor> ref(std::uint64_t key) {
   return {key};
+}
+
+/// The result has its own copy of `key`.
+template <class Actor>
+[[nodiscard]] constexpr StringRef<Actor> ref(std::string_view key) {
+  return {StringKey::of(key)};
+}
+
+/// Takes a string field of a message. An absent field gives an invalid key.
+template <class Actor, class FieldString>
+  requires requires(const FieldString* field) { field->string_view(); }
+[[nodiscard]] StringRef<Actor> ref(const FieldString* key) {
+  return key != nullptr ? ref<Actor>(key->string_view()) : StringRef<Actor>{};
 }
 
 }  // namespace lockstep

@@ -69,6 +69,7 @@ class Application {
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
   /// Returns true if any actor can send actor-to-actor messages. If not, executor threads need not wait for each other.
   [[nodiscard]] bool has_sends() const { return has_sends_; }
+  [[nodiscard]] bool has_global_queries() const { return has_global_queries_; }
   [[nodiscard]] const Manifest& manifest() const { return manifest_; }
   /// Returns the encoded manifest, as stored in the journal's SCHEMA blocks and in snapshots.
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
@@ -86,6 +87,7 @@ class Application {
   std::vector<Dispatch> table_;
   std::size_t mask_ = 0;
   bool has_sends_ = false;
+  bool has_global_queries_ = false;
   fbs::MessageTypes types_;
   Manifest manifest_;
   std::vector<std::byte> schema_;

@@ -70,10 +70,11 @@ class Context {
   [[nodiscard]] Time now() const { return Time(Duration(header_->last_now_ns)); }
   /// Returns the sequence number of the journal record that caused this handler to run.
   [[nodiscard]] std::uint64_t seq() const { return delivery_->cause_seq; }
-  [[nodiscard]] Address self() const { return header_->self; }
+  /// Returns this actor's address. Its `key` is the integer key, and its `string_key` is the string or UUID.
+  [[nodiscard]] const Address& self() const { return delivery_->target; }
   /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
   /// In answered() and failed(), it is the callee.
-  [[nodiscard]] Address sender() const { return delivery_->sender; }
+  [[nodiscard]] const Address& sender() const { return delivery_->sender; }
   /// Returns the client whose request caused this handler to run, directly or through sends and calls. Returns
   /// `anonymous` if that client presented no credential, or if the cause was a timer.
   [[nodiscard]] Principal principal() const { return delivery_->principal; }
@@ -82,12 +83,12 @@ class Context {
   /// created it, its invocation count and the number of earlier draws in this call. Other actors cannot affect them.
   [[nodiscard]] std::uint64_t random() {
     struct Key {
-      Address actor;
+      ShortAddress actor;
       std::uint64_t born;
       std::uint64_t invocation;
       std::uint64_t draw;
     };
-    return xxh3_64(object_bytes(Key{header_->self, header_->born, header_->invocations, draws_++}), cluster_seed_);
+    return xxh3_64(object_bytes(Key{self(), header_->born, header_->invocations, draws_++}), cluster_seed_);
   }
   /// Returns a uniform random number in [0, bound). Traps with TrapKind::misuse if `bound` is 0.
   [[nodiscard]] std::uint64_t random_below(std::uint64_t bound) {
@@ -125,11 +126,11 @@ class Context {
 
   /// Sends an M to an actor, to be handled after this handler returns. Aborts this handler unless M is listed in Sends.
   /// This actor is not told if the target's handler fails. To learn of such a failure, use call().
-  template <Message M, class To, class... Args>
-  void send(Ref<To> to, const Args&... fields) {
+  template <Message M, class To, class Key, class... Args>
+  void send(Ref<To, Key> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>()) {
       if (!may_send(message_id<M>)) detail::trap(TrapKind::undeclared_send, M::GetFullyQualifiedName());
-      stage_.add<M>(fields...).send_to(to.address(), MessageRole::plain);
+      stage_.send_to(stage_.add<M>(fields...), address_of(to), MessageRole::plain);
     }
   }
 
@@ -141,9 +142,13 @@ class Context {
   /// Both handlers can call reply(). If either one throws, it is retried after a delay that starts at 10 ms and doubles
   /// up to one minute. This actor handles other messages while it waits for the result. call() aborts the running
   /// handler if M is not listed in Calls, or if this actor's memory has no room for the request and the answer.
-  template <Message M, class To, class... Args>
-  void call(Ref<To> to, const Args&... fields) {
-    if constexpr (detail::check_received<To, M>()) open_call(stage_.add<M>(fields...), to.address());
+  template <Message M, class To, class Key, class... Args>
+  void call(Ref<To, Key> to, const Args&... fields) {
+    if constexpr (detail::check_received<To, M>()) {
+      EffectHeader& request = stage_.add<M>(fields...);
+      stage_.send_to(request, address_of(to), MessageRole::call);
+      open_call(request);
+    }
   }
 
   /// Answers the Context::call() that invoked this handler. The handler must answer exactly once, with the type and
@@ -232,7 +237,7 @@ class Context {
   void log(fmt::format_string<Args...> format, Args&&... args) const {
     if (log_ == nullptr) return;
     const detail::SavedErrno saved;
-    LogLine line(seq(), actor_name(), header_->self.key);
+    LogLine line(seq(), actor_name(), self());
     line.add(format, std::forward<Args>(args)...);
     log_->write(line.text());
   }
@@ -251,12 +256,12 @@ class Context {
   void answer(const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { answer<M>(fields...); });
   }
-  template <Message M, class To>
-  void send(Ref<To> to, const Fields<M>& named) {
+  template <Message M, class To, class Key>
+  void send(Ref<To, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { send<M>(to, fields...); });
   }
-  template <Message M, class To>
-  void call(Ref<To> to, const Fields<M>& named) {
+  template <Message M, class To, class Key>
+  void call(Ref<To, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { call<M>(to, fields...); });
   }
   template <Message M, detail::IsStream AnyStream>
@@ -296,7 +301,15 @@ class Context {
     const std::int64_t max_delay_ns = INT64_MAX - now_ns;
     return Time(Duration(delay.count() > max_delay_ns ? INT64_MAX : now_ns + delay.count()));
   }
-  void open_call(EffectHeader& request, const Address& callee);
+  template <class To, class Key>
+  [[nodiscard]] static Address address_of(const Ref<To, Key>& to) {
+    const Address address = to.address();
+    if (std::same_as<Key, StringKey> && address.string_key.empty())
+      detail::trap(TrapKind::invalid_key, "the target's key is invalid; check it with is_valid()");
+    return address;
+  }
+
+  void open_call(EffectHeader& request);
   void answer_call(EffectHeader& effect);
   TimerId set_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload);
 

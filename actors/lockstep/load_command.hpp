@@ -38,16 +38,16 @@ class LoadCommand {
   }
 
   /// Sets the request to an `M` with the given fields. It is sent as a query if the handler is read-only. Call it once.
-  template <Message M, class Actor, class... Args>
-  void ask(Ref<Actor> to, const Args&... fields) {
+  template <Message M, class Actor, class Key, class... Args>
+  void ask(Ref<Actor, Key> to, const Args&... fields) {
     static_assert(detail::check_accepted<Actor, M>());
     to_ = to.address();
     message_type_ = message_id<M>;
-    is_query_ = requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };
+    is_query_ = requires(const Actor& actor, const M& message, GlobalQuery& query) { actor.on(message, query); };
     payload_ = builder_.encode<M>(fields...);
   }
-  template <Message M, class Actor>
-  void ask(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  void ask(Ref<Actor, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { ask<M>(to, fields...); });
   }
 

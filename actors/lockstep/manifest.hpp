@@ -16,6 +16,7 @@
 #include <string>
 #include <vector>
 
+#include "lockstep/address.hpp"
 #include "lockstep/state_descriptor.hpp"
 
 namespace lockstep {
@@ -50,6 +51,8 @@ class Manifest {
   [[nodiscard]] std::uint32_t release() const;
   /// Returns the state layout of each actor type, by name.
   [[nodiscard]] const std::map<std::string, StateDescriptor>& states() const { return states_; }
+  /// Returns the widest rule that has the same kind of key as an actor type.
+  [[nodiscard]] KeyRule keys(std::string_view actor_type) const;
   /// Returns one binary FlatBuffers schema that contains all message types.
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
   /// Returns the whole manifest, including the schema, as text.

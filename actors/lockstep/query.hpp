@@ -4,7 +4,15 @@
 /// Query is the context of a read-only handler, `void on(const M&, Query&) const`. Queries run between batches of
 /// writes and are not journaled. A Query is valid only during the call, on the thread that runs the handler.
 
+#include <cstddef>
+#include <functional>
+#include <iterator>
+#include <optional>
+#include <ranges>
+#include <type_traits>
+
 #include "lockstep/context.hpp"
+#include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
 
@@ -17,7 +25,7 @@ class Query {
   /// Returns the time at which the query arrived, but no earlier time than that of the last executed batch. The time
   /// stops just before the deadline of a timer that has not fired. In may_read(), returns the time of that batch.
   [[nodiscard]] Time now() const { return Time(Duration(delivery_.stamp_ns)); }
-  [[nodiscard]] Address self() const { return delivery_.target; }
+  [[nodiscard]] const Address& self() const { return delivery_.target; }
   /// Returns the client that is reading, or `anonymous` if it presented no credential.
   [[nodiscard]] Principal principal() const { return delivery_.principal; }
 
@@ -45,6 +53,126 @@ class Query {
 
   const Delivery& delivery_;
   EffectStage& stage_;
+};
+
+namespace detail {
+
+/// Gives a GlobalQuery access to all actors.
+class ActorSource {
+ public:
+  /// Returns an actor's struct, or null if there is no such actor. Containers use that actor's arena until close().
+  [[nodiscard]] virtual const std::byte* open(const Address& actor) = 0;
+  virtual void close() = 0;
+  /// Returns the first listable actor of the same type at or after `from`, or null.
+  [[nodiscard]] virtual const Address* next(const Address& from, bool is_inclusive) const = 0;
+
+ protected:
+  ~ActorSource() = default;
+};
+
+template <class Actor>
+concept Listable = Actor::listable;
+
+/// Holds for a type that is neither a container nor an obvious reference to one.
+template <class T>
+concept Detached = is_one_of<T, std::string_view, const char*> ||
+                   (std::copy_constructible<T> && !std::input_or_output_iterator<T> && !std::ranges::view<T> &&
+                    std::same_as<T, std::unwrap_reference_t<T>>);
+
+}  // namespace detail
+
+/// The result of GlobalQuery::list(): a lazy range of keys. It is its own iterator.
+template <class Key>
+class KeyList : public std::ranges::view_base {
+ public:
+  using value_type = Key;
+  using difference_type = std::ptrdiff_t;
+
+  KeyList() = default;
+  KeyList(const detail::ActorSource& source, const Address& from) : source_(&source), at_(source.next(from, true)) {}
+
+  [[nodiscard]] KeyList begin() const { return *this; }
+  [[nodiscard]] std::default_sentinel_t end() const { return {}; }
+  [[nodiscard]] value_type operator*() const {
+    if constexpr (std::same_as<Key, std::string_view>) {
+      return at_->string_key.view();
+    } else {
+      return at_->key;
+    }
+  }
+  KeyList& operator++() {
+    at_ = source_->next(*at_, false);
+    return *this;
+  }
+  KeyList operator++(int) { return std::exchange(*this, ++KeyList(*this)); }
+  bool operator==(std::default_sentinel_t) const { return at_ == nullptr; }
+  bool operator==(const KeyList& other) const { return at_ == other.at_; }
+
+ private:
+  const detail::ActorSource* source_ = nullptr;
+  const Address* at_ = nullptr;
+};
+
+/// The context of a query that reads other actors, `void on(const M&, GlobalQuery&) const`. The query sees all actors
+/// after the same batch. No handler runs on the node meanwhile, so keep it short. `query_timeout_ms` bounds each query.
+class GlobalQuery : public Query {
+ public:
+  GlobalQuery(const Delivery& delivery, EffectStage& stage, detail::ActorSource* source)
+      : Query(delivery, stage), source_(source) {}
+
+  /// Returns `reader(actor's struct, arguments...)`, or nullopt if the actor does not exist. `reader` is a const member
+  /// function, a pointer to a field, or a lambda without captures:
+  ///
+  ///     q.read(ref<Book>("AAPL"), &Book::best_bid)
+  ///     q.read(ref<Account>(7), [](const Account& a, std::uint64_t id) { return a.orders.contains(id); }, id)
+  ///
+  /// A container can be used only while its own actor is being read. The arguments and the result must therefore be
+  /// plain values, and not containers, iterators or lazy views. A std::string_view stays valid during the query.
+  template <class Actor, class Key, class Reader, class... Arguments>
+  [[nodiscard]] auto read(Ref<Actor, Key> actor, Reader reader, Arguments... arguments) const {
+    using Result = std::remove_cvref_t<std::invoke_result_t<Reader, const Actor&, Arguments...>>;
+    static_assert(!std::is_class_v<Reader> || std::is_empty_v<Reader>,
+                  "lockstep: the lambda of read() must not capture; pass plain values as further arguments of read()");
+    static_assert(detail::Detached<Result> && (detail::Detached<Arguments> && ...),
+                  "lockstep: read() takes and returns only plain values; copy what you need out of the container");
+    const std::byte* const root = source_->open(actor.address());
+    if (root == nullptr) return std::optional<Result>();
+    const Visit visit{*source_};
+    const Actor& state = *detail::readable(std::launder(reinterpret_cast<const Actor*>(root)));
+    return std::optional<Result>(std::in_place, std::invoke(reader, state, arguments...));
+  }
+
+  /// Returns the keys of the actors of a type in order, starting at the first that is at least `from`. A string stays
+  /// valid during the query. The type must declare `static constexpr bool listable = true`. Each step takes O(log n).
+  /// To page, return the first key that the reply has no room for, and let the client pass it as `from`.
+  template <class Actor>
+    requires(detail::key_rule<Actor>().is_integer())
+  [[nodiscard]] KeyList<std::uint64_t> list(std::uint64_t from = 0) const {
+    return {source<Actor>(), {name_id(Actor::name), 0, from}};
+  }
+  template <class Actor>
+    requires(!detail::key_rule<Actor>().is_integer())
+  [[nodiscard]] KeyList<std::string_view> list(std::string_view from = {}) const {
+    const std::string_view prefix = from.substr(0, std::min(max_key_bytes, from.find('\0')));
+    // An actor whose key is the prefix precedes `from` if the prefix is shorter.
+    return {source<Actor>(), {name_id(Actor::name), 0, prefix == from ? 0 : UINT64_MAX, StringKey::of(prefix)}};
+  }
+
+ private:
+  struct Visit {
+    detail::ActorSource& source;
+    ~Visit() { source.close(); }
+  };
+
+  template <class Actor>
+  [[nodiscard]] const detail::ActorSource& source() const {
+    static_assert(
+        detail::Listable<Actor>,
+        "lockstep: list() needs an index of the actors; add `static constexpr bool listable = true;` to their type");
+    return *source_;
+  }
+
+  detail::ActorSource* source_;
 };
 
 }  // namespace lockstep

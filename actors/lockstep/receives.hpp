@@ -9,7 +9,7 @@
 ///     using Sends = lockstep::Sends<Audit>;                  // Every message passed to Context::send().
 ///     using Calls = lockstep::Calls<lockstep::Call<Credit, Credited>>;
 ///     using Creates = lockstep::Creates<Deposit, Credit>;
-///     using Keys = lockstep::Keys<0, 15>;
+///     using Keys = lockstep::Keys<0, 15>;                    // Or StringKeys<> or UuidKeys; see address.hpp.
 ///     using Replies = lockstep::Replies<lockstep::ReplyTo<Withdraw, Balance, lockstep::Refusal<Overdrawn>>>;
 ///
 /// If no actor type declares Sends or Calls, the threads that run actors need not wait for messages from each other.
@@ -20,6 +20,7 @@
 #include <cstdint>
 #include <type_traits>
 
+#include "lockstep/address.hpp"
 #include "lockstep/detail/message.hpp"
 
 namespace lockstep {
@@ -95,21 +96,6 @@ struct ReplyTo {
 /// Lists at most one ReplyTo for each message in Accepts. A request without one can have any reply.
 template <class... Rs>
 struct Replies : detail::MessageList<typename Rs::RequestType...> {};
-
-/// An inclusive range of actor keys.
-struct KeyRange {
-  std::uint64_t first = 0;
-  std::uint64_t last = UINT64_MAX;
-  [[nodiscard]] constexpr bool contains(std::uint64_t key) const { return first <= key && key <= last; }
-};
-
-/// Restricts the actor type to the keys from `first` to `last`, inclusive. A client's message to another key is
-/// rejected before it is journaled. An actor's message to another key fails with TrapKind::invalid_key.
-template <std::uint64_t first, std::uint64_t last>
-struct Keys {
-  static_assert(first <= last, "lockstep: Keys<first, last> requires first <= last");
-  static constexpr KeyRange range{first, last};
-};
 
 namespace detail {
 

@@ -164,17 +164,17 @@ class Command {
   /// If the actor handles `M` with a Query, the command is not journaled. It is still linearizable, and sees the
   /// earlier commands of its connection and none of the later ones. A query of an actor that does not exist fails,
   /// unless the actor type declares `queries_initial_state`.
-  template <Message M, class Actor, class... Args>
-  void ask(Ref<Actor> to, const Args&... fields) {
+  template <Message M, class Actor, class Key, class... Args>
+  void ask(Ref<Actor, Key> to, const Args&... fields) {
     static_assert(detail::check_accepted<Actor, M>());
-    is_query_ = requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };
+    is_query_ = requires(const Actor& actor, const M& message, GlobalQuery& query) { actor.on(message, query); };
     to_ = to.address();
     message_type_ = message_id<M>;
     payload_ = builder_.encode<M>(fields...);
     asked_ = true;
   }
-  template <Message M, class Actor>
-  void ask(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  void ask(Ref<Actor, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { ask<M>(to, fields...); });
   }
 

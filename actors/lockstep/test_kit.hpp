@@ -94,13 +94,13 @@ class TestKitCore {
   void act_as(Principal principal);
 
   /// Sends a client request and runs it to completion, including any resulting actor messages.
-  template <Message M, class A, class... Args>
-  void send(Ref<A> to, const Args&... fields) {
+  template <Message M, class A, class Key, class... Args>
+  void send(Ref<A, Key> to, const Args&... fields) {
     if constexpr (detail::check_accepted<A, M>())
       send_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
-  template <Message M, class Actor>
-  void send(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  void send(Ref<Actor, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { send<M>(to, fields...); });
   }
 
@@ -116,13 +116,13 @@ class TestKitCore {
   }
 
   /// Runs a query on the current state.
-  template <Message M, class A, class... Args>
-  void query(Ref<A> to, const Args&... fields) {
+  template <Message M, class A, class Key, class... Args>
+  void query(Ref<A, Key> to, const Args&... fields) {
     if constexpr (detail::check_accepted<A, M>())
       query_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
-  template <Message M, class Actor>
-  void query(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  void query(Ref<Actor, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { query<M>(to, fields...); });
   }
 
@@ -163,8 +163,9 @@ class TestKitCore {
 
   /// Returns what a subscriber would receive from the position `after`, without heartbeats. Also reads private streams.
   /// Throws TestFailure if the actor type has no such stream, or if may_read() denies the stream or traps.
-  template <class A>
-  [[nodiscard]] std::vector<TestStreamItem> events(Ref<A> actor, std::string_view stream, StreamPosition after = {}) {
+  template <class A, class Key>
+  [[nodiscard]] std::vector<TestStreamItem> events(Ref<A, Key> actor, std::string_view stream,
+                                                   StreamPosition after = {}) {
     return events_of(actor.address(), stream, after);
   }
 
@@ -183,8 +184,8 @@ class TestKitCore {
 
   /// Returns an actor's state, which is valid until the next handler runs. Throws TestFailure if the actor does not
   /// exist.
-  template <class A>
-  [[nodiscard]] StateView state(Ref<A> actor) const {
+  template <class A, class Key>
+  [[nodiscard]] StateView state(Ref<A, Key> actor) const {
     return state_of(actor.address(), A::name);
   }
 

@@ -9,9 +9,11 @@
 #include <string>
 #include <string_view>
 
+#include "lockstep/address.hpp"
+
 namespace lockstep {
 
-enum class TrapKind : std::uint16_t {
+enum class TrapKind : std::uint8_t {
   none = 0,
   exception = 1,         ///< The handler threw an exception.
   arena_exhausted = 2,   ///< The actor's arena is full.
@@ -59,7 +61,7 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::misuse, "misuse", "invalid use of the SDK"},
     {TrapKind::shard_full, "shard_full", "shard memory is full"},
     {TrapKind::bad_answer, "bad_answer", "missing or invalid answer to a call"},
-    {TrapKind::invalid_key, "invalid_key", "actor key is outside Keys"},
+    {TrapKind::invalid_key, "invalid_key", "the actor type's Keys do not allow this key"},
     {TrapKind::open_calls, "open_calls", "actor has open calls"},
     {TrapKind::query_crashed, "query_crashed", "query handler crashed"},
     {TrapKind::query_timeout, "query_timeout", "query handler exceeded its time limit"},
@@ -95,7 +97,7 @@ struct TrapReport {
   std::uint64_t seq = 0;      ///< Sequence number of the journal record that led to the handler call.
   std::uint64_t request = 0;  ///< The client's number for the request that led to the call, or 0 for a timer.
   const char* actor = "";     ///< Name of the actor type.
-  std::uint64_t key = 0;      ///< Key of the actor.
+  Address address = {};       ///< The actor.
   const char* message = "";   ///< Fully qualified name of the message type.
   std::string what;           ///< The start of the exception's what(), or TrapError::what.
   std::uint64_t limit = 0;    ///< Value of the exceeded limit, or 0.

@@ -35,7 +35,7 @@ enum class FrameKind : std::uint8_t {
 struct FrameHeader {
   std::uint32_t length = 0;  ///< Payload size in bytes.
   FrameKind kind{};
-  std::uint8_t flags = 0;  ///< Must be 0, except for flag_stale on a query and flag_refused on a reply.
+  std::uint8_t flags = 0;  ///< The flag_ constants below.
   /// Lets the node discard cached replies numbered below `request - ack_distance`. A value of 0 acknowledges all
   /// earlier requests. Must be 0 in frames other than requests.
   std::uint16_t ack_distance = 0;
@@ -52,6 +52,8 @@ static_assert(offsetof(FrameHeader, key) == 24);
 
 /// Query flag that permits a stale read, which followers can also serve.
 inline constexpr std::uint8_t flag_stale = 1U << 0;
+/// Flag of a request, query or subscription: the actor's string or UUID key is the last `key` bytes of the frame.
+inline constexpr std::uint8_t flag_string_key = 1U << 1;
 /// Reply flag: the actor refused the request with this message, and nothing changed.
 inline constexpr std::uint8_t flag_refused = 1U << 0;
 

@@ -42,6 +42,7 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
     };
     for (const Handler& handler : actor.handlers) {
       Dispatch& added = add_dispatch(handler.message_type);
+      has_global_queries_ |= handler.is_global;
       added.handler = &handler;
       added.handles[0] = handler.handle;
     }

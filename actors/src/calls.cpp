@@ -17,16 +17,19 @@ void ActorCalls::reserve(std::uint64_t units) {
 
 TimerId ActorCalls::store(const Delivery& outcome) {
   close(outcome);
-  const CallRecord record{.callee = outcome.sender,
+  const std::span<const std::byte> key = outcome.sender.string_key.stored();
+  const CallRecord record{.short_callee = outcome.sender,
                           .request_type = outcome.message_type,
                           .request_bytes = static_cast<std::uint32_t>(outcome.call_request.size()),
                           .answer_bytes = static_cast<std::uint32_t>(outcome.payload.size()),
                           .failure = outcome.failure,
+                          .key_units = static_cast<std::uint8_t>(key.size() / 16),
                           .principal = outcome.principal};
   const std::uint64_t used_bytes = arena_.header().high_water_bytes;
-  const TimerId id =
-      timers().set(never, 0, call_slot_type, object_bytes(record), record.answer_offset() + outcome.answer.max_bytes);
+  const TimerId id = timers().set(never, 0, call_slot_type, object_bytes(record),
+                                  record.key_units * 16U + record.answer_offset() + outcome.answer.max_bytes);
   header_.reserved_units -= static_cast<std::uint32_t>((arena_.header().high_water_bytes - used_bytes) / 16);
+  write(find(id)->key().data(), key);
   write(find(id)->request().data(), outcome.call_request);
   write(find(id)->answer().data(), outcome.payload);
   return id;

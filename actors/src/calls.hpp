@@ -8,7 +8,7 @@
 /// If answered() or failed() then traps, the call is *stuck*. It is stored in the reserved room, as an entry in the
 /// actor's timer table whose deadline is the time of the next attempt:
 ///
-///     CallRecord (48 bytes) | request, zero-padded to a multiple of 16 bytes | answer
+///     CallRecord (48 bytes) | callee's string key | request, zero-padded to a multiple of 16 bytes | answer
 ///
 /// Use it only on the thread that runs the actor, like ActorTimers.
 
@@ -27,19 +27,24 @@ namespace lockstep {
 inline constexpr std::uint32_t call_slot_type = 0;
 
 struct CallRecord {
-  Address callee = {};
+  ShortAddress short_callee = {};
   std::uint32_t request_type = 0;
   std::uint32_t request_bytes = 0;
   std::uint32_t answer_bytes = 0;     ///< Size of the stored answer.
   TrapKind failure = TrapKind::none;  ///< Why the callee's handler failed, or `none` if it answered.
+  std::uint8_t key_units = 0;         ///< Size of the callee's stored StringKey, in 16-byte units.
   std::uint16_t attempts = 0;         ///< Number of times that the caller's answered() or failed() handler has failed.
   Principal principal = anonymous;    ///< What Context::principal() returns when answered() or failed() is retried.
   TrapKind trap = TrapKind::none;     ///< How the latest attempt failed.
-  std::uint16_t zero[3] = {};
+  std::uint8_t zero[7] = {};
 
-  [[nodiscard]] std::span<const std::byte> request() const {
-    return {reinterpret_cast<const std::byte*>(this + 1), request_bytes};
+  [[nodiscard]] std::span<const std::byte> key() const {
+    return {reinterpret_cast<const std::byte*>(this + 1), key_units * 16U};
   }
+  [[nodiscard]] Address callee() const {
+    return {short_callee.type, 0, short_callee.key, StringKey::from_stored(key())};
+  }
+  [[nodiscard]] std::span<const std::byte> request() const { return {key().data() + key().size(), request_bytes}; }
   [[nodiscard]] std::span<const std::byte> answer() const { return {request().data() + answer_offset(), answer_bytes}; }
   [[nodiscard]] std::uint32_t answer_offset() const { return (request_bytes + 15) & ~15U; }
 };
@@ -63,7 +68,8 @@ class ActorCalls {
   }
   /// Ends the open call that has this outcome.
   void close(const Delivery& outcome) {
-    header_.call_units -= static_cast<std::uint32_t>(units_for(outcome.call_request.size(), outcome.answer));
+    const std::size_t request_bytes = outcome.sender.string_key.stored().size() + outcome.call_request.size();
+    header_.call_units -= static_cast<std::uint32_t>(units_for(request_bytes, outcome.answer));
     header_.open_calls -= 1;
   }
   /// Turns the open call that has this outcome into a stuck call, and returns its id. Cannot fail in a FinalStep.
@@ -89,7 +95,7 @@ class ActorCalls {
   }
 
  private:
-  /// Returns the size of the block that store() would allocate, in 16-byte units.
+  /// Returns the size of the block that store() would allocate, in 16-byte units. `request_bytes` includes the key.
   [[nodiscard]] static std::uint64_t units_for(std::size_t request_bytes, const ExpectedAnswer& answer) {
     const std::size_t bytes = sizeof(CallRecord) + padded_bytes(request_bytes) + answer.max_bytes;
     return block_bytes_for(static_cast<std::uint32_t>(bytes)) / 16;

@@ -41,10 +41,9 @@ bool Context::has_abandoned_answer(std::uint32_t answer_type) const {
          type_->find_call(delivery_->message_type)->answer_type == answer_type;
 }
 
-void Context::open_call(EffectHeader& request, const Address& callee) {
+void Context::open_call(EffectHeader& request) {
   const CallType* const type = type_->find_call(request.message_type);
   if (type == nullptr) detail::trap(TrapKind::undeclared_send, "call() requires a message that is listed in Calls");
-  request.send_to(callee, MessageRole::call);
   request.answer = {type->answer_type, type->answer_bytes};
   ActorCalls(arena_, *header_).open(request);
 }
@@ -55,7 +54,7 @@ void Context::answer_call(EffectHeader& effect) {
   if (effect.message_type != expected.type)
     detail::trap(TrapKind::bad_answer, "the answer's type differs from the type in the caller's Call");
   if (effect.length > expected.max_bytes) detail::trap(TrapKind::bad_answer, "answer_bytes", expected.max_bytes);
-  effect.send_to(sender(), MessageRole::outcome);
+  stage_.send_to(effect, sender(), MessageRole::outcome);
   effect.message_type = delivery_->message_type;
   effect.answer = expected;
 }

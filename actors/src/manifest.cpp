@@ -38,8 +38,11 @@ Manifest::Properties actor_properties(const ActorType& actor, std::span<const Ac
     text = handler.from_clients ? "Accepts" : "Receives";
     if (handler.is_query()) text += ", query";
     if (handler.creates) text += ", Creates";
-    all["Keys"] = fmt::format("{} to {}", handler.keys.first, handler.keys.last);
   }
+  all["Keys"] = actor.keys.is_integer() ? fmt::format("{} to {}", actor.keys.first, actor.keys.last)
+                : actor.keys.kind == KeyRule::Kind::uuid
+                    ? "UUID"
+                    : fmt::format("string of at most {} bytes", actor.keys.max_bytes);
   for (const std::uint32_t message_type : actor.sends)
     all["sent message " + sent_message_name(actors, message_type)] = "Sends";
   for (const CallType& call : actor.calls)
@@ -84,6 +87,14 @@ Manifest::Manifest(std::span<const ActorType> actors, std::span<const std::span<
     for (const auto& [key, value] : actor_properties(actor, actors))
       properties_[fmt::format("{}{}{}", owner, owner_end, key)] = value;
   }
+}
+
+KeyRule Manifest::keys(std::string_view actor_type) const {
+  const auto found = properties_.find(fmt::format("{}{}{}Keys", actor_key, actor_type, owner_end));
+  if (found == properties_.end()) return {};
+  return found->second == "UUID"               ? UuidKeys::rule
+         : found->second.starts_with("string") ? StringKeys<>::rule
+                                               : KeyRule{};
 }
 
 std::vector<std::byte> Manifest::encode() const {

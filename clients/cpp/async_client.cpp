@@ -38,6 +38,7 @@ struct AsyncClient::Parts {
   client::Requester requester;
   client::Subscriber subscriber;
   std::optional<MessageBuilder> builder;
+  std::vector<std::byte> scratch;  // For address_frame().
   std::uint32_t builder_bytes = 0;
   std::uint32_t owner = fork_depth();
 };
@@ -91,9 +92,9 @@ ClientResult<std::uint64_t> AsyncClient::send_encoded(wire::FrameKind kind, cons
                                                       std::uint32_t message_type, std::span<const std::byte> payload,
                                                       std::uint8_t flags) {
   LOCKSTEP_TRY(require_owner());
+  wire::FrameHeader header{.kind = kind, .flags = flags, .message_type = message_type};
+  payload = client::address_frame(header, to, payload, parts_->scratch);
   if (payload.size() > payload_limit(node())) return std::unexpected(too_large());
-  const wire::FrameHeader header{
-      .kind = kind, .flags = flags, .message_type = message_type, .actor_type = to.type, .key = to.key};
   return parts_->requester.send(header, payload, std::chrono::steady_clock::now());
 }
 

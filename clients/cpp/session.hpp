@@ -28,6 +28,7 @@
 #include <utility>
 #include <vector>
 
+#include "lockstep/address.hpp"
 #include "lockstep/client_types.hpp"
 #include "lockstep/wire.hpp"
 
@@ -422,5 +423,21 @@ class Session {
   bool has_abandoned_ = false;   ///< True if a request was abandoned since the node last sent data.
   Instant silent_since_;
 };
+
+/// Sets the actor of a frame, and returns the frame's payload. That is `payload`, or a copy in `scratch` that ends with
+/// the actor's string key.
+[[nodiscard]] inline std::span<const std::byte> address_frame(wire::FrameHeader& header, const Address& actor,
+                                                              std::span<const std::byte> payload,
+                                                              std::vector<std::byte>& scratch) {
+  header.actor_type = actor.type;
+  header.key = actor.key;
+  if (actor.string_key.empty()) return payload;
+  const auto key = actor.string_key.stored().first(actor.string_key.view().size());
+  header.flags |= wire::flag_string_key;
+  header.key = key.size();
+  scratch.resize(payload.size() + key.size());
+  std::ranges::copy(key, std::ranges::copy(payload, scratch.begin()).out);
+  return scratch;
+}
 
 }  // namespace lockstep::client

@@ -28,11 +28,8 @@ ClientResult<std::uint64_t> Subscriber::subscribe(const Address& actor, std::str
     return std::unexpected(
         make_error(ClientError::Kind::misuse, "the client has 4,096 subscriptions; create another client for more"));
   Subscription& added = subscriptions_[++last_id_];
-  added.header = {.kind = wire::FrameKind::subscribe,
-                  .request = last_id_,
-                  .message_type = name_id(stream),
-                  .actor_type = actor.type,
-                  .key = actor.key};
+  added.header = {.kind = wire::FrameKind::subscribe, .request = last_id_, .message_type = name_id(stream)};
+  added.actor = actor;
   if (const auto* position = std::get_if<StreamPosition>(&start))
     added.from.position = *position;
   else
@@ -86,7 +83,10 @@ bool Subscriber::expects_items() const {
 void Subscriber::send_subscribe(Subscription& subscription) {
   subscription.credit_bytes = std::max<std::int64_t>(window_bytes - subscription.unread_bytes, 0);
   subscription.from.credit_bytes = static_cast<std::uint32_t>(subscription.credit_bytes);
-  link_.session().send_once(subscription.header, std::as_bytes(std::span(&subscription.from, 1)));
+  std::vector<std::byte> scratch;
+  const auto payload =
+      address_frame(subscription.header, subscription.actor, std::as_bytes(std::span(&subscription.from, 1)), scratch);
+  link_.session().send_once(subscription.header, payload);
 }
 
 /// Allows the node to send more events, once at least half of the flow control window is free.

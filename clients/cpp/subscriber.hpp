@@ -35,6 +35,7 @@ class Subscriber {
  private:
   struct Subscription {
     wire::FrameHeader header;
+    Address actor;
     wire::Subscribe from = {};      ///< Where to resume after a reconnect.
     std::int64_t credit_bytes = 0;  ///< Bytes of events that the node may still send on this connection.
     std::int64_t unread_bytes = 0;

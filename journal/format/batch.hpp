@@ -94,10 +94,10 @@ struct BatchView {
 
 struct RecordView {
   const RecordHeader* header = nullptr;
-  std::span<const std::byte> payload;  ///< The message bytes, without the optional RecordPrefix.
+  std::span<const std::byte> payload;  ///< The message bytes, without the prefix and the key.
 
   [[nodiscard]] RecordPrefix prefix() const { return record_prefix(*header); }
-  /// Returns the prefix and the payload.
+  /// Returns the prefix, the key and the payload.
   [[nodiscard]] std::span<const std::byte> body() const {
     return {reinterpret_cast<const std::byte*>(header + 1), header->length};
   }
@@ -110,16 +110,11 @@ class RecordCursor {
   [[nodiscard]] std::optional<RecordView> next() {
     if (rest_.empty()) return std::nullopt;
     const auto* const header = reinterpret_cast<const RecordHeader*>(rest_.data());
-    if (rest_.size() < sizeof(RecordHeader) || rest_.size() < record_bytes(header->length)) {
-      corrupt_ = true;
-      return std::nullopt;
-    }
-    RecordView record{header, rest_.subspan(sizeof(RecordHeader), header->length)};
-    if ((header->flags & record_flag_prefix) != 0) {
-      corrupt_ = header->length < sizeof(RecordPrefix);
-      if (corrupt_) return std::nullopt;
-      record.payload = record.payload.subspan(sizeof(RecordPrefix));
-    }
+    corrupt_ = rest_.size() < sizeof(RecordHeader) || rest_.size() < record_bytes(header->length) ||
+               header->length < payload_offset(*header);
+    if (corrupt_) return std::nullopt;
+    const RecordView record{header,
+                            rest_.subspan(sizeof(RecordHeader), header->length).subspan(payload_offset(*header))};
     rest_ = rest_.subspan(record_bytes(header->length));
     return record;
   }

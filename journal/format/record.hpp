@@ -2,15 +2,15 @@
 #pragma once
 
 /// A record is one message in the log. Batches, the journal and actors all use the same bytes: a 64-byte header,
-/// `length` bytes of payload, and zero padding to a multiple of 16. The padding aligns FlatBuffers and headers.
+/// a body of `length` bytes, and zero padding to a multiple of 16. The padding aligns FlatBuffers and headers.
 /// Layout, with byte offsets:
-///      0        4      5      6        8            12            16       24        32        40            44
-///     +--------+------+-------+--------+------------+-------------+--------+---------+---------+-------------+
-///     | length | kind | flags | zero   | actor type | message type| key    | session | request | ack distance|
-///     +--------+------+-------+--------+------------+-------------+--------+---------+---------+-------------+
-///     | zero   | seq            | timestamp         |  payload, padded with zeros to 16 ...
-///     +--------+----------------+-------------------+
-///      44       48               56                 64
+///      0        4      5       6           7      8            12             16    24        32        40
+///     +--------+------+-------+-----------+------+------------+--------------+-----+---------+---------+
+///     | length | kind | flags | key units | zero | actor type | message type | key | session | request |
+///     +--------+------+-------+-----------+------+------------+--------------+-----+---------+---------+
+///     | ack distance | zero | seq | timestamp | RecordPrefix (optional) | string key (optional) | payload ...
+///     +--------------+------+-----+-----------+-------------------------+-----------------------+
+///      40             44     48    56          64
 ///
 /// The digest of its batch protects a record. Integers are little-endian. All functions are pure.
 
@@ -42,7 +42,7 @@ enum class RecordKind : std::uint8_t {
   resolve = 13,  ///< An operator's decision about a stuck call of the actor in the header (payload: control.Resolve).
 };
 
-/// Set if the payload starts with a RecordPrefix. The record's `length` then includes the prefix.
+/// Set if the body starts with a RecordPrefix. The record's `length` then includes the prefix.
 inline constexpr std::uint8_t record_flag_prefix = 1U << 0U;
 
 /// Identifies the client connection that receives a reply. It is unique across members and restarts.
@@ -61,13 +61,14 @@ struct RecordPrefix {
 static_assert(sizeof(RecordPrefix) == record_alignment && offsetof(RecordPrefix, route) == 8);
 
 struct RecordHeader {
-  std::uint32_t length = 0;  ///< Payload size in bytes; may be 0.
+  std::uint32_t length = 0;  ///< Size of the body; may be 0.
   RecordKind kind = RecordKind::message;
-  std::uint8_t flags = 0;  ///< 0 or record_flag_prefix.
-  std::uint16_t zero = 0;
+  std::uint8_t flags = 0;      ///< 0 or record_flag_prefix.
+  std::uint8_t key_units = 0;  ///< Size of the stored StringKey of the actor, in 16-byte units.
+  std::uint8_t zero = 0;
   std::uint32_t actor_type = 0;    ///< Hash of the actor type's name.
   std::uint32_t message_type = 0;  ///< Hash of the message's fully qualified name.
-  std::uint64_t key = 0;           ///< Identifies the actor within its type.
+  std::uint64_t key = 0;           ///< As in Address.
   std::uint64_t session = 0;       ///< The sending client's session id; 0 if the node generated the record.
   std::uint64_t request = 0;       ///< Request number within the session.
   std::uint32_t ack_distance = 0;  ///< The client no longer needs replies to requests below request - ack_distance.
@@ -91,6 +92,11 @@ static_assert(offsetof(RecordHeader, seq) == 48 && offsetof(RecordHeader, timest
 [[nodiscard]] inline RecordPrefix record_prefix(const RecordHeader& header) {
   if ((header.flags & record_flag_prefix) == 0) return {};
   return *reinterpret_cast<const RecordPrefix*>(&header + 1);
+}
+
+/// Returns the size of the prefix and string key that precede a record's payload.
+[[nodiscard]] constexpr std::size_t payload_offset(const RecordHeader& header) {
+  return ((header.flags & record_flag_prefix) + std::size_t{header.key_units}) * record_alignment;
 }
 
 }  // namespace lockstep

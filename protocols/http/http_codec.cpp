@@ -180,12 +180,15 @@ constexpr std::size_t max_polled_bytes = 512U << 10U;
 Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& message) {
   struct {
     std::uint64_t principal, actor_type, actor_key, key_bytes;
-    char key[256];
+    char key[256 + max_key_bytes];  // Followed by the string key of the actor.
   } scope{message.principal, message.actor_type, message.key, key.size(), {}};
-  if (key.empty() || key.size() >= sizeof scope.key)
+  if (key.empty() || key.size() > 255)
     return reject(problems::invalid_header, "Idempotency-Key must have 1 to 255 characters", "Idempotency-Key");
   key.copy(scope.key, key.size());
-  const std::string_view used(reinterpret_cast<const char*>(&scope), sizeof scope - sizeof scope.key + key.size());
+  const std::size_t actor_bytes =
+      message.string_key != nullptr ? message.string_key->view().copy(scope.key + key.size(), max_key_bytes) : 0;
+  const std::string_view used(reinterpret_cast<const char*>(&scope),
+                              sizeof scope - sizeof scope.key + key.size() + actor_bytes);
   const auto hash = std::bit_cast<std::array<std::uint64_t, 4>>(sha256(used));
   message.session = keyed_bit | hash[0] >> 2U;
   message.request = hash[1];
@@ -328,11 +331,8 @@ bool HttpCodec::may_have_run(const Request& request, const Problem& problem, std
 
 Checked<void> HttpCodec::look_up(Connection& connection, std::int64_t arrival_ns) {
   Exchange& exchange = exchange_of(connection);
-  InboundMessage message{.actor_type = exchange.lookup->actor.type,
-                         .key = exchange.lookup->actor.key,
-                         .route = connection.route,
-                         .payload = {},
-                         .principal = connection.principal};
+  InboundMessage message{.route = connection.route, .payload = {}, .principal = connection.principal};
+  message.address_to(exchange.lookup->actor);
   if (follows_encoding(exchange.lookup->problem)) {
     message.message_type = exchange.message_type;
     message.payload = std::as_bytes(std::span(exchange.request.body));
@@ -395,13 +395,12 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
     const std::span<const std::byte> payload = LOCKSTEP_TRY(bodies_.read(request, resource));
     request.body.assign(reinterpret_cast<const char*>(payload.data()), payload.size());
   }
-  InboundMessage message{.actor_type = resource.actor.type,
-                         .message_type = exchange.message_type = resource.handler->message_type,
-                         .key = resource.actor.key,
+  InboundMessage message{.message_type = exchange.message_type = resource.handler->message_type,
                          .route = connection.route,
                          .request = ++exchange.requests,
                          .payload = std::as_bytes(std::span(request.body)),
                          .principal = connection.principal};
+  message.address_to(resource.actor);
   if (!is_query && request.has(Header::idempotency_key)) {
     LOCKSTEP_TRY(apply_idempotency_key(request[Header::idempotency_key], message));
     if (connection.waiting_since_ns != 0 && arrival_ns - connection.waiting_since_ns > options_.max_key_wait_ns) {

@@ -171,7 +171,10 @@ Json tagged_schema(const std::string& name) {
 
 Json operation(const ActorType& actor, std::string_view verb, std::string_view name,
                std::initializer_list<std::string> parameters) {
-  const KeyRange keys = actor.handlers.empty() ? KeyRange{} : actor.handlers.front().keys;
+  Json key{{"type", "string"}};
+  if (actor.keys.is_integer()) key.update({{"format", "uint64"}, {"pattern", "^[0-9]+$"}});
+  if (actor.keys.kind == KeyRule::Kind::string) key.update({{"minLength", 1}, {"maxLength", actor.keys.max_bytes}});
+  if (actor.keys.kind == KeyRule::Kind::uuid) key["format"] = "uuid";
   Json made{{"operationId", fmt::format("{}-{}-{}", verb, escape_segment(actor.name), name)},
             {"summary", std::string(name)},
             {"tags", Json::array({actor.name})},
@@ -179,8 +182,8 @@ Json operation(const ActorType& actor, std::string_view verb, std::string_view n
   made["parameters"].push_back({{"name", "key"},
                                 {"in", "path"},
                                 {"required", true},
-                                {"description", fmt::format("The actor's key, from {} to {}.", keys.first, keys.last)},
-                                {"schema", {{"type", "string"}, {"format", "uint64"}, {"pattern", "^[0-9]+$"}}}});
+                                {"description", fmt::format("The actor's key: {}.", actor.keys.describe())},
+                                {"schema", key}});
   for (const std::string& parameter : parameters) made["parameters"].push_back(component("parameters/" + parameter));
   return made;
 }

@@ -41,11 +41,9 @@ Checked<const Item*> find_named(std::span<const Item> items, std::string_view wa
                                                  noun, wanted, names.empty() ? "none" : names));
 }
 
-Checked<std::uint64_t> parse_key(const ActorType& actor, std::string_view text) {
-  const KeyRange keys = actor.handlers.empty() ? KeyRange{} : actor.handlers.front().keys;
-  if (const auto key = parse_decimal<std::uint64_t>(text); key && keys.contains(*key)) return *key;
-  return reject(problems::invalid_key,
-                fmt::format("the key of {} must be an integer from {} to {}", actor.name, keys.first, keys.last),
+Checked<Address> parse_key(const ActorType& actor, std::string_view text) {
+  if (const std::optional<Address> address = actor.keys.parse(actor.id, text)) return *address;
+  return reject(problems::invalid_key, fmt::format("the key of {} must be {}", actor.name, actor.keys.describe()),
                 "key");
 }
 
@@ -92,18 +90,18 @@ Checked<Resource> Router::resolve_path(std::string_view path) {
   const auto any = [](const ActorType&) { return true; };
   const ActorType* const actor =
       LOCKSTEP_TRY(find_named(application_.actors(), actor_name, "actor type", &ActorType::name, any));
-  const std::uint64_t key = LOCKSTEP_TRY(parse_key(*actor, take_until(path, '/')));
-  actor_ = {actor->id, 0, key};
+  const std::string_view key = LOCKSTEP_TRY(unescape(take_until(path, '/')));
+  actor_ = LOCKSTEP_TRY(parse_key(*actor, key));
   std::string_view name = LOCKSTEP_TRY(unescape(path));
   if (!name.starts_with("streams/")) {
     const Handler* const handler =
         LOCKSTEP_TRY(find_named(actor->handlers, name, "message", &Handler::message_name, &Handler::from_clients));
-    return Resource{.kind = Resource::Kind::message, .actor = {actor->id, 0, key}, .handler = handler};
+    return Resource{.kind = Resource::Kind::message, .actor = *actor_, .handler = handler};
   }
   take_until(name, '/');
   const StreamType* const stream =
       LOCKSTEP_TRY(find_named(actor->streams, name, "stream", &StreamType::name, &StreamType::is_public));
-  return Resource{.kind = Resource::Kind::stream, .actor = {actor->id, 0, key}, .stream = stream->id};
+  return Resource{.kind = Resource::Kind::stream, .actor = *actor_, .stream = stream->id};
 }
 
 /// Decodes percent escapes, and replaces each '+' with `plus`.

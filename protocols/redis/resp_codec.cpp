@@ -337,14 +337,13 @@ Consumed::Then RespCodec::exec(Connection& connection, resp::Command& command, c
 
 Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& command, const Now& now) {
   RespSession& session = session_of(connection);
-  const InboundMessage message{.actor_type = command.to().type,
-                               .message_type = command.message_type(),
-                               .key = command.to().key,
-                               .route = connection.route,
-                               .request = session.first + session.count,
-                               .ack_distance = static_cast<std::uint32_t>(session.count),
-                               .payload = command.payload(),
-                               .principal = connection.principal};
+  InboundMessage message{.message_type = command.message_type(),
+                         .route = connection.route,
+                         .request = session.first + session.count,
+                         .ack_distance = static_cast<std::uint32_t>(session.count),
+                         .payload = command.payload(),
+                         .principal = connection.principal};
+  message.address_to(command.to());
   // Queries bypass the journal. To keep a connection's commands in order, a query waits for the replies to earlier
   // writes, and a write for the replies to earlier queries.
   session.awaits_replies = connection.in_flight != 0 && session.runs_queries != command.is_query();

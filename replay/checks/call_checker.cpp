@@ -103,7 +103,7 @@ std::optional<ForbiddenCall> CallChecker::check(const LoggedCall& call) {
     backtrace.insert(backtrace.end(), site.lines.begin(), site.lines.end());
     if (site.is_host) break;
   }
-  return ForbiddenCall{fmt::format("{}/{}", actor_->type->name, actor_->address.key), handler_->message_name,
+  return ForbiddenCall{detail::actor_name(actor_->type->name, actor_->address()), handler_->message_name,
                        handler_->is_query() ? std::nullopt : std::optional(seq_), explain_call(call),
                        std::move(backtrace)};
 }

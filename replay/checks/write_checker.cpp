@@ -175,7 +175,7 @@ void WriteChecker::before(const Actor& actor, const Handler& handler, const Deli
   Arena& arena = *actor.arena;
   arena.reserve_guard(sizeof(ArenaHeader) + class_bytes(size_class(actor.type->first_block_bytes())));
   actor_ = &actor;
-  tracked_ = arena.image().size() <= compared_bytes_per_invocation ? &small_actor_ : &large_actors_[actor.address];
+  tracked_ = arena.image().size() <= compared_bytes_per_invocation ? &small_actor_ : &large_actors_[actor.address()];
   if (tracked_ == &small_actor_ || tracked_->handler == nullptr) {
     tracked_->shadow.assign(arena);
   } else {
@@ -212,7 +212,8 @@ void WriteChecker::begin_user_code() {
 void WriteChecker::on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) {
   if (!in_user_code_) {
     if (event == WriteEvent::inspect || arena.image().size() <= compared_bytes_per_invocation) return;
-    const auto large = large_actors_.find(reinterpret_cast<const ActorHeader*>(arena.at(Arena::first_block))->self);
+    const auto large =
+        large_actors_.find(reinterpret_cast<const ActorHeader*>(arena.at(Arena::first_block))->address());
     if (large != large_actors_.end()) large->second.shadow.invalidate(offset, bytes);
     return;
   }
@@ -243,7 +244,7 @@ void WriteChecker::after(TrapKind, std::span<const std::byte>) {
 }
 
 void WriteChecker::settled() {
-  if (tracked_ != &small_actor_ && actor_->header().stopped != 0) large_actors_.erase(actor_->address);
+  if (tracked_ != &small_actor_ && actor_->header().stopped != 0) large_actors_.erase(actor_->address());
 }
 
 void WriteChecker::finish() {
@@ -306,13 +307,13 @@ void WriteChecker::report(std::optional<std::uint64_t> offset) {
   if (!offset || finding_ || (watched_ && !(is_watched() && watched_->offset == *offset))) return;
   const Handler& handler = *tracked_->handler;
   const WriteTarget target = describe_target(*actor_, tracked_->shadow, *offset, owner_);
-  const std::string actor = fmt::format("{}/{}", actor_->type->name, actor_->address.key);
+  const std::string actor = detail::actor_name(actor_->type->name, actor_->address());
   std::string writer = handler.is_query()
                            ? fmt::format("the query {}", handler.message_name)
                            : fmt::format("the handler of {} at seq {}", handler.message_name, tracked_->seq);
   if (tracked_->starting) writer = fmt::format("start(), before {},", writer);
   if (!watched_ && tracked_->uncompared != 0) writer += ", or an earlier handler,";
-  finding_ = {actor_->address,
+  finding_ = {actor_->address(),
               *offset,
               tracked_->seq,
               actor,

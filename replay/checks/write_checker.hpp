@@ -118,7 +118,7 @@ class WriteChecker final : private InvocationObserver {
   void settled() override;
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
 
-  [[nodiscard]] bool is_watched() const { return watched_ && watched_->address == actor_->address; }
+  [[nodiscard]] bool is_watched() const { return watched_ && watched_->address == actor_->address(); }
   [[nodiscard]] bool is_comparison_due();
   void begin_user_code();
   void compare_image();

@@ -22,18 +22,17 @@ Result<ActorHashes> hashes_in_snapshot(const DataDirectory& directory, std::uint
   const auto snapshot =
       LOCKSTEP_TRY(SnapshotReader::open(directory.disk(), directory.path() + "/" + snapshot_name(batch)));
   ActorHashes hashes;
-  for (const SnapshotArena& arena : snapshot.arenas()) {
-    const Address address{arena.actor_type, 0, arena.actor_key};
-    if (address.type != 0) hashes[directory.name_of(address)] = {address, folded(arena.digest)};
-  }
+  const auto actors = LOCKSTEP_TRY(read_snapshot_actors(directory.disk(), snapshot, directory.manifest()));
+  for (const SnapshotActor& actor : actors)
+    hashes[directory.name_of(actor.address)] = {actor.address, folded(actor.arena.digest)};
   return hashes;
 }
 
 }  // namespace
 
 ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, const BatchRange& range) {
-  std::map<Address, ActorHash> by_address;
-  std::set<Address> corrupt;
+  std::map<ShortAddress, ActorHash> by_address;
+  std::set<ShortAddress> corrupt;
   for (const EvidenceRecord& record : evidence.records()) {
     if (!range.contains(record.batch())) continue;
     ActorHash& hash = by_address[record.actor()];
@@ -49,7 +48,8 @@ ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, con
   ActorHashes hashes;
   for (const auto& [address, hash] : by_address)
     if (hash.effects != 0 || corrupt.contains(address))
-      hashes[actor_name(manifest, address)] = {address, hash.state, hash.effects};
+      hashes[actor_name(manifest, evidence.address_of(address))] = {evidence.address_of(address), hash.state,
+                                                                    hash.effects};
   return hashes;
 }
 

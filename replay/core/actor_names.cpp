@@ -3,6 +3,8 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+
 #include "actors/src/state_reader.hpp"
 #include "actors/src/state_text.hpp"
 #include "base/text.hpp"
@@ -40,6 +42,21 @@ PathStep take_path_step(const StateDescriptor& descriptor, const StateType& type
   return is_map ? PathStep{.key = key} : PathStep{static_cast<std::uint64_t>(detail::load_integer(index, key))};
 }
 
+/// Removes a key that is not in quotes from the start of `text`. A string key ends at the first dot that is followed by
+/// the name of a field, so that `Book/BRK.B` and `Book/BRK.B.bids` both work.
+std::string take_bare_key(const KeyRule& keys, const StateType& actor, std::string_view& text) {
+  const auto starts_field = [&](std::string_view path) {
+    return std::ranges::any_of(
+        actor.parts, [&](const auto& field) { return field.name == path.substr(0, path.find_first_of(".[")); });
+  };
+  std::size_t dot = text.find('.');
+  while (dot != std::string_view::npos && keys.kind == KeyRule::Kind::string && !starts_field(text.substr(dot + 1)))
+    dot = text.find('.', dot + 1);
+  std::string key(text.substr(0, dot));
+  text.remove_prefix(key.size());
+  return key;
+}
+
 }  // namespace
 
 std::string actor_type_name(const Manifest& manifest, std::uint32_t actor_type) {
@@ -49,7 +66,7 @@ std::string actor_type_name(const Manifest& manifest, std::uint32_t actor_type) 
 }
 
 std::string actor_name(const Manifest& manifest, const Address& actor) {
-  return fmt::format("{}/{}", actor_type_name(manifest, actor.type), actor.key);
+  return detail::actor_name(actor_type_name(manifest, actor.type), actor);
 }
 
 const StateDescriptor& actor_descriptor(const Manifest& manifest, const Address& actor) {
@@ -66,7 +83,7 @@ Result<StateSelection> StateSelection::parse(const Manifest& manifest, const std
   if (text.empty()) return StateSelection{};
   if (manifest.states().contains(text)) return StateSelection{.type = name_id(text)};
   const ActorPath path = LOCKSTEP_TRY(parse_actor_path(manifest, text));
-  return StateSelection{path.actor.type, path.actor.key, path.field};
+  return StateSelection{path.actor.type, path.actor, path.field};
 }
 
 Result<std::vector<PathStep>> parse_field_path(const StateDescriptor& descriptor, std::string_view field) {
@@ -89,19 +106,21 @@ Result<ActorPath> parse_actor_path(const Manifest& manifest, std::string_view te
   for (const auto& [name, descriptor] : manifest.states()) {
     names += (names.empty() ? "" : ", ") + name;
     if (!text.starts_with(name + '/')) continue;
-    const std::string_view rest = text.substr(name.size() + 1);
-    const std::size_t dot = rest.find('.');
-    const auto key = parse_decimal<std::uint64_t>(rest.substr(0, dot));
-    if (!key) continue;
-    const std::string field(dot == std::string_view::npos ? "" : rest.substr(dot + 1));
+    const KeyRule keys = manifest.keys(name);
+    std::string_view rest = text.substr(name.size() + 1);
+    const std::optional<std::string> quoted = detail::take_quoted_key(rest);
+    const auto actor = keys.parse(name_id(name), quoted ? *quoted : take_bare_key(keys, descriptor.root(), rest));
+    if (!actor || (!rest.empty() && !rest.starts_with('.')))
+      return fail(ErrorCode::usage,
+                  fmt::format("'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where KEY is {}", text,
+                              keys.is_integer() ? "a number" : keys.describe()));
+    const std::string field(rest.substr(rest.empty() ? 0 : 1));
     LOCKSTEP_TRY(parse_field_path(descriptor, field));
-    return ActorPath{{name_id(name), 0, *key}, field};
+    return ActorPath{*actor, field};
   }
-  return fail(
-      ErrorCode::usage,
-      fmt::format(
-          "'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where KEY is a number and TYPE is one of: {}",
-          text, names));
+  return fail(ErrorCode::usage,
+              fmt::format("'{}' does not name an actor; use TYPE/KEY or TYPE/KEY.FIELD, where TYPE is one of: {}", text,
+                          names));
 }
 
 }  // namespace lockstep

@@ -27,13 +27,13 @@ namespace lockstep {
 /// Selects all actors, the actors of one type, one actor, or one value in an actor.
 struct StateSelection {
   std::optional<std::uint32_t> type = {};
-  std::optional<std::uint64_t> key = {};
+  std::optional<Address> actor = {};
   std::string field = {};
 
   /// Parses "", TYPE, TYPE/KEY or TYPE/KEY.FIELD. An error lists the valid names.
   [[nodiscard]] static Result<StateSelection> parse(const Manifest& manifest, const std::string& text);
-  [[nodiscard]] bool contains(const Address& actor) const {
-    return (!type || actor.type == *type) && (!key || actor.key == *key);
+  [[nodiscard]] bool contains(const Address& address) const {
+    return (!type || address.type == *type) && (!actor || address == *actor);
   }
 };
 

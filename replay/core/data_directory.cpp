@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <ranges>
+#include <set>
 
 #include "base/log.hpp"
 #include "journal/format/directory.hpp"
@@ -257,6 +258,32 @@ std::unexpected<Error> DataDirectory::unavailable(const std::string& what, bool 
   return fail(is_early ? ErrorCode::incomplete : ErrorCode::usage,
               fmt::format("{}: {} {}; the available positions are from {} to {}", path_, what,
                           is_early ? "was pruned" : "is after the end of the journal", first_.text(), last_.text()));
+}
+
+Result<std::vector<SnapshotActor>> read_snapshot_actors(Disk& disk, const SnapshotReader& snapshot,
+                                                        const Manifest& manifest) {
+  std::set<std::uint32_t> with_strings;
+  for (const auto& [name, state] : manifest.states())
+    if (!manifest.keys(name).is_integer()) with_strings.insert(name_id(name));
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, snapshot.path(), OpenMode::read));
+  std::vector<SnapshotActor> actors;
+  for (const SnapshotArena& arena : snapshot.arenas()) {
+    if (arena.actor_type == 0) continue;
+    Address& address = actors.emplace_back(Address{arena.actor_type, 0, arena.actor_key}, arena).address;
+    if (!with_strings.contains(arena.actor_type)) continue;
+    ActorHeader header;
+    std::byte key[max_key_bytes] = {};
+    const std::uint64_t header_offset = arena.offset + sizeof(ArenaHeader);
+    LOCKSTEP_TRY(disk.read(file.id(), header_offset, std::as_writable_bytes(std::span(&header, 1))));
+    LOCKSTEP_TRY(disk.read(file.id(), header_offset + header.key_offset, key));
+    address = Address::of(arena.actor_type, StringKey::from_stored(key));
+    if (address.key != arena.actor_key)
+      return fail(
+          ErrorCode::corrupt,
+          fmt::format("{}: the key of an actor does not match its hash; use another snapshot", snapshot.path()));
+  }
+  std::ranges::sort(actors, {}, &SnapshotActor::address);
+  return actors;
 }
 
 }  // namespace lockstep

@@ -116,4 +116,12 @@ class DataDirectory {
   std::uint64_t last_durable_batch_ = 0;
 };
 
+struct SnapshotActor {
+  Address address;
+  SnapshotArena arena;
+};
+/// Lists the actors of a snapshot in the order of their addresses. Reads the string keys from the actors' images.
+[[nodiscard]] Result<std::vector<SnapshotActor>> read_snapshot_actors(Disk& disk, const SnapshotReader& snapshot,
+                                                                      const Manifest& manifest);
+
 }  // namespace lockstep

@@ -26,6 +26,7 @@ bool is_well_formed(const EvidencePart& part) {
     case EvidencePart::Kind::write:
       return bytes % 32 == 0;
     case EvidencePart::Kind::fill:
+    case EvidencePart::Kind::string_key:
     case EvidencePart::Kind::effect:
       return bytes % 16 == 0;
     case EvidencePart::Kind::omitted_effects:
@@ -113,6 +114,21 @@ Evidence::Evidence(std::uint64_t node, std::string description, std::span<const 
   file_.reserve(total);
   for (const auto piece : pieces) file_.insert(file_.end(), piece.begin(), piece.end());
   reinterpret_cast<EvidenceHeader*>(file_.data())->checksum = xxh3_128(bytes().subspan(sizeof(Digest)));
+  index_keys();
+}
+
+Address Evidence::address_of(const ShortAddress& actor) const {
+  const auto found = string_keys_.find(actor);
+  return {actor.type, 0, actor.key, found != string_keys_.end() ? found->second : StringKey{}};
+}
+
+void Evidence::index_keys() {
+  for (const EvidenceRecord& record : records()) {
+    if (record.is_invocation()) continue;
+    for (const EvidencePart& part : record.parts())
+      if (part.kind() == EvidencePart::Kind::string_key)
+        string_keys_[record.actor()] = StringKey::from_stored(part.data());
+  }
 }
 
 Result<Evidence> Evidence::decode(std::vector<std::byte> file) {
@@ -128,6 +144,7 @@ Result<Evidence> Evidence::decode(std::vector<std::byte> file) {
   if (head.host_bytes % 8 != 0 || head.host_bytes > evidence.bytes().size() - sizeof head ||
       !are_well_formed(evidence.records()))
     return fail(ErrorCode::corrupt, "a record is malformed");
+  evidence.index_keys();
   return evidence;
 }
 

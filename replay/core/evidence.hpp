@@ -5,6 +5,7 @@
 /// runtime/executor/evidence_recorder.hpp for the format. Immutable and thread-safe.
 
 #include <functional>
+#include <map>
 #include <span>
 #include <string>
 #include <string_view>
@@ -31,11 +32,16 @@ class Evidence {
   [[nodiscard]] PackedItems<EvidenceRecord> records() const {
     return {bytes().subspan(sizeof(EvidenceHeader) + host().size())};
   }
+  /// Adds the string key of an actor. An actor that was never hashed, such as one whose first handler trapped, has
+  /// none.
+  [[nodiscard]] Address address_of(const ShortAddress& actor) const;
 
  private:
   explicit Evidence(std::vector<std::byte> file) : file_(std::move(file)) {}
+  void index_keys();
 
   std::vector<std::byte> file_;
+  std::map<ShortAddress, StringKey> string_keys_;
 };
 
 using WriteVisitor = std::function<void(std::uint64_t offset, const std::byte* old, std::span<const std::byte> now)>;

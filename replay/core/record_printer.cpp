@@ -14,6 +14,7 @@
 #include "base/text.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/message.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/core/upgrade_record.hpp"
 
 namespace lockstep {
@@ -201,8 +202,7 @@ Result<std::string> RecordPrinter::body_of(const RecordView& record) const {
 }
 
 bool RecordPrinter::matches(const RecordView& record) const {
-  return actors_.contains({record.header->actor_type, 0, record.header->key}) &&
-         (type_.empty() || type_of(*record.header).contains(type_));
+  return actors_.contains(record_target(*record.header)) && (type_.empty() || type_of(*record.header).contains(type_));
 }
 
 bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
@@ -216,11 +216,12 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
         "{{\"schema\":\"lockstep.msg/1\",\"seq\":{},\"batch\":{},\"time_ns\":{},\"actor_type\":{},\"key\":{},"
         "\"session\":{},\"request\":{},\"principal\":{},\"type\":{},\"body\":{}}}\n",
         header.seq, batch, header.timestamp_ns,
-        has_actor ? json_text(actor_type_name(manifest_, header.actor_type)) : "null", header.key, header.session,
-        header.request, principal, json_text(type_of(header)), body);
+        has_actor ? json_text(actor_type_name(manifest_, header.actor_type)) : "null",
+        header.key_units != 0 ? json_text(record_target(*record.header).string_key.view()) : std::to_string(header.key),
+        header.session, header.request, principal, json_text(type_of(header)), body);
   } else {
     fmt::print("{:>10}  {}  {:<16}  {:<16}  {}{}\n", header.seq, time_text(header.timestamp_ns),
-               has_actor ? actor_name(manifest_, {header.actor_type, 0, header.key}) : "-", type_of(header), body,
+               has_actor ? actor_name(manifest_, record_target(*record.header)) : "-", type_of(header), body,
                principal == anonymous ? "" : fmt::format("  principal {}", principal));
   }
   return decoded.has_value();

@@ -71,9 +71,12 @@ const EffectHeader& head_of(std::span<const std::byte> effect) {
 std::string recorded_effect_text(const DataDirectory& directory, std::span<const std::byte> effect) {
   if (effect.empty()) return "absent";
   const EffectHeader& head = head_of(effect);
+  const auto body = effect.subspan(sizeof head).first(std::min<std::size_t>(head.length, effect.size() - sizeof head));
+  const auto key = body.first(std::min<std::size_t>(head.key_units * 16U, body.size()));
   const std::string target =
-      head.target_type == 0 ? "the client" : directory.name_of({head.target_type, 0, head.target_key});
-  const auto data = effect.subspan(sizeof head).first(std::min<std::size_t>(head.length, effect.size() - sizeof head));
+      head.target_type == 0 ? "the client"
+                            : directory.name_of({head.target_type, 0, head.target_key, StringKey::from_stored(key)});
+  const auto data = body.subspan(key.size());
   const std::vector<std::byte> aligned(data.begin(), data.end());
   const std::uint32_t type = head.role == MessageRole::outcome ? head.answer.type : head.message_type;
   return fmt::format("{} {} to {}", directory.decoder().name(type),
@@ -87,7 +90,7 @@ class NodeImage {
  public:
   /// The starting point of the reconstruction: an actor's memory as a local replay computed it.
   struct Replayed {
-    Address actor;
+    ShortAddress actor;
     std::span<const std::byte> image;
     std::uint64_t capacity_bytes;
     InvocationId before;  ///< The image includes the actor's invocations with smaller IDs.
@@ -417,7 +420,7 @@ class Bisector {
   /// runs first. Finding it takes a replay, because invocation IDs do not give the order between shards.
   Result<void> explain_first_of(const std::map<InvocationId, RecordPair>& candidates) {
     const auto choose = [&](const InvocationId& id, const Actor& actor, const Delivery& delivery) -> ValueDifferences* {
-      if (!candidates.contains(id) || candidates.at(id)[0]->actor() != actor.address) return nullptr;
+      if (!candidates.contains(id) || candidates.at(id)[0]->actor() != ShortAddress(actor.address())) return nullptr;
       explain(candidates.at(id), actor.arena->image());
       if (!delivery.is_outcome())
         found_.message = directory_.decoder().json(delivery.message_type, delivery.payload).value_or("");
@@ -430,7 +433,7 @@ class Bisector {
         "could not determine which difference came first in batch {}: this replay and the nodes ran different handler "
         "calls, so the order between shards is unknown",
         records[0]->batch());
-    explain(records, replayer_->image(records[0]->actor()));
+    explain(records, replayer_->image(evidence(0).address_of(records[0]->actor())));
     return {};
   }
 
@@ -443,7 +446,7 @@ class Bisector {
 
   /// Compares the state of the two nodes before an invocation and, if that is equal, the results of the invocation.
   void explain(const RecordPair& records, std::span<const std::byte> image) {
-    const Address actor = records[0]->actor();
+    const Address actor = evidence(0).address_of(records[0]->actor());
     const InvocationInfo& info = found_.invocation.emplace(records[0]->info);
     found_.actor = directory_.name_of(actor);
     found_.message_type = directory_.decoder().name(info.message_type);
@@ -460,7 +463,7 @@ class Bisector {
   }
 
   [[nodiscard]] ValueDifferences differences_before(const RecordPair& records, std::span<const std::byte> image) const {
-    auto nodes = node_images(records[0]->actor(), image, records[0]->info.id);
+    auto nodes = node_images(evidence(0).address_of(records[0]->actor()), image, records[0]->info.id);
     for (std::size_t side = 0; side < 2; ++side) {
       // Reconstruct this node's memory as it was before the invocation. The node recorded only the bytes that it
       // overwrote, so the replay supplies the remaining bytes. If the replay already differs from both nodes, bytes
@@ -472,7 +475,8 @@ class Bisector {
       // then be incomplete, so use them only if the replay cannot supply the state before the invocation.
       if (!starts_equal_ || (records[0]->flags | records[1]->flags) == 0) nodes[side].load_old_bytes(*records[side]);
     }
-    return compare_images(directory_, records[0]->actor(), {nodes[0].bytes(), nodes[1].bytes()});
+    return compare_images(directory_, evidence(0).address_of(records[0]->actor()),
+                          {nodes[0].bytes(), nodes[1].bytes()});
   }
 
   /// Handles an invocation that wrote too much for the node to record. Finds the differing fields by comparing the

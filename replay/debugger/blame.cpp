@@ -10,6 +10,7 @@
 #include "replay/debugger/invocation_record.hpp"
 #include "replay/debugger/record_finder.hpp"
 #include "replay/debugger/verified_queue.hpp"
+#include "runtime/core/frames.hpp"
 
 namespace lockstep {
 namespace {
@@ -138,7 +139,7 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
     const auto record = records_.find(delivery.cause_seq, replayer_.execution().pool().view(observed.id.batch));
     if (!record) return {};
     const RecordHeader& header = *record->header;
-    return {directory.name_of({header.actor_type, 0, header.key}),
+    return {directory.name_of(record_target(*record->header)),
             decode_message(directory, header.message_type, record->payload)};
   }
 

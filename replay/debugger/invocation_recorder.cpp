@@ -95,8 +95,8 @@ void InvocationRecorder::before(const Actor& actor, const Handler&, const Delive
   last_events_.clear();
   for (const StreamType& stream : actor.type->streams)
     last_events_.push_back(record_.created ? 0 : stream.log_in(actor.root()).stored().last);
-  if (detail_ != RecordDetail::full || record_.created || tracked_.contains(actor.address)) return;
-  tracked_[actor.address].tracker.follow(current_state(), {actor.arena->image()});
+  if (detail_ != RecordDetail::full || record_.created || tracked_.contains(actor.address())) return;
+  tracked_[actor.address()].tracker.follow(current_state(), {actor.arena->image()});
 }
 
 void InvocationRecorder::on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset,

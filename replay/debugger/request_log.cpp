@@ -2,6 +2,7 @@
 #include "replay/debugger/request_log.hpp"
 
 #include <fmt/format.h>
+#include "runtime/core/frames.hpp"
 
 namespace lockstep {
 
@@ -14,9 +15,11 @@ void RequestLog::expect(const BatchView& batch, std::uint64_t first_seq, std::ui
   for (RecordCursor records(batch.payload); const auto record = records.next();) {
     const RecordHeader& header = *record->header;
     if (header.kind != RecordKind::message || header.seq < first_seq || header.seq > last_seq) continue;
-    requests_.emplace_hint(
-        requests_.end(), header.seq,
-        LoggedRequest{header, record->prefix().principal, {record->payload.begin(), record->payload.end()}});
+    requests_.emplace_hint(requests_.end(), header.seq,
+                           LoggedRequest{header,
+                                         record_target(*record->header),
+                                         record->prefix().principal,
+                                         {record->payload.begin(), record->payload.end()}});
     if (header.session == 0) requests_.rbegin()->second.outcome.kind = "no_reply";  // No client is waiting.
   }
 }

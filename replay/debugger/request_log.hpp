@@ -29,6 +29,7 @@ struct RequestOutcome {
 
 struct LoggedRequest {
   RecordHeader header;
+  Address actor;
   Principal principal = anonymous;
   std::vector<std::byte> payload = {};
   RequestOutcome outcome = {};

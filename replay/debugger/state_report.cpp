@@ -83,10 +83,12 @@ StateValue describe_stored_timer(const StoredTimer& timer, const MessageDecoder&
 
 StateValue describe_stored_call(const StoredTimer& timer, const StateSource& source) {
   const auto call = timer_object<CallRecord>(timer.payload, 0);
-  const auto request = timer_bytes(timer.payload, sizeof call, call.request_bytes);
+  const auto key = timer_bytes(timer.payload, sizeof call, call.key_units * 16U);
+  const auto request = timer_bytes(timer.payload, sizeof call + key.size(), call.request_bytes);
   const std::string message = source.decoder().name(call.request_type);
   const std::string body = source.decoder().json(call.request_type, request).value_or("null");
-  const std::string callee = actor_name(source.manifest(), call.callee);
+  const std::string callee =
+      actor_name(source.manifest(), {call.short_callee.type, 0, call.short_callee.key, StringKey::from_stored(key)});
   const bool will_retry = timer.slot.deadline_ns != ActorCalls::never;
   const std::string status = fmt::format(
       "{}() trapped {}, {}", call.failure == TrapKind::none ? "answered" : "failed", pluralize(call.attempts, "time"),
@@ -107,8 +109,7 @@ class StatePageReader {
     const auto selection = LOCKSTEP_TRY(StateSelection::parse(source_.manifest(), path));
     page_ = {.path = path, .offset = paging_.offset};
     try {
-      LOCKSTEP_TRY(selection.key ? read_value({*selection.type, 0, *selection.key}, selection.field)
-                                 : list_actors(selection));
+      LOCKSTEP_TRY(selection.actor ? read_value(*selection.actor, selection.field) : list_actors(selection));
     } catch (const StateError& error) {
       return fail(ErrorCode::corrupt, fmt::format("cannot read the state of {}: {}", name_, error.what()));
     }
@@ -170,7 +171,8 @@ class StatePageReader {
                                                [](const Address& a, const Address& b) { return a.type < b.type; });
     if (first == end) return "no actor of that type exists";
     return fmt::format("that type has {}, with keys from {} to {}",
-                       pluralize(static_cast<std::uint64_t>(end - first), "actor"), first->key, std::prev(end)->key);
+                       pluralize(static_cast<std::uint64_t>(end - first), "actor"), detail::PrintedKey(*first).view(),
+                       detail::PrintedKey(*std::prev(end)).view());
   }
 
   /// Describes the innermost value on the path `field` that exists.
@@ -208,7 +210,7 @@ class StateDiffer {
     std::ranges::set_union(left_actors, right_actors, std::back_inserter(actors));
     for (const Address& actor : actors)
       if (selection.contains(actor) && !diff_.has_more) LOCKSTEP_TRY(compare_actor(actor, selection.field));
-    if (selection.key && !path_exists_)
+    if (selection.actor && !path_exists_)
       return fail(ErrorCode::usage, fmt::format("{} exists in neither state; `state show` lists what exists", path));
     if (is_same_position_ && !selection.type && found_ == 0) {
       compare_hashes("state hash (sessions, undelivered messages or the order of actors)", left_.hashes().root,

@@ -18,16 +18,13 @@ namespace {
 class SnapshotState final : public StateSource {
  public:
   SnapshotState(Disk& disk, OwnedFile file, SnapshotReader reader, Manifest stored,
-                std::shared_ptr<const MessageDecoder> messages)
+                std::shared_ptr<const MessageDecoder> messages, std::vector<SnapshotActor> actors)
       : disk_(disk),
         file_(std::move(file)),
         reader_(std::move(reader)),
         manifest_(std::move(stored)),
-        decoder_(std::move(messages)) {
-    for (const SnapshotArena& arena : reader_.arenas())
-      if (arena.actor_type != 0) arenas_.push_back(&arena);
-    std::ranges::sort(arenas_, {}, owner);
-  }
+        decoder_(std::move(messages)),
+        actors_(std::move(actors)) {}
 
   const Manifest& manifest() const override { return manifest_; }
   const MessageDecoder& decoder() const override { return *decoder_; }
@@ -35,19 +32,19 @@ class SnapshotState final : public StateSource {
   Checkpoint hashes() const override { return checkpoint_of(reader_.header()); }
 
   std::vector<Address> actors() override {
-    std::vector<Address> all(arenas_.size());
-    std::ranges::transform(arenas_, all.begin(), owner);
+    std::vector<Address> all(actors_.size());
+    std::ranges::transform(actors_, all.begin(), &SnapshotActor::address);
     return all;
   }
 
   Result<std::span<const std::byte>> image(const Address& actor) override {
-    const auto found = std::ranges::lower_bound(arenas_, actor, {}, owner);
-    if (found == arenas_.end() || owner(*found) != actor) return std::span<const std::byte>{};
+    const auto found = std::ranges::lower_bound(actors_, actor, {}, &SnapshotActor::address);
+    if (found == actors_.end() || found->address != actor) return std::span<const std::byte>{};
     // Read the file directly. The actors are not stored in address order, so SnapshotReader's read-ahead would be
     // wasted.
-    image_.resize((*found)->image_bytes);
-    const std::size_t read = LOCKSTEP_TRY(disk_.read(file_.id(), (*found)->offset, image_));
-    if (read == image_.size() && arena_digest(image_) == (*found)->digest) return std::span<const std::byte>(image_);
+    image_.resize(found->arena.image_bytes);
+    const std::size_t read = LOCKSTEP_TRY(disk_.read(file_.id(), found->arena.offset, image_));
+    if (read == image_.size() && arena_digest(image_) == found->arena.digest) return std::span<const std::byte>(image_);
     return fail(ErrorCode::corrupt, fmt::format("{}: the state of {} does not match its hash; use another snapshot",
                                                 reader_.path(), actor_name(manifest_, actor)));
   }
@@ -60,14 +57,12 @@ class SnapshotState final : public StateSource {
   }
 
  private:
-  static Address owner(const SnapshotArena* arena) { return {arena->actor_type, 0, arena->actor_key}; }
-
   Disk& disk_;
   OwnedFile file_;
   SnapshotReader reader_;
   Manifest manifest_;
   std::shared_ptr<const MessageDecoder> decoder_;
-  std::vector<const SnapshotArena*> arenas_;  // Sorted by owner.
+  std::vector<SnapshotActor> actors_;
   std::vector<std::byte> image_;
 };
 
@@ -79,8 +74,9 @@ Result<std::unique_ptr<StateSource>> open_snapshot_state(Disk& disk, const std::
   auto manifest = Manifest::decode(reader.manifest());
   if (!manifest) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, manifest.error()));
   auto decoder = LOCKSTEP_TRY(attach_decoder(*manifest));
+  auto actors = LOCKSTEP_TRY(read_snapshot_actors(disk, reader, *manifest));
   return std::make_unique<SnapshotState>(disk, std::move(file), std::move(reader), std::move(*manifest),
-                                         std::move(decoder));
+                                         std::move(decoder), std::move(actors));
 }
 
 }  // namespace

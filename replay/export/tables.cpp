@@ -25,6 +25,17 @@ TableCell number_cell(std::integral auto number) {
   return {CellKind::number, std::to_string(number)};
 }
 
+TableCell key_cell(const Address& actor) {
+  return actor.string_key.empty() ? number_cell(actor.key) : TableCell{CellKind::string, std::string(actor.string_key)};
+}
+
+/// Returns the type of a column that holds the keys of an actor type, or of all types if `actor_type` is empty.
+ColumnType key_column_type(const Manifest& manifest, std::string_view actor_type = {}) {
+  for (const auto& [name, state] : manifest.states())
+    if ((actor_type.empty() || name == actor_type) && !manifest.keys(name).is_integer()) return ColumnType::text;
+  return ColumnType::unsigned64;
+}
+
 TableCell optional_cell(CellKind kind, std::string text) {
   return {text.empty() ? CellKind::null : kind, std::move(text)};
 }
@@ -96,15 +107,17 @@ class StateExporter {
       std::string name = is_unique ? short_name(type) : type.first;
       std::ranges::replace_if(name, [](unsigned char c) { return std::isalnum(c) == 0; }, '_');
       descriptor_ = &type.second;
-      const std::vector<TableColumn> keys{{"actor", ColumnType::unsigned64}};
+      const std::vector<TableColumn> keys{{"actor", key_column_type(source_.manifest(), type.first)}};
       const std::size_t table = add_table(name, keys);
       Mapping& actor = actors_[name_id(type.first)] = plan(descriptor_->root(), {table, keys}, "");
       actor.table = table;
       actor.end_of_tables = tables_.size();
     }
-    add_table(
-        "lockstep_timers",
-        {{"actor_type"}, {"actor", ColumnType::unsigned64}, {"id", ColumnType::unsigned64}, {"kind"}, {"details"}});
+    add_table("lockstep_timers", {{"actor_type"},
+                                  {"actor", key_column_type(source_.manifest())},
+                                  {"id", ColumnType::unsigned64},
+                                  {"kind"},
+                                  {"details"}});
   }
 
   std::size_t add_table(const std::string& name, const std::vector<TableColumn>& columns) {
@@ -188,12 +201,12 @@ class StateExporter {
     walk_ = {};
     std::vector<TableCell>& row = rows_[mapping.table];
     std::ranges::fill(row, TableCell());
-    row[0] = number_cell(actor.key);
+    row[0] = key_cell(actor);
     LOCKSTEP_TRY(fill(row, mapping, StateView(descriptor, image)));
     if (is_wanted_[mapping.table]) LOCKSTEP_TRY(sink_.add(mapping.table, row));
     for (const StoredTimer& timer : is_wanted_.back() ? stored_timers(image) : std::vector<StoredTimer>()) {
       const TableCell cells[] = {{CellKind::string, actor_type_name(source_.manifest(), actor.type)},
-                                 number_cell(actor.key),
+                                 key_cell(actor),
                                  number_cell(std::to_underlying(timer.slot.id)),
                                  {CellKind::string, timer.is_call() ? "call" : "timer"},
                                  {CellKind::json, timer.describe(source_).value}};
@@ -257,10 +270,10 @@ class StateExporter {
 
 class EventExporter final : InvocationObserver {
  public:
-  /// Observes `host` until this object is destroyed. An empty `key` selects all actors of the type.
+  /// Observes `host` until this object is destroyed. An empty `only` selects all actors of the type.
   EventExporter(ActorHost& host, const DataDirectory& directory, TableSink& sink, const ActorType& type,
-                std::optional<std::uint64_t> key, const StreamType& stream)
-      : host_(host), directory_(directory), sink_(sink), type_(type), key_(key), stream_(stream) {
+                std::optional<Address> only, const StreamType& stream)
+      : host_(host), directory_(directory), sink_(sink), type_(type), only_(only), stream_(stream) {
     host_.observe_invocations(this);
   }
   ~EventExporter() { host_.observe_invocations(nullptr); }
@@ -269,7 +282,7 @@ class EventExporter final : InvocationObserver {
 
  private:
   void before(const Actor& actor, const Handler&, const Delivery& delivery) override {
-    actor_ = actor.type->id == type_.id && key_.value_or(actor.address.key) == actor.address.key ? &actor : nullptr;
+    actor_ = actor.type->id == type_.id && only_.value_or(delivery.target) == delivery.target ? &actor : nullptr;
     if (actor_ != nullptr) last_ = actor.is_new() ? 0 : stream_.log_in(actor.root()).stored().last;
     cause_ = request_of(delivery);
   }
@@ -281,7 +294,7 @@ class EventExporter final : InvocationObserver {
     const CurrentArena current(*actor_->arena);
     stream_.log_in(actor_->root()).for_each(last_, [&](std::uint64_t number, const detail::StoredEvent& event) {
       DecodedMessage message = decode_message(directory_, event.message_type, event.message());
-      const TableCell row[] = {number_cell(actor_->address.key),
+      const TableCell row[] = {key_cell(actor_->address()),
                                number_cell(number),
                                cause_ ? number_cell(cause_->seq) : TableCell(),
                                {CellKind::string, time_text(event.time_ns)},
@@ -297,7 +310,7 @@ class EventExporter final : InvocationObserver {
   const DataDirectory& directory_;
   TableSink& sink_;
   const ActorType& type_;
-  std::optional<std::uint64_t> key_;
+  std::optional<Address> only_;
   const StreamType& stream_;
   const Actor* actor_ = nullptr;
   std::uint64_t last_ = 0;
@@ -321,7 +334,7 @@ Result<void> add_request(const DataDirectory& directory, const LoggedRequest& re
                            number_cell(header.request),
                            number_cell(request.principal),
                            {CellKind::string, actor_type_name(directory.manifest(), header.actor_type)},
-                           number_cell(header.key),
+                           key_cell(request.actor),
                            {CellKind::string, std::move(message.type)},
                            optional_cell(CellKind::json, std::move(message.json)),
                            {CellKind::string, std::string(request.outcome.kind)},
@@ -346,7 +359,7 @@ Result<Verification> export_requests(const HistoryRange& range, TableSink& sink)
                                     {"request", unsigned64},
                                     {"principal", unsigned64},
                                     {"actor_type"},
-                                    {"actor", unsigned64},
+                                    {"actor", key_column_type(range.directory.manifest())},
                                     {"type"},
                                     {"fields"},
                                     {"outcome"},
@@ -373,8 +386,13 @@ Result<Verification> export_requests(const HistoryRange& range, TableSink& sink)
 
 Result<Verification> export_events(const HistoryRange& range, const std::string& stream, TableSink& sink) {
   using enum TableColumn::Type;
-  static const ExportedTable table{
-      "events", {{"actor", unsigned64}, {"number", integer}, {"seq", integer}, {"time"}, {"type"}, {"fields"}}};
+  static const ExportedTable table{"events",
+                                   {{"actor", key_column_type(range.directory.manifest())},
+                                    {"number", integer},
+                                    {"seq", integer},
+                                    {"time"},
+                                    {"type"},
+                                    {"fields"}}};
   std::vector<std::string> names;
   for (const ActorType& type : range.application.actors()) {
     for (const StreamType& each : type.streams) {
@@ -386,7 +404,7 @@ Result<Verification> export_events(const HistoryRange& range, const std::string&
       LOCKSTEP_TRY(sink.begin({&table, 1}));
       const auto replayer = LOCKSTEP_TRY(replay_to(range, range.after));
       {
-        EventExporter events(replayer->execution().host(0), range.directory, sink, type, actors->key, each);
+        EventExporter events(replayer->execution().host(0), range.directory, sink, type, actors->actor, each);
         LOCKSTEP_TRY(replayer->run_to(range.last));
         LOCKSTEP_TRY(std::move(events.status));
       }

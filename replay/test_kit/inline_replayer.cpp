@@ -16,6 +16,7 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
       done_(options.executors) {
   if (options.executors > 1 && application.has_sends())
     message_rings_.emplace(options.executors, options.message_ring_bytes, genesis.message_bytes);
+  if (application.has_global_queries()) directory_.emplace(genesis, options.executors);
   for (std::uint32_t index = 0; index < options.executors; ++index) {
     Executor::Options executor{.application = &application,
                                .genesis = genesis,
@@ -25,6 +26,7 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
                                .message_rings = message_rings_ ? &*message_rings_ : nullptr,
                                .collector = &collector_,
                                .due = &due_[index],
+                               .directory = directory_ ? &*directory_ : nullptr,
                                .monitor = {.skips = options.skips}};
     if (options.replies != nullptr) executor.replies.push_back(options.replies);
     if (options.queries != nullptr) executor.queries.push_back(options.queries);

@@ -66,6 +66,7 @@ class InlineReplayer {
   std::optional<MessageRings> message_rings_;
   CheckpointCollector collector_;
   std::vector<NextDue> due_;
+  std::optional<ActorDirectory> directory_;
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<bool> done_;
   BatchHeader last_;

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include "runtime/core/frames.hpp"
 
 namespace lockstep {
 
@@ -25,20 +26,18 @@ MemoryJournal::MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, co
     : genesis_(genesis), schema_id_(schema_id), end_(start), seq_(start.seq), time_ns_(start.time_ns) {}
 
 void MemoryJournal::add(const Message& message, std::span<const std::byte> payload, std::int64_t time_ns) {
-  append({.actor_type = message.target.type,
-          .message_type = message.message_type,
-          .key = message.target.key,
+  append({.message_type = message.message_type,
           .session = message.session,
           .request = message.request,
           .ack_distance = message.ack_distance},
-         message.prefix, payload, time_ns);
+         message.prefix, message.target, payload, time_ns);
 }
 
 std::uint64_t MemoryJournal::add_session_open(std::uint64_t secret, RouteId route, std::int64_t time_ns,
                                               std::uint64_t resume) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionOpen(fbb, secret));
-  append({.kind = RecordKind::session_open, .session = resume}, {.route = route},
+  append({.kind = RecordKind::session_open, .session = resume}, {.route = route}, {},
          std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
   return resume != 0 ? resume : seq_;
 }
@@ -47,7 +46,7 @@ void MemoryJournal::add_session_close(std::uint64_t session, RouteId route, std:
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionClose(
       fbb, route != RouteId::none ? control::CloseReason::goodbye : control::CloseReason::expired, time_ns));
-  append({.kind = RecordKind::session_close, .session = session}, {.route = route},
+  append({.kind = RecordKind::session_close, .session = session}, {.route = route}, {},
          std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
 }
 
@@ -55,15 +54,13 @@ void MemoryJournal::add_resolve(const Address& actor, std::uint64_t call, contro
                                 std::int64_t time_ns) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateResolve(fbb, call, resolution));
-  append({.kind = RecordKind::resolve, .actor_type = actor.type, .key = actor.key},
-         std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
+  append({.kind = RecordKind::resolve}, {}, actor, std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
+         time_ns);
 }
 
-void MemoryJournal::append(RecordHeader header, const RecordPrefix& prefix, std::span<const std::byte> payload,
-                           std::int64_t time_ns) {
-  std::vector<std::byte> body(prefix.stored_bytes() + payload.size());
-  std::ranges::copy(payload, std::ranges::copy(object_bytes(prefix).first(prefix.stored_bytes()), body.begin()).out);
-  if (prefix.stored_bytes() != 0) header.flags = record_flag_prefix;
+void MemoryJournal::append(RecordHeader header, const RecordPrefix& prefix, const Address& actor,
+                           std::span<const std::byte> payload, std::int64_t time_ns) {
+  const std::vector<std::byte> body = record_body(header, prefix, actor, payload);
   append(header, body, time_ns);
 }
 

@@ -65,7 +65,7 @@ class MemoryJournal {
     AlignedBytes payload;
   };
 
-  void append(RecordHeader header, const RecordPrefix& prefix, std::span<const std::byte> payload,
+  void append(RecordHeader header, const RecordPrefix& prefix, const Address& actor, std::span<const std::byte> payload,
               std::int64_t time_ns);
   void append(RecordHeader header, std::span<const std::byte> payload, std::int64_t time_ns);
 

@@ -242,7 +242,8 @@ std::string TestInput::first_difference() {
     RecordCursor records(batch.payload);
     while (const auto record = records.next()) {
       where += fmt::format(", seq {} {} to key {}", record->header->seq,
-                           application_.message_name(record->header->message_type), record->header->key);
+                           application_.message_name(record->header->message_type),
+                           detail::PrintedKey(record_target(*record->header)).view());
     }
     return where;
   }
@@ -517,12 +518,11 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
                          .key = to.key,
                          .actor_type = to.type,
                          .message_type = message_type,
-                         .length = static_cast<std::uint32_t>(payload.size()),
                          .principal = core_->principal};
-  const std::span<std::byte> slot = core_->queries.claim(sizeof query + payload.size());
+  const std::span<const std::byte> key = to.string_key.stored();
+  const std::span<std::byte> slot = core_->queries.claim(sizeof query + key.size() + payload.size());
   LOCKSTEP_ASSERT(!slot.empty(), "query must fit in the empty query ring");
-  std::memcpy(slot.data(), &query, sizeof query);
-  std::memcpy(slot.data() + sizeof query, payload.data(), payload.size());
+  query.write(slot.data(), key, payload);
   core_->queries.publish();
   core_->with_call_traps([this] { core_->live->serve_queries(); });
   core_->collect();
@@ -657,7 +657,8 @@ bool TestKitCore::expect_recorded_hashes() {
 
 StateView TestKitCore::state_of(const Address& address, const char* type) const {
   const Actor* const actor = core_->live->host(0).find(address);
-  if (actor == nullptr) throw TestFailure(fmt::format("lockstep test kit: {}/{} does not exist", type, address.key));
+  if (actor == nullptr)
+    throw TestFailure(fmt::format("lockstep test kit: {} does not exist", detail::actor_name(type, address)));
   return {core_->application.manifest().states().at(type), actor->arena->image()};
 }
 

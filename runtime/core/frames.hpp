@@ -9,15 +9,40 @@
 /// reconnects and restarts, and its requests are deduplicated. An *ephemeral* session (queries, and protocols without
 /// sessions) has the top id bit set and ends with its connection.
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <new>
 #include <span>
 #include <utility>
+#include <vector>
 
 #include "journal/format/record.hpp"
+#include "lockstep/address.hpp"
 #include "lockstep/wire.hpp"
 
 namespace lockstep {
+
+/// Returns the actor that a record is addressed to. The record's body must follow `header` in memory.
+[[nodiscard]] inline Address record_target(const RecordHeader& header) {
+  const std::span body(reinterpret_cast<const std::byte*>(&header + 1), payload_offset(header));
+  return {header.actor_type, 0, header.key, StringKey::from_stored(body.last(header.key_units * record_alignment))};
+}
+
+/// Builds the body of a record, and sets the fields of `header` that describe the body and the actor.
+[[nodiscard]] inline std::vector<std::byte> record_body(RecordHeader& header, const RecordPrefix& prefix,
+                                                        const Address& actor, std::span<const std::byte> payload) {
+  const std::span<const std::byte> key = actor.string_key.stored();
+  std::vector<std::byte> body(prefix.stored_bytes() + key.size() + payload.size());
+  auto end = std::ranges::copy(object_bytes(prefix).first(prefix.stored_bytes()), body.begin()).out;
+  std::ranges::copy(payload, std::ranges::copy(key, end).out);
+  header.length = static_cast<std::uint32_t>(body.size());
+  header.flags = prefix.stored_bytes() != 0 ? record_flag_prefix : 0;
+  header.key_units = static_cast<std::uint8_t>(key.size() / record_alignment);
+  header.actor_type = actor.type;
+  header.key = actor.key;
+  return body;
+}
 
 /// Result of a request, query or session record.
 enum class Outcome : std::uint8_t {
@@ -65,13 +90,30 @@ struct QueryFrame {
   std::uint64_t key = 0;
   std::uint32_t actor_type = 0;
   std::uint32_t message_type = 0;
-  std::uint32_t length = 0;
+  std::uint32_t length = 0;      ///< Includes the key.
   std::uint32_t resumption = 0;  ///< If the query was postponed, the number of times its connection has been resumed.
   std::uint64_t round = 0;       ///< The query runs after this Raft ReadIndex round completes. 0 means no wait.
   std::uint64_t principal = 0;
   std::int64_t arrival_ns = 0;  ///< Cluster time.
+  std::uint64_t key_bytes = 0;  ///< Size of the stored StringKey that precedes the message.
+  std::uint64_t zero = 0;
+
+  // These functions read the bytes that follow the header in memory.
+  [[nodiscard]] StringKey string_key() const {
+    return StringKey::from_stored({reinterpret_cast<const std::byte*>(this + 1), key_bytes});
+  }
+  [[nodiscard]] std::span<const std::byte> payload() const {
+    return {reinterpret_cast<const std::byte*>(this + 1) + key_bytes, length - key_bytes};
+  }
+  /// Writes this header, `string_key` and `payload` to `to`, and sets the sizes in the copy.
+  void write(std::byte* to, std::span<const std::byte> string_key, std::span<const std::byte> payload) const {
+    auto* const copy = ::new (static_cast<void*>(to)) QueryFrame(*this);
+    copy->key_bytes = string_key.size();
+    copy->length = static_cast<std::uint32_t>(string_key.size() + payload.size());
+    std::ranges::copy(payload, std::ranges::copy(string_key, to + sizeof *this).out);
+  }
 };
-static_assert(sizeof(QueryFrame) == 64 && offsetof(QueryFrame, length) == 32 && offsetof(QueryFrame, round) == 40);
+static_assert(sizeof(QueryFrame) == 80 && offsetof(QueryFrame, length) == 32 && offsetof(QueryFrame, round) == 40);
 
 inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
 

@@ -11,13 +11,13 @@
 
 namespace lockstep {
 
-[[nodiscard]] inline std::uint64_t address_hash(const Address& address) {
-  static_assert(sizeof(Address) == 16 && offsetof(Address, key) == 8);
-  return xxh3_64_of(std::uint64_t{address.zero} << 32 | address.type, address.key);
+[[nodiscard]] inline std::uint64_t address_hash(const ShortAddress& address) {
+  return xxh3_64_of(address.type, address.key);
 }
+
 /// Squares an element of a Weyl sequence (Widynski, "Middle-Square Weyl Sequence RNG", 2017). Without the square, keys
 /// with some common strides would use few shards.
-[[nodiscard]] constexpr std::uint32_t shard_of(const Address& address, std::uint32_t shards) {
+[[nodiscard]] constexpr std::uint32_t shard_of(const ShortAddress& address, std::uint32_t shards) {
   const std::uint64_t weyl = (address.key + address.type) * 0x9E3779B97F4A7C15U;
   const HashSum square = HashSum{weyl} * weyl;
   const std::uint64_t hash = static_cast<std::uint64_t>(square) ^ static_cast<std::uint64_t>(square >> 64U);

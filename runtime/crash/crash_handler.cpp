@@ -127,13 +127,15 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
 }
 
 [[noreturn]] void report_and_die(CrashContext& context) {
-  if (context.delivery != nullptr && *context.delivery != nullptr && (*context.delivery)->session == 0)
-    context.marker->invocation.cause_seq = 0;
+  const Delivery* const delivery = context.delivery != nullptr ? *context.delivery : nullptr;
+  if (delivery != nullptr && delivery->session == 0) context.marker->invocation.cause_seq = 0;
   context.marker->has_crashed = 1;
   alarm(report_timeout_s);  // Ends the process if the report deadlocks.
   if (context.marker->store != nullptr) context.marker->store->save();
   const bool is_timeout = context.signal == timeout_signal;
-  fmt::memory_buffer line = describe_invocation(*context.application, context.marker->invocation);
+  const bool has_key = delivery != nullptr && delivery->target.key == context.marker->invocation.key;
+  fmt::memory_buffer line = describe_invocation(*context.application, context.marker->invocation, true,
+                                                has_key ? delivery->target.string_key : StringKey{});
   fmt::format_to(std::back_inserter(line), " crashed the program: {}{}", context.cause,
                  is_timeout ? "; raise handler_timeout_ms in [threads] if the handler needs more time" : "");
   const auto log_with_symbols = [&] {
@@ -317,8 +319,8 @@ std::int32_t prepare_thread_for_crashes() {
   return thread;
 }
 
-fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation,
-                                       bool shows_key) {
+fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation, bool shows_key,
+                                       const StringKey& string_key) {
   constexpr std::array kinds{"request", "actor message", "timer", "answer for call", "failure of call", "query"};
   const auto kind = static_cast<std::size_t>(invocation.kind);
   const ActorType* const actor = application.actor(invocation.actor_type);
@@ -329,7 +331,8 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
   if (invocation.is_starting != 0) fmt::format_to(out, "the new actor's constructor or start(), run before ");
   fmt::format_to(out, "{} {} to {}", kind < kinds.size() ? kinds[kind] : "?",
                  application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?");
-  if (shows_key) fmt::format_to(out, "/{}", invocation.key);
+  if (shows_key && (actor == nullptr || actor->keys.is_integer() || !string_key.empty()))
+    fmt::format_to(out, "/{}", detail::PrintedKey({invocation.actor_type, 0, invocation.key, string_key}).view());
   if (invocation.kind == InvocationKind::request) fmt::format_to(out, ", seq {}", invocation.cause_seq);
   if (id.is_valid()) text.push_back(')');
   return text;

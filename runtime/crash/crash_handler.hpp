@@ -58,8 +58,9 @@ void install_crash_handler();
 std::int32_t prepare_thread_for_crashes();
 
 /// Formats an invocation, as in "invocation 812.5.1 (timer bank.Accrue to bank.Branch/3)". Allocates only if the text
-/// exceeds the buffer's 500 inline bytes.
+/// exceeds the buffer's 500 inline bytes. `invocation` has only the hash of a string key, so such a key is shown only
+/// if it is passed as `string_key`.
 [[nodiscard]] fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation,
-                                                     bool shows_key = true);
+                                                     bool shows_key = true, const StringKey& string_key = {});
 
 }  // namespace lockstep

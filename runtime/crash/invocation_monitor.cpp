@@ -69,9 +69,11 @@ void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connectio
   if (!limit) detail::trap(TrapKind::query_suspended, "");
   const std::int64_t bytes_before = is_suspect ? resident_bytes() : 0;
   if (try_query(call, *limit)) return;
-  fail_query(source, {.duration_ns = coarse_now_ns() - started_ns,
-                      .leaked_bytes = is_suspect ? resident_bytes() - bytes_before : 0,
-                      .used_full_limit = context_.signal == timeout_signal && limit == TimeLimit::query});
+  fail_query(source,
+             {.duration_ns = coarse_now_ns() - started_ns,
+              .leaked_bytes = is_suspect ? resident_bytes() - bytes_before : 0,
+              .used_full_limit = context_.signal == timeout_signal && limit == TimeLimit::query},
+             call.context.self().string_key);
 }
 
 /// Runs a query handler. Returns false if it was abandoned, in which case the signal handler jumps back here.
@@ -107,7 +109,8 @@ void InvocationMonitor::leave_query() {
   marker_.limit.store(TimeLimit::handler, std::memory_order_relaxed);
 }
 
-void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure) {
+void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure,
+                                   const StringKey& key) {
   if (std::exchange(context_.is_heap_suspect, false)) {
     // The query was interrupted inside the memory allocator and may have left it locked. Test that with an allocation.
     // If it blocks, the watchdog ends the process.
@@ -125,7 +128,7 @@ void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQ
   if (is_trap) return;
   if (report != nothing)
     log(LogLevel::error, "executor", "{} was abandoned: {}; {}{}",
-        fmt::to_string(describe_invocation(*context_.application, marker_.invocation)), cause,
+        fmt::to_string(describe_invocation(*context_.application, marker_.invocation, true, key)), cause,
         report == disabled ? "the handler leaks or corrupts memory, and is suspended until the node restarts"
         : is_timeout       ? "fix the handler or raise query_timeout_ms in [threads]"
                            : "the node keeps running; fix the handler",

@@ -71,7 +71,7 @@ class InvocationMonitor {
     const Handler& handler;
     const std::byte* root;
     const std::byte* payload;
-    Query& context;
+    GlobalQuery& context;
   };
   /// Runs a query handler. Traps if the handler crashes, times out or has been suspended after earlier failures. After
   /// a crash or timeout, the destructors of the handler's local variables do not run.
@@ -88,7 +88,7 @@ class InvocationMonitor {
   [[nodiscard]] bool matches_skip(const InvocationId& id, const Delivery& delivery);
   [[nodiscard]] bool try_query(const QueryCall& call, TimeLimit limit);
   void leave_query();
-  void fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure);
+  void fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure, const StringKey& key);
   [[nodiscard]] std::int64_t resident_bytes();
 
   Options options_;

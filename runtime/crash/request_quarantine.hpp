@@ -30,7 +30,7 @@ class RequestQuarantine {
   [[nodiscard]] std::span<const SkippedCrash> skips() const { return skips_; }
 
   /// `now_ns` is cluster time.
-  [[nodiscard]] bool rejects(const Address& actor, std::uint32_t message_type, std::span<const std::byte> payload,
+  [[nodiscard]] bool rejects(const ShortAddress& actor, std::uint32_t message_type, std::span<const std::byte> payload,
                              Principal principal, std::int64_t now_ns) const {
     std::size_t similar = 0;
     std::int64_t last_ns = 0;

@@ -94,7 +94,6 @@ template <Path path>
   const std::uint32_t root_bytes = dispatch.first_block_bytes;
   shard.memory.open(index, root_bytes);
   shard.memory.attach(arena_, index);
-  actor_.address = delivery.target;
   actor_.type = dispatch.type;
   if ((header().stopped | header().stopping) != 0) [[unlikely]] {
     if (header().stopped != 0 || !is_outcome) return TrapKind::no_actor;
@@ -144,6 +143,7 @@ template <Path path>
   if (observer_ != nullptr) observer_->settled();
   if (!actor_.is_new()) return;
   metrics_.remove(actor_);
+  if (actor_.type->is_listable) listed_.erase(actor_.address());
   shard.memory.remove(shard.memory.arena_count() - 1);
   --actor_count_;
 }
@@ -152,7 +152,7 @@ template <Path path>
                                              const Application::Dispatch& dispatch) {
   const ActorType& type = *dispatch.type;
   if (delivery.is_outcome()) return TrapKind::no_actor;
-  if (!dispatch.handler->keys.contains(delivery.target.key)) return TrapKind::invalid_key;
+  if (!type.keys.contains(delivery.target)) return TrapKind::invalid_key;
   if (!dispatch.handler->creates) return TrapKind::no_actor;
   if (Arena::initial_bytes(type.first_block_bytes()) > type.arena_bytes) {
     detail::note_trap(TrapKind::arena_exhausted, "arena_bytes", type.arena_bytes);
@@ -164,9 +164,10 @@ template <Path path>
     return TrapKind::shard_full;
   }
   shard.memory.attach(arena_, index);
-  actor_ = {delivery.target, &type, &arena_};
-  ::new (static_cast<void*>(&actor_.header()))
-      ActorHeader{.self = delivery.target, .born = monitor_.current().id.batch};
+  actor_.type = &type;
+  ::new (static_cast<void*>(&header())) ActorHeader{.born = monitor_.current().id.batch};
+  header().set_address(delivery.target, type.first_block_bytes());
+  if (type.is_listable) listed_.insert(delivery.target);
   metrics_.add(actor_);
   ++actor_count_;
   return TrapKind::none;
@@ -242,9 +243,10 @@ template <Path path>
 }
 
 void ActorHost::note_stop() {
-  publishers_.note_change(address_hash(actor_.address));
+  publishers_.note_change(address_hash(actor_.address()));
   metrics_.remove(actor_);
-  stopped_.push_back(actor_.address);
+  stopped_.push_back(actor_.address());
+  if (actor_.type->is_listable) listed_.erase(stopped_.back());
 }
 
 void ActorHost::remove_stopped() {
@@ -271,11 +273,11 @@ void ActorHost::remove_stopped() {
   EffectHeader report{.kind = delivery.sender.type == 0 ? EffectKind::trap : EffectKind::incomplete, .trap = trap};
   if (delivery.is_outcome()) report.kind = EffectKind::stuck;
   if (is_call) {
-    report.send_to(delivery.sender, MessageRole::outcome);
     report.message_type = delivery.message_type;
     report.answer = delivery.answer;
   }
   stage_.replace_by(report);
+  if (is_call) stage_.send_to(stage_.first(), delivery.sender, MessageRole::outcome);
   if (delivery.is_outcome()) {
     postpone(delivery, shard, trap);
   } else if (trap == TrapKind::skipped && delivery.is_timer()) {
@@ -306,8 +308,7 @@ void ActorHost::remove_stopped() {
 /// Selects an actor, and calls change() in a step that is never rolled back.
 template <class Change>
 void ActorHost::change_actor(Shard& shard, std::uint32_t index, Change&& change) {
-  actor_.address = shard.memory.owner_of(index);
-  actor_.type = application_.actor(actor_.address.type);
+  actor_.type = application_.actor(shard.memory.short_owner_of(index).type);
   shard.memory.open(index, actor_.type->first_block_bytes());
   shard.memory.attach(arena_, index);
   const ArenaHeader before = arena_.header();
@@ -322,7 +323,7 @@ void ActorHost::renew_streams(std::uint64_t batch) {
   const CurrentArena current = enter_thread();
   for (const std::uint32_t number : owned_) {
     for (std::uint32_t index = 0; index < shard(number).memory.arena_count(); ++index) {
-      if (!application_.actor(shard(number).memory.owner_of(index).type)->streams.empty())
+      if (!application_.actor(shard(number).memory.short_owner_of(index).type)->streams.empty())
         change_actor(shard(number), index, [&] { actor_.header().born = batch; });
     }
   }
@@ -359,14 +360,15 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Sh
   if (index == ShardMemory::none) return std::nullopt;
   shard.memory.attach(arena_, index);
   const DueTimer due = *ActorTimers(arena_, actor_.header()).find(entry.id);
+  const Address actor = header().address();
   timer_payload_.assign(due.payload.begin(), due.payload.end());
   if (due.message_type == call_slot_type) {
     const auto& call = frame_at<CallRecord>(timer_payload_);
-    return Delivery{.target = entry.actor,
+    return Delivery{.target = actor,
                     .message_type = call.request_type,
                     .payload = call.answer(),
                     .principal = call.principal,
-                    .sender = call.callee,
+                    .sender = call.callee(),
                     .timer = entry.id,
                     .role = MessageRole::retry,
                     .failure = call.failure,
@@ -378,11 +380,8 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Sh
     if (const auto next_ns = ActorTimers(arena_, actor_.header()).fire(entry.id, now_ns))
       timers_.add({*next_ns, entry.actor, entry.id, entry.born});
   });
-  return Delivery{.target = entry.actor,
-                  .message_type = due.message_type,
-                  .payload = timer_payload_,
-                  .sender = entry.actor,
-                  .timer = entry.id};
+  return Delivery{
+      .target = actor, .message_type = due.message_type, .payload = timer_payload_, .sender = actor, .timer = entry.id};
 }
 
 std::int64_t ActorHost::earliest_deadline_ns() {
@@ -392,15 +391,15 @@ std::int64_t ActorHost::earliest_deadline_ns() {
 
 /// Returns the number of the actor that set a timer, or `none` if the timer is not pending.
 std::uint32_t ActorHost::find_owner(const TimerIndex::Entry& entry, const Shard& shard) {
-  const std::uint32_t index = shard.memory.find(entry.actor);
-  if (index == ShardMemory::none) return index;
-  const std::byte* const image = shard.memory.image(index).data();
-  const auto& header = *reinterpret_cast<const ActorHeader*>(image + sizeof(ArenaHeader));
-  const auto* const slots = reinterpret_cast<const TimerSlot*>(image + std::uint64_t{header.timer_slots.units} * 16);
-  if (header.born != entry.born || header.stopped != 0) return ShardMemory::none;
-  // An entry is also out of date if resolve() has moved the deadline.
-  const TimerSlot* const slot = ActorTimers::find_slot({slots, header.timer_capacity}, entry.id);
-  return slot != nullptr && slot->deadline_ns == entry.deadline_ns ? index : ShardMemory::none;
+  return shard.memory.find_if(entry.actor, [&](std::uint32_t index) {
+    const std::byte* const image = shard.memory.image(index).data();
+    const auto& header = *reinterpret_cast<const ActorHeader*>(image + sizeof(ArenaHeader));
+    const auto* const slots = reinterpret_cast<const TimerSlot*>(image + std::uint64_t{header.timer_slots.units} * 16);
+    if (header.born != entry.born || header.stopped != 0) return false;
+    // An entry is also out of date if resolve() has moved the deadline.
+    const TimerSlot* const slot = ActorTimers::find_slot({slots, header.timer_capacity}, entry.id);
+    return slot != nullptr && slot->deadline_ns == entry.deadline_ns;
+  });
 }
 
 bool ActorHost::has_timer(const TimerIndex::Entry& entry) {
@@ -415,7 +414,6 @@ Actor* ActorHost::find(const Address& address) {
   if (index == ShardMemory::none) return nullptr;
   Actor& actor = monitor_.is_running() ? bystander_ : actor_;
   memory.attach(*actor.arena, index);
-  actor.address = address;
   actor.type = application_.actor(address.type);
   return actor.header().stopped == 0 ? &actor : nullptr;
 }
@@ -429,7 +427,7 @@ const EffectHeader& ActorHost::reply(const Delivery& query) {
   } else if (const Actor* const actor = find(query.target)) {
     trap = run_query(*actor, *dispatch.handler, query);
     metrics_.of(*dispatch.type).queries_total.add();
-  } else if (!dispatch.handler->keys.contains(query.target.key)) {
+  } else if (!dispatch.handler->keys.contains(query.target)) {
     trap = TrapKind::invalid_key;
   } else {
     trap = dispatch.type->queries_initial_state ? query_initial_state(*dispatch.type, *dispatch.handler, query)
@@ -462,9 +460,8 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   const auto user_code = [&] {
     const QueryStep step(arena_);
     arena_.preserve(actor.root(), actor.type->root_bytes);
-    Query context(query, stage_);
     environment_.enter_thread();
-    monitor_.run_query({handler, actor.root(), query.payload.data(), context}, query.session);
+    call_query(handler, actor.root(), query);
   };
   const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
   if (observer_ != nullptr) [[unlikely]]
@@ -476,6 +473,14 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   return trap;
 }
 
+inline void ActorHost::call_query(const Handler& handler, const std::byte* root, const Delivery& query) {
+  GlobalQuery context(query, stage_, directory_);
+  // A query that crashes or times out inside GlobalQuery::read() has not closed the actor that it was reading.
+  const auto close = [](ActorDirectory* directory) { directory->close(); };
+  const std::unique_ptr<ActorDirectory, decltype(close)> visit(handler.is_global ? directory_ : nullptr);
+  monitor_.run_query({handler, root, query.payload.data(), context}, query.session);
+}
+
 /// Answers a query for an actor that does not exist yet, by running it on a temporary actor in its initial state.
 TrapKind ActorHost::query_initial_state(const ActorType& type, const Handler& handler, const Delivery& query) {
   scratch_.attach(arena_, 0);
@@ -484,8 +489,7 @@ TrapKind ActorHost::query_initial_state(const ActorType& type, const Handler& ha
     std::byte* const root = arena_.at(arena_.allocate(type.root_bytes));
     environment_.enter_thread();
     if (!run_with_landing([&] { type.construct(root); })) return;
-    Query context(query, stage_);
-    monitor_.run_query({handler, root, query.payload.data(), context}, query.session);
+    call_query(handler, root, query);
   };
   const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
   arena_.undo();
@@ -495,28 +499,35 @@ TrapKind ActorHost::query_initial_state(const ActorType& type, const Handler& ha
 
 // Snapshots.
 
-Result<void> ActorHost::restore_actor(std::uint32_t number, const Address& address, std::uint64_t image_bytes,
+Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& expected, std::uint64_t image_bytes,
                                       GrowingBuffer buffer) {
   ShardMemory& memory = shards_[number]->memory;
-  const ActorType* const type = application_.actor(address.type);
-  if (type == nullptr || lockstep::shard_of(address, genesis_.shards) != number)
+  const ActorType* const type = application_.actor(expected.type);
+  if (type == nullptr || lockstep::shard_of(expected, genesis_.shards) != number)
     return fail(ErrorCode::incompatible,
                 fmt::format("snapshot arena {} of shard {} belongs to an actor of an unknown type or of another shard",
                             memory.arena_count(), number));
+  const StringKey key = address_in(buffer.bytes()).string_key;
+  const Address address{expected.type, 0, expected.key, key};
   const auto reject = [&](const char* reason) {
-    return fail(ErrorCode::corrupt,
-                fmt::format("actor {} with key {} {}; the snapshot cannot be used", type->name, address.key, reason));
+    return fail(ErrorCode::corrupt, fmt::format("actor {} with key {} {}; the snapshot cannot be used", type->name,
+                                                detail::PrintedKey(address).view(), reason));
   };
   if (memory.find(address) != ShardMemory::none) return reject("occurs twice");
   if (image_bytes < sizeof(ArenaHeader) + type->first_block_bytes()) return reject("is truncated");
+  const auto& header = frame_at<ActorHeader>(buffer.bytes().subspan(sizeof(ArenaHeader)));
+  if (key.empty() != type->keys.is_integer() ||
+      header.key_offset != (key.empty() ? 0 : type->first_block_bytes() - sizeof key) || header.address() != address)
+    return reject("has an invalid header");
   LOCKSTEP_TRY(memory.restore(address, type->arena_bytes, image_bytes, std::move(buffer)));
   const Actor* const actor = find(address);
-  if (actor == nullptr || actor->header().self != address || actor->is_new()) return reject("has an invalid header");
+  if (actor == nullptr || actor->is_new()) return reject("has an invalid header");
   ActorTimers(arena_, actor->header()).for_each([&](std::int64_t deadline_ns, TimerId id) {
     timers_.add({deadline_ns, address, id, actor->header().born});
   });
   calls_of(*actor).for_each(
       [&](TimerId id, const CallRecord& call, std::int64_t) { stuck_calls_.put({address, id, call}); });
+  if (type->is_listable) listed_.insert(address);
   metrics_.add(*actor);
   ++actor_count_;
   return {};

@@ -16,6 +16,7 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <set>
 #include <span>
 #include <vector>
 
@@ -27,6 +28,7 @@
 #include "runtime/core/placement.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 #include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/global_queries.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/shard.hpp"
@@ -123,6 +125,9 @@ class ActorHost {
   /// are caught. Stream reads use this to call may_read(). Returns the kind of failure, or TrapKind::none. Discards any
   /// replies.
   [[nodiscard]] TrapKind inspect(const Actor& actor, const Handler& handler, const Delivery& query);
+  void read_others_through(ActorDirectory* directory) { directory_ = directory; }
+  /// Returns this executor's actors of the types that are `listable`.
+  [[nodiscard]] const std::set<Address>& listed_actors() const { return listed_; }
   [[nodiscard]] PublisherWatch& publishers() { return publishers_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
@@ -159,15 +164,17 @@ class ActorHost {
   void log_to(LogSink* sink) { context_.log_ = sink; }
 
   /// Adds an actor from a snapshot to a new host; call in snapshot order. The host is unusable after an error.
-  [[nodiscard]] Result<void> restore_actor(std::uint32_t number, const Address& address, std::uint64_t image_bytes,
-                                           GrowingBuffer buffer);
+  [[nodiscard]] Result<void> restore_actor(std::uint32_t number, const ShortAddress& expected,
+                                           std::uint64_t image_bytes, GrowingBuffer buffer);
 
   /// Returns an actor of this executor, or null if it does not exist or has stopped. The result is valid until the next
   /// call to this object. A debugger may call this while a handler runs.
   [[nodiscard]] Actor* find(const Address& address);
   /// Returns shard `number`, which must belong to this executor.
   [[nodiscard]] Shard& shard(std::uint32_t number) { return *shards_[number]; }
-  [[nodiscard]] Shard& shard_of(const Address& address) { return shard(lockstep::shard_of(address, genesis_.shards)); }
+  [[nodiscard]] Shard& shard_of(const ShortAddress& address) {
+    return shard(lockstep::shard_of(address, genesis_.shards));
+  }
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
   /// Returns the ids of this executor's shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
@@ -196,6 +203,7 @@ class ActorHost {
   void change_actor(Shard& shard, std::uint32_t index, Change&& change);
 
   [[nodiscard]] TrapKind run_query(const Actor& actor, const Handler& handler, const Delivery& query);
+  void call_query(const Handler& handler, const std::byte* root, const Delivery& query);
   [[nodiscard]] TrapKind query_initial_state(const ActorType& type, const Handler& handler, const Delivery& query);
   [[nodiscard]] static std::uint32_t find_owner(const TimerIndex::Entry& entry, const Shard& shard);
 
@@ -215,6 +223,8 @@ class ActorHost {
   std::uint64_t actor_count_ = 0;
   std::vector<std::byte> timer_payload_;
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
+  std::set<Address> listed_;
+  ActorDirectory* directory_ = nullptr;
   TrapReporter traps_{application_};
   StuckCalls stuck_calls_;
   sigjmp_buf landing_;

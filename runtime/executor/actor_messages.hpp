@@ -27,7 +27,8 @@
 namespace lockstep {
 
 /// An effect on its way to another shard, or to the next round or batch, with the cause that it inherits. The effect's
-/// payload follows. In the outcome of a call, the call's request follows that. Both are padded to 16 bytes.
+/// payload follows. The trailer comes last: the sender's string key, if it has one, and the request, if the effect is
+/// the outcome of a call. Each part is padded to 16 bytes.
 struct Envelope {
   std::uint64_t cause_seq = 0;
   std::int64_t cause_time_ns = 0;
@@ -36,22 +37,27 @@ struct Envelope {
   Principal principal = anonymous;
   std::uint64_t sender_key = 0;
   std::uint32_t sender_type = 0;
-  std::uint32_t origin = 0;  ///< Shard that received the client's request.
-  std::uint32_t shard = 0;   ///< Shard that receives this message.
-  std::uint32_t call_request_bytes = 0;
+  std::uint32_t origin = 0;           ///< Shard that received the client's request.
+  std::uint16_t shard = 0;            ///< Shard that receives this message.
+  std::uint8_t sender_key_units = 0;  ///< Size of the stored StringKey, in 16-byte units.
+  std::uint8_t zero = 0;
+  std::uint32_t trailer_bytes = 0;
   EffectHeader effect = {};
 
-  [[nodiscard]] Address sender() const { return {sender_type, 0, sender_key}; }
+  [[nodiscard]] Address sender() const {
+    return {sender_type, 0, sender_key, StringKey::from_stored(trailer().first(sender_key_units * 16U))};
+  }
   [[nodiscard]] std::size_t size() const {
-    return offsetof(Envelope, effect) + effect.size() + padded_bytes(call_request_bytes);
+    return offsetof(Envelope, effect) + effect.size() + padded_bytes(trailer_bytes);
   }
   [[nodiscard]] std::span<const std::byte> bytes() const { return {reinterpret_cast<const std::byte*>(this), size()}; }
-  [[nodiscard]] std::span<const std::byte> call_request() const {
-    return {reinterpret_cast<const std::byte*>(&effect) + effect.size(), call_request_bytes};
+  [[nodiscard]] std::span<const std::byte> call_request() const { return trailer().subspan(sender_key_units * 16U); }
+  [[nodiscard]] std::span<const std::byte> trailer() const {
+    return {reinterpret_cast<const std::byte*>(&effect) + effect.size(), trailer_bytes};
   }
   /// Returns the size of the largest Envelope.
   [[nodiscard]] static std::size_t max_bytes(std::size_t message_bytes) {
-    return sizeof(Envelope) + 2 * padded_bytes(message_bytes);
+    return sizeof(Envelope) + 2 * (max_key_bytes + padded_bytes(message_bytes));
   }
 };
 static_assert(sizeof(Envelope) == 96 && offsetof(Envelope, sender_type) == 48 && offsetof(Envelope, effect) == 64);

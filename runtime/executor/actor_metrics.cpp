@@ -76,8 +76,8 @@ void ActorMetrics::count(const Actor& actor, std::uint64_t times) {
         "{}/{} has used {}% of its arena of {} bytes and may reach {}% when a container next doubles; "
         "its handlers will trap when the arena is full; "
         "delete data, spread it over more actors or raise arena_bytes",
-        actor.type->name, actor.address.key, after.high_water_bytes * 100 / actor.type->arena_bytes,
-        actor.type->arena_bytes, percent);
+        actor.type->name, detail::PrintedKey(actor.address()).view(),
+        after.high_water_bytes * 100 / actor.type->arena_bytes, actor.type->arena_bytes, percent);
   warned_percent = percent;
 }
 

@@ -133,7 +133,7 @@ void EffectRouter::send_reply(const Recipient& to, std::uint64_t request, const 
         .outcome = outcome_of(reply.kind),
         .replies = to.replies,
         .detail = static_cast<std::uint32_t>(reply.trap)},
-       reply.payload().data());
+       reply.body().data());
 }
 
 [[gnu::noinline]] void EffectRouter::send(const ReplyFrame& frame, const std::byte* payload) {
@@ -158,26 +158,36 @@ void EffectRouter::send_reply(const Recipient& to, std::uint64_t request, const 
 }
 
 inline bool EffectRouter::put_message(const EffectHeader& effect, const Delivery& cause, std::uint32_t from) {
-  const std::uint32_t shard = effect.kind == EffectKind::send ? shard_of(effect.target(), shards_) : cause.origin;
-  // The outcome of a call takes the request back to the caller, which has not kept a copy.
-  const auto request = effect.role == MessageRole::outcome ? cause.payload : std::span<const std::byte>{};
-  const std::size_t effect_size = effect.size();
-  const std::size_t bytes = offsetof(Envelope, effect) + effect_size + padded_bytes(request.size());
-  std::byte* const space = claim_message(shard, cause.cause_seq, bytes);
-  if (space == nullptr) return false;
-  auto& message = *reinterpret_cast<Envelope*>(space);
-  copy_cause(message, cause);
-  message.sender_key = cause.target.key;
-  message.sender_type = cause.target.type;
-  message.origin = cause.origin;
-  message.shard = shard;
-  message.call_request_bytes = static_cast<std::uint32_t>(request.size());
-  std::memcpy(&message.effect, &effect, effect_size);
-  if (!request.empty())
-    std::memcpy(space + offsetof(Envelope, effect) + effect_size, request.data(), padded_bytes(request.size()));
-  backlog_.note_sent(from, cause.cause_seq, bytes, effect.trap != TrapKind::none);
-  if (!peers_.empty()) count_unpublished();
-  return true;
+  // Inlined twice, so that a sender with an integer key runs no code for `key`.
+  const auto put = [&](std::span<const std::byte> key) __attribute__((always_inline)) {
+    const std::uint32_t shard =
+        effect.kind == EffectKind::send ? shard_of({effect.target_type, 0, effect.target_key}, shards_) : cause.origin;
+    // The outcome of a call takes the request back to the caller, which has not kept a copy.
+    const auto request = effect.role == MessageRole::outcome ? cause.payload : std::span<const std::byte>{};
+    const std::size_t effect_size = effect.size();
+    const std::size_t bytes = offsetof(Envelope, effect) + effect_size + key.size() + padded_bytes(request.size());
+    std::byte* const space = claim_message(shard, cause.cause_seq, bytes);
+    if (space == nullptr) return false;
+    auto& message = *reinterpret_cast<Envelope*>(space);
+    copy_cause(message, cause);
+    message.sender_key = cause.target.key;
+    message.sender_type = cause.target.type;
+    message.origin = cause.origin;
+    message.shard = static_cast<std::uint16_t>(shard);
+    message.sender_key_units = static_cast<std::uint8_t>(key.size() / 16);
+    message.zero = 0;
+    message.trailer_bytes = static_cast<std::uint32_t>(key.size() + request.size());
+    std::memcpy(&message.effect, &effect, effect_size);
+    std::byte* const trailer = space + offsetof(Envelope, effect) + effect_size;
+    if (!key.empty()) std::memcpy(trailer, key.data(), key.size());
+    if (!request.empty()) std::memcpy(trailer + key.size(), request.data(), padded_bytes(request.size()));
+    backlog_.note_sent(from, cause.cause_seq, bytes, effect.trap != TrapKind::none);
+    if (!peers_.empty()) count_unpublished();
+    return true;
+  };
+  if (!cause.target.string_key.empty()) [[unlikely]]
+    return put(cause.target.string_key.stored());
+  return put({});
 }
 
 /// Returns space for an Envelope to `shard`, or null if the ring to its executor is full.
@@ -225,7 +235,7 @@ bool EffectRouter::announce(const Envelope& deferred) {
   if (space == nullptr) return false;
   ::new (static_cast<void*>(space)) Envelope{.session = deferred.session,
                                              .request = deferred.request,
-                                             .shard = deferred.origin,
+                                             .shard = static_cast<std::uint16_t>(deferred.origin),
                                              .effect = {.kind = EffectKind::pending}};
   ++progress_;
   return true;

@@ -26,7 +26,7 @@ EvidencePart part_header(PartKind kind, std::uint64_t offset, std::size_t bytes)
   return {static_cast<std::uint32_t>(offset / 16), static_cast<std::uint32_t>(bytes << 8U | std::to_underlying(kind))};
 }
 
-InvocationInfo actor_in_batch(const Address& actor, std::uint64_t batch) {
+InvocationInfo actor_in_batch(const ShortAddress& actor, std::uint64_t batch) {
   return {.id = {.batch = batch}, .key = actor.key, .actor_type = actor.type};
 }
 
@@ -120,7 +120,7 @@ class PageCopier {
       : host_(host), evidence_(evidence), limit_bytes_(limit_bytes) {}
 
   void copy_changed_after(std::uint64_t batch) {
-    std::set<Address> actors;
+    std::set<ShortAddress> actors;
     for (const auto chunk : evidence_.chunks) {
       for (const EvidenceRecord& record : PackedItems<EvidenceRecord>{chunk}) {
         if (record.batch() <= batch) continue;
@@ -129,26 +129,32 @@ class PageCopier {
           if (part.kind() == PartKind::page_hash) copy(record.actor(), part.offset() / page_bytes);
       }
     }
-    for (const Address& actor : actors) copy_unhashed(actor);
+    for (const ShortAddress& actor : actors) copy_unhashed(actor);
   }
 
  private:
+  [[nodiscard]] const Actor* find(const ShortAddress& address) {
+    const ShardMemory& memory = host_.shard_of(address).memory;
+    const std::uint32_t index = memory.find_if(address, [](std::uint32_t) { return true; });
+    return index == ShardMemory::none ? nullptr : host_.find(memory.owner_of(index));
+  }
+
   /// Copies the actor's pages that differ from their stored hashes. A handler may have read a corrupt page without
   /// writing to it, in which case no record mentions that page.
-  void copy_unhashed(const Address& address) {
-    const Actor* const actor = host_.find(address);
+  void copy_unhashed(const ShortAddress& address) {
+    const Actor* const actor = find(address);
     if (actor == nullptr) return;
     const std::uint64_t pages = std::min(page_count(actor->arena->image().size()), pages_to_hash_);
     pages_to_hash_ -= pages;
     const ShardMemory& memory = host_.shard_of(address).memory;
-    const std::uint32_t index = memory.find(address);
+    const std::uint32_t index = memory.find(actor->address());
     for (std::uint64_t page = 0; page < pages; ++page)
       if (!memory.is_intact(index, page)) copy(address, page);
   }
 
-  void copy(const Address& address, std::uint64_t page) {
+  void copy(const ShortAddress& address, std::uint64_t page) {
     std::vector<std::byte>& out = evidence_.pages;
-    const Actor* const actor = host_.find(address);
+    const Actor* const actor = find(address);
     if (actor == nullptr || page >= page_count(actor->arena->image().size())) return;
     if (out.size() >= limit_bytes_ || !copied_.emplace(address, page).second) return;
     const std::span<const std::byte> contents = image_page(actor->arena->image(), page);
@@ -165,7 +171,7 @@ class PageCopier {
   RecordedEvidence& evidence_;
   std::size_t limit_bytes_;
   std::uint64_t pages_to_hash_ = (4ULL << 30U) / page_bytes;
-  std::set<std::pair<Address, std::uint64_t>> copied_;
+  std::set<std::pair<ShortAddress, std::uint64_t>> copied_;
 };
 
 }  // namespace
@@ -275,7 +281,7 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
   arena.commit();
 }
 
-void EvidenceRecorder::record_corrupt_page(const Address& actor, std::uint64_t page) {
+void EvidenceRecorder::record_corrupt_page(const ShortAddress& actor, std::uint64_t page) {
   EvidenceRecord& record = open_record(actor_in_batch(actor, batch_));
   new (top_) EvidencePart(part_header(PartKind::corrupt_page, page * page_bytes, 0));
   top_ = PartWriter(top_ + sizeof(EvidencePart)).finish(record);
@@ -284,10 +290,16 @@ void EvidenceRecorder::record_corrupt_page(const Address& actor, std::uint64_t p
 
 /// Records the hash of an actor, of the pages of its head, and of its unexplained pages.
 void EvidenceRecorder::on_hashed(const ShardMemory& memory, std::uint32_t index, std::uint64_t head_bytes) {
-  const Address actor = memory.owner_of(index);
+  const ShortAddress actor = memory.short_owner_of(index);
   const bool has_stopped =
       reinterpret_cast<const ActorHeader*>(&memory.image(index)[sizeof(ArenaHeader)])->stopped != 0;
   EvidenceRecord* record = nullptr;
+  if (memory.has_string_key(index)) [[unlikely]] {
+    const StringKey key = memory.owner_of(index).string_key;
+    record = &open_record(actor_in_batch(actor, batch_));
+    new (top_) EvidencePart(part_header(PartKind::string_key, 0, key.stored().size()));
+    top_ = PartWriter(std::ranges::copy(key.stored(), top_ + sizeof(EvidencePart)).out).finish(*record);
+  }
   const auto add_hash = [&](PartKind kind, std::uint64_t page, const Digest& hash) {
     if (has_stopped) return;
     if (record == nullptr || top_ > last_start_) record = &open_record(actor_in_batch(actor, batch_));

@@ -72,6 +72,7 @@ struct EvidencePart {
     actor_hash,       ///< Hash of the actor's whole arena, folded to 64 bits.
     page,             ///< Contents of a page when the evidence file was saved.
     corrupt_page,     ///< Marks a page that did not match its checksum. This kind carries no data.
+    string_key,       ///< The stored StringKey of the actor. It accompanies the actor's hash.
   };
   std::uint32_t at = 0;              ///< Offset in the actor's arena, in 16-byte units.
   std::uint32_t bytes_and_kind = 0;  ///< The size of the data times 256, plus the kind.
@@ -93,12 +94,13 @@ struct EvidenceRecord {
   std::uint32_t bytes = 0;  ///< Includes this header.
   std::uint16_t flags = 0;
   TrapKind trap = TrapKind::none;
+  std::uint8_t zero = 0;
   /// Identifies the recorded handler call. For a record of hashes or page contents, only the batch and actor are set.
   InvocationInfo info = {};
 
   [[nodiscard]] bool is_invocation() const { return info.id.ordinal != 0; }
   [[nodiscard]] std::uint64_t batch() const { return info.id.batch; }
-  [[nodiscard]] Address actor() const { return {info.actor_type, 0, info.key}; }
+  [[nodiscard]] ShortAddress actor() const { return {info.actor_type, 0, info.key}; }
   [[nodiscard]] std::size_t size() const { return bytes; }
   [[nodiscard]] PackedItems<EvidencePart> parts() const {
     return {{reinterpret_cast<const std::byte*>(this + 1), bytes - sizeof *this}};
@@ -132,7 +134,7 @@ class EvidenceRecorder final : private HashObserver {
   void commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage);
   void record_trap(const InvocationInfo& info, TrapKind trap);
   /// Records that a page of an actor did not match its checksum. Call before ShardMemory::rehash().
-  void record_corrupt_page(const Address& actor, std::uint64_t page);
+  void record_corrupt_page(const ShortAddress& actor, std::uint64_t page);
 
   /// Returns everything recorded so far, and starts an empty recording. If `pages_after` names a batch, the result also
   /// includes the pages of actor memory that changed after that batch, limited to twice the size of the recording
@@ -166,7 +168,7 @@ class EvidenceRecorder final : private HashObserver {
   // Highest address in the current chunk at which a record of maximum size still fits.
   std::byte* last_start_ = nullptr;
   // Pages with changes that no record shows. Their hashes are recorded with the next hash of their actor.
-  std::set<std::pair<Address, std::uint64_t>> unexplained_pages_;
+  std::set<std::pair<ShortAddress, std::uint64_t>> unexplained_pages_;
   std::uint64_t batch_;
   std::size_t chunk_ = 0;
   std::vector<std::uint64_t> newest_batch_;  // For each chunk of the ring buffer, the last batch recorded in it.

@@ -17,7 +17,13 @@ namespace lockstep {
 
 int ExecutorAgent::do_work(const Now& now) {
   const std::uint64_t before = executor_.progress();
-  const int done = execute(now);
+  int done = 0;
+  if (barrier_ == nullptr) {
+    done = serve(now);
+    done += execute(now, UINT64_MAX);
+  } else {
+    done = follow_barrier(now);
+  }
   is_blocked_.store(executor_.has_blocked_output(), std::memory_order_relaxed);
   // Any progress counts as work, so that the threads that wait for this executor are woken.
   return done == 0 && executor_.progress() != before ? 1 : done;
@@ -25,18 +31,45 @@ int ExecutorAgent::do_work(const Now& now) {
 
 bool ExecutorAgent::may_have_work() const {
   return pool_.executed(index_).read() != pool_.committed().read() || is_blocked_.load(std::memory_order_relaxed) ||
-         executor_.has_input();
+         executor_.has_input() || (barrier_ != nullptr && barrier_->is_raised());
 }
 
-int ExecutorAgent::execute(const Now& now) {
+inline int ExecutorAgent::serve(const Now& now) {
   if (EvidenceRecorder* const recorder = executor_.host().recorder()) recorder->poll();
   if (now.steady_ns > next_scrub_ns()) executor_.scrubber().step(now.steady_ns);
-  int done = executor_.serve_queries();
-  done += executor_.serve_streams(now.steady_ns);
-  const std::uint64_t committed = pool_.committed().read();
+  const int queries = executor_.serve_queries(/*have_all_stopped=*/barrier_ == nullptr);
+  return queries + executor_.serve_streams(now.steady_ns);
+}
+
+int ExecutorAgent::follow_barrier(const Now& now) {
+  using enum QueryBarrier::Order::Kind;
+  int done = 0;
+  if (!is_stopped_ || !barrier_->is_stopped(index_)) {
+    done += serve(now);
+    if (executor_.has_global_query() && barrier_->request(index_)) ++done;
+  }
+  if (!std::exchange(is_stopped_, false) && !barrier_->is_raised()) return done + execute(now, UINT64_MAX);
+  const bool is_in_batch = executor_.is_in_batch();
+  const QueryBarrier::Order order = barrier_->arrive(index_, executed_ + (is_in_batch ? 1 : 0), !is_in_batch);
+  if (order.kind == stop) {
+    is_stopped_ = true;
+    const std::unique_lock lock(barrier_->memory_mutex(), std::try_to_lock);
+    return done + (lock ? executor_.capture() : 0);
+  }
+  if (order.kind == query) {
+    const std::lock_guard lock(barrier_->memory_mutex());
+    done += 1 + executor_.serve_queries();
+    barrier_->release();
+  }
+  // After its turn, the executor starts a batch even if the next turn is due. Queries therefore cannot starve writes.
+  return done + execute(now, order.last_batch);
+}
+
+int ExecutorAgent::execute(const Now& now, std::uint64_t last_batch) {
+  const std::uint64_t committed = std::min(last_batch, pool_.committed().read());
   // capture() starts a snapshot if the journal has requested an immediate one. Call it after reading `committed`, so
   // that no batch committed after that request can run before the snapshot starts.
-  done += executor_.capture();
+  int done = executor_.capture();
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
     if (executor_.waits_for_snapshot()) [[unlikely]] {
       if (std::exchange(delayed_, executed_) != executed_) delayed_batches_.add();
@@ -102,11 +135,13 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       reply_store_(options.executors, options.slabs),
       due_(options.executors) {
   snapshots_.shards.resize(genesis.shards);
+  if (application.has_global_queries()) directory_.emplace(genesis, options.executors);
+  if (directory_ && options.executors > 1) barrier_.emplace(options.executors);
   if (options.executors > 1 && application.has_sends())
     message_rings_.emplace(options.executors, message_ring_bytes, genesis.message_bytes);
   for (std::uint32_t i = 0; i < options.executors * options.perimeters; ++i) {
-    replies_.push_back(
-        std::make_unique<ByteRing>(reply_ring_bytes, effect_bytes(genesis.message_bytes) + sizeof(StreamPage)));
+    replies_.push_back(std::make_unique<ByteRing>(
+        reply_ring_bytes, effect_bytes(genesis.message_bytes) + std::max(sizeof(StreamPage), sizeof(QueryFrame))));
     queries_.push_back(std::make_unique<ByteRing>(query_ring_bytes, options.max_batch_bytes));
   }
   for (std::uint32_t i = 0; i < options.executors; ++i) {
@@ -123,6 +158,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
     parts.own_routes = options.own_routes;
     parts.reply_store = &reply_store_;
     parts.collector = &collector_;
+    parts.directory = directory_ ? &*directory_ : nullptr;
     parts.due = &due_[i];
     parts.monitor = {.skips = options.skips,
                      .marker = options.crash_markers != nullptr ? options.crash_markers + i : nullptr,
@@ -132,7 +168,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       parts.capture = captures_.back().get();
     }
     executors_.push_back(std::make_unique<Executor>(parts));
-    agents_.push_back(std::make_unique<ExecutorAgent>(*executors_.back(), pool_, i));
+    agents_.push_back(std::make_unique<ExecutorAgent>(*executors_.back(), pool_, i, barrier_ ? &*barrier_ : nullptr));
   }
 }
 

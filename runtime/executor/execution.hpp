@@ -32,8 +32,9 @@ namespace lockstep {
 /// batch so that its buffer can be reused. Single-threaded.
 class ExecutorAgent final : public Agent {
  public:
-  ExecutorAgent(Executor& executor, BatchPool& pool, std::uint32_t index)
-      : executor_(executor), pool_(pool), index_(index), executed_(pool.executed(index).read()) {}
+  /// `barrier` is null unless several executors run global queries.
+  ExecutorAgent(Executor& executor, BatchPool& pool, std::uint32_t index, QueryBarrier* barrier = nullptr)
+      : executor_(executor), pool_(pool), barrier_(barrier), index_(index), executed_(pool.executed(index).read()) {}
 
   [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
@@ -47,7 +48,9 @@ class ExecutorAgent final : public Agent {
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
-  int execute(const Now& now);
+  int serve(const Now& now);
+  int execute(const Now& now, std::uint64_t last_batch);
+  int follow_barrier(const Now& now);
   /// Returns the time of the next check for memory corruption. The checks pause while queries are stopped, because
   /// another thread may then be hashing the state.
   [[nodiscard]] std::int64_t next_scrub_ns() const {
@@ -56,8 +59,10 @@ class ExecutorAgent final : public Agent {
 
   Executor& executor_;
   BatchPool& pool_;
+  QueryBarrier* barrier_;
   std::uint32_t index_;
   std::uint64_t executed_;
+  bool is_stopped_ = false;  // If set, only the barrier's mutex makes it safe to continue.
   // Value of executed_ when a batch last waited for a snapshot. Used to count each delayed batch only once.
   std::uint64_t delayed_ = 0;
   Counter delayed_batches_;
@@ -127,7 +132,7 @@ class Execution {
     return *queries_[executor * options_.perimeters + perimeter];
   }
   /// Returns the executor that owns `actor`.
-  [[nodiscard]] std::uint32_t owner(const Address& actor) const {
+  [[nodiscard]] std::uint32_t owner(const ShortAddress& actor) const {
     return executor_of(shard_of(actor, genesis_.shards), options_.executors);
   }
 
@@ -160,6 +165,8 @@ class Execution {
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
   QueryQuarantine quarantine_;
+  std::optional<ActorDirectory> directory_;
+  std::optional<QueryBarrier> barrier_;
   SnapshotControl snapshots_;
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Must be destroyed before executors_.

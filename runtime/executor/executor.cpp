@@ -49,12 +49,26 @@ bool is_record(const std::byte* at, const std::byte* end) {
   if (at == end) return false;
   const auto& header = *reinterpret_cast<const RecordHeader*>(at);
   return record_bytes(header.length) <= static_cast<std::size_t>(end - at) &&
-         (header.length >= sizeof(RecordPrefix) || (header.flags & record_flag_prefix) == 0);
+         ((header.flags | header.key_units) == 0 || header.length >= payload_offset(header));
 }
 
 RecordView view_of(const RecordHeader& header) {
   const std::span body(reinterpret_cast<const std::byte*>(&header + 1), header.length);
-  return {&header, body.subspan((header.flags & record_flag_prefix) != 0 ? sizeof(RecordPrefix) : 0)};
+  return {&header, body.subspan(payload_offset(header))};
+}
+
+// These functions complete a reused Delivery, whose keys may be left from an earlier message.
+
+[[gnu::noinline]] void set_string_key(Delivery& request, const RecordHeader& header) {
+  request.target = record_target(header);
+  request.payload = view_of(header).payload;
+}
+
+[[gnu::noinline]] void set_string_keys(Delivery& delivery, const Envelope& message) {
+  delivery.target = message.effect.target();
+  delivery.sender = message.sender();
+  delivery.payload = message.effect.payload();
+  if (delivery.is_outcome()) delivery.call_request = message.call_request();
 }
 
 std::uint64_t digest_of_deferred(const Shard& shard) {
@@ -74,7 +88,11 @@ Executor::Executor(const Options& options)
                .message_rings = options.message_rings,
                .replies = options.replies,
                .own_routes = options.own_routes},
-              options.genesis, sessions_, backlog_) {}
+              options.genesis, sessions_, backlog_) {
+  if (options.directory == nullptr) return;
+  options.directory->add(options.index, host_);
+  host_.read_others_through(options.directory);
+}
 
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
   if (phase_ == Phase::idle) {
@@ -207,7 +225,7 @@ bool Executor::run_records() {
   for (prefetched_ = next_record_; count != std::size(actors) && is_record(prefetched_, records_end_);) {
     const auto& header = *reinterpret_cast<const RecordHeader*>(prefetched_);
     prefetched_ += record_bytes(header.length);
-    const Address target{header.actor_type, 0, header.key};
+    const ShortAddress target{header.actor_type, 0, header.key};
     const std::uint32_t shard = shard_of(target, options_.genesis.shards);
     if (!host_.owns(shard)) continue;
     const ShardMemory& memory = host_.shard(shard).memory;
@@ -277,7 +295,10 @@ void Executor::run_request(const RecordHeader& header, Shard& shard, StoredReply
   request.target.key = header.key;
   request.message_type = header.message_type;
   request.origin = shard.number;
-  request.payload = view_of(header).payload;
+  request.payload = {reinterpret_cast<const std::byte*>(&header + 1), header.length};
+  if ((header.flags & record_flag_prefix) != 0) request.payload = request.payload.subspan(sizeof(RecordPrefix));
+  if ((header.key_units | request.target.string_key.bytes[0]) != 0) [[unlikely]]
+    set_string_key(request, header);
   request.cause_seq = header.seq;
   request.stamp_ns = header.timestamp_ns;
   request.session = header.session;
@@ -336,7 +357,7 @@ void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
   if (header.kind == RecordKind::session_open) open_session(view_of(header));
   if (header.kind == RecordKind::session_close) close_session(view_of(header));
   if (header.kind != RecordKind::lookup && header.kind != RecordKind::resolve) return;
-  const Address actor{header.actor_type, 0, header.key};
+  const Address actor = record_target(header);
   const std::uint32_t number = shard_of(actor, options_.genesis.shards);
   if (!host_.owns(number)) return;
   Shard& shard = host_.shard(number);
@@ -456,7 +477,7 @@ void Executor::run_message(const Envelope& message, std::int64_t stamp_ns) {
   delivery.target.key = effect.target_key;
   delivery.message_type = effect.message_type;
   delivery.origin = message.origin;
-  delivery.payload = effect.payload();
+  delivery.payload = effect.body();
   copy_cause(delivery, message);
   if (path == Path::general) delivery.stamp_ns = stamp_ns;  // Differs for a deferred message.
   delivery.sender.type = message.sender_type;
@@ -465,7 +486,11 @@ void Executor::run_message(const Envelope& message, std::int64_t stamp_ns) {
   delivery.is_runaway = backlog_.is_runaway(message);
   delivery.failure = effect.trap;
   delivery.answer = effect.answer;
-  delivery.call_request = delivery.is_outcome() ? message.call_request() : std::span<const std::byte>{};
+  delivery.call_request = delivery.is_outcome() ? message.trailer() : std::span<const std::byte>{};
+  if (const int units = effect.key_units | message.sender_key_units; (units | message_key_units_) != 0) [[unlikely]] {
+    set_string_keys(delivery, message);
+    message_key_units_ = static_cast<std::uint8_t>(units);
+  }
   std::span<const std::byte> effects;
   if (effect.kind == EffectKind::send) [[likely]] {
     effects =
@@ -595,11 +620,17 @@ void Executor::publish_due() {
 
 // Queries.
 
-int Executor::serve_queries() {
+int Executor::serve_queries(bool have_all_stopped) {
+  has_global_query_ = false;
   if (phase_ != Phase::idle) return 0;
   if (Queries seen = queries_.load(); seen != Queries::served)
     return seen == Queries::stopping && queries_.compare_exchange_strong(seen, Queries::stopped) ? 1 : 0;
-  constexpr int queries_per_ring = 256;  // Limit per call, so that a flood of queries cannot starve batches.
+  // A limit per call keeps a flood of queries from starving batches. It is lower while other executors wait.
+  const int queries_per_ring = have_all_stopped && options_.executors > 1 && options_.directory != nullptr ? 8 : 256;
+  const auto is_global = [this](const QueryFrame& query) {
+    const Handler* const handler = options_.application->find(query.actor_type, query.message_type);
+    return handler != nullptr && handler->is_global;
+  };
   int replied = 0;
   for (ByteRing* ring : options_.queries) {
     for (int taken = 0; router_.flush() && taken != queries_per_ring; ++taken) {
@@ -616,16 +647,25 @@ int Executor::serve_queries() {
         ++replied;
         continue;
       }
+      std::int64_t earliest_ns = host_.earliest_deadline_ns();
+      if (options_.directory != nullptr && is_global(query)) [[unlikely]] {
+        has_global_query_ = !have_all_stopped;
+        if (has_global_query_) break;
+        earliest_ns = options_.directory->earliest_deadline_ns();
+      }
       // A query never sees the deadline of a timer that has not fired.
-      const std::int64_t max_time_ns = std::max(executed_ns_ + 1, host_.earliest_deadline_ns()) - 1;
-      const Delivery delivery{.target = {query.actor_type, 0, query.key},
-                              .message_type = query.message_type,
-                              .payload = frame.subspan(sizeof(QueryFrame), query.length),
-                              .cause_seq = executed_seq_,
-                              .stamp_ns = std::max(executed_ns_, std::min(query.arrival_ns, max_time_ns)),
-                              .session = ephemeral_session(query.route),
-                              .request = query.request,
-                              .principal = query.principal};
+      const std::int64_t max_time_ns = std::max(executed_ns_ + 1, earliest_ns) - 1;
+      Delivery& delivery = query_;  // The other fields keep their defaults.
+      delivery.target.type = query.actor_type;
+      delivery.target.key = query.key;
+      if (query.key_bytes != 0 || !delivery.target.string_key.empty()) delivery.target.string_key = query.string_key();
+      delivery.message_type = query.message_type;
+      delivery.payload = query.payload();
+      delivery.cause_seq = executed_seq_;
+      delivery.stamp_ns = std::max(executed_ns_, std::min(query.arrival_ns, max_time_ns));
+      delivery.session = ephemeral_session(query.route);
+      delivery.request = query.request;
+      delivery.principal = query.principal;
       const EffectHeader& reply = host_.reply(delivery);
       if (reply.length >= large_reply_bytes) [[unlikely]] {
         const LargeReplies none{.resumption = query.resumption};

@@ -58,6 +58,7 @@ class Executor {
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
+    ActorDirectory* directory = nullptr;  ///< Required if the application has global queries.
     InvocationMonitor::Options monitor = {};
   };
 
@@ -89,8 +90,11 @@ class Executor {
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] bool has_backlog() const { return !backlog_.empty(); }
 
-  /// Runs pending queries and returns their count. Does nothing during a batch.
-  int serve_queries();
+  /// Runs pending queries and returns their count. Does nothing during a batch. Unless `have_all_stopped`, stops at a
+  /// global query, after which has_global_query() is true.
+  int serve_queries(bool have_all_stopped = true);
+  [[nodiscard]] bool has_global_query() const { return has_global_query_; }
+  [[nodiscard]] bool is_in_batch() const { return phase_ != Phase::idle; }
   /// Serves some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
   int serve_streams(std::int64_t now_ns);
   [[nodiscard]] const StreamServer& streams() const { return streams_; }
@@ -214,6 +218,8 @@ class Executor {
   const std::byte* records_end_ = nullptr;
   Delivery request_;
   Delivery message_;
+  std::uint8_t message_key_units_ = 0;  // Not 0 if message_ holds a string key.
+  Delivery query_;
   std::optional<Delivery> timer_;
   const std::byte* prefetched_ = nullptr;  // The actors of the records before this address have been prefetched.
   std::uint32_t batch_round_ = 0;
@@ -230,6 +236,7 @@ class Executor {
 
   std::unordered_map<RouteId, LargeReplies> large_replies_;
   bool has_new_large_replies_ = false;
+  bool has_global_query_ = false;
   std::vector<std::byte> postponed_;  // The frame of the latest postponed query, which blocked output refers to.
 
   // Used only by offline tools.

@@ -63,7 +63,7 @@ void Scrubber::report() {
   log(LogLevel::error, "executor",
       "the memory of {}/{} changed through an untracked write, in the page at offset {}; {}; run "
       "`replay verify --checked` to find a faulty handler, and test the host's memory if there is none",
-      application_.actor(actor.type)->name, actor.key, next_.page * page_bytes,
+      application_.actor(actor.type)->name, detail::PrintedKey(actor).view(), next_.page * page_bytes,
       is_member_ ? "this member will diverge at the next checkpoint" : "restart the node to rebuild its state");
 }
 

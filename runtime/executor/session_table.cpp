@@ -447,14 +447,14 @@ inline void SessionTable::complete(StoredReply& stored, const EffectHeader& repl
   stored.kind = reply.kind;
   digests_[stored.shard] += stored.hash = hash;
   if (stored.has_chunks()) return keep_payload(stored, reply);
-  if (reply.length != 0) copy_units(stored.payload, reply.payload().data(), padded_bytes(reply.length));
+  if (reply.length != 0) copy_units(stored.payload, reply.body().data(), padded_bytes(reply.length));
 }
 
 [[gnu::noinline]] void SessionTable::keep_payload(StoredReply& stored, const EffectHeader& reply) {
   store_.charge(pool_of(reply.length), stored.shard, chunk_bytes_for(reply.length));
   hold(pool_of(reply.length), stored, reply.length, 1);
   ReplyChunk** link = &stored.chunks;
-  for (std::span<const std::byte> rest = reply.payload(); !rest.empty(); link = &(*link)->next) {
+  for (std::span<const std::byte> rest = reply.body(); !rest.empty(); link = &(*link)->next) {
     *link = store_.allocate();
     const std::size_t bytes = std::min(rest.size(), sizeof(ReplyChunk::data));
     std::memcpy((*link)->data, rest.data(), bytes);

@@ -20,11 +20,11 @@ namespace lockstep {
 
 /// A view of one actor. The results of header() and root() are invalid after a commit, which may move the arena.
 struct Actor {
-  Address address = {};
   const ActorType* type = nullptr;
   Arena* arena = nullptr;
 
   [[nodiscard]] ActorHeader& header() const { return *reinterpret_cast<ActorHeader*>(arena->first_block_data()); }
+  [[nodiscard]] Address address() const { return header().address(); }
   [[nodiscard]] std::byte* root() const { return arena->first_block_data() + sizeof(ActorHeader); }
   /// Returns true until the actor's first handler starts.
   [[nodiscard]] bool is_new() const { return header().invocations == 0; }
@@ -41,7 +41,7 @@ struct Actor {
   HashSum sum = nh_product(bytes, nh_key_bytes()) + nh_product(second_half, nh_key_bytes() + 16);
   const std::size_t payload_bytes = padded_bytes(effect.length);
   if (payload_bytes - 1 >= page_bytes / 2) [[unlikely]] {
-    if (payload_bytes != 0) sum += image_sum(effect.payload()) * page_weight(1U << 24U);
+    if (payload_bytes != 0) sum += image_sum(effect.body()) * page_weight(1U << 24U);
   } else {
     const std::byte* const end = bytes + sizeof effect + payload_bytes;
     auto at = -static_cast<std::ptrdiff_t>(payload_bytes);

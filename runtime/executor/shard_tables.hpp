@@ -89,7 +89,11 @@ struct TablesView {
         {image.first(header.deferred_bytes)},
         {reinterpret_cast<const SavedSession*>(image.data() + header.deferred_bytes), header.sessions},
         {image.subspan(header.deferred_bytes + session_bytes)}};
-    return are_whole(view.deferred) && are_whole(view.replies) ? std::optional(view) : std::nullopt;
+    if (!are_whole(view.deferred) || !are_whole(view.replies)) return std::nullopt;
+    for (const Envelope& each : view.deferred)
+      if (each.effect.key_units * 16U > each.effect.length || each.sender_key_units * 16U > each.trailer_bytes)
+        return std::nullopt;
+    return view;
   }
 
   PackedItems<Envelope> deferred;

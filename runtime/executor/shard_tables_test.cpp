@@ -85,7 +85,7 @@ TEST_CASE("malformed tables are rejected") {
       [](Parts parts) { parts.header.deferred_bytes += 1; },
       [](Parts parts) { parts.header.deferred_bytes -= 16; },
       [](Parts parts) { parts.message.effect.length = UINT32_MAX; },
-      [](Parts parts) { parts.message.call_request_bytes = UINT32_MAX; },
+      [](Parts parts) { parts.message.trailer_bytes = UINT32_MAX; },
       [](Parts parts) { parts.message.shard = 1; },
       [](Parts parts) { parts.message.origin = 1; },
       [](Parts parts) { parts.sessions[1].number = parts.sessions[0].number; },

@@ -102,8 +102,8 @@ bool SnapshotCapture::put_arena() {
   if (const std::size_t bytes = parts_.front().unsent_tables.size(); bytes != 0)
     return put({.kind = CaptureFrame::Kind::arena, .image_bytes = bytes, .effects = {}}, Step::pages);
   const FrozenMemory& memory = parts_.front().memory;
-  Address owner;
-  std::memcpy(&owner, memory.peek().data() + sizeof(ArenaHeader) + offsetof(ActorHeader, self), sizeof owner);
+  ActorHeader owner;
+  std::memcpy(static_cast<void*>(&owner), memory.peek().data() + sizeof(ArenaHeader), sizeof owner);
   return put({.kind = CaptureFrame::Kind::arena,
               .actor_type = owner.type,
               .key = owner.key,

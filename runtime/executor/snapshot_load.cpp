@@ -59,7 +59,7 @@ Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique
       auto buffer = is_mapped ? GrowingBuffer(*snapshot.memory(), arena.offset, arena.image_bytes)
                               : GrowingBuffer(arena.image_bytes);
       if (!is_mapped) LOCKSTEP_TRY(snapshot.read_image(arena, buffer.bytes().first(arena.image_bytes)));
-      const Address actor{arena.actor_type, 0, arena.actor_key};
+      const ShortAddress actor{arena.actor_type, 0, arena.actor_key};
       if (auto restored = executor.host().restore_actor(number, actor, arena.image_bytes, std::move(buffer)); !restored)
         return in_snapshot(restored.error());
     }

@@ -24,7 +24,7 @@ const StreamReader::Page& StreamReader::read(const Address& address, const Strea
     return page_;
   }
   stream_ = actor->type->find_stream(request.stream);
-  const auto run = [](const std::byte* root, const std::byte* payload, Query& query) {
+  const auto run = [](const std::byte* root, const std::byte* payload, GlobalQuery& query) {
     (*reinterpret_cast<StreamReader* const*>(payload))->read_actor(root, query);
   };
   StreamReader* const self = this;
@@ -113,8 +113,9 @@ StreamServer::StreamServer(ActorHost& host, std::span<ByteRing* const> replies) 
 
 void StreamServer::add(std::span<const std::byte> frame) {
   const auto& query = frame_at<QueryFrame>(frame);
-  const auto& request = frame_at<StreamRead>(frame.subspan(sizeof query));
-  make_ready({query.route, query.request, {query.actor_type, 0, query.key}, request, next_expiry_ns_});
+  const auto& request = frame_at<StreamRead>(query.payload());
+  make_ready(
+      {query.route, query.request, {query.actor_type, 0, query.key, query.string_key()}, request, next_expiry_ns_});
   ++reads_;
 }
 

@@ -9,7 +9,7 @@
 #include <map>
 #include <mutex>
 #include <optional>
-#include <tuple>
+#include <utility>
 #include <vector>
 
 #include "actors/src/calls.hpp"
@@ -26,11 +26,11 @@ class StuckCalls {
  public:
   void put(const StuckCall& call) {
     const std::lock_guard lock(mutex_);
-    calls_[{call.actor.type, call.actor.key, call.id}] = call;
+    calls_[{call.actor, call.id}] = call;
   }
   void erase(const Address& actor, TimerId id) {
     const std::lock_guard lock(mutex_);
-    calls_.erase({actor.type, actor.key, id});
+    calls_.erase({actor, id});
   }
 
   [[nodiscard]] std::size_t size() const {
@@ -39,7 +39,7 @@ class StuckCalls {
   }
   [[nodiscard]] std::optional<StuckCall> find(const Address& actor, TimerId id) const {
     const std::lock_guard lock(mutex_);
-    const auto found = calls_.find({actor.type, actor.key, id});
+    const auto found = calls_.find({actor, id});
     return found == calls_.end() ? std::nullopt : std::optional(found->second);
   }
   /// Returns the first `limit` calls, in the order of their actors.
@@ -53,7 +53,7 @@ class StuckCalls {
 
  private:
   mutable std::mutex mutex_;
-  std::map<std::tuple<std::uint32_t, std::uint64_t, TimerId>, StuckCall> calls_;
+  std::map<std::pair<Address, TimerId>, StuckCall> calls_;
 };
 
 }  // namespace lockstep

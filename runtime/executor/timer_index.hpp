@@ -20,7 +20,7 @@ class TimerIndex {
  public:
   struct Entry {
     std::int64_t deadline_ns = 0;
-    Address actor;
+    ShortAddress actor;  ///< Actors that share it are told apart by their pending timers.
     TimerId id = TimerId::none;
     /// Batch that created the actor. Needed because an actor that is recreated at the same address reuses timer ids.
     std::uint64_t born = 0;

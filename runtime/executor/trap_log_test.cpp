@@ -8,7 +8,12 @@ namespace lockstep::trap_log_test {
 using Lines = std::vector<std::string>;
 
 TrapReport thrown(const char* message, std::string what) {
-  return {.kind = TrapKind::exception, .seq = 9, .actor = "a", .key = 1, .message = message, .what = std::move(what)};
+  return {.kind = TrapKind::exception,
+          .seq = 9,
+          .actor = "a",
+          .address = {.key = 1},
+          .message = message,
+          .what = std::move(what)};
 }
 
 TEST_CASE("the trap log shows a repeated trap once, and later the number of repeats") {

@@ -52,7 +52,7 @@ void add_remedy(LogLine& line, std::string_view limit) {
 }  // namespace
 
 LogLine trap_line(const TrapReport& report) {
-  LogLine line(report.seq, report.actor, report.key);
+  LogLine line(report.seq, report.actor, report.address);
   const bool is_outcome = !report.outcome_handler.empty();
   line.add("trap {} in ", trap_name(report.kind));
   if (is_outcome) line.add("{}() for ", report.outcome_handler);
@@ -124,7 +124,7 @@ void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_lo
   report_.seq = source.seq;
   report_.request = source.request;
   report_.actor = type != nullptr ? type->name : "unknown";
-  report_.key = source.actor.key;
+  report_.address = source.actor;
   report_.message = application_.message_name(source.message_type);
   report_.what = bounded_what(error.what);
   if (kind == TrapKind::null_pointer) name_absent_fields(source);

@@ -5,6 +5,7 @@
 
 #include <utility>
 
+#include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
@@ -61,6 +62,7 @@ std::uint32_t ShardMemory::append(const Address& actor, GrowingBuffer buffer) {
   Slot& added = *::new (static_cast<void*>(&slot(index))) Slot;
   added.key = actor.key;
   added.type = actor.type;
+  added.has_string_key = !actor.string_key.empty();
   added.buffer = std::move(buffer);
   link(index);
   used_bytes += image(index).size();
@@ -68,12 +70,23 @@ std::uint32_t ShardMemory::append(const Address& actor, GrowingBuffer buffer) {
   return index;
 }
 
+Address ShardMemory::owner_of(std::uint32_t index) const {
+  const Slot& owner = slot(index);
+  return {owner.type, 0, owner.key, owner.has_string_key ? address_in(owner.buffer.bytes()).string_key : StringKey{}};
+}
+
+[[gnu::noinline]] std::uint32_t ShardMemory::find_string(const Address& actor) const {
+  return find_if(actor, [&](std::uint32_t index) {
+    return reinterpret_cast<const ActorHeader*>(slot(index).buffer.data() + sizeof(ArenaHeader))->address() == actor;
+  });
+}
+
 void ShardMemory::link(std::uint32_t index) {
-  slot(index).next = std::exchange(bucket_of(owner_of(index)), index);
+  slot(index).next = std::exchange(bucket_of(short_owner_of(index)), index);
 }
 
 std::uint32_t& ShardMemory::link_to(std::uint32_t index) const {
-  std::uint32_t* link = &bucket_of(owner_of(index));
+  std::uint32_t* link = &bucket_of(short_owner_of(index));
   while (*link != index) link = &slot(*link).next;
   return *link;
 }

@@ -95,13 +95,26 @@ class ShardMemory final : private ArenaOwner {
 
   /// Returns the number of an actor's arena, or `none`.
   [[nodiscard]] std::uint32_t find(const Address& actor) const {
+    if (!actor.string_key.empty()) [[unlikely]]
+      return find_string(actor);
     std::uint32_t index = bucket_of(actor);
     while (index != none && (slot(index).key != actor.key || slot(index).type != actor.type)) index = slot(index).next;
     return index;
   }
+  /// Returns the arena of an actor with this ShortAddress for which matches(index) is true, or `none`. If there are
+  /// several, returns the one with the least Address, which is the same on every replica.
+  template <class Matches>
+  [[nodiscard]] std::uint32_t find_if(const ShortAddress& actor, Matches&& matches) const {
+    std::uint32_t found = none;
+    for (std::uint32_t index = bucket_of(actor); index != none; index = slot(index).next) {
+      if (short_owner_of(index) == actor && matches(index) && (found == none || owner_of(index) < owner_of(found)))
+        found = index;
+    }
+    return found;
+  }
   /// These functions start to load an actor into the cache. Each one reads what the one before has loaded, so call it
   /// some time later. The result of the first is valid until an arena is added or removed.
-  [[nodiscard]] const std::uint32_t& prefetch_bucket(const Address& actor) const {
+  [[nodiscard]] const std::uint32_t& prefetch_bucket(const ShortAddress& actor) const {
     const std::uint32_t& bucket = bucket_of(actor);
     __builtin_prefetch(&bucket);
     return bucket;
@@ -132,7 +145,11 @@ class ShardMemory final : private ArenaOwner {
   }
 
   [[nodiscard]] std::uint32_t arena_count() const { return count_; }
-  [[nodiscard]] Address owner_of(std::uint32_t index) const { return {slot(index).type, 0, slot(index).key}; }
+  [[nodiscard]] ShortAddress short_owner_of(std::uint32_t index) const {
+    return {slot(index).type, 0, slot(index).key};
+  }
+  [[nodiscard]] Address owner_of(std::uint32_t index) const;
+  [[nodiscard]] bool has_string_key(std::uint32_t index) const { return slot(index).has_string_key; }
   /// Returns an arena's used bytes. Blocks that the running handler has allocated may be stored outside the arena's
   /// buffer until the handler ends, so do not use the result to read them.
   [[nodiscard]] std::span<const std::byte> image(std::uint32_t index) const {
@@ -172,6 +189,7 @@ class ShardMemory final : private ArenaOwner {
     std::unique_ptr<GrowingArray<PageHash>> pages = {};  ///< Null while the buffer is at most one page.
     [[no_unique_address]] GrowingBuffer buffer = {};
     bool is_open = false;
+    bool has_string_key = false;  ///< The key is in the arena; see ActorHeader.
   };
   static_assert(sizeof(Slot) == 64);
   struct OpenArena {
@@ -187,10 +205,11 @@ class ShardMemory final : private ArenaOwner {
     Slot& found = slot(index);
     return {found.buffer.bytes(), &found.sum, found.pages ? found.pages->data() : &only_page_, index};
   }
-  [[nodiscard]] std::uint32_t& bucket_of(const Address& actor) const {
+  [[nodiscard]] std::uint32_t& bucket_of(const ShortAddress& actor) const {
     const std::uint64_t bucket = hash_(actor.key, actor.type) & mask_;
     return buckets_[bucket < bucket_count_ ? bucket : bucket & mask_ >> 1U];
   }
+  [[nodiscard]] std::uint32_t find_string(const Address& actor) const;
   [[nodiscard]] std::uint32_t& link_to(std::uint32_t index) const;
   void link(std::uint32_t index);
   [[nodiscard]] std::uint32_t append(const Address& actor, GrowingBuffer buffer);

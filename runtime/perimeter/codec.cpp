@@ -50,7 +50,7 @@ std::string_view rejection_text(wire::WireError error) {
       return "the actor type does not accept this message from clients; check its Accepts list, whether the message "
              "is a request or a query, and whether the client was built for another release";
     case wire::WireError::invalid_key:
-      return "the actor key is outside the range that the actor type declares in Keys";
+      return "the actor key is outside the Keys that the actor type declares";
     case wire::WireError::unauthenticated:
       return "authentication failed; present a token or client certificate that is in the node's credentials file";
     case wire::WireError::unknown_stream:

@@ -14,17 +14,19 @@ void copy(std::byte* to, std::span<const std::byte> from) {
   if (!from.empty()) std::memcpy(to, from.data(), from.size());
 }
 
-void set_length(RecordHeader& header, const RecordPrefix& prefix, std::size_t payload_bytes) {
-  header.length = static_cast<std::uint32_t>(prefix.stored_bytes() + payload_bytes);
-  if (prefix.stored_bytes() != 0) header.flags = record_flag_prefix;
+bool has_valid_key(const InboundMessage& message, const Handler& handler) {
+  return message.string_key == nullptr ? handler.keys.contains(message.key)
+                                       : handler.keys.contains(message.string_key->view());
 }
 
 /// Writes the bytes that follow a record's header. Returns the aligned copy of `payload`.
-std::span<const std::byte> write_body(std::byte* to, const RecordPrefix& prefix, std::span<const std::byte> payload) {
+std::span<const std::byte> write_body(std::byte* to, const RecordPrefix& prefix, std::span<const std::byte> key,
+                                      std::span<const std::byte> payload) {
   const std::size_t offset = prefix.stored_bytes();
   if (offset != 0) std::memcpy(to, &prefix, sizeof prefix);
-  copy(to + offset, payload);
-  return {to + offset, payload.size()};
+  copy(to + offset, key);
+  copy(to + offset + key.size(), payload);
+  return {to + offset + key.size(), payload.size()};
 }
 
 }  // namespace
@@ -53,21 +55,31 @@ Intake::Intake(const Application& application, Destinations destinations, std::s
 }
 
 Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns) {
+  if (message.string_key != nullptr) [[unlikely]]
+    return submit_to(message.string_key->stored(), message, arrival_ns);
+  return submit_to({}, message, arrival_ns);
+}
+
+/// Inlined, so that a request with an integer key runs no code for `key`.
+[[gnu::always_inline]] inline Admission Intake::submit_to(std::span<const std::byte> key, const InboundMessage& message,
+                                                          std::int64_t arrival_ns) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
   if (handler == nullptr || !handler->from_clients || handler->is_query()) return Admission::unknown_type;
-  if (!handler->keys.contains(message.key)) return Admission::invalid_key;
+  if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
-  if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
+  if (key.size() + message.payload.size() > max_payload_bytes_) return Admission::too_large;
   if (!destinations_.quarantine.empty()) [[unlikely]] {
-    const Address actor{message.actor_type, 0, message.key};
+    const ShortAddress actor{message.actor_type, 0, message.key};
     if (destinations_.quarantine.rejects(actor, message.message_type, message.payload, message.principal, arrival_ns))
       return Admission::quarantined;
   }
   const RecordPrefix prefix{message.principal, is_keyed(message.session) ? message.route : RouteId::none};
   RecordHeader header;
-  set_length(header, prefix, message.payload.size());
+  header.length = static_cast<std::uint32_t>(prefix.stored_bytes() + key.size() + message.payload.size());
+  if (prefix.stored_bytes() != 0) header.flags = record_flag_prefix;
+  header.key_units = static_cast<std::uint8_t>(key.size() / record_alignment);
   header.actor_type = message.actor_type;
   header.message_type = message.message_type;
   header.key = message.key;
@@ -75,16 +87,17 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   header.request = message.request;
   header.ack_distance = message.ack_distance;
   header.timestamp_ns = arrival_ns;
-  if (destinations_.records != nullptr) return submit_to_ring(header, prefix, message.payload, *handler);
+  if (destinations_.records != nullptr) return submit_to_ring(header, prefix, key, message.payload, *handler);
 
   std::byte* const at = destinations_.sequencer->claim(header.length);
   if (at == nullptr) return Admission::no_capacity;
-  if (!application_.verify(*handler, write_body(at, prefix, message.payload))) return Admission::verification_failed;
+  if (!application_.verify(*handler, write_body(at, prefix, key, message.payload)))
+    return Admission::verification_failed;
   destinations_.sequencer->commit(header, arrival_ns);
   return Admission::accepted;
 }
 
-Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
+Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix, std::span<const std::byte> key,
                                  std::span<const std::byte> payload, const Handler& handler) {
   if (is_paused()) return Admission::no_capacity;
   const std::span<std::byte> frame = destinations_.records->claim(sizeof(InboundFrame) + header.length);
@@ -93,7 +106,7 @@ Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix&
     return Admission::no_capacity;
   }
   const std::span<std::byte> body = frame.subspan(sizeof(InboundFrame));
-  const bool valid = application_.verify(handler, write_body(body.data(), prefix, payload));
+  const bool valid = application_.verify(handler, write_body(body.data(), prefix, key, payload));
   const InboundFrame inbound{.kind = valid ? InboundFrame::Kind::record : InboundFrame::Kind::rejected,
                              .step_downs = step_downs_,
                              .record = header};
@@ -103,28 +116,25 @@ Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix&
 
 Admission Intake::submit_session(RecordKind kind, std::uint64_t session, RouteId route,
                                  std::span<const std::byte> payload, std::int64_t arrival_ns, Principal principal) {
-  return submit_control({.kind = kind, .session = session}, {principal, route}, payload, arrival_ns);
+  return submit_control({.kind = kind, .session = session}, {principal, route}, {}, payload, arrival_ns);
 }
 
 Admission Intake::look_up(const InboundMessage& message, std::int64_t arrival_ns) {
   return submit_control({.kind = RecordKind::lookup,
-                         .actor_type = message.actor_type,
                          .message_type = message.message_type,
-                         .key = message.key,
                          .session = message.session,
                          .request = message.request},
-                        {message.principal, message.route},
+                        {message.principal, message.route}, message.target(),
                         is_keyed(message.session) ? message.payload : std::span<const std::byte>(), arrival_ns);
 }
 
-Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix, std::span<const std::byte> payload,
-                                 std::int64_t arrival_ns) {
+Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix, const Address& actor,
+                                 std::span<const std::byte> payload, std::int64_t arrival_ns) {
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
-  set_length(header, prefix, payload.size());
-  std::vector<std::byte> body(header.length);
-  write_body(body.data(), prefix, payload);
+  const std::vector<std::byte> body = record_body(header, prefix, actor, payload);
+  if (!actor.string_key.empty() && body.size() > sizeof prefix + max_payload_bytes_) return Admission::too_large;
   header.timestamp_ns = arrival_ns;
   if (destinations_.sequencer != nullptr) {
     if (!destinations_.sequencer->make_room_for(header)) return Admission::no_capacity;
@@ -148,18 +158,19 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
 Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, bool stale) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
   if (handler == nullptr || !handler->from_clients || !handler->is_query()) return Admission::unknown_type;
-  if (!handler->keys.contains(message.key)) return Admission::invalid_key;
+  if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (!takes_queries()) return Admission::not_leader;
+  const auto key = message.string_key != nullptr ? message.string_key->stored() : std::span<const std::byte>();
   const bool waits = waiting_ != nullptr && !stale;
   if (waits && !may_sequence()) return destinations_.halted ? Admission::halted : Admission::not_leader;
-  if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
+  if (key.size() + message.payload.size() > max_payload_bytes_) return Admission::too_large;
   if (!resumed_.empty()) return Admission::no_capacity;  // This query must not overtake those.
   auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
   copy(aligned, message.payload);
   if (!application_.verify(*handler, {aligned, message.payload.size()})) return Admission::verification_failed;
 
   ByteRing& ring = waits ? *waiting_ : ring_to(message.actor_type, message.key);
-  const std::span<std::byte> frame = ring.claim(sizeof(QueryFrame) + message.payload.size());
+  const std::span<std::byte> frame = ring.claim(sizeof(QueryFrame) + key.size() + message.payload.size());
   if (frame.empty()) {
     ring.publish();
     return Admission::no_capacity;
@@ -172,24 +183,19 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   header.key = message.key;
   header.actor_type = message.actor_type;
   header.message_type = message.message_type;
-  header.length = static_cast<std::uint32_t>(message.payload.size());
   if (waits) header.round = destinations_.leadership->reads.join();
-  std::memcpy(frame.data(), &header, sizeof header);
-  copy(frame.data() + sizeof header, message.payload);
+  header.write(frame.data(), key, message.payload);
   return Admission::accepted;
 }
 
 bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read) {
-  const std::span<std::byte> frame = ring_to(actor.type, actor.key).claim(sizeof(QueryFrame) + sizeof read);
+  const std::span<const std::byte> key = actor.string_key.stored();
+  const std::span<std::byte> frame =
+      ring_to(actor.type, actor.key).claim(sizeof(QueryFrame) + key.size() + sizeof read);
   if (frame.empty()) return false;
-  const QueryFrame header{.route = route,
-                          .request = id,
-                          .key = actor.key,
-                          .actor_type = actor.type,
-                          .message_type = stream_read_type,
-                          .length = sizeof read};
-  std::memcpy(frame.data(), &header, sizeof header);
-  std::memcpy(frame.data() + sizeof header, &read, sizeof read);
+  const QueryFrame header{
+      .route = route, .request = id, .key = actor.key, .actor_type = actor.type, .message_type = stream_read_type};
+  header.write(frame.data(), key, std::as_bytes(std::span(&read, 1)));
   return true;
 }
 

@@ -39,6 +39,17 @@ struct InboundMessage {
   std::uint32_t ack_distance = 0;
   std::span<const std::byte> payload;
   Principal principal = anonymous;
+  const StringKey* string_key = nullptr;  ///< Null if the key is an integer. Otherwise `key` is its hash.
+
+  [[nodiscard]] Address target() const {
+    return {actor_type, 0, key, string_key != nullptr ? *string_key : StringKey{}};
+  }
+  /// `actor` must outlive the use of this message.
+  void address_to(const Address& actor) {
+    actor_type = actor.type;
+    key = actor.key;
+    string_key = actor.string_key.empty() ? nullptr : &actor.string_key;
+  }
 };
 
 enum class Admission {
@@ -64,7 +75,7 @@ class Intake {
     /// Queues for read-only queries, one per executor; empty if the node does not serve queries.
     std::vector<ByteRing*> queries;
     /// Returns the executor that owns an actor. Receives `context` as its first argument.
-    std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;
+    std::uint32_t (*executor_of)(const void* context, const ShortAddress& actor) = nullptr;
     const void* context = nullptr;
     /// True if the node stopped applying the log after repeated handler crashes. It then accepts only queries.
     bool halted = false;
@@ -150,11 +161,14 @@ class Intake {
     std::size_t sent_bytes = 0;
   };
 
-  [[nodiscard]] Admission submit_control(RecordHeader header, const RecordPrefix& prefix,
+  [[nodiscard]] Admission submit_control(RecordHeader header, const RecordPrefix& prefix, const Address& actor,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns);
+  [[nodiscard]] Admission submit_to(std::span<const std::byte> key, const InboundMessage& message,
+                                    std::int64_t arrival_ns);
   int forward_resumed();
   [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
-                                         std::span<const std::byte> payload, const Handler& handler);
+                                         std::span<const std::byte> key, std::span<const std::byte> payload,
+                                         const Handler& handler);
   [[nodiscard]] ByteRing& ring_to(std::uint32_t actor_type, std::uint64_t key) const {
     return *destinations_.queries[destinations_.executor_of(destinations_.context, {actor_type, 0, key})];
   }

@@ -26,6 +26,14 @@ void append(std::string& output, std::span<const std::byte> bytes) {
   output.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
 }
 
+/// Removes the key from the end of a frame that has wire::flag_string_key. The key is empty if it is malformed.
+[[gnu::noinline]] Address take_string_key(const FrameHeader& header, std::span<const std::byte>& payload) {
+  if (header.key > payload.size()) return {header.actor_type};
+  const std::string_view key(reinterpret_cast<const char*>(payload.last(header.key).data()), header.key);
+  payload = payload.first(payload.size() - key.size());
+  return Address::of(header.actor_type, StringKey::of(key));
+}
+
 }  // namespace
 
 Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
@@ -58,14 +66,16 @@ bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& head
       return connection.session == 0 && !connection.opening && header.flags == 0 && header.ack_distance == 0 &&
              header.request == 0;
     case FrameKind::request:
-      return connection.handshake_done && header.flags == 0 && header.request != 0 &&
+      return connection.handshake_done && (header.flags & ~wire::flag_string_key) == 0 && header.request != 0 &&
              header.ack_distance < header.request;
     case FrameKind::query:
-      return connection.handshake_done && (header.flags & ~wire::flag_stale) == 0 && header.request != 0 &&
-             header.ack_distance == 0;
+      return connection.handshake_done && (header.flags & ~(wire::flag_stale | wire::flag_string_key)) == 0 &&
+             header.request != 0 && header.ack_distance == 0;
     case FrameKind::goodbye:
       return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request == 0;
     case FrameKind::subscribe:
+      return connection.handshake_done && (header.flags & ~wire::flag_string_key) == 0 && header.ack_distance == 0 &&
+             header.request != 0;
     case FrameKind::credit:
     case FrameKind::unsubscribe:
       return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request != 0;
@@ -203,15 +213,20 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
     write_error(connection, header.request, WireError::window, limits_.reply_window);
     return Then::more;
   }
-  const InboundMessage message{.actor_type = header.actor_type,
-                               .message_type = header.message_type,
-                               .key = header.key,
-                               .route = connection.route,
-                               .session = connection.session,
-                               .request = header.request,
-                               .ack_distance = header.ack_distance,
-                               .payload = payload,
-                               .principal = connection.principal};
+  InboundMessage message{.actor_type = header.actor_type,
+                         .message_type = header.message_type,
+                         .key = header.key,
+                         .route = connection.route,
+                         .session = connection.session,
+                         .request = header.request,
+                         .ack_distance = header.ack_distance,
+                         .payload = payload,
+                         .principal = connection.principal};
+  if ((header.flags & wire::flag_string_key) != 0) [[unlikely]] {
+    target_ = take_string_key(header, message.payload);
+    message.key = target_.key;
+    message.string_key = &target_.string_key;
+  }
   if (is_query && !intake_.takes_queries()) {
     if (!intake_.may_sequence()) {  // This member serves no queries and is not the leader, so redirect the client.
       redirect(connection);
@@ -254,12 +269,16 @@ Consumed::Then NativeCodec::take_stream_frame(Connection& connection, const Fram
     subscriptions_.add_credit(connection, header.request, credit.bytes);
     return Then::more;
   }
+  const bool has_string_key = (header.flags & wire::flag_string_key) != 0;
+  const Address actor = has_string_key ? take_string_key(header, payload) : Address{header.actor_type, 0, header.key};
+  if (has_string_key && actor.string_key.empty())
+    return write_end(connection, header.request, {WireError::invalid_key}) ? Then::close : Then::more;
   wire::Subscribe subscribe;
   if (payload.size() < sizeof subscribe) return end(connection, 0, WireError::malformed);
   std::memcpy(&subscribe, payload.data(), sizeof subscribe);
   if (subscribe.start > StreamStart::end) return end(connection, 0, WireError::malformed);
   const Subscriptions::Request request{.id = header.request,
-                                       .actor = {header.actor_type, 0, header.key},
+                                       .actor = actor,
                                        .stream = header.message_type,
                                        .start = subscribe.start,
                                        .position = subscribe.position,

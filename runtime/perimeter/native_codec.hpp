@@ -75,6 +75,7 @@ class NativeCodec final : public Codec, private StreamSink {
   CodecLimits limits_;
   std::uint64_t schema_id_;
   DrawSecret draw_secret_;
+  Address target_;  // Of the current message, if it has a string key.
 };
 
 }  // namespace lockstep

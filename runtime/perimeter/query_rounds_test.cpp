@@ -130,7 +130,7 @@ TEST_CASE("losing leadership drops waiting queries and redirects their clients")
 
 TEST_CASE("a full query queue pauses clients until a ReadIndex round completes") {
   MemberFixture member(true);
-  constexpr std::uint64_t each = 800;  // About 96 bytes per query; the shared queue holds 256 KiB.
+  constexpr std::uint64_t each = 700;  // About 112 bytes per query; the shared queue holds 256 KiB.
   std::string frames;
   for (std::uint64_t request = 1; request <= each; ++request) frames += query_frame(request);
   std::vector<io::ConnectionId> readers{member.reader};

@@ -19,8 +19,7 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
   const ActorType* const actor = application_.actor(request.actor.type);
   const StreamType* const stream = actor != nullptr ? actor->find_stream(request.stream) : nullptr;
   if (stream == nullptr || !stream->is_public) return wire::ErrorBody{unknown_stream};
-  if (actor->handlers.empty() || !actor->handlers[0].keys.contains(request.actor.key))
-    return wire::ErrorBody{invalid_key};
+  if (!actor->keys.contains(request.actor)) return wire::ErrorBody{invalid_key};
   if (const auto error = unavailability()) return error;
   if (connection.subscriptions >= (all_.size() < max_total ? max_per_connection : min_per_connection))
     return wire::ErrorBody{overload};

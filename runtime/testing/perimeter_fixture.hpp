@@ -220,7 +220,7 @@ struct NodeFixture {
     made.leadership = options.leadership;
     if (options.with_queries) {
       made.queries = {&queries};
-      made.executor_of = [](const void*, const Address&) { return 0U; };
+      made.executor_of = [](const void*, const ShortAddress&) { return 0U; };
     }
     return made;
   }

@@ -88,7 +88,7 @@ struct Worker {
     struct Seen {
       std::uint64_t digest, value, seq;
       std::int64_t now_ns;
-      Address sender;
+      ShortAddress sender;
     };
     digest = xxh3_64(object_bytes(Seen{digest, value, cx.seq(), now_ns, cx.sender()}));
   }

@@ -140,7 +140,7 @@ Result<std::span<const std::byte>> ActorMigrator::migrate(SnapshotArena& entry, 
     const auto [path, reason] = detail::ConversionFailure::current();
     detail::clear_trap();
     const std::string subject =
-        entry.actor_type == 0 ? "a shard" : fmt::format("{}/{}{}", old_name(entry.actor_type), entry.actor_key, path);
+        entry.actor_type == 0 ? "a shard" : detail::actor_name(old_name(entry.actor_type), address_in(image)) + path;
     return fail(ErrorCode::incompatible, fmt::format("cannot migrate {}: {}", subject, reason));
   }
 }
@@ -151,8 +151,8 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
     entry.image_bytes = 0;
     return {};
   }
-  if (!type.now->handlers.empty() && !type.now->handlers[0].keys.contains(entry.actor_key))
-    throw StateError("the actor's key is outside the new release's Keys range; widen it, or stop the actor first");
+  if (!type.now->keys.contains(address_in(image)))
+    throw StateError("the actor's key is outside the new release's Keys; widen them, or stop the actor first");
   check_timers(entry.actor_type, image);
   auto& header = *reinterpret_cast<ArenaHeader*>(image.data());
   const bool must_rebuild = type.conversions.has_value();
@@ -189,6 +189,7 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
 
   std::byte* const block = arena_.at(arena_.allocate(actor.first_block_bytes()));
   auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
+  header->set_address(address_in(image), actor.first_block_bytes());
   header->reserved_units = header->call_units;
   header->timer_slots = copy_timers(image);
   guard_.run(entry, [&] {

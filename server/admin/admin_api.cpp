@@ -217,7 +217,8 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
 }
 
 std::string call_id(const Application& application, const StuckCall& call) {
-  return fmt::format("{}/{}#{}", application.actor(call.actor.type)->name, call.actor.key, std::to_underlying(call.id));
+  return fmt::format("{}#{}", detail::actor_name(application.actor(call.actor.type)->name, call.actor),
+                     std::to_underlying(call.id));
 }
 
 NodeStatus::StuckCall stuck_call_status(const Application& application, const StuckCall& call) {
@@ -253,20 +254,19 @@ void add_stuck_calls(const NodeView& node, bool has_token, NodeStatus& status) {
 /// Journals an operator's decision about a stuck call, and waits for the call to end.
 Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   const std::string& id = parameters["call"];
-  const std::size_t slash = id.rfind('/'), mark = id.rfind('#');
-  const bool has_parts = slash < mark && mark != std::string::npos;
-  const auto key = parse_decimal<std::uint64_t>(has_parts ? id.substr(slash + 1, mark - slash - 1) : "");
+  const std::size_t mark = id.rfind('#');
+  const auto path = parse_actor_path(node.env.application.manifest(), id.substr(0, mark));
   const auto number = parse_decimal<std::uint64_t>(id.substr(mark + 1));
   const auto* const resolution =
       std::ranges::find(control::EnumValuesResolution(), parameters["resolution"], control::EnumNameResolution);
-  if (!key || !number)
+  if (!path || !path->field.empty() || mark == std::string::npos || !number)
     return fail(ErrorCode::usage,
                 fmt::format("invalid call '{}'; copy ACTOR/KEY#NUMBER from `lockstep cluster status`", id));
   if (resolution == std::end(control::EnumValuesResolution()) || parameters.size() != 2)
     return fail(ErrorCode::usage, "resolve takes call=ID and resolution=retry, abandon or discard");
   const auto not_leader = fail(ErrorCode::busy, "this node is not the leader");
   if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed)) return not_leader;
-  const Address actor{name_id(id.substr(0, slash)), 0, *key};
+  const Address& actor = path->actor;
   const StuckCalls& stuck = node.state.execution().host(node.state.execution().owner(actor)).stuck_calls();
   const TimerId timer{*number};
   if (!stuck.find(actor, timer))
@@ -275,8 +275,9 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateResolve(fbb, *number, *resolution));
   const auto payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
-  auto is_appended = node.log.replicator().append_record(
-      {.kind = RecordKind::resolve, .actor_type = actor.type, .key = actor.key}, {payload.begin(), payload.end()});
+  RecordHeader header{.kind = RecordKind::resolve};
+  std::vector<std::byte> body = record_body(header, {}, actor, payload);
+  auto is_appended = node.log.replicator().append_record(header, std::move(body));
   // The HTTP server closes the connection after 2 s.
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(1500);
   if (is_appended.wait_until(deadline) == std::future_status::ready && !is_appended.get()) return not_leader;

@@ -155,7 +155,7 @@ namespace {
 /// Size of the rings that carry records to the sequencer from client I/O threads other than the first.
 constexpr std::size_t record_ring_bytes = 4U << 20;
 
-std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
+std::uint32_t executor_of_actor(const void* execution, const ShortAddress& actor) {
   return static_cast<const Execution*>(execution)->owner(actor);
 }
 

@@ -335,7 +335,7 @@ struct RestoreCommand {
             {"session", header.session},
             {"request", header.request},
             {"principal", request.principal},
-            {"actor", directory.name_of({header.actor_type, 0, header.key})},
+            {"actor", directory.name_of(request.actor)},
             {"message", decode_message(directory, header.message_type, request.payload)},
             {"told", outcome_json(request.outcome)},
             {"now", outcome_json(now)}};
@@ -349,9 +349,8 @@ struct RestoreCommand {
     };
     const RecordHeader& header = request.header;
     fmt::print("seq {} {} {}, session {}, request {}\n  told  {}\n  now   {}\n", header.seq,
-               directory.name_of({header.actor_type, 0, header.key}),
-               decode_message(directory, header.message_type, request.payload).text(), header.session, header.request,
-               text(request.outcome), text(now));
+               directory.name_of(request.actor), decode_message(directory, header.message_type, request.payload).text(),
+               header.session, header.request, text(request.outcome), text(now));
   }
 
   [[nodiscard]] nlohmann::json summary_json(const RestorePlan& plan, const Result<Restored>& restored) const {

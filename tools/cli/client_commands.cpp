@@ -146,18 +146,21 @@ Error ClientFlags::error_of(const ClientError& error, const std::string& actor, 
 
 /// Resolves an argument such as bank.Branch/3. The error lists the valid names.
 Result<NamedActor> find_named_actor(const Application& application, const std::string& text) {
-  const std::size_t slash = text.rfind('/');
-  const std::string name = text.substr(0, slash);
-  const auto key = slash == std::string::npos ? std::nullopt
-                                              : parse_decimal<std::uint64_t>(std::string_view(text).substr(slash + 1));
-  const auto type = std::ranges::find(application.actors(), name, &ActorType::name);
+  const auto type = std::ranges::find_if(application.actors(), [&](const ActorType& each) {
+    return (text + '/').starts_with(std::string(each.name) + '/');
+  });
+  const std::string name = type != application.actors().end() ? type->name : text.substr(0, text.find('/'));
   if (type == application.actors().end())
     return fail(ErrorCode::usage,
                 fmt::format("unknown actor type '{}'; available types: {}", name,
                             join(application.actors(), ", ", [](const ActorType& each) { return each.name; })));
-  if (!key)
-    return fail(ErrorCode::usage, fmt::format("invalid actor '{}'; use {}/KEY, such as {}/0", text, name, name));
-  return NamedActor{&*type, {type->id, 0, *key}};
+  const std::string_view key = std::string_view(text).substr(std::min(text.size(), name.size() + 1));
+  std::string_view rest = key;
+  const std::optional<std::string> unquoted = detail::take_quoted_key(rest);
+  if (const auto address = type->keys.parse(type->id, unquoted && rest.empty() ? *unquoted : key))
+    return NamedActor{&*type, *address};
+  return fail(ErrorCode::usage, fmt::format("invalid actor '{0}'; use {1}/KEY, such as {1}/{2}, where KEY is {3}", text,
+                                            name, type->keys.example(), type->keys.describe()));
 }
 
 /// Formats the valid choices for an error message.

@@ -67,9 +67,9 @@ std::optional<ExampleRequest> example_request(const Application& application) {
       for (const Handler& handler : actor.handlers) {
         const fbs::Object* const type = application.message_types().find(handler.message_type);
         if (type == nullptr || !handler.from_clients || (must_create && !handler.creates)) continue;
-        const std::uint64_t key = handler.keys.contains(1) ? 1 : handler.keys.first;
-        return ExampleRequest{fmt::format("/v1/{}/{}/{}", http::escape_segment(actor.name), key, type->name),
-                              example_json(*type)};
+        return ExampleRequest{
+            fmt::format("/v1/{}/{}/{}", http::escape_segment(actor.name), actor.keys.example(), type->name),
+            example_json(*type)};
       }
     }
   }

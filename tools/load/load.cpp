@@ -287,6 +287,7 @@ class LoadConnection {
   std::uint32_t depth_ = 0;
   std::uint32_t in_flight_ = 0;
   std::vector<std::int64_t> planned_ns_;  ///< Scheduled send time of each in-flight request, indexed by slot().
+  std::vector<std::byte> scratch_;        ///< For address_frame().
 };
 
 constexpr std::chrono::seconds connect_timeout{20};
@@ -379,9 +380,9 @@ Result<void> LoadConnection::handshake(client::Deadline deadline, std::uint32_t 
 }
 
 void LoadConnection::send(const LoadRequest& request, std::int64_t planned_ns) {
-  const wire::FrameHeader header{
-      .kind = request.kind, .message_type = request.message_type, .actor_type = request.to.type, .key = request.to.key};
-  planned_ns_[slot(session_.send(header, request.payload))] = planned_ns;
+  wire::FrameHeader header{.kind = request.kind, .message_type = request.message_type};
+  const std::span<const std::byte> payload = client::address_frame(header, request.to, request.payload, scratch_);
+  planned_ns_[slot(session_.send(header, payload))] = planned_ns;
   ++in_flight_;
 }
 

@@ -5,11 +5,13 @@
 /// actor struct (the root object) in the actor's memory arena, so it is hashed, snapshotted and rolled back with the
 /// state. Only the thread that runs the actor writes it.
 ///
-///     arena:  ArenaHeader | ActorHeader (80 bytes) | root object | blocks ...
+///     arena:  ArenaHeader | ActorHeader (80 bytes) | root object | StringKey, if any | blocks ...
 ///                          ^ Arena::first_block
 
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
+#include <span>
 #include <type_traits>
 
 #include "lockstep/address.hpp"
@@ -18,8 +20,10 @@
 namespace lockstep {
 
 struct ActorHeader {
-  Address self = {};
-  std::int64_t last_now_ns = 0;      ///< Timestamp of the actor's last successful handler call.
+  std::uint32_t type = 0;
+  std::uint32_t key_offset = 0;  ///< Distance from this header to the actor's StringKey, or 0 if its key is an integer.
+  std::uint64_t key = 0;         ///< As in Address.
+  std::int64_t last_now_ns = 0;  ///< Timestamp of the actor's last successful handler call.
   std::uint64_t invocations = 0;     ///< Number of successful handler calls; an input to Context::random().
   std::uint32_t call_units = 0;      ///< Room needed to store the open calls, in 16-byte units (see calls.hpp).
   std::uint32_t reserved_units = 0;  ///< Arena capacity kept for calls. At least `call_units`, and not given back.
@@ -32,9 +36,32 @@ struct ActorHeader {
   std::uint16_t stopped = 0;   ///< 1 from Context::stop() until the actor is removed at the end of the batch.
   std::uint16_t stopping = 0;  ///< 1 if the actor will stop once it has handled the outcomes of its remaining calls.
   std::uint32_t open_calls = 0;
+
+  /// Returns the actor's address. The header must be in its arena.
+  [[nodiscard]] Address address() const {
+    if (key_offset == 0) return {type, 0, key};
+    return {type, 0, key, *reinterpret_cast<const StringKey*>(reinterpret_cast<const std::byte*>(this) + key_offset)};
+  }
+  /// Sets the address, in a first block of `block_bytes` that starts with this header.
+  void set_address(const Address& actor, std::uint32_t block_bytes) {
+    type = actor.type;
+    key = actor.key;
+    key_offset = actor.string_key.empty() ? 0 : block_bytes - std::uint32_t{sizeof(StringKey)};
+    if (key_offset != 0)
+      std::memcpy(reinterpret_cast<std::byte*>(this) + key_offset, &actor.string_key, sizeof(StringKey));
+  }
 };
 static_assert(sizeof(ActorHeader) == 80 && std::is_trivially_copyable_v<ActorHeader>);
 static_assert(offsetof(ActorHeader, last_now_ns) == 16 && offsetof(ActorHeader, timer_slots) == 48);
 static_assert(offsetof(ActorHeader, born) == 64 && offsetof(ActorHeader, stopped) == 72);
+
+/// Returns the address in the untrusted image of an actor's arena. Leaves out the parts that are outside the image.
+[[nodiscard]] inline Address address_in(std::span<const std::byte> image) {
+  if (image.size() < sizeof(ArenaHeader) + sizeof(ActorHeader)) return {};
+  const auto& header = *reinterpret_cast<const ActorHeader*>(&image[sizeof(ArenaHeader)]);
+  const std::size_t at = sizeof(ArenaHeader) + header.key_offset;
+  if (header.key_offset == 0 || at > image.size()) return {header.type, 0, header.key};
+  return {header.type, 0, header.key, StringKey::from_stored(image.subspan(at))};
+}
 
 }  // namespace lockstep

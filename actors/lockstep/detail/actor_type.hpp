@@ -37,10 +37,11 @@ struct Handler {
   const char* message_name = nullptr;
   bool (*verify)(std::span<const std::byte> payload) = nullptr;
   void (*handle)(std::byte* root, const std::byte* payload, Context&) = nullptr;
-  void (*reply)(const std::byte* root, const std::byte* payload, Query&) = nullptr;
+  void (*reply)(const std::byte* root, const std::byte* payload, GlobalQuery&) = nullptr;
   bool from_clients = false;                    ///< The message is listed in Accepts.
   bool creates = false;                         ///< The message creates the actor if it does not exist.
-  KeyRange keys = {};                           ///< The valid keys of the actor type.
+  bool is_global = false;                       ///< The query takes a GlobalQuery.
+  KeyRule keys = {};                            ///< The valid keys of the actor type.
   std::span<const DeclaredReply> replies = {};  ///< Empty if the actor declares none for this message.
 
   /// Returns true for a read-only handler, whose messages are not journaled.
@@ -66,15 +67,18 @@ struct ActorType {
   void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor in the zeroed memory at `root`.
   void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
   bool queries_initial_state = false;                  ///< A query of a missing actor reads a newly constructed one.
+  bool is_listable = false;                            ///< GlobalQuery::list() can list the actors.
+  KeyRule keys = {};
   std::span<const Handler> handlers;
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
   std::span<const CallType> calls;
   std::span<const StreamType> streams;
 
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
-  /// Returns the size of an actor's ActorHeader and struct, rounded up to a multiple of 16.
+  /// Returns the size of an actor's ActorHeader, struct and StringKey, rounded up to a multiple of 16.
   [[nodiscard]] std::uint32_t first_block_bytes() const {
-    return static_cast<std::uint32_t>(padded_bytes(sizeof(ActorHeader) + root_bytes));
+    return static_cast<std::uint32_t>(padded_bytes(sizeof(ActorHeader) + root_bytes) +
+                                      (keys.is_integer() ? 0 : sizeof(StringKey)));
   }
   /// Returns the entry for this request type in the actor's `Calls` list (the calls that it may make), or null.
   [[nodiscard]] const CallType* find_call(std::uint32_t request_type) const {
@@ -99,7 +103,7 @@ concept Handles = requires(A& actor, const M& message, Context& cx) {
   { actor.on(message, cx) } -> std::same_as<void>;
 };
 template <class A, class M>
-concept HandlesQuery = requires(const A& actor, const M& message, Query& query) {
+concept HandlesQuery = requires(const A& actor, const M& message, GlobalQuery& query) {
   { actor.on(message, query) } -> std::same_as<void>;
 };
 template <class A>
@@ -191,7 +195,7 @@ void handle(std::byte* root, const std::byte* payload, Context& cx) {
 }
 
 template <class A, class M>
-void reply(const std::byte* root, const std::byte* payload, Query& query) {
+void reply(const std::byte* root, const std::byte* payload, GlobalQuery& query) {
   std::launder(reinterpret_cast<const A*>(root))->on(decode<M>(payload), query);
   if constexpr (!replies_of<A, M>.empty()) ReplyCheck::run(query, replies_of<A, M>);
 }
@@ -201,7 +205,7 @@ consteval Handler handler() {
   Handler result{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
   result.from_clients = AcceptsOf<A>::template contains<M>;
   result.replies = replies_of<A, M>;
-  if constexpr (requires { typename A::Keys; }) result.keys = A::Keys::range;
+  result.keys = key_rule<A>();
   if constexpr (check_handler<A, M>()) {
     if constexpr (Handles<A, M>) {
       result.handle = handle<A, M>;
@@ -209,6 +213,7 @@ consteval Handler handler() {
       if constexpr (HasCreates<A>) result.creates = A::Creates::template contains<M>;
     } else {
       result.reply = reply<A, M>;
+      result.is_global = !requires(const A& actor, const M& message, Query& query) { actor.on(message, query); };
     }
   }
   return result;
@@ -315,6 +320,8 @@ consteval ActorType make_actor_type() {
     result.root_bytes = static_cast<std::uint32_t>(sizeof(A));
     result.name = A::name;
     result.arena_bytes = arena_bytes_of<A>();
+    result.keys = key_rule<A>();
+    result.is_listable = Listable<A>;
     if constexpr (check_state<A>()) {
       result.table = state_table<A>;
       result.streams = StreamTable<A, arena_bytes_of<A>()>::value;

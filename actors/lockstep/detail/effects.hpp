@@ -5,13 +5,14 @@
 /// routes them when the handler returns, or drops them if it fails. The size limits are stored in the journal, so they
 /// are the same on every replica. Each executor owns one EffectStage. Not thread-safe.
 ///
-/// An effect is an EffectHeader and a payload, zero-padded to a multiple of 16 bytes. It does not repeat what the
+/// An effect is an EffectHeader and a body, zero-padded to a multiple of 16 bytes. It does not repeat what the
 /// handler's Delivery knows, such as the sender and the client.
 ///
-///      0        4      5      6      8              12            16           24            28             32
-///     +--------+------+------+------+--------------+-------------+------------+-------------+--------------+---------
-///     | length | kind | role | trap | message type | target type | target key | answer type | answer bytes | payload
-///     +--------+------+------+------+--------------+-------------+------------+-------------+--------------+---------
+///      0        4      5      6      7     8         12       16       24       28       32
+///     +--------+------+------+------+-----+---------+--------+--------+--------+--------+------------+---------
+///     | length | kind | role | trap | key | message | target | target | answer | answer | string key | payload
+///     |        |      |      |      |units| type    | type   | key    | type   | bytes  | (optional) |
+///     +--------+------+------+------+-----+---------+--------+--------+--------+--------+------------+---------
 
 #include <algorithm>
 #include <cstddef>
@@ -57,29 +58,26 @@ struct ExpectedAnswer {
 };
 
 struct EffectHeader {
-  std::uint32_t length = 0;  ///< Payload size in bytes.
+  std::uint32_t length = 0;  ///< Size of the body: the string key and the payload.
   EffectKind kind = EffectKind::reply;
   MessageRole role = MessageRole::plain;
   TrapKind trap = TrapKind::none;
+  std::uint8_t key_units = 0;  ///< Size of the target's stored StringKey, in 16-byte units.
   std::uint32_t message_type = 0;
   std::uint32_t target_type = 0;  ///< Type id of the destination actor, or 0 if the destination is a client.
   std::uint64_t target_key = 0;
   ExpectedAnswer answer = {};  ///< Set for a call and for its outcome.
 
-  [[nodiscard]] Address target() const { return {target_type, 0, target_key}; }
-  /// Returns the payload, which follows the header in memory.
-  [[nodiscard]] std::span<const std::byte> payload() const {
+  // The next three functions read the body, which follows the header in memory.
+  [[nodiscard]] std::span<const std::byte> body() const {
     return {reinterpret_cast<const std::byte*>(this + 1), length};
   }
-  /// Returns the size of the header, the payload and its padding.
-  [[nodiscard]] std::size_t size() const { return sizeof *this + padded_bytes(length); }
-  /// Turns this effect into a message to the actor at `address`.
-  void send_to(const Address& address, MessageRole as) {
-    kind = EffectKind::send;
-    role = as;
-    target_type = address.type;
-    target_key = address.key;
+  [[nodiscard]] std::span<const std::byte> payload() const { return body().subspan(key_units * 16U); }
+  [[nodiscard]] Address target() const {
+    return {target_type, 0, target_key, StringKey::from_stored(body().first(key_units * 16U))};
   }
+  /// Returns the size of the header, the body and its padding.
+  [[nodiscard]] std::size_t size() const { return sizeof *this + padded_bytes(length); }
 };
 static_assert(sizeof(EffectHeader) == 32 && std::has_unique_object_representations_v<EffectHeader>);
 static_assert(offsetof(EffectHeader, message_type) == 8 && offsetof(EffectHeader, target_key) == 16);
@@ -120,7 +118,7 @@ class EffectStage {
   /// Empties the buffer for the next handler.
   void begin() { use_ = {}; }
 
-  /// Buffers an `M` as a reply. The caller may change the returned header, to make it a message to an actor. Throws
+  /// Buffers an `M` as a reply. The caller may then pass the result to send_to(). Throws
   /// TrapError if a limit is exceeded.
   template <Message M, class... Args>
   EffectHeader& add(const Args&... args) {
@@ -139,6 +137,16 @@ class EffectStage {
       }
       return reinterpret_cast<EffectHeader*>(payload)[-1];
     }
+  }
+
+  /// Turns the latest effect into a message to an actor. Throws TrapError if the actor's key does not fit.
+  void send_to(EffectHeader& effect, const Address& actor, MessageRole role) {
+    effect.kind = EffectKind::send;
+    effect.role = role;
+    effect.target_type = actor.type;
+    effect.target_key = actor.key;
+    if (!actor.string_key.empty()) [[unlikely]]
+      insert_key(effect, actor.string_key.stored());
   }
 
   /// Replaces the buffered replies and messages by the refusal `M`, and makes the handler fail when it returns. Does
@@ -200,6 +208,7 @@ class EffectStage {
     use_ = {.bytes = static_cast<std::uint32_t>(header.size())};
     return reinterpret_cast<std::byte*>(::new (static_cast<void*>(block_.get())) EffectHeader(header) + 1);
   }
+  [[nodiscard]] EffectHeader& first() { return *reinterpret_cast<EffectHeader*>(block_.get()); }
 
   [[nodiscard]] std::uint32_t effects_left() const {
     return limits_.handler_effects - std::min(use_.effects, limits_.handler_effects);
@@ -235,6 +244,17 @@ class EffectStage {
         EffectHeader{.length = static_cast<std::uint32_t>(payload_bytes), .message_type = message_type};
     return header + sizeof(EffectHeader);
   }
+  [[gnu::noinline]] void insert_key(EffectHeader& effect, std::span<const std::byte> key) {
+    if (key.size() > bytes_left())
+      detail::trap(TrapKind::effect_bytes, "handler_effect_bytes", limits_.handler_effect_bytes);
+    auto* const body = reinterpret_cast<std::byte*>(&effect + 1);
+    std::memmove(body + key.size(), body, padded_bytes(effect.length));
+    std::memcpy(body, key.data(), key.size());
+    effect.key_units = static_cast<std::uint8_t>(key.size() / 16);
+    effect.length += static_cast<std::uint32_t>(key.size());
+    use_.bytes += static_cast<std::uint32_t>(key.size());
+  }
+
   void count_one() {
     if (use_.effects++ >= limits_.handler_effects)
       detail::trap(TrapKind::too_many_effects, "handler_effects", limits_.handler_effects);

@@ -32,7 +32,9 @@ class LogSink {
 
 class LogLine {
  public:
-  LogLine(std::uint64_t seq, const char* actor_name, std::uint64_t key) { add("{} {}/{} ", seq, actor_name, key); }
+  LogLine(std::uint64_t seq, const char* actor_name, const Address& actor) {
+    add("{} {}/{} ", seq, actor_name, detail::PrintedKey(actor).view());
+  }
 
   /// Appends formatted text, or a placeholder if formatting fails. Enabling the log must never make a handler fail.
   template <class... Args>

@@ -52,7 +52,7 @@ class Client:
         """Closes the idle connections. Subscriptions stay open."""
         self._members.close()
 
-    def request(self, actor: str, key: int, message: str, fields: dict[str, Any] | None = None, *,
+    def request(self, actor: str, key: int | str | uuid.UUID, message: str, fields: dict[str, Any] | None = None, *,
                 idempotency_key: str | None = None) -> Reply:
         """Executes a request at most once, across retries and failovers. The default idempotency key is random.
 
@@ -60,13 +60,13 @@ class Client:
         call = _Call(self._members, _path(actor, key, message), fields, idempotency_key)
         return call.run(self._timeout, self._silence_timeout)
 
-    def query(self, actor: str, key: int, message: str, fields: dict[str, Any] | None = None, *,
+    def query(self, actor: str, key: int | str | uuid.UUID, message: str, fields: dict[str, Any] | None = None, *,
               stale: bool = False) -> Reply:
         """Reads linearizably, or from any member's state if `stale` is set. Raises RequestFailed or Unavailable."""
         call = _Call(self._members, _path(actor, key, message), fields, is_query=True, stale=stale)
         return call.run(self._timeout, self._silence_timeout)
 
-    def subscribe(self, actor: str, key: int, stream: str, *, start: str = "end") -> Subscription:
+    def subscribe(self, actor: str, key: int | str | uuid.UUID, stream: str, *, start: str = "end") -> Subscription:
         """Subscribes to an event stream at "end", "oldest" or a position. Returns once a member has accepted.
 
         Raises RequestFailed or Unavailable."""

@@ -4,7 +4,7 @@ import { type ClientOptions, Members } from "./members.js";
 import type { ActorName, Fields, QueryName, Reply, RequestName, StreamEvent, StreamName } from "./schema.js";
 import { Subscription } from "./subscription.js";
 
-/** An actor's key. Use a bigint or a decimal string for a key of 2^53 or more. */
+/** An actor's key: an integer, a string or a UUID. Use a bigint or a decimal string for an integer of 2^53 or more. */
 type Key = number | bigint | string;
 
 /**

@@ -29,12 +29,13 @@ def words(names):
 class Control(ctypes.Structure):
     _fields_ = [*words("start_batch"), ("unskip", InvocationId), *words("goal"), ("goal_id", InvocationId),
                 *words("goal_seq awaited_offset event"), ("id", InvocationId), ("previous", InvocationId),
-                *words("seq actor_type actor_key message_type kind handler payload payload_bytes piece_count"),
+                *words("seq actor_type actor_key message_type kind"), ("string_key", ctypes.c_char * 64),
+                *words("handler payload payload_bytes piece_count"),
                 ("pieces", ctypes.c_uint64 * 2 * 64)]
 
     @property
     def actor(self):
-        return self.actor_type, self.actor_key
+        return self.actor_type, self.actor_key, self.string_key.decode(errors="replace")
 
     def address_of(self, offset):
         """Returns the address of an arena offset, or None if the arena has not grown that far."""

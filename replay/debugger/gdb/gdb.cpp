@@ -41,7 +41,8 @@ StateType state_type_of(const nlohmann::json& type) {
 }
 
 Address actor_of(const nlohmann::json& request) {
-  return {request.at("actor").at(0), 0, request.at("actor").at(1)};
+  return {request.at("actor").at(0), 0, request.at("actor").at(1),
+          StringKey::of(request.at("actor").at(2).get<std::string>())};
 }
 
 bool path_contains(std::string_view outer, std::string_view inner) {
@@ -122,12 +123,13 @@ struct Control {
   InvocationId id;
   InvocationId previous;  ///< The most recent invocation that has finished.
   std::uint64_t seq, actor_type, actor_key, message_type, kind;
+  StringKey string_key;
   std::uintptr_t handler, payload;
   std::uint64_t payload_bytes;
   std::uint64_t piece_count;                            ///< 0 between handlers.
   std::array<std::array<std::uint64_t, 2>, 64> pieces;  ///< Address and size of each contiguous part of the arena.
 };
-static_assert(sizeof(Control) == 1200);
+static_assert(sizeof(Control) == 1264);
 
 extern "C" {
 [[gnu::used]] Control lockstep_gdb_control{};
@@ -165,6 +167,7 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
   void before(const Actor& actor, const Handler& handler, const Delivery& delivery) override {
     control_.actor_type = delivery.target.type;
     control_.actor_key = delivery.target.key;
+    control_.string_key = delivery.target.string_key;
     control_.message_type = delivery.message_type;
     if (delivery.is_outcome() && delivery.failure == TrapKind::none)
       control_.message_type = actor.type->find_call(delivery.message_type)->answer_type;

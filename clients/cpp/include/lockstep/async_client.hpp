@@ -63,22 +63,22 @@ class AsyncClient {
   ///
   /// next_completion() returns exactly one result per request. If ClientOptions::request_timeout expires, that result
   /// is the error `unreachable` if the request was never sent, and `timeout` otherwise.
-  template <Message M, class Actor, class... Args>
-  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
+  template <Message M, class Actor, class Key, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor, Key> to, const Args&... fields) {
     return queue<M>(std::uint8_t{0}, to, fields...);
   }
-  template <Message M, class Actor>
-  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return send<M>(to, fields...); });
   }
   /// Queues a query of the connected member's local state. A follower may lag, without bound if it is partitioned.
-  template <Message M, class Actor, class... Args>
-  [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor> to, const Args&... fields) {
+  template <Message M, class Actor, class Key, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor, Key> to, const Args&... fields) {
     static_assert(is_query<M, Actor>, "lockstep: query_stale() requires a message that the actor handles as a query");
     return queue<M>(wire::flag_stale, to, fields...);
   }
-  template <Message M, class Actor>
-  [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  [[nodiscard]] ClientResult<std::uint64_t> query_stale(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return query_stale<M>(to, fields...); });
   }
   /// Queues an already encoded message. See wire::FrameHeader for `flags`.
@@ -93,8 +93,8 @@ class AsyncClient {
   /// Subscribes to an actor's event stream and returns the subscription's number. The first item is `start` or
   /// `failed`. The subscription reconnects without a time limit, and neither repeats nor skips events. A client can
   /// have up to 4,096 subscriptions.
-  template <class Actor>
-  [[nodiscard]] ClientResult<std::uint64_t> subscribe(Ref<Actor> actor, std::string_view stream,
+  template <class Actor, class Key>
+  [[nodiscard]] ClientResult<std::uint64_t> subscribe(Ref<Actor, Key> actor, std::string_view stream,
                                                       const SubscriptionStart& start = StreamStart::end) {
     return subscribe(actor.address(), stream, start);
   }
@@ -117,10 +117,10 @@ class AsyncClient {
 
   template <class M, class Actor>
   static constexpr bool is_query =
-      requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };
+      requires(const Actor& actor, const M& message, GlobalQuery& query) { actor.on(message, query); };
 
-  template <Message M, class Actor, class... Args>
-  [[nodiscard]] ClientResult<std::uint64_t> queue(std::uint8_t flags, Ref<Actor> to, const Args&... fields) {
+  template <Message M, class Actor, class Key, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> queue(std::uint8_t flags, Ref<Actor, Key> to, const Args&... fields) {
     static_assert(detail::check_accepted<Actor, M>());
     try {
       return send_encoded(is_query<M, Actor> ? wire::FrameKind::query : wire::FrameKind::request, to.address(),

@@ -44,33 +44,33 @@ class Client {
 
   /// Builds `M` from `fields`, sends it and waits for the reply. Abandons the request on timeout. If the actor handles
   /// `M` as a query, it reads committed state and is not journaled.
-  template <Message M, class Actor, class... Args>
-  [[nodiscard]] ClientResult<Reply> request(Ref<Actor> to, const Args&... fields) {
+  template <Message M, class Actor, class Key, class... Args>
+  [[nodiscard]] ClientResult<Reply> request(Ref<Actor, Key> to, const Args&... fields) {
     return collect_or_abandon(send<M>(to, fields...));
   }
-  template <Message M, class Actor>
-  [[nodiscard]] ClientResult<Reply> request(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  [[nodiscard]] ClientResult<Reply> request(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return request<M>(to, fields...); });
   }
 
   /// Queries the connected member's local state. A follower may lag, without bound if it is partitioned. On a
   /// standalone node this is equivalent to request().
-  template <Message M, class Actor, class... Args>
-  [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor> to, const Args&... fields) {
+  template <Message M, class Actor, class Key, class... Args>
+  [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor, Key> to, const Args&... fields) {
     return collect_or_abandon(async_.query_stale<M>(to, fields...));
   }
-  template <Message M, class Actor>
-  [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return query_stale<M>(to, fields...); });
   }
 
   /// Queues `M` and returns its request number. It is sent by the next flush() or collect(), or when the buffer fills.
-  template <Message M, class Actor, class... Args>
-  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
+  template <Message M, class Actor, class Key, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor, Key> to, const Args&... fields) {
     return wait_for_room(async_.send<M>(to, fields...));
   }
-  template <Message M, class Actor>
-  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Fields<M>& named) {
+  template <Message M, class Actor, class Key>
+  [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return send<M>(to, fields...); });
   }
   /// Queues an already encoded message. See wire::FrameHeader for `flags`.
@@ -91,8 +91,8 @@ class Client {
 
   /// Subscribes to an actor's event stream. Returns the subscription's number once a node has accepted the
   /// subscription. The subscription resumes by itself after a failure, without repeating or skipping events.
-  template <class Actor>
-  [[nodiscard]] ClientResult<std::uint64_t> subscribe(Ref<Actor> actor, std::string_view stream,
+  template <class Actor, class Key>
+  [[nodiscard]] ClientResult<std::uint64_t> subscribe(Ref<Actor, Key> actor, std::string_view stream,
                                                       const SubscriptionStart& start = StreamStart::end) {
     return subscribe(actor.address(), stream, start);
   }

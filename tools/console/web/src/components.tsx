@@ -117,7 +117,7 @@ export function RecordTable({ records, marked }: { records: JournalRecord[]; mar
       <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Type</th><th class="wide">Fields</th></tr></thead>
       <tbody>
         {records.map(({ seq, time_ns, actor_type, key, principal, type, body }) => {
-          const actor = actor_type && `${actor_type}/${valueText(key)}`;
+          const actor = actor_type && `${actor_type}/${typeof key === "string" && !/[ "\\.[#]/.test(key) ? key : valueText(key)}`;
           return (
             <tr key={seq} class={seq === marked ? "marked" : actor ? "" : "control"}>
               <td class="number">{actor ? <a href={link("trace", { at: seq })} title="Show what this message caused">{count(seq)}</a> : count(seq)}</td>

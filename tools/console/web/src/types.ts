@@ -47,7 +47,7 @@ export interface JournalRecord {
   seq: number;
   time_ns: Exact;
   actor_type: string | null;
-  key: Exact;
+  key: Exact | string;
   principal: Exact;
   type: string;
   body: Exact;

@@ -12,7 +12,7 @@ const positionText = (at: string | undefined, position: Position) => (at && at !
 
 /** Links to the actor type, the actor and each value on a path such as bank.Branch/3.accounts[19]. */
 export function Breadcrumbs({ path, at }: { path: string; at: string | undefined }) {
-  const steps = path.match(/^[^/]+|\/\d+|\.\w+|\[(?:"(?:\\.|[^"\\])*"|[^\]"])*\]|./gs) ?? [];
+  const steps = path.match(/^[^/]+|\/(?:"(?:\\.|[^"\\])*"|[^.]+)|\.\w+|\[(?:"(?:\\.|[^"\\])*"|[^\]"])*\]|./gs) ?? [];
   return (
     <h1 class="path">
       <a href={link("state", { at })}>Actors</a>{steps.length > 0 && " › "}

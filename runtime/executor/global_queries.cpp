@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/global_queries.hpp"
+
+#include <algorithm>
+
+#include "lockstep/detail/uninterruptible.hpp"
+#include "runtime/executor/actor_host.hpp"
+
+namespace lockstep {
+
+const std::byte* ActorDirectory::open(const Address& actor) {
+  if (step_) detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
+  const std::uint32_t shard = shard_of(actor, shards_);
+  ShardMemory& memory = hosts_[executor_of(shard, static_cast<std::uint32_t>(hosts_.size()))]->shard(shard).memory;
+  const std::uint32_t index = memory.find(actor);
+  if (index == ShardMemory::none) return nullptr;
+  const detail::Uninterruptible section;
+  memory.attach(arena_, index);
+  step_.emplace(arena_);
+  return arena_.first_block_data() + sizeof(ActorHeader);
+}
+
+void ActorDirectory::close() {
+  if (!step_) return;
+  const detail::Uninterruptible section;
+  step_.reset();
+  arena_.undo();
+}
+
+const Address* ActorDirectory::next(const Address& from, bool is_inclusive) const {
+  const Address* least = nullptr;
+  for (const ActorHost* host : hosts_) {
+    const std::set<Address>& actors = host->listed_actors();
+    const auto found = is_inclusive ? actors.lower_bound(from) : actors.upper_bound(from);
+    if (found != actors.end() && found->type == from.type && (least == nullptr || *found < *least)) least = &*found;
+  }
+  return least;
+}
+
+std::int64_t ActorDirectory::earliest_deadline_ns() const {
+  std::int64_t earliest = INT64_MAX;
+  for (ActorHost* host : hosts_)
+    if (!host->timers().empty()) earliest = std::min(earliest, host->timers().earliest().deadline_ns);
+  return earliest;
+}
+
+bool QueryBarrier::request(std::uint32_t executor) {
+  const std::lock_guard lock(mutex_);
+  if (std::ranges::count(turns_, executor) != 0) return false;
+  turns_.push_back(executor);
+  is_raised_.store(true, std::memory_order_relaxed);
+  return true;
+}
+
+bool QueryBarrier::is_stopped(std::uint32_t executor) const {
+  const std::lock_guard lock(mutex_);
+  return stopped_after_[executor] == last_batch_;
+}
+
+QueryBarrier::Order QueryBarrier::arrive(std::uint32_t executor, std::uint64_t started_batch, bool has_finished) {
+  const std::lock_guard lock(mutex_);
+  if (turns_.empty()) return {};
+  last_batch_ = std::max(last_batch_, started_batch);
+  if (!has_finished || started_batch < last_batch_) return {Order::Kind::run, last_batch_};
+  stopped_after_[executor] = last_batch_;
+  const bool have_all_stopped = std::ranges::all_of(stopped_after_, [&](auto batch) { return batch == last_batch_; });
+  return {have_all_stopped && turns_.front() == executor ? Order::Kind::query : Order::Kind::stop};
+}
+
+void QueryBarrier::release() {
+  const std::lock_guard lock(mutex_);
+  turns_.pop_front();
+  std::ranges::fill(stopped_after_, std::nullopt);
+  is_raised_.store(!turns_.empty(), std::memory_order_relaxed);
+}
+
+}  // namespace lockstep

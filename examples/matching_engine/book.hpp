@@ -4,13 +4,8 @@
 /// Limit order book for one symbol, with price-time priority. Trades execute at the resting order's price. The caller
 /// supplies timestamps and sequence numbers, so the book also runs outside an actor.
 ///
-///     levels[Buy], levels[Sell]   rank → Level              the best price has the lowest rank
-///     Level                       first ⇄ … ⇄ last          linked list of orders, oldest first
-///     orders                      Pool<Order>               storage with stable addresses
-///     index                       (account, order) → Order
-///
-/// Invariants: every bid is below every ask. No level is empty, and its totals match its orders. Each order is in one
-/// level and in the index. The book holds at most max_orders orders.
+/// Invariants: every bid is below every ask. Each price that has orders has a level, whose totals match those orders.
+/// The book holds at most max_orders orders.
 ///
 /// Each update appends one report per trade to `reports`, then one for any other outcome. The book's containers
 /// allocate from the calling thread's current arena, so use the book only on that thread.
@@ -19,14 +14,16 @@
 
 #include <compare>
 #include <cstdint>
-#include <utility>
+#include <functional>
 
 #include "execution_report.hpp"
 #include "matching_engine_generated.h"
 
 namespace matching {
 
-inline constexpr std::int64_t largest_price = 1'000'000'000'000;  ///< Highest valid order price, in ticks.
+using Price = lockstep::Fixed<4>;
+
+inline constexpr Price largest_price = Price::of(100'000'000);
 inline constexpr std::uint32_t largest_quantity = 1'000'000'000;
 /// Maximum orders per book.
 inline constexpr std::uint32_t max_orders = 98'304;
@@ -46,45 +43,45 @@ struct Entry {
   OrderKey key;
   Side side = Side::Buy;
   OrderKind kind = OrderKind::Limit;
-  std::int64_t price = 0;
+  Price price = {};
   std::uint32_t quantity = 0;
 };
 
-/// Symbol, sequence number and timestamp of the current message.
+/// Sequence number and timestamp of the current message.
 struct MessageContext {
-  std::uint64_t symbol = 0;
   std::uint64_t seq = 0;
   std::int64_t time_ns = 0;
 };
 
-/// An order waiting in the book. Its rank (sort key) is its price, negated for buy orders so that the best sorts first.
+/// An order waiting in the book.
 struct Order {
   OrderKey key;
-  std::int64_t rank = 0;
+  Side side = Side::Buy;
+  Price price;
+  std::uint64_t arrival = 0;  ///< The number of the report that entered it.
   std::uint32_t remaining = 0;
   std::uint32_t executed = 0;
-  lockstep::Handle<Order> older;
-  lockstep::Handle<Order> younger;
-
-  [[nodiscard]] Side side() const { return rank < 0 ? Side::Buy : Side::Sell; }
-  [[nodiscard]] std::int64_t price() const { return rank < 0 ? -rank : rank; }
 };
 
 struct Level {
-  lockstep::Handle<Order> first;
-  lockstep::Handle<Order> last;
   std::uint64_t quantity = 0;
-  std::uint64_t orders = 0;
+  std::uint32_t orders = 0;
+};
+
+/// The orders of one side. Both `orders.by<"priority">()` and `levels` start with the best price.
+template <auto best_price_first, class PriceOrder>
+struct BookSide {
+  lockstep::Table<&Order::key, lockstep::Index<"priority", best_price_first, &Order::arrival>> orders;
+  lockstep::Map<Price, Level, PriceOrder> levels;
+
+  [[nodiscard]] auto queue() const { return orders.template by<"priority">(); }
 };
 
 struct Book {
-  using Levels = lockstep::Map<std::int64_t, Level>;
-
-  lockstep::Array<Levels, 2> levels;
-  lockstep::Pool<Order> orders;
-  lockstep::HashMap<OrderKey, lockstep::Handle<Order>> index;
+  BookSide<lockstep::descending<&Order::price>, std::greater<>> bids;
+  BookSide<&Order::price, std::less<>> asks;
   std::uint64_t reported = 0;  // Number of reports so far.
-  std::uint64_t halted = 0;    // 1 while trading is halted.
+  bool halted = false;
 
   void enter(const Entry& entry, const MessageContext& context, ReportList& reports);
   void cancel(const OrderKey& key, const MessageContext& context, ReportList& reports);
@@ -94,9 +91,11 @@ struct Book {
   void execute(const OrderKey& key, std::uint32_t quantity, const MessageContext& context, ReportList& reports);
   void set_halted(bool now_halted, const MessageContext& context, ReportList& reports);
 
-  [[nodiscard]] const Levels& side(Side side) const { return levels[static_cast<std::size_t>(side)]; }
+  /// Returns visit(bids) or visit(asks).
+  decltype(auto) with_side(Side side, auto&& visit) const { return side == Side::Buy ? visit(bids) : visit(asks); }
+  [[nodiscard]] std::size_t size() const { return bids.orders.size() + asks.orders.size(); }
   /// Returns the highest bid or the lowest ask, or 0 if that side has no orders.
-  [[nodiscard]] std::int64_t best_price(Side of) const;
+  [[nodiscard]] Price best_price(Side of) const;
   /// Returns null if the order is not in the book.
   [[nodiscard]] const Order* find(const OrderKey& key) const;
 
@@ -104,15 +103,14 @@ struct Book {
   struct Subject;
   struct EventDetails;
 
-  [[nodiscard]] Levels& levels_of(Side side) { return levels[static_cast<std::size_t>(side)]; }
+  void change_side(Side side, auto&& change) { side == Side::Buy ? change(bids) : change(asks); }
+  [[nodiscard]] const Order* best_order(Side of) const;
   [[nodiscard]] Reason validate(const Entry& entry) const;
   [[nodiscard]] bool can_fill(const Subject& incoming) const;
-  void trade(Subject& incoming, lockstep::Handle<Order> handle, Level& level, const MessageContext& context,
-             ReportList& reports);
+  void trade(Subject& incoming, const Order& resting, const MessageContext& context, ReportList& reports);
   void rest(const Subject& incoming);
-  void remove(lockstep::Handle<Order> handle, const Order& order, Level& level);
-  void reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context,
-                    ReportList& reports);
+  Order take(Order order, std::uint32_t quantity, bool is_trade);
+  void reduce_order(const Order& order, std::uint32_t by, const MessageContext& context, ReportList& reports);
   void report(const Subject& subject, const EventDetails& what, const MessageContext& context, ReportList& reports);
 };
 

@@ -6,6 +6,7 @@
 
 #include <cstring>
 #include <limits>
+#include <map>
 #include <random>
 #include <vector>
 
@@ -25,36 +26,27 @@ bool same_bytes(std::span<const ExecutionReport> a, std::span<const ExecutionRep
 
 /// Checks the invariants listed in book.hpp.
 void check_book(const Book& book) {
-  const std::int64_t bid = book.best_price(Side::Buy);
-  const std::int64_t ask = book.best_price(Side::Sell);
-  REQUIRE((bid == 0 || ask == 0 || bid < ask));
-  std::uint64_t linked = 0;
-  for (const Side side : {Side::Buy, Side::Sell}) {
-    for (const auto& [rank, level] : book.side(side)) {
-      std::uint64_t quantity = 0;
-      std::uint64_t orders = 0;
-      lockstep::Handle<Order> older;
-      for (auto handle = level.first; !handle.is_null(); handle = book.orders[handle].younger) {
-        const Order& order = book.orders[handle];
-        REQUIRE(order.rank == rank);
-        REQUIRE(order.side() == side);
-        REQUIRE(order.older == older);
+  const Price bid = book.best_price(Side::Buy);
+  const Price ask = book.best_price(Side::Sell);
+  REQUIRE((bid == Price() || ask == Price() || bid < ask));
+  for (const Side of : {Side::Buy, Side::Sell}) {
+    book.with_side(of, [&](const auto& side) {
+      std::map<Price, Level> levels;
+      for (const Order& order : side.queue()) {
+        REQUIRE(order.side == of);
         REQUIRE(order.remaining > 0);
         REQUIRE(book.find(order.key) == &order);
-        quantity += order.remaining;
-        orders += 1;
-        older = handle;
+        levels[order.price].quantity += order.remaining;
+        levels[order.price].orders += 1;
       }
-      REQUIRE(level.last == older);
-      REQUIRE(orders > 0);
-      REQUIRE(level.quantity == quantity);
-      REQUIRE(level.orders == orders);
-      linked += orders;
-    }
+      REQUIRE(levels.size() == side.levels.size());
+      for (const auto& [price, level] : side.levels) {
+        REQUIRE(level.quantity == levels.at(price).quantity);
+        REQUIRE(level.orders == levels.at(price).orders);
+      }
+    });
   }
-  REQUIRE(linked == book.orders.size());
-  REQUIRE(linked == book.index.size());
-  REQUIRE(linked <= max_orders);
+  REQUIRE(book.size() <= max_orders);
 }
 
 /// Returns a random message with frequent price and id collisions and occasional invalid fields.
@@ -78,7 +70,7 @@ BookMessage adversarial_message(std::mt19937_64& random) {
       break;
   }
   Entry entry{key, static_cast<Side>(below(2)), static_cast<OrderKind>(below(2) == 0 ? 0 : below(4)),
-              static_cast<std::int64_t>(95 + below(11)), static_cast<std::uint32_t>(1 + below(50))};
+              Price::of(static_cast<std::int64_t>(95 + below(11))), static_cast<std::uint32_t>(1 + below(50))};
   if (below(10) == 0) entry.quantity = 500;  // Large enough to trade at several price levels.
   switch (below(100)) {
     case 0:
@@ -88,10 +80,10 @@ BookMessage adversarial_message(std::mt19937_64& random) {
       entry.kind = static_cast<OrderKind>(4 + below(252));
       break;
     case 2:
-      entry.price = below(2) == 0 ? 0 : largest_price + 1;
+      entry.price = below(2) == 0 ? Price() : largest_price + Price::of_units(1);
       break;
     case 3:
-      entry.price = std::numeric_limits<std::int64_t>::min();
+      entry.price = Price::of_units(std::numeric_limits<std::int64_t>::min());
       break;
     case 4:
       entry.quantity = below(2) == 0 ? 0 : largest_quantity + 1;
@@ -116,9 +108,9 @@ class BookAndModel {
     check_book(book_);
     for (const Side side : {Side::Buy, Side::Sell}) {
       std::vector<OrderKey> in_book;
-      for (const auto& [rank, level] : book_.side(side))
-        for (auto handle = level.first; !handle.is_null(); handle = book_.orders[handle].younger)
-          in_book.push_back(book_.orders[handle].key);
+      book_.with_side(side, [&](const auto& of) {
+        for (const Order& order : of.queue()) in_book.push_back(order.key);
+      });
       std::vector<OrderKey> in_model;
       for (const auto& order : model_.of(side)) in_model.push_back(order.key);
       REQUIRE(in_book == in_model);
@@ -128,7 +120,7 @@ class BookAndModel {
   [[nodiscard]] Book& book() { return book_; }
 
  private:
-  MessageContext context_{.symbol = 7, .seq = 0, .time_ns = 1'000};
+  MessageContext context_{.seq = 0, .time_ns = 1'000};
   ReportList reports_;
   Book book_;
   ModelBook model_;
@@ -136,7 +128,7 @@ class BookAndModel {
 
 BookMessage order(std::uint64_t number, Side side, std::int64_t price, std::uint32_t quantity,
                   OrderKind kind = OrderKind::Limit) {
-  return {BookMessage::Kind::enter, {{1, number}, side, kind, price, quantity}};
+  return {BookMessage::Kind::enter, {{1, number}, side, kind, Price::of(price), quantity}};
 }
 
 TEST_CASE("the order book agrees with the reference implementation on adversarial input") {
@@ -183,7 +175,7 @@ TEST_CASE("the total quantity submitted equals the quantity in the book plus the
   for (std::uint64_t i = 0; i < 20'000; ++i) {
     const BookMessage message = adversarial_message(random);
     reports.clear();
-    apply(message, {7, i, 0}, book, reports);
+    apply(message, {i, 0}, book, reports);
     arena.commit();
     bool rejected = false;
     for (const ExecutionReport& report : reports.view()) {
@@ -196,8 +188,8 @@ TEST_CASE("the total quantity submitted equals the quantity in the book plus the
     if (message.kind == BookMessage::Kind::execute && !rejected) asked += reports.view()[0].quantity();
   }
   std::uint64_t rests = 0;
-  for (const Side side : {Side::Buy, Side::Sell})
-    for (const auto& [rank, level] : book.side(side)) rests += level.quantity;
+  for (const auto& [price, level] : book.bids.levels) rests += level.quantity;
+  for (const auto& [price, level] : book.asks.levels) rests += level.quantity;
   CHECK(traded > 0);
   CHECK(asked == rests + 2 * traded + removed);
 }
@@ -239,16 +231,16 @@ TEST_CASE_FIXTURE(Empty, "orders match in price-time priority at the price of th
   const auto reports = both.reports();
   REQUIRE(reports.size() == 3);
   CHECK(reports[0].resting_order() == 2);
-  CHECK(reports[0].price() == 101);
+  CHECK(reports[0].price() == Price::of(101));
   CHECK(reports[1].resting_order() == 3);
   CHECK(reports[2].resting_order() == 1);
-  CHECK(reports[2].price() == 102);
+  CHECK(reports[2].price() == Price::of(102));
   CHECK(reports[2].quantity() == 5);
   CHECK(reports[2].remaining() == 0);
   CHECK(reports[2].executed() == 25);
   CHECK(reports[2].resting_remaining() == 5);
-  CHECK(reports[2].best_ask() == 102);
-  CHECK(reports[2].best_bid() == 0);
+  CHECK(reports[2].best_ask() == Price::of(102));
+  CHECK(reports[2].best_bid() == Price::of(0));
 }
 
 TEST_CASE_FIXTURE(Empty, "a reduced order keeps its queue position and a re-entered order loses it") {
@@ -275,7 +267,7 @@ TEST_CASE_FIXTURE(Empty, "a fill-or-kill order fills completely or leaves the bo
   CHECK(both.reports()[0].reason() == Reason::NotFillable);
   both.apply(order(4, Side::Buy, 101, 20, OrderKind::FillOrKill));
   CHECK(both.reports().size() == 2);
-  CHECK(both.book().orders.empty());
+  CHECK(both.book().size() == 0);
 }
 
 TEST_CASE_FIXTURE(Empty, "the remainder of an order is cancelled after max_trades trades") {

@@ -10,7 +10,7 @@ namespace matching {
 
 void BookOptions::add_to(lockstep::cli::Command command) {
   command.text("--connect", &connect, "HOST:PORT of the node's native listener").required();
-  command.integer("--symbol", &symbol, "Symbol id of the book").show_default();
+  command.text("--symbol", &symbol, "Symbol of the book, such as AAPL").required();
 }
 
 int parse_and_run(lockstep::cli::Parser& parser, int argc, char** argv, const std::function<int()>& run) {

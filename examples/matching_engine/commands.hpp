@@ -24,7 +24,7 @@ int depth_command(int argc, char** argv);
 /// Options that select a node and a book.
 struct BookOptions {
   std::string connect;  ///< HOST:PORT
-  std::uint64_t symbol = 1;
+  std::string symbol;
 
   void add_to(lockstep::cli::Command command);
 };

@@ -15,7 +15,7 @@ using Levels = flatbuffers::Vector<const DepthLevel*>;
 std::string cells(const Levels& levels, flatbuffers::uoffset_t at) {
   if (at >= levels.size()) return fmt::format("{:>8} {:>12} {:>14}", "", "", "");
   const DepthLevel& level = *levels.Get(at);
-  return fmt::format("{:>8} {:>12} {:>14}", level.orders(), level.quantity(), level.price());
+  return fmt::format("{:>8} {:>12} {:>14}", level.orders(), level.quantity(), Price(level.price()).to_string());
 }
 
 std::string text_of(const Depth& depth) {
@@ -31,8 +31,8 @@ std::string text_of(const Depth& depth) {
 std::string json_of(const Levels& levels) {
   std::string json;
   for (const DepthLevel* level : levels)
-    json += fmt::format(R"({}{{"price": {}, "quantity": {}, "orders": {}}})", json.empty() ? "" : ", ", level->price(),
-                        level->quantity(), level->orders());
+    json += fmt::format(R"({}{{"price": "{}", "quantity": {}, "orders": {}}})", json.empty() ? "" : ", ",
+                        Price(level->price()).to_string(), level->quantity(), level->orders());
   return fmt::format("[{}]", json);
 }
 

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An ExecutionReport describes one book event. Replies and logs use the same layout: 128 bytes, little-endian, no
-/// padding. The struct is defined in matching_engine.fbs.
+/// An ExecutionReport describes one book event. Replies and logs use the same layout: 128 bytes, little-endian.
+/// The struct is defined in matching_engine.fbs.
 ///
-///       0        8      16         24       32        40      48      56         64          72         80
-///      +--------+------+----------+--------+---------+-------+-------+----------+-----------+----------+----
-///      | number | seq  | time, ns | symbol | account | order | price | quantity | remaining | executed |
-///      +--------+------+----------+--------+---------+-------+-------+----------+-----------+----------+----
-///      | resting account | resting order | resting remaining | best bid | best ask | event side kind reason | zero |
+///       0        8      16         24        32      40      48      56         64          72         80
+///      +--------+------+----------+---------+-------+-------+-------+----------+-----------+----------+----
+///      | number | seq  | time, ns | account | order | limit | price | quantity | remaining | executed |
+///      +--------+------+----------+---------+-------+-------+-------+----------+-----------+----------+----
+///      | resting account | resting order | resting remaining | best bid | best ask | event side kind reason | pad  |
 ///      +-----------------+---------------+-------------------+----------+----------+------------------------+------+
 ///       80                88              96                  104        112        120 121 122 123          124   128
 

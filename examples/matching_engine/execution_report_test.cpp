@@ -20,8 +20,10 @@ std::string hex(const ExecutionReport& report) {
 }
 
 TEST_CASE("a report has the documented byte layout") {
-  const ExecutionReport report(0x01, 0x02, 0x03, 0x04, 0x05, 0x06, 0x07, 0x08, 0x09, 0x0a, 0x0b, 0x0c, 0x0d, 0x0e, 0x0f,
-                               Event::Traded, Side::Sell, OrderKind::Market, Reason::TooManyTrades, 0);
+  constexpr auto price = Price::of_units;
+  const ExecutionReport report(0x01, 0x02, 0x03, 0x04, 0x05, price(0x06), price(0x07), 0x08, 0x09, 0x0a, 0x0b, 0x0c,
+                               0x0d, price(0x0e), price(0x0f), Event::Traded, Side::Sell, OrderKind::Market,
+                               Reason::TooManyTrades);
   std::string golden;
   for (unsigned field = 1; field <= 15; ++field) golden += fmt::format("{:02x}00000000000000", field);
   golden += "0101030b00000000";
@@ -36,7 +38,7 @@ TEST_CASE("generated reports depend only on the seed") {
   CHECK(std::memcmp(reports.data(), more.data(), reports.size() * sizeof reports[0]) == 0);
   const auto other = execution_reports(43, 2'000);
   CHECK(std::memcmp(reports.data(), other.data(), reports.size() * sizeof reports[0]) != 0);
-  CHECK(lockstep::xxh3_64(std::as_bytes(std::span(reports))) == 9926512286408664449U);
+  CHECK(lockstep::xxh3_64(std::as_bytes(std::span(reports))) == 10515418296978557090U);
 }
 
 }  // namespace matching::execution_report_test

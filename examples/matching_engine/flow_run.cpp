@@ -6,12 +6,11 @@
 namespace matching {
 
 std::span<const ExecutionReport> FlowRun::next() {
-  constexpr std::uint64_t symbol = 1;
   constexpr std::int64_t opening_ns = 34'200'000'000'000;  // Market open (9:30), in nanoseconds since midnight.
   constexpr std::int64_t message_ns = 1'000;
   arena_.use();
   reports_.clear();
-  const MessageContext context{symbol, messages_ + 1, opening_ns + static_cast<std::int64_t>(messages_) * message_ns};
+  const MessageContext context{messages_ + 1, opening_ns + static_cast<std::int64_t>(messages_) * message_ns};
   apply(flow_.at(messages_++), context, book_, reports_);
   arena_.commit();
   return reports_.view();

@@ -42,7 +42,8 @@ void count(const LobsterMessage& message, const Reports& reply, Summary& summary
 /// Sends a file's messages in order as pipelined requests.
 class Importer {
  public:
-  Importer(lockstep::Client client, std::uint64_t symbol) : client_(std::move(client)), book_{symbol} {}
+  Importer(lockstep::Client client, std::string_view symbol)
+      : client_(std::move(client)), book_(lockstep::ref<OrderBook>(symbol)) {}
 
   lockstep::Result<Summary> run(const std::vector<LobsterMessage>& messages) {
     for (std::size_t i = 0; i < messages.size(); ++i) {
@@ -103,7 +104,7 @@ class Importer {
   }
 
   lockstep::Client client_;
-  lockstep::Ref<OrderBook> book_;
+  lockstep::StringRef<OrderBook> book_;
   std::deque<Pending> pending_;
   StaleOrders stale_;
   Summary summary_;

@@ -71,8 +71,8 @@ std::string validate(const LobsterMessage& message) {
       if (message.order < 1) return fmt::format("order {} is not positive", message.order);
       if (message.size < 1 || message.size > largest_quantity)
         return fmt::format("size {} must be between 1 and {}", message.size, largest_quantity);
-      if (message.price < 1 || message.price > largest_price)
-        return fmt::format("price {} must be between 1 and {}", message.price, largest_price);
+      if (message.price < 1 || message.price > largest_price.units())
+        return fmt::format("price {} must be between 1 and {}", message.price, largest_price.units());
       return {};
     case Type::hidden_execution:
     case Type::cross:
@@ -151,7 +151,7 @@ std::optional<BookMessage> to_book(const LobsterMessage& message) {
   const Side side = side_of(message.direction);
   switch (message.type) {
     case Type::new_order:
-      return BookMessage{Kind::enter, {key, side, OrderKind::Limit, message.price, message.size}};
+      return BookMessage{Kind::enter, {key, side, OrderKind::Limit, Price::of_units(message.price), message.size}};
     case Type::partial_cancel:
       return BookMessage{Kind::reduce, {.key = key}, message.size};
     case Type::deletion:
@@ -173,7 +173,7 @@ std::optional<LobsterMessage> from_report(const ExecutionReport& report) {
                           type,
                           static_cast<std::int64_t>(order),
                           static_cast<std::uint32_t>(report.quantity()),
-                          report.price(),
+                          Price(report.price()).units(),
                           static_cast<std::int8_t>(resting == Side::Buy ? 1 : -1)};
   };
   switch (report.event()) {

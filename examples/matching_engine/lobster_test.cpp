@@ -16,11 +16,13 @@
 namespace matching::lobster_test {
 
 using Type = LobsterMessage::Type;
-using Levels = std::vector<std::tuple<std::int64_t, std::uint64_t, std::uint64_t>>;
+using Levels = std::vector<std::tuple<Price, std::uint64_t, std::uint64_t>>;
 
 Levels levels_of(const Book& book, Side side) {
   Levels levels;
-  for (const auto& [rank, level] : book.side(side)) levels.emplace_back(rank, level.quantity, level.orders);
+  book.with_side(side, [&](const auto& of) {
+    for (const auto& [price, level] : of.levels) levels.emplace_back(price, level.quantity, level.orders);
+  });
   return levels;
 }
 
@@ -52,7 +54,7 @@ TEST_CASE("messages round-trip through format and parse") {
                                  type,
                                  static_cast<std::int64_t>(1 + random() % 1'000'000'000'000),
                                  static_cast<std::uint32_t>(1 + random() % largest_quantity),
-                                 static_cast<std::int64_t>(1 + random() % largest_price),
+                                 static_cast<std::int64_t>(1 + random() % largest_price.units()),
                                  static_cast<std::int8_t>(random() % 2 == 0 ? 1 : -1)};
     const auto read = parse_lobster(format_lobster(message));
     REQUIRE(read);
@@ -137,7 +139,7 @@ TEST_CASE("exporting and importing a LOBSTER file reproduces the book") {
       const auto message = to_book(messages[i]);
       REQUIRE(message);
       reports.clear();
-      apply(*message, {1, i + 1, messages[i].time_ns}, book, reports);
+      apply(*message, {i + 1, messages[i].time_ns}, book, reports);
       REQUIRE(reports.view().size() == 1);
       REQUIRE(reports.view()[0].event() != Event::Refused);
       if (messages[i].type == Type::execution) {

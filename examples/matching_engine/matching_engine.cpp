@@ -2,7 +2,7 @@
 #include <lockstep/run.hpp>
 
 #include "commands.hpp"
-#include "order_book.hpp"
+#include "exchange.hpp"
 #include "order_flow.hpp"
 
 namespace {
@@ -11,7 +11,7 @@ namespace {
 void load(std::uint64_t index, lockstep::LoadCommand& command) {
   constexpr std::uint64_t books = 64;
   const std::uint64_t symbol = index % books;
-  const auto book = lockstep::ref<matching::OrderBook>(symbol);
+  const auto book = lockstep::ref<matching::OrderBook>(std::to_string(symbol));
   matching::as_request(matching::OrderFlow(symbol).at(index / books),
                        [&]<class M>(const auto&... fields) { command.ask<M>(book, fields...); });
 }
@@ -25,5 +25,6 @@ constexpr lockstep::ProgramCommand commands[] = {
 }  // namespace
 
 int main(int argc, char** argv) {
-  return lockstep::run<matching::OrderBook>(argc, argv, {.load = load, .commands = commands});
+  return lockstep::run<matching::OrderBook, matching::Account, matching::Exchange>(
+      argc, argv, {.load = load, .commands = commands});
 }

@@ -3,7 +3,7 @@ matching_messages = custom_target('matching_messages', input: 'matching_engine.f
 matching_messages_dep = declare_dependency(sources: matching_messages, include_directories: '.')
 
 # The order book and the order generator, shared by the server, the tests and the benchmarks.
-matching_lib = static_library('matching', 'book.cpp', 'flow_run.cpp', 'lobster.cpp', 'order_flow.cpp',
+matching_lib = static_library('matching', 'book.cpp', 'exchange.cpp', 'flow_run.cpp', 'lobster.cpp', 'order_flow.cpp',
   dependencies: [matching_messages_dep, actors_dep, actor_code_dep])
 matching_dep = declare_dependency(link_with: matching_lib, dependencies: [matching_messages_dep, actors_dep])
 
@@ -13,6 +13,7 @@ matching_engine = executable('matching_engine', 'matching_engine.cpp', 'commands
 
 matching_engine_tests = files(
   'book_test.cpp',
+  'exchange_test.cpp',
   'execution_report_test.cpp',
   'lobster_test.cpp',
   'order_book_test.cpp',

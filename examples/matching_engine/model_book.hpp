@@ -16,7 +16,7 @@ class ModelBook {
   struct Resting {
     OrderKey key;
     Side side = Side::Buy;
-    std::int64_t price = 0;
+    Price price = {};
     std::uint64_t remaining = 0;
     std::uint64_t executed = 0;
     std::uint64_t arrival = 0;
@@ -58,14 +58,14 @@ class ModelBook {
       case BookMessage::Kind::halt:
       case BookMessage::Kind::resume:
         halted_ = message.kind == BookMessage::Kind::halt;
-        report({}, OrderKind::Limit, halted_ ? Event::Halted : Event::Resumed, Reason::None, 0, 0);
+        report({}, OrderKind::Limit, halted_ ? Event::Halted : Event::Resumed, Reason::None, {}, 0);
         break;
     }
     return reports_;
   }
 
  private:
-  static bool accepts(const Entry& entry, std::int64_t price) {
+  static bool accepts(const Entry& entry, Price price) {
     if (entry.kind == OrderKind::Market) return true;
     return entry.side == Side::Buy ? price <= entry.price : price >= entry.price;
   }
@@ -73,7 +73,8 @@ class ModelBook {
   Reason validate(const Entry& entry) const {
     if (entry.side != Side::Buy && entry.side != Side::Sell) return Reason::BadSide;
     if (static_cast<unsigned>(entry.kind) > 3) return Reason::BadKind;
-    if (entry.kind != OrderKind::Market && (entry.price < 1 || entry.price > largest_price)) return Reason::BadPrice;
+    if (entry.kind != OrderKind::Market && (entry.price <= Price() || entry.price > largest_price))
+      return Reason::BadPrice;
     if (entry.quantity < 1 || entry.quantity > largest_quantity) return Reason::BadQuantity;
     if (halted_) return Reason::TradingHalted;
     if (find(entry.key) != nullptr) return Reason::DuplicateOrder;
@@ -132,7 +133,7 @@ class ModelBook {
   void reduce_order(const OrderKey& key, std::uint32_t by, std::uint32_t asked) {
     const auto at = std::ranges::find(resting_, key, &Resting::key);
     if (at == resting_.end())
-      return report({.key = key}, OrderKind::Limit, Event::Refused, Reason::UnknownOrder, 0, asked);
+      return report({.key = key}, OrderKind::Limit, Event::Refused, Reason::UnknownOrder, {}, asked);
     if (by == 0) return report(*at, OrderKind::Limit, Event::Refused, Reason::BadQuantity, at->price, 0);
     const std::uint64_t quantity = std::min<std::uint64_t>(by, at->remaining);
     at->remaining -= quantity;
@@ -142,17 +143,17 @@ class ModelBook {
            quantity);
   }
 
-  void report(const Resting& subject, OrderKind kind, Event event, Reason reason, std::int64_t price,
-              std::uint64_t quantity, const OrderKey& contra = {}, std::uint64_t contra_remaining = 0) {
-    std::int64_t bid = 0;
-    std::int64_t ask = 0;
+  void report(const Resting& subject, OrderKind kind, Event event, Reason reason, Price price, std::uint64_t quantity,
+              const OrderKey& contra = {}, std::uint64_t contra_remaining = 0) {
+    Price bid;
+    Price ask;
     for (const Resting& order : resting_) {
       if (order.side == Side::Buy) bid = std::max(bid, order.price);
-      if (order.side == Side::Sell) ask = ask == 0 ? order.price : std::min(ask, order.price);
+      if (order.side == Side::Sell) ask = ask == Price() ? order.price : std::min(ask, order.price);
     }
-    reports_.emplace_back(++reported_, context_.seq, context_.time_ns, context_.symbol, subject.key.account,
-                          subject.key.order, price, quantity, subject.remaining, subject.executed, contra.account,
-                          contra.order, contra_remaining, bid, ask, event, subject.side, kind, reason, 0U);
+    reports_.emplace_back(++reported_, context_.seq, context_.time_ns, subject.key.account, subject.key.order,
+                          subject.price, price, quantity, subject.remaining, subject.executed, contra.account,
+                          contra.order, contra_remaining, bid, ask, event, subject.side, kind, reason);
   }
 
   std::vector<Resting> resting_;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Actor that wraps one Book, keyed by symbol id. Each request is atomic. Only the requesting client receives the
+/// Actor that wraps one Book, keyed by symbol. Each request is atomic. Only the requester receives the
 /// reports. Any client can follow the trades and price levels in the stream `feed`.
 
 #include <lockstep/actor.hpp>
@@ -20,25 +20,32 @@ namespace matching {
 /// Maximum price levels per side in a Depth reply.
 inline constexpr std::uint32_t max_depth_levels = 100;
 
-/// Highest symbol id. Limits the number of books that clients can create.
-inline constexpr std::uint64_t max_symbol = 65'535;
+struct Quote {
+  Price bid, ask, last;
+  std::uint64_t volume = 0;
+};
 
 struct OrderBook {
   static constexpr auto name = "matching.OrderBook";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{64} << 20;  // Enough for max_orders at distinct prices.
+  static constexpr bool listable = true;
   using Accepts = lockstep::Accepts<NewOrder, Cancel, Reduce, Execute, SetTrading, GetOrder, GetDepth>;
-  using Keys = lockstep::Keys<0, max_symbol>;
+  using Keys = lockstep::StringKeys<12>;
+  using Sends = lockstep::Sends<Settle>;
   using PublicStreams = lockstep::PublicStreams<"feed">;
   using Schema = NewOrderBinarySchema;
 
   Book book;
+  lockstep::HashSet<OrderKey> funded;  // The resting orders that an Account has placed.
+  Price last_price;
+  std::uint64_t volume = 0;
   lockstep::Stream<4 << 20, Trade, LevelUpdate, TradingStatus> feed;
 
   void on(const NewOrder& m, lockstep::Context& cx) {
     const Entry entry{{m.account(), m.order()}, m.side(), m.kind(), m.price(), m.quantity()};
     ReportList reports;
     book.enter(entry, context(cx), reports);
-    announce(reports.view(), cx);
+    announce(reports.view(), cx, /*is_funded=*/cx.sender().type != 0);
   }
 
   void on(const Cancel& m, lockstep::Context& cx) {
@@ -65,51 +72,68 @@ struct OrderBook {
     announce(reports.view(), cx);
   }
 
+  [[nodiscard]] Quote quote() const {
+    return {book.best_price(Side::Buy), book.best_price(Side::Sell), last_price, volume};
+  }
+
   void on(const GetOrder& m, lockstep::Query& q) const {
     const Order* const order = book.find({m.account(), m.order()});
     if (order == nullptr) return q.reply<NoOrder>();
-    q.reply<OpenOrder>(order->side(), order->price(), order->remaining, order->executed);
+    q.reply<OpenOrder>(
+        {.side = order->side, .price = order->price, .remaining = order->remaining, .executed = order->executed});
   }
 
   void on(const GetDepth& m, lockstep::Query& q) const {
     std::array<DepthLevel, max_depth_levels> bids;
     std::array<DepthLevel, max_depth_levels> asks;
-    q.reply<Depth>(best(Side::Buy, m.levels(), bids), best(Side::Sell, m.levels(), asks), book.orders.size(),
-                   book.reported, book.halted != 0, feed.end());
+    q.reply<Depth>({.bids = best(book.bids, m.levels(), bids),
+                    .asks = best(book.asks, m.levels(), asks),
+                    .orders = book.size(),
+                    .reports = book.reported,
+                    .halted = book.halted,
+                    .position = feed.end().text()});
   }
 
  private:
-  static MessageContext context(const lockstep::Context& cx) {
-    return {cx.self().key, cx.seq(), cx.now().time_since_epoch().count()};
-  }
+  static MessageContext context(const lockstep::Context& cx) { return {cx.seq(), cx.now().time_since_epoch().count()}; }
 
-  /// Replies with the reports, and publishes each trade and one update for each level that changed.
-  void announce(std::span<const ExecutionReport> reports, lockstep::Context& cx) {
-    cx.reply<Reports>(reports);
+  /// Tells the accounts what a report changes for their orders. `is_funded` is true for the reports of an account's new
+  /// order.
+  void settle(const ExecutionReport& report, bool is_funded, lockstep::Context& cx);
+
+  /// Settles and answers. Publishes each trade and one update for each level that changed.
+  void announce(std::span<const ExecutionReport> reports, lockstep::Context& cx, bool is_funded = false) {
+    for (const ExecutionReport& report : reports) settle(report, is_funded, cx);
+    cx.answer<Reports>({.reports = reports, .symbol = cx.self().string_key.view()});
     for (auto report = reports.begin(); report != reports.end(); ++report) {
       if (report->event() == Event::Traded) {
-        cx.publish<Trade>(feed, report->price(), static_cast<std::uint32_t>(report->quantity()), report->side());
+        last_price = report->price();
+        volume += report->quantity();
+        cx.publish<Trade>(feed, {.price = last_price,
+                                 .quantity = static_cast<std::uint32_t>(report->quantity()),
+                                 .aggressor = report->side()});
         const auto next = report + 1;
         if (next == reports.end() || next->event() != Event::Traded || next->price() != report->price())
           publish_level(opposite(report->side()), report->price(), cx);
       } else if (report->event() == Event::Halted || report->event() == Event::Resumed) {
-        cx.publish<TradingStatus>(feed, book.halted != 0);
+        cx.publish<TradingStatus>(feed, book.halted);
       } else if (report->reason() == Reason::None) {  // A resting order was entered, reduced or cancelled.
         publish_level(report->side(), report->price(), cx);
       }
     }
   }
 
-  void publish_level(Side side, std::int64_t price, lockstep::Context& cx) {
-    const Level level = book.side(side).get(side == Side::Buy ? -price : price, Level{});
-    cx.publish<LevelUpdate>(feed, price, level.quantity, static_cast<std::uint32_t>(level.orders), side);
+  void publish_level(Side of, Price price, lockstep::Context& cx) {
+    const Level level = book.with_side(of, [&](const auto& side) { return side.levels.get(price, Level{}); });
+    cx.publish<LevelUpdate>(feed, {.price = price, .quantity = level.quantity, .orders = level.orders, .side = of});
   }
 
-  [[nodiscard]] std::span<const DepthLevel> best(Side side, std::uint32_t wanted, std::span<DepthLevel> output) const {
+  [[nodiscard]] static std::span<const DepthLevel> best(const auto& side, std::uint32_t wanted,
+                                                        std::span<DepthLevel> output) {
     std::size_t filled = 0;
-    for (const auto& [rank, level] : book.side(side)) {
+    for (const auto& [price, level] : side.levels) {
       if (filled == std::min<std::size_t>(wanted, output.size())) break;
-      output[filled++] = DepthLevel(side == Side::Buy ? -rank : rank, level.quantity, level.orders);
+      output[filled++] = DepthLevel(price, level.quantity, level.orders);
     }
     return output.first(filled);
   }

@@ -14,15 +14,15 @@ namespace matching::order_book_test {
 
 using Kit = lockstep::TestKit<OrderBook>;
 
-constexpr std::uint64_t symbol = 7;
+constexpr std::string_view symbol = "AAPL";
 constexpr auto book = lockstep::ref<OrderBook>(symbol);
 
-void send(Kit& kit, const BookMessage& message, lockstep::Ref<OrderBook> to = book) {
+void send(Kit& kit, const BookMessage& message, lockstep::StringRef<OrderBook> to = book) {
   as_request(message, [&]<class M>(const auto&... fields) { kit.send<M>(to, fields...); });
 }
 
 void limit(Kit& kit, std::uint64_t number, Side side, std::int64_t price, std::uint32_t quantity) {
-  kit.send<NewOrder>(book, std::uint64_t{1}, number, side, OrderKind::Limit, price, quantity);
+  kit.send<NewOrder>(book, std::uint64_t{1}, number, side, OrderKind::Limit, Price::of(price), quantity);
 }
 
 // After each test, TestKit checks determinism by replaying the input on three executors at other memory addresses.
@@ -34,21 +34,21 @@ TEST_CASE("the reply to an order reports its trades and its unfilled quantity") 
   kit.expect<Reports>([](const Reports& m) {
     REQUIRE(m.reports()->size() == 1);
     CHECK(m.reports()->Get(0)->event() == Event::Entered);
-    CHECK(m.reports()->Get(0)->symbol() == symbol);
+    CHECK(m.symbol()->string_view() == symbol);
   });
   kit.expect<Reports>([&](const Reports& m) {
     REQUIRE(m.reports()->size() == 2);
     CHECK(m.reports()->Get(0)->event() == Event::Traded);
-    CHECK(m.reports()->Get(0)->price() == 101);
+    CHECK(m.reports()->Get(0)->price() == Price::of(101));
     CHECK(m.reports()->Get(0)->time_ns() == kit.now().time_since_epoch().count());
     CHECK(m.reports()->Get(1)->event() == Event::Entered);
     CHECK(m.reports()->Get(1)->quantity() == 20);
-    CHECK(m.reports()->Get(1)->best_bid() == 102);
+    CHECK(m.reports()->Get(1)->best_bid() == Price::of(102));
   });
   kit.query<GetOrder>(book, std::uint64_t{1}, std::uint64_t{2});
   kit.expect<OpenOrder>([](const OpenOrder& m) {
     CHECK(m.side() == Side::Buy);
-    CHECK(m.price() == 102);
+    CHECK(m.price() == Price::of(102));
     CHECK(m.remaining() == 20);
     CHECK(m.executed() == 30);
   });
@@ -69,9 +69,9 @@ TEST_CASE("GetDepth returns the requested number of levels, best first") {
   kit.expect<Depth>([](const Depth& m) {
     REQUIRE(m.bids()->size() == 2);
     REQUIRE(m.asks()->size() == 2);
-    CHECK(m.bids()->Get(0)->price() == 500);
-    CHECK(m.bids()->Get(1)->price() == 499);
-    CHECK(m.asks()->Get(0)->price() == 501);
+    CHECK(m.bids()->Get(0)->price() == Price::of(500));
+    CHECK(m.bids()->Get(1)->price() == Price::of(499));
+    CHECK(m.asks()->Get(0)->price() == Price::of(501));
     CHECK(m.asks()->Get(0)->quantity() == 10);
     CHECK(m.asks()->Get(0)->orders() == 2);
     CHECK(m.orders() == 300);
@@ -93,14 +93,15 @@ TEST_CASE("books for several symbols match the model and replay identically") {
                                   OrderFlow(5), OrderFlow(6), OrderFlow(7), OrderFlow(8)};
   for (std::uint64_t i = 0; i < 400; ++i) {
     kit.together([&] {
-      for (std::uint64_t key = 0; key < books; ++key) send(kit, flows[key].at(i), lockstep::ref<OrderBook>(key));
+      for (std::uint64_t key = 0; key < books; ++key)
+        send(kit, flows[key].at(i), lockstep::ref<OrderBook>(std::to_string(key)));
     });
-    // Replies within a batch are ordered by shard, so look up the model by the report's symbol.
+    // Replies within a batch are ordered by shard, so look up the model by the reply's symbol.
     for (std::uint64_t n = 0; n < books; ++n) {
       kit.expect<Reports>([&](const Reports& m) {
         const ExecutionReport& first = *m.reports()->Get(0);
-        const auto expected =
-            models[first.symbol()].apply(flows[first.symbol()].at(i), {first.symbol(), first.seq(), first.time_ns()});
+        const std::size_t key = std::stoul(m.symbol()->str());
+        const auto expected = models[key].apply(flows[key].at(i), {first.seq(), first.time_ns()});
         REQUIRE(m.reports()->size() == expected.size());
         REQUIRE(std::memcmp(m.reports()->Data(), expected.data(), expected.size() * sizeof expected[0]) == 0);
       });
@@ -110,7 +111,7 @@ TEST_CASE("books for several symbols match the model and replay identically") {
 
 TEST_CASE("a depth and the events after its position give the later depth") {
   Kit kit;
-  using Levels = std::map<std::pair<Side, std::int64_t>, std::pair<std::uint64_t, std::uint64_t>>;
+  using Levels = std::map<std::pair<Side, Price>, std::pair<std::uint64_t, std::uint64_t>>;
   lockstep::StreamPosition position;
   const auto depth = [&] {
     Levels found;
@@ -160,7 +161,7 @@ TEST_CASE("a book holds max_orders orders at distinct prices and rejects the nex
     CHECK(m.reports()->Get(0)->event() == Event::Refused);
     CHECK(m.reports()->Get(0)->reason() == Reason::BookFull);
   });
-  kit.send<NewOrder>(book, std::uint64_t{2}, std::uint64_t{1}, Side::Buy, OrderKind::Market, std::int64_t{0}, 1U);
+  kit.send<NewOrder>(book, std::uint64_t{2}, std::uint64_t{1}, Side::Buy, OrderKind::Market, Price(), 1U);
   kit.expect<Reports>([](const Reports& m) { CHECK(m.reports()->Get(0)->event() == Event::Traded); });
   limit(kit, max_orders, Side::Sell, max_orders + 1, 1);
   kit.expect<Reports>([](const Reports& m) { CHECK(m.reports()->Get(0)->event() == Event::Entered); });

@@ -90,7 +90,7 @@ Entry OrderFlow::limit_order(std::uint64_t block, std::uint64_t slot) const {
   const std::int64_t away = signed_of(1 + random.below(2 + slot * slot)) * price_step;
   const std::int64_t price = mid_price_at(number) + (side == Side::Buy ? -away : away);
   const std::uint64_t quantity = random.below(4) == 0 ? 1 + random.below(99) : 100 * (1 + random.below(5));
-  return {key_of(number), side, OrderKind::Limit, price, static_cast<std::uint32_t>(quantity)};
+  return {key_of(number), side, OrderKind::Limit, Price::of_units(price), static_cast<std::uint32_t>(quantity)};
 }
 
 Entry OrderFlow::marketable_order(std::uint64_t block, std::uint64_t slot) const {
@@ -108,7 +108,7 @@ Entry OrderFlow::marketable_order(std::uint64_t block, std::uint64_t slot) const
   const Side side = random.below(2) == 0 ? Side::Buy : Side::Sell;
   const std::int64_t price = mid_price_at(number) + (side == Side::Buy ? reach : -reach);
   const OrderKind kind = kinds[random.below(8)];
-  return {key_of(number), side, kind, price, static_cast<std::uint32_t>(10 + random.below(140))};
+  return {key_of(number), side, kind, Price::of_units(price), static_cast<std::uint32_t>(10 + random.below(140))};
 }
 
 BookMessage OrderFlow::at(std::uint64_t index) const {

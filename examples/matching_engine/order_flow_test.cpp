@@ -22,8 +22,8 @@ TEST_CASE("the order generator is deterministic and produces the documented mix 
     if (message.kind != BookMessage::Kind::enter) continue;
     ++orders[message.entry.kind];
     REQUIRE(numbers.insert(message.entry.key.order).second);
-    REQUIRE(message.entry.price > 0);
-    REQUIRE(message.entry.price % OrderFlow::price_step == 0);
+    REQUIRE(message.entry.price > Price());
+    REQUIRE(message.entry.price.units() % OrderFlow::price_step == 0);
   }
   CHECK(orders[OrderKind::Limit] == messages * 17 / 40);
   CHECK(kinds[BookMessage::Kind::cancel] == messages * 17 / 40);
@@ -67,11 +67,11 @@ TEST_CASE("generated orders keep the book non-empty and bounded in size, and mos
       trades += report.event() == Event::Traded ? 1U : 0U;
     }
     if (i < 2'000) continue;
-    REQUIRE(run.book().best_price(Side::Buy) > 0);
-    REQUIRE(run.book().best_price(Side::Sell) > 0);
+    REQUIRE(run.book().best_price(Side::Buy) > Price());
+    REQUIRE(run.book().best_price(Side::Sell) > Price());
   }
-  CHECK(run.book().orders.size() > 500);
-  CHECK(run.book().orders.size() < 3'000);
+  CHECK(run.book().size() > 500);
+  CHECK(run.book().size() < 3'000);
   CHECK(trades * 20 > reports);
   CHECK(late * 10 < reports);
 }

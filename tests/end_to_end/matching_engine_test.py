@@ -1,6 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Imports LOBSTER files into a running matching engine, checks the order book and replays the journal."""
 
+import json
+from decimal import Decimal
+from pathlib import Path
+
 import pytest
 
 from node import run
@@ -27,7 +31,7 @@ def levels_of(path):
             if direction == side and size > 0:
                 quantity, count = levels.get(price, (0, 0))
                 levels[price] = (quantity + size, count + 1)
-        sides.append([{"price": price, "quantity": levels[price][0], "orders": levels[price][1]}
+        sides.append([{"price": f"{Decimal(price).scaleb(-4)}", "quantity": levels[price][0], "orders": levels[price][1]}
                       for price in sorted(levels, key=lambda price: best_first * price)])
     return sides
 
@@ -44,15 +48,15 @@ def import_and_compare(node, path, symbol):
 def test_bad_arguments_and_files(work):
     assert "import" in run(engine, "--help") and "bench" in run(engine, "--help")
     assert "the named order" in run(engine, "import", "--help")
-    fails(2, ["--connect"], engine, "import", sample)
-    fails(2, ["HOST:PORT"], engine, "import", sample, "--connect", "nonsense")
-    fails(7, ["127.0.0.1:1:"], engine, "depth", "--connect", "127.0.0.1:1")
-    fails(7, ["ENOENT"], engine, "import", work + "/missing.csv", "--connect", "127.0.0.1:1")
+    fails(2, ["--connect"], engine, "import", sample, "--symbol", "A")
+    fails(2, ["HOST:PORT"], engine, "import", sample, "--symbol", "A", "--connect", "nonsense")
+    fails(7, ["127.0.0.1:1:"], engine, "depth", "--symbol", "A", "--connect", "127.0.0.1:1")
+    fails(7, ["ENOENT"], engine, "import", work + "/missing.csv", "--symbol", "A", "--connect", "127.0.0.1:1")
     bad = work + "/bad.csv"
     with open(bad, "w") as file:
         file.write(open(sample).read() + "34212.0,9,1,1,1,1\n34212.0,1,1,1,1\n")
     lines = len(open(sample).readlines())
-    fails(2, [f"{bad}:{lines + 1}: type 9", f"{bad}:{lines + 2}: expected six"], engine, "import", bad, "--connect",
+    fails(2, [f"{bad}:{lines + 1}: type 9", f"{bad}:{lines + 2}: expected six"], engine, "import", bad, "--symbol", "A", "--connect",
             "127.0.0.1:1")
 
 
@@ -71,7 +75,7 @@ def incomplete_files(work, listen):
         book = ("--connect", listen, "--symbol", str(symbol))
         run(engine, "import", file.name, *book)
         depth = run_json(engine, "depth", *book)
-        assert [[(level["price"], level["quantity"]) for level in depth[side]] for side in ("bids", "asks")] == expected, depth
+        assert [[(Decimal(level["price"]).scaleb(4), level["quantity"]) for level in depth[side]] for side in ("bids", "asks")] == expected, depth
 
 
 @pytest.mark.parametrize("arguments", [(), ("--io", "epoll", "--threads", "shared", "--executors", "2")], ids=["default", "epoll"])
@@ -106,3 +110,50 @@ def test_serve_import_replay(work, arguments):
         run(engine, "replay", "verify", "--data", data, "--executors", executors)
     dump = run(engine, "journal", "dump", data, "--type", "NewOrder", "--limit", "3")
     assert "matching.NewOrder" in dump and "ImmediateOrCancel" not in dump, dump
+
+
+def test_string_keys_in_clients_and_tools(work):
+    data = work + "/data"
+    with serve(engine, data, "--http", "127.0.0.1:0", "--executors", "3") as node:
+        connect = ("--connect", node.addresses["listen"])
+
+        def http(path, body=None, *options):
+            sent = ("--json", json.dumps(body)) if body is not None else ()
+            output = run("curl", "-s", "--path-as-is", "-w", "\n%{http_code}", f"http://{node.addresses['http']}/v1/{path}", *sent, *options)
+            text, _, status = output.rpartition("\n")
+            return int(status), json.loads(text)
+
+        order = {"account": 1, "order": 1, "side": "Sell", "price": "101.25", "quantity": 5}
+        for key in ("BRK.B", "BTC%2FUSD", "Z%C3%BCrich"):  # An idempotency key belongs to one actor.
+            assert http(f"OrderBook/{key}/NewOrder", order, "-H", "Idempotency-Key: same")[0] == 200
+        for key in ("x" * 13, "a%00", "%FF", "a%0Ab", "..", ""):
+            status, problem = http(f"OrderBook/{key}/NewOrder", order)
+            assert status == 400 and '"field": "key"' in json.dumps(problem), problem
+        status, problem = http("OrderBook/A/NewOrder", order | {"price": "1.00001"})
+        assert status == 400 and "price" in json.dumps(problem), problem
+
+        buy = {"symbol": "BRK.B", "order": 1, "price": "102", "quantity": 2}
+        assert http("Account/2/PlaceOrder", buy)[0] == 409
+        http("Account/2/DepositCash", {"amount": "500"})
+        assert http("Account/2/PlaceOrder", buy)[1]["body"]["symbol"] == "BRK.B"
+        assert http("Account/2/GetHoldings")[1]["body"]["available"] == "297.5000"
+        page = http("Exchange/0/ListTickers?limit=2")[1]["body"]
+        assert [ticker["symbol"] for ticker in page["tickers"]] == ["BRK.B", "BTC/USD"] and page["next"] == "Zürich", page
+        assert page["tickers"][0]["last"] == "101.2500", page
+
+        for name in ("BRK.B", '"BRK.B"', "BTC/USD"):
+            assert "101.2500" in run(engine, "query", f"matching.OrderBook/{name}", "matching.GetDepth", '{"levels": 1}', *connect)
+        fails(2, ["1 to 12 bytes"], engine, "query", "matching.OrderBook/", "matching.GetDepth", *connect)
+        assert "matching.Trade" in run(engine, "subscribe", "matching.OrderBook/BRK.B", "feed", "--from", "oldest", "--count", "3", *connect)
+        node.post("/snapshot")
+        node.stop()
+
+    name = 'matching.OrderBook/"BRK.B"'
+    assert name in run(engine, "journal", "dump", data, "--actor", "matching.OrderBook/BRK.B")
+    assert "matching.OrderBook/Zürich" in run(engine, "state", "show", "--data", data)
+    snapshot = max(Path(data).glob("*.snp"))
+    for source, path in ((data, name + ".volume"), (snapshot, "matching.OrderBook/BRK.B.volume")):
+        assert "2" in run(engine, "state", "show", path, "--data", str(source)).split()
+    assert name in run(engine, "replay", "blame", name + ".volume", "--data", data)
+    assert "BTC/USD" in run(engine, "state", "sql", "--data", data, "select actor from OrderBook")
+    run(engine, "replay", "verify", "--data", data, "--executors", "2")

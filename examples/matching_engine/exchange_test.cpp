@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "exchange.hpp"
+
+#include <doctest/doctest.h>
+
+#include <lockstep/test_kit.hpp>
+
+#include <random>
+#include <string>
+
+namespace matching::exchange_test {
+
+using lockstep::ref;
+
+struct Kit : lockstep::TestKit<OrderBook, Account, Exchange> {
+  void fund(std::uint64_t account, const char* symbol) {
+    send<DepositCash>(ref<Account>(account), {.amount = Price::of(1'000)});
+    send<DepositShares>(ref<Account>(account), {.symbol = symbol, .quantity = 100});
+    expect<Holdings>();
+    expect<Holdings>();
+  }
+  void place(std::uint64_t account, std::uint64_t order, Side side, const char* price, std::uint32_t quantity,
+             const char* symbol = "AAPL") {
+    send<PlaceOrder>(ref<Account>(account), {.symbol = symbol, .order = order, .side = side, .price = *Price::parse(price), .quantity = quantity});
+  }
+  /// Returns the available and reserved cash, and the same for the shares of the first symbol.
+  std::string holdings(std::uint64_t account) {
+    std::string text;
+    query<GetHoldings>(ref<Account>(account));
+    expect<Holdings>([&](const Holdings& m) {
+      const Position& first = *m.positions()->Get(0);
+      text = fmt::format("{}+{} {}+{}", Price(m.available()).to_string(), Price(m.reserved()).to_string(), first.available(), first.reserved());
+    });
+    return text;
+  }
+  void expect_reason(Reason reason) {
+    expect_refusal<Rejected>([&](const Rejected& m) { CHECK(m.reason() == reason); });
+  }
+};
+
+TEST_CASE("an order reserves its cost, and a trade settles at the resting price") {
+  Kit kit;
+  kit.fund(1, "AAPL");
+  kit.fund(2, "AAPL");
+  kit.place(1, 1, Side::Sell, "10.25", 30);
+  kit.expect<Reports>();
+  CHECK(kit.holdings(1) == "1000.0000+0.0000 70+30");
+  kit.place(2, 1, Side::Buy, "11", 50);
+  kit.expect<Reports>([](const Reports& m) { CHECK(m.reports()->Get(0)->price() == *Price::parse("10.25")); });
+  CHECK(kit.holdings(1) == "1307.5000+0.0000 70+0");
+  CHECK(kit.holdings(2) == "472.5000+220.0000 130+0");
+
+  for (const auto& [order, price, reason] : {std::tuple{2U, "472.5001", Reason::NotFunded}, {1U, "1", Reason::DuplicateOrder}, {2U, "-1", Reason::BadPrice}}) {
+    kit.place(2, order, Side::Buy, price, 1);
+    kit.expect_reason(reason);
+  }
+  kit.place(2, 2, Side::Buy, "1", 1, "MORE THAN 12 BYTES");
+  kit.expect_reason(Reason::BadSymbol);
+  CHECK(kit.holdings(2) == "472.5000+220.0000 130+0");
+
+  kit.send<CancelOrder>(ref<Account>(2), {.order = 1});
+  kit.expect<Reports>();
+  CHECK(kit.holdings(2) == "692.5000+0.0000 130+0");
+  CHECK(kit.expect_no_traps());
+}
+
+TEST_CASE("random orders and cancels in shared batches conserve cash and shares") {
+  constexpr std::uint64_t accounts = 4, orders = 6;
+  Kit kit;
+  for (std::uint64_t account = 0; account < accounts; ++account) kit.fund(account, "AAPL");
+  std::mt19937_64 random(1);
+  const auto below = [&](std::uint32_t bound) { return static_cast<std::uint32_t>(random() % bound); };
+  for (int batch = 0; batch < 300; ++batch) {
+    kit.together([&] {
+      for (int i = 0; i < 8; ++i) {
+        const std::uint64_t account = below(accounts), order = below(orders);
+        if (below(8) == 0) kit.send<Reduce>(ref<OrderBook>("AAPL"), {.account = account, .order = order, .by = below(9)});
+        if (below(3) == 0) kit.send<CancelOrder>(ref<Account>(account), {.order = order});
+        kit.send<PlaceOrder>(ref<Account>(account), {.symbol = "AAPL", .order = order, .side = static_cast<Side>(below(3)),
+                                                     .kind = static_cast<OrderKind>(below(4)), .price = Price::of(8 + below(5)), .quantity = below(30)});
+      }
+    });
+  }
+  Price cash;
+  std::uint64_t shares = 0;
+  for (std::uint64_t account = 0; account < accounts; ++account) {
+    for (std::uint64_t order = 0; order < orders; ++order) kit.send<CancelOrder>(ref<Account>(account), {.order = order});
+    const lockstep::StateView state = kit.state(ref<Account>(account));
+    CHECK(state["reservations"].size() == 0);
+    cash += Price::of_units(std::stoll(state["cash"].text()));
+    shares += std::stoull(state[R"(shares["AAPL"])"].text());
+  }
+  CHECK(cash == Price::of(accounts * 1'000));
+  CHECK(shares == accounts * 100);
+  CHECK(kit.state(ref<OrderBook>("AAPL"))["volume"].text() != "0");
+  CHECK(kit.expect_no_traps());
+}
+
+TEST_CASE("the ticker list is in the order of the symbols, in pages") {
+  Kit kit;
+  kit.fund(1, "AAPL");
+  std::uint64_t order = 0;
+  for (const char* symbol : {"MSFT", "BRK.B", "AAPL"}) {
+    kit.place(1, ++order, Side::Buy, "2.5", 1, symbol);
+    kit.expect<Reports>();
+  }
+  kit.query<ListTickers>(ref<Exchange>(0), {.limit = 2});
+  kit.expect<Tickers>([](const Tickers& m) {
+    REQUIRE(m.tickers()->size() == 2);
+    CHECK(m.tickers()->Get(1)->symbol()->str() == "BRK.B");
+    CHECK(m.tickers()->Get(1)->bid() == *Price::parse("2.5"));
+    CHECK(m.next()->str() == "MSFT");
+  });
+  kit.query<ListTickers>(ref<Exchange>(0), {.from = "MSFT"});
+  kit.expect<Tickers>([](const Tickers& m) { CHECK((m.tickers()->size() == 1 && m.next() == nullptr)); });
+}
+
+}  // namespace matching::exchange_test

@@ -159,8 +159,10 @@ Result<NamedActor> find_named_actor(const Application& application, const std::s
   const std::optional<std::string> unquoted = detail::take_quoted_key(rest);
   if (const auto address = type->keys.parse(type->id, unquoted && rest.empty() ? *unquoted : key))
     return NamedActor{&*type, *address};
-  return fail(ErrorCode::usage, fmt::format("invalid actor '{0}'; use {1}/KEY, such as {1}/{2}, where KEY is {3}", text,
-                                            name, type->keys.example(), type->keys.describe()));
+  return fail(ErrorCode::usage,
+              fmt::format("invalid actor '{0}'; use {1}/KEY, such as {1}/{2}, where KEY is {3}", text, name,
+                          type->keys.is_integer() ? std::to_string(type->keys.first) : type->keys.example(),
+                          type->keys.describe()));
 }
 
 /// Formats the valid choices for an error message.

@@ -146,7 +146,8 @@ void Exchange::on(const ListTickers& m, lockstep::GlobalQuery& q) const {
   const std::uint32_t limit = std::min(m.limit(), max_tickers);
   const auto ticker = [&](std::string_view symbol) {
     const Quote quote = *q.read(ref<OrderBook>(symbol), &OrderBook::quote);
-    return lockstep::table<Ticker>({.symbol = symbol, .bid = quote.bid, .ask = quote.ask, .last = quote.last, .volume = quote.volume});
+    return lockstep::table<Ticker>(
+        {.symbol = symbol, .bid = quote.bid, .ask = quote.ask, .last = quote.last, .volume = quote.volume});
   };
   const auto rest = std::ranges::next(symbols.begin(), limit, symbols.end());
   q.reply<Tickers>({.tickers = symbols | std::views::take(limit) | std::views::transform(ticker),

@@ -5,8 +5,9 @@
 /// the book. The book sends a Settle for each part of the order that trades or leaves the book. Messages between two
 /// actors keep their order, so the account has settled before it passes the book's answer to the client.
 ///
-/// Trades between accounts conserve cash and shares. An order that a client sends directly to a book has no account, so a trade
-/// with it changes the totals. The example has no access control. A real exchange would check cx.principal() in each request.
+/// Trades between accounts conserve cash and shares. An order that a client sends directly to a book has no account, so
+/// a trade with it changes the totals. The example has no access control. A real exchange would check cx.principal() in
+/// each request.
 
 #include <lockstep/actor.hpp>
 
@@ -27,7 +28,8 @@ struct Reservation {
 
 struct Account {
   static constexpr auto name = "matching.Account";
-  static constexpr std::uint64_t arena_bytes = std::uint64_t{256} << 20;  // Each open call reserves room for its answer.
+  static constexpr std::uint64_t arena_bytes = std::uint64_t{256}
+                                               << 20;  // Each open call reserves room for its answer.
   static constexpr bool queries_initial_state = true;
   static constexpr std::uint32_t answer_bytes = 256 + ReportList::capacity * sizeof(ExecutionReport);
   using Accepts = lockstep::Accepts<DepositCash, DepositShares, PlaceOrder, CancelOrder, GetHoldings>;

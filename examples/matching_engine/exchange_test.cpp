@@ -21,7 +21,9 @@ struct Kit : lockstep::TestKit<OrderBook, Account, Exchange> {
   }
   void place(std::uint64_t account, std::uint64_t order, Side side, const char* price, std::uint32_t quantity,
              const char* symbol = "AAPL") {
-    send<PlaceOrder>(ref<Account>(account), {.symbol = symbol, .order = order, .side = side, .price = *Price::parse(price), .quantity = quantity});
+    send<PlaceOrder>(
+        ref<Account>(account),
+        {.symbol = symbol, .order = order, .side = side, .price = *Price::parse(price), .quantity = quantity});
   }
   /// Returns the available and reserved cash, and the same for the shares of the first symbol.
   std::string holdings(std::uint64_t account) {
@@ -29,7 +31,8 @@ struct Kit : lockstep::TestKit<OrderBook, Account, Exchange> {
     query<GetHoldings>(ref<Account>(account));
     expect<Holdings>([&](const Holdings& m) {
       const Position& first = *m.positions()->Get(0);
-      text = fmt::format("{}+{} {}+{}", Price(m.available()).to_string(), Price(m.reserved()).to_string(), first.available(), first.reserved());
+      text = fmt::format("{}+{} {}+{}", Price(m.available()).to_string(), Price(m.reserved()).to_string(),
+                         first.available(), first.reserved());
     });
     return text;
   }
@@ -50,7 +53,9 @@ TEST_CASE("an order reserves its cost, and a trade settles at the resting price"
   CHECK(kit.holdings(1) == "1307.5000+0.0000 70+0");
   CHECK(kit.holdings(2) == "472.5000+220.0000 130+0");
 
-  for (const auto& [order, price, reason] : {std::tuple{2U, "472.5001", Reason::NotFunded}, {1U, "1", Reason::DuplicateOrder}, {2U, "-1", Reason::BadPrice}}) {
+  for (const auto& [order, price, reason] : {std::tuple{2U, "472.5001", Reason::NotFunded},
+                                             {1U, "1", Reason::DuplicateOrder},
+                                             {2U, "-1", Reason::BadPrice}}) {
     kit.place(2, order, Side::Buy, price, 1);
     kit.expect_reason(reason);
   }
@@ -74,17 +79,23 @@ TEST_CASE("random orders and cancels in shared batches conserve cash and shares"
     kit.together([&] {
       for (int i = 0; i < 8; ++i) {
         const std::uint64_t account = below(accounts), order = below(orders);
-        if (below(8) == 0) kit.send<Reduce>(ref<OrderBook>("AAPL"), {.account = account, .order = order, .by = below(9)});
+        if (below(8) == 0)
+          kit.send<Reduce>(ref<OrderBook>("AAPL"), {.account = account, .order = order, .by = below(9)});
         if (below(3) == 0) kit.send<CancelOrder>(ref<Account>(account), {.order = order});
-        kit.send<PlaceOrder>(ref<Account>(account), {.symbol = "AAPL", .order = order, .side = static_cast<Side>(below(3)),
-                                                     .kind = static_cast<OrderKind>(below(4)), .price = Price::of(8 + below(5)), .quantity = below(30)});
+        kit.send<PlaceOrder>(ref<Account>(account), {.symbol = "AAPL",
+                                                     .order = order,
+                                                     .side = static_cast<Side>(below(3)),
+                                                     .kind = static_cast<OrderKind>(below(4)),
+                                                     .price = Price::of(8 + below(5)),
+                                                     .quantity = below(30)});
       }
     });
   }
   Price cash;
   std::uint64_t shares = 0;
   for (std::uint64_t account = 0; account < accounts; ++account) {
-    for (std::uint64_t order = 0; order < orders; ++order) kit.send<CancelOrder>(ref<Account>(account), {.order = order});
+    for (std::uint64_t order = 0; order < orders; ++order)
+      kit.send<CancelOrder>(ref<Account>(account), {.order = order});
     const lockstep::StateView state = kit.state(ref<Account>(account));
     CHECK(state["reservations"].size() == 0);
     cash += Price::of_units(std::stoll(state["cash"].text()));

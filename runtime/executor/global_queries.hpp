@@ -3,7 +3,8 @@
 
 /// Runs the queries that read any actor (GlobalQuery in lockstep/query.hpp). Such a query runs on the executor that
 /// owns its target, and reads the memory of the other executors directly. A QueryBarrier first stops all executors
-/// after the same batch. A single executor needs no barrier, and an application without global queries has neither object.
+/// after the same batch. A single executor needs no barrier, and an application without global queries has neither
+/// object.
 
 #include <atomic>
 #include <cstdint>

@@ -77,10 +77,14 @@ class Node {
  private:
   void ask() {
     std::uint64_t executed = 1;  // The first batch is the genesis.
-    for (std::uint32_t i = 0; i < execution.executors(); ++i) executed = std::max(executed, execution.pool().executed(i).read());
+    for (std::uint32_t i = 0; i < execution.executors(); ++i)
+      executed = std::max(executed, execution.pool().executed(i).read());
     floors_[++requests_] = executed - 1;
-    const QueryFrame query{.route = route_id(0, 0, 1), .request = requests_, .key = requests_ % cells,
-                           .actor_type = name_id("cell"), .message_type = message_id<Look>};
+    const QueryFrame query{.route = route_id(0, 0, 1),
+                           .request = requests_,
+                           .key = requests_ % cells,
+                           .actor_type = name_id("cell"),
+                           .message_type = message_id<Look>};
     const auto payload = builder_.encode<Look>(0U);
     ByteRing& ring = execution.queries(execution.owner({query.actor_type, 0, query.key}), 0);
     query.write(ring.claim(sizeof query + payload.size()).data(), {}, payload);

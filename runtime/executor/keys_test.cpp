@@ -59,7 +59,9 @@ struct Named {
     last_sender = cx.sender().string_key.view();
     cx.reply<Do>(m.hops(), m.a(), answer.a(), last_sender);
   }
-  void failed(const Pass& m, TrapKind, Context& cx) { cx.reply<Do>(m.hops(), m.a(), 0U, cx.sender().string_key.view()); }
+  void failed(const Pass& m, TrapKind, Context& cx) {
+    cx.reply<Do>(m.hops(), m.a(), 0U, cx.sender().string_key.view());
+  }
   void on(const Look&, Query& q) const { q.reply<Do>(0U, total, q.self().string_key.view().size(), last_sender); }
 };
 

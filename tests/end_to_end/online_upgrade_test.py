@@ -181,11 +181,14 @@ def test_hot_fix_then_upgrade():
     os.environ["LOCKSTEP_NODE_ON_CRASH"] = "halt"
     with loaded_cluster() as (cluster, client):
         build = cluster.status(0)["build"]
+        # A third member may or may not learn that the request was committed. Without one, the other two both halt.
+        absent = (cluster.leader() + 1) % 3
+        cluster.stop(absent)
+        cluster.overrides[absent]["cluster.upgrade"] = True  # Its log may end in batches that it has not applied.
         redis = cluster.redis()
         redis.send(Redis.encode("DEPOSIT", 1, -666))
         halted = cluster.wait_halted()
-        cluster.stop(*halted)
-        cluster.end()
+        cluster.stop()
         fixed = patched_build(cluster.program, build, f"{cluster.work}/fixed", (b"LEDGER_CRASHES", b"LEDGER_REPAIRS"))
         run(fixed, "replay", "verify", "--data", cluster.data(halted[0]))
         os.replace(fixed, cluster.program)

@@ -129,13 +129,14 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
 [[noreturn]] void report_and_die(CrashContext& context) {
   const Delivery* const delivery = context.delivery != nullptr ? *context.delivery : nullptr;
   if (delivery != nullptr && delivery->session == 0) context.marker->invocation.cause_seq = 0;
+  const bool has_key = delivery != nullptr && delivery->target.key == context.marker->invocation.key;
+  context.marker->string_key = has_key ? delivery->target.string_key : StringKey{};
   context.marker->has_crashed = 1;
   alarm(report_timeout_s);  // Ends the process if the report deadlocks.
   if (context.marker->store != nullptr) context.marker->store->save();
   const bool is_timeout = context.signal == timeout_signal;
-  const bool has_key = delivery != nullptr && delivery->target.key == context.marker->invocation.key;
-  fmt::memory_buffer line = describe_invocation(*context.application, context.marker->invocation, true,
-                                                has_key ? delivery->target.string_key : StringKey{});
+  fmt::memory_buffer line =
+      describe_invocation(*context.application, context.marker->invocation, true, context.marker->string_key);
   fmt::format_to(std::back_inserter(line), " crashed the program: {}{}", context.cause,
                  is_timeout ? "; raise handler_timeout_ms in [threads] if the handler needs more time" : "");
   const auto log_with_symbols = [&] {

@@ -17,7 +17,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
-constexpr std::uint32_t crash_markers_version = 3;
+constexpr std::uint32_t crash_markers_version = 4;
 /// A handler is considered hung if this many consecutive save() calls (about one second) find it still running. save()
 /// then marks the file as up to date, because no more handlers will run. Until then, the handler may just be slow, and
 /// may still finish and reply.
@@ -108,7 +108,7 @@ void CrashMarkers::assume_executed(std::uint64_t committed_batch) {
 }
 
 Result<CrashMarkers> CrashMarkers::open(Disk& disk, const std::string& directory) {
-  static_assert(sizeof(File) == 17536 && offsetof(File, crashes) == 24 && offsetof(File, slots) == 3712);
+  static_assert(sizeof(File) == 33920 && offsetof(File, crashes) == 24 && offsetof(File, slots) == 7808);
   auto memory = LOCKSTEP_TRY(disk.map_shared(directory + "/" + file_name, sizeof(File)));
   CrashMarkers crash_markers(std::move(memory));
   crash_markers.initialize();
@@ -135,7 +135,7 @@ void CrashMarkers::initialize() {
   std::uint64_t next_batch = UINT64_MAX;
   for (CrashMarker& slot : file().slots) {
     if (slot.next_batch != 0) next_batch = std::min(next_batch, slot.next_batch);
-    if (slot.has_crashed != 0 && slot.invocation.id.is_valid()) count_crash(slot.invocation);
+    if (slot.has_crashed != 0 && slot.invocation.id.is_valid()) count_crash(slot);
     if (!has_crashed && slot.steps.load(std::memory_order_relaxed) % 2 == 1) interrupted_.push_back(slot.invocation);
     new (&slot) CrashMarker;
   }
@@ -150,11 +150,12 @@ CrashMarker* CrashMarkers::slots() {
   return file().slots;
 }
 
-/// Adds one to the count of `invocation`. A full table evicts its oldest entry.
-void CrashMarkers::count_crash(const InvocationInfo& invocation) {
+/// Adds one to the count of the marker's invocation. A full table evicts its oldest entry.
+void CrashMarkers::count_crash(const CrashMarker& crashed) {
+  const InvocationInfo& invocation = crashed.invocation;
   auto* entry =
       std::ranges::find(file().crashes, invocation.id, [](const Crashes& each) { return each.invocation.id; });
-  if (entry == std::end(file().crashes)) *--entry = {invocation, 0};
+  if (entry == std::end(file().crashes)) *--entry = {invocation, 0, crashed.string_key};
   ++entry->count;
   std::rotate(file().crashes, entry, entry + 1);
 }

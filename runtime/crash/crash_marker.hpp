@@ -17,6 +17,7 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/invocation_id.hpp"
+#include "lockstep/address.hpp"
 
 namespace lockstep {
 
@@ -49,9 +50,10 @@ struct SkippedCrash {
   std::uint64_t key = 0;
   std::uint64_t payload_hash = 0;  ///< XXH3-64.
   std::uint64_t principal = 0;
-  std::int64_t time_ns = 0;  ///< The timestamp of the invocation's batch.
+  std::int64_t time_ns = 0;   ///< The timestamp of the invocation's batch.
+  StringKey string_key = {};  ///< Of the invocation's actor.
 };
-static_assert(sizeof(SkippedCrash) == 88 && offsetof(SkippedCrash, payload_hash) == 64);
+static_assert(sizeof(SkippedCrash) == 152 && offsetof(SkippedCrash, payload_hash) == 64);
 
 /// The time limit that the watchdog thread enforces on the running code. `reduced_query` is a shorter limit for a query
 /// handler that has failed recently (see query_quarantine.hpp).
@@ -79,16 +81,17 @@ struct alignas(128) CrashMarker {
   std::atomic<std::int32_t> thread{0};  ///< Kernel ID of the executor's thread.
   std::uint32_t has_crashed = 0;        ///< 1 if the handler call in `invocation` crashed the process.
   std::uint32_t zero0 = 0;
+  StringKey string_key;  ///< Of the invocation's actor. Set only after a crash.
   /// The object that copies this marker to its file. Null if no copy is needed, because the marker is memory-mapped or
   /// has no file. This field is always null in the file.
   CrashMarkerStore* store = nullptr;
-  std::uint64_t zero1[4] = {};
+  std::uint64_t zero1[12] = {};
 
   void step() { steps.store(steps.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed); }
 };
-static_assert(sizeof(CrashMarker) == 128 && std::atomic<std::uint64_t>::is_always_lock_free);
+static_assert(sizeof(CrashMarker) == 256 && std::atomic<std::uint64_t>::is_always_lock_free);
 static_assert(offsetof(CrashMarker, steps) == 48 && offsetof(CrashMarker, next_batch) == 64);
-static_assert(offsetof(CrashMarker, has_crashed) == 80);
+static_assert(offsetof(CrashMarker, has_crashed) == 80 && offsetof(CrashMarker, string_key) == 88);
 
 /// Counts the crashes caused by each handler call (invocation). Recovery replays the journal, so an invocation that
 /// crashes would crash every restart. After `crashes_before_halt` crashes, the node skips that invocation or halts
@@ -102,10 +105,10 @@ static_assert(offsetof(CrashMarker, has_crashed) == 80);
 /// clients, a node therefore moves the markers to ordinary memory, and from then on copies them to the file
 /// periodically and on a crash. The `lags` field is 1 if the file may be behind the executors.
 ///
-///      0       8         12     16         24                   3712                  11904
-///     +-------+---------+------+----------+--------------------+---------------------+--------------------+
-///     | magic | version | lags | executed | crashes: 64 × 56 B | markers: 64 × 128 B | skipped: 64 × 88 B |
-///     +-------+---------+------+----------+--------------------+---------------------+--------------------+
+///      0       8         12     16         24                    7808                  24192
+///     +-------+---------+------+----------+---------------------+---------------------+---------------------+
+///     | magic | version | lags | executed | crashes: 64 × 120 B | markers: 64 × 256 B | skipped: 64 × 152 B |
+///     +-------+---------+------+----------+---------------------+---------------------+---------------------+
 ///
 /// Single-threaded, except that each executor writes its own marker.
 class CrashMarkers {
@@ -117,6 +120,7 @@ class CrashMarkers {
   struct Crashes {
     InvocationInfo invocation = {};
     std::uint64_t count = 0;
+    StringKey string_key = {};
   };
 
   /// Opens and memory-maps the marker file. If the file shows that a handler call crashed the previous process, adds
@@ -168,7 +172,7 @@ class CrashMarkers {
   explicit CrashMarkers(std::shared_ptr<std::byte[]> memory) : memory_(std::move(memory)) {}
   [[nodiscard]] File& file() const;
   void initialize();
-  void count_crash(const InvocationInfo& invocation);
+  void count_crash(const CrashMarker& crashed);
 
   std::shared_ptr<std::byte[]> memory_;
   std::vector<InvocationInfo> interrupted_;

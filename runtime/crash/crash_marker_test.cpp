@@ -13,6 +13,7 @@ namespace lockstep::crash_markers_test {
 
 void mark_crashed(CrashMarker& marker, std::uint64_t batch) {
   marker.invocation.id = {batch, 0, 1};
+  marker.string_key = StringKey::of("AAPL");
   marker.has_crashed = 1;
 }
 
@@ -36,6 +37,7 @@ TEST_CASE("a message that crashes the node twice is reported as a poison message
   crash_at(scratch, 3, 42);
   const auto poison = must(poison_after(scratch));
   CHECK(poison.invocation.id.batch == 42);
+  CHECK(poison.string_key.view() == "AAPL");
   CHECK(poison.count == 2);
   CHECK(poison_after(scratch)->count == 2);  // Reopening does not add a crash.
 }
@@ -124,8 +126,8 @@ TEST_CASE("the crash marker file matches its golden file") {
   crash_at(scratch, 0, 5);
   crash_at(scratch, 1, 6);
   PosixDisk disk;
-  const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 11904));
-  const std::span<const std::byte> bytes(memory.get(), 11904);
+  const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 33920));
+  const std::span<const std::byte> bytes(memory.get(), 33920);
   CHECK(dump(bytes) == golden("runtime/crash/golden/crash_markers.hex", bytes));
 }
 
@@ -172,7 +174,7 @@ TEST_CASE("a corrupt crash marker file is reset") {
   crash_at(scratch, 0, 5);
   {
     PosixDisk disk;
-    const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 11904));
+    const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 33920));
     memory[3] ^= std::byte{1};
   }
   CHECK_FALSE(poison_after(scratch));

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Three libraries, so that a node needs only the first, and an application without tests only the first two.
+# Three libraries, of which a node needs only the first.
 replay_core_sources = files(
   'core/actor_hashes.cpp',
   'core/actor_names.cpp',
@@ -16,6 +16,7 @@ replay_core_sources = files(
   'core/release_executable.cpp',
   'core/releases.cpp',
   'core/replay.cpp',
+  'core/replay_cache.cpp',
   'core/replay_start.cpp',
   'core/replayer.cpp',
   'core/replica_pair.cpp',
@@ -32,6 +33,7 @@ replay_tools_sources = files(
   'checks/full_replay.cpp',
   'checks/handler_heap.cpp',
   'checks/imports.cpp',
+  'checks/invariant_checker.cpp',
   'checks/lint/executable.cpp',
   'checks/lint/lint.cpp',
   'checks/lint/rules.cpp',
@@ -57,8 +59,14 @@ replay_tools_sources = files(
   'export/tables.cpp',
 )
 test_kit_sources = files(
+  'explore/explorer.cpp',
+  'explore/runs.cpp',
+  'explore/scenario.cpp',
+  'explore/step_generator.cpp',
   'test_kit/inline_replayer.cpp',
+  'test_kit/journal_recorder.cpp',
   'test_kit/memory_journal.cpp',
+  'test_kit/simulation.cpp',
   'test_kit/test_kit.cpp',
 )
 
@@ -101,6 +109,7 @@ replay_tests = files(
   'test_kit/actor_lifecycle_test.cpp',
   'test_kit/backpressure_test.cpp',
   'test_kit/handler_environment_test.cpp',
+  'test_kit/invariants_test.cpp',
   'test_kit/lazy_field_test.cpp',
   'test_kit/migration_test.cpp',
   'test_kit/periodic_timer_test.cpp',

@@ -7,6 +7,7 @@ server_sources = files(
   'admin/backup_source.cpp',
   'admin/bundle_transfer.cpp',
   'admin/health_monitor.cpp',
+  'admin/traffic_history.cpp',
   'admin/http.cpp',
   'admin/metrics.cpp',
   'admin/node_status.cpp',

@@ -32,6 +32,7 @@ def actor(body):
 
 
 CASES = {
+    "mutable_invariants": ("invariants", actor(f"{NAME} {ACCEPTS} {HANDLER} void invariants(Invariants&) «|const» {{}}")),
     "bit_field": ("contains a bit-field .* use whole integers", state("std::uint8_t flags«: 3|» = 0;")),
     "unknown_index": ("needs a Table that declares exactly one index with that name",
                       """struct Seat { int number; int price; };

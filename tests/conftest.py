@@ -25,6 +25,9 @@ def pytest_addoption(parser):
 
 
 def pytest_configure():
+    # Snapshots that depend on the machine's speed, or on earlier runs, would make the tests depend on them too.
+    os.environ.update(LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS="0", LOCKSTEP_CACHE="")
+
     def remember(process):
         exited = [each for each in processes if each.process.returncode is not None]
         processes[:] = [each for each in processes if each not in exited[:-max_logs]] + [process]

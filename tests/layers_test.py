@@ -15,7 +15,7 @@ LAYERS = {
     "": ["base schemas", "actors journal consensus", "clients runtime", "protocols", "replay", "server", "tools", "examples",
          "tests bench"],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
-    "replay": ["core", "debugger", "backup checks export", "test_kit"],
+    "replay": ["core", "debugger", "backup checks export", "test_kit", "explore"],
     "protocols": ["json", "http redis"],
     "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "crash", "perimeter", "executor", "storage", "upgrade",
                 "cluster"],

@@ -13,7 +13,7 @@ pytest_env = {'TEST_BUILD': meson.project_build_root(), 'CXX': ' '.join(compiler
 
 # By default, Meson makes malloc fill every block, which exposes reads of uninitialised memory (mallopt(3)). Filling the
 # buffers of a node makes it start four times slower, so only the tests that list `fill_heap` do that.
-add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0'])
+add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0', 'LOCKSTEP_CACHE='])
 fill_heap = ['MALLOC_PERTURB_=165']
 
 cpp.has_header('doctest/doctest.h', required: true)
@@ -69,6 +69,7 @@ if not get_option('unit_only')
     timeout: 300)
   test('compiler_options', find_program('compiler_options_test.sh'), args: compiler_command)
   subdir('divergence')
+  subdir('explore')
   subdir('end_to_end')
   subdir('faults')
   subdir('golden')

@@ -12,11 +12,11 @@
 ///     };
 
 #include "lockstep/address.hpp"
-#include "lockstep/application.hpp"
 #include "lockstep/array.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/fixed.hpp"
 #include "lockstep/hash_map.hpp"
+#include "lockstep/invariants.hpp"
 #include "lockstep/map.hpp"
 #include "lockstep/migrate.hpp"
 #include "lockstep/optional.hpp"

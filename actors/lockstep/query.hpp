@@ -57,13 +57,13 @@ class Query {
 
 namespace detail {
 
-/// Gives a GlobalQuery access to all actors.
+/// Gives a GlobalQuery or GlobalInvariants access to all actors.
 class ActorSource {
  public:
   /// Returns an actor's struct, or null if there is no such actor. Containers use that actor's arena until close().
   [[nodiscard]] virtual const std::byte* open(const Address& actor) = 0;
   virtual void close() = 0;
-  /// Returns the first listable actor of the same type at or after `from`, or null.
+  /// Returns the first actor of the same type at or after `from`, or null. A query can use it only for listable types.
   [[nodiscard]] virtual const Address* next(const Address& from, bool is_inclusive) const = 0;
 
  protected:
@@ -78,6 +78,37 @@ template <class T>
 concept Detached = is_one_of<T, std::string_view, const char*> ||
                    (std::copy_constructible<T> && !std::input_or_output_iterator<T> && !std::ranges::view<T> &&
                     std::same_as<T, std::unwrap_reference_t<T>>);
+
+/// Keeps one actor of an ActorSource open.
+template <class Actor>
+class OpenActor {
+ public:
+  OpenActor(ActorSource& source, const Address& actor) : source_(source), root_(source.open(actor)) {}
+  ~OpenActor() {
+    if (exists()) source_.close();
+  }
+  OpenActor(const OpenActor&) = delete;
+  OpenActor& operator=(const OpenActor&) = delete;
+
+  [[nodiscard]] bool exists() const { return root_ != nullptr; }
+  [[nodiscard]] const Actor& state() const { return *readable(std::launder(reinterpret_cast<const Actor*>(root_))); }
+
+ private:
+  ActorSource& source_;
+  const std::byte* root_;
+};
+
+template <class Actor, class Reader, class... Arguments>
+[[nodiscard]] auto read_actor(ActorSource& source, const Address& address, Reader reader, Arguments... arguments) {
+  using Result = std::remove_cvref_t<std::invoke_result_t<Reader, const Actor&, Arguments...>>;
+  static_assert(!std::is_class_v<Reader> || std::is_empty_v<Reader>,
+                "lockstep: the lambda of read() must not capture; pass plain values as further arguments of read()");
+  static_assert(Detached<Result> && (Detached<Arguments> && ...),
+                "lockstep: read() takes and returns only plain values; copy what you need out of the container");
+  const OpenActor<Actor> actor(source, address);
+  if (!actor.exists()) return std::optional<Result>();
+  return std::optional<Result>(std::in_place, std::invoke(reader, actor.state(), arguments...));
+}
 
 }  // namespace detail
 
@@ -130,16 +161,7 @@ class GlobalQuery : public Query {
   /// plain values, and not containers, iterators or lazy views. A std::string_view stays valid during the query.
   template <class Actor, class Key, class Reader, class... Arguments>
   [[nodiscard]] auto read(Ref<Actor, Key> actor, Reader reader, Arguments... arguments) const {
-    using Result = std::remove_cvref_t<std::invoke_result_t<Reader, const Actor&, Arguments...>>;
-    static_assert(!std::is_class_v<Reader> || std::is_empty_v<Reader>,
-                  "lockstep: the lambda of read() must not capture; pass plain values as further arguments of read()");
-    static_assert(detail::Detached<Result> && (detail::Detached<Arguments> && ...),
-                  "lockstep: read() takes and returns only plain values; copy what you need out of the container");
-    const std::byte* const root = source_->open(actor.address());
-    if (root == nullptr) return std::optional<Result>();
-    const Visit visit{*source_};
-    const Actor& state = *detail::readable(std::launder(reinterpret_cast<const Actor*>(root)));
-    return std::optional<Result>(std::in_place, std::invoke(reader, state, arguments...));
+    return detail::read_actor<Actor>(*source_, actor.address(), reader, arguments...);
   }
 
   /// Returns the keys of the actors of a type in order, starting at the first that is at least `from`. A string stays
@@ -159,11 +181,6 @@ class GlobalQuery : public Query {
   }
 
  private:
-  struct Visit {
-    detail::ActorSource& source;
-    ~Visit() { source.close(); }
-  };
-
   template <class Actor>
   [[nodiscard]] const detail::ActorSource& source() const {
     static_assert(

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "lockstep/application.hpp"
+#include "lockstep/generator.hpp"
 #include "lockstep/load_command.hpp"
 
 namespace lockstep {
@@ -35,6 +36,7 @@ struct Program {
   std::uint32_t release = 1;
   /// Names of actor types that the previous release had. The upgrade deletes all their actors.
   std::vector<std::string> retired_actors = {};
+  void (*generate)(Generator& generator) = nullptr;  ///< Adds requests to those that `explore` generates.
 };
 
 /// Parses the command line, runs the subcommand and returns its exit code.

@@ -16,6 +16,7 @@
 #include <string_view>
 #include <vector>
 
+#include "lockstep/address.hpp"
 #include "lockstep/detail/enumerators.hpp"
 #include "lockstep/detail/persistent.hpp"
 #include "lockstep/detail/type_code.hpp"
@@ -33,7 +34,7 @@ struct StatePart {
 };
 
 struct StateType {
-  std::string kind = {};  ///< "bool", "int", "uint", "float", "struct" or a ContainerTraits::kind.
+  std::string kind = {};  ///< "bool", "int", "uint", "float", "actor_key", "struct" or a ContainerTraits::kind.
   std::uint32_t bytes = 0;
   std::uint32_t alignment = 0;
   std::uint64_t parameter = 0;  ///< ContainerTraits::parameter, or 0.
@@ -111,7 +112,8 @@ class StateTable {
       types_[index].enumerators = enumerators_of<T>();
     if constexpr (Container<T>) types_[index].parameter = ContainerTraits<T>::parameter;
     constexpr auto parts = parts_of<T>();
-    if constexpr (parts.size != 0) add_parts<T>(index, parts, std::make_index_sequence<parts.size>{});
+    if constexpr (parts.size != 0 && !std::is_same_v<T, StringKey>)
+      add_parts<T>(index, parts, std::make_index_sequence<parts.size>{});
     return index;
   }
   [[nodiscard]] const std::vector<StateType>& types() const { return types_; }
@@ -126,6 +128,7 @@ class StateTable {
     } else if constexpr (std::is_enum_v<T>) {
       return kind_of<std::underlying_type_t<T>>();
     } else {
+      if (std::is_same_v<T, StringKey>) return "actor_key";
       if (std::is_class_v<T>) return "struct";
       if (std::is_same_v<T, bool>) return "bool";
       if (std::is_floating_point_v<T>) return "float";

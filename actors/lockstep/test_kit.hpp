@@ -16,6 +16,8 @@
 /// the undo log fails the test, and the failure names the actor, the message and the field. A read of the clock,
 /// entropy, the environment or a file fails the test with a backtrace.
 ///
+/// The actors' invariants (lockstep/invariants.hpp) are checked as the test runs, and a broken one fails the test.
+///
 /// A failed expectation throws TestFailure. A replay mismatch prints the first difference and aborts. on_failure()
 /// overrides both. Not thread-safe.
 
@@ -31,6 +33,7 @@
 #include <vector>
 
 #include "lockstep/actor.hpp"
+#include "lockstep/application.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/limits.hpp"
 #include "lockstep/state_view.hpp"
@@ -104,6 +107,18 @@ class TestKitCore {
     detail::with_arguments<M>(named, [&](const auto&... fields) { send<M>(to, fields...); });
   }
 
+  /// Sends a request or runs a query whose fields are given as JSON, as `journal dump` prints them.
+  template <Message M, class A, class Key>
+  void send_json(Ref<A, Key> to, std::string_view fields) {
+    if constexpr (detail::check_accepted<A, M>()) send_text(to.address(), message_id<M>, fields);
+  }
+
+  /// Makes the next Context::call() with an M fail. The callee does not run, and failed() gets TrapKind::skipped.
+  template <Message M>
+  void fail_next_call() {
+    fail_next_call(message_id<M>);
+  }
+
   /// Does what `lockstep resolve --abandon` does, for every stuck call. The failed() handlers run before this returns.
   void abandon_stuck_calls();
 
@@ -173,9 +188,16 @@ class TestKitCore {
   [[nodiscard]] const std::vector<TrapReport>& traps() const;
   /// Expects that traps() is empty.
   bool expect_no_traps();
+  /// Expects that traps() has none of this kind.
+  bool expect_no_traps(TrapKind kind);
+  /// Expects that no call is waiting for its answered() or failed() handler to be retried.
+  bool expect_no_stuck_calls();
 
   /// Advances the clock and fires each due timer at its deadline.
   void advance(Duration by);
+  /// Advances the clock without running a batch, as when a node is busy or down. Due timers fire at the start of the
+  /// next batch. If together() has already sent a request, they fire in the batch after that one.
+  void skip_time(Duration by);
   [[nodiscard]] Time now() const;
   /// Returns the hash of all actor state.
   [[nodiscard]] Digest hash() const;
@@ -211,6 +233,8 @@ class TestKitCore {
   struct Core;
 
   void send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
+  void send_text(const Address& to, std::uint32_t message_type, std::string_view json);
+  void fail_next_call(std::uint32_t message_type);
   void query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
   [[nodiscard]] std::vector<TestStreamItem> events_of(const Address& actor, std::string_view stream,
                                                       StreamPosition after);

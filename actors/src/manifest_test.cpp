@@ -7,6 +7,7 @@
 #include "actors/src/upgrade_plan.hpp"
 #include "journal/testing/golden.hpp"
 #include "lockstep/actor.hpp"
+#include "lockstep/application.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::manifest_test {

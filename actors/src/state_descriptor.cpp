@@ -84,6 +84,7 @@ bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
   const std::size_t parts = type.parts.size();
   if (kind == "struct") return has_valid_fields(type, types);
   if (kind == "bool") return parts == 0 && type.bytes == 1;
+  if (kind == "actor_key") return parts == 0 && type.bytes == sizeof(StringKey);
   if (kind == "int" || kind == "uint" || kind == "float")
     return parts == 0 && std::has_single_bit(type.bytes) && type.bytes <= 16;
   if (family == "string" || family == "event") return parts == 0;

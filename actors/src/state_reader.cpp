@@ -55,7 +55,8 @@ StateReader::Kind StateReader::kind_of(const StateType& type) {
       {"ring/2", Kind::ring},         {"pool/1", Kind::pool},
       {"map/3", Kind::map},           {"hash_map/3", Kind::hash_map},
       {"stream/1", Kind::stream},     {"held_stream/1", Kind::stream},
-      {"event/1", Kind::event},       {"table/1", Kind::map}};
+      {"event/1", Kind::event},       {"table/1", Kind::map},
+      {"actor_key", Kind::number}};
   for (const auto& [name, kind] : kinds) {
     if (name == type.kind) return kind;
   }

@@ -72,6 +72,7 @@ struct StateWalk {
 
 class StateReader {
  public:
+  /// A `number` is any scalar of a fixed size, including a StringKey.
   enum class Kind { number, string, structure, array, optional, vector, ring, pool, map, hash_map, stream, event };
   /// A callback for each field or element of the value. It returns false to end the iteration.
   using Visit = std::function<bool(const StateEntry&)>;

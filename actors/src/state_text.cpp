@@ -160,9 +160,14 @@ double load_real(std::string_view bytes) {
   return bytes.size() == sizeof(float) ? load(0.0F) : load(0.0);
 }
 
+std::optional<std::string_view> text_in(const StateType& type, std::string_view bytes) {
+  if (type.kind == "actor_key") return bytes.substr(0, bytes.find('\0'));
+  return type.kind.starts_with("string") ? std::optional(bytes) : std::nullopt;
+}
+
 std::string scalar_text(const StateType& type, std::string_view bytes) {
   if (type.kind == "float") return fmt::format("{}", load_real(bytes));
-  if (!is_integer(type)) return quoted_text(bytes);
+  if (!is_integer(type)) return quoted_text(text_in(type, bytes).value_or(bytes));
   const Int128 value = load_integer(type, bytes);
   for (const auto& [name, number] : type.enumerators) {
     if (number == static_cast<std::int64_t>(value)) return name;
@@ -174,6 +179,7 @@ std::string scalar_json(const StateType& type, std::string_view bytes) {
   if (type.kind == "float" && !std::isfinite(load_real(bytes))) return quoted_text(scalar_text(type, bytes));
   if (type.kind == "float") return scalar_text(type, bytes);
   if (is_integer(type)) return integer_text(type, load_integer(type, bytes));
+  bytes = text_in(type, bytes).value_or(bytes);
   if (auto text = json_string(bytes)) return *std::move(text);
   std::string text = R"({"hex": ")";
   for (const char c : bytes) text += fmt::format("{:02x}", static_cast<std::uint8_t>(c));
@@ -207,6 +213,10 @@ std::string take_key(const StateDescriptor& descriptor, const StateType& type, s
   skip_spaces(text);
   if (is_integer(stored)) return take_integer(descriptor, stored, text);
   if (stored.kind.starts_with("string")) return take_string(text, "]");
+  if (stored.kind == "actor_key") {
+    const StringKey key = StringKey::of(take_string(text, ",}]"));
+    return {reinterpret_cast<const char*>(key.bytes), sizeof key};
+  }
   const bool is_struct = stored.kind == "struct";
   if (!is_struct && stored.kind != "array")
     throw StateError(fmt::format("a key of type {} cannot be looked up", descriptor.name_of(type)));

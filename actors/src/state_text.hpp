@@ -6,6 +6,7 @@
 /// 32-bit length before each String.
 
 #include <compare>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -19,6 +20,8 @@ namespace lockstep::detail {
 [[nodiscard]] bool is_integer(const StateType& type);
 [[nodiscard]] Int128 load_integer(const StateType& type, std::string_view bytes);
 [[nodiscard]] double load_real(std::string_view bytes);
+/// Returns the characters of a String or a StringKey, and nullopt for another type.
+[[nodiscard]] std::optional<std::string_view> text_in(const StateType& type, std::string_view bytes);
 
 /// These functions format a number or a String as plain text or as JSON.
 [[nodiscard]] std::string scalar_text(const StateType& type, std::string_view bytes);

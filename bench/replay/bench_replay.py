@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 # builds: bench/replay/replay_rates examples/bank/bank tests/end_to_end/cards/cards
-"""Measures replay in three parts:
+"""Measures replay in four parts:
 
   rates     Replay throughput by number of executors, checkpoint cost and snapshot throughput (replay_rates.cpp).
   commands  Time and peak memory of the debugging commands on a bank node's journal, and on its first quarter.
+  history   `state show` at random positions, and then nearby, on a journal that a node wrote with default settings.
   bisect    `replay bisect` on the bundles of a three-node cluster, against a replay from their last common snapshot.
 
 Commands run with their default options. The tables show the median time and the highest memory use of the rounds.
@@ -11,6 +12,8 @@ Commands run with their default options. The tables show the median time and the
 
 import argparse
 import collections
+import os
+import random
 import signal
 import statistics
 import subprocess
@@ -22,7 +25,7 @@ import node
 from cluster import Cluster, write_config
 from divergence_demo import diverge
 from report import Report, print_table
-from support import load
+from support import load, run_json
 
 node.timeout_s = 3600
 Case = collections.namedtuple("Case", "name arguments status goal", defaults=(0, None))
@@ -74,6 +77,34 @@ def commands(options, work):
     return rows
 
 
+def history(options, work):
+    bank, data, questions, nearby = f"{options.build}/examples/bank/bank", f"{work}/bank", 20, 1000
+    with node.Node(bank, data) as server:
+        load(server, options.history_messages)
+        server.stop()
+    positions = run_json(bank, "journal", "info", "--quick", data)["positions"]
+    first, last = positions["first"]["seq"], positions["last"]["seq"]
+    series = f"bank, seq {first:,} to {last:,}, {len(positions['snapshots'])} snapshots"
+    rows = measure(series, bank, [Case("replay verify --jobs 1", ["replay", "verify", "--jobs", "1", "--data", data])], 1)
+    os.environ["LOCKSTEP_CACHE"] = f"{work}/cache"
+
+    def show(seq):
+        return sample(bank, Case("", ["state", "show", "bank.Branch/3", "--at", str(seq), "--data", data]))
+
+    chosen = random.Random(1)
+    pairs = [(show(seq), show(seq + chosen.randint(-nearby, nearby)))
+             for seq in chosen.sample(range(first + nearby, last - nearby), questions)]
+    for name, goal, taken in zip(("at a random position", f"within {nearby} requests of it"), (0.1, 0.01), zip(*pairs)):
+        for summary in statistics.median, max:
+            seconds = summary(each[0] for each in taken)
+            ratio = seconds / rows[0].seconds
+            rows.append(Row(series, f"state show {name}, {summary.__name__} of {questions}", seconds, ratio,
+                            max(each[1] for each in taken), f"{goal}: {'met' if ratio <= goal else 'missed'}"))
+    print_table([series, "seconds", "x replay", "peak MiB", "goal"], [row[1:] for row in rows[1:]])
+    os.environ["LOCKSTEP_CACHE"] = ""
+    return rows
+
+
 def bisect(options, work):
     cards = f"{options.build}/tests/end_to_end/cards/cards"
     with Cluster(cards, work, {"cluster.election_ms": 5000}, start=False) as cluster:
@@ -91,20 +122,22 @@ def rates(options, _work):
 
 
 def main():
-    parts = {part.__name__: part for part in (rates, commands, bisect)}
+    parts = {part.__name__: part for part in (rates, commands, history, bisect)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("build")
     parser.add_argument("--only", nargs="+", choices=parts, default=list(parts), help="parts to run")
     parser.add_argument("--messages", type=int, default=10_000_000, help="journal length for commands and bisect")
+    parser.add_argument("--history-messages", type=int, default=50_000_000, help="journal length for history")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each command")
     parser.add_argument("--seconds", help="time limit for rates")
     parser.add_argument("--mib", help="journal size for rates")
     parser.add_argument("--actors", help=argparse.SUPPRESS)  # ./dev bench passes its options to every benchmark.
     parser.add_argument("--out", help="directory for the results")
     options = parser.parse_args()
-    if options.messages < 1000 or options.rounds < 1:
-        parser.error("--messages must be at least 1000, and --rounds at least 1")
+    if options.messages < 1000 or options.history_messages < 10_000 or options.rounds < 1:
+        parser.error("--messages must be at least 1000, --history-messages at least 10000, and --rounds at least 1")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    os.environ["LOCKSTEP_CACHE"] = ""
     rows = []
     for name in options.only:
         with tempfile.TemporaryDirectory(prefix="bench-", dir=options.build) as work:

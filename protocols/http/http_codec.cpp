@@ -167,6 +167,19 @@ bool EventStream::write_end(Connection& connection, std::uint64_t, const wire::E
   return true;
 }
 
+void identify_by_key(std::string_view key, InboundMessage& message) {
+  struct {
+    std::uint64_t principal, actor_type, actor_key, key_bytes;
+    char key[max_idempotency_key_bytes + max_key_bytes];  // Followed by the string key of the actor.
+  } scope{message.principal, message.actor_type, message.key, key.size(), {}};
+  std::size_t bytes = key.copy(scope.key, max_idempotency_key_bytes);
+  if (message.string_key != nullptr) bytes += message.string_key->view().copy(scope.key + bytes, max_key_bytes);
+  const std::string_view used(reinterpret_cast<const char*>(&scope), offsetof(decltype(scope), key) + bytes);
+  const auto hash = std::bit_cast<std::array<std::uint64_t, 4>>(sha256(used));
+  message.session = keyed_bit | hash[0] >> 2U;
+  message.request = hash[1];
+}
+
 namespace {
 
 using Stage = Exchange::Stage;
@@ -174,24 +187,10 @@ using Then = Consumed::Then;
 
 constexpr std::size_t max_polled_bytes = 512U << 10U;
 
-/// Derives the message's session id and request number from a hash of the client's identity (principal), the actor and
-/// the idempotency key. A retry thus gets the same ids and is recognized as a duplicate. The hash is cryptographic, so
-/// that no client can choose a key that collides with another client's.
 Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& message) {
-  struct {
-    std::uint64_t principal, actor_type, actor_key, key_bytes;
-    char key[256 + max_key_bytes];  // Followed by the string key of the actor.
-  } scope{message.principal, message.actor_type, message.key, key.size(), {}};
-  if (key.empty() || key.size() > 255)
+  if (key.empty() || key.size() > max_idempotency_key_bytes)
     return reject(problems::invalid_header, "Idempotency-Key must have 1 to 255 characters", "Idempotency-Key");
-  key.copy(scope.key, key.size());
-  const std::size_t actor_bytes =
-      message.string_key != nullptr ? message.string_key->view().copy(scope.key + key.size(), max_key_bytes) : 0;
-  const std::string_view used(reinterpret_cast<const char*>(&scope),
-                              sizeof scope - sizeof scope.key + key.size() + actor_bytes);
-  const auto hash = std::bit_cast<std::array<std::uint64_t, 4>>(sha256(used));
-  message.session = keyed_bit | hash[0] >> 2U;
-  message.request = hash[1];
+  identify_by_key(key, message);
   return {};
 }
 

@@ -23,6 +23,13 @@
 
 namespace lockstep::http {
 
+inline constexpr std::size_t max_idempotency_key_bytes = 255;
+
+/// Derives the message's session id and request number from a hash of its principal, its actor and an idempotency key.
+/// A retry thus gets the same ids and is recognized as a duplicate. The hash is cryptographic, so that no client can
+/// choose a key that collides with another client's. Pure.
+void identify_by_key(std::string_view key, InboundMessage& message);
+
 /// EventStream serves subscriptions as server-sent events (https://html.spec.whatwg.org/#server-sent-events). Each
 /// event's `id` field is its position in the stream. The response lasts until the connection closes. Client I/O thread
 /// only.

@@ -114,7 +114,9 @@ Result<BaselineReplay> compare_replays(const DataDirectory& directory, const Str
   for (std::size_t i = 0; i < others.size(); ++i) {
     if (!processes[i]) continue;
     others[i].end = processes[i]->end();
-    others[i].same_hashes = processes[i]->end().hashes == baseline.end().hashes;
+    const StreamEnd& end = processes[i]->end();
+    others[i].same_hashes =
+        end.effects == baseline.end().effects && (end.root.empty() || end.root == baseline.end().root);
   }
   result.from = LOCKSTEP_TRY(directory.after_batch(baseline.start_batch()));
   result.to = LOCKSTEP_TRY(directory.after_batch(settings.last_batch));
@@ -149,6 +151,7 @@ void to_json(nlohmann::json& out, const BuildDiff& diff) {
          {"differences", diff.listed},
          {"not_listed", diff.not_listed},
          {"same_hashes", diff.same_hashes},
+         {"next_release", diff.is_next_release},
          {"verification", diff.baseline.end.verification}};
   if (diff.not_listed != 0) out["omitted"] = "to list the other differences, raise --limit";
   if (diff.failure) out["error"] = diff.failure->message;
@@ -173,6 +176,7 @@ Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOpt
   if (!other.end && diff.invocations == 0) return std::unexpected(other.end.error());
   if (!other.end) diff.failure = other.end.error();
   diff.same_hashes = other.same_hashes;
+  diff.is_next_release = other.end && other.end->root.empty();
   return diff;
 }
 

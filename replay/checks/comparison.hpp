@@ -79,7 +79,9 @@ struct BuildDiff {
   std::uint64_t not_listed = 0;                      ///< Differing invocations omitted because of the limit.
   std::uint64_t invocations = 0;                     ///< All invocations that differ.
   std::map<std::string, std::uint64_t> counts = {};  ///< Number of differing results of each kind, such as "reply".
-  bool same_hashes = false;           ///< Whether the final state and all effects are equal byte for byte.
+  bool same_hashes = false;  ///< Whether the final state and all effects are equal byte for byte.
+  bool is_next_release =
+      false;  ///< The other build migrated the initial state, so only its effects have a comparable hash.
   std::optional<Error> failure = {};  ///< Set if the other build did not reach the end.
 
   [[nodiscard]] bool is_equal() const { return invocations == 0 && same_hashes; }

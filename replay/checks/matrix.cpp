@@ -69,7 +69,7 @@ bool has_intact_hash_log(const DataDirectory& directory) {
 VariationResult compare_with_node(const DataDirectory& directory, const BaselineReplay& baseline) {
   const Verification& node = baseline.end.verification;
   VariationResult result{{"node", "the hashes that the node recorded", ""}, node.verdict, node.reason};
-  if (baseline.end.hashes.empty())
+  if (baseline.end.root.empty())
     result.reason = "the baseline replay stopped early, because all the other replays had failed";
   // A running node has no hash for its newest batches yet. Still report `equal` if the replay matched every hash that
   // the node did record. At least one of those hashes must be newer than the snapshot that the replay started from.
@@ -132,7 +132,7 @@ Result<BaselineReplay> run_in_groups(const DataDirectory& directory, const Strea
       if (options.progress) options.progress(finished / static_cast<double>(replays.size()));
     };
     auto next = LOCKSTEP_TRY(compare_replays(directory, settings, group, progress));
-    if (done == 0 || !next.end.hashes.empty()) baseline = std::move(next);
+    if (done == 0 || !next.end.root.empty()) baseline = std::move(next);
   }
   return baseline;
 }

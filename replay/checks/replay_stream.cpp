@@ -144,10 +144,15 @@ Result<void> continue_in_new_process(Replayer& replayer, StreamSettings settings
 
 Result<void> stream_frames(const Application& application, const StreamSettings& settings) {
   PosixDisk disk;
-  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data, application));
-  auto opened = Replayer::open(
-      directory, application, settings.from_batch,
-      {.executors = settings.variation == "executors" ? 3U : 1U, .snapshot_file = settings.saved_snapshot});
+  auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data));
+  directory = LOCKSTEP_TRY(directory.only(directory.release_at(settings.last_batch)));
+  const bool migrates =
+      settings.variation == "build" && application.release() == directory.release().genesis.release + 1;
+  if (migrates) directory = LOCKSTEP_TRY(directory.with_manifest(application.manifest()));
+  auto opened = Replayer::open(directory, application, settings.from_batch,
+                               {.executors = settings.variation == "executors" ? 3U : 1U,
+                                .migrates = migrates,
+                                .snapshot_file = settings.saved_snapshot});
   if (!settings.saved_snapshot.empty() && ::unlink(settings.saved_snapshot.c_str()) == 0)
     ::rmdir(std::filesystem::path(settings.saved_snapshot).parent_path().c_str());
   const auto replayer = LOCKSTEP_TRY(std::move(opened));
@@ -161,7 +166,8 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
   streamer.flush();
   if (last < settings.last_batch) return continue_in_new_process(*replayer, settings);
 
-  StreamEnd end{.hashes = replayer->hashes().root.hex() + replayer->hashes().effects.hex(),
+  StreamEnd end{.root = migrates ? "" : replayer->hashes().root.hex(),
+                .effects = replayer->hashes().effects.hex(),
                 .shortfall = streamer.shortfall()};
   if (settings.variation == "restore" && settings.saved_snapshot.empty())
     end.shortfall = "the journal has too few batches to restart from a snapshot";
@@ -187,15 +193,15 @@ Result<StreamSettings> StreamSettings::decode(std::string_view text) {
 }
 
 std::string StreamEnd::encode() const {
-  return encode_values(hashes, shortfall, verification.verdict, verification.equal_up_to_batch, verification.compared,
-                       verification.not_recorded, verification.reason);
+  return encode_values(root, effects, shortfall, verification.verdict, verification.equal_up_to_batch,
+                       verification.compared, verification.not_recorded, verification.reason);
 }
 
 Result<StreamEnd> StreamEnd::decode(std::string_view text) {
   StreamEnd out;
   Verification& node = out.verification;
-  LOCKSTEP_TRY(decode_values("last frame", text, out.hashes, out.shortfall, node.verdict, node.equal_up_to_batch,
-                             node.compared, node.not_recorded, node.reason));
+  LOCKSTEP_TRY(decode_values("last frame", text, out.root, out.effects, out.shortfall, node.verdict,
+                             node.equal_up_to_batch, node.compared, node.not_recorded, node.reason));
   return out;
 }
 

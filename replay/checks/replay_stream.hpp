@@ -29,7 +29,7 @@
 
 namespace lockstep {
 
-inline constexpr std::uint64_t record_stream_version = 1;
+inline constexpr std::uint64_t record_stream_version = 2;
 inline constexpr int record_stream_descriptor = 3;
 
 struct StreamSettings {
@@ -50,7 +50,8 @@ struct StreamSettings {
 };
 
 struct StreamEnd {
-  std::string hashes = {};         ///< The hashes of the final state and of all effects, in hex.
+  std::string root = {};  ///< The hash of the final state, in hex. Empty if the child has migrated it to a new release.
+  std::string effects = {};
   Verification verification = {};  ///< The comparison with the node's hash log.
   /// Why the replay could not fully apply its variation (such as a shifted clock), or empty.
   std::string shortfall = {};

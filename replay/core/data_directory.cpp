@@ -94,6 +94,13 @@ Result<DataDirectory> DataDirectory::part(const Release& one, const std::string&
   return view;
 }
 
+Result<DataDirectory> DataDirectory::with_manifest(Manifest manifest) const {
+  DataDirectory view = *this;
+  view.manifest_ = std::move(manifest);
+  view.decoder_ = LOCKSTEP_TRY(attach_decoder(view.manifest_));
+  return view;
+}
+
 Position DataDirectory::clamped(const Position& position) const {
   if (position.batch <= first_.batch) return first_;
   return position.batch > last_.batch ? last_ : position;

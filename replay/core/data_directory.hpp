@@ -46,6 +46,8 @@ class DataDirectory {
   /// Like only(), but tolerates journal positions that belong to another release. Instead of failing on such a
   /// position, resolve() and resolve_before() return first() or last().
   [[nodiscard]] Result<DataDirectory> part(const Release& one, const std::string& start_file) const;
+  /// Returns a view that decodes state and messages by another manifest, for ReplayerOptions::migrates.
+  [[nodiscard]] Result<DataDirectory> with_manifest(Manifest manifest) const;
   [[nodiscard]] const std::string& start_file() const { return start_file_; }
 
   [[nodiscard]] Disk& disk() const { return *disk_; }

@@ -152,6 +152,29 @@ std::size_t spelling_distance(std::string_view wanted, std::string_view name) {
   return row.back();
 }
 
+std::string similar_names(std::string_view wanted, std::vector<std::string> names) {
+  constexpr std::size_t shown = 5;
+  std::ranges::sort(names, {},
+                    [&](const std::string& name) { return std::pair(spelling_distance(wanted, name), name); });
+  names.resize(std::min(names.size(), shown));
+  return join(names, ", ");
+}
+
+/// Removes the trailing zeros of a decimal, so that "1.50" equals "1.5".
+std::string_view without_zeros(std::string_view text) {
+  if (std::ranges::count(text, '.') != 1 || text.find_first_not_of("-.0123456789") != text.npos) return text;
+  text = text.substr(0, text.find_last_not_of('0') + 1);
+  return text.ends_with('.') ? text.substr(0, text.size() - 1) : text;
+}
+
+bool has_field(const nlohmann::json& value, bool is_named, const std::string& name, std::string_view wanted) {
+  if (!value.is_structured())
+    return is_named && without_zeros(value.is_string() ? value.get<std::string>() : json_text(value)) == wanted;
+  for (const auto& part : value.items())
+    if (has_field(part.value(), value.is_array() ? is_named : part.key() == name, name, wanted)) return true;
+  return false;
+}
+
 }  // namespace
 
 void RecordPrinter::use_schema(const JournalReader& reader, std::uint64_t schema_id) {
@@ -163,28 +186,53 @@ void RecordPrinter::use_schema(const JournalReader& reader, std::uint64_t schema
   if (auto loaded = MessageDecoder::from_schema(schema)) {
     decoder_ = std::move(*loaded);
     manifest_ = Manifest::decode(schema).value();
-    for (std::string& name : decoder_->names()) names_.push_back(std::move(name));
+    learn_names();
   } else {
     fmt::print(stderr, "note: messages are shown without their fields: {}\n", loaded.error().message);
   }
 }
 
-Result<void> RecordPrinter::check_type() const {
-  constexpr std::size_t shown = 5;
-  std::vector<std::string> all = names_;
+void RecordPrinter::learn_names() {
+  for (std::string& name : decoder_->names()) types_.emplace(std::move(name), "is not a request");
+  for (const auto& [key, value] : manifest_.properties()) {
+    const auto name_after = [&](std::string_view mark) {
+      return key.contains(mark) ? key.substr(key.find(mark) + mark.size()) : "";
+    };
+    if (const std::string field = name_after(": field "); !field.empty()) field_names_.insert(field);
+    const std::string message = name_after(": message ");
+    if (message.empty() || types_[message].empty()) continue;
+    types_[message] = value.contains("query")        ? "is a query"
+                      : value.starts_with("Accepts") ? ""
+                                                     : "is sent only by actors";
+  }
+}
+
+Result<void> RecordPrinter::check_filter() const {
+  for (const auto& [name, value] : filter_.fields)
+    if (!field_names_.contains(name))
+      return fail(ErrorCode::usage, fmt::format("no message in this journal has a field '{}'; similar fields: {}", name,
+                                                similar_names(name, {field_names_.begin(), field_names_.end()})));
+  std::map<std::string, std::string> types = types_;
   for (const RecordKind kind :
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::barrier,
         RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
         RecordKind::lookup, RecordKind::resolve})
-    all.push_back(kind_name(kind));
-  std::ranges::sort(all);
-  all.erase(std::ranges::unique(all).begin(), all.end());
-  const auto named = [&](const std::string& name) { return name.find(type_) != std::string::npos; };
-  if (std::ranges::any_of(all, named)) return {};
-  std::ranges::sort(all, {}, [&](const std::string& name) { return std::pair(spelling_distance(type_, name), name); });
-  all.resize(std::min(all.size(), shown));
-  const std::string similar = join(all, ", ");
-  return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", type_, similar));
+    types[kind_name(kind)] = "";
+  std::vector<std::string> names, reasons;
+  for (const auto& [name, reason] : types) {
+    names.push_back(name);
+    if (!name.contains(filter_.type)) continue;
+    if (reason.empty()) return {};
+    reasons.push_back(fmt::format("{} {}", name, reason));
+  }
+  if (reasons.empty())
+    return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", filter_.type,
+                                              similar_names(filter_.type, names)));
+  return fail(
+      ErrorCode::usage,
+      fmt::format("{}, and the journal holds only the requests of clients; `replay trace A..B` shows the messages "
+                  "and replies that they caused",
+                  join(reasons, ", ")));
 }
 
 std::string RecordPrinter::type_of(const RecordHeader& header) const {
@@ -202,7 +250,21 @@ Result<std::string> RecordPrinter::body_of(const RecordView& record) const {
 }
 
 bool RecordPrinter::matches(const RecordView& record) const {
-  return actors_.contains(record_target(*record.header)) && (type_.empty() || type_of(*record.header).contains(type_));
+  const RecordHeader& header = *record.header;
+  if (!filter_.actors.contains(record_target(header))) return false;
+  if (!filter_.type.empty() && !type_of(header).contains(filter_.type)) return false;
+  if (filter_.principal && (header.actor_type == 0 || record.prefix().principal != filter_.principal)) return false;
+  if (filter_.predicate && !filter_.predicate(record)) return false;
+  if (filter_.fields.empty()) return true;
+  const auto body = body_of(record);
+  if (!body) return true;  // print() reports the corruption.
+  return std::ranges::all_of(filter_.fields, [&](const auto& field) {
+    const std::string_view wanted = without_zeros(field.second);
+    // Parsing is slow, so first look for the start of the value in the text.
+    const auto plain_end = std::ranges::find_if_not(wanted, [](unsigned char c) { return std::isalnum(c) != 0; });
+    return body->contains(std::string_view(wanted.begin(), plain_end)) &&
+           has_field(parse_json(*body), false, field.first, wanted);
+  });
 }
 
 bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {

@@ -5,7 +5,10 @@
 /// Single-threaded.
 
 #include <cstdint>
+#include <functional>
+#include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -20,31 +23,41 @@ namespace lockstep {
 /// Formats a duration in the largest unit that divides it, as in "24h" or "1500ms".
 [[nodiscard]] std::string period_text(std::int64_t period_ns);
 
+/// A record passes if it meets all conditions.
+struct RecordFilter {
+  std::string type = {};  ///< A part of the type's name.
+  StateSelection actors = {};
+  std::optional<Principal> principal = {};
+  /// Names and values of fields at any depth of the message. A value is written as in JSON, but without quotes.
+  std::vector<std::pair<std::string, std::string>> fields = {};
+  std::function<bool(const RecordView&)> predicate = {};
+};
+
 class RecordPrinter {
  public:
-  /// Creates a printer that shows only records whose type name contains `type` and whose target is among `actors`.
-  RecordPrinter(std::string type, StateSelection actors, bool json)
-      : type_(std::move(type)), actors_(std::move(actors)), json_(json) {}
+  RecordPrinter(RecordFilter filter, bool json) : filter_(std::move(filter)), json_(json) {}
 
   /// Loads the schema for the reader's current batch.
   void use_schema(const JournalReader& reader, std::uint64_t schema_id);
-  /// Fails, suggesting similar names, if the filter matches no type in the schemas loaded so far.
-  [[nodiscard]] Result<void> check_type() const;
+  /// Fails, and says why, if the schemas loaded so far show that no record can pass the filter.
+  [[nodiscard]] Result<void> check_filter() const;
   [[nodiscard]] bool matches(const RecordView& record) const;
   /// Prints one record. Returns false if its payload does not match the schema.
   bool print(const RecordView& record, std::uint64_t batch) const;
 
  private:
+  void learn_names();
   [[nodiscard]] std::string type_of(const RecordHeader& header) const;
   [[nodiscard]] Result<std::string> body_of(const RecordView& record) const;
 
-  std::string type_;
-  StateSelection actors_;
+  RecordFilter filter_;
   bool json_;
   Manifest manifest_{{}, {}};
   std::optional<MessageDecoder> decoder_;
   std::uint64_t schema_id_ = 0;
-  std::vector<std::string> names_;  ///< Type names from all schemas loaded so far.
+  // From all schemas loaded so far.
+  std::map<std::string, std::string> types_;  // For each type: why it is never journaled, or "" if it can be.
+  std::set<std::string> field_names_;
 };
 
 }  // namespace lockstep

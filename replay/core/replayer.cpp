@@ -8,16 +8,19 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "base/text.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replay.hpp"
+#include "replay/core/replay_cache.hpp"
 #include "replay/core/replay_start.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
+#include "runtime/upgrade/state_migration.hpp"
 
 namespace lockstep {
 namespace {
@@ -94,16 +97,71 @@ void to_json(nlohmann::json& out, const Verification& verification) {
 Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory, const Application& application,
                                                  std::uint64_t batch, ReplayerOptions options) {
   std::unique_ptr<Replayer> replayer(new Replayer(directory, application, std::move(options)));
-  LOCKSTEP_TRY(replayer->load(std::min(batch, directory.last().batch)));
+  batch = std::min(batch, directory.last().batch);
+  LOCKSTEP_TRY(replayer->load(batch));
+  if (replayer->options_.uses_cache) LOCKSTEP_TRY(replayer->fill_cache(batch));
   return replayer;
+}
+
+Result<ReplayStart> Replayer::choose_start(std::uint64_t batch) const {
+  if (!options_.snapshot_file.empty()) return start_from_snapshot(directory_.disk(), options_.snapshot_file);
+  if (const auto cache = options_.uses_cache ? ReplayCache::of(directory_) : std::nullopt) {
+    std::uint64_t nearest = directory_.first().batch;
+    for (const Position& snapshot : directory_.snapshots())
+      if (snapshot.batch <= batch) nearest = std::max(nearest, snapshot.batch);
+    if (auto cached = cache->find(nearest + 1, batch)) return std::move(*cached);
+  }
+  return start_in_release(directory_, batch);
+}
+
+/// Converts `start` for the application, as an upgrade at that position would.
+Result<void> Replayer::migrate(ReplayStart& start) const {
+  const Genesis old = *start.genesis;
+  start.genesis->application = application_.digest();
+  start.genesis->release = application_.release();
+  if (!start.snapshot) {
+    const Manifest manifest = LOCKSTEP_TRY(read_manifest(directory_.disk(), directory_.path(), old));
+    const UpgradePlan plan = plan_upgrade(manifest, old, application_, *start.genesis);
+    if (plan.is_compatible()) return {};
+    return fail(ErrorCode::incompatible, fmt::format("cannot upgrade from release {} to release {}:\n  {}", plan.from,
+                                                     plan.to, join(plan.problems, "\n  ")));
+  }
+  MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(*start.snapshot));
+  LOCKSTEP_TRY(migrate_snapshot(state, application_, *start.genesis));
+  start.snapshot.emplace(LOCKSTEP_TRY(state.reader()));
+  return {};
+}
+
+/// Runs towards `batch`, and saves the state at ever shorter distances from it. A later question at some distance from
+/// `batch` then replays at most a few times that distance.
+Result<void> Replayer::fill_cache(std::uint64_t batch) {
+  // A state is saved only if computing it took longer than this, and longer than saving it will take.
+  constexpr std::int64_t min_replay_ns = 10'000'000;
+  constexpr std::int64_t save_ns_per_byte = 4;
+  const auto cache = ReplayCache::of(directory_);
+  if (!cache) return {};
+  std::int64_t saved_ns = SystemClock{}.steady_ns();
+  for (std::uint64_t left = 0; batch > position_.batch && (left = (batch - position_.batch) / 4) != 0;) {
+    const auto hashes = read_hash_entries_from(directory_.disk(), directory_.path(), batch - left, 1);
+    if (!hashes || hashes->empty() || hashes->front().index >= batch) break;
+    LOCKSTEP_TRY(run_through(hashes->front().index));
+    if (LOCKSTEP_TRY(verify_here()).verdict != Verification::Verdict::equal) break;
+    std::uint64_t bytes = 0;
+    for (const auto& executor : execution_->all_executors()) bytes += executor->host().metrics().state_bytes.value();
+    const std::int64_t replay_ns = SystemClock{}.steady_ns() - saved_ns;
+    if (replay_ns < std::max(min_replay_ns, static_cast<std::int64_t>(bytes) * save_ns_per_byte)) continue;
+    cache->add(position_.batch, bytes, [this](const std::string& to) { return save_snapshot(*this, to); });
+    saved_ns = SystemClock{}.steady_ns();
+  }
+  return {};
 }
 
 Result<void> Replayer::load(std::uint64_t batch) {
   Disk& disk = directory_.disk();
   const std::string& path = directory_.path();
-  auto from = LOCKSTEP_TRY(options_.snapshot_file.empty() ? start_in_release(directory_, batch)
-                                                          : start_from_snapshot(disk, options_.snapshot_file));
+  auto from = LOCKSTEP_TRY(choose_start(batch));
   if (!from.genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", path));
+  if (options_.migrates) LOCKSTEP_TRY(migrate(from));
   genesis_ = *from.genesis;
   LOCKSTEP_TRY(check_application(application_, genesis_, disk, path));
   read_ = from.position;
@@ -122,6 +180,7 @@ Result<void> Replayer::load(std::uint64_t batch) {
                                             .max_batch_bytes = batch_bytes_limit,
                                             .skips = std::move(skips.all),
                                             .sparse_slabs = true}));
+  if (options_.migrates) return {};
   recorded_ = LOCKSTEP_TRY(RecordedRoots::open(disk, path));
   recorded_.explain_with([this](std::uint64_t differing) { return explain_other_build(directory_, differing); });
   if (!from.snapshot) return {};
@@ -217,7 +276,8 @@ Result<void> Replayer::run_inside_batch(const Position& target) {
 
 Result<Verification> Replayer::verify_here() {
   if (mismatch_.empty() && position_.batch != 0) LOCKSTEP_TRY(note_comparison(recorded_.compare_end(hashes_)));
-  if (const Release& release = directory_.release(); mismatch_.empty() && position_.batch == release.last_batch())
+  if (const Release& release = directory_.release();
+      mismatch_.empty() && !options_.migrates && position_.batch == release.last_batch())
     LOCKSTEP_TRY(note_comparison(check_old_root(*release.end, hashes_.root)));
   return verification_of(position_.batch);
 }

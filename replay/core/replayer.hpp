@@ -21,6 +21,7 @@
 #include "lockstep/state_view.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/recorded_roots.hpp"
+#include "replay/core/replay_start.hpp"
 #include "runtime/executor/execution.hpp"
 
 namespace lockstep {
@@ -45,8 +46,13 @@ struct ReplayerOptions {
   /// Always searches the journal for handler calls that an operator chose to skip. If false, the search may be omitted
   /// when the hard state says that there are none. A hard state restored from an older backup can be wrong about that.
   bool scan_for_skips = false;
+  /// The application is the release after that of the directory. The initial state is migrated to it, and no hashes
+  /// are compared. The directory must come from DataDirectory::with_manifest().
+  bool migrates = false;
   InvocationId unskip = {};        ///< Runs this invocation even if an operator skipped it.
   std::string snapshot_file = {};  ///< Starts from this snapshot instead of one in the directory.
+  /// Lets open() start from the ReplayCache, and run part of the way to its `batch` in order to fill that cache.
+  bool uses_cache = false;
   std::function<void(std::uint64_t seq)> on_progress = {};
   /// Called for each checkpoint, after the comparison with the hash log. An error ends the replay.
   std::function<Result<void>(const Checkpoint&)> on_checkpoint = {};
@@ -98,6 +104,9 @@ class Replayer {
       : directory_(directory), application_(application), options_(std::move(options)) {}
 
   [[nodiscard]] Result<void> load(std::uint64_t batch);
+  [[nodiscard]] Result<ReplayStart> choose_start(std::uint64_t batch) const;
+  [[nodiscard]] Result<void> migrate(ReplayStart& start) const;
+  [[nodiscard]] Result<void> fill_cache(std::uint64_t batch);
   [[nodiscard]] Result<void> run_batches(std::uint64_t batch, const std::function<bool()>& is_done);
   [[nodiscard]] Result<void> run_inside_batch(const Position& target);
   [[nodiscard]] Result<void> note_comparison(Result<void> compared);

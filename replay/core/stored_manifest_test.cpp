@@ -5,6 +5,7 @@
 
 #include "base/testing/results.hpp"
 #include "lockstep/actor.hpp"
+#include "lockstep/application.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 

@@ -181,8 +181,8 @@ Result<BlameSummary> blame(const DataDirectory& directory, const Application& ap
                 fmt::format("the range is empty: it starts after {} and ends at {}", summary.from.text(), to.text()));
   summary.follows_migration = directory.release().start && summary.from.batch == directory.release().first_batch();
   auto steps = LOCKSTEP_TRY(parse_field_path(*directory.descriptor_of(options.path.actor.type), options.path.field));
-  const auto replayer = LOCKSTEP_TRY(
-      Replayer::open(directory, application, summary.from.completed_batch(), {.on_progress = options.on_progress}));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, summary.from.completed_batch(),
+                                                    {.uses_cache = true, .on_progress = options.on_progress}));
   LOCKSTEP_TRY(replayer->run_to(summary.from));
   VerifiedQueue<BlameEntry> entries(*replayer, options.ignore_mismatch, [&](const BlameEntry& entry) {
     ++summary.entries;

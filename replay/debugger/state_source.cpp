@@ -87,8 +87,8 @@ class ReplayedState final : public StateSource {
 
   /// Loads the newest snapshot that includes no batch after `batch`.
   Result<void> load(std::uint64_t batch, const StateAccess& access) {
-    replayer_ =
-        LOCKSTEP_TRY(Replayer::open(directory_, *access.application, batch, {.on_progress = access.on_progress}));
+    replayer_ = LOCKSTEP_TRY(Replayer::open(directory_, *access.application, batch,
+                                            {.uses_cache = true, .on_progress = access.on_progress}));
     return {};
   }
   Replayer& replayer() { return *replayer_; }

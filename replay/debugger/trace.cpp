@@ -240,7 +240,8 @@ Result<TraceSummary> trace(const DataDirectory& directory, const Application& ap
   const Position start = LOCKSTEP_TRY(directory.after_batch(roots.after.completed_batch()));
   std::unique_ptr<Replayer> own;
   if (options.paused == nullptr)
-    own = LOCKSTEP_TRY(Replayer::open(directory, application, start.batch, {.on_progress = options.on_progress}));
+    own = LOCKSTEP_TRY(
+        Replayer::open(directory, application, start.batch, {.uses_cache = true, .on_progress = options.on_progress}));
   Replayer* const replayer = own ? own.get() : options.paused;
   LOCKSTEP_TRY(replayer->run_to(start));
   TraceSummary summary;

@@ -49,14 +49,14 @@ std::string unique_name(std::string name, const auto& others) {
 }
 
 ColumnType column_type(const StateType& type) {
-  if (!type.enumerators.empty() || type.kind.starts_with("string")) return ColumnType::text;
+  if (!type.enumerators.empty() || detail::text_in(type, {})) return ColumnType::text;
   if (type.kind == "float") return ColumnType::real;
   if (type.bytes > 8 || (type.kind == "fixed" && type.parameter != 0)) return ColumnType::decimal;
   return type.kind == "uint" && type.bytes == 8 ? ColumnType::unsigned64 : ColumnType::integer;
 }
 
 TableCell scalar_cell(const StateType& type, std::string_view bytes) {
-  if (type.kind.starts_with("string")) return {CellKind::string, std::string(bytes)};
+  if (const auto text = detail::text_in(type, bytes)) return {CellKind::string, std::string(*text)};
   std::string text = detail::scalar_text(type, bytes);
   const bool is_number = type.kind == "float" ? std::isfinite(detail::load_real(bytes)) : type.enumerators.empty();
   return {type.kind == "bool" ? CellKind::boolean : is_number ? CellKind::number : CellKind::string, std::move(text)};
@@ -319,7 +319,7 @@ class EventExporter final : InvocationObserver {
 
 Result<std::unique_ptr<Replayer>> replay_to(const HistoryRange& range, const Position& position) {
   auto replayer = LOCKSTEP_TRY(Replayer::open(range.directory, range.application, position.completed_batch(),
-                                              {.on_progress = range.on_progress}));
+                                              {.uses_cache = true, .on_progress = range.on_progress}));
   LOCKSTEP_TRY(replayer->run_to(position));
   return replayer;
 }

@@ -39,6 +39,7 @@ struct Market {
   Map<Level, Quote> levels;
   Pool<bool> flags;
   Branching tree;
+  StringKey partner;
 
   void on(const Do&, Context&) {
     title = "caf\xff";
@@ -47,6 +48,7 @@ struct Market {
     levels[{Side::buy, 1}].price = Fixed<2>::of_units(950);
     for (const std::uint64_t size : {UINT64_MAX, std::uint64_t{3}}) levels[{Side::buy, 1}].sizes.push_back(size);
     flags.insert(true);
+    partner = StringKey::of("BRK.B");
     tree.children.emplace_back();
   }
 };
@@ -103,7 +105,7 @@ TEST_CASE_FIXTURE(ExportedMarket, "each container is a table whose rows name the
         "Market_levels actor=9 key_side=sell key_tier=2 price=-0.05\n"
         "Market_flags actor=9 slot=0 generation=1 value=true\n"
         "Market_tree_children actor=9 position=0 value={\"children\": []}\n"
-        "Market actor=9 actor_=-7 title=caf\xff has_best=false best_price=NULL");
+        "Market actor=9 actor_=-7 title=caf\xff has_best=false best_price=NULL partner=BRK.B");
 }
 
 TEST_CASE_FIXTURE(ExportedMarket, "a query keeps integers and decimals exact") {

@@ -48,7 +48,7 @@ constexpr LimitField all_limit_fields[] = {
     limit_field<&Limits::shard_send_bytes>(
         "shard_send_bytes", 1, 1U << 30U,
         "Bytes of actor messages that a shard sends before it waits for the receivers."),
-    limit_field<&Limits::shard_memory_bytes>("shard_memory_bytes", 1U << 20U, 1ULL << 46U,
+    limit_field<&Limits::shard_memory_bytes>("shard_memory_bytes", 256, 1ULL << 46U,
                                              "Maximum total size of the actors of one shard."),
     limit_field<&Limits::max_sessions>("max_sessions", 1, 1U << 24U, "Maximum number of open client sessions."),
     limit_field<&Limits::reply_window>("reply_window", 1, 65'535,

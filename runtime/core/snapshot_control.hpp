@@ -67,6 +67,7 @@ struct SnapshotControl {
   Digest root;  ///< Hash of the state in the snapshot.
   std::uint64_t file_bytes = 0;
   std::uint64_t keep_from_index = 0;
+  std::uint64_t catch_up_index = 0;  ///< A peer that has this batch can catch up without a snapshot.
 
   [[nodiscard]] bool awaits_checkpoint() const {
     return wanted.load(std::memory_order_relaxed) || checkpoint_wanted.load(std::memory_order_relaxed);

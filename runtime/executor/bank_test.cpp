@@ -6,6 +6,7 @@
 #include <optional>
 
 #include "lockstep/actor.hpp"
+#include "lockstep/application.hpp"
 #include "replay/test_kit/inline_replayer.hpp"
 #include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"

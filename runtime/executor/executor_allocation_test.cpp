@@ -5,6 +5,7 @@
 
 #include "journal/testing/heap_count.hpp"
 #include "lockstep/actor.hpp"
+#include "lockstep/application.hpp"
 #include "replay/test_kit/inline_replayer.hpp"
 #include "replay/test_kit/memory_journal.hpp"
 #include "runtime/executor/executor.hpp"

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "lockstep/actor.hpp"
+#include "lockstep/application.hpp"
 #include "replay/test_kit/memory_journal.hpp"
 #include "runtime/executor/execution.hpp"
 #include "test_messages_generated.h"

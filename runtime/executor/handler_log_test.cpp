@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "lockstep/actor.hpp"
+#include "lockstep/application.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "replay/test_kit/inline_replayer.hpp"
 #include "replay/test_kit/memory_journal.hpp"

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <ranges>
 #include <utility>
 
 #include "base/log.hpp"
@@ -15,8 +16,9 @@
 namespace lockstep {
 namespace {
 
-/// Poll intervals when idle and during a snapshot.
+/// Poll intervals when the node is idle, while it executes batches, and during a snapshot.
 constexpr std::int64_t idle_ns = 100'000'000;
+constexpr std::int64_t sampling_ns = 10'000'000;
 constexpr std::int64_t busy_ns = 1'000'000;
 /// Disk space that is reserved for small files, such as the hash log.
 constexpr std::uint64_t small_files_bytes = 4U << 20U;
@@ -39,19 +41,21 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
 
 int SnapshotAgent::do_work(const Now& now) {
   if (now.steady_ns >= measure_at_ns_) measure_space(now.steady_ns);
+  const bool is_sampling = measure_execution(now.steady_ns);
   auto done = work(now);
   if (!done) {
     abandon(done.error().message);
     done = 1;
   }
-  deadline_ns_ = now.steady_ns + (stage_ == Stage::idle ? idle_ns : busy_ns);
+  deadline_ns_ = now.steady_ns + (stage_ != Stage::idle ? busy_ns : is_sampling ? sampling_ns : idle_ns);
   return *done;
 }
 
 Result<int> SnapshotAgent::work(const Now& now) {
   switch (stage_) {
     case Stage::idle:
-      return is_due(now.steady_ns) ? begin(now.steady_ns) : 0;
+      is_regular_ = is_due(now.steady_ns);
+      return is_regular_ || is_replay_too_long(now.steady_ns) ? begin(now.steady_ns) : 0;
     case Stage::requested:
     case Stage::taking:
       return take();
@@ -78,6 +82,17 @@ void SnapshotAgent::measure_space(std::int64_t now_ns) {
   const std::uint64_t written = writer_ ? std::min(expected_bytes_, writer_->written_bytes()) : 0;
   control_.reserved_bytes.store(expected_bytes_ - written + expected_bytes_ / 4 + small_files_bytes,
                                 std::memory_order_relaxed);
+}
+
+/// Estimates how long a replay from the newest snapshot would take, by sampling whether a batch is being executed. This
+/// costs the executors nothing. Returns true if batches have run since the last sample.
+bool SnapshotAgent::measure_execution(std::int64_t now_ns) {
+  if (options_.every_replay_ns == 0) return false;
+  const std::int64_t elapsed_ns = std::min(now_ns - std::exchange(sampled_at_ns_, now_ns), idle_ns);
+  const std::uint64_t committed = execution_.pool().committed().read();
+  const std::uint64_t executed = execution_.pool().executed_by_all();
+  if (executed < committed) executed_ns_ += elapsed_ns;
+  return std::exchange(sampled_batch_, executed) != executed;
 }
 
 /// Returns the disk space into which the journal may grow.
@@ -110,8 +125,18 @@ bool SnapshotAgent::is_due(std::int64_t now_ns) const {
   return journal_bytes() - covered_bytes_ >= std::min(options_.every_bytes, affordable_bytes);
 }
 
+bool SnapshotAgent::is_replay_too_long(std::int64_t now_ns) const {
+  if (options_.every_replay_ns == 0 || options_.every_bytes == 0 || now_ns < not_before_ns_) return false;
+  // A snapshot takes a few nanoseconds for each byte of state, so this spacing keeps it to about 5% of the execution.
+  const auto affordable_ns = static_cast<std::int64_t>(expected_bytes_) * 64;
+  // A slow disk gets a rest too.
+  const auto rest_ns = static_cast<std::int64_t>(metrics_.last_duration_ns.value()) * 5;
+  return executed_ns_ >= std::max(options_.every_replay_ns, affordable_ns) && now_ns - requested_at_ns_ >= rest_ns;
+}
+
 int SnapshotAgent::begin(std::int64_t now_ns) {
   requested_at_ns_ = now_ns;
+  executed_ns_ = 0;
   covered_requests_ = requested_.load(std::memory_order_relaxed);
   control_.total_bytes.store(0, std::memory_order_relaxed);
   control_.written_bytes.store(0, std::memory_order_relaxed);
@@ -222,6 +247,13 @@ Result<int> SnapshotAgent::verify(const Now& now) {
   control_.file_bytes = writer_->written_bytes();
   writer_.reset();
   plan_pruning(now);
+  // Frequent snapshots must not shorten the part of the log from which a peer can catch up.
+  if (is_regular_) previous_regular_index_ = std::exchange(regular_index_, index_);
+  control_.catch_up_index = control_.mark.previous_index;
+  // On a full disk, the journal removes all that precedes the previous snapshot.
+  if (control_.catch_up_index != index_ && spare_bytes() / 2 >= options_.every_bytes)
+    control_.catch_up_index =
+        std::min(control_.catch_up_index, std::max(previous_regular_index_, control_.keep_from_index));
   control_.published.publish(index_);
   stage_ = Stage::storing;
   return 1;
@@ -258,11 +290,12 @@ int SnapshotAgent::store(std::int64_t now_ns) {
   const std::uint64_t previous = control_.mark.previous_index;
   const auto removed = previous == index_
                            ? remove_older_snapshots(disk_, options_.directory, 1, previous)
-                           : remove_unneeded_snapshots(disk_, options_.directory, options_.keep, previous);
+                           : remove_unneeded_snapshots(disk_, options_.directory, options_.keep, previous,
+                                                       std::min(options_.history_bytes, spare_bytes() / 4));
   if (!removed) log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
   newest_index_ = index_;
   control_.verified_index.store(index_, std::memory_order_relaxed);
-  covered_bytes_ = journal_bytes();
+  if (is_regular_) covered_bytes_ = journal_bytes();
   metrics_.taken_total.add();
   metrics_.last_index.set(index_);
   metrics_.last_duration_ns.set(static_cast<std::uint64_t>(now_ns - requested_at_ns_));
@@ -327,10 +360,51 @@ SnapshotHeader snapshot_header_of(const Checkpoint& checkpoint, const ClusterId&
   return header;
 }
 
+namespace {
+
+/// Chooses the old snapshots to keep for debugging. While they take too much space, drops the one whose neighbours are
+/// closest. `all` lists the snapshots, newest first.
+Result<std::vector<std::uint64_t>> choose_history(Disk& disk, const std::string& directory,
+                                                  std::span<const std::uint64_t> all, std::size_t keep,
+                                                  std::uint64_t max_bytes) {
+  constexpr std::size_t max_count = 64;  // Debugging commands read the table of contents of each.
+  struct Old {
+    std::uint64_t index, bytes;
+  };
+  if (max_bytes == 0 || all.size() <= keep) return std::vector<std::uint64_t>();
+  // The journal may be removing the segment at which the first attempt starts.
+  auto journal = JournalReader::begin(disk, directory, 0);
+  if (!journal) journal = JournalReader::begin(disk, directory, 0);
+  const std::uint64_t first = LOCKSTEP_TRY(std::move(journal)).position().index;
+  std::vector<Old> old;
+  std::uint64_t total_bytes = 0;
+  for (const std::uint64_t index : all.subspan(keep)) {
+    const auto file = OwnedFile::open(disk, directory + "/" + snapshot_name(index), OpenMode::read);
+    if (file && index >= first) total_bytes += old.emplace_back(index, disk.size(file->id()).value_or(max_bytes)).bytes;
+  }
+  // Without the start of the journal, the oldest snapshot decides how far back a replay can go.
+  const auto gap_without = [&](std::size_t i) {
+    if (i + 1 == old.size() && first != 0) return UINT64_MAX;
+    return (i == 0 ? all[keep - 1] : old[i - 1].index) - (i + 1 == old.size() ? 0 : old[i + 1].index);
+  };
+  while (total_bytes > max_bytes || old.size() > max_count) {
+    const std::size_t dropped = std::ranges::min(std::views::iota(std::size_t{0}, old.size()), {}, gap_without);
+    total_bytes -= old[dropped].bytes;
+    old.erase(old.begin() + static_cast<std::ptrdiff_t>(dropped));
+  }
+  std::vector<std::uint64_t> kept(old.size());
+  std::ranges::transform(old, kept.begin(), &Old::index);
+  return kept;
+}
+
+}  // namespace
+
 Result<void> remove_unneeded_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
-                                       std::uint64_t previous_index) {
+                                       std::uint64_t previous_index, std::uint64_t history_bytes) {
   const auto all = LOCKSTEP_TRY(list_snapshots(disk, directory));
+  const std::vector<std::uint64_t> history = LOCKSTEP_TRY(choose_history(disk, directory, all, keep, history_bytes));
   return remove_older_snapshots(disk, directory, keep, previous_index, [&](std::uint64_t index) {
+    if (std::ranges::count(history, index) != 0) return true;
     const auto snapshot = SnapshotReader::open(disk, directory + "/" + snapshot_name(index));
     const std::uint64_t frozen = snapshot ? decode_genesis(snapshot->genesis()).value_or(Genesis()).frozen_batch : 0;
     const auto is_earlier_in_release = [&](std::uint64_t other) { return frozen < other && other < index; };

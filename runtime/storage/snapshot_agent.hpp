@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Takes a snapshot on request or after `every_bytes` of journal growth. At the next periodic state hash, the executors
-/// start streaming their state to this agent. The agent writes the file and verifies it against that hash. The journal
-/// then records the snapshot in its durable metadata (the hard state). Only then are old snapshots and journal segments
-/// removed. The stages of one snapshot:
+/// Takes a snapshot on request, after `every_bytes` of journal growth, or after `every_replay_ns` of execution. At the
+/// next periodic state hash, the executors start streaming their state to this agent. The agent writes the file and
+/// verifies it against that hash. The journal then records the snapshot in its durable metadata (the hard state). Only
+/// then are old snapshots and journal segments removed. The stages of one snapshot:
 ///
 ///     idle ─▶ requested ─▶ taking ─▶ waiting ─▶ verifying ─▶ storing ─▶ idle
 ///                            └──────────┴───────────┴─▶ draining (abandoned) ─▶ idle
@@ -53,6 +53,8 @@ class SnapshotAgent final : public Agent {
     std::span<const std::byte> manifest = {};  ///< Encoded description of the program's actors and messages.
     std::uint32_t shards = 0;
     std::uint64_t every_bytes = 0;           ///< Journal bytes between snapshots; 0 means on request only.
+    std::int64_t every_replay_ns = 0;        ///< Execution time between snapshots of a small state; 0 for no limit.
+    std::uint64_t history_bytes = 0;         ///< Disk space for snapshots beyond `keep`, which speed up debugging.
     std::uint64_t journaled_bytes = 0;       ///< Journal bytes written since the newest snapshot, as of startup.
     std::uint64_t newest_index = 0;          ///< Index of the snapshot restored at startup, or 0.
     std::int64_t retry_ns = 10'000'000'000;  ///< Delay before retrying a failed snapshot.
@@ -90,9 +92,11 @@ class SnapshotAgent final : public Agent {
 
   [[nodiscard]] std::uint64_t journal_bytes() const;
   void measure_space(std::int64_t now_ns);
+  [[nodiscard]] bool measure_execution(std::int64_t now_ns);
   [[nodiscard]] std::uint64_t spare_bytes() const;
   [[nodiscard]] bool has_room_for_previous() const;
   [[nodiscard]] bool is_due(std::int64_t now_ns) const;
+  [[nodiscard]] bool is_replay_too_long(std::int64_t now_ns) const;
   int begin(std::int64_t now_ns);
   [[nodiscard]] Result<int> take();
   [[nodiscard]] Result<bool> take_frame(ByteRing& ring, std::span<const std::byte> bytes);
@@ -119,8 +123,15 @@ class SnapshotAgent final : public Agent {
   std::int64_t not_before_ns_ = INT64_MIN;
   std::int64_t measure_at_ns_ = INT64_MIN;
   std::uint64_t expected_bytes_ = 0;  // Size of a snapshot of the current state.
-  std::uint64_t covered_bytes_ = 0;   // Value of journal_bytes() when the newest snapshot was stored.
+  std::uint64_t covered_bytes_ = 0;   // Value of journal_bytes() when the newest regular snapshot was stored.
   std::uint64_t newest_index_;
+  // The two newest snapshots that were not taken merely to shorten a replay.
+  std::uint64_t regular_index_ = newest_index_;
+  std::uint64_t previous_regular_index_ = 0;
+  bool is_regular_ = true;        // Of the current snapshot.
+  std::int64_t executed_ns_ = 0;  // Estimated time that the executors have spent since the newest snapshot.
+  std::int64_t sampled_at_ns_ = 0;
+  std::uint64_t sampled_batch_ = 0;
 
   // State of the current snapshot.
   std::uint64_t covered_requests_ = 0;  // This snapshot satisfies the request_snapshot() calls up to this number.
@@ -143,8 +154,8 @@ class SnapshotAgent final : public Agent {
 
 /// Like remove_older_snapshots(), but also keeps the first snapshot after each upgrade, as long as the journal reaches
 /// back to that upgrade. The batches after the upgrade can then be replayed without the previous release's executable.
-/// Blocking.
+/// Of the other old snapshots that the journal continues from, keeps up to `history_bytes`, evenly spaced. Blocking.
 [[nodiscard]] Result<void> remove_unneeded_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
-                                                     std::uint64_t previous_index);
+                                                     std::uint64_t previous_index, std::uint64_t history_bytes);
 
 }  // namespace lockstep

@@ -9,6 +9,7 @@
 #include <stdexcept>
 
 #include "lockstep/actor.hpp"
+#include "lockstep/application.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"

@@ -332,16 +332,16 @@ std::string status_page(const NodeView& node, bool has_token) {
   if (!status.ready) status.not_ready = health.not_ready;
   if (status.failed) status.failure = node.log.failure().message;
   if (const auto& fence = node.state.fence()) status.fenced = NodeStatus::Fence{fence->batch};
-  const auto describe = [&](const InvocationInfo& invocation) {
-    return fmt::to_string(describe_invocation(node.env.application, invocation, has_token));
+  const auto describe = [&](const auto& crash) {
+    return fmt::to_string(describe_invocation(node.env.application, crash.invocation, has_token, crash.string_key));
   };
   if (const auto& poison = node.state.halted_before())
-    status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(poison->invocation), poison->count};
+    status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(*poison), poison->count};
   add_stuck_calls(node, has_token, status);
   for (const SkippedCrash& skipped : node.state.quarantine().skips())
     status.alerts.push_back(
         fmt::format("{} crashed the program and was skipped; its repeats are rejected until a fixed build runs",
-                    describe(skipped.invocation)));
+                    describe(skipped)));
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
   status.redacted = !has_token && (status.halted || !status.alerts.empty() || !reason.empty());
@@ -411,7 +411,8 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
                                            member.leadership().sequencing.load(std::memory_order_relaxed));
               },
           .upgrade = std::bind_front(handle_upgrade_request, std::ref(node.upgrades), std::cref(node.log.clock())),
-          .backup = std::bind_front(&BackupSource::answer, &node.backup)};
+          .backup = std::bind_front(&BackupSource::answer, &node.backup),
+          .traffic = [node] { return node.health.traffic().json(); }};
 }
 
 Result<cluster::MembershipRequest> read_membership_request(const std::string& verb, const Parameters& parameters) {

@@ -58,6 +58,7 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
   if (is_post && path == "/clock/accept" && handlers.accept_clock) return json_response(handlers.accept_clock());
   if (is_post && path == "/snapshot") return json_response(handlers.snapshot(true));
   if (request.method != "GET" && request.method != "HEAD") return {404};
+  if (path == "/traffic" && handlers.traffic) return json_response(handlers.traffic());
   if (path == "/hash") return json_response(handlers.hash());
   if (path == "/snapshot") return json_response(handlers.snapshot(false));
   if (path == "/cluster" && handlers.cluster) return json_response(handlers.cluster("", {}));

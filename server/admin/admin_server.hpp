@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The node's admin HTTP server. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot (JSON). POST
-/// /snapshot requests a snapshot. POST /cluster/VERB changes the membership, skips a crashing handler call or resolves
-/// a stuck call. /bundle serves the diagnostic data saved after a state divergence, /backup feeds `backup run`, and
-/// /ui/ serves the web console.
+/// The node's admin HTTP server. Serves GET /metrics (Prometheus text) and /status, /traffic, /hash and /snapshot
+/// (JSON). POST /snapshot requests a snapshot. POST /cluster/VERB changes the membership, skips a crashing handler call
+/// or resolves a stuck call. /bundle serves the diagnostic data saved after a state divergence, /backup feeds `backup
+/// run`, and /ui/ serves the web console.
 ///
 /// Runs on its own threads, off the message path. Requests are limited in size and time. Unknown paths return 404.
 /// Unsupported parameters return 400, except on /metrics, /livez and /readyz. AdminAccess checks each request first.
@@ -48,6 +48,7 @@ struct AdminHandlers {
   std::function<std::string()> accept_clock = {};                               ///< Serves POST /clock/accept.
   std::function<std::string(std::map<std::string, std::string>)> upgrade = {};  ///< Serves POST /upgrade.
   HttpServer::Handler backup = {};  ///< Serves GET /backup and the paths below it.
+  std::function<std::string()> traffic = {};
 };
 
 /// Answers a request for /metrics, /livez or /readyz. Returns status 404 for anything else.

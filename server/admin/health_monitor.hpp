@@ -16,6 +16,7 @@
 #include "runtime/core/runner.hpp"
 #include "runtime/core/stall_timer.hpp"
 #include "server/admin/admin_server.hpp"
+#include "server/admin/traffic_history.hpp"
 #include "server/startup/commit_log.hpp"
 
 namespace lockstep {
@@ -24,14 +25,16 @@ class HealthMonitor final : public Agent {
  public:
   /// The first entries of `runners` must be the client I/O threads. All arguments must outlive the monitor.
   HealthMonitor(const NodeEnvironment& env, StateMachine& state, const CommitLog& commit_log,
-                const std::vector<std::unique_ptr<Runner>>& runners)
-      : env_(env), state_(state), log_(commit_log), runners_(runners) {}
+                const std::vector<std::unique_ptr<Runner>>& runners,
+                const std::vector<std::unique_ptr<Perimeter>>& perimeters)
+      : env_(env), state_(state), log_(commit_log), runners_(runners), perimeters_(perimeters) {}
 
   [[nodiscard]] std::string_view name() const override { return "health"; }
   /// Checks the node's progress periodically. Logs the start and end of each stall (see is_stalled()).
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return next_sample_ns_; }
 
+  [[nodiscard]] const TrafficHistory& traffic() const { return traffic_; }
   void note_stopping();
   [[nodiscard]] Health health();
   /// Returns true if the disk, the executors or a client I/O thread has stalled. A full disk does not count.
@@ -55,6 +58,8 @@ class HealthMonitor final : public Agent {
   StateMachine& state_;
   const CommitLog& log_;
   const std::vector<std::unique_ptr<Runner>>& runners_;
+  const std::vector<std::unique_ptr<Perimeter>>& perimeters_;
+  TrafficHistory traffic_;
   std::int64_t next_sample_ns_ = 0;
   bool was_stalled_ = false;
   std::atomic<bool> rejects_requests_{false};

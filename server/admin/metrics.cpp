@@ -257,6 +257,7 @@ std::vector<Sample> node_samples(const NodeView& node) {
         node.log.sealed_index());
   gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.", node.executed_batch());
   gauge("lockstep_ready", "1 if the node is making progress and can serve clients.", node.health.health().is_ready());
+  gauge("lockstep_release", "Release number of the application that this node runs.", node.state.genesis().release);
   gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
         node.state.halted_before() ? 1.0 : 0.0);
   gauge("lockstep_skipped_crashes", "Invocations that were skipped because they crash this build of the program.",

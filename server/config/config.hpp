@@ -133,7 +133,9 @@ struct NodeConfig {
   std::string actor_log;  ///< File for Context::log() output; empty discards it.
 
   std::uint64_t snapshot_every_bytes = 1 << 30;  ///< Journal bytes between snapshots; 0: on request only.
+  std::uint32_t snapshot_every_replay_ms = 500;  ///< Execution time between snapshots of a small state; 0: no limit.
   std::uint32_t snapshots_kept = 2;
+  std::uint64_t snapshot_history_bytes = 2ULL << 30;  ///< Disk space for older snapshots, which speed up debugging.
   bool snapshot_on_shutdown = true;                ///< A standalone node saves its state for `upgrade` when it stops.
   std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for pages modified during a snapshot; 0 is automatic.
   bool snapshot_quota_grows = false;               ///< Lets an automatic snapshot quota grow to a quarter of the state.

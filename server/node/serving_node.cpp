@@ -296,7 +296,7 @@ class ServingNode final : public Node {
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::unique_ptr<UpgradeAgent> upgrades_;
   std::vector<std::unique_ptr<Runner>> runners_;
-  mutable HealthMonitor health_{env_, *state_, *log_, runners_};
+  mutable HealthMonitor health_{env_, *state_, *log_, runners_, perimeters_};
   mutable BackupSource backup_{env_, *state_};
   std::optional<FileSaver> files_;  // Set while the threads run.
   std::optional<BundleSaver> bundles_;

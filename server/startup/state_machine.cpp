@@ -51,15 +51,15 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
 
 /// Sets halted_before_ if an invocation keeps crashing the program and has not been skipped.
 void StateMachine::review_crashes(const ReplayPlan& plan) {
-  const auto text_of = [&](const InvocationInfo& each) {
-    return fmt::to_string(describe_invocation(env_.application, each));
+  const auto text_of = [&](const InvocationInfo& each, const StringKey& key = {}) {
+    return fmt::to_string(describe_invocation(env_.application, each, true, key));
   };
   for (const InvocationInfo& each : crash_markers_->interrupted())
     log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash",
         text_of(each));
   for (const CrashMarkers::Crashes& crashes : crash_markers_->crashes())
     if (config_.skips_crashes() && std::ranges::binary_search(skips_.all, crashes.invocation.id))
-      remember_skipped(crashes.invocation);
+      remember_skipped(crashes);
   // The skips of an earlier release say nothing about this one.
   const auto skipped = crash_markers_->skipped();
   quarantine_ = RequestQuarantine({skipped.begin(), std::ranges::find_if(skipped, [&](const SkippedCrash& each) {
@@ -78,7 +78,7 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
   log(LogLevel::error, "node",
       "{}: the program crashed {} times in {}; halting before its batch. Queries read the earlier state and requests "
       "are rejected. {}{}",
-      config_.data, poison->count, text_of(poison->invocation),
+      config_.data, poison->count, text_of(poison->invocation, poison->string_key),
       config_.skips_crashes() ? "The invocation will be skipped once it has crashed every member. If the halt lasts: "
                               : "",
       env_.is_member()
@@ -92,8 +92,12 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
 }
 
 /// Stores the request that caused a skipped invocation, so that its repeats are rejected.
-void StateMachine::remember_skipped(const InvocationInfo& invocation) {
-  SkippedCrash crash{.invocation = invocation, .actor_type = invocation.actor_type, .key = invocation.key};
+void StateMachine::remember_skipped(const CrashMarkers::Crashes& crashes) {
+  const InvocationInfo& invocation = crashes.invocation;
+  SkippedCrash crash{.invocation = invocation,
+                     .actor_type = invocation.actor_type,
+                     .key = invocation.key,
+                     .string_key = crashes.string_key};
   // A long chain of actor messages may have begun in an earlier batch.
   constexpr std::uint64_t max_batches = 64;
   const std::uint64_t last = invocation.id.batch;
@@ -116,7 +120,7 @@ void StateMachine::remember_skipped(const InvocationInfo& invocation) {
   log(LogLevel::error, "node",
       "{} was skipped, because it crashes the program; this node rejects repeats of its request until it runs another "
       "build; fix the handler",
-      fmt::to_string(describe_invocation(env_.application, invocation)));
+      fmt::to_string(describe_invocation(env_.application, invocation, true, crashes.string_key)));
 }
 
 ExecutorActivity StateMachine::activity() {
@@ -256,6 +260,9 @@ void StateMachine::make_snapshots(std::uint64_t newest_index) {
   options.manifest = env_.application.schema();
   options.shards = genesis_.shards;
   options.every_bytes = config_.snapshot_every_bytes;
+  // The time of a simulated node says nothing about the cost of a replay.
+  options.every_replay_ns = config_.is_simulated ? 0 : std::int64_t{config_.snapshot_every_replay_ms} * 1'000'000;
+  options.history_bytes = config_.snapshot_history_bytes;
   options.journaled_bytes = replayed_.journal_bytes;
   options.newest_index = newest_index;
   options.segment_bytes = config_.segment_bytes;

@@ -105,7 +105,7 @@ class StateMachine {
   Result<void> restore(ReplayPlan& plan);
   Result<Execution::Options> execution_options(const ReplayPlan& plan);
   void review_crashes(const ReplayPlan& plan);
-  void remember_skipped(const InvocationInfo& invocation);
+  void remember_skipped(const CrashMarkers::Crashes& crashes);
   Result<void> open_hash_log(std::uint64_t last_index);
   Result<ReplayResult> replay(const ReplayPlan& plan);
   Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);

@@ -157,7 +157,8 @@ class OfflineUpgrader {
         LOCKSTEP_TRY(HashLog::open(disk_, data_, snapshot.header().cluster_id, hard_state.value().replica_id, index));
     LOCKSTEP_TRY(hashes.append(hash_entry(checkpoint_of(snapshot.header()), HashKind::resumed, true)));
     LOCKSTEP_TRY(hashes.sync());
-    return remove_unneeded_snapshots(disk_, data_, config_.snapshots_kept, hard_state.value().previous_snapshot_index);
+    return remove_unneeded_snapshots(disk_, data_, config_.snapshots_kept, hard_state.value().previous_snapshot_index,
+                                     config_.snapshot_history_bytes);
   }
 
   Disk& disk_;

@@ -2,6 +2,8 @@
 """Kills and restarts the leader repeatedly under load. Every request must execute exactly once, and all members must end
 with the same journal and state."""
 
+import os
+
 from node import ExactlyOnceClient, capture, run
 from programs import bank, bank_client, lockstep
 
@@ -80,3 +82,21 @@ def test_leader_kills_under_load(new_cluster):
     followers_serve_only_stale_queries(cluster)
     metrics_agree(cluster)
     cluster.stop_and_verify()
+
+
+def test_frequent_snapshots_leave_the_log_that_a_follower_needs(new_cluster):
+    del os.environ["LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS"]
+    with new_cluster(bank, {"snapshots.every_replay_ms": 1, "snapshots.every_bytes": 256 << 20}) as cluster:
+        leader = cluster.nodes[cluster.leader()]
+        cluster.stop(follower := (cluster.leader() + 1) % 3)
+        addresses = ",".join(cluster.address(i) for i in range(3) if i != follower)
+
+        def has_snapshots():
+            run(bank, "bench", "--connect", addresses, "--requests", "20000", "--workload", "deposits")
+            return leader.log_text().count("saved snapshot") >= 4
+
+        cluster.wait("the leader has taken several snapshots", has_snapshots)
+        cluster.start(follower)
+        cluster.wait_converged()
+        assert "installed a snapshot" not in cluster.nodes[follower].log_text()
+        cluster.stop_and_verify()

@@ -16,7 +16,7 @@ from browser import Browser
 from cluster import Cluster
 from divergence_demo import send_event, start, wait_bundle
 from node import Process, Redis, capture, run, wait_until
-from programs import bank, cards, kv, lockstep
+from programs import bank, build, cards, kv, lockstep
 from support import cluster_settings, fails, flip_bit, load, run_json, serve, with_resp
 
 attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"
@@ -175,6 +175,81 @@ def test_a_message_leads_to_its_tree_state_and_history(work, browser):
         browser.see(".notice.bad", "no field is named 'balances'")
         browser.go("/journal?type=Withdraw")
         browser.see(".empty", "No messages")
+        check_page(browser)
+
+
+def test_operators_find_failures_events_and_backups(work, browser):
+    with serve(bank, f"{work}/bank", "--http", "127.0.0.1:0") as node:
+        run("curl", "-f", node.addresses["http"] + "/v1/Branch/3/Deposit", "-H", "Idempotency-Key: order-17",
+            "-d", '{"account": 1000003, "amount": 777777}')
+        load(node, 60_000)
+        wait_until("the node has sampled its traffic", lambda: any(each["rate"] for each in json.loads(node.get("/traffic"))["seconds"]))
+        with Process(bank, "backup", "run", "--admin", node.addresses["admin"], "--to", f"{work}/backup"):
+            open_console(browser, node)
+            browser.see(".backups .badge", "s behind")
+            browser.shot("cluster")
+
+        for search in "field=amount%3D777777", "idempotency-key=order-17":
+            browser.go("/journal?" + search)
+            browser.wait("one record matches", lambda: [row for row in browser.texts(".records tbody tr") if "1000003" in row] and
+                         len(browser.texts(".records tbody tr")) == 1)
+        browser.shot("search")
+        browser.go("/journal?principal=9")
+        browser.see(".empty", "No record from seq 1 to")
+        browser.go("/journal?type=bank.Credit")
+        browser.see(".notice.bad", "is sent only by actors")
+
+        browser.click(".top a", "Streams")
+        browser.wait("a page of events appears", lambda: len(browser.texts(".stream tbody tr")) == 50)
+        browser.shot("streams")
+        newest = browser.texts(".stream tbody tr")
+        browser.click(".pager a", "Older")
+        browser.wait("older events appear", lambda: (rows := browser.texts(".stream tbody tr")) and not set(rows) & set(newest))
+        browser.submit("text", "777777")  # The event is older than the first range that is searched.
+        browser.see(".stream", "account: 1000003")
+
+        browser.click(".top a", "SQL")
+        browser.click(".rows a", "Branch_accounts")
+        browser.see(".result .note", "100 rows")
+        browser.go("/sql?query=" + quote("select actor, value, 9007199254740993 as exact from Branch_accounts where key = 1000003"))
+        browser.wait("the row appears", lambda: browser.texts(".rows td") == ["3", "777777", "9007199254740993"])
+        browser.shot("sql")
+        browser.go("/sql?query=" + quote("attach 'written' as other"))
+        browser.see(".notice.bad", "only reads")
+        browser.click(".toolbar a", "Requests")
+        browser.see(".rows", "outcome")
+
+        browser.go("/state?path=bank.Branch")
+        browser.click(".entries .fold")
+        browser.see(".entries td:first-child a", "accounts")
+        browser.shot("tree")
+        check_page(browser)
+
+    os.environ["BUG"] = "stuck"
+    with serve(faulty := f"{build}/tests/explore/faulty", f"{work}/faulty") as node:
+        capture(faulty, "send", "Faulty/8", "faulty.Poke", '{"value": 2}', "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+        open_console(browser, node)
+        browser.click(".traps a", "1 stuck call")
+        browser.see(".stuck", "Faulty/8#")
+        browser.see(".failures", "value: 2")
+        browser.see(".result", "no skipped handler call")
+        browser.shot("stuck")
+
+    with serve(tickets := f"{build}/tests/explore/tickets", f"{work}/tickets") as node:
+        for message, fields in ("Pay", {"hold": 1, "contact": {"name": attack}}), ("Hold", {"seat": 999}):
+            capture(tickets, "send", "tickets.Show/1", f"tickets.{message}", json.dumps(fields), "--connect",
+                    node.addresses["listen"], "--timeout-ms", "100000")
+        open_console(browser, node)
+        browser.click(".top a", "Failures")
+        browser.wait("both refusals appear", lambda: len(browser.texts(".failures tbody tr")) == 2)
+        browser.click(".failures summary")
+        browser.see(".failures .nested li", attack)
+        browser.shot("failures")
+        browser.submit("text", "INVALID request")
+        browser.wait("one refusal matches", lambda: [row for row in browser.texts(".failures tbody tr") if "999" in row] and
+                     len(browser.texts(".failures tbody tr")) == 1)
+        browser.submit("text", "it's absent")
+        browser.see(".empty", "No failed requests")
         check_page(browser)
 
 

@@ -130,6 +130,14 @@ def test_keys_survive_a_snapshot_and_a_crash():
     run(bank, "replay", "verify", "--data", "restarted", "--executors", "3")
 
 
+def test_the_journal_can_be_searched_by_idempotency_key():
+    with serve(bank, "keys", *with_http) as node:
+        for account, key in (3, "first"), (4, "second"), (5, None), (6, "first"):
+            Client(node).deposit(account, key)
+        found = run(bank, "journal", "dump", "keys", "--json", "--idempotency-key", "first").splitlines()
+        assert [json.loads(line)["key"] for line in found] == [3, 6]
+
+
 def test_a_retry_that_waits_beyond_the_window_does_not_run():
     with serve(bank, "suspended", *with_http, settings={"genesis.idempotency_window_ms": 1000}) as node:
         client = Client(node)

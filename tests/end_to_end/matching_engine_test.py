@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node import run
+from node import Process, capture, run, wait_until
 from programs import matching_engine as engine, root
 from support import fails, run_json, serve
 
@@ -157,3 +157,27 @@ def test_string_keys_in_clients_and_tools(work):
     assert name in run(engine, "replay", "blame", name + ".volume", "--data", data)
     assert "BTC/USD" in run(engine, "state", "sql", "--data", data, "select actor from OrderBook")
     run(engine, "replay", "verify", "--data", data, "--executors", "2")
+
+
+def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
+    def tickers(*addresses):
+        reply = run_json(engine, "query", "matching.Exchange/0", "matching.ListTickers", '{"limit": 10}', "--connect",
+                         ",".join(addresses), "--timeout-ms", "100000")
+        return [ticker["symbol"] for ticker in reply["body"]["tickers"]]
+
+    with new_cluster(engine, {"threads.executors": 2}) as cluster:
+        nodes, symbols = [cluster.address(i) for i in range(3)], ["AAPL", "BRK.B", "Zürich"]
+        with Process(engine, "backup", "run", "--admin", ",".join(cluster.admins()), "--to", "backup"):
+            for symbol in reversed(symbols):
+                run(engine, "send", f"matching.OrderBook/{symbol}", "matching.NewOrder",
+                    '{"account": 1, "order": 1, "side": "Sell", "price": "1.5", "quantity": 5}', "--connect", ",".join(nodes),
+                    "--timeout-ms", "100000")
+            wait_until("the backup has the last order", lambda: "AAPL" in capture(engine, "journal", "dump", "backup").stdout)
+        cluster.kill(leader := cluster.leader())
+        assert tickers(*nodes) == symbols
+        cluster.start(leader)
+        cluster.wait_converged()
+        cluster.stop_and_verify()
+    run(engine, "restore", "backup", "--data", "restored")
+    with serve(engine, "restored") as node:
+        assert tickers(node.addresses["listen"]) == symbols

@@ -126,6 +126,13 @@ def test_other_commands(work, history):
     assert served_balance(third, work + "/restored") == 200
 
 
+def test_diff_accepts_the_next_release(work):
+    with serve(first, "data") as node:
+        load(node, 5)
+        node.stop()
+    assert run_json(first, "replay", "diff", "--data", "data", "--with", second)["next_release"]
+
+
 def test_lost_snapshots(work, history):
     data = copy_of_history(work, history)
     flip_bit(snapshots(data)[-1], 5000)

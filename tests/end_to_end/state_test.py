@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node import Process, Redis, run
+from node import Process, Redis, run, wait_until
 from programs import bank, lockstep, poison
 from support import contents, fails, flip_bit, load, run_json, serve, with_resp
 
@@ -172,3 +172,55 @@ def test_replicas_are_equal_only_if_the_nodes_were(work):
     # first job must match the snapshot from which the second starts.
     os.remove(f"{bad}/hashlog")
     fails(1, [os.path.basename(snapshots(bad)[0])], poison, "replay", "verify", "--data", bad, "--jobs", "2")
+
+
+def test_dump_filters_by_field_and_never_returns_nothing_in_silence(data):
+    transfers = dump(data, "--type", "Transfer")
+    body = transfers[-1]["body"]
+    fields = ("--field", f"to={body['to']}", "--field", f"amount={body['amount']}")
+    assert dump(data, *fields) == [each for each in transfers if each["body"] | {"from": body["from"]} == body]
+    assert dump(data, "--principal", "0", "--type", "Transfer") == transfers
+    for status, phrase, *arguments in ((2, "similar fields: amount", "--field", "amuont=5"),
+                                       (2, "write --field NAME=VALUE", "--field", "amount"),
+                                       (2, "bank.Credit is sent only by actors", "--type", "bank.Credit"),
+                                       (2, "bank.GetTotal is a query", "--type", "GetTotal"),
+                                       (2, "bank.Rejected is not a request", "--type", "Rejected"),
+                                       (0, "no record from seq 1 to", "--field", "amount=-77"),
+                                       (0, "no record from seq 1 to", "--principal", "5", "--last", "3"),
+                                       (0, "no record from seq 1 to", "--idempotency-key", "k")):
+        fails(status, [phrase], lockstep, "journal", "dump", data, *arguments)
+
+
+def test_the_cache_shortens_a_replay_and_never_changes_an_answer(work):
+    with serve(bank, "data", settings={"snapshots.on_shutdown": False, "genesis.checkpoint_interval": 1000}) as node:
+        load(node, 600_000)
+        node.stop()
+    expected = {at: show("data", "bank.Branch/3", "--at", at) for at in ("590000", "589000")}
+    os.environ["LOCKSTEP_CACHE"] = f"{work}/cache"
+    assert show("data", "bank.Branch/3", "--at", "590000")["entries"] == expected["590000"]["entries"]
+    cached = list(Path("cache").rglob("snap-*.snp"))
+    assert cached and Path("cache").stat().st_mode & 0o77 == 0
+    for _ in range(2):
+        nearby = show("data", "bank.Branch/3", "--at", "589000")
+        assert nearby["entries"] == expected["589000"]["entries"] and nearby["source"]["verification"]["verdict"] == "equal"
+        for path in cached:
+            flip_bit(path, path.stat().st_size // 2)
+
+
+def test_snapshots_follow_execution_time_within_their_budget(work):
+    del os.environ["LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS"]
+    budget = 1 << 20
+    with serve(bank, "data", settings={"snapshots.every_replay_ms": 1, "snapshots.history_bytes": budget}) as node:
+        def has_thinned():
+            load(node, 50_000, "--workload", "deposits")
+            return node.log_text().count("saved snapshot") > len(snapshots("data")) + 1
+
+        wait_until("an old snapshot is removed", has_thinned)
+        run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100000")
+        wait_until("the older snapshots fit", lambda: 0 < sum(sizes_of(snapshots("data")[:-2])) <= budget)
+
+
+def sizes_of(paths):
+    for path in paths:
+        with contextlib.suppress(FileNotFoundError):
+            yield os.path.getsize(path)

@@ -46,6 +46,10 @@ class Terminals:
             self.actual = dict(zip(ADDRESS.findall(expected)[:9], ADDRESS.findall(self.dev.output())))
             summary = "".join(self.dev.output().partition("Ctrl-C to stop\n")[:2])
             return re.sub(r"(?m)^(\d +)\d+ +", r"\1...      ", summary)  # The padding depends on the process ID.
+        if " backup run " in command:
+            Process(*self.localize(command).removesuffix(" &").split())
+            wait_until("the backup holds release 2", lambda: capture("build/shop", "state", "show", "--data", "backup").returncode == 0)
+            return ""
         if re.search("data/node1|--admin|leader.pid|curl", command):
             # Let the followers catch up, as they would while a person types the command.
             wait_until("all nodes have caught up", self.is_settled, self.dev.output)

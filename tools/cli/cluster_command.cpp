@@ -328,6 +328,8 @@ nlohmann::json json_of(const ClusterRow& row, const ClusterStatusOptions& option
   if (row.fenced_at) out["fenced_at"] = *row.fenced_at;
   if (const auto admin = parse_admin_address(row.admin); admin && options.metrics) {
     if (const auto text = admin_get(*admin, "/metrics", options.timeout_ms)) out["metrics"] = *text;
+    if (const auto text = admin_get(*admin, "/traffic", options.timeout_ms))
+      if (nlohmann::json traffic = parse_json(*text); traffic.is_object()) out["traffic"] = std::move(traffic);
   }
   if (row.checkpoint) {
     out["checkpoint"] = row.checkpoint->batch;
@@ -391,7 +393,7 @@ void add_cluster(cli::Command parent) {
   add_admin_list(status, &options->admins, "Admin addresses (HOST:PORT) of one or more members").required();
   status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
   status.flag("--strict", &options->strict, "Fail unless every member is reachable, ready and caught up");
-  status.flag("--metrics", &options->metrics, "With --json, include each member's /metrics text");
+  status.flag("--metrics", &options->metrics, "With --json, include each member's /metrics and /traffic");
   add_admin_options(status);
   status.json_flag(&options->json);
   add_cluster_changes(group);

@@ -21,6 +21,7 @@
 #include "lockstep/run.hpp"
 #include "lockstep/version.hpp"
 #include "lockstep/wire.hpp"
+#include "replay/core/replay_cache.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
 #include "runtime/executor/handler_environment.hpp"
@@ -84,6 +85,7 @@ void add_commands(cli::Command root, const Application* application, const Progr
     add_manifest(develop, application);
   } else {
     add_dev(develop, *application, program);
+    add_explore(develop, *application, program);
     add_lint(develop, *application);
     add_manifest(develop, application);
     add_openapi(develop, *application);
@@ -129,7 +131,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }
   for (const std::string_view name :
-       {"dev", "serve", "restore", "replay", "lint", "openapi", "send", "query", "subscribe", "bench"}) {
+       {"dev", "explore", "serve", "restore", "replay", "lint", "openapi", "send", "query", "subscribe", "bench"}) {
     if (application != nullptr || argc < 2 || argv[1] != name) continue;
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
@@ -140,6 +142,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
           report({ErrorCode::usage, fmt::format("unknown command '{}'; use `{}`", name, replacement)}));
   }
   HandlerEnvironment::prepare_process();
+  ReplayCache::enable();
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");
   cli::Command root = parser.root();

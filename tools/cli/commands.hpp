@@ -19,6 +19,7 @@ namespace lockstep {
 
 void add_new(cli::Command parent);
 void add_dev(cli::Command parent, const Application& application, const Program& program);
+void add_explore(cli::Command parent, const Application& application, const Program& program);
 void add_lint(cli::Command parent, const Application& application);
 void add_manifest(cli::Command parent, const Application* application);
 void add_openapi(cli::Command parent, const Application& application);

@@ -18,6 +18,7 @@
 #include "journal/repair/repair.hpp"
 #include "journal/repair/slice.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "protocols/http/http_codec.hpp"
 #include "replay/backup/backup.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/journal_range.hpp"
@@ -42,22 +43,29 @@ Result<void> require_no_backup(const std::string& data) {
 
 struct JournalDumpOptions {
   std::string data;
-  std::string range;         ///< Sequence numbers to print; see parse_seq_range().
-  std::string message_type;  ///< Substring filter on the type name.
-  std::string actor;         ///< TYPE or TYPE/KEY.
+  std::string range;                ///< Sequence numbers to print; see parse_seq_range().
+  std::string message_type;         ///< Substring filter on the type name.
+  std::string actor;                ///< TYPE or TYPE/KEY.
+  std::vector<std::string> fields;  ///< NAME=VALUE.
+  std::optional<std::uint64_t> principal;
+  std::string idempotency_key;
   std::string since;
   std::string until;
   std::uint64_t limit = 0;            ///< Maximum number of records to print; 0 means no limit.
   std::optional<std::uint64_t> last;  ///< Start this many records before the end.
   bool follow = false;
   bool json = false;
+
+  [[nodiscard]] bool filters_content() const {
+    return !message_type.empty() || !actor.empty() || !fields.empty() || principal || !idempotency_key.empty();
+  }
 };
 
 /// Prints matching journal records, up to a limit.
 class RecordLines {
  public:
-  RecordLines(const JournalDumpOptions& options, const StateSelection& actors, const SeqRange& range)
-      : printer_(options.message_type, actors, options.json), range_(range), limit_(options.limit) {}
+  RecordLines(const JournalDumpOptions& options, const RecordFilter& filter, const SeqRange& range)
+      : printer_(filter, options.json), range_(range), limit_(options.limit) {}
 
   /// Prints the batch's matching records. Returns false once the record limit or the end of the range is reached.
   bool print(const JournalReader& reader, const BatchView& batch) {
@@ -75,16 +83,26 @@ class RecordLines {
     return range_.last > last_seq_;
   }
 
-  /// Fails if the user filtered on an unknown message type, or on a range that has no records. Call after reading.
-  [[nodiscard]] Result<void> check_filters(const JournalDumpOptions& options) const {
-    if (first_seq_ == 0) return {};
-    LOCKSTEP_TRY(printer_.check_type());
-    if (in_range_) return {};
+  /// Explains an empty result. Fails if no record could have matched, or if the range has none. Call after reading.
+  [[nodiscard]] Result<void> explain_empty_result(const JournalDumpOptions& options) const {
+    if (printed_ != 0) return {};
+    if (first_seq_ == 0) {
+      fmt::print(stderr, "note: {} has no records there\n", options.data);
+      return {};
+    }
+    LOCKSTEP_TRY(printer_.check_filter());
+    if (in_range_) {
+      fmt::print(
+          stderr, "note: no record from seq {} to {} matches{}\n", std::max(first_seq_, range_.first),
+          std::min(last_seq_, range_.last),
+          options.actor.empty() ? "" : "; messages from other actors are not journaled, but `replay blame` shows them");
+      return {};
+    }
     return fail(ErrorCode::usage, fmt::format("{} has no records in the range {}; its sequence numbers run from {} {}",
                                               options.data, options.range, first_seq_,
                                               range_.last < first_seq_ ? "onward" : fmt::format("to {}", last_seq_)));
   }
-  [[nodiscard]] Result<void> check_type() const { return printer_.check_type(); }
+  [[nodiscard]] Result<void> check_filter() const { return printer_.check_filter(); }
   [[nodiscard]] bool corrupt() const { return corrupt_; }
 
  private:
@@ -167,6 +185,27 @@ Result<StateSelection> actors_to_dump(Disk& disk, const JournalDumpOptions& opti
   return fail(ErrorCode::usage, "--actor takes TYPE or TYPE/KEY; `replay blame` lists the changes of a field");
 }
 
+Result<RecordFilter> filter_of(Disk& disk, const JournalDumpOptions& options) {
+  RecordFilter filter{.type = options.message_type, .principal = options.principal};
+  filter.actors = LOCKSTEP_TRY(actors_to_dump(disk, options));
+  for (const std::string& field : options.fields) {
+    const std::size_t sign = field.find('=');
+    if (sign == std::string::npos)
+      return fail(ErrorCode::usage, fmt::format("'{}' has no value; write --field NAME=VALUE", field));
+    filter.fields.emplace_back(field.substr(0, sign), field.substr(sign + 1));
+  }
+  if (options.idempotency_key.empty()) return filter;
+  filter.predicate = [key = options.idempotency_key](const RecordView& record) {
+    if (!is_keyed(record.header->session)) return false;
+    const Address actor = record_target(*record.header);
+    InboundMessage message{.payload = {}, .principal = record.prefix().principal};
+    message.address_to(actor);
+    http::identify_by_key(key, message);
+    return message.session == record.header->session && message.request == record.header->request;
+  };
+  return filter;
+}
+
 /// Returns the batch at which `range` starts. Returns 0, the oldest batch, if the search fails.
 std::uint64_t first_batch_to_dump(Disk& disk, const std::string& data, const SeqRange& range) {
   if (range.first <= 1) return 0;
@@ -178,13 +217,13 @@ std::uint64_t first_batch_to_dump(Disk& disk, const std::string& data, const Seq
 /// Returns the part of `range` that holds its last `options.last` matching records. Searches backwards, in windows of
 /// growing size. If the journal is corrupt, the result keeps the end of `range`, so that the dump reaches the
 /// corruption and reports it.
-Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, const StateSelection& actors,
+Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, const RecordFilter& wanted,
                                  SeqRange range) {
   const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data));
   const std::uint64_t last_seq = std::min(range.last, directory.last().seq);
   if (range.first > last_seq) return range;
   bool is_intact = !directory.corruption();
-  RecordPrinter filter(options.message_type, actors, false);
+  RecordPrinter filter(wanted, false);
   Progress progress("searching", "messages", last_seq - range.first + 1);
   std::uint64_t missing = *options.last, searched = 0;
   for (std::uint64_t last = last_seq, size = 4096;; size *= 8) {
@@ -225,10 +264,10 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);
   auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
   range = LOCKSTEP_TRY(limit_to_times(range, options.since, options.until, disk, options.data));
-  const auto actors = LOCKSTEP_TRY(actors_to_dump(disk, options));
-  if (options.last) range = LOCKSTEP_TRY(range_of_newest(disk, options, actors, range));
+  const auto filter = LOCKSTEP_TRY(filter_of(disk, options));
+  if (options.last) range = LOCKSTEP_TRY(range_of_newest(disk, options, filter, range));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, range)));
-  RecordLines lines(options, actors, range);
+  RecordLines lines(options, filter, range);
   SkippingReader batches(reader);
   // Report progress only to the web console. On a terminal, a progress bar would mix with the records.
   std::optional<Progress> progress;
@@ -240,7 +279,7 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   }
   if (reader.tail()) fmt::print(stderr, "note: {}\n", describe(*reader.tail()));
   if (batches.corrupt() || lines.corrupt()) return ExitCode::corrupt;
-  LOCKSTEP_TRY(lines.check_filters(options));
+  LOCKSTEP_TRY(lines.explain_empty_result(options));
   return ExitCode::success;
 }
 
@@ -256,13 +295,14 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
   // To show the last N messages, start N batches before the end. Some batches are empty, so fewer may be shown.
   const std::uint64_t from = std::max(info.first_index, following - std::min(last, following - 1));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, from));
-  const auto actors = LOCKSTEP_TRY(actors_to_dump(disk, options));
-  RecordLines lines(options, actors, {.first = info.last.seq - last + 1, .last = UINT64_MAX});
+  const auto filter = LOCKSTEP_TRY(filter_of(disk, options));
+  RecordLines lines(options, filter, {.first = info.last.seq - last + 1, .last = UINT64_MAX});
+  bool is_checked = false;
   for (int printed = 1;; ++printed) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     const bool at_end = !batch;
     if (!at_end && !lines.print(reader, *batch)) break;
-    if (!at_end) LOCKSTEP_TRY(lines.check_type());
+    if (!at_end && !std::exchange(is_checked, true)) LOCKSTEP_TRY(lines.check_filter());
     if (at_end) LOCKSTEP_TRY(flush_stdout());
     if ((at_end || printed % batches_per_signal_check == 0) && signals.wait(at_end ? poll_interval_ms : 0)) break;
   }
@@ -277,7 +317,7 @@ Result<ExitCode> journal_dump_command(JournalDumpOptions options) {
   if (options.follow) LOCKSTEP_TRY(require_no_backup(options.data));
   if (options.follow) return follow(options);
   BackupPart part = BackupPart::of(options.range, options.since, options.until);
-  if (options.last && part.from == "start" && part.to.empty() && options.actor.empty() && options.message_type.empty())
+  if (options.last && part.from == "start" && part.to.empty() && !options.filters_content())
     part.from = fmt::format("-{}", *options.last);
   // Without a snapshot, only the filters on sequence numbers and types work.
   part.needs_state = options.last || !options.since.empty() || !options.until.empty();
@@ -296,6 +336,9 @@ void add_journal_dump(cli::Command parent) {
   command.text("--until", &options->until, "Print only records before this time");
   command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
   command.text("--actor", &options->actor, "Print only requests to this actor (TYPE/KEY) or actor type");
+  command.list("--field", &options->fields, "Print only messages with this NAME=VALUE at any depth; can be repeated");
+  command.integer("--principal", &options->principal, "Print only the requests of this principal");
+  command.text("--idempotency-key", &options->idempotency_key, "Print only HTTP requests with this Idempotency-Key");
   command.integer("--limit", &options->limit, "Stop after this many messages", 1);
   command.integer(
       "--last", &options->last,
@@ -615,9 +658,15 @@ nlohmann::json info_json(const JournalInfo& info) {
 void print_report_as_json(const JournalReport& found, const std::string& data) {
   nlohmann::json out{{"schema", "lockstep.journal.info/1"}, {"data", data}, {"snapshots", nlohmann::json::array()}};
   if (found.journal) out.update(info_json(*found.journal));
-  if (const auto& directory = found.directory)
+  if (const auto& directory = found.directory) {
     out["positions"] = {
         {"first", directory->first()}, {"snapshots", directory->snapshots()}, {"last", directory->last()}};
+    for (const Release& release : directory->releases()) {
+      nlohmann::json& added = out["releases"].emplace_back(nlohmann::json{{"release", release.genesis.release}});
+      if (const auto& start = release.start)
+        added.update({{"activated_seq", start->position.seq}, {"activated_time", time_text(start->position.time_ns)}});
+    }
+  }
   for (const InspectedSnapshot& snapshot : found.snapshots) out["snapshots"].push_back(snapshot_json(snapshot));
   print_json_line(out);
 }

@@ -24,6 +24,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "replay/checks/comparison.hpp"
 #include "replay/checks/full_replay.hpp"
+#include "replay/checks/invariant_checker.hpp"
 #include "replay/checks/matrix.hpp"
 #include "replay/checks/replay_stream.hpp"
 #include "replay/core/release_executable.hpp"
@@ -143,6 +144,10 @@ void print_build_diff(const BuildDiff& diff, const std::string& data) {
   for (const InvocationDifference& found : diff.listed) print_invocation_difference(found, "this build", "other build");
   if (diff.not_listed != 0) fmt::print("and {} more; raise --limit to list them\n", with_separators(diff.not_listed));
   if (diff.failure) return;
+  if (diff.is_next_release)
+    fmt::print("the other build is the next release; {}\n",
+               diff.baseline.from.batch != 0 ? fmt::format("it migrated the state at seq {}", diff.baseline.from.seq)
+                                             : "it started without actors, so use --from to include its migration");
   fmt::print("compared {}: ", compared_range(diff.baseline));
   if (diff.is_equal()) return fmt::print("both builds give the same results\n");
   if (diff.invocations == 0)
@@ -185,7 +190,7 @@ void add_replay_diff(cli::Command group, const Application& application) {
       group.add("diff", "List the replies and fields that differ when another build runs the journal",
                 [diff, &application] { return diff->run(application); });
   command.text("--data", &diff->data, "Data directory or backup").required();
-  command.text("--with", &diff->options.other_build, "Executable of the other build").required();
+  command.text("--with", &diff->options.other_build, "Executable of another build, or of the next release").required();
   command.text("--from", &diff->options.from,
                "Start both builds at the last snapshot before this sequence number or time");
   command.text("--to", &diff->options.to, "Stop after the batch that contains this sequence number or time");
@@ -411,6 +416,86 @@ void add_blame(cli::Command replay, const Application& application) {
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results even if the replay fails the hash check");
   own->releases.add_to(command);
+  command.json_flag(&own->json);
+}
+
+struct CheckCommand {
+  const Application& application;
+  std::string data = {};
+  std::string from = "start";
+  std::string to = "end";
+  std::uint64_t every = 1;
+  bool json = false;
+
+  Result<HistoryCheck> check() {
+    constexpr std::int64_t patience_ns = 30'000'000'000;
+    if (!has_invariants(application))
+      return fail(ErrorCode::usage,
+                  "the actors declare no invariants; add `void invariants(lockstep::Invariants&) const` to one");
+    LOCKSTEP_TRY(fetch_if_backup(data, {from, to}));
+    PosixDisk disk;
+    const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data, application));
+    HistoryCheckOptions options{LOCKSTEP_TRY(directory.resolve_before(from)), 0, every};
+    const Position last = LOCKSTEP_TRY(directory.resolve(to));
+    if (last.batch < options.from.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
+    options.last_batch = last.batch;
+    Progress progress("checking", "messages", last.seq);
+    std::int64_t advice_ns = every == 1 ? SystemClock{}.steady_ns() + patience_ns : INT64_MAX;
+    options.on_progress = [&](std::uint64_t seq) {
+      progress.update(seq);
+      if (SystemClock{}.steady_ns() < advice_ns) return;
+      advice_ns = INT64_MAX;
+      progress.finish();
+      fmt::print(stderr, "note: for a faster check that finds only lasting violations, add --every 10000\n");
+    };
+    install_crash_handler();
+    return check_history(directory, application, options);
+  }
+
+  void print(const HistoryCheck& result) const {
+    if (const auto& violation = result.violation) {
+      const std::string culprit = result.is_at_start ? "already at " + result.from.text()
+                                  : result.seq != 0  ? fmt::format("first by seq {}", result.seq)
+                                                     : "first by a timer";
+      fmt::print("{} is broken {}{}{}\n", violation->subject(), culprit, violation->detail.empty() ? "" : ": ",
+                 violation->detail);
+      if (!result.cause.empty()) fmt::print("  {:.500}\n", result.cause);
+      std::string next = fmt::format("state show --at {}", result.to.seq);
+      if (result.seq != 0 || result.invocation.is_valid())
+        next = "replay trace " + (result.seq != 0 ? std::to_string(result.seq) : result.invocation.text());
+      return fmt::print("next: {}\n", next_command(next, data));
+    }
+    for (const InvariantCount& count : result.counts)
+      fmt::print("invariant \"{}\" held in {}\n", count.name, pluralize(count.checks, "check"));
+    fmt::print("{} from seq {} to seq {}{}\n",
+               result.incomplete_reason.empty() ? "no invariant is broken"
+                                                : "INCOMPLETE: " + result.incomplete_reason + "; found no violation",
+               std::min(result.from.seq + 1, result.to.seq), result.to.seq,
+               every == 1 ? "" : fmt::format(", checked after one handler in {}", with_separators(every)));
+  }
+
+  ExitCode run() {
+    const auto result = check();
+    if (json) print_json_line(json_summary("lockstep.check/1", result));
+    if (!result) return report(result.error());
+    if (!json) print(*result);
+    if (!result->violation && !result->incomplete_reason.empty()) return ExitCode::incomplete;
+    const ExitCode verified = report_verification(result->verification, data);
+    return result->violation ? ExitCode::different : verified;
+  }
+};
+
+void add_replay_check(cli::Command replay, const Application& application) {
+  auto own = std::make_shared<CheckCommand>(application);
+  cli::Command command =
+      replay.add("check", "Find the first request that breaks an invariant", [own] { return own->run(); });
+  command.text("--data", &own->data, "Data directory or backup").required();
+  command.text("--from", &own->from, "Start with the batch of this sequence number or timestamp").show_default();
+  command.text("--to", &own->to, "Stop after the batch of this sequence number or timestamp").show_default();
+  command
+      .integer("--every", &own->every, "Check only after every Nth handler, then trace a violation back to its request",
+               1)
+      .show_default();
   command.json_flag(&own->json);
 }
 
@@ -786,6 +871,7 @@ Result<void> serve_paused_replay(const Application& application, const std::stri
 void add_replay(cli::Command parent, const Application& application) {
   cli::Command group = parent.add("replay", "Replay a journal offline");
   add_replay_verify(group, application);
+  add_replay_check(group, application);
   add_trace(group, application);
   add_blame(group, application);
   add_replay_diff(group, application);

@@ -42,8 +42,14 @@ class QueryCommand {
       command_ = {{"manifest", "--json", "--data=" + data}};
     } else if (query == "messages") {
       command_ = {{"journal", "dump", "--json", "--data=" + data}};
-      for (const char* name : {"range", "type", "actor", "since", "until", "limit", "last"})
+      for (const char* name :
+           {"range", "type", "actor", "field", "principal", "idempotency-key", "since", "until", "limit", "last"})
         set(std::string("--") + name, take(name));
+    } else if (query == "sql") {
+      add_replay({"state", "sql"});
+      for (const char* name : {"at", "events", "from", "to"}) set(std::string("--") + name, take(name));
+      if (!take("requests").empty()) command_.arguments.emplace_back("--requests");
+      add_operands({take("query")});
     } else if (query == "trace") {
       constexpr int max_invocations = 500;
       const std::string at = take_position(), timers = take("timers");

@@ -17,6 +17,7 @@
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/padding.hpp"
 #include "lockstep/detail/stream_type.hpp"
+#include "lockstep/invariants.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
 #include "lockstep/state_descriptor.hpp"
@@ -58,6 +59,12 @@ struct CallType {
   Handler outcome = {};            ///< Runs answered() or failed(). Its payload is the Delivery.
 };
 
+/// The overloads of an actor type's invariants() or idle_invariants(). Either may be null.
+struct InvariantFunctions {
+  void (*of_actor)(const std::byte* root, Invariants&) = nullptr;
+  void (*of_all)(GlobalInvariants&) = nullptr;
+};
+
 struct ActorType {
   std::uint32_t id = 0;
   std::uint32_t root_bytes = 0;
@@ -73,6 +80,9 @@ struct ActorType {
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
   std::span<const CallType> calls;
   std::span<const StreamType> streams;
+  InvariantFunctions invariants = {};
+  InvariantFunctions idle_invariants = {};
+  const char* printed_type = nullptr;  ///< A function signature that ends in "A = C++ name]".
 
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
   /// Returns the size of an actor's ActorHeader, struct and StringKey, rounded up to a multiple of 16.
@@ -312,6 +322,41 @@ consteval std::uint64_t arena_bytes_of() {
   }
 }
 
+template <class A, auto function>
+void check_invariants(const std::byte* root, Invariants& check) {
+  (std::launder(reinterpret_cast<const A*>(root))->*function)(check);
+}
+
+/// A function of the right name with a wrong signature is an error, because it would silently never run.
+template <class A>
+consteval void find_invariants(ActorType& type) {
+  using OfActor = void (A::*)(Invariants&) const;
+  using OfAll = void (*)(GlobalInvariants&);
+  constexpr bool has_own = requires { static_cast<OfActor>(&A::invariants); };
+  constexpr bool has_global = requires { static_cast<OfAll>(&A::invariants); };
+  constexpr bool has_idle_own = requires { static_cast<OfActor>(&A::idle_invariants); };
+  constexpr bool has_idle_global = requires { static_cast<OfAll>(&A::idle_invariants); };
+  static_assert(
+      has_own == requires(A& actor, Invariants& check) { actor.invariants(check); } &&
+          has_global == requires(A& actor, GlobalInvariants& check) { actor.invariants(check); } &&
+          has_idle_own == requires(A& actor, Invariants& check) { actor.idle_invariants(check); } &&
+          has_idle_global == requires(A& actor, GlobalInvariants& check) { actor.idle_invariants(check); } &&
+          (has_own || has_global || !requires { &A::invariants; }) &&
+          (has_idle_own || has_idle_global || !requires { &A::idle_invariants; }),
+      "lockstep: invariants() or idle_invariants() has a wrong signature; declare it as `void "
+      "NAME(lockstep::Invariants&) const` or as `static void NAME(lockstep::GlobalInvariants&)`");
+  if constexpr (has_own) type.invariants.of_actor = check_invariants<A, static_cast<OfActor>(&A::invariants)>;
+  if constexpr (has_idle_own)
+    type.idle_invariants.of_actor = check_invariants<A, static_cast<OfActor>(&A::idle_invariants)>;
+  if constexpr (has_global) type.invariants.of_all = &A::invariants;
+  if constexpr (has_idle_global) type.idle_invariants.of_all = &A::idle_invariants;
+}
+
+template <class A>
+consteval const char* print_type() {
+  return __PRETTY_FUNCTION__;
+}
+
 template <class A>
 consteval ActorType make_actor_type() {
   ActorType result;
@@ -337,6 +382,8 @@ consteval ActorType make_actor_type() {
     if constexpr (HasSends<A>) result.sends = IdTable<typename A::Sends>::value;
     if constexpr (requires { typename A::Calls; }) result.calls = CallTable<A, typename A::Calls>::value;
     if constexpr (HasCreates<A>) check_creates<A>(typename A::Creates{});
+    find_invariants<A>(result);
+    result.printed_type = print_type<A>();
   }
   return result;
 }

@@ -52,9 +52,7 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
 Result<void> SnapshotRetention::finish(consensus::Update& update) {
   const KeptSnapshots& named = control_->mark;
   const SnapshotManifest manifest{named.index, control_->file_bytes, named.digest, named.chain, control_->root};
-  // Tell Raft to keep the log entries back to and including the last entry of the previous snapshot. A peer that has
-  // only reached that snapshot can then catch up from the log.
-  const consensus::Index trailing = std::min(named.index - named.previous_index + 1, trailing_limit);
+  const consensus::Index trailing = std::min(named.index - control_->catch_up_index + 1, trailing_limit);
   consensus::Snapshot snapshot{*std::exchange(storing_, std::nullopt), encode(manifest)};
   LOCKSTEP_TRY(context_.engine.snapshot_taken(context_.state.now_ms(), snapshot, trailing, update));
   if (control_->keep_from_index != 0) writer_.prune(control_->keep_from_index);

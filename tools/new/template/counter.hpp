@@ -14,9 +14,11 @@ struct Counter {
   using Replies = lockstep::Replies<lockstep::ReplyTo<Add, Total>, lockstep::ReplyTo<Get, Total>>;
 
   std::uint64_t total = 0;
+  std::uint64_t added = 0;  // The sum of all Add requests.
 
   void on(const Add& m, lockstep::Context& cx);
   void on(const Get& m, lockstep::Query& q) const;
+  void invariants(lockstep::Invariants& check) const;
 };
 
 }  // namespace project_name

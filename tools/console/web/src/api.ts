@@ -3,6 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { type Parameters, queryString } from "./route";
 import { token } from "./token";
+import type { Info, NodeStatus } from "./types";
 
 export class Unauthorized extends Error {}
 
@@ -33,9 +34,11 @@ export function parseExactly(text: string) {
 /** Returns a job's result. A nonzero exit status can also mean that states differ or the cluster is unhealthy. */
 function resultOf(query: string, { status, output, errors }: Job) {
   const failure = () => new Error(errors.trim().replace(/^lockstep: /gm, "") || `the command ended with status ${status}`);
-  if (query === "messages") {
-    if (status !== 0 && !output) throw failure();
-    return { records: output.split("\n").filter(Boolean).map(parseExactly), warning: status === 0 ? "" : errors };
+  if (query === "messages" || query === "sql") {
+    // Status 5 means that a replay could not be checked against the node's hashes.
+    if (status !== 0 && status !== 5 && !output) throw failure();
+    const remarks = errors.trim().replace(/^(lockstep|note): /gm, "");
+    return { rows: output.split("\n").filter(Boolean).map(parseExactly), warning: status === 0 ? "" : remarks, note: status === 0 ? remarks : "" };
   }
   if (!output.endsWith("}\n")) throw failure();
   const result = parseExactly(output);
@@ -99,4 +102,11 @@ export function useQuery<T>(query: string, parameters: Parameters | null): Query
     ...(current.key === key ? current : { data: current.data }),
     retry: () => setAttempt(attempt + 1),
   };
+}
+
+/** Returns this node's /status, as it was when the view opened. */
+export function useStatus({ mode }: Info): NodeStatus | undefined {
+  const [status, set] = useState<NodeStatus>();
+  useEffect(() => { if (mode !== "offline") get("../status").then((response) => response.json()).then(set, () => {}); }, []);
+  return status;
 }

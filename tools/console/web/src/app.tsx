@@ -10,9 +10,12 @@ import { findToken, setToken, token } from "./token";
 import type { Info } from "./types";
 import { Cluster } from "./views/cluster";
 import { Divergence } from "./views/divergence";
+import { Failures } from "./views/failures";
 import { History } from "./views/history";
 import { Journal } from "./views/journal";
+import { Sql } from "./views/sql";
 import { State } from "./views/state";
+import { Streams } from "./views/streams";
 import { Trace } from "./views/trace";
 
 const views = new Map([
@@ -21,6 +24,9 @@ const views = new Map([
   ["trace", { tab: "journal", View: Trace }],
   ["state", { tab: "state", View: State }],
   ["history", { tab: "state", View: History }],
+  ["failures", { tab: "failures", View: Failures }],
+  ["streams", { tab: "streams", View: Streams }],
+  ["sql", { tab: "sql", View: Sql }],
   ["divergence", { tab: "divergence", View: Divergence }],
 ] as const);
 
@@ -55,13 +61,13 @@ function App() {
   }, [useEvent("token"), name]);
   if (name === "state") lastState = location.hash;
   const tabLink = (tab: string) => (tab === "state" && name !== "state" ? lastState : link(tab));
-  const title = (tab: string) => (tab === "cluster" && info?.mode === "offline" ? "Overview" : tab[0].toUpperCase() + tab.slice(1));
+  const title = (tab: string) => (tab === "cluster" && info?.mode === "offline" ? "Overview" : tab === "sql" ? "SQL" : tab[0].toUpperCase() + tab.slice(1));
   document.title = [view && title(view.tab), info?.program, "lockstep"].filter(Boolean).join(" · ");
   return (
     <>
       <header class="top">
         <a class="brand" href={link("cluster")}><img src="icon.svg" alt="" />lockstep</a>
-        <nav>{["cluster", "journal", "state", "divergence"].map((tab) => <a href={tabLink(tab)} aria-current={view?.tab === tab}>{title(tab)}</a>)}</nav>
+        <nav>{["cluster", "failures", "journal", "state", "streams", "sql", "divergence"].map((tab) => <a href={tabLink(tab)} aria-current={view?.tab === tab}>{title(tab)}</a>)}</nav>
         {info && <span class="note" title={info.data}><b>{info.program}</b> · {info.mode === "member" ? `node ${info.node}` : info.mode} · read-only</span>}
       </header>
       <main>

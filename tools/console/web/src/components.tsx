@@ -4,10 +4,10 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Query } from "./api";
 import { link } from "./route";
-import type { Change, Exact, JournalRecord, Message, Verification } from "./types";
+import type { Change, Exact, JournalRecord, Manifest, Message, Verification } from "./types";
 
 export const count = (n: number | undefined) => (n === undefined ? "–" : Math.round(n).toLocaleString("en-US"));
-export const plural = (n: number, noun: string) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+export const plural = (n: number, noun: string, ending = "s") => `${count(n)} ${noun}${n === 1 ? "" : ending}`;
 export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1).replace(/(?<![.\n])$/, ".");
 export const timeText = (time: string) => time.replace("T", " ").replace(/(\.\d{6})\d*Z$/, "$1");
 
@@ -27,8 +27,26 @@ export function Code({ text, limit = 200 }: { text: string; limit?: number }) {
   return <><code>{text.slice(0, limit)}</code> <button class="more" onClick={() => open(true)}>{count(text.length - limit)} more</button></>;
 }
 
+const isNested = (value: Exact) => /^[[{]/.test(JSON.stringify(value));
+
+/** Shows a value on one line. If it contains objects or lists, it opens as a tree. */
+export function Value({ value, name }: { value: Exact; name?: string }) {
+  const [isOpen, open] = useState(false);
+  const label = name !== undefined && <code class="note">{name}: </code>;
+  const text = valueText(value), parts = isNested(value) ? Object.entries(value as object) : [];
+  if (parts.length === 0 || (text.length <= 200 && !parts.some(([, part]) => isNested(part)))) return <>{label}<Code text={text} /></>;
+  return (
+    <details class="nested" onToggle={({ currentTarget }) => open(currentTarget.open)}>
+      <summary>{label}<code>{isOpen ? plural(parts.length, Array.isArray(value) ? "element" : "field") : text.length > 200 ? text.slice(0, 200) + " …" : text}</code></summary>
+      {isOpen && <ul>{parts.map(([key, part]) => <li><Value name={Array.isArray(value) ? `[${key}]` : key} value={part} /></li>)}</ul>}
+    </details>
+  );
+}
+
+export const actorName = (type: string, key: Exact) => `${type}/${typeof key === "string" && !/[ "\\.[#]/.test(key) ? key : valueText(key)}`;
+
 export const MessageText = ({ message }: { message: Message }) => (
-  <><code class="type">{message.type}</code> {message.fields !== undefined && <Code text={valueText(message.fields)} />}</>
+  <><code class="type">{message.type}</code> {message.fields !== undefined && <Value value={message.fields} />}</>
 );
 
 export function ChangeText({ actor, at, change }: { actor: string; at: string; change: Change }) {
@@ -110,6 +128,20 @@ export const Field = ({ label, value, ...rest }: { label: string; name: string; 
   <label>{label}<input defaultValue={value} autocomplete="off" spellcheck={false} {...rest} /></label>
 );
 
+export const Principal = ({ id }: { id: Exact }) =>
+  id === 0 ? null : <a class="badge" href={link("journal", { principal: valueText(id) })} title="List this principal's requests">principal {valueText(id)}</a>;
+
+/** Offers the names that `pattern` captures from the lines of the manifest, for an input with list={id}. */
+export function Suggestions({ id, manifest, pattern }: { id: string; manifest?: Manifest; pattern: RegExp }) {
+  return <datalist id={id}>{namesIn(manifest, pattern).map((name) => <option value={name} />)}</datalist>;
+}
+
+/** Matches each line "KEY = VALUE" of the manifest. A name consists of the captured groups, joined with dots. */
+export function namesIn(manifest: Manifest | undefined, pattern: RegExp): string[] {
+  const names = Object.entries(manifest?.properties ?? {}).map(([key, value]) => pattern.exec(`${key} = ${value}`)?.slice(1).join("."));
+  return [...new Set(names)].filter((name) => name !== undefined);
+}
+
 export function RecordTable({ records, marked }: { records: JournalRecord[]; marked?: number }) {
   const time = (ns: bigint) => new Date(Number(ns / 1000000n)).toISOString().replace("T", " ").replace("Z", "");
   return (
@@ -117,14 +149,14 @@ export function RecordTable({ records, marked }: { records: JournalRecord[]; mar
       <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Type</th><th class="wide">Fields</th></tr></thead>
       <tbody>
         {records.map(({ seq, time_ns, actor_type, key, principal, type, body }) => {
-          const actor = actor_type && `${actor_type}/${typeof key === "string" && !/[ "\\.[#]/.test(key) ? key : valueText(key)}`;
+          const actor = actor_type && actorName(actor_type, key);
           return (
             <tr key={seq} class={seq === marked ? "marked" : actor ? "" : "control"}>
               <td class="number">{actor ? <a href={link("trace", { at: seq })} title="Show what this message caused">{count(seq)}</a> : count(seq)}</td>
               <td class="note">{time(BigInt(valueText(time_ns)))}</td>
               <td>{actor && <a href={link("state", { path: actor, at: seq })} title="Show the actor after this message"><code>{actor}</code></a>}</td>
               <td>{actor ? <a href={link("trace", { at: seq })}><code class="type">{type}</code></a> : <code>{type}</code>}</td>
-              <td class="wide"><Code text={valueText(body)} />{principal !== 0 && <span class="badge">principal {valueText(principal)}</span>}</td>
+              <td class="wide"><Value value={body} /><Principal id={principal} /></td>
             </tr>
           );
         })}

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Polls the nodes once per second while the cluster view is visible, and keeps the results for its plots.
+// Polls the nodes once per second while the cluster view is visible.
 import { get, run } from "./api";
-import { type Metrics, increase, parseMetrics, quantile } from "./metrics";
+import { valueText } from "./components";
+import { type Metrics, parseMetrics } from "./metrics";
 import type { ClusterStatus, HashList, Info } from "./types";
 
 export const windowS = 180;
@@ -28,7 +29,8 @@ let leader = 0;
 async function standaloneStatus(signal: AbortSignal): Promise<ClusterStatus> {
   const status = await (await get("../status", signal)).json();
   const metrics = await (await get("../metrics", signal)).text();
-  const member = { node: 0, admin: "", role: "standalone", notes: [], applied_batch: status.batch_executed, metrics };
+  const traffic = await get("../traffic", signal).then((response) => response.json(), () => undefined); // A recovering node has none.
+  const member = { node: 0, admin: "", role: "standalone", notes: [], applied_batch: status.batch_executed, build: status.cluster.build, metrics, traffic };
   return { healthy: status.ready, reason: status.not_ready, alerts: status.alerts, leader: 0, members: [member] };
 }
 
@@ -45,19 +47,20 @@ function noteEvents(status: ClusterStatus) {
   leader = now?.node ?? leader;
 }
 
-function addPoint(status: ClusterStatus) {
-  const timeS = Date.now() / 1000, elapsedS = timeS - (monitor.points.at(-1)?.timeS ?? NaN);
-  const before = monitor.metrics;
-  monitor.metrics = new Map(status.members.flatMap(({ node, metrics }) => (metrics ? [[node, parseMetrics(metrics)] as const] : [])));
-  const growth = (node: number, name: string) => increase(before.get(node), monitor.metrics.get(node), name);
-  const nodes = [...monitor.metrics.keys()].filter((node) => growth(node, "lockstep_requests_total").size > 0);
-  const total = (node: number, name: string) => growth(node, name).get("") ?? 0;
-  const percentileMs = (share: number) => {
-    const seconds = quantile(nodes.map((node) => growth(node, "lockstep_request_duration_seconds_bucket")), share);
-    return seconds && seconds * 1000;
-  };
-  const rates = new Map(nodes.map((node) => [node, (total(node, "lockstep_requests_total") + total(node, "lockstep_queries_total")) / elapsedS]));
-  monitor.points = [...monitor.points.filter((point) => point.timeS > timeS - windowS), { timeS, rates, p50Ms: percentileMs(0.5), p99Ms: percentileMs(0.99) }];
+/** Merges the members' histories. The latency in a second is that of the member with the most requests. */
+function pointsOf({ members }: ClusterStatus): Point[] {
+  const number = (value: unknown) => Number(valueText(value));
+  const milliseconds = (seconds: unknown) => (seconds === null ? null : 1000 * number(seconds));
+  const points = new Map<number, Point>();
+  for (const { node, traffic } of members) {
+    for (const { time_s, rate, p50_s, p99_s } of traffic?.seconds ?? []) {
+      const point = points.get(number(time_s)) ?? { timeS: number(time_s), rates: new Map(), p50Ms: null, p99Ms: null };
+      if (number(rate) > Math.max(0, ...point.rates.values())) Object.assign(point, { p50Ms: milliseconds(p50_s), p99Ms: milliseconds(p99_s) });
+      point.rates.set(node, number(rate));
+      points.set(point.timeS, point);
+    }
+  }
+  return [...points.values()].sort((a, b) => a.timeS - b.timeS);
 }
 
 /** Polls until `signal` aborts. Dispatches the window event "monitor" after each poll. */
@@ -68,7 +71,8 @@ export async function watch(info: Info, signal: AbortSignal) {
     try {
       if (!document.hidden) {
         const status = await (info.mode === "member" ? run<ClusterStatus>("cluster", {}, signal) : standaloneStatus(signal));
-        addPoint(status);
+        monitor.points = pointsOf(status);
+        monitor.metrics = new Map(status.members.flatMap(({ node, metrics }) => (metrics ? [[node, parseMetrics(metrics)] as const] : [])));
         noteEvents(status);
         monitor.status = status;
         monitor.hashes = await run<HashList>("hashes", {}, signal);

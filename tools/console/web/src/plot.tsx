@@ -19,7 +19,12 @@ export function Plot({ title, lines, points }: { title: string; lines: Line[]; p
       legend: { show: false },
       cursor: { show: false },
       scales: {
-        x: { range: (_, first, last) => [Math.max(last - windowS, Math.min(first, last - 30)), last] },
+        x: {
+          range: ({ data: [times] }) => {
+            const last = times[times.length - 1] ?? Date.now() / 1000;
+            return [Math.max(last - windowS, Math.min(times[0] ?? last, last - 30)), last];
+          },
+        },
         y: { range: (_, __, highest) => [0, (highest || 1) * 1.1] },
       },
       axes: [
@@ -39,7 +44,7 @@ export function Plot({ title, lines, points }: { title: string; lines: Line[]; p
     plot.current!.setData([points.map(({ timeS }) => timeS), ...lines.map(({ value }) => points.map((point) => value(point) ?? null))]);
   });
   const newest = ({ value }: Line) => {
-    const number = points.length > 0 ? value(points.at(-1)!) : null;
+    const number = points.slice(-2).map(value).findLast((each) => each !== undefined); // Members sample at different moments.
     return number === null || number === undefined ? "–" : short.format(number);
   };
   return (

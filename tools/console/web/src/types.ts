@@ -15,7 +15,13 @@ export interface Info {
 }
 
 export interface Position { batch: number; seq: number; time: string; ends_batch: boolean; invocation?: string }
-export interface Range { positions: { first: Position; last: Position; snapshots: Position[] } }
+export interface Range {
+  positions: { first: Position; last: Position; snapshots: Position[] };
+  releases: { release: number; activated_seq?: number; activated_time?: string }[];
+}
+export interface Manifest { properties: Record<string, string> }
+/** The lines of a command's output. `warning` and `note` are what it wrote to stderr, if it failed or succeeded. */
+export interface Rows<T> { rows: T[]; warning: string; note: string }
 export interface Verification { verdict: "equal" | "diverged" | "incomplete"; reason?: string }
 
 export interface Member {
@@ -31,6 +37,12 @@ export interface Member {
   fenced_at?: number;
   build?: string;
   metrics?: string;
+  traffic?: { seconds: { time_s: Exact; rate: Exact; p50_s: Exact; p99_s: Exact }[] };
+}
+export interface NodeStatus {
+  stuck_calls?: { count: number; first: { id: string; request: string; handler: string; trap: string; attempts: number }[] };
+  halted?: { description: string };
+  upgrade?: { phase: string; reason: string };
 }
 export interface ClusterStatus { healthy: boolean; reason: string; alerts: string[]; leader: number; members: Member[] }
 
@@ -90,8 +102,9 @@ export interface StatePage {
   actor_counts?: Record<string, number>;
   offset: number;
   total: number;
-  entries: { name: string; path: string | null; type: string; size: number; text: string }[];
+  entries: StateEntry[];
 }
+export interface StateEntry { name: string; path: string | null; type: string; size: number; text: string }
 
 export interface Difference {
   kind: string;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useEffect } from "preact/hooks";
-import { useQuery } from "../api";
+import { useQuery, useStatus } from "../api";
 import { Empty, Notice, Result, count, plural, sentence, timeText } from "../components";
 import { type Metrics, samples } from "../metrics";
 import { monitor, watch } from "../monitor";
@@ -53,16 +53,57 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
               <td class="wide"><a href={link("state", { path: type })}><code>{type}</code></a></td>
               <td class="number">{count(actors)}</td>
               <td class="number">{count(of("lockstep_actor_messages_total", type))}</td>
-              <td class={`number ${of("lockstep_actor_traps_total", type) ? "alarm" : ""}`}>{count(of("lockstep_actor_traps_total", type))}</td>
+              <td class={`number ${of("lockstep_actor_traps_total", type) ? "alarm" : ""}`}><a class="value" href={link("failures", { actor: type })}>{count(of("lockstep_actor_traps_total", type))}</a></td>
               <td class="number">{count(100 * (of("lockstep_arena_fullest_ratio", type) ?? 0))} %</td>
             </tr>
           ))}
         </tbody>
       </table>
       <p class="note traps">
-        {traps.length === 0 ? "No handler has failed" : `Traps (failed handlers): ${traps.map(([kind, total]) => `${count(total)} ${kind}`).join(", ")}`} since
-        the node started.
+        {traps.length === 0 ? "No handler has failed" : "Traps (failed handlers): "}
+        {traps.map(([kind, total], i) => <>{i > 0 && ", "}<a href={link("failures", { text: kind })}>{count(total)} {kind}</a></>)} since the node started.{" "}
+        <a href={link("failures")}>{plural(of("lockstep_calls_stuck", "") ?? 0, "stuck call")}, {plural(of("lockstep_skipped_crashes", "") ?? 0, "skipped crash", "es")}</a>.
       </p>
+    </>
+  );
+}
+
+function Releases({ releases }: Range) {
+  return (
+    <ul class="events releases">
+      {releases.toReversed().map(({ release, activated_seq, activated_time }) => (
+        <li>Release {release}{activated_seq && <> since <a href={link("journal", { from: activated_seq })}>message {count(activated_seq)}</a> <span class="note">{timeText(activated_time!)} UTC</span></>}</li>
+      ))}
+    </ul>
+  );
+}
+
+function BackupsAndReleases({ status, metrics, info }: { status: ClusterStatus; metrics: Map<number, Metrics>; info: Info }) {
+  const of = (node: number, name: string) => samples(metrics.get(node), name).get("");
+  const range = useQuery<Range>("range", {}), release = of(info.node, "lockstep_release");
+  useEffect(() => { if (range.data) range.retry(); }, [release]);
+  const upgrade = useStatus(info)?.upgrade;
+  const members = status.members.filter(({ node }) => metrics.has(node));
+  return (
+    <>
+      <table class="backups">
+        <thead><tr><th>Node</th><th class="number">Release</th><th>Build</th><th class="number">Newest snapshot</th><th class="wide">Backup</th></tr></thead>
+        <tbody>
+          {members.map((member) => {
+            const lagS = of(member.node, "lockstep_backup_lag_seconds"), snapshot = of(member.node, "lockstep_snapshot_batch");
+            return (
+              <tr key={member.node}>
+                <td>{nodeName(member)}</td><td class="number">{count(of(member.node, "lockstep_release"))}</td><td><code>{member.build}</code></td>
+                <td class="number">{snapshot ? `batch ${count(snapshot)}` : "none"}</td>
+                <td class="wide">{lagS === undefined ? <span class="note">none</span> : <span class={`badge ${lagS < 60 ? "good" : "bad"}`}>{lagS.toFixed(1)} s behind</span>}</td>
+              </tr>
+            );
+          })}
+        </tbody>
+      </table>
+      {members.every(({ node }) => of(node, "lockstep_backup_lag_seconds") === undefined) && <p class="note">No backup is running. <code>lockstep backup run</code> starts one.</p>}
+      {upgrade && upgrade.phase !== "idle" && <p class="note">The latest upgrade is {upgrade.phase}. {upgrade.reason && sentence(upgrade.reason)}</p>}
+      {range.data && range.data.releases.some(({ activated_seq }) => activated_seq) && <Releases {...range.data} />}
     </>
   );
 }
@@ -95,7 +136,7 @@ function LiveCluster({ info }: { info: Info }) {
         : <Notice kind={missing ? "warning" : "good"}>
             <span><b>{missing ? "Degraded." : "Healthy."}</b> Node {status.leader} leads and has a quorum.{missing > 0 && ` ${plural(missing, "member")} cannot be reached.`}</span>
           </Notice>)}
-      {status.alerts.map((alert) => <Notice kind="warning"><span><b>Alert:</b> {alert}.</span></Notice>)}
+      {status.alerts.map((alert) => <Notice kind="warning"><span><b>Alert:</b> {alert}.</span><a href={link("failures")}>Show the failures</a></Notice>)}
       <div class={error ? "stale" : ""}>
         <Members status={status} info={info} />
         <div class="columns">
@@ -112,6 +153,8 @@ function LiveCluster({ info }: { info: Info }) {
             <ul class="events">{events.map(({ time, text }) => <li><span class="note">{time.toISOString().slice(11, 19)} UTC</span> {text}</li>)}</ul>
           </div>
         </div>
+        <h2>Backups and releases</h2>
+        <BackupsAndReleases status={status} metrics={metrics} info={info} />
       </div>
     </>
   );
@@ -137,6 +180,7 @@ function Directories() {
           </table>
         )}
       </Result>
+      {range.data && <><h2>Releases</h2><Releases {...range.data} /></>}
       <h2>Checkpoint hashes</h2>
       <Result query={hashes}>{(list) => <HashRows list={list} nameOf={(path) => path.split("/").filter(Boolean).pop() ?? path} />}</Result>
     </>

@@ -2,8 +2,9 @@
 import { parseExactly, useQuery } from "../api";
 import { Empty, MessageText, Notice, RecordTable, Result, count, sentence } from "../components";
 import { type Given, link } from "../route";
-import type { Bisection, ClusterStatus, Difference, Info, Replica } from "../types";
-import type { Records } from "./journal";
+import type { Bisection, ClusterStatus, Difference, Info, JournalRecord, Replica, Rows } from "../types";
+
+const shortPath = (path: string) => path.split("/").slice(-2).join("/");
 
 const causes = {
   handler: "A handler computed different results from the same state and message.",
@@ -33,22 +34,22 @@ function DifferenceRows({ difference: { kind, name, a, b, stores }, at, isFirst 
         <td><Marked value={b} otherValue={a} /></td>
       </tr>
       {stores.map((store) => (
-        <tr><td class="note source" colSpan={3}>Written by <code>{store.function}</code>{store.file && <> at <code>{store.file}:{store.line}</code></>}</td></tr>
+        <tr><td class="note source" colSpan={3}>Written by <code>{store.function}</code>{store.file && <> at <code title={store.file}>{shortPath(store.file)}:{store.line}</code></>}</td></tr>
       ))}
     </tbody>
   );
 }
 
 function Neighbours({ seq }: { seq: number }) {
-  const query = useQuery<Records>("messages", { range: `${Math.max(1, seq - 3)}..${seq + 3}`, limit: 6 });
-  return <><h2>The journal around message {count(seq)}</h2><Result query={query}>{({ records }) => <RecordTable records={records} marked={seq} />}</Result></>;
+  const query = useQuery<Rows<JournalRecord>>("messages", { range: `${Math.max(1, seq - 3)}..${seq + 3}`, limit: 6 });
+  return <><h2>The journal around message {count(seq)}</h2><Result query={query}>{({ rows: records }) => <RecordTable records={records} marked={seq} />}</Result></>;
 }
 
 function Comparison({ found }: { found: Bisection }) {
   const { cause, a, b, invocation, actor, differences, values_at_batch } = found;
   if (cause === "none") return <Empty title="No divergence"><p>The replicas are equal up to batch {count(found.last_equal_batch)}.</p></Empty>;
   const heading = ({ node, path, reproduced }: Replica) => (
-    <th>{node ? `Node ${node}` : "Replica"} {reproduced && <span class="badge">reproduced by this replay</span>}<div class="note">{path}</div></th>
+    <th>{node ? `Node ${node}` : "Replica"} {reproduced && <span class="badge">reproduced by this replay</span>}<div class="note" title={path}>{shortPath(path)}</div></th>
   );
   const message = invocation && { type: invocation.type, fields: invocation.message ? parseExactly(invocation.message) : undefined };
   return (

@@ -1,41 +1,39 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useQuery } from "../api";
-import { Empty, Field, Form, Notice, RecordTable, Result, Step } from "../components";
+import { Empty, Field, Form, Notice, RecordTable, Result, Step, Suggestions, sentence } from "../components";
 import { type Given, go, link } from "../route";
-import type { JournalRecord } from "../types";
+import type { JournalRecord, Manifest, Rows } from "../types";
 
 const pageSize = 50;
 
-export interface Records { records: JournalRecord[]; warning: string }
-
 /** Lists the page that starts at `from`, or else the page that ends before `before` or at the end of the journal. */
 export function Journal({ given }: { given: Given }) {
-  const { type, actor, since, until, before } = given;
+  const { type, actor, field, principal, "idempotency-key": key, since, until, before } = given;
   const from = given.from || (since && !before ? "start" : "");
-  const filter = { type, actor, since, until };
+  const filter = { type, actor, field, principal, "idempotency-key": key, since, until };
   // Fetch one extra record, to learn whether there is another page.
   const page = from ? { range: `${from}..end`, limit: pageSize + 1 } : { range: before && `start..${before}`, last: pageSize + 1 };
-  const query = useQuery<Records>("messages", { ...filter, ...page });
-  const names = Object.keys(useQuery<{ properties: object }>("manifest", {}).data?.properties ?? {});
-  const suggest = (id: string, pattern: RegExp) => (
-    <datalist id={id}>{[...new Set(names.map((name) => pattern.exec(name)?.[1]))].map((name) => name && <option value={name} />)}</datalist>
-  );
+  const query = useQuery<Rows<JournalRecord>>("messages", { ...filter, ...page });
+  const manifest = useQuery<Manifest>("manifest", {}).data;
   const isFiltered = Object.values(filter).some(Boolean);
   return (
     <>
       <Form submit={(values) => { go("journal", values); query.retry(); }}>
         <Field label="Message type" name="type" value={type} placeholder="any" list="types" />
         <Field label="Actor" name="actor" value={actor} placeholder="TYPE or TYPE/KEY" list="actors" />
+        <Field label="Field" name="field" value={field} placeholder="NAME=VALUE" />
+        <Field label="Principal" name="principal" value={principal} size={10} />
+        <Field label="Idempotency key" name="idempotency-key" value={key} />
         <Field label="Since (UTC)" name="since" value={since} placeholder="YYYY-MM-DD hh:mm" />
         <Field label="Until (UTC)" name="until" value={until} placeholder="YYYY-MM-DD hh:mm" />
         <Field label="From seq" name="from" value={given.from} size={10} />
         <button class="primary">Filter</button>
         {isFiltered && <a href={link("journal")}>Clear</a>}
-        {suggest("types", /: message (\S+)$/)}
-        {suggest("actors", /^actor ([^\s:]+)$/)}
+        <Suggestions id="types" manifest={manifest} pattern={/: message (\S+) = Accepts(?!, query)/} />
+        <Suggestions id="actors" manifest={manifest} pattern={/^actor ([^\s:]+) =/} />
       </Form>
       <Result query={query}>
-        {({ records, warning }) => {
+        {({ rows: records, warning, note }) => {
           const hasMore = records.length > pageSize;
           const shown = from ? records.slice(0, pageSize) : records.slice(-pageSize);
           const hasOlder = from ? from !== "start" && shown[0]?.seq > 1 : hasMore;
@@ -52,7 +50,7 @@ export function Journal({ given }: { given: Given }) {
                 {actor && <span class="note">The journal holds only client requests. An actor's history also shows messages from other actors.</span>}
               </nav>
               {shown.length > 0 ? <RecordTable records={shown} />
-                : <Empty title="No messages"><p>{isFiltered ? "No message in this part of the journal matches the filter." : "This part of the journal is empty."}</p></Empty>}
+                : <Empty title="No messages"><p>{sentence(note)}</p></Empty>}
             </>
           );
         }}

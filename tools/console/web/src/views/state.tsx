@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-import { useEffect, useRef } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { useQuery } from "../api";
 import { Code, Empty, Field, Form, Result, Step, Verified, count, plural, timeText } from "../components";
 import { type Given, go, link } from "../route";
-import type { Position, Range, StatePage } from "../types";
+import type { Position, Range, StateEntry, StatePage } from "../types";
 
 const pageSize = 50;
 
@@ -21,29 +21,52 @@ export function Breadcrumbs({ path, at }: { path: string; at: string | undefined
   );
 }
 
+const HistoryLink = ({ path, text, at }: { path: string; text: string; at: string }) => (
+  <a class="value" href={link("history", { path, to: at })} title="What changed this value?"><code>{text}</code></a>
+);
+
+interface RowProps { entry: StateEntry; at: string; hasType: boolean; depth?: number; hasChanged?: boolean; old?: StateEntry }
+
+/** One value. A struct or a container unfolds into further rows, which are loaded then. */
+function Row({ entry: { name, path, type, size, text }, at, hasType, depth = 0, hasChanged, old }: RowProps) {
+  const [isOpen, open] = useState(false);
+  const { data: parts, error } = useQuery<StatePage>("state", isOpen ? { path: path!, at } : null);
+  const indent = (levels: number) => ({ paddingLeft: `${12 + 18 * levels}px` });
+  const canOpen = path && size > 0;
+  return (
+    <>
+      <tr class={hasChanged ? "changed" : ""}>
+        <td style={indent(canOpen ? depth : depth + 1)}>
+          {canOpen && <button class="fold" aria-label={`Parts of ${name}`} aria-expanded={isOpen} onClick={() => open(!isOpen)}>{isOpen ? "▾" : "▸"}</button>}
+          {path ? <a href={link("state", { path, at })}><code>{name}</code></a> : <code>{name}</code>}
+        </td>
+        <td class="wide">
+          {isOpen ? <span class="note">{error ?? (!parts && "Loading")}</span>
+            : path ? <HistoryLink path={path} at={at} text={text.length > 300 ? text.slice(0, 300) + " …" : text} /> : <Code text={text} />}
+          {hasChanged && old && size === 0 && <span class="note"> was <Code text={old.text} limit={60} /></span>}
+        </td>
+        {hasType && <td class="note">{type.startsWith("struct") ? "struct" : size > 0 ? `${type}, ${plural(size, "element")}` : type}</td>}
+      </tr>
+      {isOpen && parts?.entries.map((entry) => <Row key={entry.name} entry={entry} at={at} hasType={hasType} depth={depth + 1} />)}
+      {isOpen && parts && parts.total > parts.entries.length && (
+        <tr><td colSpan={3} style={indent(depth + 2)}><a href={link("state", { path: path!, at, offset: pageSize })}>{count(parts.total - parts.entries.length)} more</a></td></tr>
+      )}
+    </>
+  );
+}
+
 /** Lists a page's values. Highlights those that differ from `previous`, the page at the last viewed position. */
 function Entries({ page, previous, at }: { page: StatePage; previous?: StatePage; at: string }) {
-  const history = (path: string, text: string) => <a class="value" href={link("history", { path, to: at })} title="What changed this value?"><code>{text}</code></a>;
   if (page.total === 0 && page.text !== undefined)
-    return <p class={previous && previous.text !== page.text ? "single changed" : "single"}>{history(page.path, page.text)} <span class="note">{page.type}</span></p>;
+    return <p class={previous && previous.text !== page.text ? "single changed" : "single"}><HistoryLink path={page.path} text={page.text} at={at} /> <span class="note">{page.type}</span></p>;
   if (page.total === 0) return <Empty title="No actors"><p>No actor {page.path && "of this type "}exists at this position.</p></Empty>;
   return (
     <table class="entries">
       <thead><tr><th>{page.actor_counts ? "Actor" : "Name"}</th><th class="wide">Value</th>{!page.actor_counts && <th>Type</th>}</tr></thead>
       <tbody>
-        {page.entries.map(({ name, path, type, size, text }) => {
-          const old = previous?.entries.find((entry) => entry.name === name);
-          const hasChanged = previous && old?.text !== text;
-          return (
-            <tr key={name} class={hasChanged ? "changed" : ""}>
-              <td>{path ? <a href={link("state", { path, at })}><code>{name}</code></a> : <code>{name}</code>}</td>
-              <td class="wide">
-                {path ? history(path, text.length > 300 ? text.slice(0, 300) + " …" : text) : <Code text={text} />}
-                {hasChanged && old && size === 0 && <span class="note"> was <Code text={old.text} limit={60} /></span>}
-              </td>
-              {!page.actor_counts && <td class="note">{type.startsWith("struct") ? "struct" : size > 0 ? `${type}, ${plural(size, "element")}` : type}</td>}
-            </tr>
-          );
+        {page.entries.map((entry) => {
+          const old = previous?.entries.find(({ name }) => name === entry.name);
+          return <Row key={entry.path ?? entry.name} entry={entry} at={at} hasType={!page.actor_counts} hasChanged={previous && old?.text !== entry.text} old={old} />;
         })}
       </tbody>
     </table>

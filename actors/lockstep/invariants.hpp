@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// An invariant is a named condition on actor state. TestKit, `explore` and `replay check` evaluate invariants, and a
+/// node never does. They are not part of the manifest, so a new one can be checked against an old journal.
+///
+/// An actor type declares any of these functions (docs/guides/exploring.md):
+///
+///     void invariants(lockstep::Invariants& check) const;              // One actor, after each of its handlers.
+///     void idle_invariants(lockstep::Invariants& check) const;         // One actor, when no message is in flight.
+///     static void invariants(lockstep::GlobalInvariants& check);       // All actors, after every handler.
+///     static void idle_invariants(lockstep::GlobalInvariants& check);  // All actors, when no message is in flight.
+///
+/// No message is in flight at the end of a batch that leaves no actor message undelivered and no call stuck. Timers
+/// may be pending. The functions must not change any state. For temporary data, they use the containers of the standard
+/// library. An exception, a null dereference or a failed assert() counts as a broken invariant.
+
+#include <fmt/format.h>
+
+#include <concepts>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "lockstep/query.hpp"
+
+namespace lockstep {
+
+namespace detail {
+
+class InvariantSink {
+ public:
+  virtual void passed(std::string_view name) = 0;
+  virtual void failed(std::string_view name, std::string detail) = 0;
+
+ protected:
+  ~InvariantSink() = default;
+};
+
+/// States conditions. The base of Invariants and GlobalInvariants.
+class Conditions {
+ public:
+  explicit Conditions(InvariantSink& sink) : sink_(sink) {}
+  Conditions(const Conditions&) = delete;
+  Conditions& operator=(const Conditions&) = delete;
+
+  /// States the invariant `name`, which is broken unless `holds`.
+  void operator()(std::string_view name, bool holds) const { holds ? sink_.passed(name) : sink_.failed(name, {}); }
+  /// Also gives details for the report. They are formatted only if the invariant is broken.
+  template <class... Args>
+  void operator()(std::string_view name, bool holds, fmt::format_string<Args...> format, Args&&... args) const {
+    holds ? sink_.passed(name) : sink_.failed(name, fmt::format(format, std::forward<Args>(args)...));
+  }
+
+ private:
+  InvariantSink& sink_;
+};
+
+}  // namespace detail
+
+/// The argument of a function that checks one actor: `check("the balance is not negative", balance >= 0)`.
+class Invariants : public detail::Conditions {
+ public:
+  Invariants(detail::InvariantSink& sink, const Address& self) : Conditions(sink), self_(self) {}
+  [[nodiscard]] const Address& self() const { return self_; }
+
+ private:
+  const Address& self_;
+};
+
+/// The argument of a function that checks all actors.
+class GlobalInvariants : public detail::Conditions {
+ public:
+  GlobalInvariants(detail::InvariantSink& sink, detail::ActorSource& source) : Conditions(sink), source_(source) {}
+
+  /// Calls `visit(const Actor&)` or `visit(const Actor&, const Address&)` for each actor of a type, in key order. An
+  /// actor's containers can be used only during its own call. `visit` may therefore use read(), but not for_each().
+  template <class Actor, class Visit>
+  void for_each(Visit&& visit) {
+    if (std::exchange(is_visiting_, true))
+      detail::trap(TrapKind::misuse, "for_each() cannot be nested; use read(), or collect plain values first");
+    for (auto* at = source_.next({name_id(Actor::name)}, true); at != nullptr; at = source_.next(*at, false)) {
+      const detail::OpenActor<Actor> actor(source_, *at);
+      if constexpr (std::invocable<Visit&, const Actor&, const Address&>) {
+        visit(actor.state(), *at);
+      } else {
+        visit(actor.state());
+      }
+    }
+    is_visiting_ = false;
+  }
+
+  /// Reads one actor, as GlobalQuery::read() does. Returns nullopt if the actor does not exist.
+  template <class Actor, class Key, class Reader, class... Arguments>
+  [[nodiscard]] auto read(Ref<Actor, Key> actor, Reader reader, Arguments... arguments) const {
+    return detail::read_actor<Actor>(source_, actor.address(), reader, arguments...);
+  }
+
+ private:
+  detail::ActorSource& source_;
+  bool is_visiting_ = false;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,372 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/checks/invariant_checker.hpp"
+
+#include <fmt/format.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+
+#include "actors/src/trap_landing.hpp"
+#include "base/child_process.hpp"
+#include "replay/debugger/invocation_record.hpp"
+#include "runtime/core/frames.hpp"
+
+namespace lockstep {
+
+std::string Violation::subject() const {
+  return fmt::format("invariant \"{}\"{}{}", invariant, actor.empty() ? "" : " of ", actor);
+}
+
+bool has_invariants(const Application& application) {
+  return std::ranges::any_of(application.actors(), [](const ActorType& type) {
+    return type.invariants.of_actor != nullptr || type.invariants.of_all != nullptr ||
+           type.idle_invariants.of_actor != nullptr || type.idle_invariants.of_all != nullptr;
+  });
+}
+
+bool has_committed(std::span<const std::byte> effects) {
+  return effects.empty() || (*Effects{effects}).trap == TrapKind::none;
+}
+
+InvariantChecker::InvariantChecker(const Application& application, ActorHost& host)
+    : application_(application), host_(host) {
+  static_cast<void>(scratch_.create({}, Arena::max_capacity_bytes, sizeof(ActorHeader)));
+  for (const std::uint32_t number : host.owned()) {
+    const ShardMemory& memory = host.shard(number).memory;
+    for (std::uint32_t index = 0; index < memory.arena_count(); ++index) note_change(memory.owner_of(index));
+  }
+}
+
+void InvariantChecker::note_change(const Address& actor) {
+  const ActorType& type = *application_.actor(actor.type);
+  actors_.insert(actor);
+  if (type.invariants.of_actor != nullptr) changed_.actors.insert(actor);
+  if (type.idle_invariants.of_actor != nullptr) changed_since_idle_.actors.insert(actor);
+  changed_.any = changed_since_idle_.any = true;
+}
+
+std::optional<Violation> InvariantChecker::check(InvariantFunctions ActorType::* kind, Changes& changes) {
+  if (!std::exchange(changes.any, false)) return std::nullopt;
+  for (const Address& actor : std::exchange(changes.actors, {})) {
+    const ActorType& type = *application_.actor(actor.type);
+    Invariants conditions(*this, actor);
+    run(type, [&] {
+      if (const std::byte* const root = open(actor)) (type.*kind).of_actor(root, conditions);
+    });
+    if (!violation_) continue;
+    violation_->actor = detail::actor_name(type.name, actor);
+    break;
+  }
+  for (const ActorType& type : application_.actors()) {
+    if (violation_ || (type.*kind).of_all == nullptr) continue;
+    GlobalInvariants conditions(*this, *this);
+    run(type, [&] {
+      open(scratch_, 0);  // A stray lockstep container must not allocate in the actor that ran last.
+      (type.*kind).of_all(conditions);
+    });
+  }
+  if (violation_) violation_->is_idle = kind == &ActorType::idle_invariants;
+  return std::exchange(violation_, std::nullopt);
+}
+
+/// Calls application code, and turns any way in which it fails into a violation.
+void InvariantChecker::run(const ActorType& type, const std::function<void()>& function) {
+  std::string failure;
+  detail::clear_trap();
+  try {
+    static_cast<void>(run_with_landing(function));
+  } catch (const std::exception& error) {
+    failure = error.what();
+  } catch (...) {
+    failure = trap_text(TrapKind::exception);
+  }
+  if (const TrapError trap = detail::first_trap; trap.kind != TrapKind::none)
+    failure = fmt::format("{}{}{}", trap_text(trap.kind), *trap.what != '\0' ? ": " : "", trap.what);
+  detail::clear_trap();
+  while (open_views_ != 0) close();
+  if (!failure.empty()) failed(fmt::format("the invariants of {} can be evaluated", type.name), failure);
+}
+
+/// Returns the number of an actor's arena in its shard, or `none` if the actor is missing or has stopped.
+std::uint32_t InvariantChecker::find(const Address& actor) const {
+  const ShardMemory& memory = host_.shard_of(actor).memory;
+  const std::uint32_t index = memory.find(actor);
+  const bool exists = index != ShardMemory::none &&
+                      frame_at<ActorHeader>(memory.image(index).subspan(sizeof(ArenaHeader))).stopped == 0;
+  return exists ? index : ShardMemory::none;
+}
+
+void InvariantChecker::open(ShardMemory& memory, std::uint32_t index) {
+  if (open_views_ == views_.size())
+    detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
+  View& view = views_[open_views_++];
+  memory.attach(view.arena, index);
+  view.step.emplace(view.arena);
+}
+
+const std::byte* InvariantChecker::open(const Address& actor) {
+  const std::uint32_t index = find(actor);
+  if (index == ShardMemory::none) return nullptr;
+  open(host_.shard_of(actor).memory, index);
+  return views_[open_views_ - 1].arena.first_block_data() + sizeof(ActorHeader);
+}
+
+void InvariantChecker::close() {
+  View& view = views_[--open_views_];
+  view.step.reset();
+  view.arena.undo();
+}
+
+const Address* InvariantChecker::next(const Address& from, bool is_inclusive) const {
+  auto at = is_inclusive ? actors_.lower_bound(from) : actors_.upper_bound(from);
+  while (at != actors_.end() && find(*at) == ShardMemory::none) at = actors_.erase(at);
+  return at != actors_.end() && at->type == from.type ? &*at : nullptr;
+}
+
+void InvariantChecker::passed(std::string_view name) {
+  constexpr std::size_t max_names = 256;  // A name may have been built from a key.
+  const auto found = std::ranges::find(counts_, name, &InvariantCount::name);
+  if (found != counts_.end()) {
+    ++found->checks;
+  } else if (counts_.size() < max_names) {
+    counts_.push_back({std::string(name), 1});
+  }
+}
+
+void InvariantChecker::failed(std::string_view name, std::string detail) {
+  if (!violation_) violation_ = {std::string(name), std::move(detail)};
+}
+
+namespace {
+
+bool is_idle(Execution& execution) {
+  return execution.due(0).time_ns.load(std::memory_order_relaxed) != NextDue::messages_deferred &&
+         execution.stuck_calls() == 0;
+}
+
+std::string describe_message(const DataDirectory& directory, const Address& actor, std::uint32_t message_type,
+                             std::span<const std::byte> payload) {
+  return fmt::format("{} {}", directory.name_of(actor), decode_message(directory, message_type, payload).text());
+}
+
+/// One replay that checks invariants. It stops at the end of the batch that has the first violation.
+class CheckedReplay final : DeliveryObserver {
+ public:
+  CheckedReplay(Replayer& replayer, std::uint64_t every)
+      : replayer_(replayer), every_(every), checker_(replayer.application(), replayer.execution().host(0)) {}
+
+  Result<HistoryCheck> run(std::uint64_t last_batch) {
+    Execution& execution = replayer_.execution();
+    result_.from = replayer_.position();
+    finished_batch_ = valid_batch_ = result_.from.batch;
+    if (valid_batch_ != 0) check_state();
+    result_.is_at_start = result_.violation.has_value();
+    execution.executor(0).observe_deliveries(this);
+    const auto after_batch = [&] {
+      if (std::exchange(finished_batch_, execution.pool().executed_by_all()) != finished_batch_ && is_check_due_)
+        check_state();
+      return result_.violation.has_value();
+    };
+    if (!result_.violation) LOCKSTEP_TRY(replayer_.run_through(last_batch, after_batch));
+    execution.executor(0).observe_deliveries(nullptr);
+    finished_batch_ = replayer_.position().batch;
+    check_state();
+    result_.to = replayer_.position();
+    result_.counts = checker_.counts();
+    return result_;
+  }
+
+  /// Returns the last batch after which all invariants were checked and held.
+  [[nodiscard]] std::uint64_t valid_batch() const { return valid_batch_; }
+
+ private:
+  void check_state() {
+    if (!result_.violation) result_.violation = checker_.check();
+    if (result_.violation || !is_idle(replayer_.execution())) return;
+    result_.violation = checker_.check_idle();
+    if (!result_.violation) valid_batch_ = finished_batch_;
+    is_check_due_ = false;
+  }
+
+  void begin_delivery(const ObservedDelivery&) override {}
+  void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
+    if (result_.violation) return;
+    const Delivery& delivery = observed.delivery;
+    if (has_committed(effects)) checker_.note_change(delivery.target);
+    if (++result_.handlers % every_ != 0) return;
+    is_check_due_ = true;
+    result_.violation = checker_.check();
+    if (!result_.violation) return;
+    result_.invocation = observed.id;
+    result_.seq = delivery.session != 0 ? delivery.cause_seq : 0;
+    result_.cause = fmt::format("{} {}", invocation_kind_name(observed.kind),
+                                describe_message(replayer_.directory(), delivery.target, delivery.message_type,
+                                                 delivery.is_outcome() ? delivery.call_request : delivery.payload));
+  }
+
+  Replayer& replayer_;
+  std::uint64_t every_;
+  InvariantChecker checker_;
+  HistoryCheck result_;
+  std::uint64_t finished_batch_ = 0;
+  std::uint64_t valid_batch_ = 0;
+  bool is_check_due_ = false;
+};
+
+/// The history up to a batch, which is cut after `records` of its records.
+struct Cut {
+  std::uint64_t batch = 0;
+  std::uint32_t records = 0;
+};
+
+/// Returns true if an idle invariant is broken once the messages of `cut` have all been delivered. Leaves `replayer`
+/// unusable.
+Result<bool> breaks_idle_invariant(Replayer& replayer, Cut cut) {
+  constexpr int max_further_batches = 10'000;
+  LOCKSTEP_TRY(replayer.run_through(cut.batch - 1));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(replayer.directory().disk(), replayer.directory().path(), cut.batch));
+  const BatchView whole = LOCKSTEP_TRY(reader.next()).value();
+  BatchHeader header = *whole.header;
+  header.record_count = cut.records;
+  header.payload_bytes = 0;
+  RecordCursor records(whole.payload);
+  for (std::uint32_t i = 0; i < cut.records; ++i)
+    header.payload_bytes += static_cast<std::uint32_t>(record_bytes(records.next()->header->length));
+  Execution& execution = replayer.execution();
+  for (int batches = 0; batches == 0 || (!is_idle(execution) && batches < max_further_batches); ++batches) {
+    execution.pool().add_committed({&header, whole.payload.first(header.payload_bytes)});
+    while (execution.pool().executed_by_all() < header.index) {
+      execution.agent(0).do_work({});
+      while (execution.collector().poll()) continue;
+    }
+    header.index += 1;
+    header.first_seq += std::exchange(header.record_count, 0U);
+    header.payload_bytes = 0;
+  }
+  return is_idle(execution) && InvariantChecker(replayer.application(), execution.host(0)).check_idle().has_value();
+}
+
+Result<bool> probe_in_child(Replayer& replayer, Cut cut) {
+  const pid_t child = ::fork();
+  if (child == 0) {
+    become_expendable_child();
+    const Result<bool> is_broken = breaks_idle_invariant(replayer, cut);
+    std::_Exit(!is_broken ? 2 : *is_broken ? 1 : 0);
+  }
+  int status = 0;
+  if (child < 0 || ::waitpid(child, &status, 0) < 0) return system_failure("run", "a forked replay", errno);
+  if (WIFEXITED(status) && WEXITSTATUS(status) < 2) return WEXITSTATUS(status) == 1;
+  return fail(ErrorCode::incomplete, fmt::format("an idle invariant is broken, but the replay of a part of batch {} "
+                                                 "failed; `replay trace` lists its requests",
+                                                 cut.batch));
+}
+
+/// An idle invariant is checked only after a whole batch. This function finds the request without which it would have
+/// held, by a binary search over the places at which the history could have ended. `replayer` is at a valid state.
+Result<void> find_cause(Replayer& replayer, HistoryCheck& result) {
+  const DataDirectory& directory = replayer.directory();
+  std::vector<Cut> cuts;
+  auto reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), replayer.position().batch + 1));
+  while (reader.next_index() <= result.to.batch) {
+    const BatchHeader header = *LOCKSTEP_TRY(reader.next()).value().header;
+    for (std::uint32_t records = 0; records <= header.record_count; ++records) cuts.push_back({header.index, records});
+  }
+  std::size_t broken = cuts.size() - 1;
+  for (std::size_t low = 0; low < broken;) {
+    const std::size_t middle = low + (broken - low) / 2;
+    LOCKSTEP_TRY(probe_in_child(replayer, cuts[middle])) ? broken = middle : low = middle + 1;
+  }
+  result.invocation = {.batch = cuts[broken].batch};
+  result.cause = fmt::format("a timer of batch {}", cuts[broken].batch);
+  reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), cuts[broken].batch));
+  RecordCursor records(LOCKSTEP_TRY(reader.next()).value().payload);
+  for (std::uint32_t i = 1; i <= cuts[broken].records; ++i) {
+    const RecordView record = records.next().value();
+    if (i != cuts[broken].records) continue;
+    result.seq = record.header->seq;
+    result.cause = record.header->kind != RecordKind::message
+                       ? "a record that is not a request"
+                       : "request " + describe_message(directory, record_target(*record.header),
+                                                       record.header->message_type, record.payload);
+  }
+  return {};
+}
+
+}  // namespace
+
+Result<HistoryCheck> check_history(const DataDirectory& directory, const Application& application,
+                                   const HistoryCheckOptions& options) {
+  bool has_diverged = false;
+  const auto replay_to = [&](std::uint64_t batch) -> Result<std::unique_ptr<Replayer>> {
+    // If this build differs from the node's, a later snapshot is not a state of the first replay.
+    auto replayer =
+        LOCKSTEP_TRY(Replayer::open(directory, application, has_diverged ? options.from.completed_batch() : batch,
+                                    {.uses_cache = true, .on_progress = options.on_progress}));
+    LOCKSTEP_TRY(replayer->run_through(batch));
+    return replayer;
+  };
+  auto replayer = LOCKSTEP_TRY(replay_to(options.from.completed_batch()));
+  std::optional<CheckedReplay> replay(std::in_place, *replayer, options.every);
+  HistoryCheck result = LOCKSTEP_TRY(replay->run(options.last_batch));
+  std::uint64_t valid_batch = replay->valid_batch();
+  result.verification = LOCKSTEP_TRY(replayer->verify());
+  has_diverged = result.verification.verdict == Verification::Verdict::diverged;
+  const bool has_idle_invariants = std::ranges::any_of(application.actors(), [](const ActorType& type) {
+    return type.idle_invariants.of_actor != nullptr || type.idle_invariants.of_all != nullptr;
+  });
+  if (result.counts.empty()) {
+    result.incomplete_reason = "no invariant was checked";
+  } else if (has_idle_invariants && replayer->execution().stuck_calls() != 0) {
+    result.incomplete_reason =
+        fmt::format("a stuck call prevented the checks of idle invariants after batch {}", valid_batch);
+  } else if (has_diverged) {
+    result.incomplete_reason =
+        "this build computes other states than the node did, so the node's states were not checked";
+  }
+  if (!result.violation || result.is_at_start) return result;
+
+  if (options.every != 1) {
+    replay.reset();
+    replayer = LOCKSTEP_TRY(replay_to(valid_batch));
+    HistoryCheck exact = LOCKSTEP_TRY(replay.emplace(*replayer, 1).run(result.to.batch));
+    if (!exact.violation)
+      return fail(ErrorCode::diverged, result.violation->subject() + " is broken in one replay, but not in a second");
+    exact.from = result.from;
+    exact.verification = result.verification;
+    result = std::move(exact);
+    valid_batch = replay->valid_batch();
+  }
+  if (!result.cause.empty() || valid_batch == result.to.batch) return result;
+  replay.reset();
+  replayer.reset();
+  replayer = LOCKSTEP_TRY(replay_to(valid_batch));
+  LOCKSTEP_TRY(find_cause(*replayer, result));
+  return result;
+}
+
+void to_json(nlohmann::json& out, const InvariantCount& count) {
+  out = {{"name", count.name}, {"checks", count.checks}};
+}
+
+void to_json(nlohmann::json& out, const HistoryCheck& check) {
+  out = {{"schema", "lockstep.check/1"},
+         {"verdict", check.violation                   ? "broken"
+                     : check.incomplete_reason.empty() ? "holds"
+                                                       : "incomplete"},
+         {"from", check.from},
+         {"to", check.to},
+         {"invariants", check.counts},
+         {"verification", check.verification}};
+  if (!check.violation && !check.incomplete_reason.empty()) out["reason"] = check.incomplete_reason;
+  if (!check.violation) return;
+  nlohmann::json& violation = out["violation"] = {
+      {"invariant", check.violation->invariant}, {"detail", check.violation->detail}, {"actor", check.violation->actor},
+      {"idle", check.violation->is_idle},        {"at_start", check.is_at_start},     {"cause", check.cause},
+      {"batch", check.invocation.batch}};
+  if (check.seq != 0) violation["seq"] = check.seq;
+  if (check.invocation.ordinal != 0) violation["invocation"] = check.invocation.text();
+}
+
+}  // namespace lockstep

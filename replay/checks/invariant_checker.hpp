@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Evaluates an application's invariants (lockstep/invariants.hpp) on the actors of a single executor, and on a
+/// recorded journal for `replay check`. Not thread-safe.
+
+#include <array>
+#include <functional>
+#include <nlohmann/json_fwd.hpp>
+#include <optional>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "replay/core/replayer.hpp"
+#include "runtime/executor/actor_host.hpp"
+
+namespace lockstep {
+
+struct Violation {
+  std::string invariant;
+  std::string detail = {};
+  std::string actor = {};  ///< Empty for an invariant across all actors.
+  bool is_idle = false;
+
+  /// Returns text such as `invariant "the stock is not negative" of Shop/3`.
+  [[nodiscard]] std::string subject() const;
+};
+
+struct InvariantCount {
+  std::string name;
+  std::uint64_t checks = 0;
+};
+
+[[nodiscard]] bool has_invariants(const Application& application);
+/// Returns true if the handler that produced `effects` has committed its writes.
+[[nodiscard]] bool has_committed(std::span<const std::byte> effects);
+
+class InvariantChecker final : private detail::ActorSource, private detail::InvariantSink {
+ public:
+  /// All actors that exist count as changed. `host` must own every shard.
+  InvariantChecker(const Application& application, ActorHost& host);
+
+  /// Call after each handler that commits.
+  void note_change(const Address& actor);
+  /// Checks the invariants() of the actors that have changed since the last call, and those across all actors. Returns
+  /// the first violation. Call between handlers.
+  [[nodiscard]] std::optional<Violation> check() { return check(&ActorType::invariants, changed_); }
+  /// Like check(), for idle_invariants().
+  [[nodiscard]] std::optional<Violation> check_idle() {
+    return check(&ActorType::idle_invariants, changed_since_idle_);
+  }
+
+  /// Returns the invariants that have been stated, in the order of their first check.
+  [[nodiscard]] const std::vector<InvariantCount>& counts() const { return counts_; }
+
+ private:
+  struct Changes {
+    std::set<Address> actors;
+    bool any = true;
+  };
+  struct View {
+    Arena arena{UndoLog::min_budget_bytes};
+    std::optional<QueryStep> step;
+  };
+
+  [[nodiscard]] std::optional<Violation> check(InvariantFunctions ActorType::* kind, Changes& changes);
+  void run(const ActorType& type, const std::function<void()>& function);
+  void open(ShardMemory& memory, std::uint32_t index);
+  [[nodiscard]] std::uint32_t find(const Address& actor) const;
+
+  const std::byte* open(const Address& actor) override;
+  void close() override;
+  const Address* next(const Address& from, bool is_inclusive) const override;
+  void passed(std::string_view name) override;
+  void failed(std::string_view name, std::string detail) override;
+
+  const Application& application_;
+  ActorHost& host_;
+  mutable std::set<Address> actors_;  // Includes stopped actors until next() meets them.
+  Changes changed_;
+  Changes changed_since_idle_;
+  // An empty arena, the actor of for_each() and the actor of read(). Not on the stack, which a failed assert()
+  // abandons.
+  std::array<View, 3> views_;
+  std::size_t open_views_ = 0;
+  ShardMemory scratch_{UINT64_MAX, test_hash_secret};
+  std::optional<Violation> violation_;
+  std::vector<InvariantCount> counts_;
+};
+
+struct HistoryCheckOptions {
+  Position from;  ///< The check starts at the end of from.completed_batch().
+  std::uint64_t last_batch = 0;
+  /// Checks only after every Nth handler, and when next idle after it. A violation is still traced to its request.
+  std::uint64_t every = 1;
+  std::function<void(std::uint64_t seq)> on_progress = {};
+};
+
+struct HistoryCheck {
+  std::optional<Violation> violation = {};
+  bool is_at_start = false;      ///< The first state that was checked has the violation already.
+  InvocationId invocation = {};  ///< The handler after which it appeared. For an idle invariant, only the batch is set.
+  std::uint64_t seq = 0;         ///< The request that caused it, or 0 for a timer.
+  std::string cause = {};        ///< Describes that handler, request or timer.
+  Position from = {};
+  Position to = {};
+  std::uint64_t handlers = 0;
+  std::vector<InvariantCount> counts = {};
+  Verification verification = {};
+  std::string incomplete_reason = {};  ///< Why the absence of a violation proves too little, or empty.
+};
+
+void to_json(nlohmann::json& out, const InvariantCount& count);
+void to_json(nlohmann::json& out, const HistoryCheck& check);
+
+/// Replays a journal and finds the first request that breaks an invariant. Forks, so the process must have one thread.
+[[nodiscard]] Result<HistoryCheck> check_history(const DataDirectory& directory, const Application& application,
+                                                 const HistoryCheckOptions& options);
+
+}  // namespace lockstep

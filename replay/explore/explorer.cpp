@@ -1,0 +1,495 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/explore/explorer.hpp"
+
+#include <fmt/format.h>
+#include <malloc.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <set>
+
+#include "base/json_text.hpp"
+#include "base/temporary_directory.hpp"
+#include "replay/core/stored_manifest.hpp"
+
+namespace lockstep::explore {
+namespace {
+
+using Kind = Action::Kind;
+using Predicate = std::function<bool(const RunResult&)>;
+
+bool has_step(const Scenario& scenario, Kind kind) {
+  return std::ranges::count(scenario.steps, kind, &Step::kind) != 0;
+}
+
+/// Runs jobs, including those that need a second process because their scenario has a restart.
+class JobRunner {
+ public:
+  JobRunner(RunEnvironment& environment, std::string scratch)
+      : environment_(environment), scratch_(std::move(scratch)) {}
+
+  Result<std::vector<RunResult>> run(std::vector<Job> jobs, const Predicate& is_last) {
+    std::vector<std::string> temporary;
+    for (Job& job : jobs) {
+      if (!has_step(job.scenario, Kind::restart) || !job.directory.empty()) continue;
+      job.directory = temporary.emplace_back(fmt::format("{}/{}", scratch_, temporary.size()));
+    }
+    auto results = run_and_restart(jobs, is_last);
+    for (std::error_code ignored; const std::string& path : temporary) std::filesystem::remove_all(path, ignored);
+    return results;
+  }
+
+ private:
+  Result<std::vector<RunResult>> run_and_restart(const std::vector<Job>& jobs, const Predicate& is_last) {
+    auto results = LOCKSTEP_TRY(run_jobs(environment_, jobs, is_last));
+    std::vector<Job> restarts;
+    std::vector<std::size_t> indexes;
+    for (std::size_t i = 0; i < results.size(); ++i) {
+      if (results[i].failure || results[i].is_abandoned || !has_step(results[i].scenario, Kind::restart)) continue;
+      restarts.push_back({.scenario = results[i].scenario, .directory = jobs[i].directory, .only_replays = true});
+      indexes.push_back(i);
+    }
+    const auto restarted = LOCKSTEP_TRY(run_jobs(environment_, restarts, [](const RunResult&) { return false; }));
+    for (std::size_t i = 0; i < restarted.size(); ++i) results[indexes[i]].failure = restarted[i].failure;
+    if (const auto last = std::ranges::find_if(results, is_last); last != results.end())
+      results.erase(last + 1, results.end());
+    return results;
+  }
+
+  RunEnvironment& environment_;
+  std::string scratch_;
+};
+
+/// Makes a failing scenario smaller, one change at a time, until no change keeps the failure (Zeller and Hildebrandt,
+/// "Simplifying and Isolating Failure-Inducing Input", 2002).
+class Shrinker {
+ public:
+  Shrinker(JobRunner& runner, const Job& pattern, Scenario scenario, std::string title)
+      : runner_(runner), pattern_(pattern), best_(std::move(scenario)), title_(std::move(title)) {}
+
+  Result<Scenario> run() {
+    for (bool has_shrunk = true; has_shrunk;) {
+      const auto before = size_of(best_);
+      for (std::size_t count = std::bit_floor(best_.steps.size()); count != 0; count /= 2)
+        LOCKSTEP_TRY(repeat([&](std::size_t start) { return without_steps(count, start); }));
+      LOCKSTEP_TRY(repeat([&](std::size_t) { return simpler_schedules(); }));
+      if (size_of(best_) < before) continue;
+      LOCKSTEP_TRY(repeat([&](std::size_t) { return simpler_values(); }));
+      if (size_of(best_) == before) LOCKSTEP_TRY(repeat([&](std::size_t) { return mutations(); }));
+      has_shrunk = size_of(best_) < before;
+    }
+    return best_;
+  }
+
+ private:
+  /// Orders scenarios by how easy they are to understand.
+  using Size = std::array<std::size_t, 5>;
+  static Size size_of(const Scenario& scenario) {
+    Size size{scenario.requests(), changed_limits(scenario.limits).size(), joined_requests(scenario)};
+    for (const Step& step : scenario.steps) {
+      size[1] += step.kind == Kind::fail_call || step.kind == Kind::skip_time || step.kind == Kind::restart ? 1 : 0;
+      size[3] += step.kind == Kind::request ? 0 : 1;
+      size[4] += step.fields.size() + (step.principal != anonymous ? std::to_string(step.principal).size() : 0);
+    }
+    return size;
+  }
+
+  /// Takes the first improvement among `make(start)`, until there is none. `start` is the number of candidates that
+  /// have failed so far, which a pass can use to continue where it was.
+  Result<void> repeat(const std::function<std::vector<Job>(std::size_t)>& make) {
+    const auto improves = [this](const RunResult& result) {
+      return result.failure && result.failure->title == title_ && size_of(result.scenario) < size_of(best_);
+    };
+    for (std::size_t start = 0; runs_left_ != 0;) {
+      std::vector<Job> jobs = make(start);
+      jobs.resize(std::min(jobs.size(), runs_left_));
+      const auto results = LOCKSTEP_TRY(runner_.run(std::move(jobs), improves));
+      runs_left_ -= results.size();
+      if (results.empty() || !improves(results.back())) break;
+      best_ = results.back().scenario;
+      start += results.size() - 1;
+    }
+    return {};
+  }
+
+  Scenario& add(std::vector<Job>& jobs) const { return jobs.emplace_back(pattern_).scenario = best_; }
+
+  std::vector<Job> without_steps(std::size_t count, std::size_t start) const {
+    constexpr std::size_t max_renumbered_steps = 80;
+    std::vector<Job> jobs;
+    for (const auto renumbering :
+         {Job::Renumbering::none, Job::Renumbering::related_fields, Job::Renumbering::all_fields}) {
+      for (std::size_t at = 0; at < best_.steps.size(); at += count) {
+        if (start != 0 && start--) continue;
+        std::vector<Step>& steps = add(jobs).steps;
+        const auto first = steps.begin() + static_cast<std::ptrdiff_t>(at);
+        steps.erase(first, first + static_cast<std::ptrdiff_t>(std::min(count, steps.size() - at)));
+        jobs.back().renumbering = renumbering;
+      }
+      if (best_.steps.size() > max_renumbered_steps * count) break;
+    }
+    return jobs;
+  }
+
+  std::vector<Job> simpler_schedules() const {
+    std::vector<Job> jobs;
+    for (const LimitField& field : limit_fields())
+      if (field.get(best_.limits) != field.get(Limits{})) field.set(add(jobs).limits, field.get(Limits{}));
+    std::size_t delay = SIZE_MAX;
+    for (std::size_t i = 0; i < best_.steps.size(); ++i) {
+      const Step& step = best_.steps[i];
+      if (step.kind == Kind::skip_time) add(jobs).steps[i].kind = Kind::advance;
+      if (step.seq != 0 && i != 0 && best_.steps[i - 1].kind != Kind::end_batch) {
+        std::vector<Step>& steps = add(jobs).steps;
+        steps.insert(steps.begin() + static_cast<std::ptrdiff_t>(i), {{.kind = Kind::end_batch}});
+      }
+      if (step.duration_ns == 0) continue;
+      if (const std::size_t earlier = std::exchange(delay, i); earlier != SIZE_MAX) {
+        std::vector<Step>& steps = add(jobs).steps;
+        steps[i].duration_ns += steps[earlier].duration_ns;
+        steps.erase(steps.begin() + static_cast<std::ptrdiff_t>(earlier));
+      }
+    }
+    return jobs;
+  }
+
+  static std::vector<nlohmann::json> simpler_than(const nlohmann::json& value) {
+    std::vector<nlohmann::json> simpler;
+    if (value.is_array() && !value.empty()) {
+      simpler.emplace_back(value.begin(), value.begin() + static_cast<std::ptrdiff_t>(value.size() / 2));
+      simpler.emplace_back(value.begin() + 1, value.end());
+      simpler.emplace_back(value.begin(), value.end() - 1);
+    } else if (const std::optional<Int128> number = number_in(value); number && value.is_string()) {
+      simpler = {"1.0", "10.0", "100.0"};
+    } else if (number) {
+      simpler = {1, 2, 3, -1, 10, 100, 1000, static_cast<std::int64_t>(*number / 10)};
+    } else if (value.is_string()) {
+      simpler = {"a"};
+    }
+    std::erase_if(simpler,
+                  [&](const nlohmann::json& each) { return json_text(each).size() >= json_text(value).size(); });
+    return simpler;
+  }
+
+  static void replace_all(nlohmann::json& in, const nlohmann::json& from, const nlohmann::json& to) {
+    if (in == from) {
+      in = to;
+    } else if (in.is_structured()) {
+      for (nlohmann::json& part : in) replace_all(part, from, to);
+    }
+  }
+
+  static void collect_values(const nlohmann::json& value, std::set<nlohmann::json>& values) {
+    if (!value.is_object()) values.insert(value);
+    if (value.is_structured() && value.size() <= 16)
+      for (const nlohmann::json& part : value) collect_values(part, values);
+  }
+
+  /// Replaces a value wherever it occurs, because it may be an ID. Then tries that in single requests.
+  std::vector<Job> simpler_values() const {
+    constexpr std::size_t max_jobs = 400;
+    std::vector<Job> jobs;
+    for (Step& step : add(jobs).steps) step.principal = anonymous;
+    const auto replace_in = [&](std::size_t first, std::size_t count) {
+      std::set<nlohmann::json> values;
+      for (const Step& step : std::span(best_.steps).subspan(first, count))
+        if (step.kind == Kind::request) collect_values(parse_json(step.fields), values);
+      for (const nlohmann::json& from : values) {
+        for (const nlohmann::json& to : simpler_than(from)) {
+          if (jobs.size() == max_jobs) return;
+          for (Step& step : std::span(add(jobs).steps).subspan(first, count)) {
+            if (step.kind != Kind::request) continue;
+            nlohmann::json fields = parse_json(step.fields);
+            replace_all(fields, from, to);
+            step.fields = json_text(fields);
+          }
+        }
+      }
+    };
+    replace_in(0, best_.steps.size());
+    for (std::size_t i = 0; i < best_.steps.size(); ++i) replace_in(i, 1);
+    return jobs;
+  }
+
+  /// Removes a request and changes others at random. This finds scenarios that no single change leads to.
+  std::vector<Job> mutations() {
+    std::vector<Job> jobs;
+    for (std::size_t i = 0; best_.requests() > 2 && i < std::min<std::size_t>(100 * (best_.requests() - 2), 1000);
+         ++i) {
+      std::vector<Step>& steps = add(jobs).steps;
+      const auto removed = [&] { return steps.begin() + static_cast<std::ptrdiff_t>(random_.below(steps.size())); };
+      auto at = removed();
+      while (at->kind != Kind::request) at = removed();
+      steps.erase(at);
+      jobs.back().seed = random_.next();
+      jobs.back().mutation_rate = std::max<std::size_t>(200 / steps.size(), 2);
+      jobs.back().renumbering = random_.one_of({Job::Renumbering::none, Job::Renumbering::related_fields});
+    }
+    return jobs;
+  }
+
+  JobRunner& runner_;
+  Job pattern_;
+  Scenario best_;
+  std::string title_;
+  Random random_{1};
+  std::size_t runs_left_ = 8000;
+};
+
+/// Keeps a short scenario for each feature, and chooses those of rare features more often (Böhme, Manès and Cha,
+/// "Boosting Fuzzer Efficiency", 2020).
+class Corpus {
+ public:
+  struct Entry {
+    std::shared_ptr<const Scenario> scenario;
+    Feature feature;
+    std::uint64_t shard_bytes = 0;
+    std::uint64_t runs = 0;  ///< Number of runs with this feature.
+  };
+
+  /// Returns true if the run has a new feature.
+  bool add(const RunResult& result, Random& random) {
+    const std::size_t known = entries_.size();
+    const auto scenario = std::make_shared<const Scenario>(result.scenario);
+    // Now and then a longer scenario takes over, because the shortest may be a dead end.
+    const std::size_t tolerance = random.percent(15) ? 20 : 0;
+    for (const Feature& feature : result.features) {
+      Entry& entry = entries_[feature.id];
+      if (entry.runs++ == 0 || feature.steps < entry.feature.steps + tolerance)
+        entry = {scenario, feature, result.shard_bytes, entry.runs};
+    }
+    return entries_.size() != known;
+  }
+
+  /// Returns null if the corpus has no feature of this kind.
+  const Entry* choose(Feature::Kind kind, Random& random) const {
+    const Entry* chosen = nullptr;
+    std::uint64_t total = 0;
+    for (const auto& [id, entry] : entries_) {
+      const std::uint64_t weight = entry.feature.kind == kind ? (1U << 30U) / entry.runs : 0;
+      if (weight != 0 && random.below(total += weight) < weight) chosen = &entry;
+    }
+    return chosen;
+  }
+
+ private:
+  std::map<std::uint32_t, Entry> entries_;
+};
+
+/// Removes the queries and the unsuccessful requests, except the last few, which may have caused the feature.
+void remove_failed_requests(std::vector<Step>& steps, bool only_rolled_back) {
+  constexpr std::size_t kept = 4;
+  const auto end = steps.end() - static_cast<std::ptrdiff_t>(std::min(kept, steps.size()));
+  steps.erase(
+      std::remove_if(steps.begin(), end,
+                     [&](const Step& step) {
+                       const bool is_rolled_back =
+                           step.outcome.starts_with("refused ") || step.outcome.starts_with("trap ");
+                       return step.kind == Kind::request &&
+                              (step.seq == 0 || is_rolled_back || (!only_rolled_back && is_unsuccessful(step.outcome)));
+                     }),
+      end);
+}
+
+class Search {
+ public:
+  Search(RunEnvironment& environment, JobRunner& runner, const Options& options, Report& report)
+      : environment_(environment), runner_(runner), options_(options), report_(report), random_(options.seed) {}
+
+  /// Returns the first run that fails, if any.
+  Result<std::optional<RunResult>> run() {
+    constexpr std::size_t generation_size = 64;
+    const auto has_failed = [](const RunResult& result) { return result.failure.has_value(); };
+    while (report_.runs < options_.max_runs && !environment_.is_cancelled()) {
+      std::vector<Job> jobs(generation_size);
+      std::ranges::generate(jobs, [this] { return next_job(); });
+      jobs.resize(std::min<std::uint64_t>(jobs.size(), options_.max_runs - report_.runs));
+      auto results = LOCKSTEP_TRY(runner_.run(std::move(jobs), has_failed));
+      std::vector<Job> checks;
+      for (const RunResult& result : results) {
+        const bool is_new = learn(result);
+        if (result.failure) return result;
+        // Determinism takes several runs to check, so it is checked for a sample.
+        if (!result.is_abandoned && checks.size() < max_checks() && (is_new || random_.percent(2)))
+          checks.push_back(determinism_check(result.scenario));
+      }
+      results = LOCKSTEP_TRY(runner_.run(std::move(checks), has_failed));
+      for (const RunResult& result : results) {
+        ++report_.variations["checks of determinism"];
+        if (has_step(result.scenario, Kind::restart)) ++report_.variations["restarts"];
+        if (result.failure) return result;
+      }
+    }
+    return std::nullopt;
+  }
+
+ private:
+  [[nodiscard]] std::size_t max_checks() const { return environment_.snapshot != nullptr ? 1 : 4; }
+
+  /// Faults start only after some runs, so that a failure that needs none is found first.
+  Job next_job() {
+    constexpr std::uint64_t runs_before_failed_calls = 256;
+    constexpr std::uint64_t runs_before_full_memory = 768;
+    Job job{.seed = random_.next(), .fails_calls = options_.fails_calls && report_.runs >= runs_before_failed_calls};
+    job.added_requests = 2 + random_.below(random_.one_of<std::uint64_t>({10, 30, 100, 100, 300}));
+    if (random_.percent(40)) job.favoured_message = rarely_successful_request();
+    Scenario& scenario = job.scenario;
+    const bool has_own_limits = environment_.snapshot == nullptr;
+    using enum Feature::Kind;
+    const Corpus::Entry* const entry =
+        random_.percent(report_.runs < 256 ? 40 : 12)
+            ? nullptr
+            : corpus_.choose(random_.one_of({result, result, edge, edge, edge, order, order, repetition}), random_);
+    if (entry == nullptr) {
+      scenario.seed = 1 + random_.below(1000);
+    } else {
+      scenario = *entry->scenario;
+      scenario.steps.resize(entry->feature.steps);
+      // Another scenario may supply what this one lacks, such as money in an account.
+      if (const Corpus::Entry* const other =
+              random_.percent(25) ? corpus_.choose(random_.one_of({result, edge}), random_) : nullptr)
+        scenario.steps.insert(scenario.steps.begin(), other->scenario->steps.begin(),
+                              other->scenario->steps.begin() + other->feature.steps);
+      if (random_.percent(85)) remove_failed_requests(scenario.steps, random_.percent(40));
+      // Leaving the last batch open lets further requests race with it.
+      if (!scenario.steps.empty() && random_.percent(20)) scenario.steps.pop_back();
+      job.renumbering = Job::Renumbering::related_fields;
+      job.mutation_rate =
+          std::min<std::uint64_t>(30, random_.one_of<std::uint64_t>({0, 0, 150, 400}) / (scenario.steps.size() + 1));
+      job.added_requests = 5 + random_.below(80);
+      if (has_own_limits && options_.fills_memory && report_.runs >= runs_before_full_memory && random_.percent(8)) {
+        scenario.limits.shard_memory_bytes =
+            std::max<std::uint64_t>(256, entry->shard_bytes - random_.below(entry->shard_bytes / 2));
+        return job;
+      }
+      if (random_.percent(80)) return job;
+    }
+    if (has_own_limits && options_.varies_limits && environment_.application.has_sends()) {
+      const Limits defaults;
+      scenario.limits.shards = random_.one_of({defaults.shards, defaults.shards, 1U, 2U});
+      scenario.limits.max_rounds =
+          random_.one_of({defaults.max_rounds, defaults.max_rounds, defaults.max_rounds, 1U, 1U, 2U});
+    }
+    return job;
+  }
+
+  std::uint32_t rarely_successful_request() {
+    std::uint32_t chosen = 0;
+    std::uint64_t total = 0;
+    for (const ActorType& actor : environment_.application.actors()) {
+      for (const Handler& handler : actor.handlers) {
+        const auto successes = report_.tallies.find({actor.id, handler.message_type});
+        const std::uint64_t weight = (1U << 30U) / (10 + (successes != report_.tallies.end() ? successes->second : 0));
+        if (handler.from_clients && random_.below(total += weight) < weight) chosen = handler.message_type;
+      }
+    }
+    return chosen;
+  }
+
+  Job determinism_check(const Scenario& scenario) {
+    Job job{.scenario = scenario, .checks_determinism = true};
+    std::vector<Step>& steps = job.scenario.steps;
+    // Saving a production state for each check would take too long.
+    if (environment_.snapshot != nullptr || steps.empty()) return job;
+    const auto start = steps.begin() + static_cast<std::ptrdiff_t>(random_.below(steps.size()));
+    const auto end = std::ranges::find(start, steps.end(), Kind::end_batch, &Step::kind);
+    if (end != steps.end()) steps.insert(end + 1, {{.kind = Kind::restart}});
+    return job;
+  }
+
+  /// Adds a run to the report, the hints and perhaps the corpus. Returns true if it has a new feature.
+  bool learn(const RunResult& result) {
+    constexpr std::size_t max_hints_per_field = 32;
+    const Scenario& scenario = result.scenario;
+    const bool is_short_of_memory = scenario.limits.shard_memory_bytes != Limits{}.shard_memory_bytes;
+    report_.runs += 1;
+    report_.requests += scenario.requests();
+    report_.abandoned_runs += result.is_abandoned ? 1 : 0;
+    report_.is_instrumented |= result.is_instrumented;
+    for (const Tally& tally : result.tallies) report_.tallies[tally.key] += tally.count;
+    for (const InvariantCount& count : result.invariants) report_.invariants[count.name] += count.checks;
+    for (const auto& [name, is_used] : {std::pair("shared batches", joined_requests(scenario) != 0),
+                                        {"late timers", has_step(scenario, Kind::skip_time)},
+                                        {"deferred messages", scenario.limits.max_rounds != Limits{}.max_rounds},
+                                        {"failed calls", has_step(scenario, Kind::fail_call)},
+                                        {"full memory", is_short_of_memory}})
+      if (is_used) ++report_.variations[name];
+    for (const auto& [field, value] : result.hints) {
+      std::vector<std::int64_t>& known = environment_.hints[field];
+      if (std::ranges::count(known, value) != 0) continue;
+      (known.size() < max_hints_per_field ? known.emplace_back() : known[random_.below(known.size())]) = value;
+    }
+    return !is_short_of_memory && !result.is_abandoned && corpus_.add(result, random_);
+  }
+
+  RunEnvironment& environment_;
+  JobRunner& runner_;
+  const Options& options_;
+  Report& report_;
+  Random random_;
+  Corpus corpus_;
+};
+
+Result<void> require_requests(const Application& application) {
+  LOCKSTEP_TRY(require_schemas(application));
+  for (const ActorType& actor : application.actors())
+    if (std::ranges::any_of(actor.handlers, &Handler::from_clients)) return {};
+  return fail(ErrorCode::usage, "no actor type lists a message in Accepts, so there is no request to generate");
+}
+
+}  // namespace
+
+Result<Report> explore(const Application& application, const Options& options) {
+  using namespace std::chrono_literals;
+  LOCKSTEP_TRY(require_requests(application));
+  ::mallopt(M_PERTURB, 0);  // `meson test` makes malloc fill each block, which makes a run ten times slower.
+  Report report;
+  bool is_shrinking = false;
+  RunEnvironment environment{.application = application, .generate = options.generate, .processes = options.processes};
+  environment.is_cancelled = [&] { return options.should_stop && options.should_stop(report.runs, is_shrinking); };
+  // Journals are synced batch by batch, which is much faster in memory.
+  const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create(
+      "lockstep-explore", ::access("/dev/shm", W_OK) == 0 ? "/dev/shm" : large_temporary_root()));
+  std::optional<Simulation> snapshot;
+  if (!options.snapshot.empty()) {
+    const auto started = std::chrono::steady_clock::now();
+    try {
+      environment.snapshot = &snapshot.emplace(application, TestKitOptions{.snapshot = options.snapshot});
+    } catch (const TestFailure& error) {
+      return fail(ErrorCode::usage, error.what());
+    }
+    environment.run_limit +=
+        20 * std::chrono::ceil<std::chrono::milliseconds>(std::chrono::steady_clock::now() - started);
+  }
+  JobRunner runner(environment, scratch.path());
+  const auto found = LOCKSTEP_TRY(Search(environment, runner, options, report).run());
+  if (!found) return report;
+
+  report.failure = found->failure;
+  report.scenario = found->scenario;
+  report.original_requests = found->scenario.requests();
+  // A crash outside a handler may have happened in the second run.
+  Job job{.checks_determinism = found->failure->kind == "nondeterminism" ||
+                                (found->failure->kind == "crash" && found->failure->invocation.empty())};
+  const auto full_limit = std::exchange(job.handler_limit, found->failure->kind == "hang" ? 50ms : job.handler_limit);
+  is_shrinking = true;
+  const Scenario shrunk = LOCKSTEP_TRY(Shrinker(runner, job, found->scenario, found->failure->title).run());
+  environment.is_cancelled = {};
+  job.handler_limit = full_limit;
+  job.directory = options.directory;
+  // The shrunk scenario may fail only with the shorter time limit, or only by chance.
+  for (const Scenario* scenario : {&shrunk, &found->scenario}) {
+    std::filesystem::remove_all(options.directory);
+    job.scenario = *scenario;
+    const RunResult saved = LOCKSTEP_TRY(runner.run({job}, [](const RunResult&) { return true; })).at(0);
+    report.is_reproduced = saved.failure && saved.failure->title == found->failure->title;
+    if (!report.is_reproduced) continue;
+    report.failure = saved.failure;
+    report.scenario = saved.scenario;
+    break;
+  }
+  return report;
+}
+
+}  // namespace lockstep::explore

@@ -1,0 +1,726 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/explore/runs.hpp"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <poll.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <bit>
+#include <csignal>
+#include <cstring>
+#include <list>
+
+#include "base/child_process.hpp"
+#include "base/descriptor.hpp"
+#include "base/json_text.hpp"
+#include "protocols/json/message_json.hpp"
+#include "replay/debugger/invocation_record.hpp"
+
+namespace lockstep::explore {
+namespace {
+
+/// A vector with a fixed capacity, for shared memory. It drops what does not fit.
+template <class T, std::size_t capacity>
+struct SharedList {
+  std::size_t size;
+  T items[capacity];
+
+  [[nodiscard]] std::span<T> all() { return {items, size}; }
+  [[nodiscard]] bool is_full() const { return size == capacity; }
+  void add(const T& item) {
+    if (!is_full()) items[size++] = item;
+  }
+};
+
+/// What a child tells its parent. It lives in a new shared mapping, so it starts as zeros and is never constructed. The
+/// parent reads `steps_taken` at any time, and the rest after the child has ended.
+struct Transcript {
+  struct Text {
+    std::uint32_t offset, bytes;
+  };
+  struct StoredStep {
+    Action action;
+    Text fields, outcome, reply;
+  };
+  struct StoredCount {
+    Text name;
+    std::uint64_t checks;
+  };
+  struct Hint {
+    std::uint32_t field;
+    std::int64_t value;
+  };
+
+  std::atomic<std::uint64_t> steps_taken;  // Odd while a handler runs. Relaxed: it guards no data.
+  InvocationInfo handler;                  // The latest one.
+  StringKey handler_key;
+  bool is_finished, is_instrumented, has_failure, has_error;
+  Text failure_kind, failure_title, failure_text, failure_invocation;
+  std::uint64_t failure_seq, shard_bytes;
+  TrapKind failure_trap;
+  std::uint8_t hits[1U << 15U];  // By the hash of a feature.
+  Hint hints[256];
+  SharedList<Feature, 3U << 15U> features;
+  SharedList<Tally, 4096> tallies;
+  SharedList<StoredCount, 256> invariants;
+  SharedList<StoredStep, 8192> steps;
+  SharedList<char, 64U << 20U> text;
+
+  Text store(std::string_view value) {
+    value = value.substr(0, std::size(text.items) - text.size);
+    const Text stored{static_cast<std::uint32_t>(text.size), static_cast<std::uint32_t>(value.size())};
+    text.size += value.copy(text.items + text.size, value.size());
+    return stored;
+  }
+  [[nodiscard]] std::string load(Text stored) const { return {text.items + stored.offset, stored.bytes}; }
+};
+
+/// The state of the compiler's coverage callbacks. They use no library code, which may itself be instrumented.
+struct Probes {
+  Transcript* transcript = nullptr;  ///< Null unless a handler is running.
+  std::uintptr_t previous = 0;
+  Transcript::Hint watched[12] = {};  ///< The numbers in the request that caused the handler.
+  std::size_t watched_count = 0;
+};
+constinit Probes probes;
+
+#ifdef __clang__
+#define LOCKSTEP_PROBE __attribute__((no_sanitize("coverage")))
+#else
+#define LOCKSTEP_PROBE __attribute__((no_sanitize_coverage))
+#endif
+
+/// Returns a hash of a code address that does not depend on where the program was loaded.
+LOCKSTEP_PROBE std::uintptr_t site_of(void* address) {
+  return (reinterpret_cast<std::uintptr_t>(address) - reinterpret_cast<std::uintptr_t>(&probes)) *
+             0x9E3779B97F4A7C15U >>
+         40U;
+}
+
+LOCKSTEP_PROBE void count_feature(Transcript& transcript, Feature::Kind kind, std::uint64_t hash) {
+  const auto slot = static_cast<std::uint32_t>(hash % sizeof transcript.hits);
+  if (transcript.hits[slot] == 8) return;
+  const std::uint32_t hits = ++transcript.hits[slot];
+  if (hits > 2 && hits != 8) return;
+  transcript.features.items[transcript.features.size++] = {slot << 4U | hits,
+                                                           static_cast<std::uint16_t>(transcript.steps.size),
+                                                           hits == 1 ? kind : Feature::Kind::repetition};
+}
+
+/// If a handler compares a number of its request with another, that other number is worth trying in the same field
+/// (Aschermann et al., "REDQUEEN: Fuzzing with Input-to-State Correspondence", NDSS 2019).
+LOCKSTEP_PROBE void note_comparison(void* address, std::int64_t a, std::int64_t b) {
+  if (probes.transcript == nullptr || a == b) return;
+  for (std::size_t i = 0; i < probes.watched_count; ++i) {
+    const Transcript::Hint& watched = probes.watched[i];
+    const std::int64_t other = watched.value == a ? b : watched.value == b ? a : 0;
+    // Small numbers are tried anyway. An address would differ in the next process.
+    if ((other >= 0 && other <= 3) || (other >> 44 >= 4 && other >> 48 == 0)) continue;
+    probes.transcript->hints[(site_of(address) + watched.field) % 256] = {watched.field, other};
+  }
+}
+
+Tally::Role role_of(InvocationKind kind) {
+  return kind == InvocationKind::answered ? Tally::Role::answered
+         : kind == InvocationKind::failed ? Tally::Role::failed
+                                          : Tally::Role::on;
+}
+
+/// Returns a failure of the latest handler.
+Failure handler_failure(const Application& application, const Transcript& transcript, const char* kind,
+                        std::string_view what, std::string_view details) {
+  const InvocationInfo& handler = transcript.handler;
+  return {kind,
+          fmt::format("{} in {}", what,
+                      handler_name(application, {handler.actor_type, handler.message_type, role_of(handler.kind)})),
+          fmt::format("{}: {}", fmt::to_string(describe_invocation(application, handler, true, transcript.handler_key)),
+                      details),
+          handler.id.is_valid() ? handler.id.text() : "", handler.cause_seq};
+}
+
+/// Runs one job, in the child.
+class Run final : Simulation::Listener {
+ public:
+  Run(const RunEnvironment& environment, const Job& job, Transcript& transcript)
+      : application_(environment.application),
+        job_(job),
+        transcript_(transcript),
+        generator_(application_, environment.hints,
+                   {job.seed, job.fails_calls, environment.generate, job.favoured_message}),
+        simulation_(
+            environment.snapshot != nullptr
+                ? *environment.snapshot
+                : own_.emplace(application_, TestKitOptions{.seed = job.scenario.seed, .limits = job.scenario.limits})),
+        initial_stuck_calls_(host().stuck_calls().size()) {}
+
+  void run() {
+    if (!job_.directory.empty()) simulation_.record_to(job_.directory, max_batch_bytes());
+    simulation_.begin(*this, job_.checks_determinism, job_.checks_determinism);
+    if (!own_)
+      for (int i = 0; i < 4; ++i) sample_state();
+    for (const Step& step : job_.scenario.steps) take_with_mutation(step);
+    // A stuck call ends the run, so that no later request can free it.
+    for (std::uint64_t added = 0; added < job_.added_requests && !is_over() && !has_stuck_call(); ++added) {
+      if (generator_.random().percent(10)) sample_state();
+      for (Step& step : generator_.next(moment())) take(std::move(step));
+    }
+    end_open_batch();
+    take(job_.added_requests != 0 ? generator_.last(moment()) : Step{{.kind = Action::Kind::advance}});
+    check_stuck_calls();
+    if (job_.checks_determinism) check_determinism();
+    if (simulation_.recorder() != nullptr) require(simulation_.recorder()->finish());
+    for (const InvariantCount& count : simulation_.invariant_counts())
+      transcript_.invariants.add({transcript_.store(count.name), count.checks});
+    for (const std::uint32_t number : host().owned())
+      transcript_.shard_bytes = std::max(transcript_.shard_bytes, host().shard(number).memory.total_bytes());
+  }
+
+  static void report(Transcript& transcript, const Failure& failure) {
+    if (std::exchange(transcript.has_failure, true)) return;
+    transcript.failure_kind = transcript.store(failure.kind);
+    transcript.failure_title = transcript.store(failure.title);
+    transcript.failure_text = transcript.store(failure.text);
+    transcript.failure_invocation = transcript.store(failure.invocation);
+    transcript.failure_seq = failure.seq;
+    transcript.failure_trap = failure.trap;
+  }
+
+ private:
+  struct Request {
+    Transcript::StoredStep* stored;
+    std::size_t precedent;
+    std::string old_reply;
+    std::vector<Transcript::Hint> numbers = {};
+    bool is_answered = false;
+  };
+  struct Renumbered {
+    std::string name;
+    nlohmann::json from, to;
+  };
+
+  static void require(const Result<void>& result) {
+    if (!result) throw TestFailure(result.error().message);
+  }
+  [[nodiscard]] ActorHost& host() { return simulation_.node().host(0); }
+  [[nodiscard]] bool is_over() const {
+    return transcript_.has_failure || transcript_.steps.size + 2 >= std::size(transcript_.steps.items);
+  }
+  [[nodiscard]] StepGenerator::Moment moment() {
+    return {simulation_.now_ns(), simulation_.node().next_due_ns(), simulation_.has_open_batch()};
+  }
+  [[nodiscard]] std::uint32_t max_batch_bytes() const {
+    std::size_t bytes = (64U << 10U) + application_.schema().size();
+    for (const Step& step : job_.scenario.steps) bytes += 256 + 8 * step.fields.size();
+    return static_cast<std::uint32_t>(std::min<std::size_t>(std::bit_ceil(bytes), batch_bytes_limit));
+  }
+  /// Where memory is short, a handler that allocates is expected to wait for it.
+  [[nodiscard]] bool has_stuck_call() {
+    return job_.scenario.limits.shard_memory_bytes == Limits{}.shard_memory_bytes &&
+           host().stuck_calls().size() > initial_stuck_calls_;
+  }
+
+  // Steps.
+
+  void take_with_mutation(Step step) {
+    Random& random = generator_.random();
+    if (!random.percent(job_.mutation_rate)) return take(std::move(step));
+    if (random.percent(20)) {
+      for (Step& inserted : generator_.next(moment())) take(std::move(inserted));
+      return take(std::move(step));
+    }
+    if (step.kind != Action::Kind::request || random.percent(10)) return;
+    if (random.percent(20)) take(step);
+    take(generator_.vary(std::move(step)));
+  }
+
+  void take(Step step) {
+    constexpr std::uint64_t max_deadlines = 100;
+    constexpr std::int64_t last_time_ns = INT64_MAX / 2;
+    if (step.kind == Action::Kind::advance || step.kind == Action::Kind::restart) end_open_batch();
+    if (is_over() || step.duration_ns > last_time_ns - simulation_.now_ns()) return;
+    const std::int64_t before_ns = simulation_.now_ns();
+    const bool is_due = simulation_.node().next_due_ns() <= before_ns;
+    switch (step.kind) {
+      case Action::Kind::request:
+        return take_request(std::move(step));
+      case Action::Kind::end_batch:
+        if (!is_due && !simulation_.has_open_batch()) return;
+        note(step);
+        return simulation_.run_batch();
+      case Action::Kind::advance: {
+        if (!is_due && step.duration_ns == 0) return;
+        Action& noted = note(step).action;
+        simulation_.advance(step.duration_ns, max_deadlines);
+        noted.duration_ns = simulation_.now_ns() - before_ns;
+        return;
+      }
+      case Action::Kind::skip_time:
+        note(step);
+        return simulation_.skip_time(step.duration_ns);
+      case Action::Kind::fail_call:
+        note(step);
+        return simulation_.fail_next_call(step.message_type);
+      case Action::Kind::restart:
+        note(step);
+        if (simulation_.recorder() != nullptr) require(simulation_.recorder()->add_snapshot());
+    }
+  }
+
+  Transcript::StoredStep& note(const Step& step) {
+    transcript_.steps.add({step, transcript_.store(step.fields), {}, {}});
+    return transcript_.steps.all().back();
+  }
+
+  void end_open_batch() {
+    if (simulation_.has_open_batch()) take({{.kind = Action::Kind::end_batch}});
+  }
+
+  void take_request(Step step) {
+    nlohmann::json fields = parse_json(step.fields);
+    if (!renumbered_.empty()) renumber(step, fields);
+    const Handler& handler = *application_.find(step.target.type, step.message_type);
+    const auto payload = fbs::message_from_json(*application_.message_types().find(step.message_type), step.fields);
+    // A node would reject these before it journals them.
+    if (!payload || payload->size() > simulation_.journal().genesis().message_bytes ||
+        !handler.keys.contains(step.target))
+      return;
+    if (handler.is_query()) end_open_batch();
+    if (is_over()) return;
+
+    step.seq = handler.is_query() ? 0 : simulation_.journal().last_seq() + 1;
+    Request request{&note(step), 0, std::move(step.reply)};
+    request.numbers = {{name_id(key_field), static_cast<std::int64_t>(step.target.key)},
+                       {name_id(principal_field), static_cast<std::int64_t>(step.principal)}};
+    for_each_scalar(fields, "", [&](const std::string& name, nlohmann::json& value) {
+      const std::optional<Int128> number = number_in(value);
+      if (number && request.numbers.size() < std::size(probes.watched))
+        request.numbers.push_back({name_id(name), static_cast<std::int64_t>(*number)});
+    });
+    request.precedent = generator_.learn_request(step, std::move(fields));
+    ++request_number_;
+    if (!handler.is_query()) {
+      requests_.emplace(step.seq, std::move(request));
+      return simulation_.add_request(step.target, step.message_type, *payload, step.principal, request_number_);
+    }
+    simulation_.run_query(step.target, step.message_type, *payload, step.principal, [&](const Delivery& query) {
+      enter({.kind = InvocationKind::query}, query, &request);
+      const EffectHeader& reply = host().reply(query);
+      leave(reply.trap);
+      answer(request, reply);
+    });
+  }
+
+  void renumber(Step& step, nlohmann::json& fields) const {
+    const auto replace = [&](const std::string& name, nlohmann::json& value) {
+      for (const Renumbered& each : std::views::reverse(renumbered_)) {
+        if (each.from != value || (job_.renumbering != Job::Renumbering::all_fields && !are_related(name, each.name)))
+          continue;
+        value = each.to;
+        return;
+      }
+    };
+    for_each_scalar(fields, "", replace);
+    step.fields = json_text(fields);
+    nlohmann::json key = step.target.key;
+    if (step.target.string_key.empty()) replace(key_field, key);
+    if (key.is_number_unsigned()) step.target.key = key.get<std::uint64_t>();
+  }
+
+  void sample_state() {
+    Random& random = generator_.random();
+    const std::span<const std::uint32_t> shards = host().owned();
+    for (std::uint64_t i = 0, start = random.below(shards.size()); i < shards.size(); ++i) {
+      const ShardMemory& memory = host().shard(shards[(start + i) % shards.size()]).memory;
+      if (memory.arena_count() == 0) continue;
+      const auto index = static_cast<std::uint32_t>(random.below(memory.arena_count()));
+      const Address actor = memory.owner_of(index);
+      const StateDescriptor& descriptor = application_.manifest().states().at(application_.actor(actor.type)->name);
+      return generator_.learn_state(actor, StateView(descriptor, memory.image(index)));
+    }
+  }
+
+  // Checks at the end.
+
+  void check_stuck_calls() {
+    if (!has_stuck_call()) return;
+    take({{.kind = Action::Kind::advance, .duration_ns = 1'000'000'000}});
+    if (has_stuck_call() && stuck_call_) report(transcript_, *stuck_call_);
+  }
+
+  void check_determinism() {
+    if (transcript_.has_failure) return;
+    if (const std::string write = simulation_.find_untracked_write(); !write.empty())
+      return on_fault(Simulation::Fault::untracked_write, "", write);
+    if (const std::string difference = simulation_.compare_with_rerun(); !difference.empty())
+      report(transcript_, {"nondeterminism", "a second run gives other results", difference});
+  }
+
+  // Observing.
+
+  void enter(InvocationInfo handler, const Delivery& delivery, const Request* cause) {
+    handler.key = delivery.target.key;
+    handler.cause_seq = delivery.session != 0 ? delivery.cause_seq : 0;
+    handler.actor_type = delivery.target.type;
+    handler.message_type = delivery.message_type;
+    transcript_.handler = handler;
+    transcript_.handler_key = delivery.target.string_key;
+    transcript_.steps_taken.fetch_add(1, std::memory_order_relaxed);
+    probes = {.watched_count = cause != nullptr ? cause->numbers.size() : 0};
+    if (cause != nullptr) std::ranges::copy(cause->numbers, probes.watched);
+    probes.transcript = &transcript_;
+  }
+
+  void leave(TrapKind trap) {
+    probes.transcript = nullptr;
+    transcript_.steps_taken.fetch_add(1, std::memory_order_relaxed);
+    const InvocationInfo& handler = transcript_.handler;
+    const Tally::Key key{handler.actor_type, handler.message_type, role_of(handler.kind),
+                         trap == TrapKind::none ? Tally::Result::committed : Tally::Result::trapped,
+                         std::to_underlying(trap)};
+    const std::uint64_t feature = tally(key);
+    if (handler.kind == InvocationKind::query) return;
+    // Which handler ran before this one on the same actor, and whether in the same batch, tells interleavings apart.
+    auto& [previous, batch] = previous_handlers_[{handler.actor_type, 0, handler.key}];
+    count_feature(transcript_, Feature::Kind::order,
+                  Random(feature + 2 * previous + (batch == handler.id.batch ? 1 : 0)).next());
+    previous = feature;
+    batch = handler.id.batch;
+  }
+
+  /// Counts a result, and returns its hash.
+  std::uint64_t tally(const Tally::Key& key) {
+    const auto found = std::ranges::find(transcript_.tallies.all(), key, &Tally::key);
+    found != transcript_.tallies.all().end() ? static_cast<void>(++found->count) : transcript_.tallies.add({key, 1});
+    const std::uint64_t kind = std::uint64_t{key.detail} << 16U | std::uint64_t{std::to_underlying(key.role)} << 8U |
+                               std::to_underlying(key.result);
+    const std::uint64_t feature =
+        Random(Random(kind).next() + (std::uint64_t{key.actor_type} << 32U | key.message_type)).next();
+    count_feature(transcript_, Feature::Kind::result, feature);
+    return feature;
+  }
+
+  void answer(Request& request, const EffectHeader& reply) {
+    if (std::exchange(request.is_answered, true)) return;
+    const Action& action = request.stored->action;
+    const fbs::Object* const type =
+        reply.kind == EffectKind::reply ? application_.message_types().find(reply.message_type) : nullptr;
+    const bool has_failed = reply.trap != TrapKind::none;
+    std::string outcome = type != nullptr ? type->name : reply.kind == EffectKind::reply ? "a reply" : "no reply";
+    if (reply.kind == EffectKind::reply || reply.kind == EffectKind::nothing) {
+      const auto result = reply.kind == EffectKind::nothing ? Tally::Result::no_reply
+                          : has_failed                      ? Tally::Result::refusal
+                                                            : Tally::Result::reply;
+      tally({action.target.type, action.message_type, Tally::Role::on, result, reply.message_type});
+      if (has_failed) outcome.insert(0, "refused with ");
+    } else {
+      outcome =
+          fmt::format("trap {}{}", trap_name(reply.trap), reply.kind == EffectKind::trap ? "" : " in a later handler");
+    }
+    const std::string text = type != nullptr ? fbs::message_to_json(*type, reply.payload()) : "";
+    request.stored->outcome = transcript_.store(outcome);
+    request.stored->reply = transcript_.store(text);
+    nlohmann::json fields = text.empty() ? nlohmann::json() : parse_json(text);
+    if (job_.renumbering != Job::Renumbering::none && text != request.old_reply)
+      note_renumbering(parse_json(request.old_reply), fields, "");
+    generator_.learn_reply(request.precedent, std::move(fields), is_unsuccessful(outcome));
+  }
+
+  void note_renumbering(const nlohmann::json& old, const nlohmann::json& now, const std::string& name) {
+    if (old.is_object() && now.is_object()) {
+      for (const auto& [key, value] : now.items())
+        if (old.contains(key)) note_renumbering(old[key], value, key);
+    } else if (old != now &&
+               ((old.is_number_integer() && now.is_number_integer()) || (old.is_string() && now.is_string()))) {
+      renumbered_.push_back({name, old, now});
+    }
+  }
+
+  void begin_delivery(const ObservedDelivery& observed) override {
+    if (Transcript::Text& timers = transcript_.steps.all().back().outcome;
+        observed.kind == InvocationKind::timer && timers.bytes == 0)
+      timers = transcript_.store(application_.message_name(observed.delivery.message_type));
+    const auto cause = observed.delivery.session != 0 ? requests_.find(observed.delivery.cause_seq) : requests_.end();
+    enter({.id = observed.id, .kind = observed.kind}, observed.delivery,
+          cause != requests_.end() ? &cause->second : nullptr);
+  }
+  void end_delivery(const ObservedDelivery&, std::span<const std::byte> effects) override {
+    leave(effects.empty() ? TrapKind::none : (*Effects{effects}).trap);
+  }
+  void replied(std::uint64_t seq, const EffectHeader& reply) override {
+    if (const auto found = requests_.find(seq); found != requests_.end()) answer(found->second, reply);
+  }
+
+  void on_trap(const TrapReport& trap) override {
+    probes.transcript = nullptr;
+    const bool is_crash = trap.kind == TrapKind::null_pointer || trap.kind == TrapKind::assertion;
+    if (!is_crash && trap.outcome_handler.empty()) return;
+    Failure failure = handler_failure(
+        application_, transcript_, is_crash ? "trap" : "stuck_call", is_crash ? trap_text(trap.kind) : "stuck call",
+        fmt::format("{}{}{}", trap_text(trap.kind), trap.what.empty() ? "" : ": ", trap.what));
+    failure.trap = trap.kind;
+    if (is_crash) return report(transcript_, failure);
+    if (failure.seq != 0 || !stuck_call_) stuck_call_ = std::move(failure);  // Prefer a first attempt to a retry.
+  }
+
+  void on_fault(Simulation::Fault fault, const std::string& name, const std::string& text) override {
+    using enum Simulation::Fault;
+    if (fault == endless_messages) return report(transcript_, {"hang", "the actors never stop sending messages", text});
+    if (fault != invariant)
+      return report(
+          transcript_,
+          {"nondeterminism",
+           fault == forbidden_call ? "a handler makes a forbidden call" : "a handler makes an untracked write", text});
+    const InvocationInfo& handler =
+        simulation_.violating_handler().id.is_valid() ? simulation_.violating_handler() : transcript_.handler;
+    report(transcript_, {"invariant", fmt::format("invariant \"{}\" failed", name), text,
+                         handler.id.is_valid() ? handler.id.text() : "", handler.cause_seq});
+  }
+
+  const Application& application_;
+  const Job& job_;
+  Transcript& transcript_;
+  StepGenerator generator_;
+  std::optional<Simulation> own_;
+  Simulation& simulation_;
+  std::size_t initial_stuck_calls_;
+  std::uint64_t request_number_ = 0;
+  std::map<std::uint64_t, Request> requests_;  // By sequence number.
+  std::vector<Renumbered> renumbered_;
+  std::map<ShortAddress, std::pair<std::uint64_t, std::uint64_t>> previous_handlers_;
+  std::optional<Failure> stuck_call_;
+};
+
+Result<void> replay_from_snapshot(const Application& application, const std::string& path) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, path));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, UINT64_MAX, {.stop_at_mismatch = true}));
+  LOCKSTEP_TRY(replayer->run_through(UINT64_MAX));
+  LOCKSTEP_TRY(replayer->verify_here());
+  return {};
+}
+
+[[noreturn]] void run_in_child(const RunEnvironment& environment, const Job& job, Transcript& transcript) {
+  become_expendable_child();
+  ::prctl(PR_SET_DUMPABLE, 0);  // Prevents core dumps.
+  const int null_device = ::open("/dev/null", O_WRONLY | O_CLOEXEC);
+  for (const int output : {STDOUT_FILENO, STDERR_FILENO}) ::dup2(null_device, output);
+  Result<void> done;
+  try {
+    if (job.only_replays) {
+      done = replay_from_snapshot(environment.application, job.directory);
+    } else {
+      static std::optional<Run> run;  // The process ends without destructors.
+      run.emplace(environment, job, transcript).run();
+    }
+  } catch (const std::exception& error) {
+    done = fail(ErrorCode::io, error.what());
+  }
+  if (!done && done.error().code == ErrorCode::diverged) {
+    Run::report(transcript, {"nondeterminism", "a restart changes the results",
+                             "a new process that continues from a snapshot computes other hashes; look for a static, "
+                             "global or thread-local variable"});
+  } else if (!done) {
+    transcript.has_error = true;
+    transcript.failure_text = transcript.store(done.error().message);
+  }
+  transcript.is_finished = true;
+  std::_Exit(0);
+}
+
+/// The parent's side of a run.
+class Child {
+ public:
+  Child(const RunEnvironment& environment, const Job& job, std::size_t index)
+      : environment_(environment), job_(job), index_(index) {}
+  Child(const Child&) = delete;
+  Child& operator=(const Child&) = delete;
+  ~Child() {
+    if (pid_ > 0) static_cast<void>(end());
+    if (transcript_ != nullptr) ::munmap(transcript_, sizeof(Transcript));
+  }
+
+  Result<void> start() {
+    void* const memory =
+        ::mmap(nullptr, sizeof(Transcript), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    int ends[2];
+    if (memory == MAP_FAILED || ::pipe2(ends, O_CLOEXEC) != 0) return system_failure("prepare", "a run", errno);
+    transcript_ = static_cast<Transcript*>(memory);
+    pipe_.reset(ends[0]);
+    const Descriptor write_end(ends[1]);
+    pid_ = ::fork();
+    if (pid_ == 0) run_in_child(environment_, job_, *transcript_);
+    if (pid_ < 0 || ::clock_getcpuclockid(pid_, &cpu_clock_) != 0) return system_failure("fork", "a run", errno);
+    return {};
+  }
+
+  [[nodiscard]] std::size_t index() const { return index_; }
+  /// Returns a descriptor that becomes readable when the child ends.
+  [[nodiscard]] int descriptor() const { return pipe_.get(); }
+
+  /// Returns true if the child has exceeded a time limit. CPU time does not depend on the load of the machine.
+  bool is_overdue() {
+    constexpr std::chrono::seconds blocked_limit{20};
+    timespec used{};
+    ::clock_gettime(cpu_clock_, &used);
+    const auto cpu = std::chrono::seconds(used.tv_sec) + std::chrono::nanoseconds(used.tv_nsec);
+    const auto now = std::chrono::steady_clock::now();
+    const std::uint64_t steps = transcript_->steps_taken.load(std::memory_order_relaxed);
+    if (std::exchange(steps_, steps) != steps) step_cpu_ = cpu, step_time_ = now;
+    hangs_ = steps % 2 == 1 && (cpu - step_cpu_ >= job_.handler_limit || now - step_time_ >= blocked_limit);
+    return hangs_ || cpu >= environment_.run_limit;
+  }
+
+  /// Ends the child unless `has_exited`, and returns its result.
+  RunResult finish(bool has_exited) {
+    const int status = end();
+    Transcript& from = *transcript_;
+    RunResult result{{job_.scenario.limits, job_.scenario.seed}};
+    for (const Transcript::StoredStep& step : from.steps.all())
+      result.scenario.steps.push_back(
+          {step.action, from.load(step.fields), from.load(step.outcome), from.load(step.reply)});
+    if (job_.only_replays) result.scenario = job_.scenario;
+    result.is_abandoned = !has_exited && !hangs_;
+    if (from.has_error) {
+      result.error = {ErrorCode::io, from.load(from.failure_text)};
+    } else if (from.has_failure) {
+      result.failure = {from.load(from.failure_kind),
+                        from.load(from.failure_title),
+                        from.load(from.failure_text),
+                        from.load(from.failure_invocation),
+                        from.failure_seq,
+                        from.failure_trap};
+    } else if (!from.is_finished && !result.is_abandoned) {
+      result.failure = unfinished_failure(status);
+    }
+    result.is_instrumented = from.is_instrumented;
+    result.features.assign(from.features.all().begin(), from.features.all().end());
+    result.tallies.assign(from.tallies.all().begin(), from.tallies.all().end());
+    for (const Transcript::StoredCount& count : from.invariants.all())
+      result.invariants.push_back({from.load(count.name), count.checks});
+    for (const Transcript::Hint& hint : from.hints)
+      if (hint.field != 0) result.hints.emplace_back(hint.field, hint.value);
+    result.shard_bytes = from.shard_bytes;
+    return result;
+  }
+
+ private:
+  int end() {
+    int status = 0;
+    ::kill(pid_, SIGKILL);  // This does not change the status of a process that is already exiting.
+    ::waitpid(std::exchange(pid_, 0), &status, 0);
+    return status;
+  }
+
+  [[nodiscard]] Failure unfinished_failure(int status) const {
+    const Application& application = environment_.application;
+    if (hangs_) return handler_failure(application, *transcript_, "hang", "endless loop", "the handler did not return");
+    const std::string cause = WIFSIGNALED(status) ? fmt::format("signal SIG{}, {}", sigabbrev_np(WTERMSIG(status)),
+                                                                sigdescr_np(WTERMSIG(status)))
+                                                  : "a call to exit()";
+    if (transcript_->steps_taken.load(std::memory_order_relaxed) % 2 == 1)
+      return handler_failure(application, *transcript_, "crash", "crash", cause);
+    return {"crash", "crash outside a handler",
+            cause +
+                "; the cause may be an invariant, the program's generator, a second run, or memory that a handler has "
+                "corrupted"};
+  }
+
+  const RunEnvironment& environment_;
+  const Job& job_;
+  std::size_t index_;
+  Transcript* transcript_ = nullptr;
+  Descriptor pipe_;
+  pid_t pid_ = 0;
+  clockid_t cpu_clock_ = 0;
+  std::uint64_t steps_ = 0;
+  std::chrono::nanoseconds step_cpu_{};  // This and the next member tell when steps_ was first seen.
+  std::chrono::steady_clock::time_point step_time_;
+  bool hangs_ = false;
+};
+
+}  // namespace
+
+std::string handler_name(const Application& application, const Tally::Key& handler) {
+  constexpr const char* functions[] = {"on", "answered", "failed"};
+  const ActorType* const actor = application.actor(handler.actor_type);
+  return fmt::format("{}::{}({})", actor != nullptr ? actor->name : "?", functions[std::to_underlying(handler.role)],
+                     application.message_name(handler.message_type));
+}
+
+Result<std::vector<RunResult>> run_jobs(const RunEnvironment& environment, std::span<const Job> jobs,
+                                        const std::function<bool(const RunResult&)>& is_last) {
+  constexpr int check_interval_ms = 10;
+  std::vector<RunResult> results(jobs.size());
+  std::list<Child> children;
+  for (std::size_t next = 0; next < results.size() || !children.empty();) {
+    if (environment.is_cancelled && environment.is_cancelled()) {
+      results.resize(children.empty() ? next : children.front().index());
+      break;
+    }
+    for (; next < results.size() && children.size() < environment.processes; ++next)
+      LOCKSTEP_TRY(children.emplace_back(environment, jobs[next], next).start());
+    std::vector<pollfd> ends;
+    for (const Child& child : children) ends.push_back({child.descriptor(), POLLIN, 0});
+    ::poll(ends.data(), ends.size(), check_interval_ms);
+    auto end = ends.begin();
+    children.remove_if([&](Child& child) {
+      const bool has_exited = (end++)->revents != 0;
+      if (child.index() >= results.size()) return true;
+      if (!has_exited && !child.is_overdue()) return false;
+      const RunResult& result = results[child.index()] = child.finish(has_exited);
+      if (result.error || is_last(result)) results.resize(child.index() + 1);
+      return true;
+    });
+  }
+  if (!results.empty() && results.back().error) return std::unexpected(*results.back().error);
+  return results;
+}
+
+// The callbacks of -fsanitize-coverage=trace-pc,trace-cmp (https://clang.llvm.org/docs/SanitizerCoverage.html). They
+// are weak, so that a program can still link libFuzzer. NOLINTBEGIN(bugprone-reserved-identifier)
+extern "C" {
+
+__attribute__((weak)) LOCKSTEP_PROBE void __sanitizer_cov_trace_pc() {
+  if (probes.transcript == nullptr) return;
+  const std::uintptr_t site = site_of(__builtin_return_address(0));
+  probes.transcript->is_instrumented = true;
+  count_feature(*probes.transcript, Feature::Kind::edge, site ^ probes.previous);
+  probes.previous = site >> 1U;
+}
+
+#define LOCKSTEP_COMPARISON_PROBE(name, Unsigned, Number)                                          \
+  __attribute__((weak)) LOCKSTEP_PROBE void __sanitizer_cov_trace_##name(Unsigned a, Unsigned b) { \
+    note_comparison(__builtin_return_address(0), static_cast<Number>(a), static_cast<Number>(b));  \
+  }
+LOCKSTEP_COMPARISON_PROBE(cmp1, std::uint8_t, std::uint8_t)
+LOCKSTEP_COMPARISON_PROBE(cmp2, std::uint16_t, std::uint16_t)
+LOCKSTEP_COMPARISON_PROBE(cmp4, std::uint32_t, std::int32_t)
+LOCKSTEP_COMPARISON_PROBE(cmp8, std::uint64_t, std::int64_t)
+LOCKSTEP_COMPARISON_PROBE(const_cmp1, std::uint8_t, std::uint8_t)
+LOCKSTEP_COMPARISON_PROBE(const_cmp2, std::uint16_t, std::uint16_t)
+LOCKSTEP_COMPARISON_PROBE(const_cmp4, std::uint32_t, std::int32_t)
+LOCKSTEP_COMPARISON_PROBE(const_cmp8, std::uint64_t, std::int64_t)
+#undef LOCKSTEP_COMPARISON_PROBE
+
+__attribute__((weak)) LOCKSTEP_PROBE void __sanitizer_cov_trace_cmpf(float, float) {}
+__attribute__((weak)) LOCKSTEP_PROBE void __sanitizer_cov_trace_cmpd(double, double) {}
+
+/// `cases` holds the number of cases, their width in bits, and their values.
+__attribute__((weak)) LOCKSTEP_PROBE void __sanitizer_cov_trace_switch(std::uint64_t value, void* cases) {
+  const auto* const table = static_cast<const std::uint64_t*>(cases);
+  for (std::uint64_t i = 0; i < table[0]; ++i)
+    note_comparison(static_cast<char*>(__builtin_return_address(0)) + i, static_cast<std::int64_t>(value),
+                    static_cast<std::int64_t>(table[2 + i]));
+}
+
+}  // extern "C"
+// NOLINTEND(bugprone-reserved-identifier)
+#undef LOCKSTEP_PROBE
+
+}  // namespace lockstep::explore

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Runs scenarios, each in a forked process. The fork contains crashes and endless loops, resets global variables, and
+/// makes a copy of a large initial state cheap. The child writes each step to shared memory before it runs the step, so
+/// the parent knows the scenario even if the child dies. The calling process must have only one thread.
+
+#include <chrono>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+
+#include "replay/explore/step_generator.hpp"
+#include "replay/test_kit/simulation.hpp"
+
+namespace lockstep::explore {
+
+struct Job {
+  Scenario scenario = {};
+  std::uint64_t seed = 0;            ///< For the next four fields.
+  std::uint64_t mutation_rate = 0;   ///< Percentage of the scenario's steps to drop or change.
+  std::uint64_t added_requests = 0;  ///< Number of requests to generate after the scenario.
+  bool fails_calls = false;
+  std::uint32_t favoured_message = 0;
+  /// If a reply differs from Step::reply, later requests get the new value in place of the old one. An ID from a
+  /// counter then stays valid when an earlier request is removed.
+  enum class Renumbering { none, related_fields, all_fields } renumbering = Renumbering::none;
+  bool checks_determinism = false;  ///< Uses checked mode, and runs the scenario again on several executors.
+  std::string directory = {};       ///< If set, the run is saved as a data directory at this new path.
+  /// Runs no scenario. Instead, replays `directory` from its newest snapshot, and compares the hashes.
+  bool only_replays = false;
+  std::chrono::milliseconds handler_limit{2000};  ///< CPU time after which a handler counts as hung.
+};
+
+/// Counts one kind of result of one handler.
+struct Tally {
+  enum class Role : std::uint8_t { on, answered, failed };
+  enum class Result : std::uint8_t { committed, trapped, reply, refusal, no_reply };
+  struct Key {
+    std::uint32_t actor_type = 0;
+    std::uint32_t message_type = 0;
+    Role role = Role::on;
+    /// The first two count the runs of the handler. The others count what the client of such a request got.
+    Result result = Result::committed;
+    std::uint32_t detail = 0;  ///< The TrapKind, or the type of the reply.
+    friend auto operator<=>(const Key&, const Key&) = default;
+  };
+
+  Key key;
+  std::uint64_t count = 0;
+};
+
+/// Returns a name such as "bank.Branch::failed(bank.Credit)".
+[[nodiscard]] std::string handler_name(const Application& application, const Tally::Key& handler);
+
+/// Something that happened in a run, and from which later runs may want to continue.
+struct Feature {
+  enum class Kind : std::uint8_t {
+    result,      ///< A handler had a certain reply or trap.
+    edge,        ///< An instrumented handler took a certain branch.
+    order,       ///< One result followed another in the same actor.
+    repetition,  ///< One of the above happened for the second or the eighth time.
+  };
+
+  std::uint32_t id = 0;
+  std::uint16_t steps = 0;  ///< The number of steps that led to it.
+  Kind kind = Kind::result;
+};
+
+struct RunResult {
+  Scenario scenario = {};  ///< What ran, without steps that did nothing.
+  std::optional<Failure> failure = {};
+  std::optional<Error> error = {};  ///< The run could not be performed, for example because the disk is full.
+  bool is_abandoned = false;        ///< The run was too slow, or was cancelled.
+  bool is_instrumented = false;
+  std::vector<Feature> features = {};
+  std::vector<Tally> tallies = {};
+  std::vector<InvariantCount> invariants = {};
+  std::vector<std::pair<std::uint32_t, std::int64_t>> hints = {};
+  std::uint64_t shard_bytes = 0;  ///< The size of the fullest shard at the end.
+};
+
+struct RunEnvironment {
+  const Application& application;
+  void (*generate)(Generator&) = nullptr;
+  Simulation* snapshot = nullptr;  ///< If set, each run continues this simulation, and Scenario::limits has no effect.
+  std::uint32_t processes = 1;
+  std::chrono::milliseconds run_limit{10'000};  ///< CPU time after which a run is abandoned.
+  Hints hints = {};
+  std::function<bool()> is_cancelled = {};
+};
+
+/// Runs `jobs` in parallel. Returns their results in order, up to the first for which `is_last` is true. The results do
+/// not depend on the number of processes.
+[[nodiscard]] Result<std::vector<RunResult>> run_jobs(const RunEnvironment& environment, std::span<const Job> jobs,
+                                                      const std::function<bool(const RunResult&)>& is_last);
+
+}  // namespace lockstep::explore

@@ -1,0 +1,337 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/test_kit/simulation.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <deque>
+
+#include "journal/repair/skips.hpp"
+#include "replay/checks/stack_filler.hpp"
+#include "replay/core/recorded_roots.hpp"
+#include "replay/core/stored_manifest.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "runtime/upgrade/state_migration.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr int max_deferred_batches = 10'000;
+constexpr std::uint32_t replay_executors = 3;
+
+template <class T>
+T or_fail_test(Result<T> result) {
+  if (!result) throw TestFailure("lockstep test kit: " + result.error().message);
+  return take_value(result);
+}
+
+Genesis genesis_of(const Application& application, const TestKitOptions& options) {
+  Genesis genesis(options.limits, application.digest(), options.seed);
+  or_fail_test(validate(genesis));
+  // Use more frequent checkpoints than a node does, so that even a short test compares some intermediate states.
+  if (genesis.checkpoint_interval == Limits{}.checkpoint_interval) genesis.checkpoint_interval = 16;
+  return genesis;
+}
+
+/// Fills each handler's stack with garbage, so that reading an uninitialised variable gives a different result than in
+/// the first run.
+std::deque<StackFiller> fill_stacks(InlineReplayer& replayer) {
+  std::deque<StackFiller> fillers;
+  for (std::uint32_t i = 0; i < replay_executors; ++i) fillers.emplace_back(replayer.host(i), garbage_byte);
+  return fillers;
+}
+
+}  // namespace
+
+Simulation::Simulation(const Application& application, const TestKitOptions& options, const InlineReplayer::Options& io)
+    : application_(application) {
+  if (!options.snapshot.empty()) {
+    or_fail_test(open_snapshot(options));
+  } else if (options.journal.empty()) {
+    journal_.emplace(genesis_of(application, options), application.schema_id(),
+                     options.start.time_since_epoch().count());
+  } else {
+    or_fail_test(open_recorded(options));
+  }
+  now_ns_ = journal_->end().time_ns;
+  node_ = start({.replies = io.replies, .queries = io.queries, .log = io.log});
+  if (has_invariants(application)) invariants_.emplace(application, node_->host(0));
+}
+
+Result<void> Simulation::open_recorded(const TestKitOptions& options) {
+  const std::string& path = options.journal;
+  directory_.emplace(LOCKSTEP_TRY(DataDirectory::open(disk_, path, application_)));
+  if (directory_->corruption()) return std::unexpected(*directory_->corruption());
+  start_ = LOCKSTEP_TRY(find_replay_start(disk_, path, directory_->first().batch));
+  if (!start_.genesis) return fail(ErrorCode::incomplete, path + ": the journal is empty");
+  LOCKSTEP_TRY(check_application(application_, *start_.genesis, disk_, path));
+  if (!options.run_skipped) skips_ = LOCKSTEP_TRY(read_skips(disk_, path)).all;
+  reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk_, path, start_.position.index + 1)));
+  journal_.emplace(*start_.genesis, application_.schema_id(), start_.position);
+  return {};
+}
+
+Result<void> Simulation::open_snapshot(const TestKitOptions& options) {
+  if (!options.journal.empty()) return fail(ErrorCode::usage, "set either `snapshot` or `journal`, but not both");
+  ReplayStart old = LOCKSTEP_TRY(start_from_snapshot(disk_, options.snapshot));
+  const Limits& limits = options.limits == Limits{} ? *old.genesis : options.limits;
+  Genesis genesis(limits, application_.digest(), old.genesis->cluster_seed);
+  genesis.hash_secret = old.genesis->hash_secret;
+  MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(*old.snapshot));
+  const Digest root = LOCKSTEP_TRY(migrate_snapshot(state, application_, genesis)).root;
+  if (LOCKSTEP_TRY(migrate_snapshot(*old.snapshot, application_, genesis, nullptr)).root != root)
+    return fail(
+        ErrorCode::diverged,
+        options.snapshot + ": two migrations gave different states; migrate() may depend only on the old value");
+  start_.snapshot.emplace(LOCKSTEP_TRY(state.reader()));
+  journal_.emplace(genesis, application_.schema_id(), old.position);
+  return {};
+}
+
+std::unique_ptr<InlineReplayer> Simulation::start(InlineReplayer::Options options) {
+  options.skips = skips_;
+  auto replayer = std::make_unique<InlineReplayer>(application_, journal_->genesis(), options);
+  if (start_.snapshot) or_fail_test(replayer->restore(*start_.snapshot));
+  return replayer;
+}
+
+void Simulation::record_to(const std::string& path, std::uint32_t max_batch_bytes) {
+  recorder_.emplace(
+      or_fail_test(JournalRecorder::create(disk_, path, application_, journal_->genesis(), *node_, max_batch_bytes)));
+}
+
+void Simulation::begin(Listener& listener, bool checks_writes, bool checks_calls) {
+  listener_ = &listener;
+  node_->host(0).traps().report_to(&listener);
+  node_->all_executors()[0]->observe_deliveries(this);
+  if (checks_writes) write_checker_.emplace(node_->host(0));
+  if (checks_calls) call_checker_.emplace(node_->host(0));
+  if (journal_->size() != 0) return run(journal_->batch(0));
+  if (start_.snapshot) check_invariants();
+}
+
+// Running.
+
+void Simulation::add_request(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
+                             Principal principal, std::uint64_t request) {
+  journal_->add({.target = to,
+                 .message_type = message_type,
+                 .session = ephemeral_session(client),
+                 .request = request,
+                 .prefix = {principal}},
+                payload, now_ns_);
+}
+
+void Simulation::run_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
+                           Principal principal, const std::function<void(const Delivery&)>& serve) {
+  Delivery query{
+      .target = to, .message_type = message_type, .stamp_ns = journal_->end().time_ns, .principal = principal};
+  queries_.push_back({journal_->size(), query, {payload.begin(), payload.end()}});
+  query.payload = queries_.back().payload;
+  run_checked([&] { serve(query); });
+}
+
+void Simulation::run_checked(const std::function<void()>& code) {
+  catch_faults();
+  {
+    const auto scope = call_checker_ ? std::make_optional<CallTraps>() : std::nullopt;
+    code();
+  }
+  listener_->take_replies();
+  if (call_checker_ && call_checker_->has_finding()) {
+    has_unsafe_handler_ = true;
+    listener_->on_fault(Fault::forbidden_call, "", call_checker_->take_finding()->text());
+  }
+  if (write_checker_ && write_checker_->has_finding()) {
+    has_unsafe_handler_ = true;
+    listener_->on_fault(Fault::untracked_write, "", trace_write(*write_checker_->take_finding()).text);
+  }
+}
+
+void Simulation::run(const BatchView& batch) {
+  if (recorder_) or_fail_test(recorder_->append(batch));
+  run_checked([&] { node_->run(batch, [this] { listener_->take_replies(); }); });
+  if (batch.header->index != 1) check_invariants();
+}
+
+void Simulation::check_invariants() {
+  if (!invariants_ || has_violated_) return;
+  if (!violation_) violation_ = invariants_->check();
+  const bool is_idle = node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).stuck_calls().size() == 0;
+  if (!violation_ && is_idle) violation_ = invariants_->check_idle();
+  if (!violation_) return;
+  has_violated_ = true;
+  const std::string place =
+      violating_handler_.id.is_valid()
+          ? fmt::to_string(describe_invocation(application_, violating_handler_, true, violating_key_))
+          : fmt::format("batch {}", journal_->end().index);
+  listener_->on_fault(Fault::invariant, violation_->invariant,
+                      fmt::format("after {}, {} does not hold{}{}", place, violation_->subject(),
+                                  violation_->detail.empty() ? "" : ": ", violation_->detail));
+}
+
+void Simulation::begin_delivery(const ObservedDelivery& observed) {
+  if (observed.delivery.role == MessageRole::call && failing_calls_.extract(observed.delivery.message_type)) {
+    observed.host.monitor().add_skip(observed.id);
+    skips_.insert(std::ranges::lower_bound(skips_, observed.id), observed.id);
+    if (recorder_) or_fail_test(recorder_->add_skip(observed.id));
+  }
+  listener_->begin_delivery(observed);
+}
+
+void Simulation::end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) {
+  listener_->end_delivery(observed, effects);
+  if (!invariants_ || violation_ || !has_committed(effects)) return;
+  const Delivery& delivery = observed.delivery;
+  invariants_->note_change(delivery.target);
+  violation_ = invariants_->check();
+  if (!violation_) return;
+  violating_handler_ = observed.host.invocation();
+  violating_key_ = delivery.target.string_key;
+  if (delivery.session == 0) violating_handler_.cause_seq = 0;
+}
+
+bool Simulation::run_until_delivered() {
+  for (int batches = 0; batches < max_deferred_batches; ++batches) {
+    run_batch();
+    if (node_->next_due_ns() != NextDue::messages_deferred) return true;
+  }
+  listener_->on_fault(Fault::endless_messages, "",
+                      fmt::format("the actors are still sending messages after {} batches; check for an endless chain "
+                                  "of messages, or raise limits.max_rounds",
+                                  max_deferred_batches));
+  return false;
+}
+
+void Simulation::advance(std::int64_t by_ns, std::uint64_t max_deadlines) {
+  const std::int64_t until_ns = now_ns_ + by_ns;
+  for (std::int64_t due_ns = node_->next_due_ns(); due_ns <= until_ns; due_ns = node_->next_due_ns()) {
+    if (max_deadlines-- == 0) return;
+    now_ns_ = std::max(now_ns_, due_ns);
+    if (!run_until_delivered()) break;
+  }
+  now_ns_ = until_ns;
+}
+
+std::vector<InvariantCount> Simulation::invariant_counts() const {
+  return invariants_ ? invariants_->counts() : std::vector<InvariantCount>();
+}
+
+std::string Simulation::save_snapshot(const std::string& directory) {
+  const SnapshotHeader header = snapshot_header_of(node_->end(), {}, encode(journal_->genesis()));
+  or_fail_test(disk_.make_directory(directory));
+  or_fail_test(save_shards(disk_, directory, node_->all_executors(), header, application_));
+  return directory + "/" + snapshot_name(header.index);
+}
+
+// A recorded journal.
+
+void Simulation::require_only_recorded() const {
+  if (!directory_) throw TestFailure("lockstep test kit: there is no recorded journal; set TestKitOptions::journal");
+  if (journal_->size() != recorded_batches_ || has_open_batch())
+    throw TestFailure("lockstep test kit: the recorded journal cannot be used after send() or advance()");
+}
+
+Position Simulation::find_recorded(const std::string& position) const {
+  require_only_recorded();
+  return or_fail_test(directory_->resolve(position));
+}
+
+void Simulation::run_recorded(const std::function<void(const BatchView&)>& inspect) {
+  const auto batch = or_fail_test(reader_->next());
+  if (!batch) throw TestFailure(fmt::format("lockstep test kit: {} was truncated during the test", directory_->path()));
+  if (is_only(*batch, RecordKind::activate))
+    throw TestFailure(
+        fmt::format("lockstep test kit: batch {} in {} upgrades the application to another release; "
+                    "replay only the batches before it",
+                    batch->header->index, directory_->path()));
+  ++recorded_batches_;
+  const BatchView copy = journal_->copy(*batch);
+  inspect(copy);
+  now_ns_ = std::max(now_ns_, copy.header->last_time_ns);
+  run(copy);
+}
+
+std::string Simulation::compare_with_recorded() {
+  require_only_recorded();
+  RecordedRoots recorded(or_fail_test(read_hash_log(disk_, directory_->path())));
+  Result<void> equal;
+  if (start_.snapshot) equal = recorded.begin_at(checkpoint_of(start_.snapshot->header()));
+  for (const Checkpoint& checkpoint : node_->checkpoints())
+    if (equal) equal = recorded.compare(checkpoint);
+  if (equal) equal = recorded.compare_end(node_->end());
+  if (!equal) return equal.error().message;
+  return recorded.last_equal_batch() > start_.position.index ? ""
+                                                             : "the node recorded no hash for the replayed batches";
+}
+
+// Running the input again.
+
+std::string Simulation::find_untracked_write() {
+  if (!write_checker_) return "";
+  write_checker_->finish();
+  if (!write_checker_->has_finding()) return "";
+  has_unsafe_handler_ = true;
+  return trace_write(*write_checker_->take_finding()).text;
+}
+
+std::string Simulation::compare_with_rerun() {
+  // The second run has no checkers, so an untracked write would not be reverted and could crash it.
+  if (has_unsafe_handler_) return "";
+  const auto again = start({.executors = replay_executors});
+  const auto fillers = fill_stacks(*again);
+  for (std::size_t i = 0; i < journal_->size(); ++i) again->run(journal_->batch(i));
+  if (again->end() == node_->end() && again->checkpoints() == node_->checkpoints()) return "";
+  return fmt::format(
+      "replay produced different hashes; {}. Handlers may depend only on state, the message and Context; check for "
+      "addresses, globals and uninitialised memory",
+      first_difference());
+}
+
+/// Replays the journal twice, batch by batch, and describes the first difference.
+std::string Simulation::first_difference() {
+  const auto one = start({});
+  const auto other = start({.executors = replay_executors});
+  const StackFiller zeros(one->host(0), 0);
+  const auto garbage = fill_stacks(*other);
+  for (std::size_t i = 0; i < journal_->size(); ++i) {
+    const BatchView batch = journal_->batch(i);
+    one->run(batch);
+    other->run(batch);
+    const Checkpoint a = one->end();
+    const Checkpoint b = other->end();
+    if (a == b) continue;
+    std::string where = fmt::format("the difference appears first in batch {}, {}", batch.header->index,
+                                    a.root != b.root ? "in state" : "only in the handlers' output");
+    RecordCursor records(batch.payload);
+    while (const auto record = records.next()) {
+      where += fmt::format(", seq {} {} to key {}", record->header->seq,
+                           application_.message_name(record->header->message_type),
+                           detail::PrintedKey(record_target(*record->header)).view());
+    }
+    return where;
+  }
+  return "the differing batch is unknown, because the difference did not recur in two further replays";
+}
+
+/// Runs the input again to find which handler made `write` and which field it changed, and adds these details.
+UntrackedWrite Simulation::trace_write(UntrackedWrite write) {
+  const auto again = start({});
+  WriteChecker checker(again->host(0), write);
+  auto next = queries_.begin();
+  // Keep only the checker's last finding, because earlier writes to the same byte have already been reported.
+  for (std::size_t batches = 0; batches <= journal_->size(); ++batches) {
+    if (batches != 0) again->run(journal_->batch(batches - 1));
+    if (checker.has_finding()) write = *checker.take_finding();
+    for (; next != queries_.end() && next->batches == batches; ++next) {
+      Delivery query = next->delivery;
+      query.payload = next->payload;
+      static_cast<void>(again->host(0).reply(query));
+      if (checker.has_finding()) write = *checker.take_finding();
+    }
+  }
+  return write;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs `explore` on applications with planted bugs, on their fixed versions, and on the examples."""
+
+import glob
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from node import Process, run, wait_until
+from programs import bank, build, kv, matching_engine
+from support import fails, run_json, serve
+
+# For each bug: its application, and a part of the title of its failure. That is empty if the bug has several effects.
+bugs = {
+    "amend_to_zero": ("broker", "credit is conserved"),
+    "cancel_race": ("broker", "credit is conserved"),
+    "overflow": ("broker", "credit is conserved"),
+    "absent_field": ("tickets", "null pointer dereference in tickets.Show::on(tickets.Pay)"),
+    "missing_owner_check": ("tickets", "only the holder pays"),
+    "timer_race": ("tickets", "every payment buys a seat"),
+    "cancel_refunds_returned_units": ("shop", "refunds do not exceed the payment"),
+    "expires_while_paying": ("shop", ""),
+    "total_overflows": ("shop", "the total is price times units"),
+    "host_chosen_before_erase": ("arena", "the host is in the lobby"),
+    "kick_during_equip": ("arena", ""),
+    "trade_with_self": ("arena", "items are conserved"),
+}
+
+
+def planted(name):
+    return f"{build}/tests/explore/{name}"
+
+
+broker, tickets, faulty = map(planted, ("broker", "tickets", "faulty"))
+
+
+def explore(program, *arguments, runs=20_000, status=0):
+    return run_json(program, "explore", "--seed", "1", "--runs", str(runs), *arguments, status=status)
+
+
+@pytest.mark.parametrize("bug", bugs)
+def test_a_planted_bug_is_found_shrunk_and_saved(bug):
+    os.environ["BUG"] = bug
+    program, title = planted(bugs[bug][0]), bugs[bug][1]
+    failure = explore(program, status=1)["failure"]
+    assert title in failure["title"] and failure["requests"] <= 10 and failure["reproduced"], failure
+    run(program, "replay", "verify", "--data", failure["data"])
+    if failure["kind"] == "invariant":
+        fails(1, [title], program, "replay", "check", "--data", failure["data"])
+
+
+@pytest.mark.parametrize("name", sorted({name for name, _ in bugs.values()}))
+def test_a_fixed_application_passes(name):
+    report = explore(planted(name), runs=900)
+    assert report["verdict"] == "passed" and report["coverage_guided"] and report["invariants"], report
+    assert {"failed calls", "full memory", "restarts", "shared batches", "deferred messages"} <= report["variations"].keys()
+    assert not os.path.exists("explore")
+
+
+@pytest.mark.parametrize("program", [bank, kv, matching_engine], ids=os.path.basename)
+def test_the_examples_pass(program):
+    explore(program, runs=300)
+
+
+def test_a_seed_gives_the_same_failure_with_any_number_of_jobs():
+    os.environ["BUG"] = "amend_to_zero"
+    one, three = (explore(broker, "--jobs", jobs, status=1) for jobs in "13")
+    assert (one["runs"], one["failure"]) == (three["runs"], three["failure"])
+
+
+@pytest.mark.parametrize("bug, kind", [("crash", "crash"), ("loop", "hang"), ("echo", "hang"), ("stuck", "stuck_call"),
+                                       ("clock", "nondeterminism"), ("global", "nondeterminism"), ("checksum", "trap")])
+def test_failures_that_need_no_invariant(bug, kind):
+    os.environ["BUG"] = bug
+    failure = explore(faulty, status=1)["failure"]
+    assert failure["kind"] == kind and failure["requests"] <= 2 and Path(failure["test"]).exists(), failure
+
+
+def test_a_vacuous_search_does_not_pass():
+    os.environ["BUG"] = "unreachable"
+    fails(5, ["INCOMPLETE: no request succeeded", "NOT REACHED: Faulty::on(faulty.Poke) never succeeded"],
+          faulty, "explore", "--runs", "64")
+    del os.environ["BUG"]
+    assert explore(faulty, "--skip", "failed-calls", runs=300)["not_reached"] == ["Faulty::failed(faulty.Ask) never ran"]
+    explore(faulty, "--skip", "failed-calls", "--strict", runs=300, status=5)
+    explore(faulty, "--strict", runs=600)
+
+
+def test_a_search_starts_from_a_snapshot_and_history_is_checked():
+    def send(message, fields):
+        run(broker, "send", "broker.Trader/987654321", message, fields, "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+
+    os.environ["BUG"] = "amend_to_zero"
+    with serve(broker, "data") as node:
+        send("broker.Place", '{"order": 5550123, "price": 7, "quantity": 9}')
+        node.stop()
+    assert run_json(broker, "replay", "check", "--data", "data")["verdict"] == "holds"
+    failure = explore(broker, "--snapshot", glob.glob("data/*.snp")[0], status=1)["failure"]
+    fails(1, ["credit is conserved"], broker, "replay", "check", "--data", failure["data"])
+
+    with serve(broker, "data") as node:
+        send("broker.Amend", '{"order": 5550123, "quantity": 0}')
+        for order in range(20):
+            send("broker.Place", f'{{"order": {order}, "price": 1, "quantity": 1}}')
+        node.stop()
+    amended = run_json(broker, "journal", "dump", "data", "--type", "Amend")["seq"]
+    for every in "1", "7":
+        fails(1, [f"is broken first by seq {amended}:"], broker, "replay", "check", "--data", "data", "--every", every)
+    run(broker, "replay", "check", "--data", "data", "--to", str(amended - 1))
+    fails(2, ["invariants"], kv, "replay", "check", "--data", "data")
+
+
+def test_a_signal_ends_the_search_with_a_report():
+    with Process(broker, "explore", "--seconds", "1000") as search:
+        children = Path(f"/proc/{search.process.pid}/task/{search.process.pid}/children")
+        seen = set()
+        wait_until("many runs have started", lambda: seen.update(children.read_text().split()) or len(seen) > 20)
+        search.process.send_signal(signal.SIGINT)
+        search.finish()
+        assert "no failure in" in search.output()

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+import { useQuery, useStatus } from "../api";
+import { Field, Form, Notice, Principal, Result, Suggestions, actorName, count, timeText } from "../components";
+import { type Given, go, link } from "../route";
+import type { Exact, Info, JournalRecord, Manifest, Rows } from "../types";
+import { JsonCell, Search, sqlText } from "./search";
+
+interface FailedRequest {
+  seq: number;
+  time: string;
+  principal: Exact;
+  actor_type: string;
+  actor: Exact;
+  type: string;
+  fields: string | null;
+  outcome: string;
+  reply_type: string | null;
+  reply: string | null;
+}
+
+const outcomes: Record<string, string> = {
+  refused: "The handler refused the request.",
+  trap: "The handler failed, and its changes were undone.",
+  incomplete: "The first handler succeeded, but a later one failed.",
+  stuck: "A call that this request started got stuck.",
+  rejected: "The request did not run.",
+};
+
+function StuckCalls({ info }: { info: Info }) {
+  const status = useStatus(info);
+  const { count: total = 0, first = [] } = status?.stuck_calls ?? {};
+  if (info.mode === "offline")
+    return <p class="note"><a href={link("sql", { query: "select * from lockstep_timers where kind = 'call'" })}>List the stuck calls in the last state</a></p>;
+  if (total === 0) return <p class="note">{status ? "No call is stuck." : "Asking the node."}</p>;
+  return (
+    <>
+      <table class="stuck">
+        <thead><tr><th>Call</th><th>Request</th><th>Handler</th><th class="wide">Trap</th><th class="number">Attempts</th></tr></thead>
+        <tbody>
+          {first.map(({ id, request, handler, trap, attempts }) => (
+            <tr key={id}>
+              <td><a href={link("state", { path: id.replace(/#\d+$/, "") })}><code>{id}</code></a></td>
+              <td><code class="type">{request}</code></td><td><code>{handler}()</code></td>
+              <td class="wide trap">{trap}</td><td class="number">{count(attempts)}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <p class="note">{total > first.length && `These are ${first.length} of ${count(total)} stuck calls. `}Remove the cause, or see <code>lockstep resolve --help</code>.</p>
+    </>
+  );
+}
+
+function Skips() {
+  const query = useQuery<Rows<JournalRecord>>("messages", { type: "skip", last: 50 });
+  return (
+    <Result query={query}>
+      {({ rows }) => {
+        const skips = rows.filter(({ type }) => type === "skip").toReversed();
+        return skips.length === 0 ? <p class="note">The journal has no skipped handler call.</p> : (
+          <table class="skips">
+            <thead><tr><th class="number">Seq</th><th class="wide">Skipped handler call</th></tr></thead>
+            <tbody>
+              {skips.map(({ seq, body }) => {
+                const { invocation } = body as { invocation: string };
+                return <tr key={seq}><td class="number">{count(seq)}</td><td class="wide"><a href={link("trace", { at: invocation })}><code>{invocation}</code></a></td></tr>;
+              })}
+            </tbody>
+          </table>
+        );
+      }}
+    </Result>
+  );
+}
+
+/** Lists what has gone wrong: stuck calls, skipped handler calls and failed requests. */
+export function Failures({ info, given: { actor, text, to, skip } }: { info: Info; given: Given }) {
+  const manifest = useQuery<Manifest>("manifest", {}).data;
+  const halted = useStatus(info)?.halted;
+  const conditions = [
+    `outcome in (${Object.keys(outcomes).map(sqlText).join(", ")})`,
+    actor && `${sqlText(actor)} in (actor_type, actor_type || '/' || actor)`,
+    text && `instr(lower(printf('%s %s %s %s %s', outcome, type, fields, reply_type, reply)), lower(${sqlText(text)}))`,
+  ];
+  return (
+    <>
+      {halted && <Notice kind="bad"><span><b>The node is halted:</b> {halted.description} crashes the program.</span></Notice>}
+      <div class="columns">
+        <div><h2>Stuck calls</h2><StuckCalls info={info} /></div>
+        <div><h2>Skips</h2><Skips /></div>
+      </div>
+      <h2>Failed requests</h2>
+      <Form submit={(values) => go("failures", values)}>
+        <Field label="Actor" name="actor" value={actor} placeholder="TYPE or TYPE/KEY" list="actors" />
+        <Field label="Text in the request or its outcome" name="text" value={text} size={38} />
+        <button class="primary">Search</button>
+        {(actor || text) && <a href={link("failures")}>Clear</a>}
+        <Suggestions id="actors" manifest={manifest} pattern={/^actor ([^\s:]+) =/} />
+      </Form>
+      <Search<FailedRequest> key={location.hash} table={{ requests: "yes" }} page={{ to, skip }} nothing="No failed requests"
+        select={`select * from requests where ${conditions.filter(Boolean).join(" and ")} order by seq desc`}
+        linkTo={(page) => link("failures", { actor, text, ...page })}>
+        {(rows) => (
+          <table class="failures">
+            <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Request</th><th>Outcome</th></tr></thead>
+            <tbody>
+              {rows.map(({ seq, time, principal, actor_type, actor, type, fields, outcome, reply_type, reply }) => (
+                <tr key={seq}>
+                  <td class="number"><a href={link("trace", { at: seq })} title="Show what this message caused">{count(seq)}</a></td>
+                  <td class="note">{timeText(time)}</td>
+                  <td><a href={link("state", { path: actorName(actor_type, actor), at: seq })}><code>{actorName(actor_type, actor)}</code></a></td>
+                  <td class="half"><code class="type">{type}</code> <JsonCell text={fields} /><Principal id={principal} /></td>
+                  <td class="half">
+                    <span class={`badge ${outcome === "refused" ? "warning" : "bad"}`} title={outcomes[outcome]}>{outcome}</span> <code class="type">{reply_type}</code> <JsonCell text={reply} />
+                  </td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        )}
+      </Search>
+      <p class="note">Counts of traps also include queries and timers, which are not requests in the journal. The node's log has those.</p>
+    </>
+  );
+}

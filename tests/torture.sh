@@ -46,6 +46,7 @@ attempt "file system power cut under load, $cuts times" "${pytest[@]}" "$here"/e
 attempt "three client libraries through $rounds leader kills" "${pytest[@]}" "$here"/end_to_end/client_scenario_test.py --rounds $rounds
 attempt "a full disk" "${pytest[@]}" "$here"/end_to_end/full_disk_test.py
 if [[ -x $cluster && $length == --long ]]; then
+  attempt "explore finds all planted bugs" "${pytest[@]}" "$here"/explore/explore_test.py -k planted --rounds $rounds
   attempt "30-minute soak of three members" \
     env "TMPDIR=${TMPDIR:-/var/tmp}" python3 "$here"/end_to_end/cluster_soak.py --build "$build"
 fi

@@ -64,7 +64,7 @@ void ReplayCache::enable() {
   } else if (!variable("XDG_CACHE_HOME").empty()) {
     cache_root = variable("XDG_CACHE_HOME") + "/lockstep";
   } else if (!variable("HOME").empty()) {
-    cache_root = variable("HOME") + "/.cache/lockstep";
+    cache_root = fs::path(variable("HOME")) / ".cache" / "lockstep";
   }
 }
 

@@ -302,6 +302,11 @@ class Search {
     constexpr std::size_t generation_size = 64;
     const auto has_failed = [](const RunResult& result) { return result.failure.has_value(); };
     while (report_.runs < options_.max_runs && !environment_.is_cancelled()) {
+      // A corpus can settle on scenarios from which the bug is out of reach. Some generations therefore use a second
+      // corpus, which often starts afresh.
+      const std::uint64_t generation = report_.runs / generation_size;
+      uses_young_corpus_ = generation >= 8 && generation % 3 != 0;
+      if (generation % 9 == 7) young_corpus_ = {};
       std::vector<Job> jobs(generation_size);
       std::ranges::generate(jobs, [this] { return next_job(); });
       jobs.resize(std::min<std::uint64_t>(jobs.size(), options_.max_runs - report_.runs));
@@ -337,10 +342,11 @@ class Search {
     Scenario& scenario = job.scenario;
     const bool has_own_limits = environment_.snapshot == nullptr;
     using enum Feature::Kind;
+    const Corpus& corpus = uses_young_corpus_ ? young_corpus_ : corpus_;
     const Corpus::Entry* const entry =
         random_.percent(report_.runs < 256 ? 40 : 12)
             ? nullptr
-            : corpus_.choose(random_.one_of({result, result, edge, edge, edge, order, order, repetition}), random_);
+            : corpus.choose(random_.one_of({result, result, edge, edge, edge, order, order, repetition}), random_);
     if (entry == nullptr) {
       scenario.seed = 1 + random_.below(1000);
     } else {
@@ -348,7 +354,7 @@ class Search {
       scenario.steps.resize(entry->feature.steps);
       // Another scenario may supply what this one lacks, such as money in an account.
       if (const Corpus::Entry* const other =
-              random_.percent(25) ? corpus_.choose(random_.one_of({result, edge}), random_) : nullptr)
+              random_.percent(25) ? corpus.choose(random_.one_of({result, edge}), random_) : nullptr)
         scenario.steps.insert(scenario.steps.begin(), other->scenario->steps.begin(),
                               other->scenario->steps.begin() + other->feature.steps);
       if (random_.percent(85)) remove_failed_requests(scenario.steps, random_.percent(40));
@@ -420,7 +426,9 @@ class Search {
       if (std::ranges::count(known, value) != 0) continue;
       (known.size() < max_hints_per_field ? known.emplace_back() : known[random_.below(known.size())]) = value;
     }
-    return !is_short_of_memory && !result.is_abandoned && corpus_.add(result, random_);
+    if (is_short_of_memory || result.is_abandoned) return false;
+    if (uses_young_corpus_) young_corpus_.add(result, random_);
+    return corpus_.add(result, random_);
   }
 
   RunEnvironment& environment_;
@@ -429,6 +437,8 @@ class Search {
   Report& report_;
   Random random_;
   Corpus corpus_;
+  Corpus young_corpus_;
+  bool uses_young_corpus_ = false;
 };
 
 Result<void> require_requests(const Application& application) {

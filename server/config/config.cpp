@@ -103,8 +103,11 @@ Key limit_key(const LimitField& field) {
   return {"genesis", field.name, field.help,
           [&field](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
             const auto value = static_cast<std::uint64_t>(node.value_exact<std::int64_t>().value_or(-1));
-            if (value != field.get({}) && (value < field.lowest || value > field.highest))
-              return fmt::format("an integer from {} to {}", field.lowest, field.highest);
+            // A journal may have less shard memory than a node needs, because `explore` provokes traps with that.
+            const std::uint64_t lowest =
+                field.name == std::string_view("shard_memory_bytes") ? 1U << 20U : field.lowest;
+            if (value != field.get({}) && (value < lowest || value > field.highest))
+              return fmt::format("an integer from {} to {}", lowest, field.highest);
             field.set(config.genesis, value);
             config.genesis_keys.insert(field.name);
             return std::nullopt;

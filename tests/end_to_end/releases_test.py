@@ -130,7 +130,8 @@ def test_diff_accepts_the_next_release(work):
     with serve(first, "data") as node:
         load(node, 5)
         node.stop()
-    assert run_json(first, "replay", "diff", "--data", "data", "--with", second)["next_release"]
+    assert run_json(first, "replay", "diff", "--data", "data", "--with", second, "--replies")["next_release"]
+    fails(1, ["rejected: 0"], first, "replay", "diff", "--data", "data", "--with", second)
 
 
 def test_lost_snapshots(work, history):
@@ -145,7 +146,7 @@ def test_lost_snapshots(work, history):
 
 def test_activation_snapshots_are_kept(work, history):
     data = copy_of_history(work, history)
-    with serve(third, data) as node:
+    with serve(third, data, settings={"snapshots.history_bytes": 0}) as node:
         for _ in range(2):
             run(third, "snapshot", "take", node.addresses["admin"])
     assert [int(path[-20:-4], 16) for path in snapshots(data)[:-2]] == [record["batch"] for record in records(history, "activate")]

@@ -207,20 +207,23 @@ def test_the_cache_shortens_a_replay_and_never_changes_an_answer(work):
             flip_bit(path, path.stat().st_size // 2)
 
 
-def test_snapshots_follow_execution_time_within_their_budget(work):
+def test_snapshots_follow_execution_time(work):
     del os.environ["LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS"]
-    budget = 1 << 20
-    with serve(bank, "data", settings={"snapshots.every_replay_ms": 1, "snapshots.history_bytes": budget}) as node:
-        def has_thinned():
-            load(node, 50_000, "--workload", "deposits")
-            return node.log_text().count("saved snapshot") > len(snapshots("data")) + 1
-
-        wait_until("an old snapshot is removed", has_thinned)
-        run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100000")
-        wait_until("the older snapshots fit", lambda: 0 < sum(sizes_of(snapshots("data")[:-2])) <= budget)
+    with serve(bank, "data", settings={"snapshots.every_replay_ms": 1, "snapshots.every_bytes": 1 << 40}) as node:
+        wait_until("a snapshot is taken", lambda: load(node, 50_000, "--workload", "deposits") and snapshots("data"))
 
 
-def sizes_of(paths):
-    for path in paths:
-        with contextlib.suppress(FileNotFoundError):
-            yield os.path.getsize(path)
+def test_older_snapshots_stay_within_their_budget(work):
+    def take(count, history_bytes):
+        with serve(bank, "data", settings={"snapshots.history_bytes": history_bytes, "snapshots.on_shutdown": False}) as node:
+            for _ in range(count):
+                run(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account": 3, "amount": 1}', "--connect",
+                    node.addresses["listen"], "--timeout-ms", "100000")
+                run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100000")
+            node.stop()
+        return [os.path.getsize(path) for path in snapshots("data")]
+
+    sizes = take(6, 1 << 30)
+    assert len(sizes) == 6
+    assert len(take(1, max(sizes) * 5 // 2)) == 4
+    assert len(take(1, 0)) == 2

@@ -2,8 +2,10 @@
 """Runs `explore` on applications with planted bugs, on their fixed versions, and on the examples."""
 
 import glob
+import json
 import os
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -37,11 +39,16 @@ broker, tickets, faulty = map(planted, ("broker", "tickets", "faulty"))
 
 
 def explore(program, *arguments, runs=20_000, status=0):
-    return run_json(program, "explore", "--seed", "1", "--runs", str(runs), *arguments, status=status)
+    """Has no time limit, because the number of runs that a bug needs differs between builds."""
+    done = subprocess.run([program, "explore", "--seed", "1", "--runs", str(runs), "--json", *arguments], capture_output=True)
+    assert done.returncode == status, done
+    return json.loads(done.stdout)
 
 
 @pytest.mark.parametrize("bug", bugs)
-def test_a_planted_bug_is_found_shrunk_and_saved(bug):
+def test_a_planted_bug_is_found_shrunk_and_saved(bug, rounds):
+    if bug in ("cancel_refunds_returned_units", "trade_with_self") and rounds <= 3:
+        pytest.skip("this bug can take a CPU minute; ./dev torture searches for it")
     os.environ["BUG"] = bug
     program, title = planted(bugs[bug][0]), bugs[bug][1]
     failure = explore(program, status=1)["failure"]

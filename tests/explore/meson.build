@@ -9,7 +9,7 @@ foreach name : ['arena', 'broker', 'faulty', 'shop', 'tickets']
 endforeach
 alias_target('explore_demo', planted['broker'])
 
-test('explore', python, args: [pytest, files('explore_test.py')], env: pytest_env, suite: 'end_to_end', timeout: 600,
+test('explore', python, args: [pytest, files('explore_test.py')], env: pytest_env, suite: 'end_to_end', timeout: 900,
   depends: [planted_programs, bank, kv, matching_engine], priority: 10)
 test('explore_demo', python, args: [files('../end_to_end/explore_demo.py'), meson.project_build_root()],
   depends: planted['broker'], suite: 'end_to_end', timeout: 300)

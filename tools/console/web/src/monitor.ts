@@ -47,11 +47,11 @@ function noteEvents(status: ClusterStatus) {
   leader = now?.node ?? leader;
 }
 
-/** Merges the members' histories. The latency in a second is that of the member with the most requests. */
+/** Merges the members' histories into the known points, which outlast a member. The latency in a second is that of the member with the most requests. */
 function pointsOf({ members }: ClusterStatus): Point[] {
   const number = (value: unknown) => Number(valueText(value));
   const milliseconds = (seconds: unknown) => (seconds === null ? null : 1000 * number(seconds));
-  const points = new Map<number, Point>();
+  const points = new Map(monitor.points.map((point) => [point.timeS, point]));
   for (const { node, traffic } of members) {
     for (const { time_s, rate, p50_s, p99_s } of traffic?.seconds ?? []) {
       const point = points.get(number(time_s)) ?? { timeS: number(time_s), rates: new Map(), p50Ms: null, p99Ms: null };
@@ -60,7 +60,8 @@ function pointsOf({ members }: ClusterStatus): Point[] {
       points.set(point.timeS, point);
     }
   }
-  return [...points.values()].sort((a, b) => a.timeS - b.timeS);
+  const newestS = Math.max(...points.keys());
+  return [...points.values()].filter(({ timeS }) => timeS > newestS - windowS).sort((a, b) => a.timeS - b.timeS);
 }
 
 /** Polls until `signal` aborts. Dispatches the window event "monitor" after each poll. */

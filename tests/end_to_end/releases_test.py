@@ -130,8 +130,8 @@ def test_diff_accepts_the_next_release(work):
     with serve(first, "data") as node:
         load(node, 5)
         node.stop()
-    assert run_json(first, "replay", "diff", "--data", "data", "--with", second, "--replies")["next_release"]
-    fails(1, ["rejected: 0"], first, "replay", "diff", "--data", "data", "--with", second)
+    report = run_json(first, "replay", "diff", "--data", "data", "--with", second, status=1)
+    assert report["next_release"] and report["differing_results"] == {"field": 5}, "only the added field may differ"
 
 
 def test_lost_snapshots(work, history):

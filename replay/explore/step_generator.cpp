@@ -420,14 +420,14 @@ void StepGenerator::learn_state(const Address& actor, const StateView& state) {
 /// Remembers each field of a struct, and one element of each container.
 void StepGenerator::sample(Precedent& precedent, const std::string& name, const StateView& value, int depth) {
   constexpr std::uint64_t max_skipped = 10'000;
-  using Kind = detail::StateReader::Kind;
+  using ValueKind = detail::StateReader::Kind;
   detail::StateWalk walk;
   const detail::StateReader reader(value, walk);
-  if (reader.kind() == Kind::number || reader.kind() == Kind::string)
+  if (reader.kind() == ValueKind::number || reader.kind() == ValueKind::string)
     return remember(precedent, name,
                     value.type().kind == "fixed" ? nlohmann::json(value.text()) : parse_json(value.json()));
-  if (reader.is_scalar() || reader.kind() == Kind::stream || depth == 8) return;
-  const bool is_struct = reader.kind() == Kind::structure;
+  if (reader.is_scalar() || reader.kind() == ValueKind::stream || depth == 8) return;
+  const bool is_struct = reader.kind() == ValueKind::structure;
   const auto visit = [&](const StateEntry& entry) {
     if (entry.key) sample(precedent, name + "_id", *entry.key, depth + 1);
     sample(precedent, is_struct ? std::string(entry.name) : name, entry.value, depth + 1);

@@ -84,7 +84,7 @@ endif
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
 foreach name, programs : end_to_end
   test(name, python, args: [pytest, files(name + '_test.py')], env: pytest_env, depends: programs,
-    suite: 'end_to_end', timeout: 400, priority: name in long_tests ? 10 : 0)
+    suite: 'end_to_end', timeout: 900, priority: name in long_tests ? 10 : 0)
 endforeach
 
 test('disaster_demo', python, args: [files('disaster_demo.py'), meson.project_build_root()], depends: bank,

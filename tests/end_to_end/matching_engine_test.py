@@ -145,7 +145,7 @@ def test_string_keys_in_clients_and_tools(work):
             assert "101.2500" in run(engine, "query", f"matching.OrderBook/{name}", "matching.GetDepth", '{"levels": 1}', *connect)
         fails(2, ["1 to 12 bytes"], engine, "query", "matching.OrderBook/", "matching.GetDepth", *connect)
         assert "matching.Trade" in run(engine, "subscribe", "matching.OrderBook/BRK.B", "feed", "--from", "oldest", "--count", "3", *connect)
-        node.post("/snapshot")
+        run(engine, "snapshot", "take", node.addresses["admin"])
         node.stop()
 
     name = 'matching.OrderBook/"BRK.B"'

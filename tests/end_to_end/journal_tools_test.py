@@ -124,8 +124,9 @@ def test_cut_and_replay(work, data):
         assert (f"ends at seq {last}, so only part of the range 1..{end}" in done.stderr) == noted, done.stderr
 
     part = work + "/part"
-    cut = run_json(lockstep, "journal", "cut", data, "1..1000", "-o", part)
-    assert 999 <= cut["last_seq"] < last, cut
+    # The range includes seq 1,024, the first checkpoint. A copy without a checkpoint has no hash to verify.
+    cut = run_json(lockstep, "journal", "cut", data, "1..1100", "-o", part)
+    assert 1099 <= cut["last_seq"] < last, cut
     assert run_json(bank, "replay", "verify", "--data", part)["seq"] == cut["last_seq"]
     with serve(bank, part) as node:  # A node can serve the copy.
         load(node, 100)

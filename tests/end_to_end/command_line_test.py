@@ -60,7 +60,7 @@ def test_usage_and_help(work):
     fails(2, ["--executors: ", "0 to 64"], bank, "serve", "--data", "x", "--executors", "1000")
     fails(2, ["--spin-us: "], bank, "serve", "--data", "x", "--spin-us", "abc")
     fails(2, ["--resp"], bank, "serve", "--data", work + "/never2", *with_resp)
-    fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", work + "/never2")
+    fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", work + "/never2", *any_ports)
     fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--dump-config")
     for public in ("0.0.0.0:0", "[::]:0", "192.168.1.1:9000"):
         fails(2, ["loopback", "ssh -L"], bank, "serve", "--data", work + "/never3", "--admin", public)
@@ -157,7 +157,7 @@ def test_genesis_is_immutable(work):
     with open(config, "w") as file:  # 64 is the default number of shards.
         file.write("[genesis]\nshards = 64\nseed = 5\nmax_rounds = 32\nmessage_bytes = 4096")
     differing = "seed = 77 (configured: 5), shards = 16 (configured: 64), message_bytes = 1048576 (configured: 4096);"
-    fails(2, [data, differing], bank, "serve", "--data", data, "--config", config)
+    fails(2, [data, differing], bank, "serve", "--data", data, "--config", config, *any_ports)
 
 
 def test_compare_live_nodes(work):
@@ -331,6 +331,8 @@ def test_lost_durable_tail_is_corruption(work):
             shutil.copy(killed + "/hardstate", killed + ".hardstate")
             load(node, 20000)
             node.wait("hashes are recorded", lambda: os.path.getsize(killed + "/hashlog") > 6 * 128)
+            sealed = node.status()["batch_sealed"]
+            node.wait("the journal is written", lambda: run_json(lockstep, "journal", "info", killed)["last_batch"] >= sealed)
             node.kill()
         # The hard state may also record durable batches. Restore its early copy, so that only the hash log shows that
         # the lost batches were durable.
@@ -491,7 +493,8 @@ def test_failed_commands_leave_no_files(work):
         port = node.addresses["listen"]
         for at in (["--listen", port, "--admin", "127.0.0.1:0"], ["--listen", "127.0.0.1:0", "--admin", port]):
             fails(7, ["listen"], bank, "serve", "--data", created, *at)
-        fails(2, ["assigned to this host"], bank, "serve", "--data", created, "--listen", "192.0.2.1:1", "--allow-anonymous")
+        fails(2, ["assigned to this host"], bank, "serve", "--data", created, "--listen", "192.0.2.1:1", "--allow-anonymous",
+              "--admin", "127.0.0.1:0")
         node.stop()
     fails(7, ["No such file"], lockstep, "snapshot", "restore", snapshot, "--data", created, "--journal", work + "/never")
     fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", created, *any_ports)

@@ -18,7 +18,7 @@ from disaster_demo import BackupRun, end_of
 from full_disk_test import fill, small_disk
 from node import Process, capture, free_ports, run
 from programs import bank, lockstep
-from support import fails, load, run_json, serve
+from support import fails, load, run_json, serve, wait_idle_checkpoint
 
 
 @contextlib.contextmanager
@@ -102,6 +102,7 @@ def test_kill_at_each_step_of_a_directory(call):
             if "PTRACE" in doomed.log_text():
                 pytest.skip("ptrace is not permitted")
             assert doomed.process.returncode == -signal.SIGKILL
+        load(node, 2000)  # The next process handles SIGTERM only once it runs. Storing these requests shows that it does.
         check_restores_all(start_backup(node, "store/bank"), "data")
 
 
@@ -119,6 +120,7 @@ def test_kill_at_each_step_of_a_remote(work, verb):
             doomed = start_backup(node, "dav:bank", "--keep-days", "1e-9", env={"WHEN": when, "PATH": f"{work}:{os.environ['PATH']}"})
             doomed.wait("the process is killed", lambda: not doomed.running() or (load(node, 2000) and snapshot(node)))
             assert doomed.process.returncode == -signal.SIGKILL
+        load(node, 2000)  # The next process handles SIGTERM only once it runs. Storing these requests shows that it does.
         check_restores_all(start_backup(node, "dav:bank"), "data")
 
 
@@ -202,6 +204,8 @@ def record_three_parts(location):
         backup = start_backup(node, location)
         for part in range(3):
             load(node, 3000)
+            if part == 2:
+                wait_idle_checkpoint(node)  # The backup must end where the journal does.
             backup.wait_for_seq(end_of(lockstep, "data")["seq"])
             logs.append(objects("log")[-1])
             if part < 2:

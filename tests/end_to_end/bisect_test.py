@@ -13,7 +13,7 @@ import pytest
 from divergence_demo import send_event, start, wait_bundle
 from node import run
 from programs import bank as other_program, cards
-from support import fails, flip_bit, load, run_json, serve
+from support import fails, flip_bit, load, run_json, serve, wait_idle_checkpoint
 
 source = (Path(__file__).parent / "cards/faults.hpp").read_text().splitlines()
 
@@ -108,21 +108,22 @@ def test_the_writes_exceed_a_record(cluster):
     assert report["values_at_batch"] == report["first_different_batch"], report
 
 
-def await_scrubber(node):
-    node.wait("the scrubber finds the page", lambda: node.metrics()["lockstep_state_corrupt_pages"] == 1)
-    node.wait("the finding is logged", lambda: "the memory of cards.Faults/1 changed" in node.log_text())
+scrubber_finding = "the memory of cards.Faults/1 changed"
 
 
 @pytest.mark.parametrize("access, index", [("write", 1010), ("read", 1001), (None, 150_000)],
                          ids=["beside_a_write", "only_read", "idle"])
 def test_a_bit_flips(cluster, access, index):
     leader = prepare(cluster)
-    load(leader, 100)  # Get past the next checkpoint now, so that none falls between the bit flip and the access.
+    load(leader, 100)  # Get past the next checkpoints now, so that none falls between the bit flip and the access.
+    wait_idle_checkpoint(leader)
     cluster.wait_converged()
     flip(cluster, index)
-    if access:
+    if access == "write":
         send_event(leader, access, 501)
-    await_scrubber(cluster.nodes[2])
+    cluster.wait_log(scrubber_finding, 2)
+    if access == "read":  # The read makes the node diverge, which would end its scrubbing.
+        send_event(leader, access, 501)
     load(leader, 2000)
     report = bisect(take_bundles(cluster))
     expect(report, "memory", f"cards.Faults/1.values[{index}]", ("0", "64"))
@@ -134,7 +135,8 @@ def test_a_standalone_node_keeps_its_hashes_after_a_flipped_bit(work):
     with serve(cards, data) as node:
         send_event(node, "fill")
         run(cards, "query", "cards.Faults/1", "cards.FlipBit", '{"index": 5000}', "--connect", node.addresses["listen"])
-        await_scrubber(node)
+        node.wait("the scrubber finds the page", lambda: node.metrics()["lockstep_state_corrupt_pages"] == 1)
+        node.wait("the finding is logged", lambda: scrubber_finding in node.log_text())
         load(node, 2000)
         node.stop()
     assert run_json(cards, "replay", "verify", "--data", data)["verdict"] == "equal"

@@ -4,6 +4,7 @@
 import json
 import multiprocessing
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -13,7 +14,8 @@ from node import free_ports, run
 from programs import bank
 from support import serve
 
-ok, disconnect, hang = 'HTTP/1.0 200 OK\r\n\r\n{"type": "T", "body": "done"}', "", "<hang>"
+ok = 'HTTP/1.0 200 OK\r\n\r\n{"type": "T", "body": "done"}'
+disconnect, late_disconnect, hang = "", "<late>", "<hang>"
 stream = "HTTP/1.0 200 OK\r\n\r\n"
 closed_port = f"http://127.0.0.1:{free_ports(1)[0]}"
 
@@ -54,6 +56,8 @@ class Handler(BaseHTTPRequestHandler):
         response = member.script[min(len(member.keys), len(member.script) - 1)]
         member.keys.append(self.headers["Idempotency-Key"])
         member.starts.append(self.path.partition("?from=")[2])
+        if response == late_disconnect:
+            return time.sleep(0.3)
         self.wfile.write(response.removesuffix(hang).encode())
         if response.endswith(hang):
             self.rfile.read()
@@ -109,8 +113,8 @@ def test_client_finds_other_members(call):
 
 
 def test_retries_end_within_the_window(call):
-    member = Member(hang, ok, window_ms=400)
-    assert call(member.url, silence_timeout=0.3) == ["OutcomeUnknown"] and len(member.keys) <= 1
+    member = Member(late_disconnect, ok, window_ms=400)
+    assert call(member.url) == ["OutcomeUnknown"] and len(member.keys) == 1
     assert call(Member(error(503, "unavailable"), ok, window_ms=0).url) == ["done"]
     assert call(Member(disconnect, ok, window_ms=0).url, "query") == ["done"]
 

@@ -144,6 +144,7 @@ def test_a_retry_that_waits_beyond_the_window_does_not_run():
         assert client.deposit(3, "key") == 1
         node.process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WNOWAIT)
+        client = Client(node)  # The interrupted poll uses the time before the stop. Only a later poll reads a new connection.
         client.connection.request("POST", "/v1/Branch/3/Deposit", '{"account": 3, "amount": 1}', {"Idempotency-Key": "key"})
         time.sleep(1.5)
         node.process.send_signal(signal.SIGCONT)

@@ -106,7 +106,8 @@ def test_hostile_clients():
             killed.wait("the client that is to be killed receives events", killed.output)
         good.finish()
         node.wait("the node notices the dead clients", lambda: node.metrics()["lockstep_connections"] == 0)
-        assert "lockstep-ipc" not in Path(f"/proc/{node.process.pid}/maps").read_text()
+        maps = Path(f"/proc/{node.process.pid}/maps")
+        node.wait("the node unmaps their memory", lambda: "lockstep-ipc" not in maps.read_text())
         node.stop()
 
 

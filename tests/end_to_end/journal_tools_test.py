@@ -18,7 +18,8 @@ from programs import bank, lockstep
 from support import any_ports, contents, fails, flip_bit, load, run_json, serve
 
 header_bytes = 256
-session_open, session_close = 3, 4  # Record kinds.
+session_open, session_close, checkpoint = 3, 4, 11  # Record kinds.
+idle_checkpoints_only = {"genesis.checkpoint_interval": 1 << 30}
 
 
 def info(directory, status=0):
@@ -34,8 +35,8 @@ def blocks(path):
 
 
 def load_until_marked(node, data, requests):
-    """Sends requests, then waits for the MARK block that records the last batch as durable. `bench` exits before the
-    node has journaled the end of its sessions."""
+    """Sends requests, then waits until the node has nothing more to write: the end of the sessions, a checkpoint, and
+    the MARK block that records the last batch as durable. The node must run with idle_checkpoints_only."""
     def is_marked():
         try:
             found = blocks(first_segment(data))
@@ -43,7 +44,8 @@ def load_until_marked(node, data, requests):
             return False
         kinds = [record["kind"] for block in found if block.kind == batch_block
                  for record in journal_reader.records(block.payload)]
-        return found[-1].kind == mark_block and kinds.count(session_open) == kinds.count(session_close)
+        return (found[-1].kind == mark_block and kinds[-1] == checkpoint
+                and kinds.count(session_open) == kinds.count(session_close))
 
     load(node, requests)
     node.wait("the sessions are closed and the journal ends with a MARK block", is_marked)
@@ -61,7 +63,7 @@ def data(module_work):
 
 def test_follow_live(work):
     data = work + "/data"
-    with serve(bank, data) as node:
+    with serve(bank, data, settings=idle_checkpoints_only) as node:
         load_until_marked(node, data, 2000)
         before = info(data)["last_seq"]
         for stop in (signal.SIGINT, signal.SIGTERM):
@@ -232,7 +234,7 @@ def test_repair_segment_headers(work):
 
 def test_accept_tail(work):
     data = work + "/tail"
-    with serve(bank, data) as node:
+    with serve(bank, data, settings=idle_checkpoints_only) as node:
         load_until_marked(node, data, 200)
         run(lockstep, "journal", "repair", data, status=7)  # The node holds the directory lock.
         node.kill()
@@ -245,7 +247,7 @@ def test_accept_tail(work):
     assert "--accept-tail" in run(lockstep, "journal", "repair", data, status=3)
     assert "truncated" in run(lockstep, "journal", "repair", data, "--accept-tail")
     assert os.path.exists(segment + ".bad")
-    with serve(bank, data) as node:
+    with serve(bank, data, settings=idle_checkpoints_only) as node:
         load(node, 100)
         node.stop()
     run(bank, "replay", "verify", "--data", data)

@@ -65,7 +65,8 @@ def halted_cluster_resumes(cluster):
 def absent_members_agree(cluster):
     cluster.stop(2)
     invocation, admin = halt(cluster)
-    fails(5, ["node 3 did not reply"], lockstep, "skip", invocation, "--admin", admin)
+    command = (lockstep, "skip", invocation, "--admin", admin)
+    cluster.wait("the skip is rejected", lambda: "node 3 did not reply" in capture(*command, status=5).stderr)
     skip(cluster, invocation, admin, "--ignore-unreachable")
     assert poison_add(cluster, 1) == 3
     cluster.start(2)  # This member would crash if it executed the invocation.

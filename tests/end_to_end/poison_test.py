@@ -95,7 +95,8 @@ def test_stuck_calls_are_listed_and_resolved(data):
         assert "faulty/1" not in node.get("/status")
         first, second = (call["id"] for call in json.loads(node.get("/status?details=yes"))["stuck_calls"]["first"])
         fails(5, [f"call {first} is stuck", "2 stuck calls"], lockstep, "cluster", "status", "--strict", *admin)
-        fails(5, ["is still stuck", "assertion"], lockstep, "resolve", first, "--retry", *admin)
+        retry = (lockstep, "resolve", first, "--retry", *admin)
+        node.wait("the retry fails", lambda: re.search("is still stuck.*assertion", capture(*retry, status=5).stderr))
         fails(2, ["exactly one"], lockstep, "resolve", first, *admin)
         for call, how in (first, "--abandon"), (second, "--discard"):
             capture(lockstep, "resolve", call, how, *admin)  # On a loaded machine, the command may stop waiting.

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from cluster import write_config
-from node import Process, run
+from node import Process, capture, run
 from programs import lockstep, poison
 from support import Redis, any_ports, fails, patched_build, poison_add, poison_total, run_json, serve, with_resp
 
@@ -139,7 +139,8 @@ def test_grow_and_shrink(new_cluster, has_snapshot):
     assert poison_add(cluster, 1) == 6
     cluster.add_voter(1, 2)
     cluster.stop(1)  # One of two voters is no majority.
-    fails(5, ["a leader and a majority"], lockstep, "snapshot", "take", cluster.admin(0), "--timeout-ms", "100")
+    take = (lockstep, "snapshot", "take", cluster.admin(0), "--timeout-ms", "100")  # Also limits each HTTP request.
+    cluster.wait("the snapshot times out", lambda: "a leader and a majority" in capture(*take, status=5).stderr)
     cluster.start(1)
     cluster.add_voter(2, 3)
     cluster.kill(0)

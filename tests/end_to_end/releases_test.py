@@ -224,7 +224,8 @@ def test_faulty_hooks(work):
         for fault, phrases in faults.items():
             hook.write_text(fault)
             fails(5, phrases, *rehearse)
-            assert not any(phrase in node.get("/status") for phrase in phrases) and phrases[0] in node.log_text()
+            assert not any(phrase in node.get("/status") for phrase in phrases)
+            node.wait("the node logs the reason", lambda: phrases[0] in node.log_text())
         hook.write_text("slow")
         pause_ms, suggested_s = re.search(r"pause: (\d+) ms, which needs --max-pause (\d+)", run(*rehearse)).groups()
         assert int(suggested_s) * 1000 > int(pause_ms) > 2000

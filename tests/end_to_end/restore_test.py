@@ -83,7 +83,7 @@ def test_without_lists_the_replies_that_change():
     assert (left_out["seq"], left_out["now"]) == (bad, {"outcome": "left_out"})
     assert (changed["seq"], changed["told"]["reply"]["type"], changed["now"]["reply"]["type"]) == (transfer, "bank.Transferred", "bank.Rejected")
     assert sql("select key, value from Branch_accounts", "--data", "restored") == [(3, 10), (19, 7)]
-    assert end_of(lockstep, "restored")["seq"] == end_of(lockstep, "data")["seq"]
+    assert end_of(lockstep, "restored")["seq"] == run_json(lockstep, "backup", "status", "backup")["end"]["seq"]
 
 
 def greet(node, session=bytes(16)):

@@ -11,8 +11,8 @@ from support import flip_bit, run_json, serve, with_resp
 
 pipeline = 10
 keys = [f"key:{i}" for i in range(500)]
-settings = {"snapshots.every_bytes": 0, "snapshots.journal_bytes": 0, "snapshots.on_shutdown": False,
-            "genesis.checkpoint_interval": 64, "genesis.shards": 8}
+settings = {"snapshots.every_bytes": 0, "snapshots.on_shutdown": False, "genesis.checkpoint_interval": 64,
+            "genesis.shards": 8}
 
 
 def load(redis, first, count):

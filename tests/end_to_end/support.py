@@ -90,6 +90,15 @@ def load(node, requests, *arguments):
     return report
 
 
+def wait_idle_checkpoint(node):
+    """Waits until the node has hashed its last batch. No checkpoint follows until another record arrives."""
+    def is_hashed():
+        done = capture(node.process.args[0], "hash", "compare", "--last=1", "--json", node.addresses["admin"])
+        return done.returncode == 0 and json.loads(done.stdout)["checkpoints"][0]["batch"] == node.status()["batch_sealed"]
+
+    node.wait("the last batch is a checkpoint", is_hashed)
+
+
 def contents(directory):
     return {path.name: path.read_bytes() for path in Path(directory).iterdir()}
 

@@ -2,10 +2,10 @@
 """Workloads of the bank example. `bank bench` sends deposits, withdrawals and transfers over 100,000 accounts."""
 
 import contextlib
+import csv
 import functools
 import json
 import os
-import re
 import tempfile
 import threading
 import time
@@ -100,10 +100,13 @@ def replay(run, work):
     run.compare("replay verify", "/s", ours, "Baseline", old[0] if old else None, at_least=2.5)
 
 
-def executors(run, _work):
+def executors(run, work):
     """Replay of 2 µs handlers on two executors and on one"""
-    report = run_load([f"{run.options.build}/bench/replay/replay_rates", "--seconds", "6", "--mib", "32"])
-    speedup = float(re.search(r"2 executors are ([\d.]+) times", report)[1])
+    run_load([f"{run.options.build}/bench/replay/replay_rates", "--seconds", "6", "--mib", "32", "--out", work])
+    with open(f"{work}/figures.csv") as figures:
+        rates = {row["row"]: float(row["median"]) for row in csv.DictReader(figures)
+                 if row["table"] == "replay with 2 us handlers"}
+    speedup = rates["2 executors"] / rates["1 executor"]
     run.compare("Replay, 2 µs handlers, two executors", "%", 100 * speedup, "One executor", 100, at_least=1.7)
 
 

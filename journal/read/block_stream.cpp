@@ -98,6 +98,10 @@ BlockExamination BlockStream::examine() {
   return result;
 }
 
+const BlockHeader* BlockStream::peek_block_header() {
+  return find_block_header(window(offset_, block_header_bytes(header_.max_batch_bytes), 0), offset_, header_);
+}
+
 BlockExamination BlockStream::examine_current() {
   if (BlockExamination buffered = examine(); buffered.verdict == BlockVerdict::valid) return buffered;
   refresh();

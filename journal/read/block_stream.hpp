@@ -40,6 +40,8 @@ class BlockStream {
 
   /// Validates the block at offset(). The result's spans are valid until the next non-const call.
   [[nodiscard]] BlockExamination examine();
+  /// Returns the header of the block at offset(), or null if it is invalid. Reads nothing after that header.
+  [[nodiscard]] const BlockHeader* peek_block_header();
   /// Advances past a block that examine() found valid.
   void accept(const BlockExamination& block);
   /// Discards the buffer, so that examine() sees newly written data.

@@ -359,4 +359,26 @@ TEST_CASE("the journal's size and age limits determine the oldest segment to kee
   CHECK(keep({.max_bytes = UINT64_MAX, .max_age_ns = 1}) == least);
 }
 
+TEST_CASE("choosing the oldest segment to keep reads only the start of each segment") {
+  MemoryDisk disk;
+  std::vector<BatchHeader> history;
+  JournalOptions options = small_journal;
+  options.segment_bytes = 1 << 20;
+  const auto run = must(JournalRun::start(disk, source, history, 7, options));
+  for (int i = 0; i < 400; ++i) REQUIRE(run->write_batch({1500, 1500, 1500, 1500}));
+  const std::size_t segments = must(list_journal(disk, source)).segments.size();
+  REQUIRE(segments >= 4);
+
+  const std::uint64_t before = disk.faults().bytes_read();
+  CHECK(must(first_batch_to_keep(disk, source, {.max_bytes = UINT64_MAX}, 0)) == 0);
+  CHECK(disk.faults().bytes_read() - before < (segments + 4) * 32 * 1024);
+}
+
+TEST_CASE("a corrupt segment does not shorten the journal that is kept") {
+  Source from(20);
+  const std::uint64_t second = must(list_journal(from.disk, source)).segments.at(1);
+  from.disk.flip_bit(source + "/" + segment_name(second), 8 * (sizeof(SegmentHeader) + offsetof(BlockHeader, index)));
+  CHECK(must(first_batch_to_keep(from.disk, source, {.max_bytes = UINT64_MAX}, 0)) == 0);
+}
+
 }  // namespace lockstep::snapshot_restore_test

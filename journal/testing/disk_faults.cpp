@@ -45,6 +45,7 @@ std::optional<DiskFaults::Planned> DiskFaults::next(Operation operation) {
 }
 
 bool DiskFaults::read_fails(const std::string& path, std::uint64_t offset, std::size_t bytes) {
+  bytes_read_ += bytes;
   if (read_faults_.erase(++reads_) != 0) return true;
   return std::ranges::any_of(unreadable_, [&](const auto& bad) {
     return bad.first == path && bad.second >= offset && bad.second < offset + bytes;

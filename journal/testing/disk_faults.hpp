@@ -47,6 +47,7 @@ class DiskFaults {
 
   [[nodiscard]] bool dead() const { return dead_; }
   [[nodiscard]] std::uint64_t operations() const { return operations_; }
+  [[nodiscard]] std::uint64_t bytes_read() const { return bytes_read_; }
   /// Returns the faults injected so far. A power cut is listed once.
   [[nodiscard]] const std::vector<DiskFault>& injected() const { return injected_; }
 
@@ -56,6 +57,7 @@ class DiskFaults {
   std::vector<DiskFault> injected_;
   bool dead_ = false;
   std::uint64_t reads_ = 0;
+  std::uint64_t bytes_read_ = 0;
   std::set<std::uint64_t> read_faults_;
   std::set<std::pair<std::string, std::uint64_t>> unreadable_;
 };

@@ -107,20 +107,17 @@ Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directo
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   auto files = LOCKSTEP_TRY(list_journal(disk, directory));
   std::uint64_t bytes = 0;
-  std::uint64_t keep_from = 0;
   // Iterate from newest to oldest. A segment's first block tells at which batch and time the previous segment ended.
   for (const std::uint64_t id : std::ranges::reverse_view(files.segments)) {
     if (id < state.oldest_segment_id) break;
     BlockStream segment(disk);
     LOCKSTEP_TRY(segment.open(directory + "/" + segment_name(id)));
-    if (is_blank(segment)) continue;
-    const BlockExamination first = segment.examine();
-    if (first.verdict != BlockVerdict::valid) return keep_from;
-    const JournalPosition before = position_before(*first.header);
+    const BlockHeader* first = segment.peek_block_header();
+    if (first == nullptr) continue;  // The segment is preallocated or corrupt.
+    const JournalPosition before = position_before(*first);
     bytes += segment.file_bytes();
-    keep_from = before.index + 1;
     const bool next_is_too_old = retention.max_age_ns != 0 && now_ns - before.time_ns > retention.max_age_ns;
-    if (bytes >= retention.max_bytes || next_is_too_old) return keep_from;
+    if (bytes >= retention.max_bytes || next_is_too_old) return before.index + 1;
   }
   return 0;
 }

@@ -117,7 +117,7 @@ struct Retention {
 };
 
 /// Returns the index of the first batch to keep, or 0 to keep all. Only whole segments are pruned, so the journal may
-/// exceed max_bytes by one segment.
+/// exceed max_bytes by one segment. A segment without a valid first block header is not counted.
 [[nodiscard]] Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directory,
                                                         const Retention& retention, std::int64_t now_ns);
 

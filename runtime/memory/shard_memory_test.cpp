@@ -5,7 +5,6 @@
 #include <sys/resource.h>
 
 #include <algorithm>
-#include <chrono>
 #include <cstring>
 #include <map>
 #include <random>
@@ -334,21 +333,17 @@ TEST_CASE("actor keys that collide in address_hash(), or that form a pattern, do
     }
   }
 
-  // The chains of the directory are private, so compare lookup times. A single chain would be about 100 times slower.
-  const auto best_time = [](const std::vector<std::uint64_t>& keys) {
+  // The directory itself must use the keyed hash. The address of a bucket identifies its chain.
+  for (const auto& keys : key_sets) {
     ShardMemory memory(UINT64_MAX, test_hash_secret);
     for (const std::uint64_t key : keys) REQUIRE(memory.create({7, 0, key}, page_bytes, 16) != ShardMemory::none);
-    auto best = std::chrono::steady_clock::duration::max();
-    for (int round = 0; round < 50; ++round) {
-      const auto start = std::chrono::steady_clock::now();
-      const auto found =
-          std::ranges::count_if(keys, [&](std::uint64_t key) { return memory.find({7, 0, key}) != ShardMemory::none; });
-      best = std::min(best, std::chrono::steady_clock::now() - start);
-      REQUIRE(found == std::ssize(keys));
+    std::map<const std::uint32_t*, int> lengths;
+    for (const std::uint64_t key : keys) {
+      const Address actor{7, 0, key};
+      REQUIRE(memory.find(actor) != ShardMemory::none);
+      REQUIRE(++lengths[&memory.prefetch_bucket(actor)] <= 10);
     }
-    return best.count();
-  };
-  CHECK(best_time(key_sets[0]) <= 10 * best_time(key_sets[1]));
+  }
 }
 
 TEST_CASE("blocks in many overflow extents keep their addresses during a step, and their contents after it") {

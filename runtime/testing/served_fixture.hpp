@@ -32,6 +32,11 @@ class ServedFixture {
   [[nodiscard]] std::uint16_t port() const { return port_; }
   /// Returns the total number of accepted connections.
   [[nodiscard]] std::uint64_t connections() const { return fixture_.perimeter.metrics().connections_total.value(); }
+  /// Blocks until the node has received `count` requests in total.
+  void await_requests(std::uint64_t count) const {
+    while (fixture_.perimeter.metrics().requests_total.value() < count)
+      std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
 
   /// While set, requests and queries get no replies. Session records are still processed.
   void set_silent(bool silent) { silent_.store(silent, std::memory_order_relaxed); }

@@ -76,7 +76,8 @@ HttpResponse route_monitoring(const AdminHandlers& handlers, const HttpRequest& 
   return problem.empty() ? HttpResponse{200, "ok\n"} : HttpResponse{503, problem + "\n"};
 }
 
-Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config, AdminHandlers handlers) {
+Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config, AdminHandlers handlers,
+                                                        HttpTimeouts timeouts) {
   const auto at = LOCKSTEP_TRY(parse_endpoint(config.admin));
   // Do not set SO_REUSEPORT, which would let two nodes silently share an admin address.
   auto listener = io::open_listener({.host = at.host, .port = at.port, .shared = false});
@@ -90,7 +91,7 @@ Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config
   admin->endpoint_ = listener->bound;
   LOCKSTEP_TRY(admin->load_token(config));
   admin->http_ = LOCKSTEP_TRY(HttpServer::start(
-      std::move(listener->socket), std::bind_front(&AdminServer::answer, admin.get(), std::move(handlers))));
+      std::move(listener->socket), std::bind_front(&AdminServer::answer, admin.get(), std::move(handlers)), timeouts));
   LOCKSTEP_TRY(admin->load_certificate(config));
   return admin;
 }

@@ -58,7 +58,8 @@ class AdminServer {
  public:
   /// Binds `config.admin` and starts serving. Port 0 picks a free port. Also writes an access token for clients on this
   /// host to the data directory (see admin_access.hpp).
-  [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const NodeConfig& config, AdminHandlers handlers);
+  [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const NodeConfig& config, AdminHandlers handlers,
+                                                                  HttpTimeouts timeouts = {});
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 
   /// These two functions read the files named in the [admin] settings. After an error, the previous token or

@@ -11,7 +11,6 @@
 #include <filesystem>
 #include <stdexcept>
 #include <string>
-#include <thread>
 #include <vector>
 
 #include "base/descriptor.hpp"
@@ -25,6 +24,12 @@
 
 namespace lockstep::admin_server_test {
 
+using namespace std::chrono_literals;
+
+/// A client's wait only detects a hang. The server's timeouts are longer, so they cannot end that wait.
+constexpr int patience_ms = 100'000;
+constexpr HttpTimeouts no_timeouts{.connection = 1h, .crowded = 1h};
+
 const std::string& token_directory() {
   static const struct Directory {
     std::string path = make_temporary_directory("lockstep-admin").value();
@@ -33,11 +38,12 @@ const std::string& token_directory() {
   return directory.path;
 }
 
-Result<std::unique_ptr<AdminServer>> start_server(const io::Endpoint& at, const AdminHandlers& handlers) {
+Result<std::unique_ptr<AdminServer>> start_server(const io::Endpoint& at, const AdminHandlers& handlers,
+                                                  HttpTimeouts timeouts = no_timeouts) {
   NodeConfig config;
   config.admin = at.text();
   config.data = token_directory();
-  return AdminServer::start(config, handlers);
+  return AdminServer::start(config, handlers, timeouts);
 }
 
 TEST_CASE("the admin server rejects unknown paths and parameters") {
@@ -46,14 +52,14 @@ TEST_CASE("the admin server rejects unknown paths and parameters") {
                                   .hash = [] { return std::string("[]"); },
                                   .snapshot = [](bool ask) { return std::string(ask ? "requested" : "looked"); }});
   REQUIRE(server.has_value());
-  CHECK(admin_get((*server)->endpoint(), "/metrics", 2000).value() == "m");
-  CHECK(admin_get((*server)->endpoint(), "/status", 2000).value() == "{}");
-  CHECK(admin_get((*server)->endpoint(), "/hash", 2000).value() == "[]");
-  CHECK(admin_get((*server)->endpoint(), "/snapshot", 2000).value() == "looked");
-  CHECK(admin_post((*server)->endpoint(), "/snapshot", 2000).value() == "requested");
-  CHECK(must_fail(admin_get((*server)->endpoint(), "/etc/passwd", 2000)).message.contains("404"));
-  CHECK(admin_get((*server)->endpoint(), "/metrics?module=node", 2000).has_value());
-  CHECK(must_fail(admin_get((*server)->endpoint(), "/hash?at=5", 2000)).message.contains("400"));
+  CHECK(admin_get((*server)->endpoint(), "/metrics", patience_ms).value() == "m");
+  CHECK(admin_get((*server)->endpoint(), "/status", patience_ms).value() == "{}");
+  CHECK(admin_get((*server)->endpoint(), "/hash", patience_ms).value() == "[]");
+  CHECK(admin_get((*server)->endpoint(), "/snapshot", patience_ms).value() == "looked");
+  CHECK(admin_post((*server)->endpoint(), "/snapshot", patience_ms).value() == "requested");
+  CHECK(must_fail(admin_get((*server)->endpoint(), "/etc/passwd", patience_ms)).message.contains("404"));
+  CHECK(admin_get((*server)->endpoint(), "/metrics?module=node", patience_ms).has_value());
+  CHECK(must_fail(admin_get((*server)->endpoint(), "/hash?at=5", patience_ms)).message.contains("400"));
 }
 
 /// Opens a connection, sends `sent` and leaves the connection idle.
@@ -69,14 +75,14 @@ int idle_client(const io::Endpoint& to, const std::string& sent) {
 }
 
 /// Starts a server whose /hash throws and whose /cluster echoes the request.
-std::unique_ptr<AdminServer> echo_server(const io::Endpoint& at = {}) {
+std::unique_ptr<AdminServer> echo_server(const io::Endpoint& at = {}, HttpTimeouts timeouts = no_timeouts) {
   const auto page = [](auto...) { return std::string("x"); };
   const auto broken = []() -> std::string { throw std::runtime_error("broken"); };
   const auto echo = [](std::string text, const std::map<std::string, std::string>& parameters) {
     for (const auto& [name, value] : parameters) text += "," + name + "=" + value;
     return text;
   };
-  return start_server(at, {page, page, broken, page, echo}).value();
+  return start_server(at, {page, page, broken, page, echo}, timeouts).value();
 }
 
 /// Returns the bytes that a client sends before it goes idle, one subcase each.
@@ -97,11 +103,7 @@ TEST_CASE("idle connections do not delay other requests") {
   const std::string sent = sent_before_idling();
   std::vector<int> quiet;
   for (int i = 0; i < 20; ++i) quiet.push_back(idle_client(server->endpoint(), sent));
-  const auto begun = std::chrono::steady_clock::now();
-  const auto reply = admin_get(server->endpoint(), "/status", 5000);
-  // The reply must arrive before the idle connections time out, which takes 2 s.
-  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1500));
-  CHECK(reply.value_or("") == "x");
+  CHECK(admin_get(server->endpoint(), "/status", patience_ms).value_or("") == "x");
   for (const int client : quiet) ::close(client);
 }
 
@@ -110,22 +112,44 @@ bool becomes_readable(const Descriptor& client, int timeout_ms) {
   return ::poll(&polled, 1, timeout_ms) == 1;
 }
 
-TEST_CASE("slow and silent clients delay no other request and are disconnected after two seconds") {
-  using namespace std::chrono_literals;
-  const auto server = echo_server();
-  const auto begun = std::chrono::steady_clock::now();
-  const auto elapsed = [&] { return std::chrono::steady_clock::now() - begun; };
-  const Descriptor silent(idle_client(server->endpoint(), ""));
-  const Descriptor in_body(idle_client(server->endpoint(), "POST /snapshot HTTP/1.0\r\nContent-Length: 999\r\n\r\n"));
-  const Descriptor in_header(idle_client(server->endpoint(), "GET /status HTTP/1.0\r\nX-Slow: "));
-  while (elapsed() < 5s && !becomes_readable(in_header, 100)) {
+/// Three clients that never complete a request.
+struct SlowClients {
+  explicit SlowClients(const io::Endpoint& to)
+      : silent(idle_client(to, "")),
+        in_body(idle_client(to, "POST /snapshot HTTP/1.0\r\nContent-Length: 4000\r\n\r\n")),
+        in_header(idle_client(to, "GET /status HTTP/1.0\r\nX-Slow: ")) {}
+
+  void send_one_byte() const {
     for (const Descriptor* client : {&in_body, &in_header}) ::send(client->get(), "a", 1, MSG_NOSIGNAL);
-    CHECK(admin_get(server->endpoint(), "/status", 1500).value_or("") == "x");
   }
-  CHECK(elapsed() >= 2s);
-  CHECK(elapsed() < 4s);
-  for (const Descriptor* client : {&silent, &in_body, &in_header}) {
-    REQUIRE(becomes_readable(*client, 1000));
+
+  Descriptor silent;
+  Descriptor in_body;
+  Descriptor in_header;
+};
+
+TEST_CASE("slow and silent clients delay no other request, and stay connected before the timeout") {
+  const auto server = echo_server();
+  const SlowClients slow(server->endpoint());
+  for (int i = 0; i < 20; ++i) {
+    slow.send_one_byte();
+    CHECK(admin_get(server->endpoint(), "/status", patience_ms).value_or("") == "x");
+  }
+  for (const Descriptor* client : {&slow.silent, &slow.in_body, &slow.in_header})
+    CHECK_FALSE(becomes_readable(*client, 0));
+}
+
+TEST_CASE("slow and silent clients are disconnected at the timeout, even if they keep sending") {
+  static_assert(HttpTimeouts{}.connection == 2s);
+  const auto server = echo_server({}, {.connection = 300ms, .crowded = 1h});
+  const SlowClients slow(server->endpoint());
+  constexpr int pause_ms = 50;
+  for (int waited_ms = 0; !becomes_readable(slow.in_header, pause_ms); waited_ms += pause_ms) {
+    REQUIRE(waited_ms < patience_ms);
+    slow.send_one_byte();
+  }
+  for (const Descriptor* client : {&slow.silent, &slow.in_body, &slow.in_header}) {
+    REQUIRE(becomes_readable(*client, patience_ms));
     char byte = 0;
     CHECK(::recv(client->get(), &byte, 1, 0) <= 0);
   }
@@ -138,17 +162,16 @@ TEST_CASE("a connection beyond the limit waits until another one closes") {
   const Descriptor waiting(idle_client(server->endpoint(), "GET /status HTTP/1.0\r\n\r\n"));
   CHECK_FALSE(becomes_readable(waiting, 100));
   idle.pop_back();
-  REQUIRE(becomes_readable(waiting, 1500));
+  REQUIRE(becomes_readable(waiting, patience_ms));
   char byte = 0;
   CHECK(::recv(waiting.get(), &byte, 1, 0) == 1);
 }
 
 TEST_CASE("a listen queue full of stalled clients does not lock out an operator") {
-  const auto server = echo_server();
+  const auto server = echo_server({}, {.connection = 1h});
   std::vector<Descriptor> idle;
   for (int i = 0; i < 640; ++i) idle.emplace_back(idle_client(server->endpoint(), i % 4 == 0 ? "GET /sta" : ""));
-  // Waiting for all the idle connections to time out would take 20 s, so the server must close them early.
-  CHECK(admin_get(server->endpoint(), "/status", 15'000).value_or("") == "x");
+  CHECK(admin_get(server->endpoint(), "/status", patience_ms).value_or("") == "x");
 }
 
 TEST_CASE("the admin server decodes parameters and reports errors by status code") {
@@ -199,12 +222,12 @@ TEST_CASE("the admin server rejects invalid and oversized requests") {
 }
 
 TEST_CASE("the admin client escapes its request and receives a large response") {
-  CHECK(admin_post(echo_server()->endpoint(), "/cluster/add?a=[::1]:7 +\r\n", 2000).value_or("") ==
+  CHECK(admin_post(echo_server()->endpoint(), "/cluster/add?a=[::1]:7 +\r\n", patience_ms).value_or("") ==
         "add,a=[::1]:7 +\r\n");
   const std::string large(8 << 20, 'a');
   const auto server =
       must(start_server({}, {.metrics = [&] { return large; }, .status = {}, .hash = {}, .snapshot = {}}));
-  CHECK((admin_get(server->endpoint(), "/metrics", 5000).value_or("") == large));
+  CHECK((admin_get(server->endpoint(), "/metrics", patience_ms).value_or("") == large));
 }
 
 TEST_CASE("the admin client gives up on a server that does not answer") {
@@ -214,19 +237,20 @@ TEST_CASE("the admin client gives up on a server that does not answer") {
 }
 
 TEST_CASE("the admin server listens on a host name and on IPv6") {
-  CHECK(admin_post(echo_server({"localhost", 0})->endpoint(), "/snapshot", 2000).has_value());
+  CHECK(admin_post(echo_server({"localhost", 0})->endpoint(), "/snapshot", patience_ms).has_value());
   const bool has_ipv6 = io::open_listener({"::1", 0}).has_value();
-  if (has_ipv6) CHECK(admin_post(echo_server({"::1", 0})->endpoint(), "/snapshot", 2000).has_value());
+  if (has_ipv6) CHECK(admin_post(echo_server({"::1", 0})->endpoint(), "/snapshot", patience_ms).has_value());
 }
 
 TEST_CASE("idle connections do not delay shutdown") {
   auto server = echo_server();
   const std::string sent = sent_before_idling();
   const int client = idle_client(server->endpoint(), sent);
-  std::this_thread::sleep_for(std::chrono::milliseconds(50));  // Let the server accept the connection.
-  const auto begun = std::chrono::steady_clock::now();
+  // The server accepts connections in order, so this reply shows that it has accepted the idle one.
+  REQUIRE(admin_get(server->endpoint(), "/status", patience_ms).has_value());
   server.reset();
-  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1000));
+  char reply[1024];
+  CHECK(::recv(client, reply, sizeof reply, MSG_WAITALL) < std::ssize(reply));  // The connection has ended.
   ::close(client);
 }
 

@@ -34,10 +34,6 @@ namespace {
 namespace beast = boost::beast;
 using SteadyClock = std::chrono::steady_clock;
 
-constexpr auto connection_timeout = std::chrono::seconds(2);
-/// While all connections are in use, a client has only this long to send its request. Time spent in the listen queue
-/// counts.
-constexpr unsigned crowded_timeout_ms = 500;
 constexpr unsigned max_http_connections = 64;
 constexpr std::uint32_t max_header_bytes = 32 << 10;
 constexpr std::size_t max_request_body_bytes = 4096;
@@ -246,14 +242,14 @@ class HttpServer::Connection {
     return has_started();
   }
 
-  /// Stops reading if the connection has exceeded crowded_timeout_ms. If the request is already complete, the client
+  /// Stops reading if the connection has exceeded HttpTimeouts::crowded. If the request is already complete, the client
   /// still gets the response. Returns true if this call stopped it.
   bool stop_reading_if_slow() {
     tcp_info info{};
     socklen_t bytes = sizeof info;
     if (is_reading_) ::getsockopt(descriptor(), IPPROTO_TCP, TCP_INFO, &info, &bytes);
     // Use tcpi_last_data_sent as the connection's age: until the server sends data, it counts from the TCP handshake.
-    if (info.tcpi_last_data_sent < crowded_timeout_ms) return false;
+    if (info.tcpi_last_data_sent < server_.timeouts_.crowded.count()) return false;
     is_reading_ = false;
     shut_down(SHUT_RD);
     return true;
@@ -308,7 +304,7 @@ class HttpServer::Connection {
   HttpServer& server_;
   client::ClientSocket socket_;
   const std::string remote_host_;
-  const client::Deadline deadline_ = SteadyClock::now() + connection_timeout;
+  const client::Deadline deadline_ = SteadyClock::now() + server_.timeouts_.connection;
   bool is_encrypted_ = false;
   bool is_reading_ = true;
   std::optional<pthread_t> thread_;   // Empty until the first byte arrives.
@@ -385,9 +381,9 @@ class HttpServer::Acceptor {
   std::list<Connection> closed_;  // Their threads may still be running.
 };
 
-Result<std::unique_ptr<HttpServer>> HttpServer::start(Descriptor listener, Handler handler) try {
+Result<std::unique_ptr<HttpServer>> HttpServer::start(Descriptor listener, Handler handler, HttpTimeouts timeouts) try {
   ::fcntl(listener.get(), F_SETFL, O_NONBLOCK);
-  std::unique_ptr<HttpServer> server(new HttpServer(std::move(listener), std::move(handler)));
+  std::unique_ptr<HttpServer> server(new HttpServer(std::move(listener), std::move(handler), timeouts));
   server->acceptor_ = std::thread([self = server.get()] { Acceptor(*self).run(); });
   return server;
 } catch (const std::system_error&) {

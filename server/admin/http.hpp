@@ -4,6 +4,7 @@
 /// The blocking HTTP/1.1 server and client of the admin port. Boost.Beast parses the messages, and the client library's
 /// socket provides TLS 1.3. Each connection carries one request. Neither side raises SIGPIPE.
 
+#include <chrono>
 #include <functional>
 #include <memory>
 #include <mutex>
@@ -42,7 +43,14 @@ struct HttpResponse {
   const char* location = nullptr;  ///< The target of a redirect.
 };
 
-/// Tolerates slow and idle clients. Each connection gets its own thread and two seconds in total. Up to 64 connections
+struct HttpTimeouts {
+  std::chrono::milliseconds connection{2000};  ///< The total time of one connection.
+  /// While all connections are in use, a client has only this long to send its request. Time spent in the listen queue
+  /// counts.
+  std::chrono::milliseconds crowded{500};
+};
+
+/// Tolerates slow and idle clients. Each connection gets its own thread and a limited time. Up to 64 connections
 /// are served at once; others wait in the listen queue. Remote hosts together may use at most three quarters of the
 /// connections, and a single remote host one quarter. A header larger than 32 KiB results in status 431, and a body
 /// larger than 4 KiB in status 413.
@@ -51,7 +59,8 @@ class HttpServer {
   /// Called concurrently, on one thread per connection, and may block. An exception results in status 500.
   using Handler = std::function<HttpResponse(const HttpRequest&)>;
 
-  [[nodiscard]] static Result<std::unique_ptr<HttpServer>> start(Descriptor listener, Handler handler);
+  [[nodiscard]] static Result<std::unique_ptr<HttpServer>> start(Descriptor listener, Handler handler,
+                                                                 HttpTimeouts timeouts = {});
   /// Closes all connections. Waits for running handlers, but not for clients.
   ~HttpServer();
 
@@ -62,11 +71,13 @@ class HttpServer {
   class Acceptor;
   class Connection;
 
-  HttpServer(Descriptor listener, Handler handler) : listener_(std::move(listener)), handler_(std::move(handler)) {}
+  HttpServer(Descriptor listener, Handler handler, HttpTimeouts timeouts)
+      : listener_(std::move(listener)), handler_(std::move(handler)), timeouts_(timeouts) {}
   [[nodiscard]] std::shared_ptr<ssl_ctx_st> tls_context();
 
   Descriptor listener_;
   Handler handler_;
+  const HttpTimeouts timeouts_;
   std::mutex mutex_;  // Guards tls_.
   std::shared_ptr<ssl_ctx_st> tls_;
   std::thread acceptor_;

@@ -277,7 +277,7 @@ class LoadConnection {
   [[nodiscard]] static Result<LoadConnection> open_on_leader(const LoadOptions& options, Search& search);
   [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options, Search& search);
   explicit LoadConnection(client::ClientSocket socket) : socket_(std::move(socket)) {}
-  [[nodiscard]] Result<void> handshake(client::Deadline deadline, std::uint32_t depth);
+  [[nodiscard]] Result<void> handshake(client::Deadline deadline, const LoadOptions& options);
   [[nodiscard]] std::size_t slot(std::uint64_t request) const { return request & (planned_ns_.size() - 1); }
 
   static constexpr std::int64_t unused = INT64_MIN;
@@ -289,8 +289,6 @@ class LoadConnection {
   std::vector<std::int64_t> planned_ns_;  ///< Scheduled send time of each in-flight request, indexed by slot().
   std::vector<std::byte> scratch_;        ///< For address_frame().
 };
-
-constexpr std::chrono::seconds connect_timeout{20};
 
 /// Passed to client::Session as the current time, so its timeouts never fire. LoadWorker has its own reply timeout.
 constexpr client::Instant no_time;
@@ -326,9 +324,9 @@ Result<std::vector<LoadConnection>> LoadConnection::open_all(const LoadOptions& 
 }
 
 /// Connects to the leader by trying each node in turn. If a node replies not_leader, an election may be in progress, so
-/// the search repeats for up to 10 s.
+/// the search repeats until LoadOptions::connect_timeout.
 Result<LoadConnection> LoadConnection::open_on_leader(const LoadOptions& options, Search& search) {
-  const client::Deadline deadline = std::chrono::steady_clock::now() + std::chrono::seconds(10);
+  const client::Deadline deadline = std::chrono::steady_clock::now() + options.connect_timeout;
   search.redirect.reset();
   for (std::size_t tried = 1;; ++tried) {
     auto connection = open(options, search);
@@ -343,14 +341,14 @@ Result<LoadConnection> LoadConnection::open_on_leader(const LoadOptions& options
 
 Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& search) {
   const auto& [host, port] = search.nodes[search.node].address;
-  const client::Deadline deadline = std::chrono::steady_clock::now() + connect_timeout;
+  const client::Deadline deadline = std::chrono::steady_clock::now() + options.connect_timeout;
   auto socket = client::ClientSocket::connect(host, port, deadline);
   if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
   socket->start_tls(search.tls, host);
   LoadConnection connection(std::move(*socket));
   connection.session_.set_token(options.security.token);
   if (options.discover) connection.session_.discover_members();
-  const auto done = connection.handshake(deadline, options.depth);
+  const auto done = connection.handshake(deadline, options);
   if (options.spin) connection.socket_.start_spinning();
   if (done) return connection;
   const Error error{done.error().code, fmt::format("handshake with {} failed: {}", client::address_text(host, port),
@@ -360,21 +358,22 @@ Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& 
   return std::unexpected(error);
 }
 
-Result<void> LoadConnection::handshake(client::Deadline deadline, std::uint32_t depth) {
+Result<void> LoadConnection::handshake(client::Deadline deadline, const LoadOptions& options) {
   session_.prepare_request(no_time);
   session_.on_connected();
   while (session_.state() == client::Session::State::handshaking) {
     const bool has_output = !flush();
     if (!is_closed() && !socket_.wait(has_output, deadline))
-      return fail(ErrorCode::io, fmt::format("no reply within {} s; check that the server is a lockstep node and that "
+      return fail(ErrorCode::io, fmt::format("no reply within {} ms; check that the server is a lockstep node and that "
                                              "its disk is not full (see its log or /status)",
-                                             connect_timeout.count()));
+                                             options.connect_timeout.count()));
     receive();
     std::ignore = next_reply();
   }
   if (is_closed()) return std::unexpected(handshake_error(session_));
   const wire::HelloOk& node = session_.node();
-  depth_ = std::max(1U, std::min({depth, node.max_in_flight, node.reply_window, std::uint32_t{UINT16_MAX} / 2}));
+  depth_ =
+      std::max(1U, std::min({options.depth, node.max_in_flight, node.reply_window, std::uint32_t{UINT16_MAX} / 2}));
   planned_ns_.assign(std::bit_ceil(std::size_t{depth_} * 2), unused);
   return {};
 }

@@ -9,6 +9,7 @@
 /// With rate 0, it runs a closed loop: each connection keeps `depth` requests in flight, timed from when they are sent.
 /// Use this mode to measure throughput, not latency.
 
+#include <chrono>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -85,6 +86,7 @@ struct LoadOptions {
   std::uint64_t warmup = 0;                        ///< Initial requests excluded from measurement.
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
   std::int64_t duration_ns = INT64_MAX;            ///< Sending stops after this long.
+  std::chrono::milliseconds connect_timeout{20'000};  ///< Limits each handshake, and the search for the leader.
   ClientSecurity security = {};
   std::vector<NodeAddress> others = {};  ///< Members to try if `host` is unreachable or is not the leader.
   bool discover = true;                  ///< Also try the addresses that the members report.

@@ -127,6 +127,7 @@ TEST_CASE_FIXTURE(Served, "reported latency includes the time a request waits to
   options.depth = 1;  // Later requests must wait in the client until the stalled one is answered.
   node.set_silent(true);
   std::thread end_of_stall([&] {
+    node.await_requests(1);
     std::this_thread::sleep_for(std::chrono::milliseconds(60));
     node.set_silent(false);
   });
@@ -161,7 +162,7 @@ TEST_CASE("requests in flight when the node stops are counted as lost") {
   options.connections = 2;
   options.depth = 8;
   std::thread stopper([&] {
-    std::this_thread::sleep_for(std::chrono::milliseconds(50));
+    node.await_requests(16);
     node.stop();
   });
   const auto result = run_load(options, deposits());

@@ -318,6 +318,22 @@ std::vector<std::uintptr_t> Symbolizer::inline_boundaries(std::uintptr_t begin, 
   return found;
 }
 
+AddressRanges Symbolizer::ranges_with_debug_info() {
+  Dwfl_Module* const executable = dwfl_addrmodule(index_->session.get(), reinterpret_cast<Dwarf_Addr>(&demangled));
+  AddressRanges ranges;
+  Dwarf_Addr bias = 0;
+  for (Dwarf_Die* unit = nullptr; (unit = dwfl_module_nextcu(executable, unit, &bias)) != nullptr;) {
+    Dwarf_Addr base = 0;
+    Dwarf_Addr begin = 0;
+    Dwarf_Addr end = 0;
+    for (std::ptrdiff_t next = 0; (next = dwarf_ranges(unit, next, &base, &begin, &end)) > 0;) {
+      std::uintptr_t& known_end = ranges[begin + bias];
+      known_end = std::max(known_end, end + bias);
+    }
+  }
+  return ranges;
+}
+
 std::optional<StaticVariable> Symbolizer::variable(std::uintptr_t address) {
   Dwfl_Module* const executable = dwfl_addrmodule(index_->session.get(), reinterpret_cast<Dwarf_Addr>(&demangled));
   Dwarf_Addr bias = 0;

@@ -5,6 +5,7 @@
 /// Not thread-safe.
 
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -12,6 +13,9 @@
 #include <vector>
 
 namespace lockstep {
+
+/// Maps the start of each range of addresses to its end.
+using AddressRanges = std::map<std::uintptr_t, std::uintptr_t>;
 
 struct SourceLine {
   std::string file = {};
@@ -56,6 +60,8 @@ class Symbolizer {
   /// Returns `begin` and each address before `end` at which inlined code starts or ends. The range must be within one
   /// function. The result is empty if the function has no debug information.
   [[nodiscard]] std::vector<std::uintptr_t> inline_boundaries(std::uintptr_t begin, std::uintptr_t end);
+  /// Returns the code of the executable that has debug information.
+  [[nodiscard]] AddressRanges ranges_with_debug_info();
   /// Returns the variable of the executable that starts at `address`, if it has debug information.
   [[nodiscard]] std::optional<StaticVariable> variable(std::uintptr_t address);
   /// Returns "FILE+OFFSET" for the executable or shared library that contains `address`.

@@ -193,6 +193,36 @@ class ListingParser {
   std::uint64_t since_table_load_ = 0;  // In instructions.
 };
 
+std::unexpected<Error> objdump_failure() {
+  return fail(ErrorCode::incomplete,
+              "cannot disassemble this program with objdump; install GNU binutils (apt install binutils)");
+}
+
+Result<void> disassemble_range(const Executable& program, std::uintptr_t begin, std::uintptr_t end,
+                               Instructions& kept) {
+  int ends[2];
+  if (::pipe2(ends, O_CLOEXEC) != 0) return system_failure("capture the output of", "objdump", errno);
+  Descriptor write_end(ends[1]);
+  const std::unique_ptr<std::FILE, int (*)(std::FILE*)> listing(::fdopen(ends[0], "r"), std::fclose);
+  if (listing == nullptr) return system_failure("capture the output of", "objdump", errno);
+  auto objdump = ChildProcess::start(
+      {.file = "objdump",
+       .arguments = {"objdump", "--disassemble", "--no-show-raw-insn",
+                     fmt::format("--start-address={:#x}", begin - program.bias),
+                     fmt::format("--stop-address={:#x}", end - program.bias), fmt::format("/proc/{}/exe", getpid())},
+       .variables = {"LC_ALL=C"},
+       .descriptors = {{STDOUT_FILENO, write_end.get()}}});
+  write_end.reset();
+  ListingParser parser(program, kept);
+  char* line = nullptr;
+  std::size_t capacity = 0;
+  for (ssize_t bytes = 0; (bytes = getline(&line, &capacity, listing.get())) > 0;)
+    parser.parse({line, static_cast<std::size_t>(bytes - 1)});
+  std::free(line);
+  if (!objdump || objdump->wait().shell_status() != 0) return objdump_failure();
+  return {};
+}
+
 }  // namespace
 
 const Extent* extent_at(const Extents& extents, std::uintptr_t address) {
@@ -227,28 +257,16 @@ Result<Executable> read_executable() {
   return program;
 }
 
-Result<Instructions> disassemble(const Executable& program) {
-  int ends[2];
-  if (::pipe2(ends, O_CLOEXEC) != 0) return system_failure("capture the output of", "objdump", errno);
-  Descriptor write_end(ends[1]);
-  const std::unique_ptr<std::FILE, int (*)(std::FILE*)> listing(::fdopen(ends[0], "r"), std::fclose);
-  if (listing == nullptr) return system_failure("capture the output of", "objdump", errno);
-  auto objdump = ChildProcess::start(
-      {.file = "objdump",
-       .arguments = {"objdump", "--disassemble", "--no-show-raw-insn", fmt::format("/proc/{}/exe", getpid())},
-       .variables = {"LC_ALL=C"},
-       .descriptors = {{STDOUT_FILENO, write_end.get()}}});
-  write_end.reset();
+Result<Instructions> disassemble(const Executable& program, const AddressRanges& parts) {
+  constexpr std::uintptr_t max_gap_bytes = 128 << 10;  // Starting objdump again takes as long as reading this much.
   Instructions kept;
-  ListingParser parser(program, kept);
-  char* line = nullptr;
-  std::size_t capacity = 0;
-  for (ssize_t bytes = 0; (bytes = getline(&line, &capacity, listing.get())) > 0;)
-    parser.parse({line, static_cast<std::size_t>(bytes - 1)});
-  std::free(line);
-  if (!objdump || objdump->wait().shell_status() != 0 || kept.empty())
-    return fail(ErrorCode::incomplete,
-                "cannot disassemble this program with objdump; install GNU binutils (apt install binutils)");
+  for (auto part = parts.begin(); part != parts.end();) {
+    const std::uintptr_t begin = part->first;
+    std::uintptr_t end = begin;
+    for (; part != parts.end() && part->first <= end + max_gap_bytes; ++part) end = std::max(end, part->second);
+    LOCKSTEP_TRY(disassemble_range(program, begin, end, kept));
+  }
+  if (kept.empty()) return objdump_failure();
   return kept;
 }
 

@@ -9,6 +9,7 @@
 #include <string>
 
 #include "base/error.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep::lint {
 
@@ -48,8 +49,8 @@ struct Instruction {
 
 using Instructions = std::map<std::uintptr_t, Instruction>;
 
-/// Returns the instructions that have a target outside their function, call through a pointer, or break a determinism
-/// rule (rules.hpp).
-[[nodiscard]] Result<Instructions> disassemble(const Executable& program);
+/// Returns the instructions of `parts` that have a target outside their function, call through a pointer, or break a
+/// determinism rule (rules.hpp). Each part must start at an instruction. Code between the parts may be included.
+[[nodiscard]] Result<Instructions> disassemble(const Executable& program, const AddressRanges& parts);
 
 }  // namespace lockstep::lint

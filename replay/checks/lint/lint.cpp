@@ -9,6 +9,7 @@
 #include <fstream>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <ranges>
 #include <span>
 #include <sstream>
@@ -60,6 +61,8 @@ class ReferenceGraph {
                  std::span<const std::uintptr_t> entry_points);
 
   [[nodiscard]] const GraphNode& node(std::uintptr_t address) const { return nodes_.at(address); }
+  /// Returns true if the graph needed the instructions of a function that has no debug information.
+  [[nodiscard]] bool reads_code_without_debug_info() const { return reads_code_without_debug_info_; }
   /// Returns the function that contains an instruction, followed by the functions that are inlined there.
   [[nodiscard]] CallChain position_of(std::uintptr_t instruction);
   /// Returns the cached source file, which is empty if `path` is unreadable.
@@ -96,6 +99,7 @@ class ReferenceGraph {
   // entry for each compiled function that contains its code, keyed by address.
   std::map<SourceLine, std::map<std::uintptr_t, CallChain>> user_functions_;
   std::map<std::string, SourceFile> sources_;
+  bool reads_code_without_debug_info_ = false;
 };
 
 constexpr std::string_view initialiser_name = "static-initialisation";
@@ -214,6 +218,7 @@ void ReferenceGraph::scan_function(const Extent& function, const std::string& na
     // The function has no debug information. Ignore it if it is a known deterministic function of a runtime library
     // that was linked statically.
     if (import_rule(name) == nullptr) return;
+    reads_code_without_debug_info_ = true;
     const Rule* const rule = SourceFrame{name}.is_library() ? function_rule(name) : &rules::no_debug_info;
     if (rule != nullptr) nodes_[function.begin].hazards.push_back({rule, qualified_name(name)});
   }
@@ -423,6 +428,19 @@ nlohmann::json findings_json(const std::vector<Finding>& findings) {
   return list;
 }
 
+AddressRanges stubs_and_code_with_debug_info(const Executable& program, Symbolizer& symbolizer) {
+  AddressRanges parts = symbolizer.ranges_with_debug_info();
+  // The ranges of functions that the linker discarded are not in the code.
+  std::erase_if(parts, [&](const auto& part) {
+    const Extent* const section = extent_at(program.sections, part.first);
+    return section == nullptr || section->kind != SectionKind::code;
+  });
+  for (const auto& [begin, section] : program.sections) {
+    if (section.kind == SectionKind::import_stubs) parts.emplace(begin, begin + section.bytes);
+  }
+  return parts;
+}
+
 }  // namespace
 
 std::string Finding::subject() const {
@@ -443,12 +461,17 @@ Result<Report> check(const Application& application) {
   Symbolizer symbolizer;
   LOCKSTEP_TRY(require_debug_info(application, symbolizer));
   const Executable program = LOCKSTEP_TRY(read_executable());
-  const Instructions code = LOCKSTEP_TRY(disassemble(program));
   const std::vector<EntryPoint> handlers = entry_points(application);
   std::vector<std::uintptr_t> addresses(handlers.size());
   std::ranges::transform(handlers, addresses.begin(), &EntryPoint::address);
-  ReferenceGraph graph(program, code, symbolizer, addresses);
-  FindingCollector collector(graph);
+  // Most of a program is lockstep's own code. Disassembling it takes seconds, and the graph rarely needs it.
+  Instructions code = LOCKSTEP_TRY(disassemble(program, stubs_and_code_with_debug_info(program, symbolizer)));
+  std::optional<ReferenceGraph> graph(std::in_place, program, code, symbolizer, addresses);
+  if (graph->reads_code_without_debug_info()) {
+    code = LOCKSTEP_TRY(disassemble(program, {{program.bias, INTPTR_MAX}}));
+    graph.emplace(program, code, symbolizer, addresses);
+  }
+  FindingCollector collector(*graph);
   for (const EntryPoint& handler : handlers) collector.search(handler);
   Report report{.handlers = handlers.size()};
   collector.move_to(report);

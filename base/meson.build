@@ -27,6 +27,7 @@ base_sources = files(
   'shared_memory.cpp',
   'state_digest.cpp',
   'temporary_directory.cpp',
+  'text.cpp',
 )
 base_deps = [root_dep, fmt_dep, thread_dep]
 base_lib = static_library('lockstep_base', base_sources, dependencies: [base_deps, json_dep, xxhash_dep, pch_dep],

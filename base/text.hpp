@@ -5,12 +5,14 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <charconv>
 #include <concepts>
 #include <cstdint>
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <system_error>
@@ -59,6 +61,26 @@ template <class Range, class Project = std::identity>
 template <class Range>
 [[nodiscard]] std::string hex_bytes(const Range& bytes) {
   return join(bytes, "", [](auto byte) { return fmt::format("{:02x}", static_cast<unsigned char>(byte)); });
+}
+
+// Use these functions instead of fmt::format_to(), which compiles all of fmt's formatting code in each source.
+
+void vappend_formatted(fmt::memory_buffer& text, fmt::string_view format, fmt::format_args args);
+
+template <class... Args>
+void append_formatted(fmt::memory_buffer& text, fmt::format_string<const Args&...> format, const Args&... args) {
+  vappend_formatted(text, format, fmt::make_format_args(args...));
+}
+
+/// Writes as much of the text as fits, and returns the size of the whole text. Does not allocate.
+std::size_t vformat_into(std::span<char> buffer, fmt::string_view format, fmt::format_args args);
+
+/// Writes as much of the text as fits, and a terminating null. `buffer` must not be empty. Does not allocate.
+template <class... Args>
+void format_c_string(std::span<char> buffer, fmt::format_string<const Args&...> format, const Args&... args) {
+  const std::span<char> room = buffer.first(buffer.size() - 1);
+  const std::size_t bytes = vformat_into(room, format, fmt::make_format_args(args...));
+  buffer[std::min(bytes, room.size())] = '\0';
 }
 
 }  // namespace lockstep

@@ -58,9 +58,7 @@ class Manifest {
   /// Returns the whole manifest, including the schema, as text.
   [[nodiscard]] Properties properties() const;
   /// Sets the decoder that prints stream events with their fields, for all actor types. Not thread-safe.
-  void decode_events_with(const EventDecoder& decoder) {
-    for (auto& [name, state] : states_) state.decode_events_with(decoder);
-  }
+  void decode_events_with(const EventDecoder& decoder);
 
  private:
   Manifest() = default;

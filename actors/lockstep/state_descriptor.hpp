@@ -70,11 +70,11 @@ class StateDescriptor {
   [[nodiscard]] std::string name_of(const StateType& entry) const;
 
   /// Makes StateView print the events of streams with their fields, instead of in hexadecimal. Not thread-safe.
-  void decode_events_with(EventDecoder decoder) { event_decoder_ = std::move(decoder); }
+  void decode_events_with(EventDecoder decoder);
   /// Decodes a detail::StoredEvent and the message that follows it.
   [[nodiscard]] DecodedEvent decode_event(std::string_view stored) const;
 
-  friend bool operator==(const StateDescriptor& a, const StateDescriptor& b) { return a.types_ == b.types_; }
+  friend bool operator==(const StateDescriptor& a, const StateDescriptor& b);
 
  private:
   StateDescriptor() = default;

@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "actors/src/canonical_schema.hpp"
 
-#include <flatbuffers/reflection.h>
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <string_view>
 
-#include "lockstep/detail/message_types.hpp"
+#include "actors/src/binary_schema.hpp"
 
 namespace lockstep::detail {
 namespace {

@@ -4,13 +4,18 @@
 #include <algorithm>
 
 #include "actors/src/trap_landing.hpp"
+#include "base/text.hpp"
 #include "lockstep/trap.hpp"
 
 namespace lockstep {
 
+LogLine::LogLine(std::uint64_t seq, const char* actor_name, const Address& actor) {
+  add("{} {}/{} ", seq, actor_name, detail::PrintedKey(actor).view());
+}
+
 void LogLine::append(fmt::string_view format, fmt::format_args args) {
-  const std::size_t available = max_log_line_bytes - 1 - size_;
-  const auto write = [&] { finish_text(fmt::vformat_to_n(bytes_.data() + size_, available, format, args).size); };
+  const std::span<char> available(bytes_.data() + size_, max_log_line_bytes - 1 - size_);
+  const auto write = [&] { finish_text(vformat_into(available, format, args)); };
   // Only some members format the line, so no failure here may become the handler's.
   sigjmp_buf* const handler_landing = TrapLanding::current;
   const TrapError handler_trap = detail::first_trap;
@@ -21,7 +26,7 @@ void LogLine::append(fmt::string_view format, fmt::format_args args) {
   }
   detail::first_trap = handler_trap;
   TrapLanding::set(handler_landing);
-  if (!is_written) finish_text(fmt::format_to_n(bytes_.data() + size_, available, "(formatting failed)").size);
+  if (!is_written) finish_text(vformat_into(available, "(formatting failed)", {}));
 }
 
 /// Replaces control characters in the text just appended and adds "..." if it was cut. `bytes` is its uncut size.

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/manifest.hpp"
 
-#include <flatbuffers/reflection.h>
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <charconv>
 #include <cstring>
 
+#include "actors/src/binary_schema.hpp"
 #include "actors/src/canonical_schema.hpp"
 #include "lockstep/detail/actor_type.hpp"
 
@@ -139,6 +139,10 @@ std::expected<Manifest, std::string> Manifest::decode(std::span<const std::byte>
   }
   if (manifest.release() == 0) return std::unexpected("the manifest has no release number");
   return manifest;
+}
+
+void Manifest::decode_events_with(const EventDecoder& decoder) {
+  for (auto& [name, state] : states_) state.decode_events_with(decoder);
 }
 
 std::uint32_t Manifest::release() const {

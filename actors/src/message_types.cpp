@@ -2,12 +2,12 @@
 #include "lockstep/detail/message_types.hpp"
 
 #include <flatbuffers/flexbuffers.h>
-#include <flatbuffers/reflection.h>
 
 #include <algorithm>
 #include <bit>
 #include <optional>
 
+#include "actors/src/binary_schema.hpp"
 #include "lockstep/detail/flat_view.hpp"
 #include "lockstep/detail/message.hpp"
 
@@ -187,6 +187,11 @@ const Type* Enum::member(std::uint64_t tag) const {
   const Value* const value = tag == 0 ? nullptr : find(tag);
   return value == nullptr ? nullptr : &value->member;
 }
+
+MessageTypes::MessageTypes() = default;
+MessageTypes::MessageTypes(MessageTypes&&) noexcept = default;
+MessageTypes& MessageTypes::operator=(MessageTypes&&) noexcept = default;
+MessageTypes::~MessageTypes() = default;
 
 std::expected<void, std::string> MessageTypes::add(std::span<const std::byte> bfbs) {
   const std::vector aligned(bfbs.begin(), bfbs.end());

@@ -265,6 +265,14 @@ std::expected<StateDescriptor, std::string> StateDescriptor::decode(std::string_
   return result;
 }
 
+bool operator==(const StateDescriptor& a, const StateDescriptor& b) {
+  return a.types_ == b.types_;
+}
+
+void StateDescriptor::decode_events_with(EventDecoder decoder) {
+  event_decoder_ = std::move(decoder);
+}
+
 std::uint64_t StateDescriptor::digest() const {
   const std::string text = encode();
   return xxh3_64(std::as_bytes(std::span(text)));

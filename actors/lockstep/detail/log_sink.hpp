@@ -32,9 +32,7 @@ class LogSink {
 
 class LogLine {
  public:
-  LogLine(std::uint64_t seq, const char* actor_name, const Address& actor) {
-    add("{} {}/{} ", seq, actor_name, detail::PrintedKey(actor).view());
-  }
+  LogLine(std::uint64_t seq, const char* actor_name, const Address& actor);
 
   /// Appends formatted text, or a placeholder if formatting fails. Enabling the log must never make a handler fail.
   template <class... Args>

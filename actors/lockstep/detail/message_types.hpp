@@ -5,9 +5,6 @@
 /// resolved. Verification and JSON conversion both use it, so they agree on which messages are valid. Const methods are
 /// thread-safe.
 
-#include <flatbuffers/reflection.h>
-
-#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <expected>
@@ -90,9 +87,10 @@ struct Enum {
 
 class MessageTypes {
  public:
-  MessageTypes() = default;
-  MessageTypes(MessageTypes&&) = default;
-  MessageTypes& operator=(MessageTypes&&) = default;
+  MessageTypes();
+  MessageTypes(MessageTypes&&) noexcept;
+  MessageTypes& operator=(MessageTypes&&) noexcept;
+  ~MessageTypes();
 
   /// Adds the types of a binary schema, which may be untrusted. Fails if it is invalid or uses 64-bit offsets.
   [[nodiscard]] std::expected<void, std::string> add(std::span<const std::byte> bfbs);
@@ -108,28 +106,6 @@ class MessageTypes {
   std::vector<std::vector<Enum>> enums_;
   std::unordered_map<std::uint32_t, const Object*> by_id_;
 };
-
-}  // namespace lockstep::fbs
-
-namespace lockstep {
-
-/// Reads the type codes of a binary schema that may be corrupt. The FlatBuffers verifier does not check enum values,
-/// and the generated accessors have undefined behaviour for a value outside the enum. For such a value, these functions
-/// return MaxBaseType.
-inline reflection::BaseType read_type_code(const reflection::Type& type, flatbuffers::voffset_t field) {
-  const int code = reinterpret_cast<const flatbuffers::Table&>(type).GetField<std::uint8_t>(field, 0);
-  return static_cast<reflection::BaseType>(std::min<int>(code, reflection::MaxBaseType));
-}
-inline reflection::BaseType base_type_of(const reflection::Type& type) {
-  return read_type_code(type, reflection::Type::VT_BASE_TYPE);
-}
-inline reflection::BaseType element_type_of(const reflection::Type& type) {
-  return read_type_code(type, reflection::Type::VT_ELEMENT);
-}
-
-}  // namespace lockstep
-
-namespace lockstep::fbs {
 
 // Verifies an untrusted message against its schema. The verifier that flatc generates is not sufficient for this:
 //

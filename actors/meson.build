@@ -1,33 +1,38 @@
 # SPDX-License-Identifier: Apache-2.0
 actors_sources = files(
   'src/address.cpp',
-  'src/application.cpp',
   'src/arena.cpp',
   'src/calls.cpp',
-  'src/canonical_schema.cpp',
   'src/context.cpp',
-  'src/conversion_plan.cpp',
   'src/elements.cpp',
-  'src/enumerators.cpp',
   'src/event_log.cpp',
   'src/flat_writer.cpp',
   'src/hash_buckets.cpp',
   'src/log_sink.cpp',
-  'src/manifest.cpp',
   'src/message_copier.cpp',
   'src/message_types.cpp',
   'src/overflow.cpp',
   'src/state_converter.cpp',
-  'src/state_descriptor.cpp',
   'src/state_reader.cpp',
-  'src/state_text.cpp',
   'src/state_view.cpp',
   'src/timers.cpp',
   'src/undo_log.cpp',
+)
+actors_cold_sources = files(
+  'src/application.cpp',
+  'src/canonical_schema.cpp',
+  'src/conversion_plan.cpp',
+  'src/enumerators.cpp',
+  'src/manifest.cpp',
+  'src/state_descriptor.cpp',
+  'src/state_text.cpp',
   'src/upgrade_plan.cpp',
 )
 actors_deps = [base_dep, flatbuffers_dep, declare_dependency(include_directories: '.')]
-actors_lib = static_library('lockstep_actors', actors_sources, dependencies: [actors_deps, pch_dep])
+actors_cold_lib = static_library('lockstep_actors_cold', actors_cold_sources, dependencies: [actors_deps, cold_pch_dep],
+  override_options: cold_code, build_by_default: false)
+actors_lib = static_library('lockstep_actors', actors_sources, dependencies: [actors_deps, pch_dep],
+  objects: actors_cold_lib.extract_all_objects(recursive: false))
 actors_dep = declare_dependency(link_with: actors_lib, dependencies: actors_deps)
 
 actors_tests = files(

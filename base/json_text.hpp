@@ -15,4 +15,10 @@ namespace lockstep {
 /// Parses `text`. If it is invalid, is_discarded() is true for the result.
 [[nodiscard]] nlohmann::json parse_json(std::string_view text);
 
+/// Parses `text`, which lockstep itself has written. Throws nlohmann::json::parse_error if it is invalid.
+[[nodiscard]] nlohmann::json parse_json_or_throw(std::string_view text);
+
+/// Parses a file. If it is unreadable or invalid, is_discarded() is true for the result.
+[[nodiscard]] nlohmann::json parse_json_file(const std::string& path);
+
 }  // namespace lockstep

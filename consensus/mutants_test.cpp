@@ -11,6 +11,7 @@ namespace lockstep::mutants_test {
 
 using namespace lockstep::consensus;
 using namespace lockstep::consensus::testing;
+using consensus::Message;
 
 /// Creates a three-node cluster, wrapping each engine with `wrap` if set.
 EngineGroup three(const WrapEngine& wrap) {

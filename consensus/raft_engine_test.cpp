@@ -8,6 +8,9 @@ namespace lockstep::raft_engine_test {
 
 using namespace lockstep::consensus;
 using namespace lockstep::consensus::testing;
+using consensus::Index;
+using consensus::Message;
+using consensus::unknown_recovery_target;
 
 void start_all(EngineGroup& group, NodeId count) {
   for (NodeId id = 1; id <= count; ++id) group.add(id, bootstrap_state(voters(count)));

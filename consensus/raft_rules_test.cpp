@@ -13,6 +13,8 @@ namespace lockstep::raft_rules_test {
 
 using namespace lockstep::consensus;
 using namespace lockstep::consensus::testing;
+using consensus::Index;
+using consensus::Message;
 
 RaftRules with(bool RaftRules::* rule, bool enabled) {
   RaftRules rules;

@@ -1,21 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 journal_sources = files(
-  'disk/directory_lock.cpp',
-  'disk/file_contents.cpp',
   'disk/posix_disk.cpp',
   'format/block.cpp',
-  'format/directory.cpp',
-  'format/hard_state.cpp',
   'format/hash_log.cpp',
   'format/segment_file.cpp',
-  'read/anchors.cpp',
   'read/block_stream.cpp',
-  'read/corrupt_header.cpp',
-  'read/gaps.cpp',
-  'read/preallocated.cpp',
   'read/reader.cpp',
   'read/segment_image.cpp',
   'read/segment_scan.cpp',
+  'snapshot/snapshot_writer.cpp',
+  'write/append_record.cpp',
+  'write/maintenance.cpp',
+  'write/writer.cpp',
+)
+journal_cold_sources = files(
+  'disk/directory_lock.cpp',
+  'disk/file_contents.cpp',
+  'format/directory.cpp',
+  'format/hard_state.cpp',
+  'read/anchors.cpp',
+  'read/corrupt_header.cpp',
+  'read/gaps.cpp',
+  'read/preallocated.cpp',
   'read/tail_classification.cpp',
   'repair/inspect.cpp',
   'repair/repair.cpp',
@@ -25,19 +31,17 @@ journal_sources = files(
   'snapshot/snapshot_install.cpp',
   'snapshot/snapshot_reader.cpp',
   'snapshot/snapshot_restore.cpp',
-  'snapshot/snapshot_writer.cpp',
   'snapshot/snapshots.cpp',
-  'write/append_record.cpp',
-  'write/maintenance.cpp',
   'write/packing.cpp',
   'write/recovery.cpp',
-  'write/writer.cpp',
 )
 # Outside unity builds, so that the mutation tests can wrap position_after(). See runtime/meson.build.
 journal_wrapped_lib = static_library('lockstep_journal_wrapped', 'format/batch.cpp',
   dependencies: [base_dep, pch_dep], override_options: 'unity=off', build_by_default: false)
+journal_cold_lib = static_library('lockstep_journal_cold', journal_cold_sources, dependencies: [base_dep, cold_pch_dep],
+  override_options: cold_code, build_by_default: false)
 journal_lib = static_library('lockstep_journal', journal_sources, dependencies: [base_dep, pch_dep],
-  objects: journal_wrapped_lib.extract_all_objects(recursive: false))
+  objects: [journal_wrapped_lib.extract_all_objects(recursive: false), journal_cold_lib.extract_all_objects(recursive: false)])
 journal_dep = declare_dependency(link_with: journal_lib, dependencies: base_dep)
 
 journal_tests = files(

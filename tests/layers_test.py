@@ -3,6 +3,7 @@
 
 A folder may include its own headers and those of earlier layers. Folders in the same layer are independent.
 Test code (*_test.cpp and testing/) may include anything, and only test code may include it.
+The precompiled headers may include anything.
 """
 import pathlib
 import re
@@ -35,6 +36,8 @@ def layer(parent, folder):
 
 
 def may_include(source, header):
+    if source.startswith("base/pch/"):
+        return True
     if is_test_code(source) or is_test_code(header):
         return is_test_code(source)
     parent = ""

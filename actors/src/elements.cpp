@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/detail/elements.hpp"
 
-#include <fmt/compile.h>
+#include "base/text.hpp"
 
 namespace lockstep::detail {
 
@@ -9,9 +9,7 @@ void trap_index(const char* container, std::size_t index, std::size_t size) {
   static constinit thread_local char text[96] = {};
   // If this handler has already trapped, that trap's message may point to `text`, so do not overwrite the buffer.
   if (pending_trap() != TrapKind::none) trap(TrapKind::misuse, "index is out of range");
-  *fmt::format_to_n(text, sizeof text - 1, FMT_COMPILE("{} index {} is out of range for size {}"), container, index,
-                    size)
-       .out = '\0';
+  format_c_string(text, "{} index {} is out of range for size {}", container, index, size);
   trap(TrapKind::misuse, text);
 }
 

@@ -9,9 +9,10 @@ if get_option('precompiled')
     error('-Dprecompiled=true needs -Db_staticpic=false and -Db_pch=true')
   endif
   foreach name, options : {'pch': [], 'cold_pch': cold_code, 'test_pch': ['optimization=0']}
-    header = name == 'test_pch' ? 'test_pch.hpp' : 'pch.hpp'
+    header = name + '.hpp'
     library = static_library(name, 'empty.cpp', cpp_pch: 'include' / header, override_options: options,
-      dependencies: [fmt_dep, flatbuffers_dep, thread_dep], build_by_default: false)
+      include_directories: '../../actors', dependencies: [root_dep, control_messages_dep, fmt_dep, json_dep, thread_dep],
+      build_by_default: false)
     ready = custom_target(output: name + '_ready.h', depends: library, command: ['touch', '@OUTPUT@'])
     set_variable(name + '_dep', declare_dependency(sources: ready,
       compile_args: ['-include', 'base/pch/lib@0@.a.p/@1@'.format(name, header)]))

@@ -140,7 +140,9 @@ void EventStream::write_item(Connection& connection, std::uint64_t, const wire::
   StreamPosition::TextBuffer buffer;
   const std::string_view position = item.position.text(buffer);
   const auto notify = [&](std::string_view name) {
-    fmt::format_to(std::back_inserter(out), "event: {0}\nid: {1}\ndata: {{\"position\":\"{1}\"}}\n\n", name, position);
+    out.append("event: ").append(name);
+    out.append("\nid: ").append(position);
+    out.append("\ndata: {\"position\":\"").append(position).append("\"}\n\n");
   };
   switch (item.kind) {
     case StreamItemKind::gap:

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
+#include "base/json_text.hpp"
 #include "base/text.hpp"
 
 namespace lockstep {
@@ -51,7 +52,7 @@ void to_json(nlohmann::json& out, const InvocationDifference& difference) {
          {"ran_in", sides[static_cast<std::size_t>(difference.ran)]},
          {"results", nlohmann::json::array()}};
   if (difference.seq != 0) out["seq"] = difference.seq;
-  if (nlohmann::json::accept(difference.message)) out["message"] = nlohmann::json::parse(difference.message);
+  if (const auto message = parse_json(difference.message); !message.is_discarded()) out["message"] = message;
   const auto or_null = [](const std::optional<std::string>& text) {
     return text ? nlohmann::json(*text) : nlohmann::json();
   };

@@ -15,6 +15,7 @@
 
 #include "base/child_process.hpp"
 #include "base/error.hpp"
+#include "base/json_text.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -37,13 +38,13 @@ template <class... Values>
 std::string encode_values(const Values&... values) {
   nlohmann::json list = nlohmann::json::array();
   (list.emplace_back(values), ...);
-  return list.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
+  return json_text(list);
 }
 
 template <class... Values>
 Result<void> decode_values(std::string_view what, std::string_view text, Values&... values) {
   try {
-    const auto list = nlohmann::json::parse(text);
+    const auto list = parse_json_or_throw(text);
     std::size_t next = 0;
     (list.at(next++).get_to(values), ...);
     return {};
@@ -110,10 +111,10 @@ class BatchStreamer {
 
   void append(std::string& body, const InvocationRecord& record, std::string_view results) const {
     const InvocationDigest digest = settings_.describe_all ? InvocationDigest{} : record.digest;
-    fmt::format_to(std::back_inserter(body), "{}\t{}\t{} {}\t{}\t{:x}.{:x}\t{}\t{}\n", record.id.text(),
-                   replayer_.directory().name_of(record.address), invocation_kind_name(record.kind),
-                   replayer_.application().message_name(record.message_type), record.request ? record.request->seq : 0,
-                   digest.state, digest.effects, record.message.json, results);
+    body += fmt::format(
+        "{}\t{}\t{} {}\t{}\t{:x}.{:x}\t{}\t{}\n", record.id.text(), replayer_.directory().name_of(record.address),
+        invocation_kind_name(record.kind), replayer_.application().message_name(record.message_type),
+        record.request ? record.request->seq : 0, digest.state, digest.effects, record.message.json, results);
   }
 
   Replayer& replayer_;

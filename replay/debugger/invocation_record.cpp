@@ -6,6 +6,7 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "base/json_text.hpp"
 #include "replay/core/record_printer.hpp"
 #include "runtime/core/frames.hpp"
 
@@ -90,13 +91,13 @@ std::vector<std::string> InvocationRecord::lines(std::size_t max_changes) const 
 
 void to_json(nlohmann::json& out, const DecodedMessage& message) {
   out["type"] = message.type;
-  if (!message.json.empty()) out["fields"] = nlohmann::json::parse(message.json);
+  if (!message.json.empty()) out["fields"] = parse_json_or_throw(message.json);
 }
 
 void to_json(nlohmann::json& out, const FieldChange& change) {
   out["path"] = change.path;
-  if (change.before) out["before"] = nlohmann::json::parse(change.before->json);
-  if (change.after) out["after"] = nlohmann::json::parse(change.after->json);
+  if (change.before) out["before"] = parse_json_or_throw(change.before->json);
+  if (change.after) out["after"] = parse_json_or_throw(change.after->json);
   if (change.before) out["before_text"] = change.before->text;
   if (change.after) out["after_text"] = change.after->text;
 }

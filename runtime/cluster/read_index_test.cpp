@@ -7,6 +7,7 @@ namespace lockstep::read_index_test {
 
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
+using consensus::Index;
 
 /// Node 1 is the leader in term 3. The test supplies the voters' replies.
 struct Fixture {

@@ -20,6 +20,8 @@ namespace lockstep::replicator_test {
 
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
+using consensus::Index;
+using consensus::Message;
 
 /// A fake engine that accepts every append and emits the actions that the test puts in `next`.
 class ScriptedEngine final : public Engine {

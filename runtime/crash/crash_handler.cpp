@@ -20,6 +20,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "lockstep/detail/uninterruptible.hpp"
 
 namespace lockstep {
@@ -137,8 +138,8 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
   const bool is_timeout = context.signal == timeout_signal;
   fmt::memory_buffer line =
       describe_invocation(*context.application, context.marker->invocation, true, context.marker->string_key);
-  fmt::format_to(std::back_inserter(line), " crashed the program: {}{}", context.cause,
-                 is_timeout ? "; raise handler_timeout_ms in [threads] if the handler needs more time" : "");
+  append_formatted(line, " crashed the program: {}{}", context.cause,
+                   is_timeout ? "; raise handler_timeout_ms in [threads] if the handler needs more time" : "");
   const auto log_with_symbols = [&] {
     log(LogLevel::error, "executor", "{}{}", fmt::to_string(line), context.backtrace.text());
   };
@@ -251,7 +252,7 @@ void trap_assertion(const char* condition, const char* file, unsigned line) {
   static constinit thread_local std::array<char, TrapReport::max_what_bytes> text{};
   const std::string_view path(file);
   const std::string_view name = path.substr(path.rfind('/') + 1);
-  *fmt::format_to_n(text.data(), text.size() - 1, "{}:{}: {}", name, line, condition).out = '\0';
+  format_c_string(text, "{}:{}: {}", name, line, condition);
   jump_to_landing(TrapKind::assertion, text.data());
 }
 
@@ -327,14 +328,13 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
   const ActorType* const actor = application.actor(invocation.actor_type);
   const InvocationId& id = invocation.id;
   fmt::memory_buffer text;
-  const auto out = std::back_inserter(text);
-  if (id.is_valid()) fmt::format_to(out, "invocation {}.{}.{} (", id.batch, id.shard, id.ordinal);
-  if (invocation.is_starting != 0) fmt::format_to(out, "the new actor's constructor or start(), run before ");
-  fmt::format_to(out, "{} {} to {}", kind < kinds.size() ? kinds[kind] : "?",
-                 application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?");
+  if (id.is_valid()) append_formatted(text, "invocation {}.{}.{} (", id.batch, id.shard, id.ordinal);
+  if (invocation.is_starting != 0) append_formatted(text, "the new actor's constructor or start(), run before ");
+  append_formatted(text, "{} {} to {}", kind < kinds.size() ? kinds[kind] : "?",
+                   application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?");
   if (shows_key && (actor == nullptr || actor->keys.is_integer() || !string_key.empty()))
-    fmt::format_to(out, "/{}", detail::PrintedKey({invocation.actor_type, 0, invocation.key, string_key}).view());
-  if (invocation.kind == InvocationKind::request) fmt::format_to(out, ", seq {}", invocation.cause_seq);
+    append_formatted(text, "/{}", detail::PrintedKey({invocation.actor_type, 0, invocation.key, string_key}).view());
+  if (invocation.kind == InvocationKind::request) append_formatted(text, ", seq {}", invocation.cause_seq);
   if (id.is_valid()) text.push_back(')');
   return text;
 }

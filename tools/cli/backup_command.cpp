@@ -212,7 +212,7 @@ class BackupCheck {
     if (!releases.empty()) arguments.insert(arguments.end(), {"--releases", releases});
     const auto own = LOCKSTEP_TRY(ReleaseExecutable::own());
     LOCKSTEP_TRY(own.run(std::move(arguments), output));
-    const auto result = nlohmann::json::parse(std::ifstream(output), nullptr, false);
+    const auto result = parse_json_file(output);
     return result.is_object() ? result : nlohmann::json::object();
   }
 

@@ -5,10 +5,10 @@
 
 #include <algorithm>
 #include <filesystem>
-#include <fstream>
 #include <nlohmann/json.hpp>
 
 #include "base/child_process.hpp"
+#include "base/json_text.hpp"
 #include "base/temporary_directory.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/release_executable.hpp"
@@ -233,7 +233,7 @@ class ReleaseRunner {
 
   void add_json(const std::string& file, nlohmann::json release) {
     json_["releases"].push_back(std::move(release));
-    const auto result = nlohmann::json::parse(std::ifstream(file), nullptr, false);
+    const auto result = parse_json_file(file);
     if (result.is_object()) merge_release_result(json_, result);
     if (!result.is_object() || (result.contains("error") && !result.contains("verdict")))
       verdict()["verdict"] = "failed";

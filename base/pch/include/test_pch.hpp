@@ -3,7 +3,4 @@
 
 #include <doctest/doctest.h>
 
-#include <filesystem>
-#include <fstream>
-
-#include "pch.hpp"
+#include "cold_pch.hpp"

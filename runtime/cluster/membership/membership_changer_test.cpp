@@ -11,6 +11,8 @@ namespace lockstep::membership_changer_test {
 
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
+using consensus::Index;
+using consensus::Message;
 
 using Kind = MembershipRequest::Kind;
 using Outcome = MembershipReply::Outcome;

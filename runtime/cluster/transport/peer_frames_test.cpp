@@ -17,6 +17,7 @@ namespace lockstep::peer_frames_test {
 
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
+using consensus::Index;
 
 /// An in-memory log of a few batches.
 struct History final : BatchSource {

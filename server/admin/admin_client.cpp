@@ -4,9 +4,11 @@
 #include <fmt/format.h>
 
 #include <cstdlib>
+#include <optional>
 #include <string_view>
 #include <utility>
 
+#include "base/text.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/http.hpp"
@@ -25,6 +27,17 @@ struct AdminCall {
 std::string path_or_variable(const std::string& path, const char* variable) {
   const char* const value = std::getenv(variable);
   return path.empty() && value != nullptr ? value : path;
+}
+
+/// Returns LOCKSTEP_TIMEOUT_MS, or nullopt if it is unset or empty.
+Result<std::optional<int>> read_timeout_variable() {
+  constexpr int highest_ms = 600'000;
+  const char* const text = std::getenv("LOCKSTEP_TIMEOUT_MS");
+  if (text == nullptr || *text == '\0') return std::nullopt;
+  const auto timeout_ms = parse_decimal<int>(text);
+  if (timeout_ms && *timeout_ms >= 1 && *timeout_ms <= highest_ms) return timeout_ms;
+  return fail(ErrorCode::usage,
+              fmt::format("LOCKSTEP_TIMEOUT_MS: must be an integer from 1 to {}, not '{}'", highest_ms, text));
 }
 
 Result<HttpResponse> send_call(const AdminCall& call) {
@@ -103,6 +116,15 @@ Result<std::string> admin_request(AdminCall& call) {
 AdminCredentials& admin_credentials() {
   static AdminCredentials credentials;
   return credentials;
+}
+
+Result<void> check_timeout_variable() {
+  LOCKSTEP_TRY(read_timeout_variable());
+  return {};
+}
+
+int default_timeout_ms(int usual_ms) {
+  return read_timeout_variable().value_or(std::nullopt).value_or(usual_ms);
 }
 
 Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms) {

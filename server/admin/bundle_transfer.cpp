@@ -63,7 +63,7 @@ HttpResponse answer_bundle_request(const std::string& data, const HttpRequest& r
 }
 
 Result<RemoteBundle> fetch_bundle(const AdminAddress& at) {
-  constexpr int timeout_ms = 5000;
+  const int timeout_ms = default_timeout_ms(5000);
   const std::string body = LOCKSTEP_TRY(admin_get(at, "/bundle", timeout_ms));
   HashResponse hashes = LOCKSTEP_TRY(decode_hash_response(body));
   nlohmann::json page = parse_json(body);

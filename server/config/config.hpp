@@ -68,7 +68,8 @@ struct NodeConfig {
 
   std::uint32_t batch_slabs = 16;
   std::uint32_t max_batch_bytes = 1 << 20;
-  std::uint32_t seal_depth = 2;  ///< Keep filling the current batch while this many batches await commit.
+  std::uint32_t seal_depth = 2;             ///< Keep filling the current batch while this many batches await commit.
+  std::uint32_t idle_checkpoint_ms = 1000;  ///< Time without records after which a checkpoint record is appended.
   std::uint64_t segment_bytes = 64 << 20;
   std::uint32_t journal_inflight = 8;  ///< Maximum number of journal writes in flight.
   bool journal_pack = true;            ///< Remove the block padding from full segments that hold small batches.

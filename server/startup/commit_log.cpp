@@ -27,7 +27,7 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .snapshots = snapshots,
                                    .checkpoint_interval = state.genesis().checkpoint_interval,
                                    .hash_secret = state.genesis().hash_secret,
-                                   .idle_checkpoint_ns = 1'000'000'000,
+                                   .idle_checkpoint_ns = std::int64_t{env.config.idle_checkpoint_ms} * 1'000'000,
                                    .starts_at_checkpoint = state.checkpoints().find(after.index).has_value(),
                                    .max_key_wait_ns = max_key_wait_ns(state.genesis())};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);

@@ -24,6 +24,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/io/text_files.hpp"
+#include "server/admin/admin_client.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
@@ -82,7 +83,7 @@ class ClientFlags {
  public:
   /// Adds the connection options to `command`. Their values are stored in this object, which must outlive the parser.
   void add_to(cli::Command command);
-  [[nodiscard]] Result<ClientOptions> resolve(int timeout_ms = 10'000) const;
+  [[nodiscard]] Result<ClientOptions> resolve(int timeout_ms) const;
   /// Converts a client library error into a command-line error. The message names `actor` and the `operation` that
   /// failed, such as "query".
   [[nodiscard]] Error error_of(const ClientError& error, const std::string& actor, const char* operation) const;
@@ -110,7 +111,7 @@ Result<ClientOptions> ClientFlags::resolve(int timeout_ms) const {
   made.security = LOCKSTEP_TRY(security_.resolve());
   made.discover = !no_discover_;
   made.request_timeout = std::chrono::milliseconds(timeout_ms);
-  made.connect_timeout = std::min(made.connect_timeout, made.request_timeout);
+  made.connect_timeout = std::min(std::chrono::milliseconds(default_timeout_ms(2000)), made.request_timeout);
   std::stringstream list(connect_);
   for (std::string address; std::getline(list, address, ',');) {
     const auto at = client::is_local(address) ? io::Endpoint{address} : parse_endpoint(address);
@@ -184,7 +185,7 @@ struct MessageOptions {
   std::string actor;          ///< Actor type and key, such as bank.Branch/3.
   std::string message;        ///< Message type, such as bank.GetBalance.
   std::string fields = "{}";  ///< The message's fields, as a JSON object.
-  int timeout_ms = 10'000;
+  int timeout_ms = default_timeout_ms(10'000);
   bool stale = false;  ///< Allow a stale read from any member.
   bool json = false;
 
@@ -277,7 +278,7 @@ struct SubscribeOptions {
   std::string stream;
   std::string from = "end";
   std::optional<std::uint64_t> count;
-  int timeout_ms = 10'000;
+  int timeout_ms = default_timeout_ms(10'000);
   bool json = false;
 };
 
@@ -384,7 +385,7 @@ Result<void> write_hgrm(const std::string& path, const LoadResult& result) {
 }
 
 ExitCode bench_command(const BenchOptions& options) {
-  const auto at = options.client.resolve();
+  const auto at = options.client.resolve(default_timeout_ms(20'000));
   if (!at) return report(at.error());
   if (const auto named = ProgramWorkload(options).check_name(); !named) return report(named.error());
   LoadOptions load = options.load;
@@ -393,6 +394,8 @@ ExitCode bench_command(const BenchOptions& options) {
   load.discover = at->discover;
   load.host = at->host;
   load.port = at->port;
+  load.connect_timeout = at->request_timeout;
+  load.reply_timeout_ns = std::int64_t{default_timeout_ms(30'000)} * 1'000'000;
   const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options); };
   Progress progress("loading", "requests", load.requests);
   const auto result = run_load(load, factory, [&](std::uint64_t replied) { progress.update(replied); });

@@ -27,14 +27,13 @@ namespace {
 
 using SteadyClock = std::chrono::steady_clock;
 constexpr auto retry_interval = std::chrono::milliseconds(100);
-constexpr int reply_timeout_ms = 2'000;
 
 struct ClusterChangeOptions {
   std::uint32_t node = 0;
   std::string address;
   bool below_three = false;
   std::vector<std::string> admins;
-  int timeout_ms = 20'000;
+  int timeout_ms = default_timeout_ms(20'000);
   bool json = false;
 };
 
@@ -59,6 +58,7 @@ Result<ChangeReply> read_reply(const std::string& admin, const Result<std::strin
 /// Sends the request to one member and polls until it completes or the deadline passes.
 Result<ChangeReply> send_change(const std::string& admin, const std::string& path, SteadyClock::time_point until) {
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
+  const int reply_timeout_ms = default_timeout_ms(2000);
   auto reply = read_reply(admin, admin_post(at, path, reply_timeout_ms));
   while (reply && reply->outcome() == "waiting" && SteadyClock::now() < until) {
     const nlohmann::json change = reply->page["change"];
@@ -246,7 +246,7 @@ void add_force_reconfigure(cli::Command parent) {
 
 struct ClusterStatusOptions {
   std::vector<std::string> admins;
-  int timeout_ms = 2000;
+  int timeout_ms = default_timeout_ms(2000);
   bool strict = false;
   bool metrics = false;
   bool json = false;
@@ -369,7 +369,7 @@ struct ClockAcceptOptions {
 };
 
 Result<void> accept_clock(const ClockAcceptOptions& options) {
-  constexpr int timeout_ms = 10'000;
+  const int timeout_ms = default_timeout_ms(10'000);
   const auto at = LOCKSTEP_TRY(parse_admin_address(options.admin));
   nlohmann::json page = parse_json(LOCKSTEP_TRY(admin_post(at, "/clock/accept", timeout_ms)));
   if (!page.is_object() || page["schema"] != "lockstep.clock.accept/1" || !page["message"].is_string())

@@ -141,6 +141,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
       return static_cast<int>(
           report({ErrorCode::usage, fmt::format("unknown command '{}'; use `{}`", name, replacement)}));
   }
+  if (const auto valid = check_timeout_variable(); !valid) return static_cast<int>(report(valid.error()));
   HandlerEnvironment::prepare_process();
   ReplayCache::enable();
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"

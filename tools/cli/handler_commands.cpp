@@ -52,7 +52,7 @@ Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& opt
 }
 
 Result<void> skip_through_member(const std::string& admin, const InvocationId& id, const SkipOptions& options) {
-  constexpr int timeout_ms = 5000;
+  const int timeout_ms = default_timeout_ms(5000);
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
   const std::string path = fmt::format("/cluster/skip?invocation={}{}", id.text(),
                                        options.ignore_unreachable ? "&ignore_unreachable=yes" : "");
@@ -109,7 +109,7 @@ struct ResolveOptions {
 
 /// Tries each address in turn, because only the leader can journal the decision.
 Result<void> resolve_command(const ResolveOptions& options) {
-  constexpr int timeout_ms = 5000;
+  const int timeout_ms = default_timeout_ms(5000);
   if (int{options.retry} + int{options.abandon} + int{options.discard} != 1)
     return fail(ErrorCode::usage, "specify exactly one of --retry, --abandon and --discard");
   const char* const resolution = options.retry ? "retry" : options.abandon ? "abandon" : "discard";

@@ -32,7 +32,7 @@ struct HashCompareOptions {
   std::vector<std::string> admins;
   std::optional<std::uint64_t> at_batch;
   std::uint32_t last = 0;  ///< If not 0, the number of checkpoints to list.
-  int timeout_ms = 2000;
+  int timeout_ms = default_timeout_ms(2000);
   bool json = false;
 };
 

@@ -24,7 +24,7 @@ namespace {
 
 struct SnapshotTakeOptions {
   std::string admin;  ///< The node's admin address, as HOST:PORT.
-  int timeout_ms = 60'000;
+  int timeout_ms = default_timeout_ms(60'000);
   bool json = false;
 };
 

@@ -71,7 +71,7 @@ struct UiCommand {
       return fail(ErrorCode::usage, "specify either a data directory, or --admin with the address of a running node");
     if (admin.empty()) return serve_directories();
     const AdminAddress at = LOCKSTEP_TRY(parse_admin_address(admin));
-    return print_url(LOCKSTEP_TRY(find_console_url(at, 2000)));
+    return print_url(LOCKSTEP_TRY(find_console_url(at, default_timeout_ms(2000))));
   }
 };
 

@@ -132,8 +132,6 @@ class OnlineUpgrade {
   ExitCode run();
 
  private:
-  static constexpr int reply_limit_ms = 2000;
-
   Result<void> upgrade();
   Result<void> find_leader();
   Result<void> start();
@@ -151,6 +149,7 @@ class OnlineUpgrade {
   const OnlineUpgradeOptions& options_;
   const bool is_dry_run_;
   const bool as_json_;
+  const int reply_timeout_ms_ = default_timeout_ms(2000);
   const StopSignals signals_;
   std::uint32_t attempt_ = std::random_device()() | 1U;
   std::chrono::steady_clock::time_point began_ = std::chrono::steady_clock::now();
@@ -206,7 +205,7 @@ Result<void> OnlineUpgrade::find_leader() {
     LOCKSTEP_TRY(refresh());
     if (std::ranges::all_of(nodes_, [](const WatchedNode& node) { return !node.error.empty(); }))
       return fail(ErrorCode::incomplete, nodes_.front().error);
-    if (elapsed() > std::chrono::seconds(20))
+    if (elapsed() > std::chrono::milliseconds(default_timeout_ms(20'000)))
       return fail(ErrorCode::incomplete,
                   "none of the given nodes is the leader; pass the admin addresses of all members, or check `lockstep "
                   "cluster status`");
@@ -231,7 +230,7 @@ Result<void> OnlineUpgrade::start() {
     path += id + ",";
   }
   result_["outcome"] = "unknown";
-  const nlohmann::json reply = parse_json(LOCKSTEP_TRY(admin_post(leader_->admin, path, reply_limit_ms)));
+  const nlohmann::json reply = parse_json(LOCKSTEP_TRY(admin_post(leader_->admin, path, reply_timeout_ms_)));
   if (const std::string error = reply.value("error", ""); !error.empty()) {
     result_["outcome"] = "rejected";
     return fail(ErrorCode::usage, error);
@@ -275,7 +274,7 @@ void OnlineUpgrade::show_progress(const WatchedNode& leader) {
   if (is_dry_run_ || leader.upgrade().phase == "abandoned") return;
   say("pausing writes and migrating the state");
   // If this request fails, the leader proceeds after a timeout.
-  static_cast<void>(admin_post(leader.admin, "/upgrade?proceed=1", reply_limit_ms));
+  static_cast<void>(admin_post(leader.admin, "/upgrade?proceed=1", reply_timeout_ms_));
 }
 
 /// Waits until each node can restart without the old executable.
@@ -303,13 +302,13 @@ Result<void> OnlineUpgrade::refresh() {
   if (signals_.wait(50)) {
     if (std::exchange(was_interrupted_, true) || result_["outcome"] != "unknown")
       return fail(ErrorCode::incomplete, "interrupted; run the command again to see which release is running");
-    LOCKSTEP_TRY(admin_post(leader_->admin, "/upgrade?cancel=1", reply_limit_ms));
+    LOCKSTEP_TRY(admin_post(leader_->admin, "/upgrade?cancel=1", reply_timeout_ms_));
   }
   if (elapsed() > std::chrono::milliseconds(options_.timeout_ms) + std::chrono::seconds(options_.max_pause_s + 5) ||
       std::ranges::all_of(nodes_, [this](const WatchedNode& node) { return is_lost(node); }))
     return fail(ErrorCode::incomplete, "the outcome of the upgrade is unknown; check `lockstep cluster status`");
   for (WatchedNode& node : nodes_) {
-    const auto status = get_status(node.admin, reply_limit_ms);
+    const auto status = get_status(node.admin, reply_timeout_ms_);
     if (status) node.replied_at = std::chrono::steady_clock::now();
     node.status = status.value_or(NodeStatus{});
     node.error = status ? "" : status.error().message;

@@ -1,17 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Installs the SDK and builds the project template outside the tree, as docs/reference/sdk.md describes.
+"""Builds the project template outside the tree with the installed SDK, as docs/reference/sdk.md describes.
 tutorial_test.py covers Meson with an installed SDK."""
 
 import json
 import os
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from node import Node
-from programs import build, compiler, root as source
+from programs import build, compiler, root as source, sdk_prefix
 from support import fails
 
 STRICT = "-std=c++23 -O0 -Wall -Wextra -Werror"
@@ -45,11 +46,9 @@ def work(work):
     return Path(work)
 
 
-@pytest.fixture(scope="module")
-def prefix(module_work):
-    # The staged files are not at their configured prefix, so this also checks that an installation can be moved.
-    run("meson", "install", "-C", build, "--no-rebuild", "--destdir", module_work)
-    return next(Path(module_work).rglob("bin/lockstep")).parent.parent
+@pytest.fixture
+def prefix():
+    return sdk_prefix()
 
 
 @pytest.fixture
@@ -57,7 +56,8 @@ def pkg_config_path(prefix):
     return next(prefix.rglob("lockstep.pc")).parent
 
 
-def test_installed_files(prefix):
+def test_installed_files(work):
+    prefix = shutil.copytree(sdk_prefix(), work / "copy")
     assert os.listdir(prefix / "include") == ["lockstep"]
     # Strip the debug information, which legitimately contains source paths. Nothing else may contain them.
     run("strip", "--strip-debug", prefix / "bin/lockstep", *prefix.rglob("*.a"))
@@ -75,9 +75,11 @@ def test_project_names(work, prefix):
 
 
 def test_cmake_project_and_pkg_config_client(work, prefix, pkg_config_path):
-    folder, (change_directory, configure, test, _) = new_project(work, prefix, "shop", "--build", "cmake")
+    folder, (change_directory, configure, test, compile_server, _) = new_project(work, prefix, "shop", "--build", "cmake")
     assert not (folder / "meson.build").exists()
     run("sh", "-c", f"{change_directory} && {configure} -DCMAKE_BUILD_TYPE=Debug && {test}", CXXFLAGS=STRICT)
+    assert not (folder / "build/shop").exists()
+    run("sh", "-c", f"{change_directory} && {compile_server}")
 
     run_page(pkg_config_path, "docs/reference/sdk.md", folder)
     shop, data = str(folder / "build/shop"), str(folder / "data")
@@ -109,7 +111,7 @@ def test_the_options_keep_an_unused_null_dereference(work, pkg_config_path):
     assert subprocess.run(work / "null").returncode < 0
 
 
-def test_readme_example(work, pkg_config_path):
+def test_readme_example_with_plain_flatc(work, pkg_config_path):
     (code,) = re.findall(r"```cpp\n(.*?)```", (source / "README.md").read_text(), re.DOTALL)
     (work / "bank.cpp").write_text(code)
     options, flags = (run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()

@@ -8,7 +8,7 @@ import signal
 from pathlib import Path
 
 from node import Process, capture, run, wait_until
-from programs import build, compiler
+from programs import compiler, sdk_prefix
 from transcript import COMMAND, check_output, shell_output
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/tutorial.md"
@@ -41,10 +41,11 @@ class Terminals:
             os.chdir(os.environ["PWD"])
             return ""
         if " dev " in command:
-            self.dev = Process(*command.split())
+            self.dev = Process(*command.split(), "--free-ports")
             self.dev.wait("the cluster is ready", lambda: "Ctrl-C" in self.dev.output())
             self.actual = dict(zip(ADDRESS.findall(expected)[:9], ADDRESS.findall(self.dev.output())))
             summary = "".join(self.dev.output().partition("Ctrl-C to stop\n")[:2])
+            summary = re.sub(r"(:\d{5})  ", r"\1   ", summary)  # A free port has one more digit than a default one.
             return re.sub(r"(?m)^(\d +)\d+ +", r"\1...      ", summary)  # The padding depends on the process ID.
         if " backup run " in command:
             Process(*self.localize(command).removesuffix(" &").split())
@@ -67,8 +68,7 @@ class Terminals:
 
 
 def test_tutorial(work):
-    run("meson", "install", "-C", str(build), "--no-rebuild", "--destdir", f"{work}/stage")
-    next(Path(work).rglob("bin/lockstep")).parent.parent.rename(f"{work}/.local")
+    Path(".local").symlink_to(sdk_prefix())
     os.environ.pop("PKG_CONFIG_PATH", None)
     # Scheduling delays must not trigger elections, and the project's tests must finish in a fixed order.
     os.environ.update(HOME=work, CXX=compiler, LOCKSTEP_CLUSTER_ELECTION_MS="1000",

@@ -29,15 +29,20 @@ struct BuildSystem {
   std::string_view file;
   std::string_view configure;
   std::string_view test;
+  std::string_view compile;
   std::string_view prefix_option;  ///< Option of the `configure` command that gives the location of the SDK.
   std::string_view prefix_suffix;
 };
 
-constexpr BuildSystem meson_system{"meson.build", "meson setup build", "meson test -C build --print-errorlogs",
-                                   "--pkg-config-path ", "/lib/pkgconfig"};
-constexpr BuildSystem cmake_system{"CMakeLists.txt", "cmake -B build",
-                                   "cmake --build build && ctest --test-dir build --output-on-failure",
-                                   "-DCMAKE_PREFIX_PATH=", ""};
+constexpr BuildSystem meson_system{
+    "meson.build",        "meson setup build", "meson test -C build --print-errorlogs", "meson compile -C build",
+    "--pkg-config-path ", "/lib/pkgconfig"};
+constexpr BuildSystem cmake_system{"CMakeLists.txt",
+                                   "cmake -B build",
+                                   "cmake --build build --target tests && ctest --test-dir build --output-on-failure",
+                                   "cmake --build build",
+                                   "-DCMAKE_PREFIX_PATH=",
+                                   ""};
 
 constexpr std::string_view cpp_keywords =
     " alignas alignof and and_eq asm auto bitand bitor bool break case catch char class co_await co_return co_yield "
@@ -51,7 +56,7 @@ constexpr std::string_view cpp_keywords =
 /// that Meson and CMake reserve.
 constexpr std::string_view taken_names =
     " assert errno flatbuffers fmt linux lockstep main std timespec timeval tm uint ulong unix ushort "
-    "all benchmark clean coverage dist distcheck help install package phony reconfigure test uninstall ";
+    "all benchmark clean coverage dist distcheck help install package phony reconfigure test tests uninstall ";
 
 std::string replace_text(std::string text, std::string_view from, std::string_view to) {
   for (std::size_t at = 0; (at = text.find(from, at)) != std::string::npos; at += to.size())
@@ -90,6 +95,7 @@ Result<void> write_project(const std::string& path, const std::string& name, con
       {"project-name", name},
       {"@CONFIGURE@", std::string(system.configure)},
       {"@TEST@", std::string(system.test)},
+      {"@COMPILE@", std::string(system.compile)},
       {"@PREFIX_OPTION@", fmt::format("{}PREFIX{}", system.prefix_option, system.prefix_suffix)}};
   for (const auto& entry : template_files) {
     const std::string file = entry[0];
@@ -123,7 +129,7 @@ Result<void> create_project(const NewOptions& options) {
   if (!prefix.empty() && prefix != "/usr" && prefix != "/usr/local")
     configure += fmt::format(" {}{}", system.prefix_option, shell_word(prefix + std::string(system.prefix_suffix)));
   const std::vector<std::string> next{"cd " + shell_word(path), configure, std::string(system.test),
-                                      fmt::format("build/{} dev", name)};
+                                      std::string(system.compile), fmt::format("build/{} dev", name)};
   if (options.json)
     print_json_line({{"schema", "lockstep.new/1"}, {"path", path}, {"namespace", identifier}, {"next", next}});
   else

@@ -7,13 +7,20 @@ messages = custom_target(input: 'messages.fbs', output: ['messages_generated.h',
 common = declare_dependency(sources: messages, dependencies: lockstep, compile_args: '-std=c++23')
 
 handlers = files('counter.cpp')
-actors = static_library('actors', handlers, cpp_pch: 'pch/sdk.hpp', pic: false, dependencies: common)
-program = executable('project-name', 'main.cpp', link_with: actors, dependencies: common)
-# The same program, with instrumentation that guides `explore`.
-explorer = executable('project-name-explore', 'main.cpp', handlers, cpp_pch: 'pch/sdk.hpp', dependencies: common,
-  cpp_args: '-fsanitize-coverage=trace-pc,trace-cmp')
 
-test('unit', executable('project-name-test', 'counter_test.cpp', link_with: actors, dependencies: common))
+# The optimised server. `meson compile` builds it, and `meson test` does not.
+executable('project-name', 'main.cpp', handlers, cpp_pch: 'pch/sdk.hpp', dependencies: common)
+
+# The tests compile each source once: without optimisation, and with instrumentation that guides `explore`.
+for_tests = static_library('for_tests', 'main.cpp', 'counter_test.cpp', handlers, cpp_pch: 'pch/sdk.hpp', pic: false,
+  dependencies: common, override_options: 'optimization=0', cpp_args: '-fsanitize-coverage=trace-pc,trace-cmp')
+fast_linker = meson.get_compiler('cpp').first_supported_link_argument('-fuse-ld=mold', '-fuse-ld=lld', '-fuse-ld=gold')
+unit = executable('project-name-test', objects: for_tests.extract_objects('counter_test.cpp', handlers),
+  dependencies: lockstep, link_args: fast_linker)
+explorer = executable('project-name-explore', objects: for_tests.extract_objects('main.cpp', handlers),
+  dependencies: lockstep, link_args: fast_linker)
+
+test('unit', unit)
 test('explore', explorer, args: ['explore', '--runs', '1000', '--seed', '1', '--strict'], timeout: 300)
-test('lint', program, args: 'lint', timeout: 300)
-test('replay', find_program('replay_test.sh'), args: program, timeout: 300)
+test('lint', explorer, args: 'lint', timeout: 300)
+test('replay', find_program('replay_test.sh'), args: explorer, timeout: 300)

@@ -3,6 +3,8 @@
 # Records the requests of `bench` on a real node. Replays them with another clock, heap, environment and so on.
 set -eu
 export program="$1"
+export LOCKSTEP_JOURNAL_SEGMENT_BYTES=16777216  # Each replay reads the whole segment.
+unset MALLOC_PERTURB_  # Meson sets it, and it is slow. --matrix fills the heap with garbage itself.
 data=$(mktemp -d)
 trap 'rm -rf "$data"' EXIT
 "$program" dev --data "$data" --free-ports --exec '"$program" bench --connect "$DEV_CONNECT" --requests 200'

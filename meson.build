@@ -24,14 +24,17 @@ foreach root : [source_from_build, meson.project_source_root(), meson.global_bui
   add_project_arguments('-fmacro-prefix-map=@0@/='.format(root), language: 'cpp')
 endforeach
 if get_option('unity') != 'off'
+  add_project_arguments('-DLOCKSTEP_UNITY_BUILD', language: 'cpp')
   # g++ treats the sources of a unity build as headers, and warns about their file-local types.
   add_project_arguments(cpp.get_supported_arguments('-Wno-subobject-linkage'), language: 'cpp')
 endif
+# This halves the code of a test's assertions.
+add_project_arguments('-DDOCTEST_CONFIG_SUPER_FAST_ASSERTS', language: 'cpp')
 if get_option('fuzz')
   add_project_arguments('-fsanitize=fuzzer-no-link', language: 'cpp')
 endif
 
-# Options for code that a node does not run per message. A higher level than -O1 would mainly slow down the build.
+# Options for cold code, which a node does not run per message. A higher level than -O1 would mainly slow down the build.
 cold_code = get_option('optimization') in ['2', '3'] ? ['optimization=1'] : []
 if get_option('b_sanitize') != 'none'
   cold_code = ['optimization=0']  # Optimising instrumented code takes longer than it saves in the tests.
@@ -83,9 +86,9 @@ allocation_tests = []
 threads_tests = []
 
 # In dependency order; tests/layers_test.py enforces it.
+subdir('schemas')
 subdir('base/pch')
 subdir('base')
-subdir('schemas')
 subdir('actors')
 subdir('journal')
 subdir('consensus')

@@ -4,6 +4,7 @@
 Each test runs in its own temporary directory. When it ends, its processes are killed, and the environment variables and
 the umask are restored. A failure shows the logs of its processes."""
 
+import ctypes
 import os
 import tempfile
 from unittest import mock
@@ -11,7 +12,7 @@ from unittest import mock
 import pytest
 
 from cluster import Cluster
-from node import Process
+from node import Process, run, timeout_s
 from programs import lockstep
 from support import cluster_settings
 
@@ -25,8 +26,12 @@ def pytest_addoption(parser):
 
 
 def pytest_configure():
-    # Snapshots that depend on the machine's speed, or on earlier runs, would make the tests depend on them too.
-    os.environ.update(LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS="0", LOCKSTEP_CACHE="")
+    os.environ.update(
+        # Snapshots and checkpoints that depend on the machine's speed, or on earlier runs, would make the tests depend on
+        # them too. See the fixture `idle_checkpoints`.
+        LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS="0", LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS="86400000", LOCKSTEP_CACHE="",
+        # A command gives up just before the harness does, so that a failure shows the command's own error.
+        LOCKSTEP_TIMEOUT_MS=str((timeout_s - 10) * 1000))
 
     def remember(process):
         exited = [each for each in processes if each.process.returncode is not None]
@@ -41,6 +46,17 @@ def pytest_runtest_makereport():
     for each in processes[-max_logs:] if report.failed else []:
         log = "\n".join([" ".join(map(str, each.process.args)), *each.log_text().splitlines()[-max_log_lines:]])
         report.sections.append((f"Log of {each.name}, process {each.process.pid}", log))
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Reports the first failure of each case that ran again. .ci/run passes --reruns=1 (pytest-rerunfailures)."""
+    failed = {report.nodeid for outcome in ("failed", "error") for report in terminalreporter.stats.get(outcome, [])}
+    for report in terminalreporter.stats.get("rerun", []):
+        if report.nodeid not in failed:
+            terminalreporter.write_line(f"FLAKY {report.nodeid}\n{report.longreprtext}")
+            for title, text in report.sections:
+                terminalreporter.write_line(f"--- {title}\n{text}")
+            terminalreporter.write_line("END OF FLAKY")
 
 
 def pytest_sessionfinish(session, exitstatus):
@@ -79,6 +95,23 @@ def new_cluster(work):
         return Cluster(program, work, cluster_settings | (settings or {}), tool=tool, **options)
 
     return create
+
+
+@pytest.fixture
+def idle_checkpoints(work):
+    """Lets the nodes of this test append a checkpoint record after an idle second, as they do by default."""
+    del os.environ["LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS"]
+
+
+@pytest.fixture
+def private_network():
+    """Enters a new network namespace if possible, and returns whether it did. Only its loopback device is up."""
+    libc, clone_newnet = ctypes.CDLL(None), 0x40000000
+    with open("/proc/thread-self/ns/net") as original:
+        if entered := libc.unshare(clone_newnet) == 0:
+            run("ip", "link", "set", "lo", "up")
+        yield entered
+        assert not entered or libc.setns(original.fileno(), clone_newnet) == 0
 
 
 @pytest.fixture

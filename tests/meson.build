@@ -1,4 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
+# Every test needs a suite, because ./dev selects the tests by their suites.
 python = find_program('python3')
 
 # Tests that compile code run the compiler without the cache of ./dev.
@@ -45,10 +46,13 @@ unit_tests = {
   'seccomp': [[seccomp_tests, io_test_support], [runtime_dep, fakes_dep]],
 }
 unit_tests += {'consensus': [consensus_tests, [consensus_dep, fakes_dep]]}
+# The suite `node` has the unit tests of the code that a serving node runs. .ci/run repeats them under the sanitizers.
+node_tests = ['actors', 'base', 'consensus', 'journal', 'protocols', 'runtime', 'seccomp', 'server', 'threads']
 foreach name, parts : unit_tests
   program = executable(name + '_test', parts[0], dependencies: [parts[1], doctest_dep, test_pch_dep],
     override_options: 'optimization=0')
-  test(name, program, suite: 'unit', workdir: meson.project_source_root(), timeout: 600, env: fill_heap)
+  test(name, program, suite: name in node_tests ? 'node' : 'unit', workdir: meson.project_source_root(), timeout: 600,
+    env: fill_heap, priority: name in ['replay', 'runtime', 'server', 'threads'] ? 5 : 0)
 endforeach
 
 # The sanitizers report a null dereference themselves.
@@ -63,11 +67,11 @@ subdir('fuzz')
 subdir('simulator')
 subdir('simulation')
 if not get_option('unit_only')
-  test('layers', python, args: [pytest, files('layers_test.py')])
-  test('docs', python, args: [pytest, files('docs_test.py')])
+  test('layers', python, args: [pytest, files('layers_test.py')], suite: 'source')
+  test('docs', python, args: [pytest, files('docs_test.py')], suite: 'source')
   test('compile_errors', python, args: [pytest, files('compile_errors_test.py')], env: pytest_env, depends: test_messages,
-    timeout: 300)
-  test('compiler_options', find_program('compiler_options_test.sh'), args: compiler_command)
+    suite: 'source', timeout: 300, priority: 10)
+  test('compiler_options', find_program('compiler_options_test.sh'), args: compiler_command, suite: 'source')
   subdir('divergence')
   subdir('explore')
   subdir('end_to_end')

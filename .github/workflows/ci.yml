@@ -5,26 +5,31 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
   dev:
-    name: ./dev ${{ matrix.command }} on ${{ matrix.image }}
+    name: ${{ matrix.command }} on ${{ matrix.image }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
         include:
-          - {image: "debian:12", command: test --all}
-          - {image: "debian:13", command: test}
-          - {image: "debian:13", command: fmt --check}
+          - image: debian:12
+            command: ${{ github.event_name == 'schedule' && './dev test --all' || '.ci/run' }}
+          - image: debian:13
+            command: ${{ github.event_name == 'schedule' && './dev test --ci' || './dev test' }}
+          - image: debian:13
+            command: ./dev fmt --check
     container:
       image: ${{ matrix.image }}
       # Docker's default profile blocks io_uring, and the tests create namespaces and mount loop devices.
@@ -37,10 +42,10 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: ./dev ${{ matrix.command }}
+      - run: ${{ matrix.command }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
           name: logs-${{ strategy.job-index }}
-          path: build/*/meson-logs/testlog.txt
+          path: build/*/meson-logs/testlog-*.txt
           if-no-files-found: ignore

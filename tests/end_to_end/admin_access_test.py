@@ -2,7 +2,6 @@
 """Checks the access rules of the admin and monitoring ports, as stated in SECURITY.md."""
 
 import contextlib
-import ctypes
 import http.client
 import http.server
 import os
@@ -110,15 +109,11 @@ def check_other_host(work, node, ca, token):
 
 
 @pytest.fixture
-def is_isolated():
-    """Enters a private network namespace if possible. There, a second address of the loopback device acts as another host."""
-    libc, clone_newnet = ctypes.CDLL(None), 0x40000000
-    with open("/proc/thread-self/ns/net") as original:
-        if entered := libc.unshare(clone_newnet) == 0:
-            run("ip", "link", "set", "lo", "up")
-            run("ip", "address", "add", other_host[0], "dev", "lo")
-        yield entered
-        assert not entered or libc.setns(original.fileno(), clone_newnet) == 0
+def is_isolated(private_network):
+    """In a private network namespace, a second address of the loopback device acts as another host."""
+    if private_network:
+        run("ip", "address", "add", other_host[0], "dev", "lo")
+    return private_network
 
 
 @pytest.mark.parametrize("wildcard", ["0.0.0.0:0", "[::]:0"], ids=["ipv4", "both_families"])
@@ -158,7 +153,7 @@ def test_remote_requests(work, is_isolated, wildcard):
 
     run("openssl", "x509", "-in", second, "-key", work + "/node.key", "-days", "0", "-out", work + "/node.pem")
     with serve(program, work + "/data", settings=settings) as node:
-        node.wait("the dates are logged", lambda: "expired or not yet valid: it is valid from 2" in node.log_text())
+        node.wait_log("expired or not yet valid: it is valid from 2")
         metric = "lockstep_admin_certificate_expiry_timestamp_seconds"
         expiry = node.metrics()[metric]
         reload(node, "stay in use: the certificate")

@@ -187,7 +187,7 @@ def test_commands_verify_the_node_and_files_reload(token):
 
         established, valid = connect(node.port("listen")), Path("credentials").read_text()
         Path("credentials").write_text(f"1 {token}\n")
-        node.wait("the file is rejected", lambda: "previous credentials stay in use: credentials:1" in node.log_text())
+        node.wait_log("previous credentials stay in use: credentials:1")
         assert node.metrics()["lockstep_credentials_stale"] == 1 and token not in node.log_text()
         run(*trusting, "--token-file", "token")
         Path("credentials").write_text(valid)
@@ -198,7 +198,7 @@ def test_commands_verify_the_node_and_files_reload(token):
         run(*trusting, "--token-file", "token")
         assert native_admits(established, token)
         run(*trusting, "--tls-cert", "expired.pem", "--tls-key", "tool.key", status=7)
-        node.wait("the reason is logged", lambda: "certificate has expired" in node.log_text())
+        node.wait_log("certificate has expired")
 
 
 def test_handshakes_count_against_the_limits():

@@ -131,7 +131,7 @@ def test_stalled_remote_delays_no_commit():
         backup.wait_for_seq(1000)
         server.process.send_signal(signal.SIGSTOP)
         load(node, 20_000)
-        backup.wait("the upload fails", lambda: "cannot store batches" in backup.log_text())
+        backup.wait_log("cannot store batches")
         assert node.metrics()["lockstep_backup_lag_seconds"] > 0
         server.process.send_signal(signal.SIGCONT)
         check_restores_all(backup, "data")
@@ -145,7 +145,7 @@ def test_full_target_loses_nothing(is_remote):
         backup.wait_for_seq(1000)
         fill(f"{mount}/filler")
         load(node, 20_000)
-        backup.wait("the upload fails", lambda: "cannot store batches" in backup.log_text())
+        backup.wait_log("cannot store batches")
         assert run_json(lockstep, "backup", "status", backup.location)["damaged"] == []
         os.unlink(f"{mount}/filler")
         check_restores_all(backup, "data")
@@ -190,7 +190,7 @@ def test_rolled_back_node_adds_nothing():
         load(node, 10)
         snapshot(node)
         backup = start_backup(node, "store/bank")
-        backup.wait("the backup warns", lambda: "rolled back" in backup.log_text())
+        backup.wait_log("rolled back")
         node.wait("the node sees a lag", lambda: node.metrics().get("lockstep_backup_lag_seconds", 0) > 0)
         backup.wait("the backup stops", lambda: not backup.running() or not load(node, 3000, "--depth", "1"))
         backup.finish(4)
@@ -215,6 +215,7 @@ def record_three_parts(location):
     return logs
 
 
+@pytest.mark.usefixtures("idle_checkpoints")
 def test_damage_is_named_and_never_restored(location):
     _, middle, last = record_three_parts(location)
     end = run_json(lockstep, "backup", "status", location)["end"]
@@ -255,6 +256,7 @@ def test_damage_is_named_and_never_restored(location):
     run(bank, "restore", location, "--data", "restored")
 
 
+@pytest.mark.usefixtures("idle_checkpoints")
 def test_debugging_commands_fetch_only_what_they_need(location):
     first, _, _ = record_three_parts(location)
     seq = run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--last", "500").split()[0]
@@ -278,12 +280,13 @@ def test_debugging_commands_fetch_only_what_they_need(location):
     fails(2, ["backup status"], lockstep, "journal", "info", location)
 
 
+@pytest.mark.usefixtures("idle_checkpoints")
 def test_retention_keeps_a_snapshot_and_the_later_logs():
     record_three_parts("store/bank")
     before = run_json(lockstep, "backup", "status", "store/bank")
     with serve(bank, "data") as node:
         backup = start_backup(node, "store/bank", "--keep-days", "1e-9")
-        backup.wait("objects are removed", lambda: "removed" in backup.log_text())
+        backup.wait_log("removed")
         check_restores_all(backup, "data")
     only, = run_json(lockstep, "backup", "status", "store/bank")["ranges"]
     assert only["first"]["batch"] >= before["snapshots"][-1]["batch"]

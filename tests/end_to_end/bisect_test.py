@@ -113,6 +113,7 @@ scrubber_finding = "the memory of cards.Faults/1 changed"
 
 @pytest.mark.parametrize("access, index", [("write", 1010), ("read", 1001), (None, 150_000)],
                          ids=["beside_a_write", "only_read", "idle"])
+@pytest.mark.usefixtures("idle_checkpoints")
 def test_a_bit_flips(cluster, access, index):
     leader = prepare(cluster)
     load(leader, 100)  # Get past the next checkpoints now, so that none falls between the bit flip and the access.
@@ -136,7 +137,7 @@ def test_a_standalone_node_keeps_its_hashes_after_a_flipped_bit(work):
         send_event(node, "fill")
         run(cards, "query", "cards.Faults/1", "cards.FlipBit", '{"index": 5000}', "--connect", node.addresses["listen"])
         node.wait("the scrubber finds the page", lambda: node.metrics()["lockstep_state_corrupt_pages"] == 1)
-        node.wait("the finding is logged", lambda: scrubber_finding in node.log_text())
+        node.wait_log(scrubber_finding)
         load(node, 2000)
         node.stop()
     assert run_json(cards, "replay", "verify", "--data", data)["verdict"] == "equal"

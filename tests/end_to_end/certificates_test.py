@@ -52,7 +52,7 @@ def test_renewal_and_rejected_peers(work, new_cluster):
     with ExactlyOnceClient(bank_client, cluster.ports, 6000) as client:
         client.wait_sent(1000)
         cluster.restart(2, renewed)
-        assert "expires in" not in cluster.nodes[2].log_text(), cluster.logs()
+        assert "expires in" not in cluster.nodes[2].wait_log("serving"), cluster.logs()
         client.finish()
     cluster.wait_converged()
 

@@ -105,12 +105,14 @@ def test_after_a_clean_shutdown(work, new_build, rebuilt, changed):
     assert served_total(changed, written(work, "snapshot")) == total
 
 
+@pytest.mark.usefixtures("idle_checkpoints")
 def test_after_a_kill_while_idle(work, rebuilt, changed):
     data = written(work, "killed")
     fails_to_start(changed, data, 1, "computes different results")
     assert served_total(rebuilt, data) == total
 
 
+@pytest.mark.usefixtures("idle_checkpoints")
 def test_after_a_kill_without_hashes(work, old_build, new_build, rebuilt, changed):
     data = written(work, "killed")
     drop_hashes(data)

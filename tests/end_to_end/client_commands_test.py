@@ -12,7 +12,7 @@ subscribe = ("subscribe", "bank.Branch/3", "postings")
 
 
 def on(cluster, i, *arguments):
-    return bank, *arguments, "--connect", cluster.address(i), "--timeout-ms", "100000"
+    return bank, *arguments, "--connect", cluster.address(i)
 
 
 def items(cluster, *arguments):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node import run
-from programs import root
+from programs import build, root
 
 python_env = {"PYTHONPATH": f"{root}/clients/python"}
 sys.path.insert(0, python_env["PYTHONPATH"])
@@ -17,16 +17,13 @@ import lockstep
 
 
 class TypeScriptPackage:
-    """A compiled copy of clients/typescript in the directory `work`."""
+    """A copy of the compiled clients/typescript in the directory `work`."""
 
     def __init__(self, work):
-        modules = root / "build/npm/node_modules"
-        if not modules.is_dir():
-            pytest.skip("the npm packages are missing; ./dev test installs them")
-        self.path = shutil.copytree(root / "clients/typescript", f"{work}/typescript",
-                                    ignore=shutil.ignore_patterns("node_modules", "dist"))
-        os.symlink(modules, f"{self.path}/node_modules")
-        self.tool("tsc", "--project", self.path)
+        compiled = build / "tests/end_to_end/typescript"
+        if not (compiled / "dist").is_dir():
+            pytest.skip("the npm packages are missing; ./dev test --end-to-end installs them")
+        self.path = shutil.copytree(compiled, f"{work}/typescript", symlinks=True)
 
     def tool(self, name, *arguments, status=0):
         return run(f"{self.path}/node_modules/.bin/{name}", *arguments, status=status)

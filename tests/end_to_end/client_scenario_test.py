@@ -50,7 +50,7 @@ def wait_for_progress(cluster, clients):
 
 def ask(cluster, authority, command, message, fields):
     return run_json(bank, command, "bank.Branch/0", message, fields, "--connect", cluster.address(0), "--tls-ca",
-                    authority, "--timeout-ms", "100000")["body"]
+                    authority)["body"]
 
 
 def test_clients_survive_failovers(work, new_cluster, rounds):

@@ -41,11 +41,11 @@ def test_standalone_starts_with_wrong_clock(work):
         write_key(node)
     for _ in range(2):
         with start("+365d") as node:
-            node.wait("the jump is reported", lambda: "since the previous run" in node.log_text())
+            node.wait_log("since the previous run")
             assert key_survives(node)
     forget_boot(f"{work}/data")  # After a reboot, the node cannot tell how long it was down.
     with start("+365d") as node:
-        node.wait("the gap is reported", lambda: "days old" in node.log_text())
+        node.wait_log("days old")
         assert not key_survives(node)
 
 

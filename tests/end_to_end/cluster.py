@@ -3,6 +3,7 @@
 
 import collections
 import contextlib
+import http.client
 import json
 import os
 import signal
@@ -200,7 +201,7 @@ class Cluster:
             nonlocal done
             leader = self.leader()
             with self.network.inside(leader):
-                done = capture(self.tool, "cluster", *map(str, arguments), "--admin", self.admin(leader))
+                done = capture(self.tool, "cluster", *map(str, arguments), "--timeout-ms", "20000", "--admin", self.admin(leader))
             assert done.returncode in (0, 5), f"{done}\n{self.logs()}"
             return done.returncode == 0
 
@@ -267,6 +268,11 @@ class Cluster:
 
         return self.wait("the cluster is healthy", healthy)
 
+    def request_checkpoint(self):
+        """Asks the leader for a snapshot, which starts with a checkpoint record. Does not wait."""
+        with contextlib.suppress(OSError, http.client.HTTPException):
+            self.nodes[self.leader()].post("/snapshot")
+
     def stop_and_verify(self, replay=True):
         """Stops all members and compares their hashes. Replays each journal with a different number of executors."""
         directories = [self.data(i) for i in self.running()]
@@ -274,7 +280,7 @@ class Cluster:
         def comparable():
             return capture(self.tool, "hash", "compare", *directories).returncode != 5
 
-        self.wait("the members have a checkpoint in common", comparable)
+        self.wait("the members have a checkpoint in common", lambda: comparable() or self.request_checkpoint())
         self.stop()
         run(self.tool, "hash", "compare", *directories)
         for executors, data in enumerate(directories, 1):

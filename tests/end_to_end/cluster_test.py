@@ -98,5 +98,6 @@ def test_frequent_snapshots_leave_the_log_that_a_follower_needs(new_cluster):
         cluster.wait("the leader has taken several snapshots", has_snapshots)
         cluster.start(follower)
         cluster.wait_converged()
-        assert "installed a snapshot" not in cluster.nodes[follower].log_text()
+        node = cluster.nodes[follower]
         cluster.stop_and_verify()
+        assert "installed a snapshot" not in node.log_text()

@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shutil
+import socket
 import struct
 import time
 from pathlib import Path
@@ -108,6 +109,15 @@ def test_numbers(work):
     for flag in ("--executors", "--perimeters", "--spin-us"):
         for number in ("-2", too_large, "0x1", "1.0", "01", "1\n[limits]\nmax_connections=5"):
             fails(2, [flag + ": must be an integer from"], bank, "serve", "--data", "x", flag, number, "--dump-config")
+
+
+def test_timeout_variable():
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        compare = (lockstep, "hash", "compare", "--last=1", "%s:%d" % silent.getsockname())
+        fails(5, ["within 30 ms"], "env", "LOCKSTEP_TIMEOUT_MS=30", *compare)
+        fails(5, ["within 40 ms"], "env", "LOCKSTEP_TIMEOUT_MS=30", *compare, "--timeout-ms", "40")
+        for value in "0", "2s", "600001":
+            fails(2, ["LOCKSTEP_TIMEOUT_MS", f"not '{value}'"], "env", f"LOCKSTEP_TIMEOUT_MS={value}", *compare)
 
 
 def test_config_file(work):
@@ -580,7 +590,7 @@ def test_idle_node_uses_little_cpu(work):
 
     with serve(bank, work + "/idle") as node:
         # Retry, because a new node is busy preallocating segments at first.
-        wait_until("the node uses at most 5% of a CPU", quiet_second, seconds=15)
+        wait_until("the node uses at most 5% of a CPU", quiet_second)
         node.stop()
 
 

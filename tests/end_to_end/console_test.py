@@ -89,8 +89,7 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
         browser.see(".events", "Node 2 is reachable again")
         cluster.change("transfer", 2)
 
-        capture(cards, "send", "cards.Faults/1", "cards.Fault", json.dumps({"name": attack}), "--connect", cluster.address(1),
-                "--timeout-ms", "100000")
+        capture(cards, "send", "cards.Faults/1", "cards.Fault", json.dumps({"name": attack}), "--connect", cluster.address(1))
         browser.click(".top a", "Journal")
         browser.submit("type", "Fault")
         browser.wait("the filter leaves one message", lambda: len(browser.texts(".records tbody tr")) == 1)
@@ -135,7 +134,7 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
 def test_a_message_leads_to_its_tree_state_and_history(work, browser):
     with serve(bank, f"{work}/bank") as node:
         def send(actor, message, **fields):
-            run(bank, "send", actor, message, json.dumps(fields), "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+            run(bank, "send", actor, message, json.dumps(fields), "--connect", node.addresses["listen"])
 
         open_console(browser, node)
         browser.see(".empty", "No checkpoint hashes")
@@ -227,7 +226,7 @@ def test_operators_find_failures_events_and_backups(work, browser):
 
     os.environ["BUG"] = "stuck"
     with serve(faulty := f"{build}/tests/explore/faulty", f"{work}/faulty") as node:
-        capture(faulty, "send", "Faulty/8", "faulty.Poke", '{"value": 2}', "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+        capture(faulty, "send", "Faulty/8", "faulty.Poke", '{"value": 2}', "--connect", node.addresses["listen"])
         open_console(browser, node)
         browser.click(".traps a", "1 stuck call")
         browser.see(".stuck", "Faulty/8#")
@@ -238,7 +237,7 @@ def test_operators_find_failures_events_and_backups(work, browser):
     with serve(tickets := f"{build}/tests/explore/tickets", f"{work}/tickets") as node:
         for message, fields in ("Pay", {"hold": 1, "contact": {"name": attack}}), ("Hold", {"seat": 999}):
             capture(tickets, "send", "tickets.Show/1", f"tickets.{message}", json.dumps(fields), "--connect",
-                    node.addresses["listen"], "--timeout-ms", "100000")
+                    node.addresses["listen"])
         open_console(browser, node)
         browser.click(".top a", "Failures")
         browser.wait("both refusals appear", lambda: len(browser.texts(".failures tbody tr")) == 2)
@@ -349,7 +348,7 @@ def test_a_paused_replay_gives_the_results_of_the_command(work):
     data = f"{work}/paused"
     with serve(bank, data) as node:
         load(node, 60_000)
-        run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100000")
+        run(lockstep, "snapshot", "take", node.addresses["admin"])
         load(node, 60_000)
         snapshot = run_json(lockstep, "journal", "info", "--quick", data)["snapshots"][0]["seq"]
         for seq in 1000, 55_000, 54_999, 2000, snapshot, snapshot + 55_000, snapshot + 54_000, snapshot - 1:

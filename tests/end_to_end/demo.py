@@ -46,11 +46,12 @@ def end_with_parent():
 class LocalBank:
     """Runs `bank dev --nodes 3` in the background."""
 
-    def __init__(self, build, outlives_demo):
+    def __init__(self, build, outlives_demo, free_ports):
         self.program, self._output, self._shown = f"{build}/examples/bank/bank", tempfile.TemporaryFile("a"), 0
         print("$ bank dev --nodes 3")
         # The data goes into the build directory because /tmp may be a tmpfs, where syncs cost nothing.
-        self.process = subprocess.Popen([self.program, "dev", "--nodes", "3"], env=os.environ | {"TMPDIR": build},
+        command = [self.program, "dev", "--nodes", "3", *(["--free-ports"] if free_ports else [])]
+        self.process = subprocess.Popen(command, env=os.environ | {"TMPDIR": build},
                                         stdin=subprocess.DEVNULL, stdout=self._output, stderr=self._output,
                                         start_new_session=True, preexec_fn=None if outlives_demo else end_with_parent)
 
@@ -179,10 +180,11 @@ def main():
     parser.add_argument("build", type=os.path.abspath)
     parser.add_argument("--requests", type=request_count, default=1_000_000)
     parser.add_argument("--keep", action="store_true")
+    parser.add_argument("--free-ports", action="store_true")  # For readme_test.py.
     options = parser.parse_args()
     heading("1. Start a three-node cluster")
     print("Each node runs the bank example. A request is acknowledged once two nodes have synced it to disk.")
-    bank = LocalBank(options.build, options.keep)
+    bank = LocalBank(options.build, options.keep, options.free_ports)
     try:
         bank.wait_ready()
         print(bank.summary)

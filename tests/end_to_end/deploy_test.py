@@ -129,7 +129,7 @@ class Kubernetes(contextlib.ExitStack):
     def deposit(self, ordinal):
         """Adds 50 to an account, and returns its balance."""
         return json.loads(run(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account": 3, "amount": 50}', "--json",
-                              "--connect", self.network.address(ordinal, ports["native"]), "--timeout-ms", "100000",
+                              "--connect", self.network.address(ordinal, ports["native"]),
                               "--token-file", f"{self.work}/client.token", "--tls-ca", f"{self.work}/tls.crt",
                               "--tls-server-name", "localhost"))["body"]["amount"]
 
@@ -173,7 +173,7 @@ def test_stateful_set_runs_a_cluster(work):
         cluster.pods[2].stop()
         cluster.start(2)
         cluster.wait_for_probe(2, "readinessProbe")
-        assert "bootstrap" not in cluster.pods[2].log_text()
+        assert "bootstrap" not in cluster.pods[2].wait_log("serving")
 
         cluster.pods[3].kill()
         shutil.rmtree(f"{work}/3/data")

@@ -57,8 +57,10 @@ def test_temporary_node_serves_and_leaves_nothing():
         assert not is_running(node["pid"]) and not os.path.exists(dev.ready["data"])
 
 
-def test_busy_ports_are_replaced():
+def test_busy_ports_are_replaced(private_network):
+    """No other test uses the default ports."""
     with Dev(bank) as first, Dev(bank) as second:
+        assert first.nodes[0]["native"] == "127.0.0.1:7070" or not private_network
         addresses = [dev.nodes[0][port] for dev in (first, second) for port in ("native", "http", "admin")]
         assert len(set(addresses)) == 6 and first.curl() == second.curl(), addresses
 
@@ -69,7 +71,7 @@ def test_exec_and_errors(work):
           f"""{bank} send bank.Branch/1 bank.Deposit '{{"account": 1, "amount": 1}}' --connect $DEV_CONNECT && exit 42""")
     fails(2, ["has the data of 1 node"], *dev, "--nodes", "3")
     fails(4, ["node 1 exited with status 4 during startup", "to discard the data"], kv, *dev[1:])
-    fails(2, ["did not create"], bank, "dev", "--data", f"{work}/exec/node1")
+    fails(2, ["did not create"], bank, "dev", "--free-ports", "--data", f"{work}/exec/node1")
     Path(f"{work}/exec/dev.json").write_text('{"peer_ports": [70000]}')
     fails(3, ["dev.json is invalid"], *dev)
 
@@ -78,7 +80,7 @@ def test_cluster_survives_kills(work):
     data = f"{work}/a cluster"
     with Dev(bank, "--free-ports", "--nodes", "3", "--data", data) as dev:
         assert dev.curl()["body"]["amount"] == "1"
-        fails(7, [data], bank, "dev", "--data", data)
+        fails(7, [data], bank, "dev", "--free-ports", "--data", data)
         victim = dev.nodes[dev.ready["leader"] - 1]
         os.kill(victim["pid"], signal.SIGKILL)
         assert dev.event("exited")["node"] == victim["node"]

@@ -90,7 +90,7 @@ def test_node_pauses_and_resumes():
             fill(filler)
             adder.add_until_paused()
             assert adder.total > 1000, f"the preallocated segments held only {adder.total} commands"
-            node.wait("the pause is logged", lambda: "the journal stops" in node.log_text())
+            node.wait_log("the journal stops")
             assert not node.status()["failed"] and node.log_text().count("the journal stops") == 1, node.log_text()
 
             os.unlink(filler)
@@ -149,7 +149,7 @@ def test_state_outgrows_the_disk():
         with socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s) as native:
             native.sendall(hello())
             assert b"disk is full" in native.makefile("rb").read()
-        node.wait("the remedy is logged", lambda: "rejects all requests; enlarge the disk" in node.log_text())
+        node.wait_log("rejects all requests; enlarge the disk")
         run("mount", "-o", "remount,size=200m", mount)
         node.wait("the node resumes", lambda: redis.ask("DBSIZE") == keys + 1)
         node.stop()

@@ -62,8 +62,9 @@ def test_each_journal_has_its_own_secret_and_a_restore_keeps_it(work):
         with serve(kv, f"{work}/{name}", *with_resp, settings={"genesis.seed": 7}) as node:
             assert Redis(node.port("resp")).ask("SET", "key", name) == "OK"
             run(lockstep, "snapshot", "take", node.addresses["admin"])
-            shown = node.get("/status") + node.get("/hash") + node.log_text()
+            shown = node.get("/status") + node.get("/hash")
             node.stop()
+            shown += node.log_text()
     data, secret = f"{work}/b", secret_of(f"{work}/b")
     assert secret not in (secret_of(f"{work}/a"), bytes(16), bytes(range(16)))
     assert_hidden(secret, shown + run(lockstep, "journal", "dump", data) + run(lockstep, "journal", "info", data))

@@ -101,7 +101,7 @@ def test_frozen_disk(cluster):
         # The frozen disk must not block queries or the liveness check.
         assert poison_total(node) >= total and node.get("/livez") == "ok\n"
         node.process.terminate()
-        node.wait("the node gives up", lambda: "cannot shut down cleanly" in node.log_text())
+        node.wait_log("cannot shut down cleanly")
     finally:
         run("fsfreeze", "--unfreeze", cluster.data(0))
     assert cluster.wait_exit(0).process.returncode == 7

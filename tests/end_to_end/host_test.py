@@ -41,6 +41,7 @@ def test_io_uring_features(work):
     cpus = os.sched_getaffinity(0)
     with start(work) as node:
         status = node.status()
+        node.stop()
     if status["io"] != "io_uring":
         pytest.skip("io_uring is unavailable")
     limit = resource.getrlimit(resource.RLIMIT_MEMLOCK)[0]
@@ -66,8 +67,9 @@ def test_rlimits(work):
         assert redis.ask("ADD", 1) == 1
         crowd = [Redis(node.port("resp")) for _ in range(300)]
         run(program, "snapshot", "take", node.addresses["admin"])
-        assert "max_connections is lowered from 4096 to 64" in node.log_text(), node.log_text()
-        assert memory[0] not in limits or "can need twice [genesis] reply_bytes" in node.log_text(), node.log_text()
+        node.wait_log("max_connections is lowered from 4096 to 64")
+        if memory[0] in limits:
+            node.wait_log("can need twice [genesis] reply_bytes")
         crowd.clear()
         node.stop()
     for limit, advice in (("--nofile=40", "ulimit -n"), ("--fsize=1000000", "ulimit -f")):
@@ -100,6 +102,7 @@ def test_environment(work):
     links = ("PORT", "SERVICE_HOST", "ADMIN_PORT", "NODE_PORT_7070_TCP_ADDR", "CLUSTER_SERVICE_PORT")
     variables = {"LOCKSTEP_" + name: "tcp://10.0.0.1:7070" for name in (*links, "NODE_LISTN")}
     with start(work, env=variables | {"LOCKSTEP_LOG_LEVEL": "warning"}) as node:
+        node.stop()
         log = node.log_text()
         assert log.count("ignoring") == 1 and "LOCKSTEP_NODE_LISTN" in log and " info " not in log, log
 
@@ -172,7 +175,7 @@ def test_systemd(work):
         variables = {"NOTIFY_SOCKET": "@" + work, "WATCHDOG_USEC": "2000000", "LOCKSTEP_LOG_ACTOR_FILE": fifo}
         with Node(program, work + "/notifies", "--monitoring", f"127.0.0.1:{port}", env=variables, wait=False) as node:
             expect("STATUS=recovering", "EXTEND_TIMEOUT_USEC=")
-            node.wait("the monitoring port is open", lambda: "monitoring on" in node.log_text())
+            node.wait_log("monitoring on")
             node.addresses = {"admin": f"127.0.0.1:{port}"}
             assert node.get("/livez") == "ok\n" and "recovering" in node.get("/readyz", 503)
             with open(fifo):

@@ -1,24 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests, retries and streams over HTTP, including the commands in the README and in the HTTP guide."""
+"""Requests, retries and streams over HTTP, including the commands in the HTTP guide."""
 
 import http.client
 import json
 import os
-import re
-import shlex
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
 from node import Node, Process, run, timeout_s
 from programs import bank, canvas, ledgers
+from readme_test import check_curl_commands
 from support import fails, run_json, serve
 
 ledger = ledgers[0]
-source = Path(__file__).resolve().parents[2]
 with_http = ("--http", "127.0.0.1:0")
 
 
@@ -58,17 +55,8 @@ def no_proxy(monkeypatch):
     monkeypatch.setenv("no_proxy", "*")
 
 
-def test_documented_commands_work():
-    for page in ("README.md", "docs/guides/http.md"):
-        blocks = re.findall(r"```console\n(.*?)```", (source / page).read_text(), re.DOTALL)
-        start, *steps = re.split(r"(?m)^\$ ", "".join(block for block in blocks if "curl" in block))[1:]
-        assert steps and start == "build/main/examples/bank/bank serve --data /tmp/bank --http 127.0.0.1:8080 &\n"
-        with serve(bank, Path(page).stem, *with_http) as node:
-            for step in steps:
-                command, expected = step.replace("127.0.0.1:8080", node.addresses["http"]).split("\n", 1)
-                pattern = re.compile(".*".join(map(re.escape, expected.split("..."))), re.DOTALL)
-                with Process(*shlex.split(command)) as curl:
-                    curl.wait(f"{command} prints {expected}", lambda: pattern.match(curl.output()))
+def test_commands_of_the_guide():
+    check_curl_commands("docs/guides/http.md")
 
 
 def test_outcomes_and_streams():

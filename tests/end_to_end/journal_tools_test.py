@@ -61,6 +61,7 @@ def data(module_work):
     return module_work + "/data"
 
 
+@pytest.mark.usefixtures("idle_checkpoints")
 def test_follow_live(work):
     data = work + "/data"
     with serve(bank, data, settings=idle_checkpoints_only) as node:
@@ -232,6 +233,7 @@ def test_repair_segment_headers(work):
     run(bank, "replay", "verify", "--data", data)
 
 
+@pytest.mark.usefixtures("idle_checkpoints")
 def test_accept_tail(work):
     data = work + "/tail"
     with serve(bank, data, settings=idle_checkpoints_only) as node:

@@ -162,7 +162,7 @@ def test_string_keys_in_clients_and_tools(work):
 def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
     def tickers(*addresses):
         reply = run_json(engine, "query", "matching.Exchange/0", "matching.ListTickers", '{"limit": 10}', "--connect",
-                         ",".join(addresses), "--timeout-ms", "100000")
+                         ",".join(addresses))
         return [ticker["symbol"] for ticker in reply["body"]["tickers"]]
 
     with new_cluster(engine, {"threads.executors": 2}) as cluster:
@@ -170,8 +170,7 @@ def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
         with Process(engine, "backup", "run", "--admin", ",".join(cluster.admins()), "--to", "backup"):
             for symbol in reversed(symbols):
                 run(engine, "send", f"matching.OrderBook/{symbol}", "matching.NewOrder",
-                    '{"account": 1, "order": 1, "side": "Sell", "price": "1.5", "quantity": 5}', "--connect", ",".join(nodes),
-                    "--timeout-ms", "100000")
+                    '{"account": 1, "order": 1, "side": "Sell", "price": "1.5", "quantity": 5}', "--connect", ",".join(nodes))
             wait_until("the backup has the last order", lambda: "AAPL" in capture(engine, "journal", "dump", "backup").stdout)
         cluster.kill(leader := cluster.leader())
         assert tickers(*nodes) == symbols

@@ -9,7 +9,7 @@ from support import any_ports, fails, run_json
 
 def change(cluster, *arguments, status=0):
     """Runs a `lockstep cluster` command. Unlike Cluster.change, does not retry, and lets the tool find the leader."""
-    return run_json(lockstep, "cluster", *arguments, "--timeout-ms", "60000", "--admin", *cluster.admins(), status=status)
+    return run_json(lockstep, "cluster", *arguments, "--admin", *cluster.admins(), status=status)
 
 
 def transfer_leadership(cluster):

@@ -12,14 +12,24 @@ alias_target('demo', lockstep, bank)
 alias_target('disaster_demo', bank)
 alias_target('divergence_demo', cards)
 alias_target('upgrade_demo', ledgers, ledger_client)
-# Each NAME_test.py, with the programs that it runs.
+
+# The tests share one installed SDK and one compiled TypeScript client.
+sdk = custom_target(output: 'sdk', depends: [installed_lib, lockstep], build_always_stale: true, build_by_default: false,
+  command: ['sh', '-c', 'rm -rf "$1" && "$0" install --no-rebuild --quiet --destdir "$PWD/$1"', find_program('meson'), '@OUTPUT@'])
+typescript = custom_target(output: 'typescript', build_always_stale: true, build_by_default: false,
+  command: [find_program('compile_typescript.sh'), '@OUTPUT@'])
+
+test('readme', python, args: [pytest, files('readme_test.py')], env: pytest_env, suite: 'readme', timeout: 900, priority: 10,
+  depends: [bank, cards, ledgers, ledger_client, broker])
+
+# Each other NAME_test.py, with the programs that it runs.
 end_to_end = {
   'actor_log': [poison],
   'admin_access': [poison],
   'authentication': [bank, kv],
   'changed_program': [poison],
   'checked_replay': [poison],
-  'client_packages': [bank, kv, matching_engine, outbox, canvas],
+  'client_packages': [bank, kv, matching_engine, outbox, canvas, typescript],
   'command_line': [bank, kv, lockstep],
   'debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, cards],
   'dev': [bank, kv],
@@ -28,7 +38,7 @@ end_to_end = {
   'hash_secret': [kv, lockstep],
   'host': [poison],
   'hostile_clients': [kv],
-  'http_clients': [bank],
+  'http_clients': [bank, typescript],
   'http_gateway': [bank, canvas, ledgers[0], ledgers[1]],
   'ipc': [bank, bank_client],
   'journal_tools': [bank, lockstep],
@@ -48,7 +58,7 @@ end_to_end = {
   'quiet_executor': [bank],
   'releases': [ledgers, lockstep],
   'redis': [kv],
-  'sdk': [installed_lib, lockstep],
+  'sdk': [sdk],
   'serve_and_bench': [bank],
   'session_crash': [bank, bank_client],
   'snapshot': [kv, lockstep],
@@ -60,7 +70,7 @@ end_to_end += {
   'bisect': [cards, bank],
   'certificates': [bank, lockstep, bank_client],
   'client_commands': [bank],
-  'client_scenario': [bank, bank_client],
+  'client_scenario': [bank, bank_client, typescript],
   'cluster': [bank, lockstep, bank_client],
   'deploy': [bank, lockstep],
   'console': [cards, bank, kv, lockstep, planted_programs],
@@ -73,7 +83,7 @@ end_to_end += {
   'far_follower': [kv, lockstep],
   'force_reconfigure': [bank, lockstep, bank_client],
   'log_only_member': [poison, lockstep],
-  'tutorial': [installed_lib, lockstep],
+  'tutorial': [sdk],
   'two_builds': [bank, lockstep, bank_client],
 }
 # libfaketime and the sanitizers both intercept clock_gettime.
@@ -87,12 +97,6 @@ foreach name, programs : end_to_end
     suite: 'end_to_end', timeout: 900, priority: name in long_tests ? 10 : 0)
 endforeach
 
-test('disaster_demo', python, args: [files('disaster_demo.py'), meson.project_build_root()], depends: bank,
-  suite: 'end_to_end', timeout: 300)
-test('divergence_demo', python, args: [files('divergence_demo.py'), meson.project_build_root()], depends: cards,
-  suite: 'end_to_end', timeout: 300)
-test('upgrade_demo', python, args: [files('upgrade_demo.py'), meson.project_build_root()], env: ['LEDGER_PATIENT=1'],
-  depends: [ledgers, ledger_client], suite: 'end_to_end', timeout: 300)
 foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members',
     'hot_fix_then_upgrade']
   test('online_' + name, python, args: [pytest, files('online_upgrade_test.py'), '-k', name], env: pytest_env,

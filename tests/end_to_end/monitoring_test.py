@@ -36,7 +36,7 @@ def test_metrics_and_arena_warning(work):
         assert of_adder(node, "actors", "actor_messages_total", "actor_traps_total", "actor_queries_total") == [1, 101, 1, 1]
         assert of_adder(node, "arena_fullest_ratio") == [0] and metrics['lockstep_actors{type="faulty"}'] == 0
         redis.ask("ADD", growth_value)
-        node.wait("the node warns", lambda: "adder/1 has used 50% of its arena" in node.log_text())
+        node.wait_log("adder/1 has used 50% of its arena")
         sizes = of_adder(node, "arena_fullest_ratio", "arena_used_bytes", "arena_live_bytes")
         assert sizes[0] == 1 and sizes[1] > sizes[2] > 8 << 20, sizes
         node.stop()

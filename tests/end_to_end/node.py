@@ -94,6 +94,11 @@ class Process:
         if not self.running() and not condition():
             self.check_running()
 
+    def wait_log(self, text):
+        """Waits until stderr contains `text`, and returns all of it. A node writes its log asynchronously."""
+        self.wait(f"{self.name} logs '{text}'", lambda: text in self.log_text())
+        return self.log_text()
+
     def finish(self, status=0):
         """Closes stdin, waits for the given exit status and returns stdout."""
         self.process.stdin.close()

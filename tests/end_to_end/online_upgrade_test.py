@@ -109,7 +109,7 @@ def kill_at(cluster, release, step, kills_all):
         if step.startswith("hang"):
             reached()
         else:
-            node.wait(step, lambda: step.format(release) in node.log_text())
+            node.wait_log(step.format(release))
         for i in victims:
             cluster.nodes[i].process.kill()
         for i in victims:

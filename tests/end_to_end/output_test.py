@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from node import Redis, run
+from node import Redis, run, timeout_s
 from programs import bank, kv, lockstep
 from support import load, serve, with_resp
 
@@ -62,7 +62,7 @@ def test_json_is_valid_for_any_path(work):
             (0, [lockstep, "journal", "info", "--quick", binary]), (0, [lockstep, "journal", "repair", binary]),
             (0, [lockstep, "journal", "cut", binary, "1..end", "-o", binary + b"/cut"]),
             (0, [lockstep, "doctor", "--data", binary]), (7, [kv, "replay", "verify", "--data", missing])):
-        done = subprocess.run([*command, "--json"], capture_output=True, timeout=60)
+        done = subprocess.run([*command, "--json"], capture_output=True, timeout=timeout_s)
         assert done.returncode == status, (command, done)
         report = json.loads(done.stdout.decode("utf-8"))
         assert command[1] == "doctor" or "bad\N{REPLACEMENT CHARACTER}" in json.dumps(report, ensure_ascii=False), report
@@ -82,7 +82,7 @@ def test_write_errors_are_reported(work):
                 [kv, "serve", "--data", data, "--dump-config"], [lockstep, "--version"], [lockstep, "doctor"])
     for command in commands:
         with open("/dev/full", "w") as full:
-            done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, timeout=60)
+            done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, timeout=timeout_s)
         assert done.returncode == 7 and "cannot write to stdout" in done.stderr, (command, done)
         assert "No space left" in done.stderr and len(done.stderr.splitlines()) == 1, (command, done)
     # If stdout is closed, a file opened later must not reuse its descriptor and receive the output.
@@ -105,4 +105,4 @@ def test_broken_pipe_is_silent(work):
     dump.stdout.readline()
     dump.stdout.close()
     errors = dump.stderr.read()
-    assert dump.wait(timeout=60) == -13 and errors == b"", (dump.returncode, errors)
+    assert dump.wait(timeout=timeout_s) == -13 and errors == b"", (dump.returncode, errors)

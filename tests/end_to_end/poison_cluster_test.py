@@ -25,7 +25,8 @@ def queries_fail_alone(cluster):
         for how in ("loop", "sleep", *["loop_in_malloc"] * 4):
             assert "time limit" in probe(node, how), how
         cluster.wait("a valid query works", lambda: isinstance(probe(node, "none"), dict))
-        assert "query poison.Probe to faulty/1 was abandoned" in node.log_text() and "poison::misbehave" in node.log_text()
+        node.wait_log("query poison.Probe to faulty/1 was abandoned")
+        node.wait_log("poison::misbehave")
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(attack, cluster.nodes))

@@ -61,7 +61,7 @@ def test_null_and_assertion_are_traps(data):
                 reply = send_fault(node, where, how).read()
                 assert where != "request" or re.search("null_pointer" if how == "null" else "assertion", str(reply)), reply
         fails(5, ["null_pointer"], poison, "send", "faulty/1", "poison.Fault", "{}", "--connect", node.addresses["listen"])
-        node.wait("the cause is logged", lambda: "the message has no where, how" in node.log_text())
+        node.wait_log("the message has no where, how")
         node.wait("the timers have fired", lambda: node.metrics().get('lockstep_traps_total{kind="assertion"}') == 3)
         assert "null pointer" in poison_probe(node, "null")
         node.stop()
@@ -140,7 +140,7 @@ def test_halted_node_resumes_its_periodic_timer(data):
     for _ in range(2):
         with serve(data) as node:
             assert node.status()["halted"]["invocation"] == invocation, node.status()
-            assert f"lockstep skip {invocation} --data {data}" in node.log_text(), node.log_text()
+            node.wait_log(f"lockstep skip {invocation} --data {data}")
             assert poison_total(node) == 6 and poison_probe(node)["beats"] == 3
             assert "halted" in str(Redis(node.port("resp")).ask("ADD", 1))
             run(*skip, invocation, status=7)  # The node holds the directory lock.
@@ -176,7 +176,8 @@ def test_killed_invocation_is_not_blamed(data):
             node.process.send_signal(signal)
             node.finish(status=-signal)
     with serve(data, env=fixed) as node:
-        assert "halted" not in node.status() and "not counted as a crash" in node.log_text(), node.log_text()
+        assert "halted" not in node.status()
+        node.wait_log("not counted as a crash")
 
 
 def test_acknowledged_invocation_cannot_be_skipped(data):
@@ -193,7 +194,7 @@ def test_replay_reports_its_progress(data):
         assert send_fault(node, "request", "sleep").read() == 0
     admin = f"127.0.0.1:{free_ports(1)[0]}"
     with serve(data, admin=admin, wait=False) as node:
-        node.wait("the progress is logged", lambda: "the node is replaying its journal, at seq" in node.log_text())
+        node.wait_log("the node is replaying its journal, at seq")
         node.addresses = {"admin": admin}
         node.wait("the status shows it", lambda: node.try_status().get("replaying", {}).get("last_seq"))
         assert "replaying" in node.get("/readyz", 503) and node.get("/livez") == "ok\n"

@@ -17,3 +17,9 @@ inspected = [f"{build}/tests/end_to_end/inspected/inspected_O{level}" for level 
 ledgers = [f"{build}/tests/end_to_end/ledger/ledger-{release}" for release in (1, 2, 3)]
 corpus, corpus_second = f"{build}/tests/divergence/corpus", f"{build}/tests/divergence/corpus_second"
 depot = f"{build}/tests/golden/depot"
+
+
+def sdk_prefix():
+    """Returns the prefix of the installed SDK, which the tests share. It is not the configured prefix, so the tests also
+    check that an installation can be moved."""
+    return next((build / "tests/end_to_end/sdk").rglob("bin/lockstep")).parent.parent

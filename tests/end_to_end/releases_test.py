@@ -26,8 +26,7 @@ def served_balance(program, data, *arguments, deposit=False, **options):
     with serve(program, data, *arguments, **options) as node:
         if deposit:
             load(node, 1)
-        reply = run_json(first, "query", "ledger.Branch/0", "ledger.GetBalance", "--connect", node.addresses["listen"],
-                         "--timeout-ms", "100000")
+        reply = run_json(first, "query", "ledger.Branch/0", "ledger.GetBalance", "--connect", node.addresses["listen"])
         node.stop()
     return reply["body"]["amount"]
 
@@ -225,7 +224,7 @@ def test_faulty_hooks(work):
             hook.write_text(fault)
             fails(5, phrases, *rehearse)
             assert not any(phrase in node.get("/status") for phrase in phrases)
-            node.wait("the node logs the reason", lambda: phrases[0] in node.log_text())
+            node.wait_log(phrases[0])
         hook.write_text("slow")
         pause_ms, suggested_s = re.search(r"pause: (\d+) ms, which needs --max-pause (\d+)", run(*rehearse)).groups()
         assert int(suggested_s) * 1000 > int(pause_ms) > 2000

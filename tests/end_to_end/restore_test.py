@@ -211,7 +211,7 @@ def test_formats_have_the_same_rows():
 
 
 def test_guide():
-    """An idle node adds checkpoint records, so the sequence numbers may differ from those in the guide."""
+    """Sessions end asynchronously, so the sequence numbers may differ from those in the guide."""
     os.environ["PATH"] = ":".join([*map(os.path.dirname, (bank, lockstep)), os.environ["PATH"]])
     blocks = "".join(BLOCK.findall((root / "docs/guides/backup.md").read_text()))
     (start, _), *commands = COMMAND.findall(blocks)

@@ -218,8 +218,8 @@ def test_older_snapshots_stay_within_their_budget(work):
         with serve(bank, "data", settings={"snapshots.history_bytes": history_bytes, "snapshots.on_shutdown": False}) as node:
             for _ in range(count):
                 run(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account": 3, "amount": 1}', "--connect",
-                    node.addresses["listen"], "--timeout-ms", "100000")
-                run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100000")
+                    node.addresses["listen"])
+                run(lockstep, "snapshot", "take", node.addresses["admin"])
             node.stop()
         return [os.path.getsize(path) for path in snapshots("data")]
 

@@ -91,7 +91,8 @@ def load(node, requests, *arguments):
 
 
 def wait_idle_checkpoint(node):
-    """Waits until the node has hashed its last batch. No checkpoint follows until another record arrives."""
+    """Waits until the node has hashed its last batch. No checkpoint follows until another record arrives.
+    The test must use the fixture `idle_checkpoints`."""
     def is_hashed():
         done = capture(node.process.args[0], "hash", "compare", "--last=1", "--json", node.addresses["admin"])
         return done.returncode == 0 and json.loads(done.stdout)["checkpoints"][0]["batch"] == node.status()["batch_sealed"]
@@ -157,7 +158,7 @@ def poison_probe(node, how="none"):
     """Queries the actor in poison/faulty.hpp on this node, even if it is not the leader. Returns the actor's counters,
     or the text of the error."""
     done = capture(node.process.args[0], "query", "faulty/1", "poison.Probe", json.dumps({"how": how}), "--stale", "--json",
-                   "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+                   "--connect", node.addresses["listen"])
     assert "(trap " not in done.stderr or done.returncode == 5, done
     return {"beats": 0, "skipped_calls": 0} | json.loads(done.stdout)["body"] if done.returncode == 0 else done.stderr
 

@@ -174,6 +174,6 @@ struct Lobby {
 
 }  // namespace arena
 
-int main(int argc, char** argv) {
+extern "C" int arena_main(int argc, char** argv) {
   return lockstep::run<arena::Vault, arena::Lobby>(argc, argv);
 }

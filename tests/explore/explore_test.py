@@ -97,7 +97,7 @@ def test_a_vacuous_search_does_not_pass():
 
 def test_a_search_starts_from_a_snapshot_and_history_is_checked():
     def send(message, fields):
-        run(broker, "send", "broker.Trader/987654321", message, fields, "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+        run(broker, "send", "broker.Trader/987654321", message, fields, "--connect", node.addresses["listen"])
 
     os.environ["BUG"] = "amend_to_zero"
     with serve(broker, "data") as node:

@@ -69,6 +69,6 @@ void generate(lockstep::Generator& g) {
 
 }  // namespace faulty
 
-int main(int argc, char** argv) {
+extern "C" int faulty_main(int argc, char** argv) {
   return lockstep::run<faulty::Faulty>(argc, argv, {.generate = faulty::generate});
 }

@@ -1,15 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-planted = {}
-planted_programs = []
-foreach name : ['arena', 'broker', 'faulty', 'shop', 'tickets']
-  planted += {name: executable(name, name + '.cpp', custom_target(input: name + '.fbs', kwargs: compile_schema),
-    dependencies: [tools_dep, actor_code_dep], cpp_args: '-fsanitize-coverage=trace-pc,trace-cmp',
-    override_options: 'optimization=1')}
-  planted_programs += planted[name]
+planted_options = {'dependencies': [tools_dep, actor_code_dep], 'cpp_args': '-fsanitize-coverage=trace-pc,trace-cmp',
+  'override_options': 'optimization=1'}
+broker = executable('broker', 'broker.cpp', custom_target(input: 'broker.fbs', kwargs: compile_schema), kwargs: planted_options)
+alias_target('explore_demo', broker)
+
+# These applications are compiled as one unit. Each program starts at the NAME_main() of one of them.
+planted_names = ['arena', 'faulty', 'shop', 'tickets']
+planted_sources = []
+foreach name : planted_names
+  planted_sources += [name + '.cpp', custom_target(input: name + '.fbs', kwargs: compile_schema)]
 endforeach
-alias_target('explore_demo', planted['broker'])
+planted_lib = static_library('planted', planted_sources, kwargs: planted_options)
+planted_programs = [broker]
+foreach name : planted_names
+  planted_programs += executable(name, link_whole: planted_lib, dependencies: tools_dep,
+    link_args: '-Wl,--defsym=main=@0@_main'.format(name))
+endforeach
 
 test('explore', python, args: [pytest, files('explore_test.py')], env: pytest_env, suite: 'end_to_end', timeout: 900,
   depends: [planted_programs, bank, kv, matching_engine], priority: 10)
-test('explore_demo', python, args: [files('../end_to_end/explore_demo.py'), meson.project_build_root()],
-  depends: planted['broker'], suite: 'end_to_end', timeout: 300)

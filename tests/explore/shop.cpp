@@ -190,6 +190,6 @@ struct Shop {
 
 }  // namespace shop
 
-int main(int argc, char** argv) {
+extern "C" int shop_main(int argc, char** argv) {
   return lockstep::run<shop::Customer, shop::Shop>(argc, argv);
 }

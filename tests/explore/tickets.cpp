@@ -118,6 +118,6 @@ struct Show {
 
 }  // namespace tickets
 
-int main(int argc, char** argv) {
+extern "C" int tickets_main(int argc, char** argv) {
   return lockstep::run<tickets::Show, tickets::Wallet>(argc, argv);
 }

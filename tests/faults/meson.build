@@ -13,5 +13,5 @@ foreach name, extra_sources : campaigns
   test(name, executable(name, name + '.cpp', extra_sources, dependencies: [campaign_dep, pch_dep]),
     args: '--short', suite: 'campaign', timeout: 600)
 endforeach
-test('cases', python, args: [pytest, files('cases_test.py')], suite: 'faults')
-test('torture', find_program('torture_test.sh'), suite: 'faults')
+test('cases', python, args: [pytest, files('cases_test.py')], suite: 'source')
+test('torture', find_program('torture_test.sh'), suite: 'source')

@@ -7,10 +7,9 @@ hostile_peer_dep = declare_dependency(link_with: hostile_peer_lib, dependencies:
 
 # Runs the harnesses on inputs from fixed seeds, without libFuzzer.
 test('hostile', executable('hostile_test', 'hostile_test.cpp', 'hostile_peer_test.cpp',
-  dependencies: [hostile_dep, hostile_peer_dep, doctest_dep, pch_dep]))
+  dependencies: [hostile_dep, hostile_peer_dep, doctest_dep, test_pch_dep], override_options: 'optimization=0'), suite: 'node')
 
 if get_option('fuzz')
-  fuzzers = []
   foreach name, subject : {
     'native': hostile_dep,
     'resp': hostile_dep,
@@ -21,10 +20,9 @@ if get_option('fuzz')
     'http': [protocols_dep, drawing_dep, fakes_dep],
     'journal': [runtime_dep, fakes_dep],
   }
-    fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', 'fuzzer.cpp', dependencies: [subject, pch_dep],
+    fuzzer = executable('fuzz_' + name, 'fuzz_' + name + '.cpp', 'fuzzer.cpp', dependencies: [subject, pch_dep],
       link_args: '-fsanitize=fuzzer')
-    test('fuzz_' + name, fuzzers[-1], suite: 'fuzz', args: ['-max_total_time=24', '-rss_limit_mb=2048', '-timeout=30',
+    test('fuzz_' + name, fuzzer, suite: 'fuzz', args: ['-max_total_time=24', '-rss_limit_mb=2048', '-timeout=30',
       '-print_final_stats=1', '-artifact_prefix=@0@/@1@-'.format(meson.current_build_dir(), name)])
   endforeach
-  alias_target('fuzz', fuzzers)
 endif

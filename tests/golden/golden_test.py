@@ -56,7 +56,7 @@ def audit(node):
 
 def events(node, start, count):
     lines = run(node.process.args[0], "subscribe", "depot.Depot/1", "arrivals", "--connect", node.addresses["listen"],
-                "--from", start, "--count", str(count), "--timeout-ms", "100000", "--json")
+                "--from", start, "--count", str(count), "--json")
     return [json.loads(line) for line in lines.splitlines()]
 
 
@@ -186,7 +186,7 @@ def test_replay_gives_the_recorded_hashes(work):
 @pytest.mark.usefixtures("same_execution_version")
 def test_node_serves(work, recorded):
     with serve(depot, f"{work}/standalone", settings=HTTP, env=clock_at(work, 3600)) as node:
-        assert "checking that this build" in node.log_text(), node.log_text()
+        node.wait_log("checking that this build")
         check_clients(node, recorded["standalone"])
         node.stop()
 

@@ -33,7 +33,7 @@ foreach name : simulations
   simulation_sources += files(name + '_test.cpp')
 endforeach
 simulation_test = executable('simulation_test', simulation_sources,
-  dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, wraps, doctest_dep, pch_dep])
+  dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, wraps, doctest_dep, cold_pch_dep], override_options: cold_code)
 
 long_simulations = ['cluster_mutants', 'cluster_repair', 'cluster_simulation', 'kv_simulation', 'upgrade_simulation']
 test('sim', simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation')

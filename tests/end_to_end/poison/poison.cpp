@@ -68,8 +68,10 @@ constexpr lockstep::resp::Application resp_application{.translate = translate, .
 
 /// Prints the sum for `poison total HOST PORT`. Uses a stale read, which works even if the node stops applying its log.
 int print_total(const char* host, const char* port) {
-  auto client =
-      lockstep::Client::connect({.host = host, .port = static_cast<std::uint16_t>(std::stoi(port)), .discover = false});
+  auto client = lockstep::Client::connect({.host = host,
+                                           .port = static_cast<std::uint16_t>(std::stoi(port)),
+                                           .request_timeout = std::chrono::seconds(100),
+                                           .discover = false});
   if (!client) return fmt::print(stderr, "{}\n", client.error().message), 1;
   const auto response = client->query_stale<Total>(lockstep::ref<Adder>(1));
   if (!response) return fmt::print(stderr, "{}\n", response.error().message), 1;

@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: Apache-2.0
+"""One test with real processes for each claim of README.md. `./dev test` runs these, and .ci/run the other files of this
+folder. tests/compile_errors_test.py checks that state which would break determinism does not compile."""
+
+import json
+import os
+import re
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+
+from disaster_demo import BackupRun, end_of
+from node import Process, run
+from programs import bank, build, compiler, root
+from support import run_json, serve
+
+
+def run_demo(script, *arguments):
+    with Process(sys.executable, f"{root}/tests/end_to_end/{script}", str(build), *arguments) as demo:
+        assert "Success" in demo.finish()
+
+
+def deposit(node, amount):
+    run(bank, "send", "bank.Branch/3", "bank.Deposit", json.dumps({"account": 3, "amount": amount}),
+        "--connect", node.addresses["listen"])
+
+
+def deposit_seqs(data):
+    return [json.loads(line)["seq"] for line in run(bank, "journal", "dump", data, "--type", "Deposit", "--json").splitlines()]
+
+
+def balance(data, at="end"):
+    return run_json(bank, "state", "show", "bank.Branch/3.accounts[3]", "--data", data, "--at", str(at))["value"]
+
+
+def check_curl_commands(page):
+    """Runs the console blocks of a page that use curl, against a new node of the bank."""
+    os.environ["no_proxy"] = "*"
+    blocks = re.findall(r"```console\n(.*?)```", (root / page).read_text(), re.DOTALL)
+    start, *steps = re.split(r"(?m)^\$ ", "".join(block for block in blocks if "curl" in block))[1:]
+    assert steps and start == "build/main/examples/bank/bank serve --data /tmp/bank --http 127.0.0.1:8080 &\n"
+    with serve(bank, "data", "--http", "127.0.0.1:0") as node:
+        for step in steps:
+            command, expected = step.replace("127.0.0.1:8080", node.addresses["http"]).split("\n", 1)
+            pattern = re.compile(".*".join(map(re.escape, expected.split("..."))), re.DOTALL)
+            with Process(*shlex.split(command)) as curl:
+                curl.wait(f"{command} prints {expected}", lambda: pattern.match(curl.output()))
+
+
+def test_requests_run_exactly_once_through_a_failover_and_replay_to_equal_hashes():
+    # Scheduling delays must not trigger elections.
+    os.environ.update(LOCKSTEP_CLUSTER_ELECTION_MS="1000", LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20))
+    run_demo("demo.py", "--requests", "50000", "--free-ports")
+
+
+def test_explore_follows_a_race_to_its_line():
+    run_demo("explore_demo.py")
+
+
+def test_replay_shows_a_past_state_and_the_requests_that_changed_it():
+    with serve(bank, "data") as node:
+        for amount in 10, 200, 3000:
+            deposit(node, amount)
+        node.stop()
+    assert [balance("data", seq) for seq in deposit_seqs("data")] == [10, 210, 3210]
+    assert len(run_json(bank, "replay", "blame", "bank.Branch/3.accounts[3]", "--data", "data")["invocations"]) == 3
+
+
+@pytest.mark.usefixtures("idle_checkpoints")
+def test_bisect_names_the_line_at_which_replicas_diverged():
+    run_demo("divergence_demo.py")
+
+
+def test_a_running_cluster_is_upgraded():
+    os.environ["LEDGER_PATIENT"] = "1"
+    run_demo("upgrade_demo.py")
+
+
+def test_a_backup_restores_a_lost_cluster():
+    run_demo("disaster_demo.py")
+
+
+def test_a_backup_restores_the_state_before_a_bad_request():
+    with serve(bank, "data") as node, BackupRun(bank, [node.addresses["admin"]], "backup") as backup:
+        for amount in 10, 9000, 5:
+            deposit(node, amount)
+        backup.wait_for_seq(end_of(bank, "data")["seq"])
+        backup.stop()
+    _, bad, _ = deposit_seqs("backup")
+    run(bank, "restore", "backup", "--before", str(bad), "--data", "restored")
+    assert balance("restored") == 10
+
+
+def test_the_actor_compiles():
+    (code,) = re.findall(r"```cpp\n(.*?)```", (root / "README.md").read_text(), re.DOTALL)
+    Path("bank.cpp").write_text(code)
+    run(f"{root}/schemas/lockstep-flatc", f"{root}/examples/bank/bank.fbs")
+    run(*compiler.split(), "-std=c++23", "-fsigned-char", "-Wall", "-Wextra", "-Werror", "-fsyntax-only",
+        f"-I{root}/actors", f"-I{root}/base/include", "bank.cpp")
+
+
+def test_the_curl_commands_work():
+    check_curl_commands("README.md")

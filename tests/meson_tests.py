@@ -1,0 +1,40 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Reads Meson's descriptions of tests, for ./dev.
+
+usage: meson_tests.py targets BUILD SUITE...  prints the ninja targets that the tests of these suites need, one per line
+       meson_tests.py results TESTLOG.json    prints "RESULT TEXT" for each test and each flaky case, each ended by a NUL"""
+
+import json
+import os
+import re
+import sys
+from pathlib import Path
+
+
+def print_targets(build, *suites):
+    tests, targets = (json.loads(Path(build, f"meson-info/intro-{name}.json").read_text()) for name in ("tests", "targets"))
+    needed = set()
+    for test in tests:
+        test_suites = {suite.partition(":")[2] for suite in test["suite"]} - {""}
+        assert test_suites, f"the test {test['name']} has no suite, so ./dev would never run it"
+        if test_suites & set(suites):
+            needed.update(test["depends"])
+    for target in targets:
+        if target["id"] in needed:
+            print(os.path.relpath(target["filename"][0], os.path.realpath(build)))
+
+
+def print_results(log):
+    for test in map(json.loads, Path(log).read_text().splitlines()):
+        output = test.get("stdout", "") + test.get("stderr", "")
+        # The start of the error lets the end of a long log show the cause.
+        errors = [line[:200] for line in re.findall(r"(?m)^(?:E  |.*ERROR: ).*", output)[:8]]
+        print(test["result"], "\n  ".join([f"{test['name']} ({test['result']})", *errors]), end="\0")
+        # See pytest_terminal_summary in conftest.py.
+        for report in re.findall(r"(?ms)^FLAKY .*?^END OF FLAKY$", output):
+            print(report.replace("\0", "").removesuffix("END OF FLAKY"), end="\0")
+
+
+if __name__ == "__main__":
+    {"targets": print_targets, "results": print_results}[sys.argv[1]](*sys.argv[2:])

@@ -70,7 +70,7 @@ if not get_option('unit_only')
   test('layers', python, args: [pytest, files('layers_test.py')], suite: 'source')
   test('docs', python, args: [pytest, files('docs_test.py')], suite: 'source')
   test('compile_errors', python, args: [pytest, files('compile_errors_test.py')], env: pytest_env, depends: test_messages,
-    suite: 'source', timeout: 300, priority: 10)
+    suite: 'end_to_end', timeout: 300, priority: 10)
   test('compiler_options', find_program('compiler_options_test.sh'), args: compiler_command, suite: 'source')
   subdir('divergence')
   subdir('explore')

@@ -56,9 +56,9 @@ Result<ChangeReply> read_reply(const std::string& admin, const Result<std::strin
 }
 
 /// Sends the request to one member and polls until it completes or the deadline passes.
-Result<ChangeReply> send_change(const std::string& admin, const std::string& path, SteadyClock::time_point until) {
+Result<ChangeReply> send_change(const std::string& admin, const std::string& path, int reply_timeout_ms,
+                                SteadyClock::time_point until) {
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
-  const int reply_timeout_ms = default_timeout_ms(2000);
   auto reply = read_reply(admin, admin_post(at, path, reply_timeout_ms));
   while (reply && reply->outcome() == "waiting" && SteadyClock::now() < until) {
     const nlohmann::json change = reply->page["change"];
@@ -75,10 +75,12 @@ Result<ChangeReply> send_change(const std::string& admin, const std::string& pat
 /// Tries each address until the leader replies or the timeout expires.
 Result<ChangeReply> send_to_leader(const std::string& path, const ClusterChangeOptions& options) {
   const auto until = SteadyClock::now() + std::chrono::milliseconds(options.timeout_ms);
+  // A member that hangs must leave time for the others.
+  const int reply_timeout_ms = std::max(2000, options.timeout_ms / 10);
   Result<ChangeReply> last = fail(ErrorCode::incomplete, "no admin address was given");
   do {
     for (const std::string& admin : options.admins) {
-      auto reply = send_change(admin, path, until);
+      auto reply = send_change(admin, path, reply_timeout_ms, until);
       if (!reply && reply.error().code == ErrorCode::usage) return reply;
       const bool has_leader_hint = last && last->outcome() == "not_leader";
       if (reply && reply->outcome() != "not_leader") return reply;

@@ -325,6 +325,7 @@ Result<void> OnlineUpgrade::abandoned(const std::string& reason, bool by_electio
 
 /// Returns true if the node has not replied for much longer than it takes to switch to the new executable.
 bool OnlineUpgrade::is_lost(const WatchedNode& node) const {
+  if (node.error.empty()) return false;  // It replied to the last poll, however long the other nodes took.
   return std::chrono::steady_clock::now() - node.replied_at > std::chrono::seconds(20 + 2 * options_.max_pause_s);
 }
 

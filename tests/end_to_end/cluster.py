@@ -200,7 +200,7 @@ class Cluster:
         def attempt():
             nonlocal done
             leader = self.leader()
-            with self.network.inside(leader):
+            with self.network.inside(leader):  # If the leader changes, the command times out, and the next attempt follows.
                 done = capture(self.tool, "cluster", *map(str, arguments), "--timeout-ms", "20000", "--admin", self.admin(leader))
             assert done.returncode in (0, 5), f"{done}\n{self.logs()}"
             return done.returncode == 0

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """One test with real processes for each claim of README.md. `./dev test` runs these, and .ci/run the other files of this
-folder. tests/compile_errors_test.py checks that state which would break determinism does not compile."""
+folder."""
 
 import json
 import os
@@ -12,13 +12,14 @@ from pathlib import Path
 import pytest
 
 from disaster_demo import BackupRun, end_of
-from node import Process, run
+from node import Process, capture, run, wait_until
 from programs import bank, build, compiler, root
 from support import run_json, serve
 
 
 def run_demo(script, *arguments):
     with Process(sys.executable, f"{root}/tests/end_to_end/{script}", str(build), *arguments) as demo:
+        wait_until(f"{script} ends", lambda: not demo.running(), demo.log_text, seconds=900)
         assert "Success" in demo.finish()
 
 
@@ -93,12 +94,21 @@ def test_a_backup_restores_the_state_before_a_bad_request():
     assert balance("restored") == 10
 
 
-def test_the_actor_compiles():
+def compile_actor(further_fields="", status=0):
+    """Compiles the README's actor, and returns the compiler's messages."""
     (code,) = re.findall(r"```cpp\n(.*?)```", (root / "README.md").read_text(), re.DOTALL)
-    Path("bank.cpp").write_text(code)
+    Path("bank.cpp").write_text(code.replace("struct Branch {", "struct Branch {" + further_fields))
     run(f"{root}/schemas/lockstep-flatc", f"{root}/examples/bank/bank.fbs")
-    run(*compiler.split(), "-std=c++23", "-fsigned-char", "-Wall", "-Wextra", "-Werror", "-fsyntax-only",
-        f"-I{root}/actors", f"-I{root}/base/include", "bank.cpp")
+    return capture(*compiler.split(), "-std=c++23", "-fsigned-char", "-Wall", "-Wextra", "-Werror", "-fsyntax-only",
+                   f"-I{root}/actors", f"-I{root}/base/include", "bank.cpp", status=status).stderr
+
+
+def test_the_actor_compiles():
+    compile_actor()
+
+
+def test_state_that_would_break_determinism_does_not_compile():
+    assert "use lockstep::Fixed" in compile_actor("double rate = 0;", status=1)
 
 
 def test_the_curl_commands_work():

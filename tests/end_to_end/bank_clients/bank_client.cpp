@@ -373,9 +373,7 @@ class ScenarioClient {
 
 lockstep::Client connect_with_long_timeout(lockstep::ClientOptions options) {
   options.request_timeout = std::chrono::seconds(60);
-  auto client = lockstep::Client::connect(options);
-  if (!client) die(client.error().message);
-  return std::move(*client);
+  return connect(options);
 }
 
 }  // namespace

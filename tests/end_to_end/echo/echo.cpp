@@ -72,7 +72,8 @@ T must(lockstep::ClientResult<T> result) {
 /// Runs `echo send PORT BYTES`: sends a request and a query whose replies must have an encoded size of exactly BYTES.
 /// Prints the number of Relay messages that the first actor has handled.
 int send_largest(std::uint16_t port, std::size_t bytes) {
-  auto client = must(lockstep::Client::connect({.port = port, .request_timeout = std::chrono::seconds(100)}));
+  constexpr std::chrono::seconds timeout(100);
+  auto client = must(lockstep::Client::connect({.port = port, .connect_timeout = timeout, .request_timeout = timeout}));
   constexpr std::size_t encoding_bytes = 29;
   std::string data(bytes - encoding_bytes, 'x');
   for (std::size_t at = 0; at < data.size(); at += 1000) data[at] = static_cast<char>(at % 127);

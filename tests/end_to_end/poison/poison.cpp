@@ -70,6 +70,7 @@ constexpr lockstep::resp::Application resp_application{.translate = translate, .
 int print_total(const char* host, const char* port) {
   auto client = lockstep::Client::connect({.host = host,
                                            .port = static_cast<std::uint16_t>(std::stoi(port)),
+                                           .connect_timeout = std::chrono::seconds(100),
                                            .request_timeout = std::chrono::seconds(100),
                                            .discover = false});
   if (!client) return fmt::print(stderr, "{}\n", client.error().message), 1;

@@ -111,7 +111,9 @@ Result<ClientOptions> ClientFlags::resolve(int timeout_ms) const {
   made.security = LOCKSTEP_TRY(security_.resolve());
   made.discover = !no_discover_;
   made.request_timeout = std::chrono::milliseconds(timeout_ms);
-  made.connect_timeout = std::min(std::chrono::milliseconds(default_timeout_ms(2000)), made.request_timeout);
+  // A member that hangs must leave time for the others.
+  const auto connect_share = std::max(made.connect_timeout, made.request_timeout / 5);
+  made.connect_timeout = std::min(connect_share, made.request_timeout);
   std::stringstream list(connect_);
   for (std::string address; std::getline(list, address, ',');) {
     const auto at = client::is_local(address) ? io::Endpoint{address} : parse_endpoint(address);

@@ -4,7 +4,9 @@ project('project-name', 'cpp', default_options: ['buildtype=debugoptimized', 'wa
 lockstep = dependency('lockstep')
 messages = custom_target(input: 'messages.fbs', output: ['messages_generated.h', 'messages_bfbs_generated.h'],
   command: [lockstep.get_variable('flatc'), '-o', '@OUTDIR@', '@INPUT@'])
-common = declare_dependency(sources: messages, dependencies: lockstep, compile_args: '-std=c++23')
+# Targets wait for this file, which never changes. An edit of the schema therefore keeps the precompiled headers.
+generated = custom_target(output: 'generated.stamp', depends: messages, command: ['touch', '-a', '@OUTPUT@'])
+common = declare_dependency(sources: generated, dependencies: lockstep, compile_args: '-std=c++23')
 
 handlers = files('counter.cpp')
 

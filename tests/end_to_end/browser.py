@@ -35,7 +35,9 @@ class Browser:
         self.driver.get(url)
 
     def go(self, fragment):
-        self.driver.execute_script("location.hash = arguments[0]", fragment)
+        """Clicks a link of the page."""
+        self.driver.execute_script("const link = Object.assign(document.createElement('a'), {href: arguments[0]});"
+                                   "document.body.appendChild(link).click(); link.remove()", "#" + fragment.lstrip("#"))
 
     def texts(self, selector):
         """Returns the text of each matching element, except in a result that is being replaced."""

@@ -167,6 +167,7 @@ def test_a_message_leads_to_its_tree_state_and_history(work, browser):
         url = browser.driver.current_url
         browser.driver.switch_to.new_window("tab")
         browser.open(url)
+        browser.click(".open-link")
         browser.see(".history tbody tr:nth-child(2)", "bank.Deposit")
         browser.driver.close()
         browser.driver.switch_to.window(browser.driver.window_handles[0])
@@ -323,6 +324,19 @@ def request(address, path, method="GET", **headers):
 def query(node, text):
     """Polls a query, and returns the finished job."""
     return wait_until("the job ends", lambda: not (job := json.loads(node.get(f"/ui/api/{text}&job=test")))["running"] and job)
+
+
+def test_a_link_from_elsewhere_waits_for_a_click(work, browser):
+    with serve(bank, f"{work}/linked") as node:
+        load(node, 10)
+        open_console(browser, node)
+        browser.open("about:blank")
+        browser.open(f"http://{node.addresses['admin']}/ui/#/sql?query={quote('select 40 + 2')}")
+        browser.see("main", "Open this link?")
+        assert not browser.driver.execute_script(
+            "return performance.getEntriesByType('resource').filter(each => each.name.includes('/api/sql')).length")
+        browser.click(".open-link")
+        browser.see(".result", "42")
 
 
 def test_queries_need_the_token_and_only_read(work):

@@ -5,7 +5,7 @@ import { type ComponentChildren, render } from "preact";
 import { useEffect, useErrorBoundary, useState } from "preact/hooks";
 import { Unauthorized, get } from "./api";
 import { Empty, Form, Notice, sentence } from "./components";
-import { link, useEvent, useRoute } from "./route";
+import { choose, type Given, isChosen, link, useEvent, useRoute } from "./route";
 import { findToken, setToken, token } from "./token";
 import type { Info } from "./types";
 import { Cluster } from "./views/cluster";
@@ -48,6 +48,17 @@ function Boundary({ children }: { children: ComponentChildren }) {
   return <>{error ? <Notice kind="bad">The console cannot show this result: {String(error)}</Notice> : children}</>;
 }
 
+/** Shows what a link from elsewhere would run, and waits for a click. */
+function Invitation({ name, given }: { name: string; given: Given }) {
+  return (
+    <Empty title="Open this link?">
+      <p>It runs a read-only command on the node.</p>
+      <pre>{[name, ...Object.entries(given).map(([key, value]) => `${key}: ${value}`)].join("\n")}</pre>
+      <button class="open-link" onClick={() => choose(location.hash)}>Open</button>
+    </Empty>
+  );
+}
+
 /** The State tab's last URL. The tab reopens there, which is fast because the server keeps a replay paused nearby. */
 let lastState = link("state");
 
@@ -59,7 +70,8 @@ function App() {
   useEffect(() => {
     get("api/info").then(async (response) => { setInfo(await response.json()); setError(undefined); }).catch(setError);
   }, [useEvent("token"), name]);
-  if (name === "state") lastState = location.hash;
+  useEvent("choice");
+  if (name === "state" && isChosen()) lastState = location.hash;
   const tabLink = (tab: string) => (tab === "state" && name !== "state" ? lastState : link(tab));
   const title = (tab: string) => (tab === "cluster" && info?.mode === "offline" ? "Overview" : tab === "sql" ? "SQL" : tab[0].toUpperCase() + tab.slice(1));
   document.title = [view && title(view.tab), info?.program, "lockstep"].filter(Boolean).join(" · ");
@@ -74,6 +86,7 @@ function App() {
         {error instanceof Unauthorized ? <SignIn />
           : !info ? (error ? <Notice kind="bad">{sentence(error.message)}</Notice> : <div class="loading" role="status">Connecting <progress /></div>)
           : !view ? <Empty title="No such page"><p><a href={link("cluster")}>Go to the start page</a></p></Empty>
+          : !isChosen() ? <Invitation name={name} given={given} />
           : <Boundary key={name}><view.View info={info} given={given} /></Boundary>}
       </main>
     </>

@@ -12,9 +12,29 @@ export function queryString(parameters: Parameters): string {
 
 export const link = (view: string, parameters: Parameters = {}) => `#/${view}${queryString(parameters)}`;
 
-export function go(view: string, parameters: Parameters) {
-  location.hash = link(view, parameters);
+// Any page can send the browser to an address of the console, and most addresses run a command on the node. The console
+// therefore opens only the addresses that the user has chosen in this tab.
+
+const chosen = (): string[] => JSON.parse(sessionStorage.getItem("chosen") ?? "[]");
+
+export function choose(hash: string) {
+  sessionStorage.setItem("chosen", JSON.stringify([hash, ...chosen().slice(0, 500)]));
+  dispatchEvent(new Event("choice"));
 }
+
+export const isChosen = () => ["", "#", "#/", link("cluster"), ...chosen()].includes(location.hash);
+
+addEventListener("click", ({ target }) => {
+  const anchor = (target as Element).closest("a[href^='#']");
+  if (anchor) choose(new URL(anchor.getAttribute("href")!, location.href).hash);
+}, { capture: true });
+
+export function navigate(address: string) {
+  choose(new URL(address, location.href).hash);
+  location.hash = address;
+}
+
+export const go = (view: string, parameters: Parameters) => navigate(link(view, parameters));
 
 /** Renders the component again after each window event of this type. */
 export function useEvent(type: string): number {

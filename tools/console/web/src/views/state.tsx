@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { useQuery } from "../api";
 import { Code, Empty, Field, Form, Result, Step, Verified, count, plural, timeText } from "../components";
-import { type Given, go, link } from "../route";
+import { type Given, go, link, navigate } from "../route";
 import type { Position, Range, StateEntry, StatePage } from "../types";
 
 const pageSize = 50;
@@ -104,7 +104,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
   useEffect(() => {
     const step = ({ key, target, altKey, ctrlKey, metaKey }: KeyboardEvent) => {
       const next = key === "ArrowLeft" ? back : key === "ArrowRight" && forward;
-      if (next && !altKey && !ctrlKey && !metaKey && !(target instanceof HTMLInputElement)) location.hash = next;
+      if (next && !altKey && !ctrlKey && !metaKey && !(target instanceof HTMLInputElement)) navigate(next);
     };
     addEventListener("keydown", step);
     return () => removeEventListener("keydown", step);
@@ -125,9 +125,9 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
         <Step href={forward} title="Right arrow key">Forward →</Step>
         <span class="note">{count(first)}</span>
         <input type="range" aria-label="Sequence number" key={`${seq} ${last}`} min={first} max={last} defaultValue={String(seq ?? last)}
-          onChange={({ currentTarget }) => (location.hash = to(currentTarget.value))} />
+          onChange={({ currentTarget }) => navigate(to(currentTarget.value))} />
         <span class="note">{count(last)}</span>
-        <button onClick={() => { range.retry(); at ? (location.hash = to(undefined)) : query.retry(); }}>Latest</button>
+        <button onClick={() => { range.retry(); at ? navigate(to(undefined)) : query.retry(); }}>Latest</button>
       </div>
       <Breadcrumbs path={path} at={position ? current.at : at} />
       <Result query={query} target={seq ?? last}>

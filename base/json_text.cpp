@@ -4,10 +4,12 @@
 #include <fstream>
 #include <sstream>
 
+#include "base/text.hpp"
+
 namespace lockstep {
 
 std::string json_text(const nlohmann::json& value) {
-  return value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
+  return escape_controls(value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
 }
 
 nlohmann::json parse_json(std::string_view text) {

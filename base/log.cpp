@@ -162,7 +162,8 @@ std::string log_timestamp() {
 std::string log_entry_text(LogLevel level, std::string_view subject, std::string_view text) {
   constexpr const char* level_names[] = {"debug", "info", "warning", "error"};
   const char* const name = level_names[static_cast<int>(level)];
-  if (log_format == LogFormat::text) return fmt::format("{} {} {}: {}\n", log_timestamp(), name, subject, text);
+  if (log_format == LogFormat::text)
+    return fmt::format("{} {} {}: {}\n", log_timestamp(), name, subject, escape_controls(text));
   return json_text({{"time", log_timestamp()}, {"level", name}, {"subject", subject}, {"message", text}}) + "\n";
 }
 

@@ -19,6 +19,28 @@
 
 namespace lockstep {
 
+// Text from clients. A *control character* could end a line or command a terminal: U+0000 to U+001F, U+007F to U+009F,
+// U+2028 and U+2029.
+
+struct Utf8Char {
+  std::string_view bytes;
+  int code = -1;  ///< The code point, or -1 for one byte that is not valid UTF-8 (RFC 3629).
+
+  /// Also true for an invalid byte, which a terminal may take for a control character.
+  [[nodiscard]] bool is_control() const {
+    return code < 0x20 || (code >= 0x7F && code < 0xA0) || code == 0x2028 || code == 0x2029;
+  }
+};
+/// Removes and returns the first character of `text`, which must not be empty.
+[[nodiscard]] Utf8Char take_char(std::string_view& text);
+[[nodiscard]] bool is_utf8(std::string_view text);
+/// Appends `text` as a JSON string. Returns false, without a change, if it is not UTF-8.
+[[nodiscard]] bool append_json_string(std::string& out, std::string_view text);
+/// Writes each control character except newline and tab as `\uXXXX`. Valid JSON keeps its meaning.
+[[nodiscard]] std::string escape_controls(std::string_view text);
+/// Overwrites each control character with spaces.
+void blank_controls(std::span<char> text);
+
 /// Parses all of `text` as digits, with an optional '-' for signed types. Returns nullopt on other characters, on
 /// overflow, or on a leading zero, which could be mistaken for octal.
 template <std::integral Number>

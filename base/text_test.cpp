@@ -23,4 +23,22 @@ TEST_CASE("parse_decimal rejects extra characters, overflow and leading zeros") 
   CHECK_FALSE(parse_decimal<std::uint16_t>("65536").has_value());
 }
 
+TEST_CASE("no control character survives in JSON, in escaped text or in blanked text") {
+  std::string text = "a\x1b[1m\x7f\xc2\x9b\xe2\x80\xa8\"\\\n\xc3\xa9";
+  std::string json;
+  REQUIRE(append_json_string(json, text));
+  CHECK(json == "\"a\\u001b[1m\\u007f\\u009b\\u2028\\\"\\\\\\n\xc3\xa9\"");
+  text += "\x9b";
+  CHECK_FALSE(append_json_string(json, text));
+  CHECK(escape_controls(text) == "a\\u001b[1m\\u007f\\u009b\\u2028\"\\\n\xc3\xa9\\ufffd");
+  blank_controls(text);
+  CHECK(text == "a [1m      \"\\ \xc3\xa9 ");
+}
+
+TEST_CASE("overlong, truncated and surrogate sequences are not UTF-8") {
+  CHECK(is_utf8("\xf4\x8f\xbf\xbf"));
+  for (const char* text : {"\xc0\x9b", "\xe0\x80\x9b", "\xe2\x80", "\xed\xa0\x80", "\xf4\x90\x80\x80", "\x80", "\xff"})
+    CHECK_FALSE(is_utf8(text));
+}
+
 }  // namespace lockstep::text_test

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/address.hpp"
 
-#include <flatbuffers/util.h>
 #include <fmt/format.h>
 
 #include <charconv>
 #include <cstring>
 
+#include "base/text.hpp"
 #include "lockstep/detail/siphash.hpp"
 
 namespace lockstep {
@@ -17,10 +17,8 @@ namespace {
 constexpr HashSecret key_hash_secret{0x706574736b636f6c, 0x7379656b};
 
 bool is_printable_utf8(const StringKey& key) {
-  char text[max_key_bytes + 1] = {};  // FromUTF8() needs the terminator.
-  std::memcpy(text, key.bytes, max_key_bytes);
-  for (const char* at = text; *at != '\0';) {
-    const int code = static_cast<unsigned char>(*at) < 0x80 ? *at++ : flatbuffers::FromUTF8(&at);
+  for (std::string_view text = key.view(); !text.empty();) {
+    const int code = take_char(text).code;
     if (code < 0x20 || (code >= 0x7F && code < 0xA0)) return false;
   }
   return true;

@@ -16,7 +16,7 @@ LogLine::LogLine(std::uint64_t seq, const char* actor_name, const Address& actor
 void LogLine::append(fmt::string_view format, fmt::format_args args) {
   const std::span<char> available(bytes_.data() + size_, max_log_line_bytes - 1 - size_);
   const auto write = [&] { finish_text(vformat_into(available, format, args)); };
-  // Only some members format the line, so no failure here may become the handler's.
+  // Only some members may format the line, so no failure here may become the handler's.
   sigjmp_buf* const handler_landing = TrapLanding::current;
   const TrapError handler_trap = detail::first_trap;
   bool is_written = false;
@@ -33,9 +33,7 @@ void LogLine::append(fmt::string_view format, fmt::format_args args) {
 void LogLine::finish_text(std::size_t bytes) {
   constexpr std::string_view ellipsis = "...";
   const std::size_t end = std::min(size_ + bytes, max_log_line_bytes - 1);
-  std::replace_if(
-      bytes_.begin() + static_cast<std::ptrdiff_t>(size_), bytes_.begin() + static_cast<std::ptrdiff_t>(end),
-      [](char byte) { return static_cast<unsigned char>(byte) < ' ' || byte == '\x7f'; }, ' ');
+  blank_controls({bytes_.data() + size_, end - size_});
   if (end != size_ + bytes)
     std::ranges::copy(ellipsis, bytes_.begin() + static_cast<std::ptrdiff_t>(end - ellipsis.size()));
   size_ = end;

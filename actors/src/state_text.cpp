@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "actors/src/state_text.hpp"
 
-#include <flatbuffers/util.h>
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -9,28 +8,20 @@
 #include <cmath>
 #include <cstring>
 
+#include "base/text.hpp"
+
 namespace lockstep::detail {
 namespace {
 
-/// Returns nullopt if `bytes` is not UTF-8.
-std::optional<std::string> json_string(std::string_view bytes) {
-  // Make a NUL-terminated copy, because EscapeString() reads past the end if the last UTF-8 character is incomplete.
-  const std::string terminated(bytes);
-  std::string text;
-  if (!flatbuffers::EscapeString(terminated.c_str(), terminated.size(), &text, false, true)) return std::nullopt;
-  return text;
-}
-
 std::string quoted_text(std::string_view bytes) {
-  const bool is_utf8 = json_string(bytes).has_value();
   std::string text = "\"";
-  for (const char c : bytes) {
-    const auto byte = static_cast<std::uint8_t>(c);
-    if (c == '"' || c == '\\') text += '\\';
-    if (byte < 0x20 || byte == 0x7F || (byte >= 0x80 && !is_utf8)) {
-      text += fmt::format("\\x{:02x}", byte);
+  while (!bytes.empty()) {
+    const Utf8Char next = take_char(bytes);
+    if (next.code == '"' || next.code == '\\') text += '\\';
+    if (next.is_control()) {
+      for (const char byte : next.bytes) text += fmt::format("\\x{:02x}", static_cast<std::uint8_t>(byte));
     } else {
-      text += c;
+      text += next.bytes;
     }
   }
   return text + '"';
@@ -180,7 +171,7 @@ std::string scalar_json(const StateType& type, std::string_view bytes) {
   if (type.kind == "float") return scalar_text(type, bytes);
   if (is_integer(type)) return integer_text(type, load_integer(type, bytes));
   bytes = text_in(type, bytes).value_or(bytes);
-  if (auto text = json_string(bytes)) return *std::move(text);
+  if (std::string text; append_json_string(text, bytes)) return text;
   std::string text = R"({"hex": ")";
   for (const char c : bytes) text += fmt::format("{:02x}", static_cast<std::uint8_t>(c));
   return text + "\"}";

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "base/text.hpp"
 #include "lockstep/detail/message_types.hpp"
 
 namespace lockstep::http {
@@ -46,7 +47,7 @@ fbs::JsonResult<void> MessageBodies::parse(const Request& request, const Resourc
   }
   if (!request.body.empty()) return error("", "has a body; in a GET, put the fields in the query string");
   for (fbs::JsonDocument::Member& parameter : resource.parameters) {
-    if (!fbs::is_utf8(parameter.text)) return error(parameter.name, "is not valid UTF-8");
+    if (!is_utf8(parameter.text)) return error(parameter.name, "is not valid UTF-8");
     const auto field = std::ranges::find(type.fields, parameter.name, &fbs::Field::name);
     parameter.is_json = field != type.fields.end() && is_json_parameter(*field);
   }

@@ -9,6 +9,7 @@
 #include <limits>
 #include <utility>
 
+#include "base/text.hpp"
 #include "lockstep/detail/flat_view.hpp"
 #include "lockstep/fixed.hpp"
 #include "protocols/json/message_json.hpp"
@@ -21,30 +22,6 @@ std::string to_base64(const void* data, std::size_t bytes) {
   EVP_EncodeBlock(reinterpret_cast<unsigned char*>(text.data()), static_cast<const unsigned char*>(data),
                   static_cast<int>(bytes));
   return text;
-}
-
-/// Appends `text` as a JSON string, or returns false if it is not UTF-8. A NUL byte must follow `text`.
-bool append_string(std::string& out, std::string_view text) {
-  if (!is_utf8(text)) return false;
-  out += '"';
-  const char* copied = text.data();
-  const char* const end = text.data() + text.size();
-  for (const char* at = copied; at < end;) {
-    const char* const first = at;
-    const int code = flatbuffers::FromUTF8(&at);
-    // Escape every character that could end the line or control a terminal.
-    const bool is_control = code < 0x20 || (code >= 0x7f && code < 0xa0) || code == 0x2028 || code == 0x2029;
-    if (!is_control && code != '"' && code != '\\') continue;
-    out.append(std::exchange(copied, at), first).push_back('\\');
-    if (!is_control || code == '\n') {
-      out += is_control ? 'n' : *first;
-      continue;
-    }
-    out += 'u';
-    for (const int shift : {12, 8, 4, 0}) out += "0123456789abcdef"[code >> shift & 15];
-  }
-  out.append(copied, end).push_back('"');
-  return true;
 }
 
 /// Returns the name of an enum value, or the names of a set of flags. Returns "" unless every bit has a name.
@@ -86,7 +63,7 @@ class JsonPrinter {
  private:
   void key(std::string_view name) {
     if (out_.back() != '{') out_ += ',';
-    if (!append_string(out_, name)) {
+    if (!append_json_string(out_, name)) {
       needs_raw_ = true;
       string(to_base64(name.data(), name.size()));
     }
@@ -108,7 +85,7 @@ class JsonPrinter {
 
   /// Returns false if the text is not UTF-8 and was printed as base64.
   bool string(std::string_view text) {
-    const bool is_text = append_string(out_, text);
+    const bool is_text = append_json_string(out_, text);
     if (!is_text) binary(text.data(), text.size());
     return is_text;
   }
@@ -282,12 +259,6 @@ class JsonPrinter {
 };
 
 }  // namespace
-
-bool is_utf8(std::string_view text) {
-  for (const char* at = text.data(); at < text.data() + text.size();)
-    if (flatbuffers::FromUTF8(&at) < 0) return false;
-  return true;
-}
 
 bool append_json(std::string& out, const Object& type, std::span<const std::byte> payload, JsonStyle style,
                  std::size_t max_bytes) {

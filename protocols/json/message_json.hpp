@@ -41,8 +41,6 @@ enum class JsonStyle : std::uint8_t {
                                JsonStyle style, std::size_t max_bytes);
 /// Returns the default value of a scalar table field, printed in JsonStyle::web.
 [[nodiscard]] std::string default_to_json(const Field& field);
-/// Returns true if `text` is valid UTF-8. A NUL byte must follow `text`.
-[[nodiscard]] bool is_utf8(std::string_view text);
 
 /// Encodes JSON text as a message that passes verify_message(). Fails with ErrorCode::usage and names the invalid
 /// field.

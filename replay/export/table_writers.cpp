@@ -5,9 +5,11 @@
 #include <fmt/format.h>
 #include <sqlite3.h>
 #include <strings.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <chrono>
 #include <cmath>
 #include <cstdio>
 #include <filesystem>
@@ -110,6 +112,7 @@ class TextTableWriter final : public TableWriter {
       }
     }
     line_ += is_csv() ? "\n" : "}\n";
+    if (targets_[table].file == stdout && escapes_controls_) line_ = escape_controls(line_);
     if (std::fwrite(line_.data(), 1, line_.size(), targets_[table].file) != line_.size()) return write_error();
     return {};
   }
@@ -145,6 +148,7 @@ class TextTableWriter final : public TableWriter {
   std::vector<std::unique_ptr<std::FILE, int (*)(std::FILE*)>> files_;
   std::vector<Target> targets_;
   std::string line_;
+  const bool escapes_controls_ = output_.is_for_people || ::isatty(STDOUT_FILENO) != 0;
 };
 
 using SqlStatement = std::unique_ptr<sqlite3_stmt, int (*)(sqlite3_stmt*)>;
@@ -322,6 +326,47 @@ void finish_decimal_sum(sqlite3_context* context) {
   sqlite3_result_text(context, text.c_str(), -1, SQLITE_TRANSIENT);
 }
 
+/// Returns the size of the process's open temporary files, which SQLite deletes as soon as it has opened them.
+std::uint64_t temporary_file_bytes() {
+  std::uint64_t bytes = 0;
+  std::error_code ignored;
+  for (const auto& entry : std::filesystem::directory_iterator("/proc/self/fd", ignored)) {
+    struct stat file{};
+    if (::stat(entry.path().c_str(), &file) == 0 && S_ISREG(file.st_mode) && file.st_nlink == 0)
+      bytes += static_cast<std::uint64_t>(file.st_size);
+  }
+  return bytes;
+}
+
+/// Interrupts a query whose temporary files outgrow its input. A few lines of SQL can otherwise fill the disk.
+class SpillLimit {
+ public:
+  /// Call after the tables have been loaded.
+  explicit SpillLimit(sqlite3* database) : database_(database) {
+    constexpr int instructions_per_call = 20;
+    sqlite3_progress_handler(
+        database, instructions_per_call,
+        [](void* self) { return static_cast<SpillLimit*>(self)->is_exceeded() ? 1 : 0; }, this);
+  }
+  ~SpillLimit() { sqlite3_progress_handler(database_, 0, nullptr, nullptr); }
+  SpillLimit(const SpillLimit&) = delete;
+  SpillLimit& operator=(const SpillLimit&) = delete;
+
+  [[nodiscard]] std::uint64_t bytes() const { return bytes_; }
+
+ private:
+  bool is_exceeded() {
+    const auto now = std::chrono::steady_clock::now();
+    if (now < next_check_) return false;
+    next_check_ = now + std::chrono::milliseconds(10);
+    return temporary_file_bytes() > bytes_;
+  }
+
+  sqlite3* database_;
+  std::uint64_t bytes_ = (256U << 20U) + 5 * temporary_file_bytes();
+  std::chrono::steady_clock::time_point next_check_;
+};
+
 class TableQuery final : public SqliteWriter {
  public:
   TableQuery(std::string query, TableSink& result)
@@ -357,7 +402,12 @@ class TableQuery final : public SqliteWriter {
       table.columns.push_back({sqlite3_column_name(statement, i)});
     LOCKSTEP_TRY(result_.begin({&table, 1}));
     std::vector<TableCell> row(table.columns.size());
+    const SpillLimit limit(database());
     for (int code = 0; (code = sqlite3_step(statement)) != SQLITE_DONE;) {
+      if (code == SQLITE_INTERRUPT)
+        return fail(ErrorCode::usage, fmt::format("the query needs more than {} MiB of temporary files; narrow it, or "
+                                                  "export the tables and query them elsewhere",
+                                                  limit.bytes() >> 20U));
       if (code != SQLITE_ROW)
         return fail(code == SQLITE_ERROR ? ErrorCode::usage : ErrorCode::io,
                     fmt::format("the query failed: {}", sqlite3_errmsg(database())));

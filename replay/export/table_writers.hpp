@@ -22,6 +22,7 @@ struct TableOutput {
   std::string path = {};                 ///< A file to create; for CSV, a directory. Empty for stdout.
   std::vector<std::string> tables = {};  ///< The tables to write. Empty for all.
   bool names_tables = true;              ///< Whether each line of JSON has the member "table".
+  bool is_for_people = false;            ///< Escapes control characters in CSV, as is always done on a terminal.
 };
 
 /// Returns a sink that writes tables. The output appears at `path` when finish() succeeds, and never replaces a file.

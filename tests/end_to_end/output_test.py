@@ -2,8 +2,10 @@
 """Command output: binary messages are dumped losslessly, JSON is always valid, and a failed write to stdout is an error."""
 
 import base64
+import contextlib
 import json
 import os
+import re
 import shutil
 import subprocess
 
@@ -19,6 +21,18 @@ every_byte = bytes(range(256))
 def decode_field(value):
     """Decodes a string field from `journal dump --json` to bytes."""
     return base64.b64decode(value["base64"], validate=True) if isinstance(value, dict) else value.encode()
+
+
+def run_on_terminal(*command):
+    """Returns the output of a command whose stdout is a terminal. Turns off the command's own colours."""
+    reader, terminal = os.openpty()
+    subprocess.run(command, stdout=terminal, env=os.environ | {"NO_COLOR": "1"}, check=True, timeout=timeout_s)
+    os.close(terminal)
+    output = b""
+    with open(reader, "rb", buffering=0) as file, contextlib.suppress(OSError):  # The end of the output is an EIO.
+        while part := file.read(4096):
+            output += part
+    return output.decode()
 
 
 @pytest.fixture
@@ -47,6 +61,23 @@ def test_dump_is_lossless(work):
     assert [decode_field(body["key"]) for body in bodies[1::2]] == [b"\xfe" + value for value in values], bodies
     assert bodies[0]["value"] == "plain" and bodies[8]["value"] == "Grüße, 🙂" and "base64" in bodies[2]["value"], bodies
     assert base64.b64encode(every_byte).decode() in run(lockstep, "journal", "dump", data)
+
+
+def test_no_command_prints_a_client_s_control_characters(work):
+    data, hostile = work + "/controls", "\x1b[1m\x00\x07\x7f\u009b"
+    with serve(kv, data, *with_resp) as node:
+        assert Redis(node.port("resp")).ask("SET", hostile, hostile) == "OK"
+        node.stop()
+    seq = str(json.loads(run(lockstep, "journal", "dump", data, "--type", "kv.Set", "--json"))["seq"])
+    actor = re.search(r"kv\.Database/\d+", run(kv, "replay", "trace", seq, "--data", data))[0]
+    for command in (("journal", "dump"), ("state", "export"), ("state", "sql", "select * from Database_entries"),
+                    ("state", "sql", "--requests", "select * from requests"), ("state", "show", f"{actor}.entries"),
+                    ("replay", "trace", seq), ("replay", "blame", f"{actor}.entries")):
+        text = run_on_terminal(kv, *command, "--data", data)
+        assert "[1m" in text and not set(text) & set("\x1b\x00\x07\x7f\u009b"), (command, text)
+        text = run(kv, *command, "--data", data, *(() if "export" in command else ("--json",)))
+        documents = [text] if command[0] == "replay" else text.split("\n")[:-1]
+        assert [json.loads(each) for each in documents], command
 
 
 @pytest.mark.usefixtures("small_journal")

@@ -13,6 +13,7 @@
 
 #include "base/error.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "tools/cli/backup_fetch.hpp"
 
 namespace lockstep {
@@ -35,7 +36,7 @@ void JsonStream::finish(const nlohmann::json& rest) {
 
 ExitCode report(const Error& error) {
   // fmt::print would throw if stderr is unwritable, and the exit code would be lost.
-  std::fputs(fmt::format("lockstep: {}\n", with_backup_locations(error.message)).c_str(), stderr);
+  std::fputs(fmt::format("lockstep: {}\n", escape_controls(with_backup_locations(error.message))).c_str(), stderr);
   return exit_code_of(error.code);
 }
 

@@ -242,8 +242,8 @@ Result<ExitCode> state_export(const StateAccess& access, StateOptions& options, 
 
 Result<ExitCode> state_sql(const StateAccess& access, StateOptions& options, Progress& progress) {
   LOCKSTEP_TRY(prepare_tables(access, options));
-  const auto writer = LOCKSTEP_TRY(
-      make_table_writer({.format = options.json ? TableFormat::jsonl : TableFormat::csv, .names_tables = false}));
+  const auto writer = LOCKSTEP_TRY(make_table_writer(
+      {.format = options.json ? TableFormat::jsonl : TableFormat::csv, .names_tables = false, .is_for_people = true}));
   return write_tables(access, options, progress, *make_table_query(options.query, *writer));
 }
 

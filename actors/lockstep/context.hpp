@@ -229,17 +229,18 @@ class Context {
   }
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's
-  /// --log. Without such a file, `args` are evaluated but not formatted. Lines are truncated to max_log_line_bytes.
+  /// --log. Lines are truncated to max_log_line_bytes. Without such a file, numbers and strings are not formatted.
+  /// Other arguments are formatted on every node, because their formatters could read or change the state.
   ///
   /// Logging is best effort and is not journaled. Lines are dropped if the disk is slow, and none are written during
   /// startup replay. If the handler fails, its lines are kept and an extra line reports the failure.
   template <class... Args>
   void log(fmt::format_string<Args...> format, Args&&... args) const {
-    if (log_ == nullptr) return;
+    if (log_ == nullptr && (detail::has_pure_formatter<std::remove_cvref_t<Args>> && ...)) return;
     const detail::SavedErrno saved;
     LogLine line(seq(), actor_name(), self());
     line.add(format, std::forward<Args>(args)...);
-    log_->write(line.text());
+    if (log_ != nullptr) log_->write(line.text());
   }
 
   // Each function that builds a message also takes named fields: `cx.reply<Trade>({.buyer = b, .seller = s})`.

@@ -18,6 +18,8 @@
 
 #include <ranges>
 #include <tuple>
+#include <utility>
+#include <vector>
 
 #include "lockstep/address.hpp"
 #include "lockstep/map.hpp"
@@ -71,6 +73,16 @@ template <std::size_t index>
     return chain.first;
   } else {
     return element_of<index - 1>(chain.rest);
+  }
+}
+
+/// Appends the offset of each String in a Chain that starts at `offset`. The pointer supplies only the type.
+template <class First, class... Rest>
+void find_strings(const Chain<First, Rest...>*, std::uint32_t offset, std::vector<std::uint32_t>& offsets) {
+  if (std::is_same_v<First, String>) offsets.push_back(offset);
+  if constexpr (sizeof...(Rest) != 0) {
+    constexpr std::uint32_t rest_at = (sizeof(First) + alignof(Chain<Rest...>) - 1) & -alignof(Chain<Rest...>);
+    find_strings(static_cast<const Chain<Rest...>*>(nullptr), offset + rest_at, offsets);
   }
 }
 
@@ -142,7 +154,9 @@ struct ValueOfEntry {
 
 template <class Rows>
 struct RowOfLink {
-  static const auto& of(const auto& entry) { return block_at<typename Rows::value_type>(entry.second)->second; }
+  static const auto& of(const auto& entry) {
+    return *readable(&block_at<typename Rows::value_type>(entry.second)->second);
+  }
 };
 
 /// The rows of a Table in the order of one index. It refers to the table.
@@ -277,7 +291,7 @@ class Table {
     const auto added = maps_.first.try_emplace(Primary::Traits::view(key), std::move(row)).first;
     const Link link = added.position_in(rows().index()).link;
     for_each_index([&]<class Declared>(Declared, auto& entries, auto) {
-      entries.try_emplace(KeyIn<Declared>::of(row_at(link)), link);
+      detail::require(entries.try_emplace(KeyIn<Declared>::of(row_at(link)), link).second, index_mismatch);
     });
     return true;
   }
@@ -307,7 +321,10 @@ class Table {
     return 1;
   }
   iterator erase(iterator row) {
-    for_each_index([&]<class Declared>(Declared, auto& entries, auto) { entries.erase(KeyIn<Declared>::of(*row)); });
+    const Link link = row.base().position_in(rows().index()).link;
+    for_each_index([&]<class Declared>(Declared, auto& entries, auto) {
+      detail::require(erase_entry(entries, KeyIn<Declared>::of(*row), link), index_mismatch);
+    });
     return iterator(maps_.first.erase(row.base()));
   }
   /// Removes the row at an iterator of an index. Returns the next position in that index.
@@ -333,9 +350,28 @@ class Table {
     return maps_.first.sweep(cursor, limit, [&](const key_type&, const Row& row) { visit(row); });
   }
 
+  /// Lists the layouts of the indexes for a StateDescriptor.
+  template <class Layout>
+  static void describe_indexes(std::vector<Layout>& layouts) {
+    (detail::find_strings(static_cast<const decltype(KeyIn<Indexes>::fields)*>(nullptr), 0,
+                          layouts.emplace_back(Layout{sizeof(KeyIn<Indexes>)}).string_offsets),
+     ...);
+  }
+
   friend bool operator==(const Table& a, const Table& b) { return a.rows() == b.rows(); }
 
  private:
+  static constexpr const char* index_mismatch =
+      "a row of a Table differs from its index; change rows only with modify()";
+
+  /// Returns false unless the entry with this key leads to `row`. An index must never outlive a row that it links to.
+  [[nodiscard]] static bool erase_entry(auto& entries, const auto& key, Link row) {
+    const auto found = std::as_const(entries).find(key);
+    if (found == entries.cend() || found->second != row) return false;
+    entries.erase(found);
+    return true;
+  }
+
   [[nodiscard]] const Rows& rows() const { return maps_.first; }
   [[nodiscard]] static const Row& row_at(Link link) {
     return detail::block_at<typename Rows::value_type>(link)->second;
@@ -367,7 +403,7 @@ class Table {
     for_each_index([&]<class Declared>(Declared, auto& entries, auto position) {
       const auto& old_key = detail::element_of<position>(before);
       if (old_key.matches(entry.second)) return;
-      detail::require(entries.erase(old_key) == 1, "the argument of modify() erased or modified its own row");
+      detail::require(erase_entry(entries, old_key, link), "the argument of modify() erased or modified its own row");
       detail::require(entries.try_emplace(KeyIn<Declared>::of(entry.second), link).second,
                       "modify() gave two rows the same fields in a UniqueIndex");
     });

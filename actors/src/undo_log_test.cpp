@@ -17,6 +17,8 @@
 #include "lockstep/map.hpp"
 #include "lockstep/pool.hpp"
 #include "lockstep/ring.hpp"
+#include "lockstep/set.hpp"
+#include "lockstep/table.hpp"
 #include "lockstep/vector.hpp"
 
 namespace lockstep::undo_log_test {
@@ -67,6 +69,31 @@ void undo_then_commit(TwinState<State>& twins, auto step) {
 
 struct Counted {
   mutable Number reads = 0;
+};
+/// Is too large to be passed by value for its size alone.
+struct Tag {
+  Number id = 0;
+  mutable Number reads = 0;
+  mutable Number comparisons = 0;
+
+  bool operator<(const Tag& other) const { return ++comparisons != 0 && id < other.id; }
+  bool operator==(const Tag& other) const { return ++comparisons != 0 && id == other.id; }
+};
+struct Catalog {
+  struct Row {
+    Number id;
+    Number group;
+    mutable Number reads;
+  };
+  Table<&Row::id, Index<"group", &Row::group>> rows;
+  Set<Tag> tags;
+  Map<Tag, Number> counts;
+
+  void add() {
+    rows.insert({1, 1, 0});
+    tags.insert({1});
+    counts[{1}] = 0;
+  }
 };
 struct Nested {
   Optional<Counted> parts[2];
@@ -363,6 +390,16 @@ TEST_SUITE("undo_log") {
     TwinState<Counters> twins;
     twins.step(true, [](Counters& state) { state.add(); });
     undo_then_commit(twins, [](const Counters& state) { state.read(); });
+  }
+
+  TEST_CASE("a write to a mutable member of a key or of an indexed row is undone and hashed") {
+    TwinState<Catalog> twins;
+    twins.step(true, [](Catalog& state) { state.add(); });
+    undo_then_commit(twins, [](const Catalog& state) { ++state.rows.by<"group">().front().reads; });
+    undo_then_commit(twins, [](const Catalog& state) { ++state.rows.by<"group">().get_if(1)->reads; });
+    undo_then_commit(twins, [](const Catalog& state) { ++state.tags.begin()->reads; });
+    undo_then_commit(twins, [](Catalog& state) { ++state.counts.begin()->first.reads; });
+    undo_then_commit(twins, [](const Catalog& state) { CHECK(state.tags.contains({1})); });
   }
 
   TEST_CASE("repeated loops over a non-const map do not fill the undo log") {

@@ -16,6 +16,22 @@
 
 namespace lockstep::handler_log_test {
 
+/// Counts how often it is formatted.
+struct Counted {
+  std::int64_t* count;
+};
+
+}  // namespace lockstep::handler_log_test
+
+template <>
+struct fmt::formatter<lockstep::handler_log_test::Counted> : fmt::formatter<std::int64_t> {
+  auto format(const lockstep::handler_log_test::Counted& counted, fmt::format_context& out) const {
+    return fmt::formatter<std::int64_t>::format(++*counted.count, out);
+  }
+};
+
+namespace lockstep::handler_log_test {
+
 using namespace testing;
 
 /// Logs every message. The withdrawal handler throws after logging.
@@ -43,7 +59,9 @@ struct Talker {
 struct Writer {
   static constexpr auto name = "writer";
   using Accepts = lockstep::Accepts<Do>;
+  std::int64_t formatted = 0;
   void on(const Do& m, Context& cx) {
+    if (m.op() == 2) cx.log("{}", Counted{&formatted});
     if (m.op() == 0) cx.log("{}", m.text()->string_view());
     if (m.op() == 1) cx.log("{:{}}", 1, -static_cast<int>(m.a()));  // Formatting throws.
     cx.reply<Done>(0U, 0U, 0U);
@@ -115,6 +133,14 @@ TEST_CASE("logging does not affect state or effects, even if formatting fails") 
   CHECK(history.run(&lines) == history.run(nullptr));
   const std::vector<std::string> expected{"2 writer/1 text\n", "3 writer/1 (formatting failed)\n"};
   CHECK(lines.all == expected);
+}
+
+TEST_CASE("a formatter that changes the state does so with and without a log") {
+  History history(application<Writer>());
+  history.add<Do>(ref<Writer>(1), 2U, 0U, 0U, "");
+  Lines lines;
+  CHECK(history.run(&lines) == history.run(nullptr));
+  CHECK(lines.all == std::vector<std::string>{"2 writer/1 1\n"});
 }
 
 TEST_CASE("long log lines are truncated and control characters are replaced") {

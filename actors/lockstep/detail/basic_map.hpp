@@ -40,6 +40,7 @@ class MapIterator {
 
   reference operator*() const {
     value_type& entry = Index::entry(index().checked(at_).link);
+    readable(&entry.first);
     if constexpr (IsConst) {
       readable(&entry.second);
     } else {
@@ -326,6 +327,7 @@ class alignas(8) BasicMap {
   static void free_entry(Link link) noexcept {
     destroy(&Index::entry(link), 1);
     forget_padding<V>(link, Index::block_bytes());
+    if constexpr (has_mutable_member<K>()) forget_padding<K>(link, Index::block_bytes());
     Arena::current().free_inline(link, Index::block_bytes(), Index::block_bytes());
   }
 

@@ -45,7 +45,8 @@ template <class K>
 struct KeyTraits {
   static_assert(std::is_trivially_copyable_v<K> && Persistent<K>,
                 "lockstep: a key must be an integer, an enum, a Fixed, a String, or an aggregate of these");
-  using Arg = std::conditional_t<sizeof(K) <= 16, K, const K&>;
+  /// A key with a `mutable` member is copied, so that its comparisons cannot write to the state.
+  using Arg = std::conditional_t<sizeof(K) <= 16 || has_mutable_member<K>(), K, const K&>;
 
   [[nodiscard]] static Arg view(const K& key) { return key; }
   [[nodiscard]] static K make(Arg key) { return key; }

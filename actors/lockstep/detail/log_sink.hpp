@@ -13,13 +13,25 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <string>
 #include <string_view>
+#include <type_traits>
 
 #include "lockstep/address.hpp"
 
 namespace lockstep {
 
 inline constexpr std::size_t max_log_line_bytes = 512;
+
+namespace detail {
+
+/// True if formatting a T runs no code of the application and uses no undo log.
+template <class T>
+inline constexpr bool has_pure_formatter =
+    std::is_arithmetic_v<T> || std::is_same_v<std::decay_t<T>, char*> || std::is_same_v<std::decay_t<T>, const char*> ||
+    std::is_same_v<T, std::string_view> || std::is_same_v<T, std::string>;
+
+}  // namespace detail
 
 class LogSink {
  public:

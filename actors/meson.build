@@ -13,6 +13,7 @@ actors_sources = files(
   'src/message_types.cpp',
   'src/overflow.cpp',
   'src/state_converter.cpp',
+  'src/arena_check.cpp',
   'src/state_reader.cpp',
   'src/state_view.cpp',
   'src/timers.cpp',
@@ -38,6 +39,7 @@ actors_dep = declare_dependency(link_with: actors_lib, dependencies: actors_deps
 actors_tests = files(
   'src/address_test.cpp',
   'src/application_test.cpp',
+  'src/arena_check_test.cpp',
   'src/arena_test.cpp',
   'src/containers_test.cpp',
   'src/cursor_test.cpp',

@@ -20,6 +20,7 @@ replay_core_sources = files(
   'core/replay_start.cpp',
   'core/replayer.cpp',
   'core/replica_pair.cpp',
+  'core/snapshot_check.cpp',
   'core/stored_manifest.cpp',
 )
 replay_tools_sources = files(

@@ -33,6 +33,12 @@ struct StatePart {
   friend bool operator==(const StatePart&, const StatePart&) = default;
 };
 
+/// The layout of the keys in one index of a Table.
+struct IndexLayout {
+  std::uint32_t key_bytes = 0;
+  std::vector<std::uint32_t> string_offsets = {};  ///< Of the fields that are Strings.
+};
+
 struct StateType {
   std::string kind = {};  ///< "bool", "int", "uint", "float", "actor_key", "struct" or a ContainerTraits::kind.
   std::uint32_t bytes = 0;
@@ -40,7 +46,13 @@ struct StateType {
   std::uint64_t parameter = 0;  ///< ContainerTraits::parameter, or 0.
   std::vector<StatePart> parts = {};
   detail::Enumerators enumerators = {};  ///< The named values of an enum.
-  friend bool operator==(const StateType&, const StateType&) = default;
+  /// The indexes of a Table. They follow from the other fields, and are neither encoded nor compared.
+  std::vector<IndexLayout> indexes = {};
+
+  friend bool operator==(const StateType& a, const StateType& b) {
+    return a.kind == b.kind && a.bytes == b.bytes && a.alignment == b.alignment && a.parameter == b.parameter &&
+           a.parts == b.parts && a.enumerators == b.enumerators;
+  }
 };
 
 struct DecodedEvent {
@@ -111,6 +123,7 @@ class StateTable {
     if constexpr (std::is_enum_v<T> && !is_one_of<T, TimerId, std::byte>)
       types_[index].enumerators = enumerators_of<T>();
     if constexpr (Container<T>) types_[index].parameter = ContainerTraits<T>::parameter;
+    if constexpr (requires { T::describe_indexes(types_[index].indexes); }) T::describe_indexes(types_[index].indexes);
     constexpr auto parts = parts_of<T>();
     if constexpr (parts.size != 0 && !std::is_same_v<T, StringKey>)
       add_parts<T>(index, parts, std::make_index_sequence<parts.size>{});

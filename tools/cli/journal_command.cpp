@@ -24,6 +24,7 @@
 #include "replay/core/journal_range.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/core/replayer.hpp"
+#include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "server/host/signals.hpp"
@@ -570,6 +571,8 @@ InspectedSnapshot inspect_snapshot(Disk& disk, const std::string& path, Snapshot
     if (step) done = *step;
     if (!step) snapshot.error = step.error();
   }
+  if (snapshot.error) return snapshot;
+  if (const auto checked = check_snapshot_structure(disk, path, nullptr); !checked) snapshot.error = checked.error();
   return snapshot;
 }
 

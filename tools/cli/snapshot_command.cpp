@@ -16,6 +16,7 @@
 #include "journal/format/directory.hpp"
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "replay/core/snapshot_check.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/output.hpp"
 
@@ -89,6 +90,8 @@ ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
         {ErrorCode::usage, fmt::format("{} is a directory; specify a snapshot file (*.snp)", options.snapshot)});
   SnapshotRestore restore{options.snapshot, options.data, std::nullopt};
   if (!options.journal.empty()) restore.journal = options.journal;
+  if (const auto checked = check_snapshot_structure(disk, options.snapshot, nullptr); !checked)
+    return report(checked.error());
   const auto header = restore_directory(disk, restore);
   if (!header) return report(header.error());
   if (options.json) {

@@ -1,0 +1,445 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "actors/src/arena_check.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <bit>
+#include <cstring>
+#include <functional>
+#include <map>
+#include <utility>
+#include <vector>
+
+#include "actors/src/calls.hpp"
+#include "actors/src/state_reader.hpp"
+#include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/event_log.hpp"
+#include "lockstep/detail/hash_buckets.hpp"
+#include "lockstep/detail/map_tree.hpp"
+#include "lockstep/detail/stored_containers.hpp"
+#include "lockstep/detail/timers.hpp"
+
+namespace lockstep::detail {
+namespace {
+
+class ArenaCheck {
+ public:
+  ArenaCheck(std::span<const std::byte> image, const StateDescriptor& state)
+      : image_(image), state_(state), is_claimed_(image.size() / 16) {}
+
+  void run() {
+    const auto arena = load<ArenaHeader>(0);
+    require(arena.layout == ArenaHeader::current_layout && arena.high_water_bytes == image_.size() &&
+                image_.size() % 16 == 0 && image_.size() <= arena.capacity_bytes(),
+            0, "the arena's header is invalid");
+    const auto actor = load<ActorHeader>(sizeof arena);
+    const std::uint64_t struct_end = padded_bytes(sizeof actor + state_.root().bytes);
+    require(actor.key_offset == 0 || actor.key_offset == struct_end, sizeof arena, "the actor's key is misplaced");
+    claim_range(0, sizeof arena);
+    claim(Arena::first_block, struct_end + (actor.key_offset == 0 ? 0 : sizeof(StringKey)));
+    check_free_lists(arena);
+    check_timers(actor);
+    check_value(state_.root(), sizeof arena + sizeof actor);
+  }
+
+ private:
+  using Kind = StateReader::Kind;
+  using Offset = std::uint64_t;
+  using CheckAt = std::function<void(Offset)>;
+
+  /// The layout of a B+ tree, and the checks for its contents.
+  struct Tree {
+    std::uint64_t key_bytes, entry_bytes;
+    CheckAt check_key, check_entry;
+    Link previous_leaf = {};
+    Link next_leaf = {};
+    std::uint64_t entries = 0;
+  };
+
+  static std::uint64_t aligned(std::uint64_t bytes, std::uint64_t alignment) {
+    return (bytes + alignment - 1) / alignment * alignment;
+  }
+  static void require(bool holds, Offset at, const char* defect) {
+    if (!holds) throw StateError(fmt::format("{}, at offset {}", defect, at));
+  }
+  [[nodiscard]] std::span<const std::byte> bytes(Offset at, std::uint64_t count) const {
+    require(at <= image_.size() && count <= image_.size() - at, at, "a block is out of bounds");
+    return image_.subspan(at, count);
+  }
+  template <class T>
+  [[nodiscard]] T load(Offset at) const {
+    T value;
+    std::memcpy(static_cast<void*>(&value), bytes(at, sizeof value).data(), sizeof value);
+    return value;
+  }
+  void require_zero(Offset begin, Offset end) const {
+    const auto is_zero = [](std::byte byte) { return byte == std::byte{0}; };
+    require(std::ranges::all_of(bytes(begin, end - begin), is_zero), begin, "unused memory is not zero");
+  }
+
+  /// Each block is claimed once, which also bounds the traversal.
+  void claim_range(Offset at, std::uint64_t count) {
+    static_cast<void>(bytes(at, count));
+    for (std::uint64_t unit = at / 16; unit < (at + count) / 16; ++unit) {
+      require(!is_claimed_[unit], at, "two blocks overlap");
+      is_claimed_[unit] = true;
+    }
+  }
+  /// Claims the block that an allocation of `count` bytes has returned. A link is null only if `count` is 0.
+  Offset claim(Link link, std::uint64_t count) {
+    const Offset at = std::uint64_t{link.units} * 16;
+    require(link.is_null() == (count == 0) && count <= UINT32_MAX, at, "a link does not match its size");
+    if (count == 0) return 0;
+    const std::uint64_t block_bytes = block_bytes_for(static_cast<std::uint32_t>(count));
+    claim_range(at, block_bytes);
+    require_zero(at + count, at + block_bytes);
+    return at;
+  }
+
+  // The allocator and the timers.
+
+  FreeBlock claim_free(Link link, std::uint32_t size_class) {
+    const Offset at = std::uint64_t{link.units} * 16;
+    claim_range(at, class_bytes(size_class));
+    require_zero(at + sizeof(FreeBlock), at + class_bytes(size_class));
+    return load<FreeBlock>(at);
+  }
+  void check_free_stack(Link link, std::uint32_t size_class) {
+    while (!link.is_null()) {
+      const FreeBlock block = claim_free(link, size_class);
+      require(block.is_plain(link), link.units * 16ULL, "a free block is invalid");
+      link = block.next;
+    }
+  }
+  void check_free_lists(const ArenaHeader& arena) {
+    std::uint32_t size_class = 0;
+    for (const Link top : arena.small_blocks) check_free_stack(top, size_class++);
+    for (Link link = arena.anchors; !link.is_null();) {
+      const auto anchor = load<FreeBlock>(link.units * 16ULL);
+      require(anchor.size_class >= size_class && anchor.size_class < size_class_count && anchor.zero == 0,
+              link.units * 16ULL, "a free block is invalid");
+      claim_free(link, anchor.size_class);
+      check_free_stack(anchor.next, anchor.size_class);
+      size_class = anchor.size_class + 1;
+      link = anchor.next_anchor;
+    }
+  }
+
+  void check_timers(const ActorHeader& actor) {
+    const Offset slots = claim(actor.timer_slots, std::uint64_t{actor.timer_capacity} * sizeof(TimerSlot));
+    std::vector<TimerSlot> all(actor.timer_capacity);
+    for (std::size_t index = 0; index < all.size(); ++index)
+      all[index] = load<TimerSlot>(slots + index * sizeof(TimerSlot));
+    std::uint64_t used = 0;
+    for (std::uint32_t index = 0; index < actor.timer_capacity; ++index) {
+      const TimerSlot slot = all[index];
+      if (slot.id == TimerId::none) continue;
+      ++used;
+      const Offset payload = claim(slot.payload, slot.length);
+      require(ActorTimers::find_slot(all, slot.id) == &all[index] && slot.period_ns >= 0, slots, "a timer is invalid");
+      if (slot.message_type != call_slot_type) continue;
+      const auto call = load<CallRecord>(payload);
+      require(sizeof call + call.key_units * 16ULL + aligned(call.request_bytes, 16) + call.answer_bytes <= slot.length,
+              payload, "a stored call is truncated");
+    }
+    std::uint64_t free = 0;
+    for (std::uint32_t next = actor.free_timer_slot; next != 0; next = all[next - 1].next_free)
+      require(next <= actor.timer_capacity && all[next - 1].id == TimerId::none && ++free <= actor.timer_capacity,
+              slots, "the list of free timer slots is invalid");
+    require(used == actor.timer_count && used + free == actor.timer_capacity && actor.open_calls <= free, slots,
+            "the number of timers is wrong");
+  }
+
+  // Values.
+
+  struct TypeInfo {
+    Kind kind;
+    bool has_links;
+  };
+  const TypeInfo& info_of(const StateType& type) {
+    if (const auto found = types_.find(&type); found != types_.end()) return found->second;
+    // A duration or a time point is stored as its number.
+    const Kind kind = type.kind == "duration" || type.kind == "time_point" ? Kind::number : StateReader::kind_of(type);
+    TypeInfo& info = types_[&type] = {kind, kind != Kind::number};
+    if (kind == Kind::structure || kind == Kind::array)
+      info.has_links =
+          std::ranges::any_of(type.parts, [&](const StatePart& each) { return info_of(state_.type(each)).has_links; });
+    return info;
+  }
+  [[nodiscard]] const StateType& part(const StateType& type, std::size_t index) const {
+    require(index < type.parts.size(), 0, "the state descriptor is invalid");
+    return state_.type(type.parts[index]);
+  }
+
+  void check_value(const StateType& type, Offset at) {
+    const TypeInfo& info = info_of(type);
+    if (!info.has_links) return;
+    require(++depth_ <= max_depth, at, "values are nested too deeply");
+    switch (info.kind) {
+      case Kind::structure:
+        for (const StatePart& field : type.parts) check_value(state_.type(field), at + field.offset);
+        break;
+      case Kind::array:
+        check_elements(part(type, 0), at, type.parameter);
+        break;
+      case Kind::optional:
+        check_optional(part(type, 0), at);
+        break;
+      case Kind::string:
+        check_string(at);
+        break;
+      case Kind::vector:
+        check_vector(part(type, 0), at);
+        break;
+      case Kind::ring:
+        check_ring(part(type, 0), at);
+        break;
+      case Kind::pool:
+        check_pool(part(type, 0), at);
+        break;
+      case Kind::map:
+        check_map(type, at);
+        break;
+      case Kind::hash_map:
+        check_hash_map(type, at);
+        break;
+      case Kind::stream:
+        check_stream(at);
+        break;
+      case Kind::number:
+      case Kind::event:
+        break;
+    }
+    --depth_;
+  }
+  void check_elements(const StateType& element, Offset first, std::uint64_t count) {
+    if (!info_of(element).has_links) return;
+    for (std::uint64_t i = 0; i < count; ++i) check_value(element, first + i * element.bytes);
+  }
+  /// Checks the storage of a value that does not exist. A later constructor may rely on its zeros.
+  void check_vacant(const StateType& type, Offset at, std::uint64_t count = 1) {
+    if (info_of(type).has_links) require_zero(at, at + count * type.bytes);
+  }
+
+  void check_optional(const StateType& value, Offset at) {
+    const auto flag = load<std::uint8_t>(at + value.bytes);
+    require(flag <= 1, at, "an Optional is invalid");
+    flag == 1 ? check_value(value, at) : check_vacant(value, at);
+  }
+  void check_string(Offset at) {
+    const auto text = load<StoredString>(at);
+    if (text.size <= StoredString::inline_bytes) return;
+    require(text.size <= text.capacity, at, "the size of a String exceeds its capacity");
+    claim(text.data, text.capacity);
+  }
+  void check_vector(const StateType& element, Offset at) {
+    const auto list = load<StoredVector>(at);
+    require(list.size <= list.capacity, at, "the size of a Vector exceeds its capacity");
+    const Offset data = claim(list.data, std::uint64_t{list.capacity} * element.bytes);
+    check_elements(element, data, list.size);
+    check_vacant(element, data + std::uint64_t{list.size} * element.bytes, list.capacity - list.size);
+  }
+  void check_ring(const StateType& element, Offset at) {
+    const auto queue = load<StoredRing>(at);
+    require(queue.log2_capacity < (queue.data.is_null() ? 1U : 32U), at, "the capacity of a Ring is invalid");
+    const std::uint64_t capacity = queue.data.is_null() ? 0 : std::uint64_t{1} << queue.log2_capacity;
+    require(queue.size <= capacity, at, "the size of a Ring exceeds its capacity");
+    const Offset data = claim(queue.data, capacity * element.bytes);
+    for (std::uint64_t i = 0; i < capacity; ++i) {
+      const Offset slot = data + (queue.head + i) % capacity * element.bytes;
+      i < queue.size ? check_value(element, slot) : check_vacant(element, slot);
+    }
+  }
+
+  /// Claims the segments of a Pool or a HashMap, and returns the offset of each of its `used` slots.
+  std::vector<Offset> claim_slots(Link link, std::uint64_t directory_bytes, std::uint64_t used,
+                                  std::uint64_t slot_bytes) {
+    std::vector<Offset> slots;
+    if (link.is_null() && used == 0) return slots;
+    const Offset directory = claim(link, directory_bytes);
+    for (std::uint64_t number = 0; number < directory_links; ++number) {
+      const auto segment_link = load<Link>(directory + number * sizeof(Link));
+      if (segment_link.is_null() && slots.size() == used) continue;
+      const std::uint64_t count = first_segment_slots << number;
+      const Offset segment = claim(segment_link, count * slot_bytes);
+      const std::uint64_t taken = std::min(count, used - slots.size());
+      for (std::uint64_t i = 0; i < taken; ++i) slots.push_back(segment + i * slot_bytes);
+      require_zero(segment + taken * slot_bytes, segment + count * slot_bytes);
+    }
+    require(slots.size() == used, directory, "a container has too many slots");
+    return slots;
+  }
+  void check_pool(const StateType& object, Offset at) {
+    struct SlotPrefix {
+      std::uint32_t generation, next_free;
+    };
+    const auto pool = load<StoredPool>(at);
+    const std::uint64_t object_at = aligned(slot_prefix_bytes, object.alignment);
+    const std::vector<Offset> slots = claim_slots(pool.directory, directory_links * sizeof(Link), pool.slots,
+                                                  aligned(object_at + object.bytes, alignof(SlotPrefix)));
+    const auto is_used = [&](Offset slot) { return load<SlotPrefix>(slot).generation % 2 != 0; };
+    for (const Offset slot : slots)
+      is_used(slot) ? check_value(object, slot + object_at) : check_vacant(object, slot + object_at);
+    require(std::ranges::count_if(slots, is_used) == pool.size && pool.base_generation % 2 == 0, at,
+            "the size of a Pool is wrong");
+    std::uint64_t free = 0;
+    for (std::uint32_t next = pool.free; next != 0; next = load<SlotPrefix>(slots[next - 1]).next_free)
+      require(next <= slots.size() && !is_used(slots[next - 1]) && ++free <= slots.size(), at,
+              "the free list of a Pool is invalid");
+  }
+
+  struct PairLayout {
+    std::uint64_t key_at, value_at, bytes;
+  };
+  static PairLayout pair_layout(std::uint64_t prefix_bytes, const StateType& key, const StateType& value) {
+    const std::uint64_t alignment = std::max(key.alignment, value.alignment);
+    const std::uint64_t key_at = aligned(prefix_bytes, alignment);
+    const std::uint64_t value_at = aligned(key_at + key.bytes, value.alignment);
+    return {key_at, value_at, aligned(value_at + value.bytes, alignment)};
+  }
+  void check_hash_map(const StateType& type, Offset at) {
+    const auto table = load<StoredHashMap>(at);
+    require(table.directory.is_null() == (table.buckets == 0), at, "a HashMap has no buckets");
+    const PairLayout entry = pair_layout(sizeof(HashNode), part(type, 0), part(type, 1));
+    const std::vector<Offset> buckets =
+        claim_slots(table.directory, sizeof(HashDirectory), table.buckets, sizeof(Link));
+    std::uint64_t size = 0;
+    bool has_first = false;
+    for (std::size_t bucket = 0; bucket < buckets.size(); ++bucket) {
+      std::uint32_t previous = table.first_hash;
+      for (Link link = load<Link>(buckets[bucket]); !link.is_null(); ++size) {
+        const Offset block = claim(link, entry.bytes);
+        const auto node = load<HashNode>(block);
+        require((node.hash & bucket_mask(node.hash, table.buckets)) == bucket &&
+                    !HashBuckets::is_before(node.hash, std::exchange(previous, node.hash)),
+                block, "an entry of a HashMap is misplaced");
+        has_first = has_first || node.hash == table.first_hash;
+        check_value(part(type, 0), block + entry.key_at);
+        check_value(part(type, 1), block + entry.value_at);
+        link = node.next;
+      }
+    }
+    require(size == table.size && has_first == (size != 0), at, "the size of a HashMap is wrong");
+  }
+
+  void check_map(const StateType& type, Offset at) {
+    const StateType& key = part(type, 0);
+    const PairLayout entry = pair_layout(0, key, part(type, 1));
+    std::vector<Offset> rows;
+    const auto check_entry = [&](Offset block) {
+      check_value(key, block);
+      check_value(part(type, 1), block + entry.value_at);
+      if (!type.indexes.empty()) rows.push_back(block);
+    };
+    check_tree(at, {key.bytes, entry.bytes, [&](Offset label) { check_value(key, label); }, check_entry});
+    std::ranges::sort(rows);
+    for (const IndexLayout& index : type.indexes) check_index(index, at += sizeof(StoredMap), rows);
+  }
+  /// An index of a Table maps copies of fields to the links of the rows.
+  void check_index(const IndexLayout& index, Offset at, const std::vector<Offset>& rows) {
+    const auto check_key = [&](Offset key) {
+      for (const std::uint32_t offset : index.string_offsets) check_string(key + offset);
+    };
+    const std::uint64_t link_at = aligned(index.key_bytes, alignof(Link));
+    std::vector<Offset> linked;
+    const auto check_entry = [&](Offset block) {
+      check_key(block);
+      linked.push_back(load<Link>(block + link_at).units * 16ULL);
+    };
+    check_tree(at, {index.key_bytes, link_at + sizeof(Link), check_key, check_entry});
+    std::ranges::sort(linked);
+    require(linked == rows, at, "an index of a Table does not match its rows");
+  }
+  void check_tree(Offset at, Tree tree) {
+    const auto map = load<StoredMap>(at);
+    tree.next_leaf = map.first;
+    if (!map.root.is_null()) {
+      constexpr std::uint32_t max_levels = 32;
+      const auto level = load<MapLeaf>(map.root.units * 16ULL).level;
+      require(level < max_levels, at, "a Map is too deep");
+      level == 0 ? check_leaf(map.root, tree) : check_inner(map.root, level, tree);
+    }
+    require(tree.entries == map.size && tree.previous_leaf == map.last && tree.next_leaf.is_null(), at,
+            "the header of a Map does not match its tree");
+  }
+  void check_leaf(Link link, Tree& tree) {
+    const Offset at = claim(link, sizeof(MapLeaf));
+    const auto leaf = load<MapLeaf>(at);
+    require(leaf.level == 0 && leaf.count != 0 && leaf.count <= MapLeaf::capacity && link == tree.next_leaf &&
+                leaf.prev == tree.previous_leaf,
+            at, "a leaf of a Map is invalid");
+    require_zero(at + offsetof(MapLeaf, labels) + leaf.count, at + offsetof(MapLeaf, links));
+    require_zero(at + offsetof(MapLeaf, links) + leaf.count * sizeof(Link), at + sizeof leaf);
+    for (const Link entry : std::span(leaf.links, leaf.count)) tree.check_entry(claim(entry, tree.entry_bytes));
+    tree.previous_leaf = link;
+    tree.next_leaf = leaf.next;
+    tree.entries += leaf.count;
+  }
+  void check_inner(Link link, std::uint32_t level, Tree& tree) {
+    struct NodeHeader {
+      std::uint32_t count, level;
+      Link prev, next;
+    };
+    const std::uint64_t capacity = map_inner_capacity(tree.key_bytes);
+    const std::uint64_t links_at = aligned(sizeof(NodeHeader) + capacity * tree.key_bytes, alignof(Link));
+    const Offset at = claim(link, links_at + capacity * sizeof(Link));
+    const auto node = load<NodeHeader>(at);
+    require(
+        node.level == level && node.count != 0 && node.count <= capacity && node.prev.is_null() && node.next.is_null(),
+        at, "a node of a Map is invalid");
+    require_zero(at + sizeof node + node.count * tree.key_bytes, at + links_at);
+    for (std::uint32_t i = 0; i < node.count; ++i) {
+      tree.check_key(at + sizeof node + i * tree.key_bytes);
+      const auto child = load<Link>(at + links_at + i * sizeof(Link));
+      level == 1 ? check_leaf(child, tree) : check_inner(child, level - 1, tree);
+    }
+  }
+
+  void check_stream(Offset at) {
+    const auto log = load<StoredStream>(at);
+    const Offset block = claim(log.data, log.block_bytes);
+    const std::uint64_t size = log.last - log.dropped;
+    const bool has_index = log.buffer_bytes < log.block_bytes && (log.block_bytes - log.buffer_bytes) % 4 == 0;
+    require(log.dropped <= log.last && std::max({log.head, log.tail, log.wrap}) <= log.buffer_bytes &&
+                size <= log.buffer_bytes / StoredEvent::bytes_for(1) &&
+                (block == 0 ? log.buffer_bytes == 0 : has_index),
+            at, "the header of a Stream is invalid");
+    std::uint32_t offset = log.head;
+    std::uint64_t end = 0;
+    std::uint64_t used_bytes = 0;
+    for (std::uint64_t number = log.dropped + 1; number - 1 != log.last; ++number) {
+      const auto length = load<std::uint32_t>(block + offset);
+      end = offset + StoredEvent::bytes_for(length);
+      const bool is_indexed = number % StoredStream::index_interval == 0 && number != log.dropped + 1;
+      require(length != 0 && offset % 16 == 0 && end <= log.buffer_bytes &&
+                  (!is_indexed || load<std::uint32_t>(block + log.index_offset(number)) == offset),
+              block + offset, "an event of a Stream is invalid");
+      used_bytes += StoredEvent::bytes_for(length);
+      offset = log.offset_after(offset, length);
+    }
+    const bool wraps = size != 0 && log.tail <= log.head;
+    require(end == log.tail && (log.wrap != 0) == wraps && log.head + used_bytes == std::uint64_t{log.wrap} + log.tail,
+            at, "the end of a Stream does not match its events");
+  }
+
+  /// Bounds the stack, because a type can contain itself through a container.
+  static constexpr int max_depth = 2000;
+
+  std::span<const std::byte> image_;
+  const StateDescriptor& state_;
+  std::vector<bool> is_claimed_;  // For each 16 bytes of the image.
+  std::map<const StateType*, TypeInfo> types_;
+  int depth_ = 0;
+};
+
+}  // namespace
+
+std::string find_arena_defect(std::span<const std::byte> image, const StateDescriptor& state) try {
+  ArenaCheck(image, state).run();
+  return {};
+} catch (const StateError& error) {
+  return error.what();
+}
+
+}  // namespace lockstep::detail

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Checks the structure of an actor's memory that comes from an untrusted file. Containers follow their links without
+/// checks, and anyone can compute the hashes of a snapshot. A forged size or link would therefore let a correct handler
+/// write outside its arena.
+///
+/// After the check, every link leads to a block of the right size, no two blocks overlap, and the memory that the
+/// containers and the allocator take to be zero is zero. SECURITY.md lists what remains trusted.
+
+#include <cstddef>
+#include <span>
+#include <string>
+
+#include "lockstep/state_descriptor.hpp"
+
+namespace lockstep::detail {
+
+/// Returns the first defect of `image`, or an empty string. `image` holds the used bytes of an actor's arena. The
+/// indexes of a Table are checked only if `state` comes from the program, because a manifest does not describe them.
+/// Takes time and memory in proportion to the image.
+[[nodiscard]] std::string find_arena_defect(std::span<const std::byte> image, const StateDescriptor& state);
+
+}  // namespace lockstep::detail

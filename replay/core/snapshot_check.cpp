@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/core/snapshot_check.hpp"
+
+#include <fmt/format.h>
+
+#include <map>
+#include <utility>
+#include <vector>
+
+#include "actors/src/arena_check.hpp"
+#include "journal/snapshot/snapshot_reader.hpp"
+#include "lockstep/manifest.hpp"
+#include "replay/core/replay_start.hpp"
+#include "runtime/executor/shard_tables.hpp"
+
+namespace lockstep {
+
+Result<void> check_snapshot_structure(Disk& disk, const std::string& path, const Application* application) {
+  ReplayStart start = LOCKSTEP_TRY(start_from_snapshot(disk, path));
+  SnapshotReader& snapshot = *start.snapshot;
+  const auto malformed = [&](const std::string& defect) {
+    return fail(ErrorCode::corrupt,
+                fmt::format("{}: {}; the hashes match, so the file was forged or a handler wrote through a stray "
+                            "pointer; use an earlier snapshot",
+                            path, defect));
+  };
+  const auto manifest = Manifest::decode(snapshot.manifest());
+  if (!manifest) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, manifest.error()));
+  std::map<std::uint32_t, std::pair<std::string, StateDescriptor>> types;
+  // A program loads a snapshot whose genesis names it, whatever the snapshot's manifest says.
+  if (application != nullptr && start.genesis->application == application->digest())
+    for (const ActorType& type : application->actors()) types.try_emplace(type.id, type.name, type.describe());
+  for (const auto& [name, stored] : manifest->states()) {
+    const ActorType* const own = application != nullptr ? application->actor(name_id(name)) : nullptr;
+    types.try_emplace(name_id(name), name, own != nullptr && own->describe() == stored ? own->describe() : stored);
+  }
+  std::vector<std::byte> image;
+  for (const SnapshotArena& arena : snapshot.arenas()) {
+    LOCKSTEP_TRY(snapshot.read_verified_image(arena, image));
+    if (arena.actor_type == 0) {
+      if (!TablesView::of(image)) return malformed("the tables of a shard are malformed");
+      continue;
+    }
+    const auto type = types.find(arena.actor_type);
+    if (type == types.end()) return malformed("an actor has a type that the manifest lacks");
+    const auto& [name, state] = type->second;
+    if (const std::string defect = detail::find_arena_defect(image, state); !defect.empty())
+      return malformed(fmt::format("the memory of {}/{} is malformed: {}", name, arena.actor_key, defect));
+  }
+  return {};
+}
+
+}  // namespace lockstep

@@ -206,4 +206,11 @@ void Actor::on(const Fee&, Context& cx) {
   cx.reply<Sum>(sum);
 }
 
+/// With optimisation, g++ removes the call of strlen(), and with it the trap.
+void Actor::on(const UnusedNull&, Context&) {
+  const char* volatile absent = nullptr;
+  [[maybe_unused]] const std::string_view text = absent;
+  ++sum;
+}
+
 }  // namespace corpus

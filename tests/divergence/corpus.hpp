@@ -19,7 +19,7 @@ struct Actor {
   using Accepts = lockstep::Accepts<Control, Harmless, HashOrder, HashHistory, AddressOrder, AddressValue, Clock,
                                     ClockDays, CycleCounter, Entropy, UninitialisedStack, UninitialisedHeap, Fma, Libm,
                                     ArgumentOrder, SortTies, Static, Threads, ThreadLocal, TimeZone, Variable,
-                                    CrashOnGarbage, File, Backpressure, CoreCount, ErrorText, Fee>;
+                                    CrashOnGarbage, File, Backpressure, CoreCount, ErrorText, Fee, UnusedNull>;
   using Schema = SumBinarySchema;
 
   std::uint64_t sum = 0;
@@ -53,6 +53,7 @@ struct Actor {
   void on(const CoreCount&, Context& cx);
   void on(const ErrorText&, Context& cx);
   void on(const Fee&, Context& cx);
+  void on(const UnusedNull&, Context&);
 };
 
 }  // namespace corpus

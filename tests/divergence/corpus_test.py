@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node import run
+from node import capture, run
 from programs import bank, corpus, corpus_second as second, kv, matching_engine
 from support import contents, fails, load, record_corpus, run_json, serve, with_resp
 
@@ -76,6 +76,13 @@ def test_each_variation_names_its_causes(work):
     for name, expected in VARIATIONS.items():
         assert expected - everywhere <= found[name] <= expected | possible, (name, results[name])
     assert by_cause(results["heap-fill"])["UninitialisedHeap"]["results"][0]["other"] == str(0xA5A5A5A5A5A5A5A5)
+
+
+def test_builds_agree_on_a_null_dereference_or_the_matrix_reports_it(work):
+    data = record(work, "null", ["UnusedNull"])
+    assert run_json(corpus, "replay", "verify", "--data", data)["traps"] == 4
+    if capture(second, "replay", "verify", "--data", data).returncode != 0:
+        assert by_cause(matrix(corpus, data, "--with", second, *only("build"), status=1)["build"]).keys() == {"UnusedNull"}
 
 
 def test_deterministic_programs_give_no_finding(work):

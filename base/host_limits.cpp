@@ -33,8 +33,9 @@ void apply_cgroup(const std::string& directory, HostLimits& limits) {
   const auto value = [&](const char* name, int column = 0) { return cgroup_value(directory + "/" + name, column); };
   apply_cpu_quota(value("cpu.max"), value("cpu.max", 1), limits);
   apply_cpu_quota(value("cpu.cfs_quota_us"), value("cpu.cfs_period_us"), limits);
-  limits.memory_bytes =
-      std::min({limits.memory_bytes, value("memory.max"), value("memory.high"), value("memory.limit_in_bytes")});
+  limits.cgroup_memory_bytes =
+      std::min({limits.cgroup_memory_bytes, value("memory.max"), value("memory.high"), value("memory.limit_in_bytes")});
+  limits.memory_bytes = std::min(limits.memory_bytes, limits.cgroup_memory_bytes);
   limits.threads = std::min(limits.threads, value("pids.max"));
 }
 

@@ -15,7 +15,8 @@ struct HostLimits {
   std::vector<int> cpus;    ///< The CPUs on which the process may run.
   std::uint32_t cores = 1;  ///< Threads that can be busy at once, given `cpus` and the CPU quota.
   std::uint64_t memory_bytes =
-      unlimited;                         ///< The least of physical memory, the cgroup limit, RLIMIT_AS and RLIMIT_DATA.
+      unlimited;  ///< The least of physical memory, the cgroup limit, RLIMIT_AS and RLIMIT_DATA.
+  std::uint64_t cgroup_memory_bytes = unlimited;
   std::uint64_t open_files = unlimited;  ///< RLIMIT_NOFILE.
   std::uint64_t file_bytes = unlimited;  ///< RLIMIT_FSIZE.
   std::uint64_t threads = unlimited;     ///< The lesser of pids.max and RLIMIT_NPROC. Shared with other processes.

@@ -14,6 +14,16 @@
 ///             tables (its deferred messages, open sessions and stored replies). The halves are added separately.
 ///     state   XXH3-128 of the genesis digest followed by the shard digests.
 ///
+/// The bounds below are probabilities over the keys and weights that two different inputs have the same hash. They
+/// treat those constants as random, and XXH3 as a random function.
+///
+///     page    2^-64. NH has this bound for any fixed difference of two sums, not only for zero.
+///     arena   2^-57. A weight does not hide a difference of pages unless a high power of two divides it.
+///     shard   n * 2^-49, if n arenas differ. The same argument applies again, and up to n carries are lost.
+///     tables  2^-63 for each stored reply that differs. Their digest is a sum of reduced hashes.
+///
+/// No bound holds for a part of a sum, or for the sum of its halves. Use reduce() to shorten one.
+///
 /// A write replaces only its own terms of these sums, so its cost does not depend on the size of the state. The keys
 /// are public: the hash detects faults, but not a deliberate collision.
 ///
@@ -84,6 +94,11 @@ inline constexpr auto nh_keys = [] {
 
 [[nodiscard]] constexpr Digest to_digest(HashSum sum) {
   return {static_cast<std::uint64_t>(sum), static_cast<std::uint64_t>(sum >> 64U)};
+}
+/// Shortens a sum to 64 bits with XXH3-64, which adds 2^-64 to its bound. The result is not linear in the input, so
+/// several results may be added.
+[[nodiscard]] constexpr std::uint64_t reduce(const Digest& sum) {
+  return xxh3_64_of(sum.low, sum.high);
 }
 /// Returns the hash of one arena, given its used bytes.
 [[nodiscard]] inline Digest arena_digest(std::span<const std::byte> image) {

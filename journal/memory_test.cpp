@@ -38,7 +38,7 @@ std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
   REQUIRE(HashLog::open(disk, directory, identity.cluster_id, identity.replica_id, history.size()));
   // Make read_skips() scan the whole journal. It does so only if an operator has skipped a message, so record a skip.
   const InvocationId skipped{history.back().index, 0, 1};
-  REQUIRE(skip_offline(disk, directory, skipped, {skipped}));
+  REQUIRE(skip_offline(disk, directory, skipped, {skipped, 1}));
   return history.size();
 }
 

@@ -155,7 +155,7 @@ enum class WireError : std::uint32_t {
   unknown_stream = 20,   ///< The actor type is unknown or does not list this stream in PublicStreams.
   forbidden = 21,        ///< The actor's may_read() denies this client the stream.
   pending = 22,  ///< The request has begun and may still complete: one of its calls is stuck. `detail` is the TrapKind.
-  quarantined = 23,  ///< Not executed: this request, or several like it, crashed the program.
+  quarantined = 23,  ///< Not executed: this type of request is banned for a time.
   behind = 24,       ///< The member is not keeping up with the cluster. Subscribe on another member.
 };
 inline constexpr std::size_t wire_error_count = 25;

@@ -1,11 +1,35 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
+#include <cxxabi.h>
 #include <setjmp.h>
 
 #include <atomic>
 
 namespace lockstep {
+
+/// The exceptions that a thread is handling or throwing. A jump out of a `catch` block or out of a destructor would
+/// leave them visible to later handlers. Source: Itanium C++ ABI, Exception Handling, section 2.2.2.
+class ExceptionState {
+ public:
+  /// Saves the state of this thread.
+  ExceptionState() : saved_(current()) {}
+
+  /// Ends the exceptions that have begun since the constructor ran. Call after a jump.
+  void restore() const {
+    while (current().caught != saved_.caught) abi::__cxa_end_catch();
+    current().uncaught = saved_.uncaught;
+  }
+
+ private:
+  struct Globals {
+    void* caught;
+    unsigned uncaught;
+  };
+  static Globals& current() { return *reinterpret_cast<Globals*>(abi::__cxa_get_globals()); }
+
+  Globals saved_;
+};
 
 /// While a TrapLanding exists, a null dereference or a failed assert() on this thread sets detail::pending_trap() and
 /// jumps to `landing`. The jump runs no destructors, but it ends the TrapLanding. runtime/crash/crash_handler.hpp
@@ -29,7 +53,11 @@ class TrapLanding {
 template <class Code>
 [[nodiscard]] bool run_with_landing(const Code& code) {
   sigjmp_buf buffer;
-  if (sigsetjmp(buffer, 0) != 0) return false;
+  const ExceptionState exceptions;
+  if (sigsetjmp(buffer, 0) != 0) {
+    exceptions.restore();
+    return false;
+  }
   const TrapLanding landing(buffer);
   code();
   return true;

@@ -93,12 +93,11 @@ bool is_skip(const BatchView& batch) {
   return is_only(batch, RecordKind::skip);
 }
 
-std::optional<InvocationId> skipped_by(const RecordView& record) {
-  if (record.header->kind != RecordKind::skip || record.payload.size() != sizeof(InvocationId)) return std::nullopt;
-  return *reinterpret_cast<const InvocationId*>(record.payload.data());
+std::optional<Skip> skipped_by(const RecordView& record) {
+  return record.header->kind == RecordKind::skip ? Skip::decode(record.payload) : std::nullopt;
 }
 
-std::optional<InvocationId> skipped_by(const BatchView& batch) {
+std::optional<Skip> skipped_by(const BatchView& batch) {
   const auto record = batch.header->record_count == 1 ? RecordCursor(batch.payload).next() : std::nullopt;
   return record ? skipped_by(*record) : std::nullopt;
 }

@@ -20,8 +20,8 @@
 #include <optional>
 #include <span>
 
-#include "journal/format/invocation_id.hpp"
 #include "journal/format/record.hpp"
+#include "journal/format/skip.hpp"
 #include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
@@ -149,12 +149,11 @@ class RecordCursor {
   return record && is_quiet(record->header->kind);
 }
 
-/// Returns true if the batch's only record is an operator's instruction to skip a message.
+/// Returns true if the batch's only record is a skip record.
 [[nodiscard]] bool is_skip(const BatchView& batch);
-/// If the record or batch is an operator's instruction to skip a message delivery, returns the ID of that delivery.
-/// Otherwise returns nullopt.
-[[nodiscard]] std::optional<InvocationId> skipped_by(const RecordView& record);
-[[nodiscard]] std::optional<InvocationId> skipped_by(const BatchView& batch);
+/// Returns nullopt unless the record, or the batch's only record, is a valid skip record.
+[[nodiscard]] std::optional<Skip> skipped_by(const RecordView& record);
+[[nodiscard]] std::optional<Skip> skipped_by(const BatchView& batch);
 
 /// A batch together with its Raft metadata, which the chain hash does not cover.
 struct StoredBatch {

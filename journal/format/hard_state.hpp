@@ -39,7 +39,7 @@ inline constexpr std::uint64_t hard_state_magic = magic("LKSTHARD");
 inline constexpr std::uint64_t hard_state_second_copy = 65536;
 inline constexpr std::uint64_t hard_state_file_bytes = hard_state_second_copy + disk_block_bytes;
 
-/// Set if the journal contains an operator's instruction to skip a message (journal/repair/skips.hpp).
+/// Set if the journal contains a skip record (journal/repair/skips.hpp).
 inline constexpr std::uint32_t hard_state_has_skips = 1;
 /// Set if the journal might contain TRUNCATE blocks. Readers must then check whether a later block discards each batch.
 inline constexpr std::uint32_t hard_state_has_truncates = 2;

@@ -2,8 +2,7 @@
 #pragma once
 
 /// An invocation is the delivery of one message to one actor. Its ID depends only on the journal, so it is the same on
-/// every member and in every replay. The text form is BATCH.SHARD.ORDINAL, as in "812.5.1". The binary form is the
-/// payload of a skip record.
+/// every member and in every replay. The text form is BATCH.SHARD.ORDINAL, as in "812.5.1".
 
 #include <compare>
 #include <cstddef>

@@ -64,7 +64,7 @@ struct SegmentScan {
   std::uint64_t first_index = 0;  ///< Index of the segment's first batch; 0 if there is none.
   bool sealed = false;
   bool blank = false;            ///< Only zeros follow the segment header.
-  bool has_skips = false;        ///< The segment contains an operator's instruction to skip a message.
+  bool has_skips = false;        ///< The segment contains a skip record.
   std::uint64_t end_offset = 0;  ///< Offset after the last valid block.
   std::uint32_t next_block_no = 1;
   Digest last_checksum;  ///< Checksum of the last valid block, or of the segment header.

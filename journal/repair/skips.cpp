@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <map>
 #include <utility>
 
 #include "journal/disk/directory_lock.hpp"
@@ -17,22 +18,40 @@ namespace {
 
 constexpr std::string_view skip_file_prefix = "skip-";
 
-/// Information from the journal that skip_offline() needs to validate a request to skip a message.
-struct SkipContext {
-  bool has_batch = false;
-  std::uint64_t snapshot_index = 0;
-};
+std::string skip_file_name(const Skip& skip) {
+  return fmt::format("{}{}-{:016x}", skip_file_prefix, skip.invocation.text(), xxh3_64(object_bytes(skip)));
+}
 
-Result<SkipContext> read_skip_context(Disk& disk, const std::string& directory, const InvocationId& id) {
-  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
-  SkipContext found;
-  found.snapshot_index = reader.hard_state().snapshot_index;
-  for (;;) {
-    const auto batch = LOCKSTEP_TRY(reader.next());
-    if (!batch) break;
-    found.has_batch = found.has_batch || batch->header->index == id.batch;
+/// Returns the content of each `skip-*` file, by path. lockstep 0.2 wrote empty files, named after the invocation.
+Result<std::map<std::string, Skip>> read_skip_files(Disk& disk, const std::string& directory) {
+  std::map<std::string, Skip> skips;
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
+  for (const std::string& name : names) {
+    if (!name.starts_with(skip_file_prefix) || name.ends_with(".tmp")) continue;
+    const std::string path = directory + "/" + name;
+    if (const auto id = InvocationId::parse(std::string_view(name).substr(skip_file_prefix.size()))) {
+      skips[path] = {*id};
+      continue;
+    }
+    const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+    std::byte content[sizeof(Skip) + 1];
+    const std::size_t bytes = LOCKSTEP_TRY(disk.read(file.id(), 0, content));
+    const auto skip = Skip::decode({content, bytes});
+    if (!skip || name != skip_file_name(*skip))
+      return fail(ErrorCode::corrupt,
+                  path + " is corrupt; copy it from another member, or delete it if the journal has its skip record");
+    skips[path] = *skip;
   }
-  return found;
+  return skips;
+}
+
+/// Returns the chain hash of a batch, or nullopt if the journal does not have that batch.
+Result<std::optional<Digest>> find_chain(Disk& disk, const std::string& directory, std::uint64_t index) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
+  if (index <= reader.position().index) return std::nullopt;
+  auto from_index = LOCKSTEP_TRY(JournalReader::open(disk, directory, index));
+  const auto batch = LOCKSTEP_TRY(from_index.next());
+  return batch && batch->header->index == index ? std::optional(batch->header->chain) : std::nullopt;
 }
 
 /// Returns the last batch that has a recorded state hash, or 0.
@@ -48,82 +67,102 @@ Result<std::uint64_t> last_hashed_batch(Disk& disk, const std::string& directory
   return roots.entries.empty() ? 0 : roots.entries.back().index;
 }
 
-Result<void> check_skippable(Disk& disk, const std::string& directory, const InvocationId& id, CrashHistory history,
-                             const SkipContext& found) {
-  if (!found.has_batch)
-    return fail(ErrorCode::usage,
-                fmt::format("{}: the journal does not contain batch {}; run `lockstep journal info` to see its range",
-                            directory, id.batch));
-  if (const Skips skips = LOCKSTEP_TRY(read_skips(disk, directory, true)); std::ranges::binary_search(skips.all, id))
-    return fail(ErrorCode::usage, fmt::format("{}: invocation {} is already skipped", directory, id.text()));
-  const std::uint64_t hashed = LOCKSTEP_TRY(last_hashed_batch(disk, directory));
-  history.executed_batch = std::max({history.executed_batch, found.snapshot_index, hashed});
-  return history.require_skippable(directory, id);
+Result<void> require_unseen(Disk& disk, const std::string& directory, const HardState& state, const InvocationId& id,
+                            const CrashEvidence& evidence) {
+  if (state.is_member())
+    return needs_confirmation(id, fmt::format("{} belongs to member {} of a cluster, and the other members can be "
+                                              "asked only with --admin and the address of a halted member",
+                                              directory, state.node_id()));
+  if (id.batch <= LOCKSTEP_TRY(last_hashed_batch(disk, directory)))
+    return needs_confirmation(id, "the batch was executed earlier");
+  if (!evidence.halted_at) return needs_confirmation(id, "no repeated crash is recorded for it");
+  if (id.batch < evidence.first_unseen) return needs_confirmation(id, "the node may have finished the batch earlier");
+  return {};
 }
 
 }  // namespace
 
-Result<void> CrashHistory::require_skippable(const std::string& directory, const InvocationId& id) const {
-  if (has_executed(id))
-    return fail(ErrorCode::usage,
-                fmt::format("{}: invocation {} was executed earlier, so it cannot be skipped; restart the node "
-                            "with a build that does not crash on this invocation",
-                            directory, id.text()));
-  if (poison == id) return {};
-  return fail(ErrorCode::usage,
-              fmt::format("{}: no repeated crash is recorded for invocation {}; {}", directory, id.text(),
-                          poison ? fmt::format("the node crashed twice on {}, which can be skipped", poison->text())
-                                 : "an invocation can be skipped only after it has crashed the node twice"));
-}
-
 Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
   Skips skips{.first_batch = reader.position().index + 1};
-  const auto names = LOCKSTEP_TRY(disk.list(directory));
-  for (const std::string_view name : names) {
-    if (!name.starts_with(skip_file_prefix)) continue;
-    const auto id = InvocationId::parse(name.substr(skip_file_prefix.size()));
-    if (id && id->batch >= skips.first_batch) skips.unrecorded.push_back(*id);
-  }
+  const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
+  for (const auto& [path, skip] : files)
+    if (skip.end_batch() >= skips.first_batch) skips.unrecorded.push_back(skip);
   skips.all = skips.unrecorded;
   if (!force_scan && skips.all.empty() && (reader.hard_state().flags & hard_state_has_skips) == 0) return skips;
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
     if (!is_skip(*batch)) continue;
-    const auto id = skipped_by(*batch);
-    if (!id)
+    const auto skip = skipped_by(*batch);
+    if (!skip)
       return fail(ErrorCode::incompatible,
                   fmt::format("{}: the skip record at seq {} has an unsupported format; use the version that wrote it",
                               directory, batch->header->first_seq));
-    skips.all.push_back(*id);
-    std::erase(skips.unrecorded, *id);
+    if (std::ranges::count(skips.all, *skip) == 0) skips.all.push_back(*skip);
+    std::erase(skips.unrecorded, *skip);
   }
-  std::ranges::sort(skips.all);
-  skips.all.erase(std::ranges::unique(skips.all).begin(), skips.all.end());
+  std::ranges::stable_sort(skips.all, {}, &Skip::invocation);
   return skips;
 }
 
-Result<void> store_skip(Disk& disk, const std::string& directory, const InvocationId& id) {
-  const std::string path = fmt::format("{}/{}{}", directory, skip_file_prefix, id.text());
-  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::append));
+Result<void> store_skip(Disk& disk, const std::string& directory, const Skip& skip) {
+  const std::string path = directory + "/" + skip_file_name(skip);
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path + ".tmp", OpenMode::append));
+  LOCKSTEP_TRY(disk.truncate(file.id(), 0));
+  LOCKSTEP_TRY(disk.write(file.id(), 0, object_bytes(skip)));
   LOCKSTEP_TRY(disk.sync(file.id()));
+  LOCKSTEP_TRY(disk.rename(path + ".tmp", path));
   return disk.sync_directory(directory);
 }
 
+Result<void> remove_foreign_skips(Disk& disk, const std::string& directory) {
+  const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
+  for (const auto& [path, skip] : files) {
+    const auto oldest = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
+    if (skip.invocation.batch <= oldest.position().index) continue;
+    const auto chain = LOCKSTEP_TRY(find_chain(disk, directory, skip.invocation.batch));
+    if (chain && (skip.chain == *chain || skip.chain == Digest{})) continue;
+    LOCKSTEP_TRY(disk.remove(path));
+    LOCKSTEP_TRY(disk.sync_directory(directory));
+  }
+  return {};
+}
+
 Result<void> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
-                          const CrashHistory& history) {
+                          const CrashEvidence& evidence, bool is_confirmed) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
-  if (state.is_member())
+  const auto chain = LOCKSTEP_TRY(find_chain(disk, directory, id.batch));
+  if (!chain)
     return fail(ErrorCode::usage,
-                fmt::format("{} belongs to member {} of a cluster; start the members and run "
-                            "`lockstep skip {} --admin ADDRESS` with the admin address of a halted member",
-                            directory, state.node_id(), id.text()));
-  const SkipContext found = LOCKSTEP_TRY(read_skip_context(disk, directory, id));
-  LOCKSTEP_TRY(check_skippable(disk, directory, id, history, found));
-  return store_skip(disk, directory, id);
+                fmt::format("{}: the journal does not contain batch {}; run `lockstep journal info` to see its range",
+                            directory, id.batch));
+  const Skip skip{id, *chain};
+  if (const Skips skips = LOCKSTEP_TRY(read_skips(disk, directory, true)); std::ranges::count(skips.all, skip) != 0)
+    return fail(ErrorCode::usage, fmt::format("{}: invocation {} is already skipped", directory, id.text()));
+  if (id.batch <= state.snapshot_index)
+    return fail(ErrorCode::usage, fmt::format("{}: invocation {} was executed before the snapshot from which the node "
+                                              "starts; to remove its results, use `restore --without`",
+                                              directory, id.text()));
+  // Members may halt at different invocations, but must store the same skip.
+  if (!state.is_member() && evidence.halted_at && evidence.halted_at != id)
+    return fail(ErrorCode::usage, fmt::format("{}: no crash is recorded for invocation {}; the node has halted at {}",
+                                              directory, id.text(), evidence.halted_at->text()));
+  if (is_confirmed) {
+    LOCKSTEP_TRY(HashLog::open(disk, directory, state.cluster_id, state.replica_id, id.batch - 1));
+  } else {
+    LOCKSTEP_TRY(require_unseen(disk, directory, state, id, evidence));
+  }
+  return store_skip(disk, directory, skip);
+}
+
+std::unexpected<Error> needs_confirmation(const InvocationId& id, const std::string& reason) {
+  return fail(ErrorCode::usage,
+              fmt::format("clients may have seen results of batch {}: {}; skipping invocation {} could change those "
+                          "results; start a build that does not crash, or pass --confirm and then start a new backup",
+                          id.batch, reason, id.text()));
 }
 
 }  // namespace lockstep

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A skip record in the journal excludes an invocation (one delivery of a message to an actor) that
-/// crashes the program. The record is appended after the crashing batch, so a replay must scan for skip records before
-/// it executes anything. A hard state flag avoids this scan if the journal has none.
+/// Reads and stores skips (journal/format/skip.hpp). A skip record follows the batches that it affects, so a replay
+/// must scan for skip records before it executes anything. A hard state flag avoids this scan if the journal has none.
 ///
-/// A node must get past the crash before it can lead and append the record. Each node therefore first
-/// stores the skip as an empty file, such as `skip-812.5.1` (runtime/cluster/skip_agreement.hpp).
+/// A node must get past the crash before it can lead and append the record. Each node therefore first stores the skip
+/// in a file, such as `skip-812.5.1-9f3c01ab5d2e7740`, whose name ends with a hash of its content.
 ///
 /// All functions are stateless and blocking.
 
@@ -17,42 +16,40 @@
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
-#include "journal/format/invocation_id.hpp"
+#include "journal/format/skip.hpp"
 
 namespace lockstep {
 
 struct Skips {
-  std::vector<InvocationId> all = {};         ///< Every invocation to skip, sorted.
-  std::vector<InvocationId> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
-  std::uint64_t first_batch = 1;  ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
+  std::vector<Skip> all = {};         ///< Ordered by invocation.
+  std::vector<Skip> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
+  std::uint64_t first_batch = 1;      ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
 };
 
-/// Returns the invocations to skip. `force_scan` scans the journal even if the hard
-/// state records no skips. Set `force_scan` if recover() has not run, because a hard state restored from a backup may
-/// predate the skips.
+/// Returns the skips of a data directory. `force_scan` scans the journal even if the hard state records no skips. Set
+/// `force_scan` if recover() has not run, because a hard state restored from a backup may predate the skips.
 [[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false);
 
-/// Durably creates the empty file `skip-<id>`, which records that the cluster agreed not to execute invocation `id`.
-[[nodiscard]] Result<void> store_skip(Disk& disk, const std::string& directory, const InvocationId& id);
+/// Creates the file of a skip, atomically and durably.
+[[nodiscard]] Result<void> store_skip(Disk& disk, const std::string& directory, const Skip& skip);
 
-/// The crashes and execution progress that a node recorded in earlier runs (runtime/crash/crash_marker.hpp).
-struct CrashHistory {
-  std::optional<InvocationId> poison = {};  ///< The invocation that repeatedly crashed the node.
-  std::uint64_t executed_batch = 0;         ///< The last batch that the node is known to have completed.
-  std::vector<InvocationId> crashed = {};   ///< All invocations that have crashed the node.
+/// Deletes the files of skips whose batch the journal does not have. Call when no peer can supply that batch any more,
+/// because its index will be used again.
+[[nodiscard]] Result<void> remove_foreign_skips(Disk& disk, const std::string& directory);
 
-  [[nodiscard]] bool has_executed(const InvocationId& id) const {
-    return id.batch <= executed_batch || (poison && poison->shard == id.shard && id < *poison);
-  }
-  /// Fails unless invocation `id` repeatedly crashed the node and never completed. Skipping any other invocation could
-  /// change results that clients have seen.
-  [[nodiscard]] Result<void> require_skippable(const std::string& directory, const InvocationId& id) const;
+/// What a node knows about the crash that has halted it (runtime/crash/crash_record.hpp).
+struct CrashEvidence {
+  std::optional<InvocationId> halted_at = {};
+  std::uint64_t first_unseen = UINT64_MAX;  ///< The node has released no result of this batch or a later one.
 };
 
-/// Calls store_skip() for a stopped standalone node, which needs no peer's consent. The node appends the skip record
-/// when it next starts. Fails without changing anything if `history`, a state hash or a snapshot shows that the
-/// invocation was executed.
+/// Stores an operator's skip in the directory of a stopped node. Without `is_confirmed`, fails unless the node is
+/// standalone, has halted at `id`, and has released nothing of its batch. With it, also deletes the recorded hashes
+/// that the skip changes.
 [[nodiscard]] Result<void> skip_offline(Disk& disk, const std::string& directory, const InvocationId& id,
-                                        const CrashHistory& history);
+                                        const CrashEvidence& evidence, bool is_confirmed = false);
+
+/// Returns the error for a skip that needs the operator's confirmation. `reason` says who may have seen the batch.
+[[nodiscard]] std::unexpected<Error> needs_confirmation(const InvocationId& id, const std::string& reason);
 
 }  // namespace lockstep

@@ -18,6 +18,12 @@ InvocationId first_in(std::uint64_t batch) {
   return {batch, 0, 1};
 }
 
+std::vector<InvocationId> invocations(const std::vector<Skip>& skips) {
+  std::vector<InvocationId> ids;
+  for (const Skip& skip : skips) ids.push_back(skip.invocation);
+  return ids;
+}
+
 /// Writes ten batches of two records each (seqs 1 to 20).
 std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   std::vector<BatchHeader> history;
@@ -31,7 +37,7 @@ std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   return history;
 }
 
-/// Appends a skip record, as a leader does. Returns its sequence number.
+/// Appends a skip record of lockstep 0.2, which holds only the ID. Returns its sequence number.
 std::uint64_t append_skip(MemoryDisk& disk, const InvocationId& id, std::int64_t now_ns = 0) {
   auto reader = must(JournalReader::open(disk, "/j", 1));
   const auto schema = reader.schema(must(reader.next())->header->schema_id);
@@ -51,7 +57,7 @@ TEST_CASE("skipped messages are recorded in the journal and read back") {
   CHECK(append_skip(disk, first_in(9), history.back().last_time_ns + 5) == 21);
   CHECK(append_skip(disk, first_in(2)) == 22);  // The time of 0 is raised to the journal's last timestamp.
   REQUIRE(recover(disk, {.directory = "/j"}));
-  CHECK(read_skips(disk, "/j").value().all == std::vector{first_in(2), first_in(9)});
+  CHECK(invocations(read_skips(disk, "/j").value().all) == std::vector{first_in(2), first_in(9)});
 
   auto reader = must(JournalReader::open(disk, "/j", 12));
   const auto last = must(reader.next());
@@ -71,21 +77,67 @@ TEST_CASE("an invocation ID has exactly one text form") {
 TEST_CASE("a skip stored as a file takes effect at once and is listed as unrecorded until it is also in the journal") {
   MemoryDisk disk;
   write_ten_batches(disk);
-  REQUIRE(store_skip(disk, "/j", first_in(9)));
+  REQUIRE(store_skip(disk, "/j", {first_in(9)}));
   MemoryDisk after = disk.after_power_cut(1);
-  CHECK(read_skips(after, "/j")->all == std::vector{first_in(9)});
-  CHECK(read_skips(after, "/j")->unrecorded == std::vector{first_in(9)});
+  CHECK(invocations(read_skips(after, "/j")->all) == std::vector{first_in(9)});
+  CHECK(invocations(read_skips(after, "/j")->unrecorded) == std::vector{first_in(9)});
   append_skip(disk, first_in(9));
-  CHECK(read_skips(disk, "/j")->all == std::vector{first_in(9)});
+  CHECK(invocations(read_skips(disk, "/j")->all) == std::vector{first_in(9)});
   CHECK(read_skips(disk, "/j")->unrecorded.empty());
 }
 
-TEST_CASE("skipping a message is rejected on a cluster member's journal") {
+TEST_CASE("skipping a message in a cluster member's journal needs a confirmation") {
   MemoryDisk disk;
-  REQUIRE(recover(disk, {.directory = "/m", .replica_id = 2, .cluster = true, .seed = 1}));
+  write_ten_batches(disk);
+  {
+    auto recovered = must(recover(disk, {.directory = "/j"}));
+    HardState state = recovered.hard_state.value();
+    state.flags |= hard_state_is_member;
+    REQUIRE(recovered.hard_state.store(state));
+  }
   const MemoryDisk before = disk.copy();
-  check_error(skip_offline(disk, "/m", first_in(1), {first_in(1)}), ErrorCode::usage, "member 2 of a cluster");
+  check_error(skip_offline(disk, "/j", first_in(1), {first_in(1), 1}), ErrorCode::usage, "member 1 of a cluster");
   CHECK(disk.has_files_of(before));
+  CHECK(skip_offline(disk, "/j", first_in(1), {}, true));
+}
+
+TEST_CASE("skipping a message whose batch may have been seen needs a confirmation") {
+  MemoryDisk disk;
+  write_ten_batches(disk);
+  check_error(skip_offline(disk, "/j", first_in(5), {first_in(5), 6}), ErrorCode::usage, "--confirm");
+  CHECK(skip_offline(disk, "/j", first_in(5), {first_in(5), 6}, true));
+}
+
+TEST_CASE("a skip file of lockstep 0.2 is read, and a corrupt one is an error") {
+  MemoryDisk disk;
+  write_ten_batches(disk);
+  disk.put("/j/skip-9.0.1", {});
+  CHECK(read_skips(disk, "/j")->all == std::vector{Skip{first_in(9)}});
+  REQUIRE(store_skip(disk, "/j", {first_in(3)}));
+  const auto names = must(disk.list("/j"));
+  disk.flip_bit("/j/" + *std::ranges::find_if(names, [](const auto& name) { return name.starts_with("skip-3"); }), 300);
+  check_error(read_skips(disk, "/j"), ErrorCode::corrupt);
+}
+
+TEST_CASE("the skips of batches that the journal does not have are removed") {
+  MemoryDisk disk;
+  const auto history = write_ten_batches(disk);
+  const Skip own{first_in(4), history[3].chain};
+  for (const Skip& skip : {own, Skip{first_in(5), history[3].chain}, Skip{first_in(11), {1, 2}}})
+    REQUIRE(store_skip(disk, "/j", skip));
+  REQUIRE(remove_foreign_skips(disk, "/j"));
+  CHECK(read_skips(disk, "/j")->all == std::vector{own});
+}
+
+TEST_CASE("a slice that begins inside the range of a skip keeps the skip") {
+  MemoryDisk disk;
+  const auto history = write_ten_batches(disk);
+  const Skip skip{.invocation = first_in(2), .chain = history[1].chain, .last_batch = 6};
+  REQUIRE(store_skip(disk, "/j", skip));
+  CHECK(skip.overlaps(6, 9));
+  CHECK_FALSE(skip.overlaps(7, 9));
+  REQUIRE(cut_slice(disk, {.from = "/j", .to = "/slice", .first_seq = 9}));
+  CHECK(read_skips(disk, "/slice")->all == std::vector{skip});
 }
 
 TEST_CASE("inspection reports and recovery corrects a hard state that does not record that a message was skipped") {
@@ -97,15 +149,15 @@ TEST_CASE("inspection reports and recovery corrects a hard state that does not r
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
   disk.put("/j/hardstate", older);
   CHECK(read_skips(disk, "/j").value().all.empty());
-  CHECK(read_skips(disk, "/j", true).value().all == std::vector{first_in(9)});
+  CHECK(invocations(read_skips(disk, "/j", true).value().all) == std::vector{first_in(9)});
   REQUIRE(cut_slice(disk, {.from = "/j", .to = "/slice", .first_seq = 1}));
-  CHECK(read_skips(disk, "/slice").value().all == std::vector{first_in(9)});
+  CHECK(invocations(read_skips(disk, "/slice").value().all) == std::vector{first_in(9)});
   const auto info = must(inspect_journal(disk, "/j", InspectDepth::blocks));
   REQUIRE(info.findings.size() == 1);
   CHECK(info.findings[0].file == "/j/hardstate");
   CHECK(info.valid());
   REQUIRE(recover(disk, {.directory = "/j"}));
-  CHECK(read_skips(disk, "/j").value().all == std::vector{first_in(9)});
+  CHECK(invocations(read_skips(disk, "/j").value().all) == std::vector{first_in(9)});
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
 }
 
@@ -114,22 +166,22 @@ TEST_CASE("a missing or already skipped message cannot be skipped") {
   write_ten_batches(disk);
   const MemoryDisk before = disk.copy();
   for (const std::uint64_t batch : {0U, 11U, 1000U}) {
-    CHECK(must_fail(skip_offline(disk, "/j", first_in(batch), {first_in(batch)}))
+    CHECK(must_fail(skip_offline(disk, "/j", first_in(batch), {first_in(batch), 1}))
               .message.contains("does not contain batch"));
   }
   CHECK(disk.has_files_of(before));
-  REQUIRE(skip_offline(disk, "/j", first_in(5), {first_in(5)}));
-  CHECK(skip_offline(disk, "/j", first_in(5), {first_in(5)}).error().message.find("already skipped") !=
+  REQUIRE(skip_offline(disk, "/j", first_in(5), {first_in(5), 1}));
+  CHECK(skip_offline(disk, "/j", first_in(5), {first_in(5), 1}).error().message.find("already skipped") !=
         std::string::npos);
-  CHECK_FALSE(skip_offline(disk, "/nowhere", first_in(5), {first_in(5)}));
+  CHECK_FALSE(skip_offline(disk, "/nowhere", first_in(5), {first_in(5), 1}));
 }
 
 TEST_CASE("a message that did not crash the node cannot be skipped") {
   MemoryDisk disk;
   write_ten_batches(disk);
   check_error(skip_offline(disk, "/j", first_in(5), {}), ErrorCode::usage);
-  const auto another = must_fail(skip_offline(disk, "/j", first_in(6), {first_in(5)}));
-  CHECK(another.message.find("the node crashed twice on 5.0.1") != std::string::npos);
+  const auto another = must_fail(skip_offline(disk, "/j", first_in(6), {first_in(5), 1}));
+  CHECK(another.message.find("the node has halted at 5.0.1") != std::string::npos);
   CHECK(read_skips(disk, "/j")->all.empty());
 }
 
@@ -144,15 +196,18 @@ TEST_CASE("an executed message cannot be skipped") {
     entry.last_seq = 12;
     REQUIRE(log.append(entry));
   }
-  CHECK(skip_offline(disk, "/j", first_in(6), {first_in(6)}).error().message.find("was executed") != std::string::npos);
-  CHECK(skip_offline(disk, "/j", first_in(7), {first_in(7)}));
+  CHECK(skip_offline(disk, "/j", first_in(6), {first_in(6), 1}).error().message.find("was executed") !=
+        std::string::npos);
+  CHECK(skip_offline(disk, "/j", first_in(7), {first_in(7), 1}));
+  CHECK(skip_offline(disk, "/j", first_in(6), {}, true));
+  CHECK(read_hash_log(disk, "/j")->entries.empty());
 }
 
 TEST_CASE("skipping a message is rejected if the state hash log is missing") {
   MemoryDisk disk;
   write_ten_batches(disk);
   REQUIRE(disk.remove("/j/hashlog"));
-  check_error(skip_offline(disk, "/j", first_in(5), {first_in(5)}), ErrorCode::incomplete, "start the node once");
+  check_error(skip_offline(disk, "/j", first_in(5), {first_in(5), 1}), ErrorCode::incomplete, "start the node once");
 }
 
 TEST_CASE("skipping a message is rejected until the torn tail of the state hash log is truncated") {
@@ -163,10 +218,10 @@ TEST_CASE("skipping a message is rejected until the torn tail of the state hash 
   std::vector<std::byte> log(valid.begin(), valid.end());
   log.insert(log.end(), corruption.begin(), corruption.end());
   disk.put("/j/hashlog", log);
-  check_error(skip_offline(disk, "/j", first_in(5), {first_in(5)}), ErrorCode::incomplete);
+  check_error(skip_offline(disk, "/j", first_in(5), {first_in(5), 1}), ErrorCode::incomplete);
   const auto identity = load_hard_state(disk, "/j").value();
   CHECK(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10)->torn_bytes() == sizeof(HashEntry));
-  CHECK(skip_offline(disk, "/j", first_in(5), {first_in(5)}));
+  CHECK(skip_offline(disk, "/j", first_in(5), {first_in(5), 1}));
 }
 
 TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty hash log") {
@@ -179,8 +234,8 @@ TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty
     state.snapshot_chain = history[4].chain;
     REQUIRE(recovered.hard_state.store(state));
   }
-  CHECK(must_fail(skip_offline(disk, "/j", first_in(5), {first_in(5)})).message.contains("was executed"));
-  CHECK(skip_offline(disk, "/j", first_in(6), {first_in(6)}));
+  CHECK(must_fail(skip_offline(disk, "/j", first_in(5), {first_in(5), 1})).message.contains("was executed"));
+  CHECK(skip_offline(disk, "/j", first_in(6), {first_in(6), 1}));
 }
 
 TEST_CASE("after a power cut, a skip that the command has reported is in effect") {
@@ -189,11 +244,11 @@ TEST_CASE("after a power cut, a skip that the command has reported is in effect"
     const auto history = write_ten_batches(disk);
     const std::uint64_t before = disk.operations();
     disk.fail_at(step, MemoryDisk::Fault::power_cut, 0);
-    const bool done = skip_offline(disk, "/j", first_in(4), {first_in(4)}).has_value();
+    const bool done = skip_offline(disk, "/j", first_in(4), {first_in(4), 1}).has_value();
     MemoryDisk after = disk.after_power_cut(step);
     const auto skips = must(read_skips(after, "/j")).all;
     CHECK(skips.size() <= 1);
-    if (done) CHECK(skips == std::vector{first_in(4)});
+    if (done) CHECK(invocations(skips) == std::vector{first_in(4)});
     if (step > disk.operations() - before) break;
   }
 }

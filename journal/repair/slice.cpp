@@ -115,13 +115,11 @@ Result<void> SliceWriter::copy_roots() {
   return log.sync();
 }
 
-/// For each message in the copied batches that an operator chose to skip, creates a `skip-*` file in the copy. The
-/// files are needed because the journal record that orders a skip may come after the copied range.
+/// Creates a `skip-*` file for each skip that affects the copied batches, because its record may come after them.
 Result<void> SliceWriter::copy_skips() {
   const Skips skips = LOCKSTEP_TRY(read_skips(disk_, request_.from, journal_->has_skips()));
-  for (const InvocationId& id : skips.all)
-    if (id.batch > slice_.before.index && id.batch <= slice_.last.index)
-      LOCKSTEP_TRY(store_skip(disk_, request_.to, id));
+  for (const Skip& skip : skips.all)
+    if (skip.overlaps(slice_.before.index + 1, slice_.last.index)) LOCKSTEP_TRY(store_skip(disk_, request_.to, skip));
   return {};
 }
 

@@ -74,10 +74,10 @@ TEST_CASE("a range copied from a cluster member's journal opens only as a standa
 TEST_CASE("a copied range keeps the skips of its own batches") {
   Source source;
   const InvocationId inside{17, 0, 1};
-  REQUIRE(store_skip(source.disk, "in", inside));
-  REQUIRE(store_skip(source.disk, "in", {18, 0, 1}));
+  REQUIRE(store_skip(source.disk, "in", {inside}));
+  REQUIRE(store_skip(source.disk, "in", {{18, 0, 1}}));
   REQUIRE(cut_slice(source.disk, {.from = "in", .to = "out", .last_seq = 50}));
-  CHECK(must(read_skips(source.disk, "out")).all == std::vector{inside});
+  CHECK(must(read_skips(source.disk, "out")).all == std::vector{Skip{inside}});
 }
 
 TEST_CASE("copying a journal range starts at the first batch if no snapshot exists") {

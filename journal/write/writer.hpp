@@ -76,6 +76,7 @@ class JournalWriter {
 
   /// Advances the Raft commit index. Later blocks record it, and batches up to it cannot be truncated.
   void set_commit_index(std::uint64_t index) { commit_index_ = std::max(commit_index_, index); }
+  [[nodiscard]] std::uint64_t commit_index() const { return commit_index_; }
   /// Starts discarding the uncommitted batches after `target`, the end position of the last batch to keep. poll()
   /// updates the hard state and then writes a TRUNCATE block. Appends resume at target.index + 1 once can_append() is
   /// true. Fails with ErrorCode::usage if `target` is below the commit index or beyond the last batch.

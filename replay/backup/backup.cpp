@@ -506,8 +506,11 @@ class Backup::Extractor {
       LOCKSTEP_TRY(journal_->add(batch.view(), batch.manifest));
       position_ = Position::after(before);
       if (is_activation) activations_.push_back(position_.batch);
-      for (const InvocationId& id : chunk.skips)
-        if (id.batch == position_.batch) LOCKSTEP_TRY(store_skip(disk_, directory_, id));
+      for (const Skip& skip : chunk.skips) {
+        if (!skip.overlaps(position_.batch, position_.batch) || std::ranges::count(stored_skips_, skip) != 0) continue;
+        LOCKSTEP_TRY(store_skip(disk_, directory_, skip));
+        stored_skips_.push_back(skip);
+      }
       for (; checkpoint != chunk.checkpoints.end() && checkpoint->batch <= position_.batch; ++checkpoint)
         if (checkpoint->batch == position_.batch) LOCKSTEP_TRY(add_hashes(*checkpoint));
     }
@@ -538,6 +541,7 @@ class Backup::Extractor {
   bool is_hashed_ = false;     // The batches have recorded hashes at or after wanted_.to.
   bool is_exhausted_ = false;  // Only an activation is left, and the backup lacks the manifest of its release.
   std::vector<std::uint64_t> activations_;
+  std::vector<Skip> stored_skips_;
   std::optional<SnapshotReader> snapshot_;
   std::optional<JournalBuilder> journal_;
   std::optional<HashLog> hashes_;

@@ -26,7 +26,7 @@ std::string sample_chunk() {
   chunk.add(maker.make({5, 0}).view(), bytes_in(manifest));
   chunk.add_hashes({.batch = 1, .root = {3, 4}, .effects = {5, 6}, .chain = {}});
   chunk.add(maker.make({17}).view(), bytes_in(manifest));
-  chunk.add_skip({2, 0, 1});
+  chunk.add_skip({{2, 0, 1}});
   return std::move(chunk).finish();
 }
 
@@ -37,7 +37,7 @@ TEST_CASE("a backup chunk has the golden layout") {
   REQUIRE(chunk.batches.size() == 2);
   CHECK(chunk.batches[1].header.first_seq == 3);
   CHECK(chunk.checkpoints.at(0).root == Digest{3, 4});
-  CHECK(chunk.skips == std::vector{InvocationId{2, 0, 1}});
+  CHECK(chunk.skips == std::vector{Skip{{2, 0, 1}}});
 }
 
 TEST_CASE("a changed backup chunk never yields other batches") {

@@ -8,6 +8,7 @@
 #include <set>
 
 #include "base/json_text.hpp"
+#include "base/state_digest.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshots.hpp"
@@ -24,7 +25,7 @@ Result<ActorHashes> hashes_in_snapshot(const DataDirectory& directory, std::uint
   ActorHashes hashes;
   const auto actors = LOCKSTEP_TRY(read_snapshot_actors(directory.disk(), snapshot, directory.manifest()));
   for (const SnapshotActor& actor : actors)
-    hashes[directory.name_of(actor.address)] = {actor.address, folded(actor.arena.digest)};
+    hashes[directory.name_of(actor.address)] = {actor.address, reduce(actor.arena.digest)};
   return hashes;
 }
 

@@ -75,8 +75,8 @@ Result<Chunk> Chunk::decode(std::span<const std::byte> bytes) {
     } else if (item.kind == ChunkItem::Kind::hashes && payload.size() == 2 * sizeof(Digest)) {
       const Digest* const hashes = &frame_at<Digest>(payload);
       chunk.checkpoints.push_back({at.index, at.seq, at.time_ns, hashes[0], hashes[1], at.chain});
-    } else if (item.kind == ChunkItem::Kind::skip && payload.size() == sizeof(InvocationId)) {
-      chunk.skips.push_back(frame_at<InvocationId>(payload));
+    } else if (item.kind == ChunkItem::Kind::skip && Skip::decode(payload)) {
+      chunk.skips.push_back(*Skip::decode(payload));
     } else {
       return corrupt("a chunk has an invalid item");
     }

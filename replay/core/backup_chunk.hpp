@@ -44,7 +44,7 @@ struct ChunkItem {
     manifest = 1,  ///< Precedes the first batch of the chunk that has this manifest.
     batch = 2,     ///< Payload: the records.
     hashes = 3,    ///< Payload: the state hash and the effects hash after the preceding batch.
-    skip = 4,      ///< Payload: the InvocationId of an invocation that did not run in the preceding batch.
+    skip = 4,      ///< Payload: a Skip that affects the preceding batch.
   };
   Kind kind = Kind::batch;
   std::uint32_t payload_bytes = 0;
@@ -62,7 +62,7 @@ class ChunkWriter {
   /// Adds the next batch. `manifest` is the one that the batch's header names.
   void add(const BatchView& batch, std::span<const std::byte> manifest);
   void add_hashes(const Checkpoint& checkpoint);
-  void add_skip(const InvocationId& id) { add_item({.kind = ChunkItem::Kind::skip}, object_bytes(id)); }
+  void add_skip(const Skip& skip) { add_item({.kind = ChunkItem::Kind::skip}, object_bytes(skip)); }
 
   [[nodiscard]] std::size_t bytes() const { return bytes_.size(); }
   [[nodiscard]] std::string finish() &&;
@@ -91,7 +91,7 @@ struct Chunk {
   ChunkHeader header;
   std::vector<Batch> batches = {};
   std::vector<Checkpoint> checkpoints = {};
-  std::vector<InvocationId> skips = {};
+  std::vector<Skip> skips = {};
 };
 
 }  // namespace lockstep

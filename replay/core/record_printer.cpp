@@ -130,7 +130,10 @@ nlohmann::json control_fields(const RecordView& record) {
   if (kind == RecordKind::freeze || kind == RecordKind::activate || kind == RecordKind::abandon) {
     if (const auto upgrade = decode_upgrade(payload)) return upgrade_fields(kind, *upgrade);
   }
-  if (const auto skipped = skipped_by(record)) return {{"invocation", skipped->text()}};
+  if (const auto skip = skipped_by(record)) {
+    if (!skip->is_of_handler()) return {{"invocation", skip->invocation.text()}};
+    return {{"invocation", skip->invocation.text()}, {"last_batch", skip->last_batch}};
+  }
   return nullptr;
 }
 

@@ -16,6 +16,7 @@
 #include "replay/core/replay.hpp"
 #include "replay/core/replay_cache.hpp"
 #include "replay/core/replay_start.hpp"
+#include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
@@ -104,14 +105,19 @@ Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory,
 }
 
 Result<ReplayStart> Replayer::choose_start(std::uint64_t batch) const {
-  if (!options_.snapshot_file.empty()) return start_from_snapshot(directory_.disk(), options_.snapshot_file);
+  const auto checked = [this](Result<ReplayStart> start) -> Result<ReplayStart> {
+    if (start && start->snapshot)
+      LOCKSTEP_TRY(check_snapshot_structure(directory_.disk(), start->snapshot->path(), &application_));
+    return start;
+  };
+  if (!options_.snapshot_file.empty()) return checked(start_from_snapshot(directory_.disk(), options_.snapshot_file));
   if (const auto cache = options_.uses_cache ? ReplayCache::of(directory_) : std::nullopt) {
     std::uint64_t nearest = directory_.first().batch;
     for (const Position& snapshot : directory_.snapshots())
       if (snapshot.batch <= batch) nearest = std::max(nearest, snapshot.batch);
     if (auto cached = cache->find(nearest + 1, batch)) return std::move(*cached);
   }
-  return start_in_release(directory_, batch);
+  return checked(start_in_release(directory_, batch));
 }
 
 /// Converts `start` for the application, as an upgrade at that position would.
@@ -167,18 +173,18 @@ Result<void> Replayer::load(std::uint64_t batch) {
   read_ = from.position;
   start_ = position_ = Position::after(read_);
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk, path, read_.index + 1)));
-  // Avoid scanning the whole journal for skip records (an operator's orders to skip a message) if possible. A
+  // Avoid scanning the whole journal for skip records if possible. A
   // standalone node has a `skip-*` file or a flag in its hard state for each, if that hard state is as new as the
   // journal.
   const HardState& state = reader_->hard_state();
   const bool is_current =
       !state.is_member() && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
   auto skips = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current));
-  std::erase(skips.all, options_.unskip);
   execution_ = LOCKSTEP_TRY(from.execution(application_, genesis_,
                                            {.executors = options_.executors,
                                             .max_batch_bytes = batch_bytes_limit,
                                             .skips = std::move(skips.all),
+                                            .unskip = options_.unskip,
                                             .sparse_slabs = true}));
   if (options_.migrates) return {};
   recorded_ = LOCKSTEP_TRY(RecordedRoots::open(disk, path));

@@ -43,7 +43,7 @@ struct ReplayerOptions {
   std::uint32_t executors = 1;
   bool own_threads = false;       ///< Starts threads for the executors. By default, handlers run on the calling thread.
   bool stop_at_mismatch = false;  ///< Fails with ErrorCode::diverged at the first hash that differs from the hash log.
-  /// Always searches the journal for handler calls that an operator chose to skip. If false, the search may be omitted
+  /// Always searches the journal for skip records. If false, the search may be omitted
   /// when the hard state says that there are none. A hard state restored from an older backup can be wrong about that.
   bool scan_for_skips = false;
   /// The application is the release after that of the directory. The initial state is migrated to it, and no hashes

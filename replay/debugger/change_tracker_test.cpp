@@ -132,9 +132,9 @@ TEST_CASE("a value that is updated only on demand reports exactly the steps that
         for (int count = 0; count < 3; ++count) mutate(steps.state, random);
       });
       const bool is_due = locator.may_have_moved(image) || tracker.may_have_changed(image);
-      const bool is_reported = is_due && !tracker.update(locator.find(image.bytes), image).empty();
-      REQUIRE(is_reported == (before != text()));
-      changed += is_reported ? 1 : 0;
+      const bool notifies_sender = is_due && !tracker.update(locator.find(image.bytes), image).empty();
+      REQUIRE(notifies_sender == (before != text()));
+      changed += notifies_sender ? 1 : 0;
     }
     CHECK(changed > 2);
   }

@@ -10,6 +10,7 @@
 
 #include "actors/src/calls.hpp"
 #include "base/json_text.hpp"
+#include "base/state_digest.hpp"
 #include "base/text.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/core/record_printer.hpp"
@@ -321,7 +322,7 @@ class StateDiffer {
 
   void compare_hashes(const std::string& name, const Digest& left, const Digest& right) {
     const auto describe = [](const Digest& hash) {
-      return StateValue{"hash", hash.short_hex(), json_text(hash.hex())};
+      return StateValue{"hash", fmt::format("{:016x}", reduce(hash)), json_text(hash.hex())};
     };
     if (left != right && count_difference()) diff_.entries.push_back({name, describe(left), describe(right)});
   }

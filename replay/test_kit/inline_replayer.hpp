@@ -27,7 +27,7 @@ class InlineReplayer {
     ByteRing* queries = nullptr;                  ///< Supplies QueryFrames; requires a single executor.
     LogSink* log = nullptr;                       ///< Receives Context::log() output; may be null.
     TrapSink* traps = nullptr;                    ///< Receives every trap; may be null.
-    std::vector<InvocationId> skips = {};         ///< The invocations to skip, sorted.
+    std::vector<Skip> skips = {};
   };
 
   InlineReplayer(const Application& application, const Genesis& genesis, const Options& options);

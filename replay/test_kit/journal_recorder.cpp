@@ -50,7 +50,7 @@ Result<void> JournalRecorder::append(const BatchView& batch) {
 }
 
 Result<void> JournalRecorder::add_skip(const InvocationId& id) {
-  return store_skip(disk_, path_, id);
+  return store_skip(disk_, path_, {id});
 }
 
 Result<void> JournalRecorder::add_snapshot() {

@@ -112,7 +112,7 @@ TEST_CASE("a periodic timer survives a skipped firing and a restore from its act
   journal.seal(0);
   journal.seal(100);
   journal.seal(200);
-  InlineReplayer original(app, journal.genesis(), {.skips = {{3, 0, 1}}});
+  InlineReplayer original(app, journal.genesis(), {.skips = {Skip{{3, 0, 1}}}});
   for (const std::size_t i : {0U, 1U, 2U}) original.run(journal.batch(i));
   CHECK(original.host(0).traps().count(TrapKind::skipped) == 1);
   CHECK(original.next_due_ns() == 200);
@@ -127,7 +127,8 @@ TEST_CASE("a periodic timer survives a skipped firing and a restore from its act
     return restored.next_due_ns();
   };
   CHECK(next_deadline_after_restore({}) == 300);
-  CHECK(next_deadline_after_restore({.skips = {{4, 0, 1}}}) == NextDue::nothing_due);  // The second consecutive skip.
+  CHECK(next_deadline_after_restore({.skips = {Skip{{4, 0, 1}}}}) ==
+        NextDue::nothing_due);  // The second consecutive skip.
 }
 
 }  // namespace lockstep::periodic_timer_test

@@ -9,6 +9,7 @@
 #include "journal/repair/skips.hpp"
 #include "replay/checks/stack_filler.hpp"
 #include "replay/core/recorded_roots.hpp"
+#include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
@@ -67,6 +68,7 @@ Result<void> Simulation::open_recorded(const TestKitOptions& options) {
   if (!start_.genesis) return fail(ErrorCode::incomplete, path + ": the journal is empty");
   LOCKSTEP_TRY(check_application(application_, *start_.genesis, disk_, path));
   if (!options.run_skipped) skips_ = LOCKSTEP_TRY(read_skips(disk_, path)).all;
+  if (start_.snapshot) LOCKSTEP_TRY(check_snapshot_structure(disk_, start_.snapshot->path(), &application_));
   reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk_, path, start_.position.index + 1)));
   journal_.emplace(*start_.genesis, application_.schema_id(), start_.position);
   return {};
@@ -75,6 +77,7 @@ Result<void> Simulation::open_recorded(const TestKitOptions& options) {
 Result<void> Simulation::open_snapshot(const TestKitOptions& options) {
   if (!options.journal.empty()) return fail(ErrorCode::usage, "set either `snapshot` or `journal`, but not both");
   ReplayStart old = LOCKSTEP_TRY(start_from_snapshot(disk_, options.snapshot));
+  LOCKSTEP_TRY(check_snapshot_structure(disk_, options.snapshot, &application_));
   const Limits& limits = options.limits == Limits{} ? *old.genesis : options.limits;
   Genesis genesis(limits, application_.digest(), old.genesis->cluster_seed);
   genesis.hash_secret = old.genesis->hash_secret;
@@ -174,7 +177,7 @@ void Simulation::check_invariants() {
 void Simulation::begin_delivery(const ObservedDelivery& observed) {
   if (observed.delivery.role == MessageRole::call && failing_calls_.extract(observed.delivery.message_type)) {
     observed.host.monitor().add_skip(observed.id);
-    skips_.insert(std::ranges::lower_bound(skips_, observed.id), observed.id);
+    skips_.push_back({observed.id});
     if (recorder_) or_fail_test(recorder_->add_skip(observed.id));
   }
   listener_->begin_delivery(observed);

@@ -126,7 +126,7 @@ class Simulation final : private DeliveryObserver {
   const Application& application_;
   std::optional<MemoryJournal> journal_;
   std::vector<PastQuery> queries_;
-  std::vector<InvocationId> skips_;
+  std::vector<Skip> skips_;
   std::multiset<std::uint32_t> failing_calls_;
   std::int64_t now_ns_ = 0;
 

@@ -93,7 +93,7 @@ TEST_CASE_FIXTURE(Incident, "a fixed handler runs a journal slice, and the test 
 }
 
 TEST_CASE_FIXTURE(Incident, "a test can run the invocations that an operator skipped") {
-  REQUIRE(store_skip(disk, slice, {4, 0, 2}));
+  REQUIRE(store_skip(disk, slice, {{4, 0, 2}}));
   for (const bool run_skipped : {false, true}) {
     TestKit<Account<false>> kit({.journal = slice, .run_skipped = run_skipped});
     kit.replay_all();

@@ -107,6 +107,8 @@ struct Context : Dependencies {
   [[nodiscard]] bool may_read_for_peer() const { return writer.queued_tasks() < 256; }
 
   RunState state{leadership};
+  /// The last batch that this member may treat as committed. A cast vote sets it (skip_agreement.hpp).
+  std::uint64_t commit_limit = UINT64_MAX;
 };
 
 }  // namespace lockstep::cluster

@@ -323,7 +323,7 @@ consensus::Index LogAppender::sendable_end() const {
 }
 
 consensus::Index LogAppender::committed_here() const {
-  return std::min(context_.engine.status().commit_index, agreed_end());
+  return std::min({context_.engine.status().commit_index, agreed_end(), context_.commit_limit});
 }
 
 void LogAppender::note_committed(consensus::Index index) {

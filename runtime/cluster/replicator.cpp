@@ -41,8 +41,8 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       snapshots_(context_, divergence_, stored_.snapshot),
       repair_(context_, transfer_, snapshots_),
       sender_(context_, repair_, options.progress.election_ms),
-      appender_(context_, roster_, snapshots_, repair_, sender_, committed, options.crashes.executed_batch),
-      skips_(context_, options.skips, options.crashes, options.skips_automatically),
+      appender_(context_, roster_, snapshots_, repair_, sender_, committed, options.executed_batch),
+      skips_(context_, roster_, losses_, options.skips),
       upgrades_(context_, snapshots_),
       hash_secret_(context_, options.initial_members) {}
 
@@ -71,7 +71,6 @@ int Replicator::work_on_log(const Now& now) {
     deadline_ns_ = context_.writer.deadline_ns();
     return done;
   }
-  done += skips_.poll();
   if (losses_.take_batch_request() && !lacks_space()) context_.sequencer.seal_checkpoint();
   done += submit_sealed();
   return done + report_durable();
@@ -88,7 +87,7 @@ int Replicator::advance(const Now& now) {
     done += submit_sealed() + run_actions();
   const bool tends = needs_tending(now);
   if (tends) done += tend(now);
-  done += send_log(now);
+  done += skips_.lead() + send_log(now);
   done += gate_.poll_read_index(now);
   if (tends) publish_status();
   deadline_ns_ = std::min({tends ? tend_deadline_ns_ : std::min(tend_deadline_ns_, now.steady_ns + tend_interval_ns),
@@ -108,7 +107,7 @@ int Replicator::tend(const Now& now) {
   int done = keep_snapshots();
   done += fetch_snapshot();
   if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
-  skips_.propose_automatically();
+  skips_.tend();
   roster_.update();
   if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
   changer_.work(context_.state.now_ms(), context_.engine, *this);
@@ -189,6 +188,9 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
     case PeerFrameKind::skip:
       skips_.on_skip(peer, LOCKSTEP_TRY(read_skip(body)));
       return {};
+    case PeerFrameKind::skip_vote:
+      skips_.on_vote(peer, LOCKSTEP_TRY(read_skip_vote(body)));
+      return {};
     case PeerFrameKind::progress:
       progress_.on_progress(peer, LOCKSTEP_TRY(read_progress(body)));
       return {};
@@ -225,6 +227,7 @@ Result<void> Replicator::on_message(PeerMessage message) {
   consensus::Index first_batch = 0;
   if (auto* const request = std::get_if<AppendRequest>(&message.message.body); request != nullptr) {
     roster_.note_append_request();
+    skips_.note_append_request(request->term, request->commit_index);
     upgrades_.drop_other_releases(message.message.peer, *request, message.batches);
     // The queue can be full if it still holds the batches of an earlier connection or term. The leader resends.
     if (!appender_.has_room()) request->entries.clear(), message.batches.clear();
@@ -379,6 +382,8 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
     return fail(ErrorCode::usage,
                 "cannot change the membership: the member list does not fit in a batch; raise [batches] max_bytes");
   if (sequencer.is_frozen()) return fail(ErrorCode::busy, "cannot change the membership during an upgrade; retry");
+  if (skips_.is_voting())
+    return fail(ErrorCode::busy, "cannot change the membership while the members vote on a skip; start all members");
   sequencer.seal_open();
   submit_sealed();
   const consensus::Index index = sequencer.end().index + 1;

@@ -51,12 +51,11 @@ namespace lockstep::cluster {
 class Replicator final : public Agent, private PeerHandler, private MembershipLog {
  public:
   struct Options {
-    Skips skips = {};  ///< Crashing handler calls to skip.
-    CrashHistory crashes = {};
+    SkipAgreement::Options skips = {};
+    std::uint64_t executed_batch = 0;  ///< The last batch that an earlier process is known to have executed.
     ProgressOptions progress = {};
     /// The members of a new cluster, while this member waits for the hash secret in order to create batch 1.
     consensus::Membership initial_members = {};
-    bool skips_automatically = false;
   };
 
   /// `stored` is the Raft state read from disk. In a new cluster, it also holds batch 1, which is not on disk yet.
@@ -80,8 +79,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] bool is_drained();
 
   /// Asks the cluster to skip a handler call that crashes the program. See SkipAgreement::request(). Thread-safe.
-  [[nodiscard]] std::future<Result<void>> request_skip(const InvocationId& id, bool ignore_unreachable) {
-    return skips_.request(id, ignore_unreachable);
+  [[nodiscard]] std::future<Result<void>> request_skip(const InvocationId& id, bool is_confirmed) {
+    return skips_.request(id, is_confirmed);
   }
 
   /// Appends an operator's record to the log. The result is false if this node does not accept requests. Thread-safe.

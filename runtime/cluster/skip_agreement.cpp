@@ -5,212 +5,300 @@
 
 #include <algorithm>
 #include <utility>
-#include <vector>
 
 #include "base/log.hpp"
+#include "base/text.hpp"
 
 namespace lockstep::cluster {
 namespace {
 
-constexpr std::uint64_t skip_answer_timeout_ms = 1000;
-constexpr std::uint64_t skip_proposal_interval_ms = 100;
-/// Delays the node's restart after the cluster agrees to skip a handler call, so that the admin server can first reply
-/// to the operator.
+constexpr std::uint64_t skip_vote_interval_ms = 100;
+constexpr std::uint64_t skip_request_timeout_ms = 1500;
+/// Lets the decision reach the peers and the operator before a halted member closes its connections.
 constexpr std::uint64_t skip_reopen_delay_ms = 200;
 
 }  // namespace
 
-std::future<Result<void>> SkipAgreement::request(const InvocationId& id, bool ignore_unreachable) {
-  Proposal proposal{id, ignore_unreachable};
-  auto outcome = proposal.outcome.get_future();
-  const std::lock_guard guard(mutex_);
-  if (is_busy_.exchange(true, std::memory_order_relaxed)) {
-    proposal.outcome.set_value(fail(ErrorCode::incomplete, "another skip request is in progress; try again"));
-  } else {
-    requested_ = std::move(proposal);
+SkipAgreement::SkipAgreement(Context& context, const PeerRoster& roster, const LossDetector& losses, Options options)
+    : context_(context),
+      roster_(roster),
+      losses_(losses),
+      file_(options.file),
+      skips_(std::move(options.skips)),
+      halt_(options.halt),
+      proposal_(options.proposal),
+      is_automatic_(options.is_automatic),
+      knows_earlier_commits_(file_ == nullptr) {
+  if (file_ != nullptr) stored_vote_ = file_->vote();
+  if (stored_vote_.is_cast != 0 && !context_.is_log_only) context_.commit_limit = stored_vote_.first_unseen - 1;
+}
+
+// The log.
+
+int SkipAgreement::begin_term() {
+  const consensus::Status& status = context_.engine.status();
+  if (status.role != consensus::Role::leader) return 0;
+  // A leader's log has every committed batch.
+  if (!std::exchange(knows_earlier_commits_, true)) file_->note_committed_earlier(status.last_index);
+  if (!context_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;
+  int sealed = 0;
+  for (const Skip& skip : skips_.unrecorded) {
+    // The range may include batches that only an earlier leader had. Fill it, so that new requests come after it.
+    for (; context_.sequencer.end().index < skip.end_batch(); ++sealed)
+      if (!context_.sequencer.seal_checkpoint()) return sealed;
+    if (!context_.sequencer.seal_skip(skip)) return sealed;  // Appending a skip twice is harmless.
+    ++sealed;
   }
-  return outcome;
+  led_term_ = status.term;
+  return sealed;
 }
 
-int SkipAgreement::poll() {
-  if (is_busy_.load(std::memory_order_relaxed) && (!proposal_ || proposal_->is_automatic)) begin_proposal();
-  if (proposal_) count_answers();
-  if (context_.state.now_ms() >= reopen_at_ms_) context_.state.request_reopening();
-  return skips_.unrecorded.empty() ? 0 : append_records();
-}
-
-void SkipAgreement::begin_proposal() {
-  {
-    const std::lock_guard guard(mutex_);
-    proposal_ = std::exchange(requested_, std::nullopt);
-  }
-  if (std::ranges::binary_search(skips_.all, proposal_->id)) return end_proposal({});
-  if (auto allowed = history_.require_skippable(context_.directory, proposal_->id); !allowed)
-    return end_proposal(allowed);
-  ask_members();
-}
-
-void SkipAgreement::propose_automatically() {
-  if (!is_automatic_ || !history_.poison || proposal_ || context_.state.now_ms() < next_proposal_ms_) return;
-  if (is_known(*history_.poison) || history_.has_executed(*history_.poison)) return;
-  next_proposal_ms_ = context_.state.now_ms() + skip_proposal_interval_ms;
-  proposal_ = {.id = *history_.poison, .is_automatic = true};
-  ask_members();
-  count_answers();
-}
-
-void SkipAgreement::ask_members() {
-  proposal_->deadline_ms = context_.state.now_ms() + skip_answer_timeout_ms;
-  proposal_->answers[context_.self] = answer_for(proposal_->id);
-  for (const consensus::NodeId peer : context_.peers.connected()) send(peer, proposal_->id, SkipBody::Step::question);
-}
-
-void SkipAgreement::count_answers() {
-  const consensus::Membership& members = context_.engine.membership();
-  std::string silent;
-  std::size_t votes = 0;
-  for (const consensus::Member& member : members) {
-    if (!proposal_->answers.contains(member.id)) {
-      silent += fmt::format("{}node {}", silent.empty() ? "" : " and ", member.id);
-    } else if (member.role == consensus::MemberRole::voter) {
-      ++votes;
-    }
-  }
-  if (!silent.empty() && context_.state.now_ms() < proposal_->deadline_ms) return;
-  if (proposal_->is_automatic) {
-    const auto objects = [this](const consensus::Member& member) { return could_execute(member.id); };
-    const bool is_decided = silent.empty() && !members.empty() && std::ranges::none_of(members, objects);
-    return end_proposal(is_decided ? adopt(proposal_->id) : Result<void>{});
-  }
-  const bool has_majority = votes > consensus::voter_count(members) / 2;
-  if (has_majority && (silent.empty() || proposal_->ignore_unreachable)) return end_proposal(adopt(proposal_->id));
-  end_proposal(fail(ErrorCode::incomplete, fmt::format("{} did not reply and may have executed invocation {}; {}",
-                                                       silent, proposal_->id.text(),
-                                                       has_majority ? "start all members, or pass --ignore-unreachable"
-                                                                    : "start at least a majority of the voters")));
-}
-
-/// Returns false if the member's answer allows an automatic skip. A member that has not tried the invocation needs a
-/// leader to commit it, and halted members do not lead. It therefore never tries if no member like it can win an
-/// election, which takes a log that is as up to date as those of a majority (Raft, section 5.4.1).
-bool SkipAgreement::could_execute(consensus::NodeId member) const {
-  const consensus::Membership& members = context_.engine.membership();
-  const SkipBody& own = proposal_->answers.at(member);
-  if (own.step != SkipBody::Step::not_executed) return own.step != SkipBody::Step::failed;
-  const auto would_vote = [&](const consensus::Member& voter) {
-    const SkipBody& other = proposal_->answers.at(voter.id);
-    return voter.role == consensus::MemberRole::voter &&
-           std::pair(other.last_term, other.last_index) <= std::pair(own.last_term, own.last_index);
-  };
-  return consensus::is_voter(members, member) &&
-         2 * static_cast<std::size_t>(std::ranges::count_if(members, would_vote)) > consensus::voter_count(members);
-}
-
-SkipBody SkipAgreement::answer_for(const InvocationId& id) const {
-  using enum SkipBody::Step;
-  if (has_executed(id)) return {id, executed};
-  if (!is_automatic_ || !context_.state.is_working()) return {id, needs_operator};
-  // A member that halted elsewhere may have completed this invocation on another executor.
-  const bool has_failed = !history_.poison || std::ranges::count(history_.crashed, id) != 0;
-  const SkipBody::Step step = !context_.is_log_only ? not_executed : has_failed ? failed : needs_operator;
-  const consensus::Index index = context_.engine.status().last_index;
-  const consensus::Entry* const last = context_.engine.entry(index);
-  const consensus::Term if_unknown = step == failed ? 0 : UINT64_MAX;  // Either value keeps the cluster waiting.
-  return {id, step, last != nullptr ? last->term : if_unknown, index};
-}
-
-void SkipAgreement::end_proposal(Result<void> outcome) {
-  if (!proposal_->is_automatic) is_busy_.store(false, std::memory_order_relaxed);
-  proposal_->outcome.set_value(std::move(outcome));
-  proposal_.reset();
-}
-
-void SkipAgreement::on_connected(consensus::NodeId peer) {
-  for (const InvocationId& id : skips_.all) send(peer, id, SkipBody::Step::decided);
-  if (proposal_) send(peer, proposal_->id, SkipBody::Step::question);
-}
-
-void SkipAgreement::on_skip(consensus::NodeId peer, const SkipBody& body) {
-  const InvocationId& id = body.invocation;
-  const bool is_proposed = proposal_ && proposal_->id == id;
-  switch (body.step) {
-    case SkipBody::Step::question:
-      return context_.peers.send(peer, PeerFrameKind::skip, object_bytes(answer_for(id)));
-    case SkipBody::Step::not_executed:
-    case SkipBody::Step::failed:
-    case SkipBody::Step::needs_operator:
-      if (is_proposed) proposal_->answers[peer] = body;
-      return;
-    case SkipBody::Step::executed:
-      if (!is_proposed) return;
-      return end_proposal(
-          fail(ErrorCode::usage,
-               fmt::format(
-                   "cannot skip invocation {}: node {} has executed it or is executing it; unless that node halts too, "
-                   "fix the halted members and run `lockstep cluster unfence` on them",
-                   id.text(), peer)));
-    case SkipBody::Step::decided:
-      if (is_known(id)) return;
-      if (has_executed(id))
-        return log(LogLevel::warning, "cluster",
-                   "node {} decided to skip invocation {}, but this member has already executed it; waiting for the "
-                   "skip record to arrive in the log",
-                   peer, id.text());
-      static_cast<void>(adopt(id));
-  }
+/// A leader's commit index covers all committed batches once it covers an entry of the leader's term (Raft, 5.4.2).
+void SkipAgreement::learn_earlier_commits(consensus::Term term, consensus::Index commit_index) {
+  const consensus::Status& status = context_.engine.status();
+  const consensus::Entry* const committed = context_.engine.entry(status.commit_index);
+  if (term != status.term || committed == nullptr || committed->term != term) return;
+  file_->note_committed_earlier(std::max(commit_index, status.commit_index));
+  knows_earlier_commits_ = true;
 }
 
 void SkipAgreement::note_committed(std::uint64_t committed) {
   for (std::uint64_t index = context_.pool.committed().read() + 1; index <= committed; ++index) {
-    const auto id = skipped_by(context_.pool.view(index));
-    if (!id) continue;
-    std::erase(skips_.unrecorded, *id);
-    static_cast<void>(adopt(*id));
+    const auto skip = skipped_by(context_.pool.view(index));
+    if (!skip) continue;
+    adopt(*skip);
+    std::erase(skips_.unrecorded, *skip);
   }
 }
 
-/// Stores the decision to skip handler call `id`, sends it to peers and restarts the node. A write error is fatal.
-Result<void> SkipAgreement::adopt(const InvocationId& id) {
-  if (is_known(id)) return {};
-  if (auto stored = store_skip(context_.disk, context_.directory, id); !stored) {
-    context_.state.fail_with(stored.error());
-    return stored;
+// Votes.
+
+void SkipAgreement::tend() {
+  if (context_.state.now_ms() >= reopen_at_ms_) context_.state.request_reopening();
+  if (file_ == nullptr) return;
+  if (losses_.has_lost_batches())
+    if (const auto stored = file_->distrust(); !stored) return context_.state.fail_with(stored.error());
+  if (is_busy_.load(std::memory_order_relaxed)) serve_request();
+  if (!is_needed()) return;
+  if (context_.state.is_working() && reopen_at_ms_ == UINT64_MAX) count_votes();
+  if (context_.state.now_ms() >= next_send_ms_) send_votes();
+}
+
+bool SkipAgreement::is_voting() const {
+  const auto is_open = [this](const auto& entry) {
+    return entry.second.is_cast != 0 && entry.second.round == stored_vote_.round;
+  };
+  return stored_vote_.is_cast != 0 || std::ranges::any_of(votes_, is_open);
+}
+
+/// Returns true if some member is halted or has cast its vote.
+bool SkipAgreement::is_needed() const {
+  const auto waits = [this](const auto& entry) {
+    const auto& [peer, vote] = entry;
+    return (vote.is_halted != 0 || vote.is_cast != 0) && context_.peers.is_connected(peer);
+  };
+  return halt_ || stored_vote_.is_cast != 0 || std::ranges::any_of(votes_, waits);
+}
+
+SkipVote SkipAgreement::own_vote() const {
+  if (stored_vote_.is_cast != 0) return stored_vote_;
+  const consensus::Status& status = context_.engine.status();
+  // The journal's commit index counts too, because a restart would replay up to it.
+  const std::uint64_t started =
+      context_.is_log_only ? 0 : std::max(context_.pool.committed().read(), context_.writer.commit_index());
+  SkipVote vote{.round = stored_vote_.round,
+                .first_unseen = losses_.has_lost_batches() ? no_unseen_batch : file_->first_unseen(started),
+                .executed = context_.is_log_only ? 0 : context_.pool.executed_by_all(),
+                .last_index = status.last_index,
+                .membership_index = roster_.newest_index(),
+                .is_automatic = is_automatic_,
+                .is_log_only = context_.is_log_only,
+                .is_halted = halt_.has_value()};
+  if (!halt_ || reopen_at_ms_ != UINT64_MAX) return vote;
+  if (request_ && request_->id == halt_->invocation.id) {
+    vote.proposal = halted_invocation();
+  } else if (proposal_.is_valid()) {
+    vote.proposal = proposal_;
+    vote.proposal.time_ns = context_.clock.wall_ns();  // Cluster time stands still without a leader.
   }
-  log(LogLevel::warning, "cluster", "the cluster skips invocation {}; replaying the journal without it", id.text());
-  skips_.all.insert(std::ranges::lower_bound(skips_.all, id), id);
-  for (const consensus::NodeId peer : context_.peers.connected()) send(peer, id, SkipBody::Step::decided);
-  reopen_at_ms_ = context_.state.now_ms() + skip_reopen_delay_ms;
-  // Executors read the list of skipped calls only at startup, so restart before they receive another batch.
+  return vote;
+}
+
+/// Returns nullopt unless the member is connected and has answered in the current round.
+std::optional<SkipVote> SkipAgreement::vote_of(consensus::NodeId member) const {
+  if (member == context_.self) return own_vote();
+  const auto found = votes_.find(member);
+  if (found == votes_.end() || !context_.peers.is_connected(member) || found->second.round != stored_vote_.round)
+    return std::nullopt;
+  return found->second;
+}
+
+void SkipAgreement::count_votes() {
+  if (consensus::find_member(context_.engine.membership(), context_.self) == nullptr) return;
+  std::vector<SkipVote> votes;
+  for (const consensus::Member& member : context_.engine.membership()) {
+    const auto vote = vote_of(member.id);
+    if (!vote || vote->membership_index != roster_.newest_index()) return;
+    votes.push_back(*vote);
+  }
+  const std::vector<Skip> decision = decide_skips(votes);
+  if (std::ranges::all_of(votes, &SkipVote::is_cast)) return end_round(decision);
+  if (stored_vote_.is_cast != 0) return;
+  // While the other members can go on, a crash may be the fault of one host.
+  const bool is_due = !decision.empty() && (!decision.front().is_of_handler() || !has_working_majority());
+  if (!is_due && std::ranges::none_of(votes, &SkipVote::is_cast)) return;
+  SkipVote vote = own_vote();
+  vote.is_cast = 1;
+  if (!context_.is_log_only) context_.commit_limit = vote.first_unseen - 1;
+  store_vote(vote);
+}
+
+bool SkipAgreement::has_working_majority() const {
+  const consensus::Membership& members = context_.engine.membership();
+  const auto works = [this](const consensus::Member& member) {
+    return member.role == consensus::MemberRole::voter && vote_of(member.id)->is_log_only == 0;
+  };
+  return 2 * static_cast<std::size_t>(std::ranges::count_if(members, works)) > consensus::voter_count(members);
+}
+
+void SkipAgreement::store_vote(const SkipVote& vote) {
+  if (context_.state.failed()) return;
+  if (const auto stored = file_->store_vote(vote); !stored) return context_.state.fail_with(stored.error());
+  stored_vote_ = vote;
+  send_votes();
+}
+
+void SkipAgreement::end_round(const std::vector<Skip>& decision) {
+  for (const Skip& skip : decision) adopt(skip);
+  store_vote({.round = stored_vote_.round + 1});
+  context_.commit_limit = UINT64_MAX;
+  if (file_->is_crash_outdated()) schedule_reopening();
+}
+
+/// Stores a skip, sends it to the peers and reopens the node. A write error is fatal.
+void SkipAgreement::adopt(const Skip& skip) {
+  if (is_known(skip) || context_.state.failed()) return;
+  if (const auto stored = store_skip(context_.disk, context_.directory, skip); !stored)
+    return context_.state.fail_with(stored.error());
+  log(LogLevel::warning, "cluster", "the cluster skips invocation {}; replaying the journal without it",
+      skip.invocation.text());
+  skips_.all.push_back(skip);
+  for (const consensus::NodeId peer : context_.peers.connected())
+    context_.peers.send(peer, PeerFrameKind::skip, object_bytes(skip));
+  schedule_reopening();
+}
+
+void SkipAgreement::schedule_reopening() {
+  reopen_at_ms_ = std::min(reopen_at_ms_, context_.state.now_ms() + skip_reopen_delay_ms);
+  // The executors read the skips only at startup, so they must not receive another batch.
   if (!context_.is_log_only) context_.state.request_reopening();
-  return {};
 }
 
-/// On the leader, writes to the log each handler call that is skipped and that is not logged yet. Runs
-/// once per term. Logging the same skip twice is harmless.
-int SkipAgreement::append_records() {
-  const consensus::Term term = context_.engine.status().term;
-  if (term == appended_term_ || !context_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;
-  int sealed = 0;
-  for (const InvocationId& id : skips_.unrecorded) {
-    if (!context_.sequencer.seal_skip(id)) return sealed;
-    ++sealed;
+void SkipAgreement::send_votes() {
+  next_send_ms_ = context_.state.now_ms() + skip_vote_interval_ms;
+  const SkipVote vote = own_vote();
+  for (const consensus::NodeId peer : context_.peers.connected())
+    context_.peers.send(peer, PeerFrameKind::skip_vote, object_bytes(vote));
+}
+
+void SkipAgreement::on_connected(consensus::NodeId peer) {
+  votes_.erase(peer);
+  for (const Skip& skip : skips_.all) context_.peers.send(peer, PeerFrameKind::skip, object_bytes(skip));
+  next_send_ms_ = 0;
+}
+
+void SkipAgreement::on_skip(consensus::NodeId peer, const Skip& skip) {
+  if (is_known(skip)) return;
+  if (context_.is_log_only || skip.invocation.batch > context_.pool.executed_by_all()) return adopt(skip);
+  log(LogLevel::warning, "cluster",
+      "node {} skips invocation {}, but this member has executed it; waiting for the skip record to arrive in the log",
+      peer, skip.invocation.text());
+}
+
+void SkipAgreement::on_vote(consensus::NodeId peer, const SkipVote& vote) {
+  if (file_ == nullptr) return;
+  votes_[peer] = vote;
+  if (vote.round <= stored_vote_.round) return;
+  stored_vote_.round = vote.round - 1;
+  end_round({});
+}
+
+/// Returns true if this member has the skip, or will never execute a batch that it affects.
+bool SkipAgreement::is_known(const Skip& skip) const {
+  return skip.end_batch() < skips_.first_batch || std::ranges::count(skips_.all, skip) != 0;
+}
+
+// The operator's requests.
+
+std::future<Result<void>> SkipAgreement::request(const InvocationId& id, bool is_confirmed) {
+  Request request{id, is_confirmed};
+  auto outcome = request.outcome.get_future();
+  const std::lock_guard guard(mutex_);
+  if (is_busy_.exchange(true, std::memory_order_relaxed)) {
+    request.outcome.set_value(fail(ErrorCode::incomplete, "another skip request is in progress; try again"));
+  } else {
+    next_request_ = std::move(request);
   }
-  appended_term_ = term;
-  return sealed;
+  return outcome;
 }
 
-/// Returns true if this member already skips the handler call `id`, or will never replay the batch that contains it.
-bool SkipAgreement::is_known(const InvocationId& id) const {
-  return id.batch < skips_.first_batch || std::ranges::binary_search(skips_.all, id);
+void SkipAgreement::serve_request() {
+  if (!request_) {
+    const std::lock_guard guard(mutex_);
+    request_ = std::exchange(next_request_, std::nullopt);
+    request_->deadline_ms = context_.state.now_ms() + skip_request_timeout_ms;
+    next_send_ms_ = 0;
+  }
+  auto outcome = try_request(*request_);
+  if (!outcome) return;
+  if (context_.state.failed()) outcome = std::unexpected(context_.state.failure());
+  request_->outcome.set_value(std::move(*outcome));
+  request_.reset();
+  is_busy_.store(false, std::memory_order_relaxed);
 }
 
-bool SkipAgreement::has_executed(const InvocationId& id) const {
-  if (std::ranges::binary_search(skips_.all, id)) return false;
-  return history_.has_executed(id) || (!context_.is_log_only && id.batch <= context_.pool.committed().read());
-}
-
-void SkipAgreement::send(consensus::NodeId peer, const InvocationId& id, SkipBody::Step step) {
-  context_.peers.send(peer, PeerFrameKind::skip, object_bytes(SkipBody{id, step}));
+/// Returns nullopt while the request must wait for the other members.
+std::optional<Result<void>> SkipAgreement::try_request(const Request& request) {
+  const InvocationId& id = request.id;
+  if (std::ranges::count(skips_.all, id, &Skip::invocation) != 0) return Result<void>{};
+  if (!halt_ || halt_->invocation.id != id)
+    return fail(ErrorCode::usage,
+                fmt::format("no crash is recorded for invocation {}; {}", id.text(),
+                            halt_ ? "the node has halted at " + halt_->invocation.id.text()
+                                  : "ask a halted member, or stop the members and pass --data for each of them"));
+  const bool may_wait = context_.state.now_ms() < request.deadline_ms;
+  const consensus::Membership& members = context_.engine.membership();
+  std::vector<std::string> silent;
+  std::vector<std::string> unsure;
+  std::size_t voters = 0;
+  for (const consensus::Member& member : members) {
+    const auto vote = vote_of(member.id);
+    const std::string name = fmt::format("node {}", member.id);
+    if (!vote) {
+      silent.push_back(name);
+      continue;
+    }
+    if (vote->executed >= id.batch)
+      return fail(ErrorCode::usage, fmt::format("cannot skip invocation {}: {} has executed it; fix the halted "
+                                                "members and run `lockstep cluster unfence` on them",
+                                                id.text(), name));
+    if (vote->first_unseen > id.batch || vote->membership_index >= id.batch) unsure.push_back(name);
+    voters += member.role == consensus::MemberRole::voter ? 1 : 0;
+  }
+  if (may_wait && (!silent.empty() || !request.is_confirmed)) return std::nullopt;
+  if (2 * voters <= consensus::voter_count(members))
+    return fail(ErrorCode::incomplete,
+                fmt::format("{} did not reply; start at least a majority of the voters", join(silent, " and ")));
+  if (request.is_confirmed) {
+    end_round({halted_invocation()});
+    return Result<void>{};
+  }
+  if (!silent.empty())
+    return fail(ErrorCode::incomplete,
+                needs_confirmation(id, join(silent, " and ") + " did not reply").error().message);
+  if (!unsure.empty()) return needs_confirmation(id, join(unsure, " and ") + " cannot rule that out");
+  return fail(ErrorCode::incomplete,
+              "the members have not finished their vote; run the command again, and pass --confirm if this lasts");
 }
 
 }  // namespace lockstep::cluster

@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Lets a cluster agree to skip an invocation (one handler call) that keeps crashing the program. The decision cannot
-/// go through the Raft log, because the cluster may have no leader: after repeated crashes, a member halts (stops
-/// executing) just before the call, and a halted member never becomes leader.
+/// Lets the members agree on what to skip. The decision cannot go through the Raft log, because a halted member does
+/// not lead. It needs every member, because any member may have released a result (runtime/crash/crash_record.hpp).
 ///
-/// 1. A halted member polls all others, by itself or because an operator asks. No member may have executed the call.
-///    Without an operator, each member must also have crashed in the call, or be unable ever to reach it.
-/// 2. Each member that learns of the skip stores it in a file, restarts and replays the journal without the call.
-///    Members send their list of skipped calls after each handshake, so a lagging or new member has the list before it
-///    receives any batch.
-/// 3. The next leader appends a skip record to the journal.
+/// 1. While any member is halted, each member tells the others how it would vote (SkipVote).
+/// 2. If these answers would lead to a skip, each member casts its vote. It stores the vote, and then executes nothing
+///    from its first unseen batch on. A member that sees a cast vote casts its own too, so that the round ends.
+/// 3. A member that has the votes of all members computes the decision from them with decide_skips(). Cast votes never
+///    change, so every member computes the same one. The decision may be to skip nothing.
+/// 4. That member stores the skips, and then starts the next round. It sends its skips ahead of any vote or batch, so
+///    a member that learns of the new round, or receives a batch, has the skips.
+/// 5. A member reopens after it has stored a skip. Each new leader appends the skips that its log lacks.
 ///
-/// A member that has executed the call performs step 2 only after the skip record commits. If the replay then
-/// contradicts a state hash that the member recorded earlier, the member stops applying the log.
+/// An operator's confirmed skip starts at step 4. A member that has executed the batch in its running process ignores
+/// that skip until the skip record commits.
 ///
-/// Runs on the replicator's thread. Only request() is thread-safe.
+/// Runs on the replicator's thread, and blocks while it stores a vote or a skip. Only request() is thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -24,67 +25,97 @@
 #include <mutex>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "journal/repair/skips.hpp"
 #include "runtime/cluster/context.hpp"
+#include "runtime/cluster/health/loss_detector.hpp"
+#include "runtime/cluster/membership/peer_roster.hpp"
+#include "runtime/crash/crash_record.hpp"
 
 namespace lockstep::cluster {
 
 class SkipAgreement {
  public:
-  SkipAgreement(Context& context, Skips skips, CrashHistory history, bool is_automatic)
-      : context_(context), skips_(std::move(skips)), history_(std::move(history)), is_automatic_(is_automatic) {}
-
-  /// Proposes to skip the handler call `id`. Waits up to a second for the peers to answer. All members must confirm
-  /// that they have not executed it, or only a majority of the voters if `ignore_unreachable` is set.
-  [[nodiscard]] std::future<Result<void>> request(const InvocationId& id, bool ignore_unreachable);
-
-  /// On a halted member, proposes the skip without an operator if the setting allows it. Call periodically.
-  void propose_automatically();
-  /// Makes progress on a pending request(). On the leader, also appends a skip record to the log for each handler call
-  /// that the members have agreed to skip. Returns the number of batches appended.
-  int poll();
-  /// Looks for records that skip a handler call in the batches up to `committed`, and puts those skips into effect.
-  /// Call before the executors may run those batches.
-  void note_committed(std::uint64_t committed);
-
-  void on_connected(consensus::NodeId peer);
-  void on_skip(consensus::NodeId peer, const SkipBody& body);
-
- private:
-  struct Proposal {
-    InvocationId id;
-    bool ignore_unreachable = false;
-    std::promise<Result<void>> outcome = {};
-    std::uint64_t deadline_ms = 0;
-    std::map<consensus::NodeId, SkipBody> answers = {};
+  struct Options {
+    CrashFile* file = nullptr;  ///< Must outlive the agreement. If null, the member never votes.
+    Skips skips = {};
+    std::optional<Crash> halt = {};  ///< The crash that has halted this member.
+    Skip proposal = {};              ///< Valid if this member may skip the handler of that crash by itself.
     bool is_automatic = false;
   };
 
-  void begin_proposal();
-  void ask_members();
-  void count_answers();
-  [[nodiscard]] bool could_execute(consensus::NodeId member) const;
-  [[nodiscard]] SkipBody answer_for(const InvocationId& id) const;
-  void end_proposal(Result<void> outcome);
-  Result<void> adopt(const InvocationId& id);
-  int append_records();
-  [[nodiscard]] bool is_known(const InvocationId& id) const;
-  [[nodiscard]] bool has_executed(const InvocationId& id) const;
-  void send(consensus::NodeId peer, const InvocationId& id, SkipBody::Step step);
+  SkipAgreement(Context& context, const PeerRoster& roster, const LossDetector& losses, Options options);
+
+  /// Asks to skip the invocation at which this member has halted. Without `is_confirmed`, all members must vote that
+  /// they have released nothing of its batch. With it, a majority must be connected, and none may have executed it.
+  [[nodiscard]] std::future<Result<void>> request(const InvocationId& id, bool is_confirmed);
+
+  /// On a leader, appends the skip records that the log lacks. Call before the sequencer takes requests. Returns the
+  /// number of batches appended.
+  int lead() { return context_.engine.status().term == led_term_ ? 0 : begin_term(); }
+  /// Returns true if this member knows of a cast vote. Its round can end only with the same members.
+  [[nodiscard]] bool is_voting() const;
+  /// Exchanges and counts the votes. Call periodically.
+  void tend();
+  /// Looks for skip records in the batches up to `committed`, and puts them into effect. Call before the executors may
+  /// run those batches.
+  void note_committed(std::uint64_t committed);
+  /// Reports the term and the commit index of an append request.
+  void note_append_request(consensus::Term term, consensus::Index commit_index) {
+    if (!knows_earlier_commits_) learn_earlier_commits(term, commit_index);
+  }
+
+  void on_connected(consensus::NodeId peer);
+  void on_skip(consensus::NodeId peer, const Skip& skip);
+  void on_vote(consensus::NodeId peer, const SkipVote& vote);
+
+ private:
+  struct Request {
+    InvocationId id;
+    bool is_confirmed = false;
+    std::promise<Result<void>> outcome = {};
+    std::uint64_t deadline_ms = 0;
+  };
+
+  int begin_term();
+  void learn_earlier_commits(consensus::Term term, consensus::Index commit_index);
+  [[nodiscard]] SkipVote own_vote() const;
+  [[nodiscard]] std::optional<SkipVote> vote_of(consensus::NodeId member) const;
+  [[nodiscard]] bool is_needed() const;
+  void count_votes();
+  [[nodiscard]] bool has_working_majority() const;
+  void store_vote(const SkipVote& vote);
+  void end_round(const std::vector<Skip>& decision);
+  void adopt(const Skip& skip);
+  void schedule_reopening();
+  void send_votes();
+
+  void serve_request();
+  [[nodiscard]] std::optional<Result<void>> try_request(const Request& request);
+  [[nodiscard]] Skip halted_invocation() const { return {halt_->invocation.id, halt_->chain}; }
+  [[nodiscard]] bool is_known(const Skip& skip) const;
 
   Context& context_;
+  const PeerRoster& roster_;
+  const LossDetector& losses_;
+  CrashFile* file_;
   Skips skips_;
-  CrashHistory history_;
+  std::optional<Crash> halt_;
+  Skip proposal_;
   bool is_automatic_;
-  std::uint64_t next_proposal_ms_ = 0;
-  std::optional<Proposal> proposal_;
-  std::uint64_t reopen_at_ms_ = UINT64_MAX;
-  consensus::Term appended_term_ = 0;  // Last term in which this node, as leader, logged which handler calls to skip.
 
-  std::mutex mutex_;  // Guards `requested_`.
-  std::optional<Proposal> requested_;
-  std::atomic<bool> is_busy_{false};  // Set from request() until end_proposal(). Relaxed: the mutex orders the data.
+  SkipVote stored_vote_;
+  std::map<consensus::NodeId, SkipVote> votes_;  // The latest from each peer.
+  std::uint64_t next_send_ms_ = 0;
+  std::uint64_t reopen_at_ms_ = UINT64_MAX;
+  consensus::Term led_term_ = 0;  // The last term in which this member, as leader, has appended its skips.
+  bool knows_earlier_commits_ = false;
+
+  std::optional<Request> request_;
+  std::mutex mutex_;  // Guards `next_request_`.
+  std::optional<Request> next_request_;
+  std::atomic<bool> is_busy_{false};  // Set while a request has no outcome. Relaxed: the mutex orders the data.
 };
 
 }  // namespace lockstep::cluster

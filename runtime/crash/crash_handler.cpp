@@ -9,10 +9,12 @@
 #include <array>
 #include <atomic>
 #include <cassert>
+#include <cerrno>
 #include <csignal>
 #include <cstddef>
 #include <cstdint>
 #include <cstdlib>
+#include <exception>
 #include <iterator>
 #include <memory>
 #include <mutex>
@@ -128,16 +130,10 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
 }
 
 [[noreturn]] void report_and_die(CrashContext& context) {
-  const Delivery* const delivery = context.delivery != nullptr ? *context.delivery : nullptr;
-  if (delivery != nullptr && delivery->session == 0) context.marker->invocation.cause_seq = 0;
-  const bool has_key = delivery != nullptr && delivery->target.key == context.marker->invocation.key;
-  context.marker->string_key = has_key ? delivery->target.string_key : StringKey{};
-  context.marker->has_crashed = 1;
-  alarm(report_timeout_s);  // Ends the process if the report deadlocks.
-  if (context.marker->store != nullptr) context.marker->store->save();
+  alarm(report_timeout_s);  // Ends the process if the disk stalls or the report deadlocks.
+  const Crash crash = record_crash(context);
   const bool is_timeout = context.signal == timeout_signal;
-  fmt::memory_buffer line =
-      describe_invocation(*context.application, context.marker->invocation, true, context.marker->string_key);
+  fmt::memory_buffer line = describe_invocation(*context.application, crash.invocation, true, crash.string_key);
   append_formatted(line, " crashed the program: {}{}", context.cause,
                    is_timeout ? "; raise handler_timeout_ms in [threads] if the handler needs more time" : "");
   const auto log_with_symbols = [&] {
@@ -203,8 +199,10 @@ bool should_time_out(CrashContext& context) {
   return !detail::Uninterruptible::is_active() || ++context.postponements > max_postponements;
 }
 
+/// A fault after a failed malloc() is no trap, because a member with more memory would not have it. errno is zero when
+/// a handler starts.
 [[nodiscard]] bool can_trap() {
-  return TrapLanding::current != nullptr && !is_handling_signal &&
+  return TrapLanding::current != nullptr && !is_handling_signal && errno != ENOMEM &&
          (active_crash_context == nullptr || active_crash_context->signal == 0);
 }
 
@@ -281,6 +279,22 @@ void crash_if_in_user_code() {
   raise(SIGABRT);
 }
 
+std::terminate_handler previous_terminate = nullptr;
+
+/// Replaces the default handler in user code, because that one prints what() with its control characters.
+[[noreturn]] void on_terminate() {
+  if (active_crash_context == nullptr) previous_terminate();
+  try {
+    if (std::current_exception()) throw;
+  } catch (const std::exception& error) {
+    std::string what = error.what();
+    blank_controls(what);
+    log(LogLevel::error, "executor", "std::terminate() was called for an exception: {}", what);
+  } catch (...) {  // NOLINT(bugprone-empty-catch): it has no text to show.
+  }
+  std::abort();
+}
+
 /// Reports a call to quick_exit() as a crash. The process normally survives a crash in a query, but not here, because
 /// the C library has begun to shut down.
 void on_quick_exit() {
@@ -289,6 +303,23 @@ void on_quick_exit() {
 }
 
 }  // namespace
+
+Crash record_crash(CrashContext& context) {
+  Crash crash{.invocation = context.marker->invocation};
+  const Delivery* const delivery = context.delivery != nullptr ? *context.delivery : nullptr;
+  if (delivery != nullptr) {
+    if (delivery->session == 0) crash.invocation.cause_seq = 0;
+    if (delivery->target.key == crash.invocation.key) crash.string_key = delivery->target.string_key;
+    crash.notifies_sender = notifies_sender(*delivery) ? 1 : 0;
+  }
+  if (context.file != nullptr && crash.invocation.id.is_valid()) {
+    crash.chain = context.batch->chain;
+    context.file->store_crash(crash);
+  }
+  context.marker->has_crashed = 1;
+  if (context.marker->store != nullptr) context.marker->store->save();
+  return crash;
+}
 
 void catch_faults() {
   static std::mutex mutex;
@@ -310,13 +341,19 @@ void catch_faults() {
 
 void install_crash_handler() {
   catch_faults();
-  if (!has_crash_handler.exchange(true, std::memory_order_relaxed)) std::at_quick_exit(on_quick_exit);
+  if (has_crash_handler.exchange(true, std::memory_order_relaxed)) return;
+  std::at_quick_exit(on_quick_exit);
+  previous_terminate = std::set_terminate(on_terminate);
 }
 
-std::int32_t prepare_thread_for_crashes() {
-  if (!has_crash_handler.load(std::memory_order_relaxed)) return 0;
+PreparedThread prepare_thread_for_crashes() {
+  if (!has_crash_handler.load(std::memory_order_relaxed)) return {};
   thread_local SignalStack stack;
-  thread_local const std::int32_t thread = gettid();
+  thread_local const PreparedThread thread = [] {
+    PreparedThread own{.id = gettid()};
+    pthread_getcpuclockid(pthread_self(), &own.cpu_clock);
+    return own;
+  }();
   thread_signal_stack = &stack;
   return thread;
 }
@@ -337,6 +374,16 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
   if (invocation.kind == InvocationKind::request) append_formatted(text, ", seq {}", invocation.cause_seq);
   if (id.is_valid()) text.push_back(')');
   return text;
+}
+
+std::string describe_skip(const Application& application, const Skip& skip, bool shows_key) {
+  const ActorType* const actor = application.actor(skip.actor_type);
+  const bool has_key = shows_key && actor != nullptr && actor->keys.is_integer();
+  return fmt::format(
+      "invocation {} ({} to {}{}) crashed the program, so that handler was skipped in batches {} to {}; fix the "
+      "handler",
+      skip.invocation.text(), application.message_name(skip.message_type), actor != nullptr ? actor->name : "?",
+      has_key ? fmt::format("/{}", skip.key) : "", skip.invocation.batch, skip.last_batch);
 }
 
 }  // namespace lockstep

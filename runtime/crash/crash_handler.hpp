@@ -5,7 +5,7 @@
 ///
 /// A null dereference or a failed assert() has damaged no memory, so it becomes a trap (see TrapLanding). A query that
 /// fails in another way is abandoned too, because it has changed no state. Any other failure is recorded in the
-/// crash marker and logged with a backtrace, and then ends the process. The crash is attributed only to the handler
+/// CrashFile and logged with a backtrace, and then ends the process. The crash is attributed only to the handler
 /// call on the failing thread. A signal from another process is not attributed to any handler call.
 ///
 /// Neither the jump nor the log message is safe while the thread holds a lock of the C library. If a timeout or a stack
@@ -16,11 +16,14 @@
 
 #include <csignal>
 #include <cstdint>
+#include <ctime>
+#include <string>
 
 #include "actors/src/trap_landing.hpp"
 #include "lockstep/application.hpp"
+#include "lockstep/detail/delivery.hpp"
 #include "runtime/crash/backtrace.hpp"
-#include "runtime/crash/crash_marker.hpp"
+#include "runtime/crash/crash_record.hpp"
 
 namespace lockstep {
 
@@ -32,6 +35,8 @@ struct CrashContext {
   const Application* application = nullptr;
   CrashMarker* marker = nullptr;
   const Delivery* const* delivery = nullptr;  ///< Points to the address of the running handler's message. May be null.
+  CrashFile* file = nullptr;                  ///< May be null.
+  const BatchHeader* batch = nullptr;         ///< The running batch.
   sigjmp_buf* recovery = nullptr;  ///< Where to continue after a failure. If null, a failure ends the process.
   /// Counts the timeout signals that were ignored because the code was in a section that must not be interrupted.
   int postponements = 0;
@@ -46,6 +51,14 @@ struct CrashContext {
 /// Set while this thread runs user code.
 inline constinit thread_local CrashContext* active_crash_context = nullptr;
 
+/// Returns true for a request or a call. Only their senders are told if the handler fails.
+[[nodiscard]] inline bool notifies_sender(const Delivery& delivery) {
+  return delivery.sender.type == 0 || delivery.role == MessageRole::call;
+}
+
+/// Blames the running handler for a crash, and stores that crash. Safe in a signal handler.
+Crash record_crash(CrashContext& context);
+
 /// Installs the signal handlers for the process, unless they are in place. A test framework may have replaced them.
 /// Signals outside user code go to the previous handlers. Thread-safe.
 void catch_faults();
@@ -53,14 +66,21 @@ void catch_faults();
 /// Calls catch_faults(), and enables the handling of all other crashes. Thread-safe.
 void install_crash_handler();
 
-/// Gives the calling thread a signal stack and returns the thread's kernel ID. Does nothing and returns 0 if
-/// install_crash_handler() has not been called. Only the first call on a thread makes system calls.
-std::int32_t prepare_thread_for_crashes();
+struct PreparedThread {
+  std::int32_t id = 0;  ///< The kernel's ID.
+  clockid_t cpu_clock = 0;
+};
+/// Gives the calling thread a signal stack. Does nothing and returns zeros if install_crash_handler() has not been
+/// called. Only the first call on a thread makes system calls.
+PreparedThread prepare_thread_for_crashes();
 
 /// Formats an invocation, as in "invocation 812.5.1 (timer bank.Accrue to bank.Branch/3)". Allocates only if the text
 /// exceeds the buffer's 500 inline bytes. `invocation` has only the hash of a string key, so such a key is shown only
 /// if it is passed as `string_key`.
 [[nodiscard]] fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation,
                                                      bool shows_key = true, const StringKey& string_key = {});
+
+/// Returns the alert for the skip of a handler.
+[[nodiscard]] std::string describe_skip(const Application& application, const Skip& skip, bool shows_key);
 
 }  // namespace lockstep

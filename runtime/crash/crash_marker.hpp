@@ -9,7 +9,6 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
-#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -17,7 +16,6 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/invocation_id.hpp"
-#include "lockstep/address.hpp"
 
 namespace lockstep {
 
@@ -33,27 +31,13 @@ enum class InvocationKind : std::uint32_t {
 struct InvocationInfo {
   InvocationId id = {};  ///< Zero for a query.
   std::uint64_t key = 0;
-  std::uint64_t cause_seq = 0;  ///< See Delivery. The crash handler sets it to 0 if a timer was the cause.
+  std::uint64_t cause_seq = 0;  ///< See Delivery. In a Crash, it is 0 if a timer was the cause.
   std::uint32_t actor_type = 0;
   std::uint32_t message_type = 0;
   InvocationKind kind = InvocationKind::request;
   std::uint32_t is_starting = 0;  ///< 1 while the constructor or start() of a new actor runs.
 };
 static_assert(sizeof(InvocationInfo) == 48 && offsetof(InvocationInfo, actor_type) == 32);
-
-/// An invocation that was skipped, and the client's request that caused it. If a timer caused it, `message_type` is 0
-/// and the actor is that of the invocation.
-struct SkippedCrash {
-  InvocationInfo invocation = {};
-  std::uint32_t actor_type = 0;
-  std::uint32_t message_type = 0;
-  std::uint64_t key = 0;
-  std::uint64_t payload_hash = 0;  ///< XXH3-64.
-  std::uint64_t principal = 0;
-  std::int64_t time_ns = 0;   ///< The timestamp of the invocation's batch.
-  StringKey string_key = {};  ///< Of the invocation's actor.
-};
-static_assert(sizeof(SkippedCrash) == 152 && offsetof(SkippedCrash, payload_hash) == 64);
 
 /// The time limit that the watchdog thread enforces on the running code. `reduced_query` is a shorter limit for a query
 /// handler that has failed recently (see query_quarantine.hpp).
@@ -78,68 +62,40 @@ struct alignas(128) CrashMarker {
   /// The first batch that the executor has not finished. 0 if no executor uses the marker.
   std::uint64_t next_batch = 0;
   std::atomic<TimeLimit> limit{TimeLimit::handler};
-  std::atomic<std::int32_t> thread{0};  ///< Kernel ID of the executor's thread.
-  std::uint32_t has_crashed = 0;        ///< 1 if the handler call in `invocation` crashed the process.
-  std::uint32_t zero0 = 0;
-  StringKey string_key;  ///< Of the invocation's actor. Set only after a crash.
+  std::atomic<std::int32_t> thread{0};     ///< Kernel ID of the executor's thread.
+  std::atomic<std::int32_t> cpu_clock{0};  ///< The clock of that thread's CPU time.
+  std::uint32_t has_crashed = 0;           ///< 1 if the handler call in `invocation` crashed the process.
   /// The object that copies this marker to its file. Null if no copy is needed, because the marker is memory-mapped or
   /// has no file. This field is always null in the file.
   CrashMarkerStore* store = nullptr;
-  std::uint64_t zero1[12] = {};
+  std::uint64_t zero[4] = {};
 
   void step() { steps.store(steps.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed); }
 };
-static_assert(sizeof(CrashMarker) == 256 && std::atomic<std::uint64_t>::is_always_lock_free);
+static_assert(sizeof(CrashMarker) == 128 && std::atomic<std::uint64_t>::is_always_lock_free);
 static_assert(offsetof(CrashMarker, steps) == 48 && offsetof(CrashMarker, next_batch) == 64);
-static_assert(offsetof(CrashMarker, has_crashed) == 80 && offsetof(CrashMarker, string_key) == 88);
+static_assert(offsetof(CrashMarker, has_crashed) == 84 && offsetof(CrashMarker, store) == 88);
 
-/// Counts the crashes caused by each handler call (invocation). Recovery replays the journal, so an invocation that
-/// crashes would crash every restart. After `crashes_before_halt` crashes, the node skips that invocation or halts
-/// before its batch. It remembers the skipped invocations until another build of the program runs.
-///
-/// Each executor records its running invocation in a CrashMarker. The markers are in a memory-mapped file in the data
-/// directory. The file survives a process crash but may be stale after a power failure. A file that is invalid or has
-/// another version is reset.
+/// The file of the markers, which is memory-mapped. It tells the next process what was running when this one was
+/// killed, and which batches it had finished. It is never synced and may lag, so it is no evidence that a handler did
+/// not run. A file that is invalid or has another version is reset.
 ///
 /// Writing to a mapped page blocks while the file system is stalled, which would stall the executors. Before serving
 /// clients, a node therefore moves the markers to ordinary memory, and from then on copies them to the file
-/// periodically and on a crash. The `lags` field is 1 if the file may be behind the executors.
+/// periodically and on a crash.
 ///
-///      0       8         12     16         24                    7808                  24192
-///     +-------+---------+------+----------+---------------------+---------------------+---------------------+
-///     | magic | version | lags | executed | crashes: 64 × 120 B | markers: 64 × 256 B | skipped: 64 × 152 B |
-///     +-------+---------+------+----------+---------------------+---------------------+---------------------+
+///      0       8         16         24        128
+///     +-------+---------+----------+---------+---------------------+
+///     | magic | version | executed | zeros   | markers: 64 × 128 B |
+///     +-------+---------+----------+---------+---------------------+
 ///
 /// Single-threaded, except that each executor writes its own marker.
 class CrashMarkers {
  public:
   static constexpr std::uint32_t executors_limit = 64;
-  static constexpr std::uint64_t crashes_before_halt = 2;
   static constexpr const char* file_name = "crashmarkers";
 
-  struct Crashes {
-    InvocationInfo invocation = {};
-    std::uint64_t count = 0;
-    StringKey string_key = {};
-  };
-
-  /// Opens and memory-maps the marker file. If the file shows that a handler call crashed the previous process, adds
-  /// one to that call's crash count.
   [[nodiscard]] static Result<CrashMarkers> open(Disk& disk, const std::string& directory);
-  /// Like open(), but works on an in-memory copy and never modifies the file.
-  [[nodiscard]] static Result<CrashMarkers> inspect(Disk& disk, const std::string& directory);
-
-  /// Returns the earliest invocation that has crashed the node repeatedly and is not in `skipped` (sorted), if any.
-  [[nodiscard]] std::optional<Crashes> poison(std::span<const InvocationId> skipped = {}) const;
-  /// Returns the invocations that have crashed the node, newest first.
-  [[nodiscard]] std::span<const Crashes> crashes() const;
-  /// Returns the skipped invocations, newest first.
-  [[nodiscard]] std::span<const SkippedCrash> skipped() const;
-  /// Remembers a skipped invocation, unless it is known. A full table evicts its oldest entry. Call before detach().
-  void add_skipped(const SkippedCrash& crash);
-  void forget_skipped();
-  /// Clears the crash counts up to `last_batch`, after those batches have executed successfully.
-  void forget(std::uint64_t last_batch = UINT64_MAX);
 
   /// Returns the invocations that were running when the previous process was ended from outside, as by SIGKILL.
   [[nodiscard]] std::span<const InvocationInfo> interrupted() const { return interrupted_; }
@@ -154,17 +110,13 @@ class CrashMarkers {
   [[nodiscard]] CrashMarker* slots();
 
   /// Keeps a stalled disk from blocking the executors when they update their crash markers. Replaces the memory-mapped
-  /// file with ordinary memory at the same address, so the caller must then call save() periodically. `executes` is
-  /// false if the node will run only queries. `disk` must be a real disk, and no executor may be running.
-  [[nodiscard]] Result<void> detach(Disk& disk, const std::string& directory, bool executes);
+  /// file with ordinary memory at the same address, so the caller must then call save() periodically. `disk` must
+  /// be a real disk, and no executor may be running.
+  [[nodiscard]] Result<void> detach(Disk& disk, const std::string& directory);
   /// After detach(), copies the markers to the file. The destructor also does this. May block on the disk. Thread-safe.
   void save() {
     if (store_) store_->save();
   }
-  /// Call at startup. After detach(), the file is saved only periodically, so a killed process may have executed more
-  /// batches than the file shows. In that case, this function assumes that all batches up to `committed_batch` were
-  /// executed, because clients may have received their replies.
-  void assume_executed(std::uint64_t committed_batch);
 
  private:
   struct File;
@@ -172,7 +124,6 @@ class CrashMarkers {
   explicit CrashMarkers(std::shared_ptr<std::byte[]> memory) : memory_(std::move(memory)) {}
   [[nodiscard]] File& file() const;
   void initialize();
-  void count_crash(const CrashMarker& crashed);
 
   std::shared_ptr<std::byte[]> memory_;
   std::vector<InvocationInfo> interrupted_;

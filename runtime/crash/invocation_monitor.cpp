@@ -2,6 +2,7 @@
 #include "runtime/crash/invocation_monitor.hpp"
 
 #include <fcntl.h>
+#include <malloc.h>
 #include <unistd.h>
 
 #include <cstdlib>
@@ -11,7 +12,6 @@
 
 #include "base/log.hpp"
 #include "lockstep/trap.hpp"
-#include "runtime/crash/request_quarantine.hpp"
 
 namespace lockstep {
 namespace {
@@ -23,49 +23,75 @@ std::int64_t coarse_now_ns() {
   return now.tv_sec * 1'000'000'000 + now.tv_nsec;
 }
 
+/// Returns the bytes that malloc() has handed out. Takes time in proportion to the number of free blocks.
+std::int64_t heap_bytes() {
+  const struct mallinfo2 heap = ::mallinfo2();
+  return static_cast<std::int64_t>(heap.uordblks + heap.hblkhd);
+}
+
 }  // namespace
 
 InvocationMonitor::InvocationMonitor(const Application& application, Options options, const Delivery* const* delivery)
     : options_(std::move(options)),
       own_marker_(options_.marker != nullptr ? nullptr : std::make_unique<CrashMarker>()),
       marker_(options_.marker != nullptr ? *options_.marker : *own_marker_),
-      context_{.application = &application, .marker = &marker_, .delivery = delivery} {
+      context_{.application = &application, .marker = &marker_, .delivery = delivery, .file = options_.file} {
   catch_faults();
   marker_.next_batch = 1;
 }
 
-void InvocationMonitor::begin_batch(std::uint64_t batch) {
-  batch_ = batch;
-  batch_has_skips_ = std::ranges::binary_search(options_.skips, batch, {}, &InvocationId::batch);
-  skipped_.clear();
+void InvocationMonitor::select_skips() {
+  const std::uint64_t batch = context_.batch->index;
+  std::erase_if(options_.skips, [&](const Skip& skip) { return skip.end_batch() < batch; });
+  batch_skips_.clear();
+  for (const Skip& skip : options_.skips)
+    if (skip.overlaps(batch, batch)) batch_skips_.push_back(skip);
 }
 
-/// A client may have pipelined many crashing requests, and each would cost two restarts. A skip therefore also covers
-/// the repeats in its batch. Only those of the same shard are certain not to have run. Only requests and calls are
-/// covered, because their senders learn that they did not run.
-bool InvocationMonitor::matches_skip(const InvocationId& id, const Delivery& delivery) {
-  const bool is_listed = std::ranges::binary_search(options_.skips, id);
-  if (delivery.sender.type != 0 && delivery.role != MessageRole::call) return is_listed;
-  const Skipped own{id.shard, delivery.target, delivery.message_type, xxh3_64(delivery.payload)};
-  if (is_listed) skipped_.push_back(own);
-  std::size_t of_handler = 0;
-  for (const Skipped& each : skipped_) {
-    if (each.shard != own.shard || each.target.type != own.target.type || each.message_type != own.message_type)
-      continue;
-    if ((each.target == own.target && each.payload_hash == own.payload_hash) ||
-        ++of_handler == RequestQuarantine::skips_per_type)
-      return true;
+bool InvocationMonitor::matches_skip(const InvocationId& id, const Delivery& delivery) const {
+  const auto matches = [&](const Skip& skip) {
+    if (!skip.is_of_handler()) return skip.invocation == id;
+    return notifies_sender(delivery) && delivery.target.type == skip.actor_type &&
+           delivery.message_type == skip.message_type;
+  };
+  return id != options_.unskip && std::ranges::any_of(batch_skips_, matches);
+}
+
+void InvocationMonitor::measure_heap() {
+  heap_bytes_ = --measured_batches_ != 0 ? std::optional(heap_bytes()) : std::nullopt;
+}
+
+/// Measuring the heap is slow, so it is done only in the batches that follow a trap. Any other trap is assumed to leak
+/// the average, or the size of its message.
+void InvocationMonitor::note_abandoned(const Delivery& delivery, const std::optional<Skip::Request>& request) {
+  if (options_.request_quarantine == nullptr) return;
+  const std::int64_t now_bytes = heap_bytes();
+  std::int64_t leaked = std::max(std::ssize(delivery.payload), measured_leak_bytes_ / std::max(measured_leaks_, 1L));
+  if (heap_bytes_) {
+    leaked = now_bytes - *heap_bytes_;
+    measured_leak_bytes_ += leaked;
+    ++measured_leaks_;
   }
-  return false;
+  heap_bytes_ = now_bytes;
+  measured_batches_ = 64;
+  if (!options_.request_quarantine->add_leak(leaked) || !request ||
+      !options_.request_quarantine->ban(*request, delivery.stamp_ns))
+    return;
+  log(LogLevel::error, "executor",
+      "handlers have leaked over {} MiB in null dereferences and failed assertions; rejecting {} from principal {} for "
+      "a while; fix the handler",
+      RequestQuarantine::leak_limit_bytes >> 20, context_.application->message_name(request->message_type),
+      request->principal);
 }
 
 void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connection) {
-  if (options_.quarantine == nullptr)
+  if (options_.query_quarantine == nullptr)
     return static_cast<void>(run_with_landing([&] { call.handler.reply(call.root, call.payload, call.context); }));
   const QueryQuarantine::Source source{call.context.self().type * 31 + call.handler.message_type, connection};
   const std::int64_t started_ns = coarse_now_ns();
-  const bool is_suspect = options_.quarantine->may_have_failed(source.handler);
-  const std::optional<TimeLimit> limit = is_suspect ? options_.quarantine->admit(source, started_ns) : TimeLimit::query;
+  const bool is_suspect = options_.query_quarantine->may_have_failed(source.handler);
+  const std::optional<TimeLimit> limit =
+      is_suspect ? options_.query_quarantine->admit(source, started_ns) : TimeLimit::query;
   if (!limit) detail::trap(TrapKind::query_suspended, "");
   const std::int64_t bytes_before = is_suspect ? resident_bytes() : 0;
   if (try_query(call, *limit)) return;
@@ -83,6 +109,7 @@ bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
   sigjmp_buf recovery;
   context_.recovery = &recovery;
   context_.postponements = 0;
+  const ExceptionState exceptions;
   if (sigsetjmp(recovery, 0) == 0) {
     enter({.key = call.context.self().key,
            .actor_type = call.context.self().type,
@@ -100,6 +127,7 @@ bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
     return context_.signal == 0;
   }
   leave_query();
+  if (!context_.is_heap_suspect) exceptions.restore();
   return false;
 }
 
@@ -114,17 +142,18 @@ void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQ
   if (std::exchange(context_.is_heap_suspect, false)) {
     // The query was interrupted inside the memory allocator and may have left it locked. Test that with an allocation.
     // If it blocks, the watchdog ends the process.
+    marker_.limit.store(TimeLimit::query, std::memory_order_relaxed);  // The other limit counts only CPU time.
     enter(marker_.invocation);
     void* volatile block = std::malloc(4096);
     std::free(block);
-    leave();
+    leave_query();
     failure.leaked_bytes = QueryQuarantine::leak_limit_bytes;
   }
   const bool is_trap = context_.signal == 0;
   const bool is_timeout = std::exchange(context_.signal, 0) == timeout_signal;
   const char* const cause = std::exchange(context_.cause, nullptr);
   using enum QueryQuarantine::Report;
-  const auto report = options_.quarantine->note_failure(source, failure, coarse_now_ns());
+  const auto report = options_.query_quarantine->note_failure(source, failure, coarse_now_ns());
   if (is_trap) return;
   if (report != nothing)
     log(LogLevel::error, "executor", "{} was abandoned: {}; {}{}",

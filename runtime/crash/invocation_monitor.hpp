@@ -8,12 +8,14 @@
 #include <atomic>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <vector>
 
 #include "base/descriptor.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/query_quarantine.hpp"
+#include "runtime/crash/request_quarantine.hpp"
 
 namespace lockstep {
 
@@ -21,9 +23,13 @@ class InvocationMonitor {
  public:
   /// The targets of the pointers must outlive the monitor.
   struct Options {
-    std::vector<InvocationId> skips = {};   ///< Handler calls to skip, in ascending order.
-    CrashMarker* marker = nullptr;          ///< Records a crash for the next start. If null, it is only logged.
-    QueryQuarantine* quarantine = nullptr;  ///< If null, a query has no time limit and its crash ends the process.
+    std::vector<Skip> skips = {};
+    InvocationId unskip = {};       ///< Runs although a skip covers it, for a debugger.
+    CrashMarker* marker = nullptr;  ///< Shows the running handler to the watchdog and to the next process.
+    CrashFile* file = nullptr;      ///< If null, a crash is only logged.
+    QueryQuarantine* query_quarantine =
+        nullptr;  ///< If null, a query has no time limit and its crash ends the process.
+    RequestQuarantine* request_quarantine = nullptr;  ///< If null, nothing bounds the memory that traps leak.
   };
 
   /// `delivery` is the variable that points to the message of the running handler.
@@ -31,21 +37,30 @@ class InvocationMonitor {
   InvocationMonitor(const InvocationMonitor&) = delete;
   InvocationMonitor& operator=(const InvocationMonitor&) = delete;
 
-  void begin_batch(std::uint64_t batch);
+  /// `batch` must stay valid until end_batch().
+  void begin_batch(const BatchHeader& batch) {
+    context_.batch = &batch;
+    if (!options_.skips.empty() || !batch_skips_.empty()) select_skips();
+    if (measured_batches_ != 0) measure_heap();
+  }
   /// Call on the thread that will run the next handlers.
-  void enter_thread() { marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed); }
-  void end_batch() { marker_.next_batch = batch_ + 1; }
+  void enter_thread() {
+    const PreparedThread thread = prepare_thread_for_crashes();
+    marker_.thread.store(thread.id, std::memory_order_relaxed);
+    marker_.cpu_clock.store(thread.cpu_clock, std::memory_order_relaxed);
+  }
+  void end_batch() { marker_.next_batch = context_.batch->index + 1; }
 
-  [[nodiscard]] bool batch_has_skips() const { return batch_has_skips_; }
-  /// Adds an invocation of the current batch to Options::skips. Only a DeliveryObserver may call this.
-  void add_skip(const InvocationId& id) {
-    options_.skips.insert(std::ranges::lower_bound(options_.skips, id), id);
-    batch_has_skips_ = true;
+  [[nodiscard]] bool batch_has_skips() const { return !batch_skips_.empty(); }
+  /// Skips an invocation of the current batch. Only a DeliveryObserver may call this.
+  void add_skip(const InvocationId& id) { batch_skips_.push_back({id}); }
+  [[nodiscard]] bool is_skipped(const InvocationId& id, const Delivery& delivery) const {
+    return batch_has_skips() && matches_skip(id, delivery);
   }
-  /// Returns true if the invocation is listed in Options::skips, or repeats one that is.
-  [[nodiscard]] bool is_skipped(const InvocationId& id, const Delivery& delivery) {
-    return batch_has_skips_ && matches_skip(id, delivery);
-  }
+
+  /// Accounts for the heap memory of a handler that a null dereference or a failed assertion has ended. Such a trap
+  /// runs no destructors. `request` is the client's request that led to it, if that is known.
+  void note_abandoned(const Delivery& delivery, const std::optional<Skip::Request>& request);
 
   // enter() and leave() tell the crash handler which handler call is running. The fences keep the compiler from
   // reordering the stores, because a signal can interrupt this thread at any point.
@@ -78,14 +93,9 @@ class InvocationMonitor {
   void run_query(const QueryCall& call, std::uint64_t connection);
 
  private:
-  struct Skipped {
-    std::uint32_t shard;
-    Address target;
-    std::uint32_t message_type;
-    std::uint64_t payload_hash;
-  };
-
-  [[nodiscard]] bool matches_skip(const InvocationId& id, const Delivery& delivery);
+  void select_skips();
+  void measure_heap();
+  [[nodiscard]] bool matches_skip(const InvocationId& id, const Delivery& delivery) const;
   [[nodiscard]] bool try_query(const QueryCall& call, TimeLimit limit);
   void leave_query();
   void fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure, const StringKey& key);
@@ -94,9 +104,11 @@ class InvocationMonitor {
   Options options_;
   std::unique_ptr<CrashMarker> own_marker_;
   CrashMarker& marker_;
-  std::uint64_t batch_ = 0;
-  bool batch_has_skips_ = false;
-  std::vector<Skipped> skipped_;  // The listed skips of this batch so far.
+  std::vector<Skip> batch_skips_;           // The skips that affect the current batch.
+  int measured_batches_ = 0;                // The number of batches for which heap_bytes_ is still kept.
+  std::optional<std::int64_t> heap_bytes_;  // At the start of the batch, or after its latest trap.
+  std::int64_t measured_leak_bytes_ = 0;
+  std::int64_t measured_leaks_ = 0;
   Descriptor memory_statistics_;
   CrashContext context_;
 };

@@ -1,57 +1,51 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Rejects the requests that would probably crash the program again, so that a client cannot keep a cluster down by
-/// repeating one. docs/reference/determinism.md ("Crashes") lists the rules. Immutable, and therefore thread-safe.
+/// Keeps a client from harming a cluster with the same request again and again. A *ban* rejects one type of request
+/// from one principal, for a time. It follows the skip of a handler that the request has crashed. It also follows a
+/// trap that leaks memory, once such traps have leaked too much.
+///
+/// Thread-safe. Without a ban, a request costs one atomic load.
 
-#include <algorithm>
+#include <atomic>
 #include <cstdint>
-#include <optional>
-#include <span>
-#include <vector>
+#include <map>
+#include <mutex>
 
-#include "lockstep/address.hpp"
-#include "lockstep/detail/digest.hpp"
-#include "runtime/crash/crash_marker.hpp"
+#include "journal/format/skip.hpp"
 
 namespace lockstep {
 
 class RequestQuarantine {
  public:
-  /// After this many skips for one kind of request, every request of that kind counts as a repeat.
-  static constexpr std::size_t skips_per_type = 3;
-  /// That rule also rejects harmless requests, so it ends this long after the last skip.
-  static constexpr std::int64_t type_period_ns = 3'600'000'000'000;
+  /// A ban also rejects harmless requests, so it starts short. Its period doubles each time that it is renewed.
+  static constexpr std::int64_t first_period_ns = 30'000'000'000;
+  static constexpr std::int64_t longest_period_ns = 3'600'000'000'000;
+  static constexpr std::int64_t leak_limit_bytes = 64 << 20;
 
-  RequestQuarantine() = default;
-  explicit RequestQuarantine(std::span<const SkippedCrash> skips) : skips_(skips.begin(), skips.end()) {}
+  /// Returns a quarantine that never has a ban.
+  [[nodiscard]] static const RequestQuarantine& none();
 
-  [[nodiscard]] bool empty() const { return skips_.empty(); }
-  [[nodiscard]] std::span<const SkippedCrash> skips() const { return skips_; }
+  /// Starts a ban. Returns false, without a change, if the request is banned already.
+  bool ban(const Skip::Request& request, std::int64_t now_ns);
+  /// Adds the memory that a trap has leaked. Returns true if it has leaked any, and the sum exceeds the limit.
+  [[nodiscard]] bool add_leak(std::int64_t bytes);
 
-  /// `now_ns` is cluster time.
-  [[nodiscard]] bool rejects(const ShortAddress& actor, std::uint32_t message_type, std::span<const std::byte> payload,
-                             Principal principal, std::int64_t now_ns) const {
-    std::size_t similar = 0;
-    std::int64_t last_ns = 0;
-    std::optional<std::uint64_t> hash;
-    for (const SkippedCrash& skip : skips_) {
-      const bool is_timer = skip.message_type == 0;
-      if (skip.actor_type != actor.type || (is_timer ? skip.key != actor.key : skip.message_type != message_type))
-        continue;
-      if (!is_timer && skip.key == actor.key) {
-        if (!hash) hash = xxh3_64(payload);
-        if (skip.payload_hash == *hash) return true;
-      }
-      if (!is_timer && skip.principal != principal) continue;
-      ++similar;
-      last_ns = std::max(last_ns, skip.time_ns);
-    }
-    return similar >= skips_per_type && now_ns - last_ns < type_period_ns;
+  [[nodiscard]] bool has_bans(std::int64_t now_ns) const {
+    return now_ns < last_end_ns_.load(std::memory_order_relaxed);
   }
+  [[nodiscard]] bool rejects(const Skip::Request& request, std::int64_t now_ns) const;
 
  private:
-  std::vector<SkippedCrash> skips_;
+  struct Ban {
+    std::int64_t period_ns = 0;
+    std::int64_t end_ns = INT64_MIN;
+  };
+
+  std::atomic<std::int64_t> last_end_ns_{INT64_MIN};  // Relaxed: the mutex orders the bans.
+  mutable std::mutex mutex_;                          // Guards the members below.
+  mutable std::map<Skip::Request, Ban> bans_;
+  std::int64_t leaked_bytes_ = 0;
 };
 
 }  // namespace lockstep

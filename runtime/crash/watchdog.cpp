@@ -2,16 +2,43 @@
 #include "runtime/crash/watchdog.hpp"
 
 #include <pthread.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <csignal>
+#include <ctime>
+#include <fstream>
+#include <utility>
 #include <vector>
 
+#include "base/host_limits.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/query_quarantine.hpp"
 
 namespace lockstep {
+namespace {
+
+std::chrono::microseconds time_on(clockid_t clock) {
+  timespec now{};
+  ::clock_gettime(clock, &now);
+  return std::chrono::seconds(now.tv_sec) + std::chrono::microseconds(now.tv_nsec / 1000);
+}
+
+/// Lets the process allocate until its resident anonymous memory reaches `resident_bytes`.
+void limit_data(std::uint64_t resident_bytes) {
+  constexpr std::uint64_t min_headroom_bytes = 8 << 20;
+  std::uint64_t size = 0, resident = 0, shared = 0, text = 0, library = 0,
+                data = 0;  // In pages; see proc_pid_statm(5).
+  std::ifstream statistics("/proc/self/statm");
+  if (!(statistics >> size >> resident >> shared >> text >> library >> data)) return;
+  const auto page_bytes = static_cast<std::uint64_t>(::sysconf(_SC_PAGESIZE));
+  const std::uint64_t used_bytes = std::min((resident - shared) * page_bytes, resident_bytes);
+  const rlimit limit{data * page_bytes + std::max(resident_bytes - used_bytes, min_headroom_bytes), RLIM_INFINITY};
+  ::setrlimit(RLIMIT_DATA, &limit);
+}
+
+}  // namespace
 
 Watchdog::Watchdog(std::span<CrashMarker> executors, std::uint32_t handler_timeout_ms, std::uint32_t query_timeout_ms)
     : executors_(executors),
@@ -38,7 +65,8 @@ void Watchdog::watch() {
   constexpr int checks_per_limit = 4;
   struct Seen {
     std::uint64_t steps = 0;
-    Interval stalled{0};
+    Interval slept{0};      // Since `steps` was first seen.
+    Interval first_cpu{0};  // The thread's CPU time at that moment.
   };
   pthread_setname_np(pthread_self(), "watchdog");
   std::vector<Seen> seen(executors_.size());
@@ -54,13 +82,46 @@ void Watchdog::watch() {
     for (std::size_t i = 0; i < seen.size(); ++i) {
       CrashMarker& marker = executors_[i];
       const std::uint64_t steps = marker.steps.load(std::memory_order_relaxed);
-      seen[i] = {steps, steps % 2 == 1 && steps == seen[i].steps ? seen[i].stalled + pause : Interval(0)};
-      if (seen[i].stalled < duration_of(marker.limit.load(std::memory_order_relaxed))) continue;
+      if (steps % 2 == 0) continue;
+      const Interval cpu = time_on(marker.cpu_clock.load(std::memory_order_relaxed));
+      seen[i] = steps == seen[i].steps ? Seen{steps, seen[i].slept + pause, seen[i].first_cpu} : Seen{steps, {}, cpu};
+      const TimeLimit limit = marker.limit.load(std::memory_order_relaxed);
+      const Interval used = limit == TimeLimit::handler ? cpu - seen[i].first_cpu : seen[i].slept;
+      if (used < duration_of(limit)) continue;
       marker.overdue_step.store(steps, std::memory_order_relaxed);
       tgkill(getpid(), marker.thread.load(std::memory_order_relaxed), timeout_signal);
       probation = 2 * QueryQuarantine::probation_factor * query_timeout_;
     }
   }
+}
+
+DataLimit::DataLimit(std::span<const CrashMarker> executors) : executors_(executors), seen_steps_(executors.size()) {
+  rlimit data{};
+  ::getrlimit(RLIMIT_DATA, &data);
+  const auto physical_bytes = static_cast<std::uint64_t>(::sysconf(_SC_PHYS_PAGES) * ::sysconf(_SC_PAGESIZE));
+  if (host_limits().cgroup_memory_bytes >= physical_bytes || data.rlim_cur != RLIM_INFINITY) return;
+  thread_.emplace("data-limit", std::chrono::milliseconds(10), [this] { check(); });
+}
+
+DataLimit::~DataLimit() {
+  thread_.reset();
+  lift();
+}
+
+void DataLimit::check() {
+  bool is_slow = false;
+  for (std::size_t i = 0; i < executors_.size(); ++i) {
+    const std::uint64_t steps = executors_[i].steps.load(std::memory_order_relaxed);
+    if (std::exchange(seen_steps_[i], steps) == steps && steps % 2 == 1) is_slow = true;
+  }
+  if (!is_slow) return lift();
+  // Set the limit only once, so that the minimum headroom is not granted again and again.
+  if (!std::exchange(is_set_, true)) limit_data(host_limits().cgroup_memory_bytes / 8 * 7);
+}
+
+void DataLimit::lift() {
+  const rlimit none{RLIM_INFINITY, RLIM_INFINITY};
+  if (std::exchange(is_set_, false)) ::setrlimit(RLIMIT_DATA, &none);
 }
 
 }  // namespace lockstep

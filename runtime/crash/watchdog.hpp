@@ -4,17 +4,20 @@
 /// Interrupts user code that exceeds its time limit. The crash handler then treats the hang like a crash. Has no
 /// effect without install_crash_handler().
 ///
-/// A dedicated thread samples each executor's CrashMarker, which must outlive the watchdog. The watchdog measures time
-/// by adding up its sleep intervals instead of reading a clock, so time during which the process is suspended does not
-/// count.
+/// A dedicated thread samples each executor's CrashMarker, which must outlive the watchdog. A handler's limit applies
+/// to the CPU time of its thread, because a starved host is not the request's fault. A query's limit applies to the sum
+/// of the watchdog's sleeps, which leaves out the time for which the process is suspended.
 
 #include <chrono>
 #include <condition_variable>
 #include <cstdint>
 #include <mutex>
+#include <optional>
 #include <span>
 #include <thread>
+#include <vector>
 
+#include "runtime/core/periodic_thread.hpp"
 #include "runtime/crash/crash_marker.hpp"
 
 namespace lockstep {
@@ -41,6 +44,30 @@ class Watchdog {
   std::condition_variable ended_;
   bool end_ = false;
   std::thread thread_;
+};
+
+/// Makes a handler that allocates without bound fail where the node can record the crash, before the kernel kills the
+/// process for exceeding the memory limit of its cgroup.
+///
+/// It sets RLIMIT_DATA, but only while one invocation has run for over 10 ms. That limit also counts memory that is
+/// never touched, so it would otherwise reject the stacks and buffers that a healthy node reserves.
+class DataLimit {
+ public:
+  /// Watches `executors`, which must outlive this object. Does nothing without a cgroup limit, or if the operator has
+  /// set RLIMIT_DATA.
+  explicit DataLimit(std::span<const CrashMarker> executors);
+  ~DataLimit();
+  DataLimit(const DataLimit&) = delete;
+  DataLimit& operator=(const DataLimit&) = delete;
+
+ private:
+  void check();
+  void lift();
+
+  std::span<const CrashMarker> executors_;
+  std::vector<std::uint64_t> seen_steps_;
+  bool is_set_ = false;
+  std::optional<PeriodicThread> thread_;
 };
 
 }  // namespace lockstep

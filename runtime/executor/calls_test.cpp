@@ -381,7 +381,7 @@ TEST_CASE("calls conserve money under traps, skips, stops, deferral and snapshot
     layout.genesis.max_rounds = seed;
     layout.genesis.shard_send_bytes = 1;
     for (std::uint32_t batch = 3; batch < payment_batches; ++batch)
-      layout.skips.push_back({batch, batch % 4, static_cast<std::uint32_t>(1 + random() % 8)});
+      layout.skips.push_back({{batch, batch % 4, static_cast<std::uint32_t>(1 + random() % 8)}});
     const MemoryJournal journal = random_payments(layout.genesis, random);
     MemoryDisk disk = data_directory();
     SnapshotFixture original(layout, disk);

@@ -11,8 +11,8 @@
 namespace lockstep {
 namespace {
 
-/// Queued replies and messages are made visible to the receiving threads in groups of this size, and at the end of
-/// every Executor::step().
+/// Queued messages are made visible to the other executors in groups of this size, and at the end of every
+/// Executor::step().
 constexpr std::uint32_t publish_interval = 32;
 
 constexpr EffectHeader empty_reply{.kind = EffectKind::nothing};
@@ -42,7 +42,12 @@ bool has_reply(std::span<const std::byte> effects) {
 }  // namespace
 
 EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, SessionTable& sessions, Backlog& backlog)
-    : options_(options), shards_(genesis.shards), sessions_(sessions), backlog_(backlog) {
+    : options_(options),
+      shards_(genesis.shards),
+      sessions_(sessions),
+      backlog_(backlog),
+      lead_mask_(options.gate != nullptr ? options.gate->max_lead() - 1 : 0),
+      starts_((lead_mask_ + 1) * options.replies.size()) {
   if (options_.replies.empty()) options_.own_routes = RouteFilter::none();
   waiting_.reserve(4096);
   for (const ByteRing* ring : options_.replies) {
@@ -143,17 +148,20 @@ void EffectRouter::send_reply(const Recipient& to, std::uint64_t request, const 
   is_blocked_ = true;
 }
 
-[[gnu::always_inline]] inline bool EffectRouter::try_send(const ReplyFrame& frame, const std::byte* payload) {
-  std::size_t perimeter = perimeter_of(frame.route);
+inline std::size_t EffectRouter::ring_of(RouteId route) const {
+  const std::size_t perimeter = perimeter_of(route);
   // A replayed record may come from a node that had more client I/O threads than this one.
-  if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();
-  const std::span<std::byte> buffer = options_.replies[perimeter]->claim(sizeof frame + frame.length);
+  return perimeter < options_.replies.size() ? perimeter : perimeter % options_.replies.size();
+}
+
+[[gnu::always_inline]] inline bool EffectRouter::try_send(const ReplyFrame& frame, const std::byte* payload) {
+  const std::span<std::byte> buffer = options_.replies[ring_of(frame.route)]->claim(sizeof frame + frame.length);
   if (buffer.empty()) return false;
   // Copy field by field: one wide load of a freshly written struct would stall on store forwarding.
   ::new (static_cast<void*>(buffer.data())) ReplyFrame{
       frame.route, frame.request, frame.message_type, frame.length, frame.outcome, 0, frame.replies, frame.detail};
   if (frame.length != 0) std::memcpy(buffer.data() + sizeof frame, payload, frame.length);
-  count_unpublished();
+  holds_replies_ = true;
   return true;
 }
 
@@ -203,9 +211,35 @@ inline void EffectRouter::count_unpublished() {
 }
 
 [[gnu::noinline]] void EffectRouter::publish() {
-  for (ByteRing* ring : options_.replies) ring->publish();
   for (const Peer& peer : peers_) peer.outbound->publish();
   unpublished_ = 0;
+}
+
+// Releasing replies.
+
+void EffectRouter::begin_batch(std::uint64_t batch) {
+  batch_ = batch;
+  std::ranges::transform(options_.replies, starts_of(batch), &ByteRing::claimed_position);
+}
+
+[[gnu::noinline]] void EffectRouter::release_held() {
+  const std::uint64_t before = released_;
+  released_ = options_.gate != nullptr ? options_.gate->release(options_.gate->finished()) : batch_;
+  if (released_ >= batch_) {
+    for (ByteRing* ring : options_.replies) ring->publish();
+    holds_replies_ = false;
+    ++progress_;
+  } else if (released_ > before) {
+    const std::uint64_t* start = starts_of(released_ + 1);
+    for (ByteRing* ring : options_.replies) ring->publish_before(*start++);
+    ++progress_;
+  }
+}
+
+void EffectRouter::release_overflow() {
+  if (unsent_.empty() || options_.gate == nullptr) return;
+  const std::size_t ring = ring_of(unsent_.front().frame.route);
+  if (options_.replies[ring]->is_consumed(starts_of(batch_)[ring])) options_.gate->release(batch_);
 }
 
 // Requests that wait for a reply from another actor.

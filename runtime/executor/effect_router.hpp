@@ -9,6 +9,8 @@
 /// executor sends a PassReport to all others and waits for theirs, so all agree on whether another pass is needed.
 /// Applications that send no actor messages skip this barrier.
 ///
+/// Frames for clients are written to the reply rings at once, but become visible only when the ReleaseGate allows it.
+///
 /// No call blocks. Output that cannot be routed yet is remembered, and must stay valid until flush() returns true.
 /// Until then, the executor must not run a handler or add output. Executor thread only.
 
@@ -22,6 +24,7 @@
 #include "lockstep/detail/delivery.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/release_gate.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/backlog.hpp"
 #include "runtime/executor/session_table.hpp"
@@ -39,9 +42,13 @@ class EffectRouter {
     MessageRings* message_rings = nullptr;
     std::vector<ByteRing*> replies = {};
     RouteFilter own_routes = {};
+    ReleaseGate* gate = nullptr;  ///< If null, nothing is held back.
   };
 
   EffectRouter(const Options& options, const Genesis& genesis, SessionTable& sessions, Backlog& backlog);
+
+  /// Separates the later frames from those that do not reflect `batch`.
+  void begin_batch(std::uint64_t batch);
 
   /// Routes the output of the handler that ran in `shard` for `cause`. `stored` is the record of the request, if it
   /// is at hand.
@@ -58,8 +65,18 @@ class EffectRouter {
   /// Routes the remembered output. Returns false if some is left, because a ring is full or another executor is behind.
   [[nodiscard]] bool flush() { return !is_blocked_ || unblock(); }
   [[nodiscard]] bool is_flushed() const { return !is_blocked_; }
-  /// Makes the routed output visible to other threads.
+  /// Makes the routed messages visible to the other executors.
   void publish();
+  /// Reports that another writer has added frames to the reply rings.
+  void note_replies() { holds_replies_ = true; }
+  /// Makes the frames of the released batches visible to the client I/O threads.
+  void release_replies() {
+    if (holds_replies_) release_held();
+  }
+  /// Releases the running batch if its own frames fill a reply ring, because it could never finish otherwise.
+  void release_overflow();
+  /// Returns the batch that all executors must finish before release_replies() has more to do, or UINT64_MAX.
+  [[nodiscard]] std::uint64_t awaited_batch() const { return holds_replies_ ? released_ + 1 : UINT64_MAX; }
   /// Moves the messages received from other executors into the local mailboxes.
   void take_inbound();
 
@@ -121,6 +138,12 @@ class EffectRouter {
   void send(const ReplyFrame& frame, const std::byte* payload);
   [[nodiscard]] bool try_send(const ReplyFrame& frame, const std::byte* payload);
   void count_unpublished();
+  void release_held();
+  [[nodiscard]] std::size_t ring_of(RouteId route) const;
+  /// Returns the position of each reply ring at the start of `batch`.
+  [[nodiscard]] std::uint64_t* starts_of(std::uint64_t batch) {
+    return starts_.data() + (batch & lead_mask_) * options_.replies.size();
+  }
 
   Options options_;
   std::uint32_t shards_;
@@ -129,6 +152,12 @@ class EffectRouter {
   std::vector<Peer> peers_;
   std::uint32_t unpublished_ = 0;
   std::uint64_t progress_ = 0;
+
+  std::uint64_t batch_ = 0;  // The latest batch that this executor has begun.
+  std::uint64_t released_ = 0;
+  bool holds_replies_ = false;
+  std::uint64_t lead_mask_;
+  std::vector<std::uint64_t> starts_;
 
   bool is_blocked_ = false;
   std::vector<UnsentFrame> unsent_;  // Precede unrouted_.

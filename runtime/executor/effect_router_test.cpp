@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "runtime/executor/executor.hpp"
 #include "runtime/testing/drifting_replica.hpp"
 #include "runtime/testing/replier.hpp"
 
@@ -177,6 +178,44 @@ TEST_CASE("a member builds frames only for its own connections, and its hashes d
     CHECK(expected.empty() == (node == 4));
     CHECK(member.frames() == expected);
     CHECK(member.first_difference_from(all) == 0);
+  }
+}
+
+TEST_CASE("replies wait for the other executors, unless they overflow the ring, which releases the batch") {
+  for (const std::uint64_t requests : {3U, 100U}) {
+    CAPTURE(requests);
+    ReplierJournal<Replier> load({.shards = 2, .message_bytes = 256});
+    for (std::uint64_t i = 0; i < requests; ++i) load.add({.request = i, .actor = load.actor_in(0), .reply_bytes = 8});
+    load.seal();
+    const MemoryJournal& journal = load.journal();
+    const std::uint64_t last = journal.batch(journal.size() - 1).header->index;
+
+    BatchPool pool({.slabs = 2, .max_batch_bytes = 4096, .executors = 2});
+    ReleaseGate gate(pool);
+    SharedReplyStore reply_store(2, 4);
+    ByteRing ring(2048);
+    Executor executor({.application = &application<Replier>(),
+                       .genesis = journal.genesis(),
+                       .executors = 2,
+                       .reply_store = &reply_store,
+                       .replies = {&ring},
+                       .gate = &gate});
+    std::uint64_t received = 0;
+    const auto receive = [&] {
+      executor.release_replies();
+      for (; !ring.peek().empty(); ring.release()) ++received;
+    };
+    for (std::size_t i = 0; i < journal.size(); ++i) {
+      while (!executor.step(journal.batch(i))) receive();
+      pool.executed(0).publish(journal.batch(i).header->index);
+    }
+    receive();
+    const bool overflows = requests == 100;
+    CHECK(received == (overflows ? requests : 0));
+    CHECK((gate.release(0) == last) == overflows);
+    pool.executed(1).publish(last);
+    receive();
+    CHECK(received == requests);
   }
 }
 

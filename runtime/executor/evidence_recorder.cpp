@@ -304,7 +304,7 @@ void EvidenceRecorder::on_hashed(const ShardMemory& memory, std::uint32_t index,
     if (has_stopped) return;
     if (record == nullptr || top_ > last_start_) record = &open_record(actor_in_batch(actor, batch_));
     PartWriter parts(top_);
-    parts.add_hash(kind, page * page_bytes, folded(hash));
+    parts.add_hash(kind, page * page_bytes, reduce(hash));
     top_ = parts.finish(*record);
   };
   const auto add_page = [&](std::uint64_t page) {

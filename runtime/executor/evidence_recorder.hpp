@@ -50,11 +50,6 @@ struct EvidenceHeader {
 };
 static_assert(sizeof(EvidenceHeader) == 56 && offsetof(EvidenceHeader, node) == 32);
 
-/// Returns the 64 bits of a hash that the evidence stores.
-[[nodiscard]] constexpr std::uint64_t folded(const Digest& hash) {
-  return hash.low + hash.high;
-}
-
 /// The data of a `step` part starts with this many bytes that have no meaning. The part holds a handler's undo log:
 ///
 ///     | unused | old actor struct | UndoLog::Entry, old units | ... | new actor struct | new units | ... |
@@ -68,8 +63,8 @@ struct EvidencePart {
     effect,           ///< Any number of effects, or only an EffectHeader if the payload did not fit.
     omitted_effects,  ///< XXH3-64 of the effects that did not fit in the record.
     omitted_writes,   ///< XXH3-64 of the new bytes that did not fit in the record.
-    page_hash,        ///< Hash of a page, folded to 64 bits.
-    actor_hash,       ///< Hash of the actor's whole arena, folded to 64 bits.
+    page_hash,        ///< Hash of a page, after reduce().
+    actor_hash,       ///< Hash of the actor's whole arena, after reduce().
     page,             ///< Contents of a page when the evidence file was saved.
     corrupt_page,     ///< Marks a page that did not match its checksum. This kind carries no data.
     string_key,       ///< The stored StringKey of the actor. It accompanies the actor's hash.

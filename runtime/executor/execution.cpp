@@ -24,12 +24,16 @@ int ExecutorAgent::do_work(const Now& now) {
   } else {
     done = follow_barrier(now);
   }
+  executor_.release_replies();
   is_blocked_.store(executor_.has_blocked_output(), std::memory_order_relaxed);
+  awaited_batch_.store(executor_.awaited_batch(), std::memory_order_relaxed);
   // Any progress counts as work, so that the threads that wait for this executor are woken.
   return done == 0 && executor_.progress() != before ? 1 : done;
 }
 
 bool ExecutorAgent::may_have_work() const {
+  const std::uint64_t awaited = awaited_batch_.load(std::memory_order_relaxed);
+  if (awaited != UINT64_MAX && awaited <= pool_.executed_by_all()) return true;
   return pool_.executed(index_).read() != pool_.committed().read() || is_blocked_.load(std::memory_order_relaxed) ||
          executor_.has_input() || (barrier_ != nullptr && barrier_->is_raised());
 }
@@ -79,6 +83,7 @@ int ExecutorAgent::execute(const Now& now, std::uint64_t last_batch) {
       return done;  // The executor is waiting for another executor or for queue space.
     }
     pool_.executed(index_).publish(++executed_);
+    executor_.release_replies();
     done += 1 + executor_.serve_streams(now.steady_ns);
   }
   return done;
@@ -134,6 +139,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       collector_(genesis.shards, options.executors, genesis_digest(genesis)),
       reply_store_(options.executors, options.slabs),
       due_(options.executors) {
+  if (options.crash_file != nullptr) options.crash_file->watch(gate_);
   snapshots_.shards.resize(genesis.shards);
   if (application.has_global_queries()) directory_.emplace(genesis, options.executors);
   if (directory_ && options.executors > 1) barrier_.emplace(options.executors);
@@ -156,13 +162,17 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       parts.queries.push_back(&queries(i, p));
     }
     parts.own_routes = options.own_routes;
+    parts.gate = &gate_;
     parts.reply_store = &reply_store_;
     parts.collector = &collector_;
     parts.directory = directory_ ? &*directory_ : nullptr;
     parts.due = &due_[i];
     parts.monitor = {.skips = options.skips,
+                     .unskip = options.unskip,
                      .marker = options.crash_markers != nullptr ? options.crash_markers + i : nullptr,
-                     .quarantine = &quarantine_};
+                     .file = options.crash_file,
+                     .query_quarantine = &query_quarantine_,
+                     .request_quarantine = options.perimeters != 0 ? &request_quarantine_ : nullptr};
     if (options.capture.quota_bytes != 0) {
       captures_.push_back(std::make_unique<SnapshotCapture>(snapshots_, options.capture));
       parts.capture = captures_.back().get();

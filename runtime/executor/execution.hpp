@@ -66,7 +66,9 @@ class ExecutorAgent final : public Agent {
   // Value of executed_ when a batch last waited for a snapshot. Used to count each delayed batch only once.
   std::uint64_t delayed_ = 0;
   Counter delayed_batches_;
-  std::atomic<bool> is_blocked_ = false;  // Relaxed: see Agent::may_have_work().
+  // Relaxed: see Agent::may_have_work().
+  std::atomic<bool> is_blocked_ = false;
+  std::atomic<std::uint64_t> awaited_batch_ = UINT64_MAX;
 };
 
 class Execution {
@@ -76,8 +78,10 @@ class Execution {
     std::uint32_t perimeters = 0;  ///< Number of client I/O threads; 0 disables replies and queries.
     std::uint32_t slabs = 16;      ///< Number of batch buffers; a power of two.
     std::uint32_t max_batch_bytes = 1U << 20;
-    std::vector<InvocationId> skips = {};  ///< Handler calls to skip, in ascending order.
+    std::vector<Skip> skips = {};
+    InvocationId unskip = {};              ///< See InvocationMonitor::Options.
     CrashMarker* crash_markers = nullptr;  ///< Optional array where each executor records the message it is running.
+    CrashFile* crash_file = nullptr;       ///< Optional. Records a handler that crashes.
     /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
     std::uint64_t last_index = 0;  ///< Index of the last batch in the snapshot given to restore(), or 0.
@@ -103,6 +107,7 @@ class Execution {
   [[nodiscard]] ByteRing& capture_ring(std::uint32_t executor) { return captures_[executor]->ring(); }
 
   [[nodiscard]] BatchPool& pool() { return pool_; }
+  [[nodiscard]] RequestQuarantine& request_quarantine() { return request_quarantine_; }
   [[nodiscard]] CheckpointCollector& collector() { return collector_; }
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
@@ -158,13 +163,15 @@ class Execution {
   Genesis genesis_;
   Options options_;
   BatchPool pool_;
+  ReleaseGate gate_{pool_};
   CheckpointCollector collector_;
   SharedReplyStore reply_store_;
   std::optional<MessageRings> message_rings_;  // Present only if executors exchange messages.
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
-  QueryQuarantine quarantine_;
+  QueryQuarantine query_quarantine_;
+  RequestQuarantine request_quarantine_;
   std::optional<ActorDirectory> directory_;
   std::optional<QueryBarrier> barrier_;
   SnapshotControl snapshots_;

@@ -71,10 +71,6 @@ RecordView view_of(const RecordHeader& header) {
   if (delivery.is_outcome()) delivery.call_request = message.call_request();
 }
 
-std::uint64_t digest_of_deferred(const Shard& shard) {
-  return shard.deferred.empty() ? 0 : xxh3_64(shard.deferred);
-}
-
 }  // namespace
 
 Executor::Executor(const Options& options)
@@ -87,7 +83,8 @@ Executor::Executor(const Options& options)
                .has_sends = options.application->has_sends(),
                .message_rings = options.message_rings,
                .replies = options.replies,
-               .own_routes = options.own_routes},
+               .own_routes = options.own_routes,
+               .gate = options.gate},
               options.genesis, sessions_, backlog_) {
   if (options.directory == nullptr) return;
   options.directory->add(options.index, host_);
@@ -107,7 +104,11 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   is_observed_ = observer_ != nullptr || host_.invocation_observer() != nullptr || pause_seq_ != 0 ||
                  pause_invocation_.is_valid() || host_.monitor().batch_has_skips();
   // One sigsetjmp() serves all handlers of the step, so that a handler that does not fail pays nothing for it.
-  if (sigsetjmp(host_.landing(), 0) != 0) finish_after_jump();
+  const ExceptionState exceptions;
+  if (sigsetjmp(host_.landing(), 0) != 0) {
+    exceptions.restore();
+    finish_after_jump();
+  }
   return advance_until_blocked();
 }
 
@@ -115,11 +116,13 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   while (!must_stop() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;
-    router_.publish();
+    if (options_.gate == nullptr) router_.release_replies();
     for (const ByteRing* ring : options_.replies) ring->prefetch_next();
     return true;
   }
   router_.publish();
+  router_.release_overflow();
+  router_.release_replies();
   router_.take_inbound();
   return false;
 }
@@ -130,15 +133,26 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
   const Delivery& delivery = host_.delivery();
   const InvocationInfo& info = host_.invocation();
   const std::span<const std::byte> effects = host_.finish_after_jump();
+  host_.monitor().note_abandoned(delivery, find_request(delivery));
   if (observer_ != nullptr) report_delivery({info.id, info.kind, batch_round_, delivery, host_}, effects);
   is_paused_ =
       info.id == pause_invocation_ || (phase_ == Phase::records && pause_seq_ != 0 && delivery.cause_seq == pause_seq_);
   router_.route(effects, delivery, host_.shard_of(delivery.target));
 }
 
+/// Returns the client's request that led to `delivery`, if it is in the running batch.
+std::optional<Skip::Request> Executor::find_request(const Delivery& delivery) const {
+  if (delivery.session == 0) return std::nullopt;
+  for (RecordCursor records({records_end_ - batch_.payload_bytes, records_end_}); const auto record = records.next();)
+    if (record->header->seq == delivery.cause_seq)
+      return Skip::Request{record->header->actor_type, record->header->message_type, delivery.principal};
+  return std::nullopt;
+}
+
 void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
-  host_.monitor().begin_batch(batch_.index);
+  host_.monitor().begin_batch(batch_);
+  router_.begin_batch(batch_.index);
   for (const std::uint32_t number : host_.owned()) host_.shard(number).invocations = 0;
   sessions_.begin_batch(batch);
   if (host_.recorder() != nullptr) host_.recorder()->begin_batch(batch_.index);
@@ -397,7 +411,7 @@ void Executor::notify(std::uint64_t session, RouteId route, SessionEvent event) 
   ++progress_;
   const std::uint32_t home = shard_of({.key = session}, options_.genesis.shards);
   if (!host_.owns(home)) return;
-  host_.shard(home).add_effect(xxh3_64_of(session, std::to_underlying(route) + std::to_underlying(event)));
+  host_.shard(home).add_effect(xxh3_64_of(xxh3_64_of(session, std::to_underlying(route)), std::to_underlying(event)));
   const bool is_unsolicited = event == SessionEvent::moved || event == SessionEvent::expired;
   router_.send_notice({.route = route,
                        .request = session,
@@ -678,7 +692,7 @@ int Executor::serve_queries(bool have_all_stopped) {
     }
     ring->flush();
   }
-  router_.publish();
+  router_.release_replies();
   if (has_new_large_replies_) [[unlikely]]
     forget_large_replies();
   return replied;
@@ -717,7 +731,10 @@ int Executor::serve_streams(std::int64_t now_ns) {
   if (!streams_.has_reads()) return 0;
   streams_.expire(now_ns);
   if (phase_ != Phase::idle || queries_.load() != Queries::served) return 0;
-  return streams_.serve({batch_.index, executed_seq_, executed_ns_});
+  const int served = streams_.serve({batch_.index, executed_seq_, executed_ns_});
+  if (served != 0) router_.note_replies();
+  router_.release_replies();
+  return served;
 }
 
 bool Executor::has_input() const {
@@ -734,7 +751,7 @@ bool Executor::has_blocked_output() const {
 
 inline ShardDigests Executor::digests_of(Shard& shard) {
   ShardDigests digests{shard.memory.digest(), shard.effects};
-  digests.state.low += sessions_.digest(shard.number) + digest_of_deferred(shard);
+  digests.state.low += sessions_.digest(shard.number) + digest_of_deferred(shard.deferred);
   return digests;
 }
 
@@ -772,7 +789,7 @@ std::vector<SavedTables> Executor::save_tables() {
     image.reserve(sizeof header + shard.deferred.size() + sessions_.saved_bytes(number));
     image.insert(image.end(), object_bytes(header).begin(), object_bytes(header).end());
     image.insert(image.end(), shard.deferred.begin(), shard.deferred.end());
-    tables[number].digest = digest_of_deferred(shard);
+    tables[number].digest = digest_of_deferred(shard.deferred);
   }
   sessions_.save(tables);
   return tables;

@@ -55,6 +55,7 @@ class Executor {
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
     std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
     RouteFilter own_routes = {};
+    ReleaseGate* gate = nullptr;  ///< If null, step() releases the replies as it ends.
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
@@ -70,6 +71,11 @@ class Executor {
   /// call again. Pass batches in order. Set `take_snapshot` only for a batch after which the state is hashed. Always
   /// returns false for the batch that completes an upgrade, because only the new release may continue past it.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
+
+  /// Makes the replies of released batches visible. Call whenever an executor has finished a batch.
+  void release_replies() { router_.release_replies(); }
+  /// Returns the batch that all executors must finish before this one can release more replies, or UINT64_MAX.
+  [[nodiscard]] std::uint64_t awaited_batch() const { return router_.awaited_batch(); }
 
   /// To load a snapshot into a new executor, call restore_tables() for every shard in ascending order, and
   /// ActorHost::restore_actor() for each of its own actors. Then call resume(). The executor is unusable after an
@@ -153,6 +159,7 @@ class Executor {
   void begin(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
   void finish_after_jump();
+  [[nodiscard]] std::optional<Skip::Request> find_request(const Delivery& delivery) const;
   [[nodiscard]] bool advance();
   void run_deferred();
   [[nodiscard]] bool run_timers();

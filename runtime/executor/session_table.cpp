@@ -48,6 +48,12 @@ std::uint64_t hash_of_session(const SavedSession& session) {
   return xxh3_64_of(xxh3_64_of(session.number, session.secret), std::to_underlying(session.route));
 }
 
+/// `saved` must have its reply, or have lost it.
+std::uint64_t hash_of_saved(const SavedReply& saved) {
+  return saved.state == RequestState::lost ? hash_of_lost(saved.session, saved.request)
+                                           : effect_hash(saved.reply, saved.session, saved.request);
+}
+
 EffectHeader header_of(const StoredReply& stored) {
   return {.length = stored.length, .kind = stored.kind, .trap = stored.trap, .message_type = stored.message_type};
 }
@@ -555,11 +561,19 @@ void SessionTable::save_reply(const StoredReply& stored, SavedTables& tables) {
   auto& saved = *::new (static_cast<void*>(&tables.image[offset])) SavedReply(fields);
   copy_out(stored, reinterpret_cast<std::byte*>(&saved + 1));
   if (stored.state == RequestState::running) return;
-  const std::uint64_t hash = stored.state == RequestState::lost
-                                 ? hash_of_lost(stored.session, stored.request)
-                                 : effect_hash(saved.reply, stored.session, stored.request);
+  const std::uint64_t hash = hash_of_saved(saved);
   if (hash != stored.hash) note_corrupt(stored);
   tables.digest += hash;
+}
+
+std::uint64_t digest_of_tables(const TablesView& tables) {
+  std::uint64_t digest = digest_of_deferred(tables.deferred.rest);
+  for (const SavedSession& session : tables.sessions) digest += hash_of_session(session);
+  for (const SavedReply& saved : tables.replies) {
+    if (is_keyed(saved.session)) digest += hash_of_key(saved.request, saved.key);
+    if (saved.state != RequestState::running) digest += hash_of_saved(saved);
+  }
+  return digest;
 }
 
 Result<void> SessionTable::restore_sessions(std::span<const SavedSession> sessions) {

@@ -253,4 +253,8 @@ class SessionTable {
   bool exposes_corruption_ = false;
 };
 
+/// Computes SavedTables::digest from an image. An upgrade needs it, because the digest belongs to the execution
+/// version.
+[[nodiscard]] std::uint64_t digest_of_tables(const TablesView& tables);
+
 }  // namespace lockstep

@@ -30,15 +30,16 @@ struct Actor {
   [[nodiscard]] bool is_new() const { return header().invocations == 0; }
 };
 
-/// Returns the hash of an effect and of the request that caused it: NH (base/state_digest.hpp), folded to 64 bits. It
-/// goes into the shard's output hash, and is also the checksum of a stored reply.
+/// Returns the hash of an effect and of the request that caused it. It goes into the shard's output hash, and is also
+/// the checksum of a stored reply. It is NH over the header, the request and the body, followed by reduce(). Two
+/// different inputs have the same hash with a probability of 2^-63, or 2^-56 for a body over 2 KiB
+/// (base/state_digest.hpp).
 [[nodiscard]] inline std::uint64_t effect_hash(const EffectHeader& effect, std::uint64_t session,
                                                std::uint64_t request) {
   const auto* const bytes = reinterpret_cast<const std::byte*>(&effect);
-  // The second half of a reply's header is zero, so the request can share its product.
-  const auto answer = std::bit_cast<std::uint64_t>(effect.answer);
-  const std::uint64_t second_half[] = {effect.target_key + session, answer + request};
-  HashSum sum = nh_product(bytes, nh_key_bytes()) + nh_product(second_half, nh_key_bytes() + 16);
+  const std::uint64_t cause[] = {session, request};
+  HashSum sum = nh_product(bytes, nh_key_bytes()) + nh_product(bytes + 16, nh_key_bytes() + 16) +
+                nh_product(cause, nh_key_bytes() + 32);
   const std::size_t payload_bytes = padded_bytes(effect.length);
   if (payload_bytes - 1 >= page_bytes / 2) [[unlikely]] {
     if (payload_bytes != 0) sum += image_sum(effect.body()) * page_weight(1U << 24U);
@@ -48,7 +49,7 @@ struct Actor {
     do sum += nh_product(end + at, nh_key_bytes() + page_bytes + at);
     while ((at += 16) != 0);
   }
-  return static_cast<std::uint64_t>(sum) + static_cast<std::uint64_t>(sum >> 64U);
+  return reduce(to_digest(sum));
 }
 
 struct Shard {
@@ -56,7 +57,7 @@ struct Shard {
       : number(shard_number), memory(genesis.shard_memory_bytes, genesis.hash_secret) {}
 
   /// Extends the running hash of the shard's output. Each step is a bijection of the earlier value, so a difference
-  /// between two replicas persists.
+  /// between two replicas persists. `hash` must be pseudorandom, so that later differences do not cancel it.
   void add_effect(std::uint64_t hash) {
     effects.low = std::rotl((effects.low + hash) * 0x9E3779B97F4A7C15U, 29);
     effects.high += effects.low;

@@ -68,6 +68,10 @@ struct SavedReply {
 };
 static_assert(sizeof(SavedReply) == 96 && offsetof(SavedReply, route) == 40 && offsetof(SavedReply, reply) == 64);
 
+[[nodiscard]] inline std::uint64_t digest_of_deferred(std::span<const std::byte> messages) {
+  return messages.empty() ? 0 : xxh3_64(messages);
+}
+
 /// The tables of one shard, as a snapshot stores them.
 struct SavedTables {
   std::vector<std::byte> image;

@@ -158,7 +158,6 @@ int StreamServer::serve_queue(Queue& queue, const ExecutedPoint& executed) {
     if (!is_sent) break;
     --reads_;
   }
-  queue.ring->publish();
   return handled;
 }
 

@@ -10,6 +10,7 @@
 #include "base/text.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/flat_view.hpp"
+#include "runtime/crash/crash_handler.hpp"
 
 namespace lockstep {
 namespace {
@@ -82,6 +83,7 @@ void TrapReporter::note_exception(Code code) {
   } catch (const std::bad_array_new_length& error) {  // An ordinary trap: all replicas throw it, unlike bad_alloc.
     note_text(error.what());
   } catch (const std::bad_alloc& error) {
+    if (code == Code::handler && active_crash_context != nullptr) active_crash_context->cause = "out of memory";
     LOCKSTEP_ASSERT(code == Code::query, "the host ran out of memory in a handler; give the node more memory");
     note_text(error.what());
   } catch (const std::exception& error) {
@@ -96,7 +98,9 @@ void TrapReporter::note_exception(Code code) {
 }
 
 void TrapReporter::note_text(const char* what) {
-  *std::ranges::copy(bounded_what(what), exception_text_.begin()).out = '\0';
+  const auto end = std::ranges::copy(bounded_what(what), exception_text_.begin()).out;
+  *end = '\0';
+  blank_controls({exception_text_.begin(), end});  // The text may quote a client, and many tools print it.
   detail::note_trap(TrapKind::exception, exception_text_.data());
 }
 

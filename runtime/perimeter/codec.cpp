@@ -72,7 +72,7 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::pending:
       return "one of the request's calls got stuck, so it may complete later or not at all; query its result";
     case wire::WireError::quarantined:
-      return "the request was rejected, because it or several like it crashed the program; the program needs a fix";
+      return "this type of request is banned for a time, because it crashed the program or leaked memory; retry later";
     case wire::WireError::behind:
       return "this member is not keeping up with the cluster; use another member";
     case wire::WireError::stopping:

@@ -70,9 +70,8 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (!may_sequence()) return Admission::not_leader;
   if (is_disk_full_) return Admission::disk_full;
   if (key.size() + message.payload.size() > max_payload_bytes_) return Admission::too_large;
-  if (!destinations_.quarantine.empty()) [[unlikely]] {
-    const ShortAddress actor{message.actor_type, 0, message.key};
-    if (destinations_.quarantine.rejects(actor, message.message_type, message.payload, message.principal, arrival_ns))
+  if (destinations_.quarantine->has_bans(arrival_ns)) [[unlikely]] {
+    if (destinations_.quarantine->rejects({message.actor_type, message.message_type, message.principal}, arrival_ns))
       return Admission::quarantined;
   }
   const RecordPrefix prefix{message.principal, is_keyed(message.session) ? message.route : RouteId::none};
@@ -162,7 +161,8 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   if (!takes_queries()) return Admission::not_leader;
   const auto key = message.string_key != nullptr ? message.string_key->stored() : std::span<const std::byte>();
   const bool waits = waiting_ != nullptr && !stale;
-  if (waits && !may_sequence()) return destinations_.halted ? Admission::halted : Admission::not_leader;
+  if (destinations_.halted && !stale) return Admission::halted;
+  if (waits && !may_sequence()) return Admission::not_leader;
   if (key.size() + message.payload.size() > max_payload_bytes_) return Admission::too_large;
   if (!resumed_.empty()) return Admission::no_capacity;  // This query must not overtake those.
   auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());

@@ -58,7 +58,7 @@ enum class Admission {
   halted,       ///< The node stopped applying the log because the next message repeatedly crashed it.
   not_leader,
   disk_full,
-  quarantined,  ///< The request would probably crash the program. An earlier attempt may have run; see look_up().
+  quarantined,  ///< This type of request is banned. An earlier attempt may have run; see look_up().
   unknown_type,
   invalid_key,
   too_large,
@@ -87,7 +87,7 @@ class Intake {
     const std::atomic<bool>* disk_full = nullptr;
     /// True while this member does not keep up with the cluster. Relaxed, because it guards no data. May be null.
     const std::atomic<bool>* is_behind = nullptr;
-    RequestQuarantine quarantine = {};
+    const RequestQuarantine* quarantine = &RequestQuarantine::none();
   };
 
   /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in each ring.

@@ -128,6 +128,10 @@ class ByteRing {
 
   /// Makes all claimed frames visible to the consumer.
   void publish() { producer_.publish_if_behind(tail_); }
+  /// Makes the frames before `position` visible, which is an earlier result of claimed_position(). Pairs with load().
+  void publish_before(std::uint64_t position) {
+    if (position > tail_.value.load(std::memory_order_relaxed)) tail_.value.store(position, std::memory_order_release);
+  }
 
   /// Prefetches the next frame's cache lines for writing. Call once per poll iteration, after the last claim().
   void prefetch_next() const {

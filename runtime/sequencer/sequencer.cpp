@@ -138,10 +138,10 @@ bool Sequencer::seal_control(RecordKind kind, std::span<const std::byte> payload
   return true;
 }
 
-bool Sequencer::seal_skip(const InvocationId& id) {
+bool Sequencer::seal_skip(const Skip& skip) {
   seal_open();
   if (base_ == nullptr && !open_batch()) return false;
-  append_control(RecordKind::skip, object_bytes(id), time_ns_);
+  append_control(RecordKind::skip, object_bytes(skip), time_ns_);
   seal();
   return true;
 }

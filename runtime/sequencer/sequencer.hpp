@@ -116,8 +116,8 @@ class Sequencer final : public Agent {
   /// Appends a checkpoint record as a batch of its own. Returns false if sequencing is disabled, an upgrade has paused
   /// requests, or the batch pool is full.
   bool seal_checkpoint();
-  /// Logs the decision to skip handler call `id`. Sequencing must be enabled. Returns false if the batch pool is full.
-  [[nodiscard]] bool seal_skip(const InvocationId& id);
+  /// Appends a skip record as a batch of its own. Sequencing must be enabled. Returns false if the batch pool is full.
+  [[nodiscard]] bool seal_skip(const Skip& skip);
   /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have space for it.
   void follow(const BatchView& next);
   /// Sets the number of times that this node has lost leadership. The sequencer discards a queued record whose

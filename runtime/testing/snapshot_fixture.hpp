@@ -27,7 +27,7 @@ class SnapshotFixture {
     std::uint64_t from = 0;  ///< Index of the snapshot to restore, or 0.
     const Application* application = &workload();
     Genesis genesis = workload_genesis();
-    std::vector<InvocationId> skips = {};
+    std::vector<Skip> skips = {};
   };
 
   explicit SnapshotFixture(const Layout& layout, MemoryDisk& disk)

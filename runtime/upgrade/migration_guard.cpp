@@ -31,7 +31,7 @@ class MigrationScope {
 }  // namespace
 
 MigrationGuard::MigrationGuard(const Application& application) : context_{&application, &marker_} {
-  marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed);
+  marker_.thread.store(prepare_thread_for_crashes().id, std::memory_order_relaxed);
   if (timeout_ms_ != 0)
     watchdog_.emplace("watchdog", std::chrono::milliseconds(migration_watch_ms), [this] { watch(); });
 }

@@ -21,8 +21,8 @@
 #include "journal/format/snapshot_format.hpp"
 #include "lockstep/detail/elements.hpp"
 #include "runtime/executor/handler_environment.hpp"
+#include "runtime/executor/session_table.hpp"
 #include "runtime/executor/shard.hpp"
-#include "runtime/executor/shard_tables.hpp"
 #include "runtime/memory/growing_buffer.hpp"
 #include "runtime/memory/region.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
@@ -289,6 +289,20 @@ Result<CheckedMigration> check_migration(const SnapshotReader& snapshot, const S
   return fail(ErrorCode::incompatible, text);
 }
 
+/// Computes the digests of the shards' tables again, because another execution version may have written them.
+Result<void> rehash_tables(SnapshotReader& snapshot, SnapshotContents& contents) {
+  std::vector<std::byte> image;
+  std::size_t first_arena = 0;
+  for (SnapshotShard& shard : contents.shards) {
+    LOCKSTEP_TRY(snapshot.read_verified_image(contents.arenas[first_arena], image));
+    const std::optional<TablesView> tables = TablesView::of(image);
+    if (!tables) return fail(ErrorCode::corrupt, snapshot.path() + ": the tables of a shard are malformed");
+    shard.tables_digest = digest_of_tables(*tables);
+    first_arena += shard.arenas;
+  }
+  return {};
+}
+
 /// Removes the actors whose type no longer exists, which the migration left with size 0. Then sets the snapshot's new
 /// settings, manifest and state hash.
 Result<void> finish_contents(SnapshotContents& contents, const Application& application, const Genesis& genesis) {
@@ -350,6 +364,7 @@ Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& 
                                         SnapshotWriter* out, const MigrationProgress& progress) {
   SnapshotContents contents = old.contents();
   const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old, contents, application, genesis));
+  LOCKSTEP_TRY(rehash_tables(old, contents));
   ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
   std::vector<std::byte> image;
   auto entry = contents.arenas.begin();
@@ -371,9 +386,10 @@ Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& 
 Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
                                         const Genesis& genesis) {
   constexpr std::uint64_t min_bytes_per_thread = 4U << 20U;
-  const SnapshotReader old = LOCKSTEP_TRY(snapshot.reader());
+  SnapshotReader old = LOCKSTEP_TRY(snapshot.reader());
   SnapshotContents contents = old.contents();
   const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old, contents, application, genesis));
+  LOCKSTEP_TRY(rehash_tables(old, contents));
   LOCKSTEP_TRY(snapshot.begin_update(contents.header));
   std::atomic<std::size_t> next = 0;  // Relaxed: it only divides the arenas among the threads.
   std::mutex appending;

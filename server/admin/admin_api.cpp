@@ -61,10 +61,10 @@ std::string handle_clock_accept(ClusterClock& clock, bool leads) {
 Result<void> decide_skip(cluster::Replicator& replicator, Parameters& parameters) {
   constexpr std::chrono::milliseconds patience(1800);  // The HTTP server closes a connection after two seconds.
   const auto id = InvocationId::parse(parameters["invocation"]);
-  const std::string& ignore = parameters["ignore_unreachable"];
-  if (!id || parameters.size() != 2 || (!ignore.empty() && ignore != "yes"))
-    return fail(ErrorCode::usage, "skip takes invocation=BATCH.SHARD.ORDINAL and optionally ignore_unreachable=yes");
-  auto outcome = replicator.request_skip(*id, !ignore.empty());
+  const std::string& confirm = parameters["confirm"];
+  if (!id || parameters.size() != 2 || (!confirm.empty() && confirm != "yes"))
+    return fail(ErrorCode::usage, "skip takes invocation=BATCH.SHARD.ORDINAL and optionally confirm=yes");
+  auto outcome = replicator.request_skip(*id, !confirm.empty());
   if (outcome.wait_for(patience) == std::future_status::ready) return outcome.get();
   return fail(ErrorCode::incomplete, "the cluster has not yet agreed to skip this invocation; run the command again");
 }
@@ -338,10 +338,8 @@ std::string status_page(const NodeView& node, bool has_token) {
   if (const auto& poison = node.state.halted_before())
     status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(*poison), poison->count};
   add_stuck_calls(node, has_token, status);
-  for (const SkippedCrash& skipped : node.state.quarantine().skips())
-    status.alerts.push_back(
-        fmt::format("{} crashed the program and was skipped; its repeats are rejected until a fixed build runs",
-                    describe(skipped)));
+  for (const Skip& skip : node.state.recent_skips())
+    status.alerts.push_back(describe_skip(node.env.application, skip, has_token));
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
   status.redacted = !has_token && (status.halted || !status.alerts.empty() || !reason.empty());

@@ -8,7 +8,7 @@
 ///     POST /cluster/promote?node=4
 ///     POST /cluster/remove?node=2[&below_three=yes]
 ///     POST /cluster/transfer[?to=3]
-///     POST /cluster/skip?invocation=ID[&ignore_unreachable=yes]
+///     POST /cluster/skip?invocation=ID[&confirm=yes]
 ///     POST /cluster/resolve?call=ID&resolution=retry|abandon|discard
 ///
 /// If a membership change returns the outcome `waiting`, poll GET /cluster for the result.

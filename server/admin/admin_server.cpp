@@ -80,7 +80,8 @@ Result<std::unique_ptr<AdminServer>> AdminServer::start(const NodeConfig& config
                                                         HttpTimeouts timeouts) {
   const auto at = LOCKSTEP_TRY(parse_endpoint(config.admin));
   // Do not set SO_REUSEPORT, which would let two nodes silently share an admin address.
-  auto listener = io::open_listener({.host = at.host, .port = at.port, .shared = false});
+  auto listener =
+      io::open_listener({.host = at.host, .port = at.port, .shared = false, .inherited = config.admin_listener});
   if (!listener)
     return fail(
         ErrorCode::busy,

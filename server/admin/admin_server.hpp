@@ -61,6 +61,7 @@ class AdminServer {
   [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const NodeConfig& config, AdminHandlers handlers,
                                                                   HttpTimeouts timeouts = {});
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
+  [[nodiscard]] Descriptor copy_listener() const { return http_->copy_listener(); }
 
   /// These two functions read the files named in the [admin] settings. After an error, the previous token or
   /// certificate stays in use.

@@ -186,11 +186,13 @@ Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t la
     const BatchHeader& header = *cursor.unsent->header;
     if (header.index > confirmed && is_checkpoint(*cursor.unsent, genesis.checkpoint_interval)) break;
 
-    if (!chunk) chunk.emplace(history_, hard_state.cluster_id, cursor.before);
+    const bool is_first = !chunk;
+    if (is_first) chunk.emplace(history_, hard_state.cluster_id, cursor.before);
     chunk->add(*cursor.unsent, cursor.reader.schema(header.schema_id));
     if (const auto found = hashes.find(header.index); found != hashes.end()) chunk->add_hashes(found->second);
-    for (const InvocationId& id : std::ranges::equal_range(state_.skips().all, header.index, {}, &InvocationId::batch))
-      chunk->add_skip(id);
+    for (const Skip& skip : state_.skips().all)
+      if (is_first ? skip.overlaps(header.index, header.index) : skip.invocation.batch == header.index)
+        chunk->add_skip(skip);
   }
   return chunk ? std::move(*chunk).finish() : "";
 }

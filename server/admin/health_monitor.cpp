@@ -104,7 +104,7 @@ std::string HealthMonitor::find_stall() const {
 std::string HealthMonitor::why_not_live() const {
   if (log_.failed()) return log_.failure().message;
   if (is_stopping_) return {};
-  // Wait longer than the handler timeout, so that the watchdog can record a hanging handler before the node is reported
+  // Wait longer than the handler timeout, so that the watchdog can record a looping handler before the node is reported
   // as not live.
   const std::uint64_t handler_ms = env_.config.handler_timeout_ms;
   const std::uint64_t limit_ms = std::max<std::uint64_t>(handler_ms, 10'000) * 3 / 2;

@@ -10,6 +10,7 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <pthread.h>
+#include <sys/eventfd.h>
 #include <sys/socket.h>
 
 #include <algorithm>
@@ -326,9 +327,10 @@ class HttpServer::Acceptor {
       std::vector<pollfd> polled;
       for (const Connection& connection : open_)
         polled.push_back({connection.descriptor(), static_cast<short>(connection.has_started() ? 0 : POLLIN), 0});
+      polled.push_back({server_.stop_.get(), POLLIN, 0});
       polled.push_back({server_.listener_.get(), static_cast<short>(is_full() ? 0 : POLLIN), 0});
       if (::poll(polled.data(), polled.size(), timeout_ms()) < 0) continue;
-      if ((polled.back().revents & POLLHUP) != 0) break;
+      if (polled[open_.size()].revents != 0) break;
       auto next = open_.begin();
       for (const pollfd& entry : std::span(polled).first(open_.size())) update(next++, entry.revents);
       if (polled.back().revents != 0) accept_one();
@@ -384,6 +386,8 @@ class HttpServer::Acceptor {
 Result<std::unique_ptr<HttpServer>> HttpServer::start(Descriptor listener, Handler handler, HttpTimeouts timeouts) try {
   ::fcntl(listener.get(), F_SETFL, O_NONBLOCK);
   std::unique_ptr<HttpServer> server(new HttpServer(std::move(listener), std::move(handler), timeouts));
+  server->stop_.reset(::eventfd(0, EFD_CLOEXEC));
+  if (!server->stop_.is_open()) return system_failure("create", "an eventfd for the HTTP server", errno);
   server->acceptor_ = std::thread([self = server.get()] { Acceptor(*self).run(); });
   return server;
 } catch (const std::system_error&) {
@@ -391,8 +395,12 @@ Result<std::unique_ptr<HttpServer>> HttpServer::start(Descriptor listener, Handl
 }
 
 HttpServer::~HttpServer() {
-  ::shutdown(listener_.get(), SHUT_RDWR);
+  ::eventfd_write(stop_.get(), 1);
   if (acceptor_.joinable()) acceptor_.join();
+}
+
+Descriptor HttpServer::copy_listener() const {
+  return Descriptor(::fcntl(listener_.get(), F_DUPFD_CLOEXEC, 0));
 }
 
 void HttpServer::set_certificate(const io::TlsCredentials& credentials) {

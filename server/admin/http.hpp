@@ -63,6 +63,8 @@ class HttpServer {
                                                                  HttpTimeouts timeouts = {});
   /// Closes all connections. Waits for running handlers, but not for clients.
   ~HttpServer();
+  /// Returns a descriptor that keeps the port open after this server has ended.
+  [[nodiscard]] Descriptor copy_listener() const;
 
   /// Accepts TLS as well as plain HTTP on new connections. Thread-safe.
   void set_certificate(const io::TlsCredentials& credentials);
@@ -76,6 +78,7 @@ class HttpServer {
   [[nodiscard]] std::shared_ptr<ssl_ctx_st> tls_context();
 
   Descriptor listener_;
+  Descriptor stop_;  // An eventfd that ends the acceptor.
   Handler handler_;
   const HttpTimeouts timeouts_;
   std::mutex mutex_;  // Guards tls_.

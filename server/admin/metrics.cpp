@@ -260,8 +260,8 @@ std::vector<Sample> node_samples(const NodeView& node) {
   gauge("lockstep_release", "Release number of the application that this node runs.", node.state.genesis().release);
   gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
         node.state.halted_before() ? 1.0 : 0.0);
-  gauge("lockstep_skipped_crashes", "Invocations that were skipped because they crash this build of the program.",
-        node.state.quarantine().skips().size());
+  gauge("lockstep_skipped_crashes", "Skips of handlers that crash this build of the program, in the last day.",
+        node.state.recent_skips().size());
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         node.log.lacks_space() ? 1.0 : 0.0);
   if (const auto lag_ns = node.backup.lag_ns())

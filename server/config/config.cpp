@@ -153,7 +153,7 @@ std::vector<Key> make_config_keys() {
               "Dedicate this CPU to a kernel thread that submits journal and network I/O (SQPOLL). -1 disables it."),
       flag("threads", "pin", &NodeConfig::pin, "Pin each thread to its own CPU."),
       integer("threads", "handler_timeout_ms", &NodeConfig::handler_timeout_ms, 0, 86'400'000,
-              "Abort the process if a handler runs longer than this. 0 disables this limit and query_timeout_ms."),
+              "Abort the process if a handler uses more CPU time. 0 disables this limit and query_timeout_ms."),
       integer("threads", "query_timeout_ms", &NodeConfig::query_timeout_ms, 1, 86'400'000,
               "Fail a query that runs longer than this or than handler_timeout_ms."),
       integer("limits", "max_connections", &NodeConfig::max_connections, 1, 1'000'000,

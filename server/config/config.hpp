@@ -97,6 +97,7 @@ struct NodeConfig {
   [[nodiscard]] std::uint32_t heartbeat_ms() const { return std::min(election_ms / 10, 15U); }
   /// Total memory in which the executors record their recent writes, for diagnosing a divergence; 0 disables this.
   std::uint64_t evidence_bytes = 64 << 20;
+  int admin_listener = -1;    ///< A socket that already listens on `admin`, or -1. The node does not close it.
   bool is_simulated = false;  ///< The simulator polls the node, so its startup must not use other threads.
   /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;

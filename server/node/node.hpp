@@ -28,6 +28,7 @@
 
 namespace lockstep {
 
+struct ClientSockets;
 class LockedDirectory;
 struct PendingSwitch;
 struct RecoveredNode;
@@ -76,6 +77,8 @@ class Node {
   /// Returns true if the node must restart to continue, for example after a journal repair. Stop and destroy it, then
   /// open a new Node on the same directory.
   [[nodiscard]] virtual bool wants_reopening() const = 0;
+  /// Call instead of stop() once wants_reopening() is true. May leave the clients' sockets for the next Node.
+  [[nodiscard]] virtual Result<void> stop_for_reopening(std::vector<ClientSockets>& /*kept*/) { return stop(); }
   /// Returns the NodeConfig::hash_secret with which to reopen the node. Call after stop().
   [[nodiscard]] virtual HashSecret hash_secret() const { return unknown_hash_secret; }
 
@@ -91,6 +94,9 @@ class Node {
   [[nodiscard]] virtual const io::Endpoint& http_endpoint() const = 0;
   /// Returns the admin server's address. The port is 0 if the server is disabled.
   [[nodiscard]] virtual io::Endpoint admin_endpoint() const = 0;
+  /// Returns a second descriptor of the admin server's socket, for NodeConfig::admin_listener. Without that server, it
+  /// is invalid.
+  [[nodiscard]] virtual Descriptor copy_admin_listener() const { return {}; }
   /// Returns the functions behind the admin endpoints. They are valid until the node is destroyed.
   [[nodiscard]] virtual AdminHandlers admin_handlers() const = 0;
   /// Reloads the certificates and the admin token, and reopens the actor log. Returns the result of each reload.

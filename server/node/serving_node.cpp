@@ -165,7 +165,7 @@ int next_listener(const Perimeter& perimeter, const ClientSockets& inherited) {
   return index < inherited.listeners.size() ? inherited.listeners[index].get() : -1;
 }
 
-/// Writes two files on a separate thread: the hash log and the record of handler crashes.
+/// Writes two files on a separate thread: the hash log and the crash markers.
 /// A stalled file system therefore does not block the node's other threads. Construct this object before those threads
 /// start, and destroy it after they have stopped.
 class FileSaver {
@@ -186,8 +186,7 @@ class FileSaver {
 
 FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state)
     : checkpoints_(state.checkpoints()), markers_(state.crash_markers()) {
-  const bool executes = !state.halted_before() && !state.fence();
-  if (const auto detached = markers_.detach(env.disk(), env.config.data, executes); !detached)
+  if (const auto detached = markers_.detach(env.disk(), env.config.data); !detached)
     log(LogLevel::warning, "node",
         "{}; the executors must write their crash markers directly to the file, so a stalled disk will block them",
         detached.error().message);
@@ -221,7 +220,10 @@ class ServingNode final : public Node {
   Result<void> prepare(ReleaseHandover& handover, bool is_handover);
 
   std::span<const std::unique_ptr<Runner>> runners() override { return runners_; }
-  bool poll_shutdown() override { return started_ = poll_drain(); }
+  bool poll_shutdown() override {
+    started_ = true;  // See stop_and_keep_sockets().
+    return poll_drain();
+  }
   void start() override {
     started_ = true;
     state_->enable_hash_log_pruning();
@@ -241,6 +243,7 @@ class ServingNode final : public Node {
   }
   Result<void> stop() override;
   Result<void> stop_for_switch(PendingSwitch& next) override;
+  Result<void> stop_for_reopening(std::vector<ClientSockets>& kept) override;
   UpgradeAgent* upgrades() override { return upgrades_.get(); }
 
   Health health() const override { return health_.health(); }
@@ -252,6 +255,7 @@ class ServingNode final : public Node {
   const io::Endpoint& resp_endpoint() const override { return resp_; }
   const io::Endpoint& http_endpoint() const override { return http_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
+  Descriptor copy_admin_listener() const override { return admin_ ? admin_->copy_listener() : Descriptor(); }
   AdminHandlers admin_handlers() const override;
   std::vector<Result<void>> reload() override;
   bool is_fenced() const override { return state_->fence().has_value(); }
@@ -269,6 +273,7 @@ class ServingNode final : public Node {
   bool has_overdue_work() const;
   void hold_queries(bool hold);
   void await_first_batches(bool is_overdue);
+  Result<void> stop_and_keep_sockets(std::vector<ClientSockets>& kept);
   bool poll_drain();
   void stop_threads();
   void close_journal();
@@ -378,7 +383,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   destinations.pause_number = &log_->sequencer().pause_number();
   destinations.disk_full = &health_.rejects_requests();
   destinations.is_behind = &health_.is_behind();
-  destinations.quarantine = state_->quarantine();
+  destinations.quarantine = &state_->execution().request_quarantine();
   destinations.executor_of = executor_of_actor;
   destinations.context = &state_->execution();
   destinations.halted = !env_.is_member() && state_->is_log_only();
@@ -512,6 +517,8 @@ Result<void> ServingNode::stop() {
   const std::uint64_t durable_index = log_->writer().durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
   const Result<void> recorded = state_->record_final_hashes(durable_index);
+  // The evidence lets a member take part in a skip before it has heard from a leader again.
+  if (env_.is_member() && !is_switching_) LOCKSTEP_TRY(state_->crash_file().end_serving());
   if (ActorLog* const actor_log = state_->actor_log())
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
   if (recorded && !env_.is_member() && !state_->is_log_only() && !is_switching_ && config_.snapshot_on_shutdown) {
@@ -522,18 +529,27 @@ Result<void> ServingNode::stop() {
 }
 
 Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
-  // A client that has not read its replies within this time is disconnected instead of being handed over.
-  constexpr std::int64_t handover_limit_ns = 1'000'000'000;
   is_switching_ = true;
   next = upgrades_->take_switch();
   if (!next.state) return stop();
   LOCKSTEP_TRY(next.state->set_position(next.activation.position));
+  return stop_and_keep_sockets(next.clients);
+}
+
+Result<void> ServingNode::stop_for_reopening(std::vector<ClientSockets>& kept) {
+  // Only a member that has just learned the hash secret is back at once. Other clients should try another member.
+  return state_->genesis().hash_secret == unknown_hash_secret ? stop_and_keep_sockets(kept) : stop();
+}
+
+Result<void> ServingNode::stop_and_keep_sockets(std::vector<ClientSockets>& kept) {
+  // A client that has not read its replies within this time is disconnected instead of being handed over.
+  constexpr std::int64_t handover_limit_ns = 1'000'000'000;
   drain_deadline_ns_ = env_.clock.steady_ns() + handover_limit_ns;
   for (auto& perimeter : perimeters_) perimeter->request_handover(*drain_deadline_ns_);
   for (auto& runner : runners_) runner->notify();
   started_ = true;  // Make stop() close the journal even in a simulation, which never calls start().
   LOCKSTEP_TRY(stop());
-  for (auto& perimeter : perimeters_) next.clients.push_back(perimeter->take_sockets());
+  for (auto& perimeter : perimeters_) kept.push_back(perimeter->take_sockets());
   return {};
 }
 

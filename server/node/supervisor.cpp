@@ -381,10 +381,16 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     if (!node_->wants_reopening()) continue;
     log(LogLevel::info, "node", "restarting the node within the same process to reopen the data directory");
     keep_addresses();
-    LOCKSTEP_TRY(stop());
+    service_.detach();
+    // A script may have seen the ready file, so the ports stay open.
+    const Descriptor admin_listener = node_->copy_admin_listener();
+    config_.admin_listener = admin_listener.get();
+    ProcessHandover kept;
+    LOCKSTEP_TRY(node_->stop_for_reopening(kept.clients));
     config_.hash_secret = node_->hash_secret();
     node_.reset();
-    LOCKSTEP_TRY(start());
+    LOCKSTEP_TRY(start(std::move(kept)));
+    config_.admin_listener = -1;
   }
   service_.notifier().stopping();
   return {};

@@ -117,20 +117,19 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                           .messages = [&state] { return state.activity().messages; },
                                           .local_work = [&state] { return state.activity().local_work; },
                                           .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4};
-  LOCKSTEP_TRY(member_->join(config, {.network = split_.second(),
-                                      .disk = env.reactor().blocking_disk(),
-                                      .writer = *writer_,
-                                      .pool = *pool_,
-                                      .sequencer = *sequencer_,
-                                      .clock = clock(),
-                                      .snapshots = snapshots,
-                                      .hello = peer_hello(env.application, state.genesis()),
-                                      .committed = committed,
-                                      .is_log_only = is_log_only,
-                                      .options = {.skips = state.skips(),
-                                                  .crashes = state.crash_history(),
-                                                  .progress = progress,
-                                                  .skips_automatically = env.config.skips_crashes()}}));
+  LOCKSTEP_TRY(member_->join(
+      config,
+      {.network = split_.second(),
+       .disk = env.reactor().blocking_disk(),
+       .writer = *writer_,
+       .pool = *pool_,
+       .sequencer = *sequencer_,
+       .clock = clock(),
+       .snapshots = snapshots,
+       .hello = peer_hello(env.application, state.genesis()),
+       .committed = committed,
+       .is_log_only = is_log_only,
+       .options = {.skips = state.skip_options(), .executed_batch = state.executed_batch(), .progress = progress}}));
   if (!is_log_only)
     state.checkpoints().set_listener(
         [this](const Checkpoint& checkpoint) { replicator().take_checkpoint(checkpoint); });

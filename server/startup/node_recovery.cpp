@@ -294,17 +294,6 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
   return {};
 }
 
-/// Clears the crash counts, so that a new build runs the handler call that kept crashing the previous build.
-Result<void> forget_crashes(Disk& disk, const std::string& directory) {
-  const auto recorded = LOCKSTEP_TRY(CrashMarkers::inspect(disk, directory));
-  if (!recorded.poison() && recorded.skipped().empty()) return {};
-  auto markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));
-  markers.forget();
-  markers.forget_skipped();
-  log(LogLevel::info, "node", "{}: cleared the crash counts of the previous build", directory);
-  return {};
-}
-
 /// If another build last ran the journal, checks by replay that this build gives the same results. Then records this
 /// build in `hard_state`. Fails with `diverged` if a state hash differs, or with `incompatible` if hashes are missing.
 Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, const StateMachine::ReplayPlan& plan,
@@ -315,7 +304,6 @@ Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, con
   if (next.last_build.id == own || plan.fence) return {};
   if (next.last_build.id != LastBuild::Id{}) {
     LOCKSTEP_TRY(check_new_build(env, genesis, plan, next.last_build));
-    LOCKSTEP_TRY(forget_crashes(env.disk(), env.config.data));
     next.last_build.start_index = plan.start.position.index;
   }
   next.last_build.id = own;

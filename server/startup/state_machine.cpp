@@ -4,13 +4,16 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <bit>
 #include <utility>
 
+#include "base/host_limits.hpp"
 #include "base/log.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replayer.hpp"
+#include "runtime/cluster/transport/build_id.hpp"
 
 namespace lockstep {
 
@@ -19,7 +22,13 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
   std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
   state->fence_ = plan.fence;
   state->start_index_ = plan.start.position.index;
+  const std::int64_t began_ns = env.clock.steady_ns();
   LOCKSTEP_TRY(state->restore(plan));
+  // A ban must not run out while the node replays its journal.
+  const std::int64_t replay_ns = env.clock.steady_ns() - began_ns;
+  for (const Skip& skip : state->recent_skips())
+    state->execution_->request_quarantine().ban(skip.request, skip.time_ns + replay_ns);
+  LOCKSTEP_TRY(state->crash_file_->begin_serving(!state->is_log_only()));
   return state;
 }
 
@@ -32,6 +41,12 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   for (std::uint32_t i = 0; i < recorders; ++i)
     recorders_.emplace_back(execution_->host(i), config_.evidence_bytes / recorders, plan.start.position.index);
   LOCKSTEP_TRY(open_hash_log(plan.journal_end.index));
+  for (const Skip& skip : recent_skips())
+    log(LogLevel::error, "node", "{}", describe_skip(env_.application, skip, true));
+  for (const Skip& skip : skips_.unrecorded)
+    if (!skip.is_of_handler())
+      log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided", skip.invocation.text());
+  if (halted_before_) log_halt();
   auto run = replay(plan);
   if (!run && fence_) return fence_after_mismatch(plan, run.error());
   if (!run) return std::unexpected(run.error());
@@ -41,86 +56,140 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
     return save_state(replayed_.final_state);
   }
   if (halted_before_) return {};
-  // Replay succeeded, so forget earlier handler crashes. A cluster member keeps the crash counts of batches that it has
-  // not replayed yet.
-  crash_markers_->forget(env_.is_member() ? replayed_.end.index : UINT64_MAX);
   make_snapshots(plan.is_handed_over ? identity_.snapshot_index : plan.start.position.index);
   if (plan.is_handed_over) execution_->snapshots()->needed.store(plan.start.position.index, std::memory_order_relaxed);
   return open_actor_log();
 }
 
-/// Sets halted_before_ if an invocation keeps crashing the program and has not been skipped.
-void StateMachine::review_crashes(const ReplayPlan& plan) {
-  const auto text_of = [&](const InvocationInfo& each, const StringKey& key = {}) {
-    return fmt::to_string(describe_invocation(env_.application, each, true, key));
-  };
-  for (const InvocationInfo& each : crash_markers_->interrupted())
-    log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash",
-        text_of(each));
-  for (const CrashMarkers::Crashes& crashes : crash_markers_->crashes())
-    if (config_.skips_crashes() && std::ranges::binary_search(skips_.all, crashes.invocation.id))
-      remember_skipped(crashes);
-  // The skips of an earlier release say nothing about this one.
-  const auto skipped = crash_markers_->skipped();
-  quarantine_ = RequestQuarantine({skipped.begin(), std::ranges::find_if(skipped, [&](const SkippedCrash& each) {
-                                     return each.invocation.id.batch < genesis_.frozen_batch;
-                                   })});
-  crash_markers_->forget(plan.start.position.index);
-  crash_markers_->assume_executed(plan.commit_index);
+Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
+  crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(env_.disk(), config_.data)));
   crash_markers_->truncate(plan.journal_end.index);
-  const auto poison = crash_markers_->poison(skips_.all);
-  if (!poison || fence_) return;
-  const InvocationId& id = poison->invocation.id;
-  // A standalone node need not halt if the batch that crashed it is no longer in the journal. A cluster member must
-  // halt, because the leader may send that batch again.
-  if (!env_.is_member() && id.batch > plan.journal_end.index) return;
-  halted_before_ = poison;
-  log(LogLevel::error, "node",
-      "{}: the program crashed {} times in {}; halting before its batch. Queries read the earlier state and requests "
-      "are rejected. {}{}",
-      config_.data, poison->count, text_of(poison->invocation, poison->string_key),
-      config_.skips_crashes() ? "The invocation will be skipped once it has crashed every member. If the halt lasts: "
-                              : "",
-      env_.is_member()
-          ? fmt::format("This member still stores the log and votes. Either restart it with a fixed program, or "
-                        "leave all members running and run: lockstep skip {} --admin {}",
-                        id.text(), config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin)
-          : fmt::format("Stop the node, then either start a fixed program or run: lockstep skip {} --data {}",
-                        id.text(), config_.data));
-  if (poison->invocation.kind == InvocationKind::timer)
-    log(LogLevel::warning, "node", "skipping two consecutive firings of a periodic timer cancels that timer");
+  for (const InvocationInfo& each : crash_markers_->interrupted())
+    log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash{}",
+        fmt::to_string(describe_invocation(env_.application, each)),
+        each.id.is_valid()
+            ? fmt::format("; if it keeps happening there, stop {} and run: lockstep skip {} --data {} --confirm",
+                          env_.is_member() ? "every member" : "the node", each.id.text(), config_.data)
+            : "");
+  return {};
 }
 
-/// Stores the request that caused a skipped invocation, so that its repeats are rejected.
-void StateMachine::remember_skipped(const CrashMarkers::Crashes& crashes) {
-  const InvocationInfo& invocation = crashes.invocation;
-  SkippedCrash crash{.invocation = invocation,
-                     .actor_type = invocation.actor_type,
-                     .key = invocation.key,
-                     .string_key = crashes.string_key};
-  // A long chain of actor messages may have begun in an earlier batch.
-  constexpr std::uint64_t max_batches = 64;
+/// Reads the skips and the crash record. Sets halted_before_ if a batch keeps crashing the program. A standalone node
+/// needs no vote, so it skips the handler at once if it may.
+Result<void> StateMachine::review_crashes(const ReplayPlan& plan) {
+  Disk& disk = env_.reactor().blocking_disk();
+  if (!env_.is_member()) LOCKSTEP_TRY(remove_foreign_skips(disk, config_.data));
+  skips_ = LOCKSTEP_TRY(read_skips(disk, config_.data));
+  LOCKSTEP_TRY(drop_hashes_of_skipped_crash());
+  const std::uint64_t conditions[] = {xxh3_64(object_bytes(cluster::own_build())), config_.handler_timeout_ms,
+                                      host_limits().memory_bytes, xxh3_64(std::as_bytes(std::span(skips_.all)))};
+  CrashFile::Start start{.conditions = xxh3_64(std::as_bytes(std::span(conditions)))};
+  if (!env_.is_member()) start.journal_end = plan.journal_end.index;
+  crash_file_ = LOCKSTEP_TRY(CrashFile::open(disk, config_.data, start));
+  if (identity_.recovery_state != RecoveryState::normal) LOCKSTEP_TRY(crash_file_->distrust());
+  if (!env_.is_member()) crash_file_->note_committed_earlier(plan.journal_end.index);
+  crash_file_->note_seen(plan.start.position.index);
+  halted_before_.reset();
+  const Crash crash = crash_file_->crash();
+  if (!crash.halts() || fence_ || crash.invocation.id.batch <= plan.start.position.index) return {};
+  halted_before_ = crash;
+  if (env_.is_member()) return {};
+
+  const auto hashes = read_hash_log(disk, config_.data);
+  crash_file_->note_seen(!hashes ? plan.journal_end.index : hashes->entries.empty() ? 0 : hashes->entries.back().index);
+  const SkipVote vote{.first_unseen = crash_file_->first_unseen(0),
+                      .last_index = plan.journal_end.index,
+                      .proposal = propose_skip(crash),
+                      .is_automatic = config_.skips_crashes()};
+  const std::vector<Skip> decision = decide_skips({&vote, 1});
+  if (decision.empty()) return {};
+  LOCKSTEP_TRY(store_skip(disk, config_.data, decision.front()));
+  return review_crashes(plan);
+}
+
+/// An operator may have confirmed the skip of a batch that an earlier process had finished and hashed.
+Result<void> StateMachine::drop_hashes_of_skipped_crash() {
+  const std::uint64_t batch = LOCKSTEP_TRY(CrashFile::read(env_.disk(), config_.data)).crash.invocation.id.batch;
+  const auto is_by_operator = [&](const Skip& skip) { return !skip.is_of_handler() && skip.invocation.batch == batch; };
+  if (std::ranges::any_of(skips_.all, is_by_operator))
+    LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, batch - 1));
+  return {};
+}
+
+/// Returns the skip of the handler that has crashed, or an invalid skip if only an operator may decide.
+Skip StateMachine::propose_skip(const Crash& crash) const {
+  const InvocationInfo& invocation = crash.invocation;
+  // Skipping a handler renumbers the invocations, so an operator's skip would then name another one.
+  const auto would_move = [&](const Skip& skip) {
+    return !skip.is_of_handler() && skip.invocation.batch >= invocation.id.batch;
+  };
+  if (!config_.skips_crashes() || crash.notifies_sender == 0 || std::ranges::any_of(skips_.all, would_move)) return {};
+  return {.invocation = invocation.id,
+          .chain = crash.chain,
+          .last_batch = invocation.id.batch,
+          .actor_type = invocation.actor_type,
+          .message_type = invocation.message_type,
+          .key = invocation.key,
+          .request = find_request(invocation),
+          .time_ns = env_.clock.real_ns(),
+          .build = std::bit_cast<LastBuild::Id>(cluster::own_build())};
+}
+
+/// Returns the client's request that caused an invocation, or zeros if it cannot be found.
+Skip::Request StateMachine::find_request(const InvocationInfo& invocation) const {
+  constexpr std::uint64_t max_batches = 64;  // A long chain of actor messages may have begun in an earlier batch.
   const std::uint64_t last = invocation.id.batch;
-  for (std::uint64_t index = last; index != 0 && last - index < max_batches; --index) {
+  for (std::uint64_t index = last; invocation.cause_seq != 0 && index != 0 && last - index < max_batches; --index) {
     auto reader = JournalReader::open(env_.disk(), config_.data, index);
     const auto stored = reader ? reader->next().value_or(std::nullopt) : std::nullopt;
     if (!stored || stored->header->index != index) break;
-    crash.time_ns = std::max(crash.time_ns, stored->header->last_time_ns);
-    for (RecordCursor records(stored->payload); const auto record = records.next();) {
-      if (record->header->seq != invocation.cause_seq) continue;
-      crash.actor_type = record->header->actor_type;
-      crash.message_type = record->header->message_type;
-      crash.key = record->header->key;
-      crash.payload_hash = xxh3_64(record->payload);
-      crash.principal = record->prefix().principal;
-    }
-    if (invocation.cause_seq == 0 || stored->header->first_seq <= invocation.cause_seq) break;
+    for (RecordCursor records(stored->payload); const auto record = records.next();)
+      if (record->header->seq == invocation.cause_seq)
+        return {record->header->actor_type, record->header->message_type, record->prefix().principal};
   }
-  crash_markers_->add_skipped(crash);
+  return {};
+}
+
+void StateMachine::log_halt() const {
+  const InvocationInfo& invocation = halted_before_->invocation;
+  const bool may_be_seen = invocation.id.batch < crash_file_->first_unseen(0);
+  const char* const outlook =
+      !config_.skips_crashes()               ? ""
+      : halted_before_->notifies_sender == 0 ? "Only an operator can skip it, because no sender would be told. "
+      : may_be_seen       ? "Only an operator can skip it, with --confirm, because clients may have seen its batch. "
+      : !env_.is_member() ? ""
+                          : "The members will skip the handler if all of them agree. If the halt lasts: ";
+  const std::string admin = config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin;
   log(LogLevel::error, "node",
-      "{} was skipped, because it crashes the program; this node rejects repeats of its request until it runs another "
-      "build; fix the handler",
-      fmt::to_string(describe_invocation(env_.application, invocation, true, crashes.string_key)));
+      "{}: the program crashed {} times, last in {}; halting before its batch. Only stale queries are served. {}{}",
+      config_.data, halted_before_->count,
+      fmt::to_string(describe_invocation(env_.application, invocation, true, halted_before_->string_key)), outlook,
+      env_.is_member()
+          ? fmt::format("This member still stores the log and votes. Either restart it with a fixed program, or "
+                        "leave all members running and run: lockstep skip {} --admin {}",
+                        invocation.id.text(), admin)
+          : fmt::format("Stop the node, then either start a fixed program or run: lockstep skip {} --data {}",
+                        invocation.id.text(), config_.data));
+  if (invocation.kind == InvocationKind::timer)
+    log(LogLevel::warning, "node", "skipping two consecutive firings of a periodic timer cancels that timer");
+}
+
+std::vector<Skip> StateMachine::recent_skips() const {
+  constexpr std::int64_t day_ns = 86'400'000'000'000;
+  const auto build = std::bit_cast<LastBuild::Id>(cluster::own_build());
+  std::vector<Skip> recent;
+  for (const Skip& skip : skips_.all)
+    if (skip.is_of_handler() && skip.build == build && skip.time_ns > env_.clock.real_ns() - day_ns)
+      recent.push_back(skip);
+  return recent;
+}
+
+cluster::SkipAgreement::Options StateMachine::skip_options() const {
+  return {.file = crash_file_.get(),
+          .skips = skips_,
+          .halt = halted_before_,
+          .proposal = halted_before_ && env_.is_member() ? propose_skip(*halted_before_) : Skip{},
+          .is_automatic = config_.skips_crashes()};
 }
 
 ExecutorActivity StateMachine::activity() {
@@ -137,28 +206,24 @@ ExecutorActivity StateMachine::activity() {
   return sum;
 }
 
-CrashHistory StateMachine::crash_history() const {
-  CrashHistory history{.executed_batch =
-                           std::max({crash_markers_->executed_batch(), hash_log_->last_index(), replayed_.end.index})};
-  if (halted_before_) history.poison = halted_before_->invocation.id;
-  for (const CrashMarkers::Crashes& each : crash_markers_->crashes()) history.crashed.push_back(each.invocation.id);
-  return history;
+std::uint64_t StateMachine::executed_batch() const {
+  return std::max({crash_markers_->executed_batch(), hash_log_->last_index(), replayed_.end.index});
 }
 
 Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
-  Disk& disk = env_.disk();
-  crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(disk, config_.data)));
-  skips_ = LOCKSTEP_TRY(read_skips(disk, config_.data));
-  review_crashes(plan);
-  if (config_.handler_timeout_ms != 0)
-    watchdog_ = std::make_unique<Watchdog>(std::span(crash_markers_->slots(), env_.layout.executors()),
-                                           config_.handler_timeout_ms, config_.query_timeout_ms);
+  LOCKSTEP_TRY(open_crash_markers(plan));
+  LOCKSTEP_TRY(review_crashes(plan));
+  const std::span markers(crash_markers_->slots(), env_.layout.executors());
+  if (!config_.is_simulated) data_limit_.emplace(markers);
+  if (!config_.is_simulated && config_.handler_timeout_ms != 0)
+    watchdog_ = std::make_unique<Watchdog>(markers, config_.handler_timeout_ms, config_.query_timeout_ms);
   return Execution::Options{.executors = env_.layout.executors(),
                             .perimeters = config_.perimeters,
                             .slabs = config_.batch_slabs,
                             .max_batch_bytes = config_.max_batch_bytes,
                             .skips = skips_.all,
                             .crash_markers = crash_markers_->slots(),
+                            .crash_file = crash_file_.get(),
                             .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors(),
                                         .quota_grows = config_.snapshot_quota_grows},
                             .own_routes = RouteFilter::of_member(identity_.node_id())};
@@ -169,6 +234,7 @@ Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
   auto opened =
       LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, last_index));
   hash_log_ = std::make_unique<HashLog>(std::move(opened));
+  crash_file_->note_seen(hash_log_->last_index());
   const std::string path = config_.data + "/" + hash_log_name;
   if (hash_log_->recreated())
     log(LogLevel::warning, "node",
@@ -228,7 +294,9 @@ Result<void> StateMachine::fence_after_mismatch(ReplayPlan& plan, const Error& d
   log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
   LOCKSTEP_TRY(
       cluster::write_evidence(env_.disk(), config_.data, cluster::first_line(*fence_) + difference.message + "\n"));
-  watchdog_.reset();  // The watchdog reads crash_markers_, which restore() replaces.
+  // These two read crash_markers_, which restore() replaces.
+  watchdog_.reset();
+  data_limit_.reset();
   checkpoints_.reset();
   hash_log_.reset();
   recorders_.clear();

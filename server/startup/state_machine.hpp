@@ -17,9 +17,9 @@
 #include "replay/core/replay.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/cluster/skip_agreement.hpp"
 #include "runtime/core/batch_timer.hpp"
-#include "runtime/crash/crash_marker.hpp"
-#include "runtime/crash/request_quarantine.hpp"
+#include "runtime/crash/crash_record.hpp"
 #include "runtime/crash/watchdog.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/execution.hpp"
@@ -72,18 +72,20 @@ class StateMachine {
   [[nodiscard]] const Genesis& genesis() const { return genesis_; }
   [[nodiscard]] const JournalPosition& replay_end() const { return replayed_.end; }
   [[nodiscard]] const std::optional<cluster::Fence>& fence() const { return fence_; }
-  [[nodiscard]] const std::optional<CrashMarkers::Crashes>& halted_before() const { return halted_before_; }
+  [[nodiscard]] const std::optional<Crash>& halted_before() const { return halted_before_; }
   /// Returns true if the node executes no more batches, because it is fenced or halted.
   [[nodiscard]] bool is_log_only() const { return fence_ || halted_before_; }
   [[nodiscard]] const Skips& skips() const { return skips_; }
-  [[nodiscard]] const RequestQuarantine& quarantine() const { return quarantine_; }
+  /// Returns the skips of handlers that have crashed this build in the last day, oldest first.
+  [[nodiscard]] std::vector<Skip> recent_skips() const;
+  [[nodiscard]] cluster::SkipAgreement::Options skip_options() const;
   [[nodiscard]] bool records_evidence() const { return !recorders_.empty(); }
-  /// Returns the last batch known to have run, and any handler call that keeps crashing the node. Call before the
-  /// executors start.
-  [[nodiscard]] CrashHistory crash_history() const;
+  /// Returns the last batch that is known to have run. Call before the executors start.
+  [[nodiscard]] std::uint64_t executed_batch() const;
 
   [[nodiscard]] ExecutorActivity activity();
   [[nodiscard]] CrashMarkers& crash_markers() { return *crash_markers_; }
+  [[nodiscard]] CrashFile& crash_file() { return *crash_file_; }
   [[nodiscard]] Execution& execution() { return *execution_; }
   [[nodiscard]] CheckpointAgent& checkpoints() { return *checkpoints_; }
   /// Returns null if execution has stopped after a state mismatch or repeated handler crashes.
@@ -104,8 +106,12 @@ class StateMachine {
 
   Result<void> restore(ReplayPlan& plan);
   Result<Execution::Options> execution_options(const ReplayPlan& plan);
-  void review_crashes(const ReplayPlan& plan);
-  void remember_skipped(const CrashMarkers::Crashes& crashes);
+  Result<void> open_crash_markers(const ReplayPlan& plan);
+  Result<void> review_crashes(const ReplayPlan& plan);
+  Result<void> drop_hashes_of_skipped_crash();
+  [[nodiscard]] Skip propose_skip(const Crash& crash) const;
+  [[nodiscard]] Skip::Request find_request(const InvocationInfo& invocation) const;
+  void log_halt() const;
   Result<void> open_hash_log(std::uint64_t last_index);
   Result<ReplayResult> replay(const ReplayPlan& plan);
   Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);
@@ -122,13 +128,14 @@ class StateMachine {
   std::uint64_t start_index_ = 0;  // The batch of the snapshot from which the node started.
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
-  std::optional<CrashMarkers::Crashes> halted_before_;
+  std::optional<Crash> halted_before_;
   Skips skips_;
-  RequestQuarantine quarantine_;
 
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;
+  std::unique_ptr<CrashFile> crash_file_;
   std::unique_ptr<Watchdog> watchdog_;
+  std::optional<DataLimit> data_limit_;
   std::unique_ptr<HashLog> hash_log_;
   std::unique_ptr<ActorLog> actor_log_;
   std::unique_ptr<Execution> execution_;

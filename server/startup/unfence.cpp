@@ -12,7 +12,7 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
-#include "runtime/crash/crash_marker.hpp"
+#include "runtime/crash/crash_record.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep::cluster {
@@ -93,16 +93,20 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   const auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
-  auto crash_markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));
-  auto poison = crash_markers.poison();
-  if (!poison && !crash_markers.skipped().empty()) poison = {crash_markers.skipped().front().invocation};
+  const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, directory));
   const bool differed = evidence.fence || evidence.is_undecided;
-  if (!differed && !poison)
+  const bool has_voted = record.vote.is_cast != 0;
+  if (!differed && has_voted)
+    return fail(ErrorCode::usage,
+                fmt::format("{}: the member has voted on a skip, and another member may know the decision; start all "
+                            "members, or use `skip --confirm` or `cluster force-reconfigure` if one is lost",
+                            directory));
+  if (!differed && !record.crash.halts())
     return fail(ErrorCode::usage,
                 fmt::format("{}: nothing to unfence: no divergence or repeated crash is recorded", directory));
   Unfenced unfenced;
   unfenced.from_snapshot = state.snapshot_index;
-  if (poison) unfenced.crashed_at = poison->invocation.id.text();
+  if (record.crash.halts() && !has_voted) unfenced.crashed_at = record.crash.invocation.id.text();
   if (differed) {
     const Fence fence = evidence.fence.value_or(Fence{evidence.undecided_at, {}});
     unfenced.diverged_at = fence.batch;
@@ -110,8 +114,7 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
     unfenced.evidence = choose_folder(disk, directory, fence.batch);
     LOCKSTEP_TRY(archive_diverged_state(disk, directory, unfenced.evidence, state, fence));
   }
-  crash_markers.forget();
-  crash_markers.forget_skipped();
+  if (!has_voted) LOCKSTEP_TRY(CrashFile::forget_crash(disk, directory));
   return unfenced;
 }
 

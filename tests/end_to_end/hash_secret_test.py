@@ -79,6 +79,17 @@ def test_each_journal_has_its_own_secret_and_a_restore_keeps_it(work):
         assert secret_in(snapshot.read(4096)[168:]) == secret
 
 
+def test_a_new_member_keeps_its_ports_open_after_its_ready_file(new_cluster):
+    with new_cluster(kv, resp=True, start=False) as cluster:
+        cluster.start(0)
+        node = cluster.nodes[0]
+        redis = Redis(node.port("resp"))
+        assert redis.ask("PING") == "PONG"
+        cluster.start(1, 2)
+        cluster.wait("the member leads or follows", lambda: node.status().get("ready"))  # status() does not retry.
+        assert "reopen" in node.log_text() and redis.ask("PING") == "PONG"
+
+
 def test_members_share_one_secret(work, new_cluster):
     with new_cluster(kv, resp=True, start=False) as cluster:
         def write_and_read_secret():

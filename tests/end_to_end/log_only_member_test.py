@@ -85,7 +85,7 @@ def test_halted_member_votes(new_cluster):
     assert poison_add(cluster, 1, 40) == 80 + crash_value
     assert poison_total(node) <= 40  # The state before the crashing message.
     invocation = node.status()["halted"]["invocation"]
-    fails(2, ["has executed it"], lockstep, "skip", invocation, "--admin", cluster.admin(faulty), "--ignore-unreachable")
+    fails(2, ["has executed it"], lockstep, "skip", invocation, "--admin", cluster.admin(faulty), "--confirm")
     assert unfence(cluster)["crashed_invocation"] == invocation
     cluster.start(killed)
     check_convergence(cluster, 80 + crash_value)

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """A cluster skips a crashing request, or halts until one `lockstep skip` resumes it. No query can stop a member."""
 
+import re
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from node import Redis, capture, run, wait_until
@@ -58,7 +60,7 @@ def skip(cluster, invocation, admin, *options):
 def halted_cluster_resumes(cluster):
     invocation, admin = halt(cluster)
     fails(None, [f"lockstep skip {invocation} --admin"], lockstep, "cluster", "status", "--admin", *cluster.admins())
-    fails(2, [f"crashed twice on {invocation}"], lockstep, "skip", invocation + "0", "--admin", admin)
+    fails(2, [f"has halted at {invocation}"], lockstep, "skip", invocation + "0", "--admin", admin)
     skip(cluster, invocation, admin)
     assert poison_add(cluster, 1) == 2
 
@@ -68,7 +70,7 @@ def absent_members_agree(cluster):
     invocation, admin = halt(cluster)
     command = (lockstep, "skip", invocation, "--admin", admin)
     cluster.wait("the skip is rejected", lambda: "node 3 did not reply" in capture(*command, status=5).stderr)
-    skip(cluster, invocation, admin, "--ignore-unreachable")
+    skip(cluster, invocation, admin, "--confirm")
     assert poison_add(cluster, 1) == 3
     cluster.start(2)  # This member would crash if it executed the invocation.
     # The new member has the fix, so it would compute a different sum if it executed the skipped invocation.
@@ -91,22 +93,78 @@ def test_queries_and_crashes(new_cluster):
     absent_members_agree(members)
 
 
-def test_a_crash_is_skipped_without_an_operator(new_cluster):
-    cluster = new_cluster(poison, {"cluster.election_ms": 500}, resp=True)
+def test_a_burst_is_skipped_without_an_operator(new_cluster):
+    """The members have different numbers of executors, so they reach different requests first."""
+    cluster = new_cluster(poison, {"cluster.election_ms": 500}, resp=True, start=False)
+    for i in 1, 2:
+        cluster.overrides[i] = {"threads.layout": "dedicated", "threads.executors": i + 1}
+    cluster.start(0, 1, 2)
     assert poison_add(cluster, 1) == 1
     cluster.wait_converged()
     redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
-    redis.send(Redis.encode("ADD", crash_value) * 5)
+    redis.send(Redis.encode("FAULTAT", 100, "request", "work") +
+               b"".join(Redis.encode("FAULTAT", 100 + i, "request", "wild") for i in range(500)))
+    processes = [set() for _ in range(3)]
 
     def serves_again():
         cluster.restart_exited()
+        for i, node in enumerate(cluster.nodes):
+            processes[i].add(node.process.pid)
         statuses = [node.try_status() for node in cluster.nodes]
-        return all(status.get("ready") for status in statuses) and any(status["alerts"] for status in statuses)
+        return all(status.get("ready") and status["alerts"] for status in statuses)
 
-    wait_until("the request is skipped", serves_again, cluster.logs)
+    wait_until("the burst is skipped", serves_again, cluster.logs)
+    assert all(len(each) - 1 <= 3 for each in processes), processes
     assert poison_add(cluster, 1) == 2
     for i in range(3):
         cluster.change("transfer", i + 1)
         cluster.wait("the new leader rejects a repeat", lambda: "crashed the program" in str(
-            Redis(cluster.nodes[i].port("resp")).ask("ADD", crash_value)))
+            Redis(cluster.nodes[i].port("resp")).ask("FAULT", "request", "wild")))
+    cluster.stop_and_verify()
+
+
+def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
+    cluster = new_cluster(poison, {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}, resp=True, start=False)
+    cluster.env = dict.fromkeys(range(3), fixed)
+    cluster.start(0, 1, 2)
+    assert poison_add(cluster, crash_value) == crash_value
+    cluster.wait_converged()
+    cluster.stop()
+    cluster.env = {}
+    for i in range(3):
+        cluster.launch(i)
+    wait_until("all members halt", lambda: len(cluster.wait_halted()) == 3, cluster.logs)
+    invocation = cluster.nodes[0].status()["halted"]["invocation"]
+    cluster.wait("the skip is rejected", lambda: "cannot rule that out" in capture(
+        lockstep, "skip", invocation, "--admin", cluster.admin(0)).stderr)
+    skip(cluster, invocation, cluster.admin(0), "--confirm")
+    assert poison_add(cluster, 1) == 1
+    cluster.stop_and_verify()
+
+
+def test_an_operator_skips_a_request_that_gets_the_members_killed(new_cluster):
+    cluster = new_cluster(poison, {"cluster.election_ms": 500}, resp=True)
+    assert poison_add(cluster, 1) == 1
+    redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
+    redis.send(Redis.encode("FAULT", "request", "sleep"))
+
+    def find_invocation():
+        """Kills the members while the handler runs, as the kernel would for lack of memory."""
+        cluster.wait_log("the handler sleeps", 0, 1, 2)
+        time.sleep(0.1)
+        for i in range(3):
+            cluster.kill(i)
+        for i in range(3):
+            cluster.launch(i)
+        cluster.wait_log("the handler sleeps", 0, 1, 2)
+        return re.search(r"lockstep skip (\S+) --data", cluster.logs())
+
+    invocation = wait_until("a log names the invocation", find_invocation, cluster.logs)[1]
+    cluster.end()
+    for i in range(3):
+        command = (lockstep, "skip", invocation, "--data", cluster.data(i))
+        fails(2, ["clients may have seen", "--confirm"], *command)
+        run(*command, "--confirm")
+    cluster.start(0, 1, 2)
+    assert poison_add(cluster, 1) == 2
     cluster.stop_and_verify()

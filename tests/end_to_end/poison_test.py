@@ -1,27 +1,30 @@
 # SPDX-License-Identifier: Apache-2.0
 """A null dereference or a failed assertion is a trap. After any other fault has crashed the program twice, the node skips
-the invocation. With on_crash = "halt", it halts, serves queries and rejects requests.
-`lockstep skip` then makes the node and every replay skip that invocation and no other."""
+the handler, but only if no client has seen a result of the batch. Otherwise, and with on_crash = "halt", it halts.
+`lockstep skip` then makes the node and every replay skip one invocation."""
 
+import contextlib
 import json
 import re
-from signal import SIGABRT, SIGFPE, SIGKILL, SIGSEGV
+import time
+from pathlib import Path
+from signal import SIGABRT, SIGCONT, SIGFPE, SIGKILL, SIGSEGV, SIGSTOP
 
 import pytest
 
 from cluster import write_config
-from node import Node, Redis, capture, free_ports, run
+from node import Node, Redis, capture, free_ports, run, wait_until
 from programs import lockstep, poison
-from support import fails, node_settings, poison_probe, poison_total, run_json, with_resp
+from support import fails, node_settings, patched_build, poison_probe, poison_total, run_json, with_resp
 
 fixed = {"POISON_FIXED": "1"}
 
 
-def serve(data, executors=2, timeout_ms=100_000, on_crash="halt", **options):
+def serve(data, executors=2, timeout_ms=100_000, on_crash="halt", program=poison, **options):
     config = write_config(data + ".toml", node_settings, {
         "node.on_crash": on_crash, "threads.handler_timeout_ms": timeout_ms, "threads.executors": executors,
         "threads.layout": "dedicated" if executors > 1 else "shared"})
-    return Node(poison, data, *with_resp, "--config", config, **options)
+    return Node(program, data, *with_resp, "--config", config, **options)
 
 
 def send_fault(node, where, how):
@@ -49,6 +52,28 @@ def crash_twice(data, where, how, signal, *phrases):
     return invocation
 
 
+def is_sanitized():
+    return re.search("lib[at]san", run("ldd", poison))
+
+
+def read_until_closed(redis):
+    replies = []
+    with contextlib.suppress(ConnectionError):
+        while True:
+            replies.append(redis.read())
+    return replies
+
+
+def supervise(data, **options):
+    """Starts the node again after each crash, until it stays up. Returns the node and the number of starts."""
+    for starts in range(1, 20):
+        node = serve(data, wait=False, on_crash="skip", **options)
+        wait_until("the node serves or crashes", lambda: node.ready() or not node.running(), node.log_text)
+        if node.running():
+            return node, starts
+    raise AssertionError(f"the node keeps crashing:\n{node.log_text()}")
+
+
 @pytest.fixture
 def data(work):
     return work + "/data"
@@ -68,22 +93,116 @@ def test_null_and_assertion_are_traps(data):
     assert run_json(poison, "replay", "verify", "--data", data, "--executors", "1")["traps"] == 7
 
 
-def test_a_crash_is_skipped_and_its_repeats_are_rejected(data):
+def test_a_trap_leaves_no_exception_and_a_bounded_leak(data):
+    with serve(data, 1) as node:
+        assert "null_pointer" in str(send_fault(node, "request", "null_in_catch").read())
+        assert send_fault(node, "request", "expect_no_exception").read() == 0
+        redis = Redis(node.port("resp"))
+        replies = [str(redis.ask("FAULT", "request", "null_after_allocating")) for _ in range(200)]
+        assert 60 <= sum("null_pointer" in reply for reply in replies) <= 100, replies  # Each leaks 1 MiB.
+        node.wait_log("handlers have leaked over 64 MiB")
+        assert redis.ask("ADD", 1) == 1
+
+
+def test_a_crash_is_skipped_and_its_request_is_banned(data):
     invocation = crash_twice(data, "request", "wild", SIGSEGV)
     for _ in range(2):
         with serve(data, on_crash="skip") as node:
-            node.wait("the node serves", lambda: node.try_status().get("ready"))
             assert "crashed the program" in str(send_fault(node, "request", "wild").read())
-            assert send_fault(node, "request", "none").read() == 0
+            assert isinstance(Redis(node.port("resp")).ask("ADD", 1), int)
             assert node.metrics()["lockstep_skipped_crashes"] == 1
             alert, = node.status()["alerts"]
             assert invocation in alert and "faulty/1" not in alert
             assert "faulty/1" in run(lockstep, "cluster", "status", "--admin", node.addresses["admin"])
             node.stop()
     assert run_json(poison, "replay", "verify", "--data", data)["traps"] == 1
-    run(lockstep, "cluster", "unfence", "--data", data)
-    with serve(data, env=fixed) as node:
+    rebuilt = patched_build(poison, re.search(r"Build ID: (\w+)", run("readelf", "-n", poison))[1], data + ".new")
+    with serve(data, env=fixed, program=rebuilt) as node:
         assert send_fault(node, "request", "wild").read() == 0 and not node.status()["alerts"]
+
+
+@pytest.mark.parametrize("executors", [1, 2])
+def test_an_acknowledged_request_is_never_skipped(data, executors):
+    """The first request is slow but correct. It times out only in the replays, which have a lower limit."""
+    with serve(data, executors) as node:
+        redis = Redis(node.port("resp"))
+        redis.send(Redis.encode("FAULT", "request", "work") + Redis.encode("ADD", 1) * 40 + Redis.encode("ADD", 666))
+        replies = read_until_closed(redis)
+        node.finish(status=-SIGSEGV)
+    node, _ = supervise(data, timeout_ms=300)
+    with node:
+        skips_first = any("poison.Fault" in alert for alert in node.status()["alerts"])
+        assert not (replies and skips_first), replies
+        assert "halted" in node.status() or poison_total(node) >= len(replies) - 1
+
+
+def test_a_burst_of_crashing_requests_costs_two_restarts(data):
+    with serve(data) as node:
+        redis = Redis(node.port("resp"))
+        redis.send(b"".join(Redis.encode("FAULTAT", 100 + i, "request", "wild") for i in range(500)))
+        node.finish(status=-SIGSEGV)
+    node, starts = supervise(data)
+    with node:
+        assert starts == 2 and Redis(node.port("resp")).ask("ADD", 1) == 1
+
+
+@pytest.mark.parametrize("where", ["message", "timer"])
+def test_a_send_or_a_timer_is_not_skipped_without_an_operator(data, where):
+    with serve(data) as node:
+        assert Redis(node.port("resp")).ask("ADD", 6) == 6
+        node.stop()
+    invocation = crash_twice(data, where, "wild", SIGSEGV)
+    with serve(data, on_crash="skip") as node:
+        assert node.status()["halted"]["invocation"] == invocation
+        node.wait_log("no sender would be told")
+        query = (poison, "query", "adder/1", "poison.Total", "{}", "--connect", node.addresses["listen"])
+        fails(None, ["halted"], *query, "--timeout-ms", "500")
+        assert poison_total(node) == 6
+
+
+def test_time_without_the_cpu_is_not_counted(data):
+    with serve(data, 1, timeout_ms=1300, on_crash="skip") as node:
+        assert send_fault(node, "request", "nap").read() == 0
+        redis = send_fault(node, "request", "work")
+        for _ in range(40):  # Starve the node, as a CPU quota would.
+            node.process.send_signal(SIGSTOP)
+            time.sleep(0.08)
+            node.process.send_signal(SIGCONT)
+            time.sleep(0.01)
+        assert redis.read() == 0
+
+
+@pytest.mark.parametrize("how, signal", [("new", SIGABRT), ("malloc", SIGSEGV)])
+def test_a_request_that_exhausts_memory_is_skipped(data, how, signal):
+    if is_sanitized():
+        pytest.skip("a sanitizer needs more address space than the limit")
+    limited = {"executors": 1, "launcher": ("prlimit", f"--data={500 << 20}")}
+    with serve(data, **limited) as node:
+        _connection = send_fault(node, "request", how)
+        node.finish(status=-signal)
+    node, _ = supervise(data, **limited)
+    with node:
+        assert Redis(node.port("resp")).ask("ADD", 1) == 1
+        node.wait_log("that handler was skipped")
+
+
+def test_a_cgroup_limit_makes_only_a_greedy_handler_fail(data):
+    """The node sees a false limit, so the kernel never kills it."""
+    group = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+    real = (f"/sys/fs/cgroup/memory{group['memory']}/memory.limit_in_bytes" if "memory" in group else
+            f"/sys/fs/cgroup{group['']}/memory.max")
+    Path(data + ".limit").write_text(f"{256 << 20}\n")
+    launcher = ("unshare", "--mount", "sh", "-c", f'mount --bind {data}.limit {real} && exec "$@"', "sh")
+    if is_sanitized() or capture(*launcher, "true").returncode != 0:
+        pytest.skip("this test needs root, a memory cgroup and a build without sanitizers")
+    with serve(data, 1, launcher=launcher) as node:
+        assert send_fault(node, "request", "work").read() == 0
+        _connection = send_fault(node, "request", "new")
+        node.finish(status=-SIGABRT)
+        assert "out of memory" in node.log_text()
+    node, starts = supervise(data, executors=1, launcher=launcher)
+    with node:
+        assert starts == 2 and Redis(node.port("resp")).ask("ADD", 1) == 1
 
 
 def test_stuck_calls_are_listed_and_resolved(data):
@@ -115,7 +234,7 @@ def test_every_handler_can_be_skipped(data):
                  ("message", "recurse", SIGSEGV, "(actor message poison.Strike to faulty/2)", "stack overflow"),
                  ("timer", "divide", SIGFPE, "(timer poison.Strike to faulty/1)", "division by zero"),
                  ("start", "exit", SIGABRT, "start(), run before actor message poison.Strike to faulty/13", "exit()"),
-                 ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()"),
+                 ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()", "exception:  [31mred"),
                  ("answered", "quick_exit", SIGABRT, "(answer for call poison.Work to faulty/1)", "exit()"),
                  ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault")):
         run(lockstep, "skip", crash_twice(data, *case), "--data", data)
@@ -146,7 +265,7 @@ def test_halted_node_resumes_its_periodic_timer(data):
             run(*skip, invocation, status=7)  # The node holds the directory lock.
             node.stop()
     fails(2, ["BATCH.SHARD.ORDINAL"], *skip, "5")
-    fails(2, [f"crashed twice on {invocation}"], *skip, invocation + "0")
+    fails(2, [f"has halted at {invocation}"], *skip, invocation + "0")
     assert run_json(*skip, invocation)["invocation"] == invocation
     fails(2, ["already skipped"], *skip, invocation)
     with serve(data, env=fixed) as node:  # Without the fix, the next firing would crash too.
@@ -180,13 +299,20 @@ def test_killed_invocation_is_not_blamed(data):
         node.wait_log("not counted as a crash")
 
 
-def test_acknowledged_invocation_cannot_be_skipped(data):
+def test_skipping_an_acknowledged_invocation_needs_a_confirmation(data):
     with serve(data, 1, env=fixed) as node:
         assert send_fault(node, "request", "wild").read() == 0
     for _ in range(2):
         with serve(data, wait=False) as node:
             invocation = blamed(node, SIGSEGV)
-    fails(2, ["was executed"], lockstep, "skip", invocation, "--data", data)
+    with serve(data, on_crash="skip") as node:
+        assert node.status()["halted"]["invocation"] == invocation
+        node.stop()
+    fails(2, ["clients may have seen", "--confirm"], lockstep, "skip", invocation, "--data", data)
+    fails(2, [f"has halted at {invocation}"], lockstep, "skip", invocation + "0", "--data", data, "--confirm")
+    run(lockstep, "skip", invocation, "--data", data, "--confirm")
+    with serve(data) as node:
+        assert Redis(node.port("resp")).ask("ADD", 1) == 1
 
 
 def test_replay_reports_its_progress(data):

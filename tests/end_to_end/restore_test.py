@@ -140,7 +140,7 @@ def test_skipped_crash_stays_skipped(work):
     with serve_poison(data := f"{work}/data") as node:
         assert [Redis(node.port("resp")).ask("ADD", each) for each in (1, 20)] == [1, 21]
         node.stop()
-    crash_twice(data, "message", "wild", 11)
+    crash_twice(data, "call", "wild", 11)
     with serve_poison(data, on_crash="skip") as node:
         node.wait("the node serves", lambda: node.try_status().get("ready"))
         assert Redis(node.port("resp")).ask("ADD", 300) == 321

@@ -13,6 +13,8 @@ from node import Process, Redis, run, wait_until
 from programs import bank, lockstep, poison
 from support import contents, fails, flip_bit, load, run_json, serve, with_resp
 
+forging_value = -661  # See poison/poison.cpp.
+
 
 def take_snapshot(node, send):
     request = Process(lockstep, "snapshot", "take", node.addresses["admin"])
@@ -92,6 +94,24 @@ def test_a_snapshot_needs_no_actor_code_and_equals_the_replay(work, data):
     everything = run_json(lockstep, "state", "diff", older, newer, "--limit", "100000", status=1)
     page = run_json(lockstep, "state", "diff", older, newer, "--offset", "30", "--limit", "40", status=1)
     assert page["more"] and not everything["more"] and page["differences"] == everything["differences"][30:70]
+
+
+def test_a_query_cannot_fill_the_disk(data):
+    query = "with recursive c(x) as (select 1 union all select x + 1 from c limit 4000) select randomblob(500000) from c order by 1"
+    fails(2, ["MiB of temporary files"], bank, "state", "sql", query, "--data", data)
+
+
+def test_a_forged_snapshot_is_rejected(work):
+    with serve(poison, f"{work}/forged", *with_resp) as node:
+        assert Redis(node.port("resp")).ask("ADD", forging_value) == forging_value
+        snapshot = run(lockstep, "snapshot", "take", node.addresses["admin"]).split()[-1]
+        Redis(node.port("resp")).ask("ADD", 1)
+        node.stop()
+    run(lockstep, "journal", "cut", f"{work}/forged", "--range=-1..end", "-o", copy := f"{work}/forged_copy")
+    for command in ((lockstep, "journal", "verify", copy), (poison, "replay", "verify", "--data", copy),
+                    (poison, "state", "show", "adder/1", "--data", copy), (poison, "restore", copy, "--data", f"{work}/restored"),
+                    (lockstep, "snapshot", "restore", snapshot, "--data", f"{work}/restored")):
+        fails(3, ["adder/1", "capacity"], *command)
 
 
 def test_a_deposit_changes_one_account(data):

@@ -258,7 +258,7 @@ Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
 
 bool skip_first_record(MemoryDisk& disk) {
   const InvocationId first{1, 0, 1};
-  return skip_offline(disk, data_directory, first, {first}).has_value();
+  return skip_offline(disk, data_directory, first, {first, 1}).has_value();
 }
 
 /// Creates the state hash log, which skip_offline() requires. Returns false if skip_offline() fails even without

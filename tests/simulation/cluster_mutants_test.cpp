@@ -11,6 +11,7 @@
 #include "tests/simulation/child_process.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
 #include "tests/simulation/cluster_scenarios.hpp"
+#include "tests/simulation/crash_campaign.hpp"
 #include "tests/simulation/node_bugs.hpp"
 
 namespace lockstep::cluster_mutants_test {
@@ -49,6 +50,11 @@ std::string bias(std::uint64_t seed, const EngineFaults& faults) {
   return verdict(members.oracle());
 }
 
+std::string slow_replay(std::uint64_t seed, const EngineFaults& /*faults*/) {
+  const CrashOutcome outcome = run_slow_replay(seed, 0);
+  return outcome.broken.empty() ? std::string() : fmt::format("{}\n{}", outcome.broken, outcome.violation);
+}
+
 struct Mutant {
   std::string_view name;
   Invariants breaks = {};  ///< The injected bug must violate one of these invariants.
@@ -77,6 +83,7 @@ const Invariants two_journals{invariant::same_journal, invariant::one_leader,   
                               invariant::equal_states, invariant::members_stay_up, invariant::members_start};
 
 std::vector<Mutant> mutants() {
+  const Invariants changed_results{invariant::results_are_final};
   using consensus::RaftRules;
   using namespace scenarios;
   return {
@@ -110,6 +117,8 @@ std::vector<Mutant> mutants() {
       mutant_in_node("serves queries without confirming leadership", NodeBug::skip_leadership_check,
                      {invariant::linearizable}, directed<leaders_are_cut_off>),
       mutant_in_node("ignores state hash mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),
+      mutant_in_node("skips a batch that was released", NodeBug::skip_released_batch, changed_results, slow_replay),
+      mutant_in_node("trusts an unsynced crash record", NodeBug::trust_unsynced_file, changed_results, slow_replay),
   };
 }
 

@@ -10,7 +10,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
-#include "runtime/crash/crash_marker.hpp"
+#include "runtime/crash/crash_record.hpp"
 #include "server/startup/unfence.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/nondeterministic_branch.hpp"
@@ -23,10 +23,12 @@ using namespace lockstep::testing;
 void halt(SimulatedMembers& members, std::uint32_t member) {
   members.kill(member, SimulatedMembers::Crash::process_crash);
   MemoryDisk disk = members.disk_of(member).copy();
-  for (std::uint64_t crash = 0; crash < CrashMarkers::crashes_before_halt; ++crash) {
-    auto markers = must(CrashMarkers::open(disk, "/node"));
-    markers.slots()[0].invocation.id = {50, 0, 1};
-    markers.slots()[0].has_crashed = 1;
+  const BatchPool pool({.slabs = 2, .max_batch_bytes = 4096});
+  ReleaseGate gate(pool);
+  for (int crash = 0; crash < 2; ++crash) {
+    const auto file = must(CrashFile::open(disk, "/node", {.conditions = CrashFile::read(disk, "/node")->conditions}));
+    file->watch(gate);
+    file->store_crash({.invocation = {.id = {50, 0, 1}}});
   }
   members.replace_disk(member, std::move(disk));
   members.start(member);
@@ -236,12 +238,11 @@ TEST_CASE("a member that stops applying the log after repeated handler crashes s
     const auto balance = must(balance_at(members, halted, client->account()));
     CHECK(balance < static_cast<std::int64_t>(client->replied()) / 2);
   }
-  // A simulated power cut erases the member's record of handler crashes, so it resumes applying the log after the
-  // restart.
-  for (const std::uint32_t each : {halted, dead}) {
-    if (each == halted) members.kill(each, SimulatedMembers::Crash::power_cut);
-    members.start(each);
-  }
+  members.kill(halted, SimulatedMembers::Crash::power_cut);
+  MemoryDisk disk = members.disk_of(halted).copy();
+  REQUIRE(cluster::unfence(disk, "/node"));
+  members.replace_disk(halted, std::move(disk));
+  for (const std::uint32_t each : {halted, dead}) members.start(each);
   check_convergence(members, test_clients);
   REQUIRE_MESSAGE(members.violation().empty(), members.describe());
 }

@@ -8,9 +8,9 @@ sanitized = get_option('b_sanitize') != 'none'
 
 # Each NAME_test.cpp is a separate Meson test, so that they run in parallel.
 simulations = ['kv_simulation', 'session_simulation']
-simulation_sources = sim_tests
+simulation_sources = sim_tests + files('crash_campaign.cpp')
 wraps = []
-simulations += ['cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'fenced_members',
+simulations += ['cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'crash_simulation', 'fenced_members',
   'member_health', 'membership_simulation', 'redis_reads', 'stream_simulation', 'upgrade_simulation']
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if not sanitized
@@ -18,6 +18,9 @@ if not sanitized
   simulation_sources += files('node_bugs.cpp')
   # The functions that node_bugs.cpp wraps. Linking fails if a mangled name is out of date.
   foreach name, symbol : {
+    'begin_serving': '_ZN8lockstep9CrashFile13begin_servingEb',
+    'decide_skips': '_ZN8lockstep12decide_skipsESt4spanIKNS_8SkipVoteELm18446744073709551615EE',
+    'open_crash_file': '_ZN8lockstep9CrashFile4openERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS0_5StartE',
     'note': '_ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE',
     'position_after': '_ZN8lockstep14position_afterERKNS_11BatchHeaderE',
     'read_stored_log': '_ZN8lockstep7cluster15read_stored_logERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS_9HardStateEPKNS_14SnapshotReaderE',
@@ -38,9 +41,9 @@ simulation_test = executable('simulation_test', simulation_sources,
 long_simulations = ['cluster_mutants', 'cluster_repair', 'cluster_simulation', 'kv_simulation', 'upgrade_simulation']
 test('sim', simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation')
 foreach name : simulations
-  env = name == 'cluster_mutants' ? [] : fill_heap
+  env = name in ['cluster_mutants', 'crash_simulation'] ? [] : fill_heap
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
-  if sanitized and name in ['cluster_simulation', 'upgrade_simulation']
+  if sanitized and name in ['cluster_simulation', 'crash_simulation', 'upgrade_simulation']
     env += 'LOCKSTEP_SEEDS=5'
   endif
   test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), timeout: 600, env: env,

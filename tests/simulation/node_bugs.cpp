@@ -2,10 +2,13 @@
 #include "tests/simulation/node_bugs.hpp"
 
 #include <string>
+#include <vector>
 
+#include "journal/testing/memory_disk.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/stored_log.hpp"
+#include "runtime/crash/crash_record.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
@@ -24,6 +27,8 @@ bool injects(NodeBug bug) {
   ++intercepted_calls;
   return true;
 }
+
+MemoryDisk* starting_disk = nullptr;
 
 }  // namespace
 
@@ -68,6 +73,35 @@ LOCKSTEP_WRAP(JournalPosition, position_after, const BatchHeader& batch) {
 
 LOCKSTEP_WRAP(void, rewind_to, Sequencer* self, const JournalPosition& end) {
   if (!injects(NodeBug::skip_rewind)) real_rewind_to(self, end);
+}
+
+LOCKSTEP_WRAP(std::vector<Skip>, decide_skips, std::span<const SkipVote> votes) {
+  std::vector<SkipVote> changed(votes.begin(), votes.end());
+  for (SkipVote& vote : changed)
+    if (injects(NodeBug::skip_released_batch)) vote.first_unseen = 0;
+  return real_decide_skips(changed);
+}
+
+LOCKSTEP_WRAP(Result<std::unique_ptr<CrashFile>>, open_crash_file, Disk& disk, const std::string& directory,
+              const CrashFile::Start& start) {
+  starting_disk = dynamic_cast<MemoryDisk*>(&disk);
+  return real_open_crash_file(disk, directory, start);
+}
+
+// Erases the evidence without a sync: the old record stays durable, and only reads see the new one.
+LOCKSTEP_WRAP(Result<void>, begin_serving, CrashFile* self, bool executes) {
+  if (!injects(NodeBug::trust_unsynced_file)) return real_begin_serving(self, executes);
+  const std::string path = std::string("/node/") + CrashFile::file_name;
+  const auto content = [&] {
+    return std::vector(starting_disk->bytes(path).begin(), starting_disk->bytes(path).end());
+  };
+  const std::vector<std::byte> before = content();
+  LOCKSTEP_TRY(real_begin_serving(self, executes));
+  alignas(disk_block_bytes) std::byte after[disk_block_bytes];
+  std::ranges::copy(content(), after);
+  starting_disk->overwrite(path, 0, before);
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(*starting_disk, path, OpenMode::write_direct));
+  return starting_disk->write(file.id(), 0, after);
 }
 
 }  // namespace lockstep::testing

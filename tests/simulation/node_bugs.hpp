@@ -15,6 +15,8 @@ enum class NodeBug {
   skip_deduplication,
   drop_timestamps,
   skip_rewind,
+  skip_released_batch,
+  trust_unsynced_file,
 };
 
 /// The bug currently injected into all nodes in this process.

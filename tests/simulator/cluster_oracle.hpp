@@ -28,6 +28,7 @@ inline constexpr std::string_view members_start = "every member can restart";
 inline constexpr std::string_view members_stay_up = "no member fails unexpectedly";
 inline constexpr std::string_view exactly_once = "each request executes exactly once";
 inline constexpr std::string_view linearizable = "registers are linearizable";
+inline constexpr std::string_view results_are_final = "every result that a client saw is in the final history";
 inline constexpr std::string_view convergence = "the cluster converges after faults stop";
 }  // namespace invariant
 

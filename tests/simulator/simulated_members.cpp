@@ -5,12 +5,14 @@
 #include <cerrno>
 #include <cstring>
 #include <map>
+#include <thread>
 
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/runner.hpp"
+#include "runtime/crash/crash_handler.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep::testing {
@@ -29,8 +31,8 @@ SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t
   for (std::uint32_t i = 0; i < size; ++i) start(i);
 }
 
-SimulatedMembers::SimulatedMembers(const Application& application, MemoryDisk disk)
-    : SimulatedMembers(application, 0, 0) {
+SimulatedMembers::SimulatedMembers(const Application& application, MemoryDisk disk, std::uint64_t seed)
+    : SimulatedMembers(application, 0, seed) {
   members_.push_back({.disk = std::move(disk)});
 }
 
@@ -68,7 +70,7 @@ void SimulatedMembers::retire(std::uint32_t member) {
 }
 
 bool SimulatedMembers::is_up(std::uint32_t member) const {
-  return members_[member].node != nullptr && members_[member].node->rejection().empty();
+  return members_[member].node != nullptr && members_[member].node->rejection().empty() && !members_[member].ended;
 }
 
 bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
@@ -88,6 +90,10 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
     return make_engine(options, seed);
   };
   open(member, resp_, std::move(config), &fabric_.plug_in(member, it.moved_to.value_or(address(member))));
+  if (it.ended) {
+    kill(member);
+    return false;
+  }
   LOCKSTEP_ASSERT(it.is_watched || !is_up(member) || !at(member).node().consensus_status(),
                   "a member must create its engine with NodeConfig::make_engine");
   const std::string& rejection = at(member).rejection();
@@ -125,9 +131,46 @@ void SimulatedMembers::reset_clock(std::uint32_t member) {
   members_[member].clock_off_ns = 0;
 }
 
+void SimulatedMembers::save_disk(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed) {
+  const MemoryDisk& disk = *members_[member].live_disk;
+  members_[member].disk = how == Crash::process_crash ? disk.copy() : disk.after_power_cut(seed ? *seed : random_());
+}
+
+std::optional<std::uint32_t> SimulatedMembers::running_member() const {
+  return running_ && !members_[*running_].ended ? running_ : std::nullopt;
+}
+
+void SimulatedMembers::crash_in_handler(Crash how) {
+  trace("node {} crashes in invocation {}", *running_ + 1, record_crash(*active_crash_context).invocation.id.text());
+  end_process(how);
+}
+
+void SimulatedMembers::end_process(Crash how) {
+  if (before_end_ && is_up(*running_)) before_end_(*running_);
+  save_disk(*running_, how, {});
+  members_[*running_].ended = how;
+}
+
+void SimulatedMembers::stall_in_handler(std::int64_t for_ns, const std::function<void()>& act) {
+  if (!may_stall_) return;
+  const std::uint32_t member = *running_;
+  members_[member].stalled_runner = running_runner_;
+  // The other handlers run on another thread, because the running one owns this thread's variables.
+  std::thread([&] {
+    for (const std::int64_t until_ns = clock_.steady_ns() + for_ns; clock_.steady_ns() < until_ns; step()) act();
+  }).join();
+  running_ = member;
+  running_runner_ = *std::exchange(members_[member].stalled_runner, std::nullopt);
+  may_stall_ = true;
+}
+
 void SimulatedMembers::kill(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed) {
   MemoryDisk& disk = at(member).disk();
-  members_[member].disk = how == Crash::process_crash ? disk.copy() : disk.after_power_cut(seed ? *seed : random_());
+  if (const auto ended = std::exchange(members_[member].ended, std::nullopt)) {
+    how = *ended;
+  } else {
+    save_disk(member, how, seed);
+  }
   disk.hold_files("");
   stall_disk(member, false);  // Resume the disk, because the node's destructor waits for in-flight I/O.
   members_[member].node.reset();
@@ -137,7 +180,10 @@ void SimulatedMembers::kill(std::uint32_t member, Crash how, std::optional<std::
 
 void SimulatedMembers::stop(std::uint32_t member) {
   stall_disk(member, false);
+  running_ = member;
   const auto stopped = at(member).node().stop();
+  running_.reset();
+  if (members_[member].ended) return kill(member);
   read_roots(member);
   trace("node {} has shut down", member + 1);
   if (!stopped && !may_fail(member) && !has_failed(member))
@@ -310,6 +356,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   config.batch_slabs = 8;
   config.snapshot_quota_bytes = 1 << 20;
   config.journal_kept_bytes = 0;
+  config.handler_timeout_ms += it.extra_timeout_ms;
   config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
   config.next_release = [this, member] {
     return std::make_shared<SimulatedRelease>([this, member](const MigrationTask& task) -> Result<UpgradeMessage> {
@@ -319,8 +366,12 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   };
   it.release = handover_.state ? std::exchange(handover_.needed_release, 0) : releases_.rbegin()->first;
   for (;;) {
+    running_ = member;
+    it.is_opening = true;
     it.node = std::make_unique<SimulatedNode>(*releases_.at(it.release), resp, config, std::move(it.disk), *it.clock,
-                                              host, &handover_);
+                                              host, &handover_, [&](MemoryDisk& disk) { it.live_disk = &disk; });
+    it.is_opening = false;
+    running_.reset();
     const std::uint32_t needed = std::exchange(handover_, {}).needed_release;
     if (needed == it.release || !releases_.contains(needed)) return;
     it.release = needed;
@@ -341,7 +392,16 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
   for (std::size_t i = 0; i < runners.size(); ++i) {
     const bool is_paused = i < at(member).config().perimeters && clock_.steady_ns() < it.perimeters_paused_until_ns;
     if (i != 0 && (random_() % 4 == 0 || is_paused)) continue;
-    clock_.steady_ns() < it.executors_paused_until_ns ? runners[i]->poll_as_standby() : runners[i]->poll();
+    // The standby thread of the shared layout takes over the other agents of a stalled executor.
+    if (it.stalled_runner == i && i != 0) continue;
+    running_ = member;
+    running_runner_ = i;
+    may_stall_ = std::ranges::none_of(members_, [](const Member& each) { return each.stalled_runner.has_value(); });
+    const bool runs_executors = clock_.steady_ns() >= it.executors_paused_until_ns && it.stalled_runner != i;
+    runs_executors ? runners[i]->poll() : runners[i]->poll_as_standby();
+    running_.reset();
+    may_stall_ = false;
+    if (it.ended) return it.stalled_runner ? void() : kill(member);
   }
   read_roots(member);
   if (!node.failed()) return;

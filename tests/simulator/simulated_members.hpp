@@ -110,7 +110,7 @@ class SimulatedMembers {
                    std::uint64_t snapshot_every_bytes = 0, const resp::Application* resp = nullptr);
 
   /// Simulates a standalone node as member 0, which is down until start_standalone().
-  SimulatedMembers(const Application& application, MemoryDisk disk);
+  SimulatedMembers(const Application& application, MemoryDisk disk, std::uint64_t seed = 0);
   /// Starts the standalone node. Check its rejection() for a startup error. The reference is valid until kill().
   SimulatedNode& start_standalone(const StandaloneOptions& options = {});
   /// Polls the standalone node until it is idle or has failed.
@@ -183,6 +183,26 @@ class SimulatedMembers {
   };
   /// Crashes the member. `seed` selects the unsynced sectors that survive a power cut, and defaults to a random value.
   void kill(std::uint32_t member, Crash how = Crash::power_cut, std::optional<std::uint64_t> seed = {});
+
+  // For the handlers of a simulated application. A handler that has ended its process returns as usual. The rest of
+  // that poll has no effect, and the member is down afterwards.
+
+  /// Returns the member whose handler is running, or nullopt if its process has ended.
+  [[nodiscard]] std::optional<std::uint32_t> running_member() const;
+  /// Returns true if that handler runs in the startup replay.
+  [[nodiscard]] bool is_replaying() const { return members_[*running_].is_opening; }
+  /// Records a crash of the running handler as the signal handler does, and then calls end_process().
+  void crash_in_handler(Crash how);
+  void end_process(Crash how);
+  /// Returns true if a handler has ended the standalone node during start_standalone(). Call kill() then.
+  [[nodiscard]] bool has_ended(std::uint32_t member) const { return members_[member].ended.has_value(); }
+  /// Keeps the handler's thread busy for `for_ns`, while all other threads of the cluster run. Calls `act` before each
+  /// step. Does nothing during a replay or another stall.
+  void stall_in_handler(std::int64_t for_ns, const std::function<void()>& act);
+  /// Sets a hook that runs before end_process() ends a member, so that clients can read its last replies.
+  void before_ends(std::function<void(std::uint32_t)> call) { before_end_ = std::move(call); }
+  /// Changes a setting from the member's next start on, so that the member forgets its crashes.
+  void raise_handler_timeout(std::uint32_t member) { ++members_[member].extra_timeout_ms; }
 
   /// Returns true if the node is waiting to be restarted with reopen(), for example after an upgrade.
   [[nodiscard]] bool wants_reopening(std::uint32_t member) const;
@@ -266,10 +286,16 @@ class SimulatedMembers {
     bool failed = false;
     bool is_watched = false;
     std::uint64_t hash_log_read_bytes = 0;
+    std::uint32_t extra_timeout_ms = 0;
+    MemoryDisk* live_disk = nullptr;
+    bool is_opening = false;
+    std::optional<std::size_t> stalled_runner = {};
+    std::optional<Crash> ended = {};  ///< Set by end_process(), which has saved `disk`, until the node is destroyed.
   };
 
   void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, FakeNetwork* host);
   void poll_once(std::uint32_t member);
+  void save_disk(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed);
   Result<void> switch_release(std::uint32_t member);
   /// Returns the highest batch timestamp that the simulation accepts as correct. The cluster must tolerate one wrong
   /// clock, so the limit is based on the member clock that was second furthest ahead, plus an allowance for drift.
@@ -294,6 +320,10 @@ class SimulatedMembers {
   std::vector<Member> members_;
   std::vector<std::string> trace_;
   std::function<void(std::uint32_t)> before_poll_;
+  std::function<void(std::uint32_t)> before_end_;
+  std::optional<std::uint32_t> running_;  // The member that is being opened, polled or stopped.
+  std::size_t running_runner_ = 0;
+  bool may_stall_ = false;
 };
 
 }  // namespace lockstep::testing

@@ -46,9 +46,11 @@ const std::string& key_file() {
 }  // namespace
 
 SimulatedNode::SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config,
-                             MemoryDisk disk, Clock& clock, FakeNetwork* host, ReleaseHandover* handover)
+                             MemoryDisk disk, Clock& clock, FakeNetwork* host, ReleaseHandover* handover,
+                             const std::function<void(MemoryDisk&)>& before_open)
     : disk_(std::move(disk)) {
   disk_.shuffle_completions();
+  if (before_open) before_open(disk_);
   config.data = "/node";
   if (resp != nullptr) config.resp = "127.0.0.1:0";
   config.admin = "";
@@ -56,7 +58,6 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   config.threads = config.executors == 1 ? "shared" : "dedicated";
   config.perimeters = std::max(config.perimeters, 1U);
   config.is_simulated = true;
-  config.handler_timeout_ms = 0;  // Handler timeouts are meaningless in simulated time.
   if (config.cluster_node != 0) config.cluster_key = key_file();
   config.seed = 5;
   config.hash_secret = test_hash_secret;

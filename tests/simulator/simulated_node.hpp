@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
@@ -24,7 +25,8 @@ class SimulatedNode {
   /// protocol. A null `resp` disables the Redis protocol. `host` is the network of a member's first I/O thread, which
   /// also carries its peer connections. It is null for a standalone node.
   SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config, MemoryDisk disk,
-                Clock& clock, FakeNetwork* host, ReleaseHandover* handover = nullptr);
+                Clock& clock, FakeNetwork* host, ReleaseHandover* handover = nullptr,
+                const std::function<void(MemoryDisk&)>& before_open = {});
   /// Resumes a stalled disk, because the node's destructor waits for in-flight I/O.
   ~SimulatedNode() { disk_.complete_only(UINT64_MAX); }
 

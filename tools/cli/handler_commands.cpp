@@ -15,7 +15,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
-#include "runtime/crash/crash_marker.hpp"
+#include "runtime/crash/crash_record.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/http.hpp"
 #include "tools/cli/output.hpp"
@@ -27,23 +27,17 @@ struct SkipOptions {
   std::string invocation;
   std::string data;
   std::vector<std::string> admins;
-  bool ignore_unreachable = false;
+  bool is_confirmed = false;
   bool json = false;
 };
 
-Result<CrashHistory> read_crash_history(Disk& disk, const std::string& directory) {
-  LOCKSTEP_TRY(require_journal(disk, directory));
-  const auto skips = LOCKSTEP_TRY(read_skips(disk, directory));
-  const auto crash_markers = LOCKSTEP_TRY(CrashMarkers::inspect(disk, directory));
-  CrashHistory history{.executed_batch = crash_markers.executed_batch()};
-  if (const auto poison = crash_markers.poison(skips.all)) history.poison = poison->invocation.id;
-  return history;
-}
-
 Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& options) {
   PosixDisk disk;
-  const auto history = LOCKSTEP_TRY(read_crash_history(disk, options.data));
-  LOCKSTEP_TRY(skip_offline(disk, options.data, id, history));
+  LOCKSTEP_TRY(require_journal(disk, options.data));
+  const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, options.data));
+  CrashEvidence evidence{.first_unseen = record.first_unseen};
+  if (record.crash.halts()) evidence.halted_at = record.crash.invocation.id;
+  LOCKSTEP_TRY(skip_offline(disk, options.data, id, evidence, options.is_confirmed));
   if (options.json)
     print_json_line({{"schema", "lockstep.skip/2"}, {"invocation", id.text()}, {"data", options.data}});
   else
@@ -54,8 +48,8 @@ Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& opt
 Result<void> skip_through_member(const std::string& admin, const InvocationId& id, const SkipOptions& options) {
   const int timeout_ms = default_timeout_ms(5000);
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
-  const std::string path = fmt::format("/cluster/skip?invocation={}{}", id.text(),
-                                       options.ignore_unreachable ? "&ignore_unreachable=yes" : "");
+  const std::string path =
+      fmt::format("/cluster/skip?invocation={}{}", id.text(), options.is_confirmed ? "&confirm=yes" : "");
   const std::string body = LOCKSTEP_TRY(admin_post(at, path, timeout_ms));
   nlohmann::json page = parse_json(body);
   if (!page.is_object() || page["schema"] != "lockstep.cluster.skip/1" || !page["message"].is_string())
@@ -92,8 +86,7 @@ ExitCode skip_command(const SkipOptions& options) {
                                        "the log of the halted node",
                                        options.invocation)});
   if (options.data.empty() == options.admins.empty())
-    return report(
-        {ErrorCode::usage, "specify either --data for a stopped standalone node, or --admin for running nodes"});
+    return report({ErrorCode::usage, "specify either --data for a stopped node, or --admin for running nodes"});
   if (options.data.empty()) return skip_in_cluster(*id, options);
   return conclude(skip_on_stopped_node(*id, options));
 }
@@ -160,11 +153,11 @@ void add_skip(cli::Command parent) {
   cli::Command command = parent.add("skip", "Permanently skip a handler invocation that crashes the program",
                                     [options] { return skip_command(*options); });
   command.text("INVOCATION", &options->invocation, "ID reported by the halted node, such as 812.5.1").required();
-  command.text("--data", &options->data, "Data directory of a stopped standalone node");
+  command.text("--data", &options->data, "Data directory of a stopped node");
   add_admin_list(command, &options->admins,
                  "Admin addresses (HOST:PORT) of cluster members; one halted member suffices");
-  command.flag("--ignore-unreachable", &options->ignore_unreachable,
-               "Require only a majority, not all members, to confirm that they have not executed the invocation");
+  command.flag("--confirm", &options->is_confirmed,
+               "Skip it even if clients may have seen results of its batch, which can then change");
   add_admin_options(command);
   command.json_flag(&options->json);
 }

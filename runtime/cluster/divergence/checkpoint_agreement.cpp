@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <utility>
 
 namespace lockstep::cluster {
 
@@ -54,7 +55,10 @@ AgreementVerdict CheckpointAgreement::evaluate(std::uint64_t number, Batch& batc
     const auto silent = static_cast<std::size_t>(std::ranges::count_if(voters_, [&](consensus::NodeId voter) {
       return !batch.by_node.contains(voter) && !differing_.contains(voter) && !log_only_nodes_.contains(voter);
     }));
-    if (is_majority(highest + silent) || batch.decided) return {};
+    // Halted members alone are no sign of a divergence. They report the batch after a skip or a fix.
+    const auto reports = std::ranges::count_if(batch.by_node, [&](const auto& known) { return is_voter(known.first); });
+    const bool has_conflict = std::cmp_less(highest, reports) || !differing_.empty();
+    if (is_majority(highest + silent) || !has_conflict || batch.decided) return {};
     batch.decided = true;
     return {Agreement::undecided, number, 0};
   }

@@ -81,6 +81,9 @@ TEST_CASE("the verdict is undecided once no state hash can reach a majority") {
   halted.note_log_only(3, false);
   CHECK(halted.note(1, at(20, 1)).kind == Agreement::pending);
   CHECK(halted.note(2, at(20, 2)).kind == Agreement::pending);
+  CheckpointAgreement last(1, {1, 2, 3});
+  for (const consensus::NodeId node : {2U, 3U}) last.note_log_only(node, true);
+  CHECK(last.note(1, at(10, 1)).kind == Agreement::pending);
 
   CheckpointAgreement even(1, {1, 2});
   CHECK(even.note(1, at(10, 1)).kind == Agreement::pending);

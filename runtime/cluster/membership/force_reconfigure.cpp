@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "journal/read/reader.hpp"
+#include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/write/append_record.hpp"
@@ -14,6 +15,7 @@
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/stored_log.hpp"
+#include "runtime/crash/crash_record.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep::cluster {
@@ -93,6 +95,9 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   ForcedMembership reconfigured{.member = {self, request.address.empty() ? known->address : request.address}};
   for (const consensus::Member& member : history.newest()->membership)
     if (member.id != self) reconfigured.left_out.push_back(member.id);
+  // The other members may have released results of any batch, and the indexes after this log will be used again.
+  LOCKSTEP_TRY(CrashFile::remove(disk, directory));
+  LOCKSTEP_TRY(remove_foreign_skips(disk, directory));
   // Use a new term, so that entries on the lost members cannot be mistaken for entries of this log.
   state.term = log.state.vote.term + 1;
   state.voted_for = stored_vote(self);

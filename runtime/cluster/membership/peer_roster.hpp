@@ -22,6 +22,10 @@ class PeerRoster {
   void note_entries(const consensus::Append& append) {
     if (membership_.append(append.first_index, append.entries)) membership_changed_ = true;
   }
+  /// Returns the index of the last membership in the log, or 0.
+  [[nodiscard]] consensus::Index newest_index() const {
+    return membership_.newest() != nullptr ? membership_.newest()->index : 0;
+  }
   void note_append_request() { last_append_ms_ = context_.state.now_ms(); }
   /// Applies membership changes to the peer connections. Once a change commits, also updates the set of voters used to
   /// compare state hashes.

@@ -10,6 +10,7 @@
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/repair.hpp"
+#include "journal/repair/skips.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 
@@ -400,6 +401,10 @@ Result<void> JournalRepair::on_frame(consensus::NodeId peer, PeerFrameKind kind,
     on_batch_piece(peer, LOCKSTEP_TRY(read_batch_piece(body)));
   } else if (kind == PeerFrameKind::removed) {
     on_removed(peer, LOCKSTEP_TRY(read_removed(body)).index);
+  } else if (kind == PeerFrameKind::skip) {
+    // The repaired batches are replayed before the member connects to its peers again.
+    const Skip skip = LOCKSTEP_TRY(read_skip(body));
+    if (const auto stored = store_skip(disk_, recovered_.directory, skip); !stored) fail_with(stored.error());
   }
   return {};
 }

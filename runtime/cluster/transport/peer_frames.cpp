@@ -248,6 +248,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::term_question:
     case PeerFrameKind::term_reply:
     case PeerFrameKind::skip:
+    case PeerFrameKind::skip_vote:
     case PeerFrameKind::upgrade:
     case PeerFrameKind::hash_secret:
       break;
@@ -295,11 +296,15 @@ Result<HashSecret> read_hash_secret(std::span<const std::byte> body) {
   return *read;
 }
 
-Result<SkipBody> read_skip(std::span<const std::byte> body) {
-  const auto read = read_body<SkipBody>(body);
-  if (!read || !read->invocation.is_valid() || read->step < SkipBody::Step::question ||
-      read->step > SkipBody::Step::needs_operator)
-    return bad("skip frame is malformed");
+Result<Skip> read_skip(std::span<const std::byte> body) {
+  const auto read = Skip::decode(body);
+  if (!read) return bad("skip frame is malformed");
+  return *read;
+}
+
+Result<SkipVote> read_skip_vote(std::span<const std::byte> body) {
+  const auto read = read_body<SkipVote>(body);
+  if (!read) return bad("skip vote has the wrong length");
   return *read;
 }
 
@@ -320,8 +325,8 @@ Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
 }
 
 bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
-  return header.length <= max_body && header.kind >= PeerFrameKind::hello &&
-         header.kind <= PeerFrameKind::hash_secret && header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
+  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::skip_vote &&
+         header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 
 bool is_valid(const PeerFrameHeader& header, std::span<const std::byte> body) {

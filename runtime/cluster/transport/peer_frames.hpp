@@ -37,7 +37,8 @@
 ///                      batch_frames.hpp
 ///     term_question    TermBody: is the receiver still in this term? (read_index.hpp)
 ///     term_reply       TermBody: sent only if the term matches
-///     skip             SkipBody: one step of skipping an invocation (skip_agreement.hpp)
+///     skip             a Skip that the cluster has decided on
+///     skip_vote        a SkipVote (skip_agreement.hpp)
 ///     upgrade          an UpgradeMessage (runtime/upgrade/upgrade_group.hpp)
 ///     alive            empty: keepalive
 ///
@@ -59,16 +60,16 @@
 #include "journal/format/batch.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/hard_state.hpp"
-#include "journal/format/invocation_id.hpp"
 #include "lockstep/detail/siphash.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/leadership.hpp"
+#include "runtime/crash/crash_record.hpp"
 
 namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
-inline constexpr std::uint32_t peer_version = 7;
+inline constexpr std::uint32_t peer_version = 8;
 /// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
@@ -98,6 +99,7 @@ enum class PeerFrameKind : std::uint8_t {
   skip = 26,
   upgrade = 27,
   hash_secret = 28,
+  skip_vote = 29,
 };
 
 struct PeerFrameHeader {
@@ -176,23 +178,6 @@ struct RemovedBody {
   std::uint64_t index = 0;  ///< Index of the membership entry that excludes the receiver.
 };
 static_assert(sizeof(RemovedBody) == 8);
-
-struct SkipBody {
-  enum class Step : std::uint64_t {
-    question = 1,
-    not_executed = 2,  ///< The sender has not executed the invocation yet, but would try.
-    executed = 3,
-    decided = 4,
-    failed = 5,          ///< The sender has crashed in the invocation and halted, or is fenced.
-    needs_operator = 6,  ///< The sender has not executed it, but objects to an automatic skip.
-  };
-
-  InvocationId invocation;
-  Step step{};
-  std::uint64_t last_term = 0;  ///< In an answer, this and the next field are the end of the sender's Raft log.
-  std::uint64_t last_index = 0;
-};
-static_assert(sizeof(SkipBody) == 40 && offsetof(SkipBody, step) == 16);
 
 struct PeerProof {
   std::uint8_t mac[32] = {};  ///< HMAC-SHA256 that proves the sender has the cluster key.
@@ -315,7 +300,8 @@ struct PeerMessage {
 [[nodiscard]] Result<ProgressBody> read_progress(std::span<const std::byte> body);
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);
 [[nodiscard]] Result<HashSecret> read_hash_secret(std::span<const std::byte> body);
-[[nodiscard]] Result<SkipBody> read_skip(std::span<const std::byte> body);
+[[nodiscard]] Result<Skip> read_skip(std::span<const std::byte> body);
+[[nodiscard]] Result<SkipVote> read_skip_vote(std::span<const std::byte> body);
 /// Decodes a term_question or term_reply.
 [[nodiscard]] Result<TermBody> read_term(std::span<const std::byte> body);
 

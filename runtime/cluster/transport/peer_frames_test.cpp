@@ -164,7 +164,9 @@ TEST_CASE("frames match the golden file") {
   write_frame(PeerFrameKind::clock, object_bytes(ClockBody{1, 2, 3}), frames);
   write_frame(PeerFrameKind::term_question, object_bytes(TermBody{5, 8}), frames);
   write_frame(PeerFrameKind::term_reply, object_bytes(TermBody{5, 8}), frames);
-  write_frame(PeerFrameKind::skip, object_bytes(SkipBody{{812, 5, 1}, SkipBody::Step::decided}), frames);
+  write_frame(PeerFrameKind::skip, object_bytes(Skip{{812, 5, 1}, {6, 7}, 815, 8, 9, 10, {11, 12, 13}, 14, {15}}),
+              frames);
+  write_frame(PeerFrameKind::skip_vote, object_bytes(SkipVote{1, 812, 811, 815, 2, {{812, 5, 1}}, 1, 1, 1, 1}), frames);
   write_frame(PeerFrameKind::upgrade, lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 7, 812, 2, 5000}}),
               frames);
   write_frame(PeerFrameKind::hash_secret, object_bytes(test_hash_secret), frames);

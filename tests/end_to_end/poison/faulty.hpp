@@ -12,7 +12,9 @@
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
+#include <ctime>
 #include <exception>
+#include <stdexcept>
 #include <string_view>
 #include <vector>
 
@@ -34,6 +36,16 @@ inline void churn() {
   std::free(block);
 }
 
+inline void burn_cpu(std::chrono::nanoseconds duration) {
+  const auto used = [] {
+    timespec now{};
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    return std::chrono::seconds(now.tv_sec) + std::chrono::nanoseconds(now.tv_nsec);
+  };
+  for (const auto end = used() + duration; used() < end;) {
+  }
+}
+
 [[gnu::noinline]] inline void recurse(bool allocates) {
   if (allocates) churn();
   if (forever) recurse(allocates);
@@ -48,7 +60,11 @@ __attribute__((noinline, no_sanitize("undefined"))) inline void misbehave(std::s
   if (how == "jump") reinterpret_cast<void (*)()>(unmapped)();  // NOLINT(*-no-int-to-ptr)
   if (how == "divide") zero = 100 / zero, std::raise(SIGFPE);   // Not every processor faults.
   if (how == "abort") std::abort();
-  if (how == "terminate") std::terminate();
+  if (how == "terminate") try {
+      throw std::runtime_error("\x1b[31mred");
+    } catch (const std::exception&) {
+      std::terminate();
+    }
   if (how == "exit") std::exit(0);
   if (how == "quick_exit") std::quick_exit(0);
   if (how.starts_with("recurse")) recurse(how == "recurse_in_malloc");
@@ -57,6 +73,21 @@ __attribute__((noinline, no_sanitize("undefined"))) inline void misbehave(std::s
     block = leaked.data();
     std::raise(SIGSEGV);
   }
+  if (how == "null_after_allocating") {
+    std::vector<char> leaked(1 << 20, 1);
+    block = leaked.data();
+    *nowhere = 1;
+  }
+  if (how == "null_in_catch") try {
+      throw std::exception();
+    } catch (const std::exception&) {
+      *nowhere = 1;
+    }
+  if (how == "expect_no_exception") assert(std::current_exception() == nullptr);
+  for (int mib = 0; how == "new" && mib < 2000; ++mib) block = new std::vector<char>(1 << 20, 1);
+  for (int mib = 0; how == "malloc" && mib < 2000; ++mib) *static_cast<volatile char*>(std::malloc(1 << 20)) = 1;
+  if (how == "work") burn_cpu(std::chrono::milliseconds(900));
+  if (how == "nap") sleep(2);
   if (how == "sleep") std::fputs("the handler sleeps\n", stderr);
   while (how == "sleep" && forever) sleep(100);
   while (how == "loop_in_malloc" && forever) churn();

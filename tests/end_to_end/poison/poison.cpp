@@ -10,6 +10,7 @@
 
 #include <csignal>
 #include <cstdlib>
+#include <cstring>
 #include <stdexcept>
 #include <string_view>
 
@@ -30,6 +31,7 @@ struct Adder {
 
   static constexpr std::int64_t dangling_value = -663;  // The handler writes to a removed element.
   static constexpr std::int64_t growth_value = -662;    // The handler uses over half of the arena.
+  static constexpr std::int64_t forging_value = -661;  // The handler gives a Vector more elements than its block holds.
 
   std::int64_t sum = 0;
   lockstep::Vector<std::int64_t> scratch;
@@ -46,15 +48,23 @@ struct Adder {
       removed = sum;
     }
     if (message.value() == growth_value) scratch.reserve(1U << 20U);
+    if (message.value() == forging_value) {
+      scratch.push_back(0);
+      std::memset(reinterpret_cast<char*>(&scratch) + 4, 0x7F, 4);
+    }
     cx.reply<Sum>(sum);
   }
   void on(const Total&, lockstep::Query& query) const { query.reply<Sum>(sum); }
 };
 
-/// Converts the Redis-protocol commands `ADD value` and `FAULT where how` into messages.
+/// Converts the Redis-protocol commands `ADD value`, `FAULT where how` and `FAULTAT key where how` into messages.
 void translate(lockstep::resp::Command& command) {
   if (command.name() == "FAULT" && command.has_arguments(2))
     return command.ask<Fault>(lockstep::ref<Faulty>(1), command.argument(0), command.argument(1));
+  if (command.name() == "FAULTAT" && command.has_arguments(3)) {
+    const auto key = static_cast<std::uint64_t>(command.integer(0).value_or(0));
+    return command.ask<Fault>(lockstep::ref<Faulty>(key), command.argument(1), command.argument(2));
+  }
   if (command.name() != "ADD" || !command.has_arguments(1)) return;
   if (const auto value = command.integer(0)) command.ask<Add>(lockstep::ref<Adder>(1), *value);
 }

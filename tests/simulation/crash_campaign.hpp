@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Runs handlers that crash, loop and run slowly, on all members or on one, together with kills and power cuts. The
+/// seed also selects the size of the cluster and the other faults.
+///
+/// The oracle: every reply, event and read that a client has received agrees with the final history. That history comes
+/// from a replay of each member's journal. No sent message is missing from it.
+
+#include <cstdint>
+#include <string>
+
+namespace lockstep::testing {
+
+struct CrashStats {
+  std::uint64_t results = 0;  ///< Replies, events and reads that the oracle has checked.
+  std::uint64_t skipped = 0;  ///< Requests that failed as `skipped`.
+  std::uint64_t crashes = 0;
+  std::uint64_t repairs = 0;  ///< Halts that the operator has ended.
+};
+
+struct CrashOutcome {
+  std::string broken;  ///< The violated invariant, or an empty string.
+  std::string violation;
+  std::string trace;
+  CrashStats stats;
+};
+
+[[nodiscard]] CrashOutcome run_crash_campaign(std::uint64_t seed);
+
+/// Sends one burst of crashing requests to `handlers` handlers, without other faults. The cluster must skip them by
+/// itself, and no member may crash more than three times for each handler. A `size` of 0 selects a standalone node.
+[[nodiscard]] CrashOutcome run_crash_burst(std::uint64_t seed, std::uint32_t size, std::uint32_t handlers);
+
+/// Sends a request that may crash, and then one that is slow. Cuts the power of all members, so that they replay the
+/// slow request, which now often exceeds its time limit. A `size` of 0 selects a standalone node.
+[[nodiscard]] CrashOutcome run_slow_replay(std::uint64_t seed, std::uint32_t size);
+
+}  // namespace lockstep::testing

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <doctest/doctest.h>
+#include <fmt/format.h>
+
+#include <cstdio>
+#include <cstdlib>
+
+#include "tests/simulation/crash_campaign.hpp"
+
+namespace lockstep::crash_simulation_test {
+
+using namespace lockstep::testing;
+
+std::uint64_t number_in(const char* variable, std::uint64_t fallback) {
+  const char* const text = std::getenv(variable);
+  return text != nullptr ? std::strtoull(text, nullptr, 10) : fallback;
+}
+
+TEST_CASE("a burst of crashing requests is skipped after one round of restarts for each handler") {
+  for (std::uint64_t seed = 1; seed <= 4; ++seed) {
+    for (const std::uint32_t size : {0U, 1U, 3U}) {
+      const CrashOutcome outcome = run_crash_burst(seed, size, seed % 2 == 0 ? 2 : 1);
+      CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ", size ", size, ": ", outcome.trace);
+    }
+  }
+}
+
+TEST_CASE("an acknowledged request that times out in a replay is not skipped") {
+  for (std::uint64_t seed = 1; seed <= 20; ++seed) {
+    const CrashOutcome outcome = run_slow_replay(seed, seed % 2 == 0 ? 0 : 3);
+    CHECK_MESSAGE(outcome.broken.empty(), "seed ", seed, ": ", outcome.trace);
+  }
+}
+
+TEST_CASE("no result that a client saw is undone by handlers that crash, loop and run slowly") {
+  const std::uint64_t first = number_in("LOCKSTEP_FIRST_SEED", 1);
+  const std::uint64_t seeds = number_in("LOCKSTEP_SEEDS", 44);
+  CrashStats sum;
+  for (std::uint64_t seed = first; seed < first + seeds; ++seed) {
+    const CrashOutcome outcome = run_crash_campaign(seed);
+    CHECK_MESSAGE(outcome.broken.empty(), outcome.trace, "repeat with: LOCKSTEP_FIRST_SEED=", seed,
+                  " LOCKSTEP_SEEDS=1 ./dev test crash_simulation");
+    sum.results += outcome.stats.results;
+    sum.skipped += outcome.stats.skipped;
+    sum.crashes += outcome.stats.crashes;
+    sum.repairs += outcome.stats.repairs;
+  }
+  std::puts(fmt::format("{} seeds: {} results checked, {} crashes, {} requests skipped, {} halts ended by the operator",
+                        seeds, sum.results, sum.crashes, sum.skipped, sum.repairs)
+                .c_str());
+  if (seeds >= 40) CHECK((sum.skipped != 0 && sum.repairs != 0));
+}
+
+}  // namespace lockstep::crash_simulation_test

@@ -126,14 +126,15 @@ def test_an_acknowledged_request_is_never_skipped(data, executors):
     """The first request is slow but correct. It times out only in the replays, which have a lower limit."""
     with serve(data, executors) as node:
         redis = Redis(node.port("resp"))
-        redis.send(Redis.encode("FAULT", "request", "work") + Redis.encode("ADD", 1) * 40 + Redis.encode("ADD", 666))
+        redis.send(Redis.encode("FAULT", "request", "none") * 2000)  # This widens the window, so that one batch follows.
+        assert not any(redis.read() for _ in range(2000))
+        redis.send(b"".join(Redis.encode("FAULT", "request", how) for how in ("work", *["none"] * 40, "nap", "wild")))
         replies = read_until_closed(redis)
         node.finish(status=-SIGSEGV)
     node, _ = supervise(data, timeout_ms=300)
     with node:
-        skips_first = any("poison.Fault" in alert for alert in node.status()["alerts"])
-        assert not (replies and skips_first), replies
-        assert "halted" in node.status() or poison_total(node) >= len(replies) - 1
+        node.wait("the node has decided", lambda: re.search("was skipped|Only an operator", node.log_text()))
+        assert not (replies and "was skipped" in node.log_text()), replies
 
 
 def test_a_burst_of_crashing_requests_costs_two_restarts(data):

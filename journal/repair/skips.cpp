@@ -102,7 +102,8 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
     if (std::ranges::count(skips.all, *skip) == 0) skips.all.push_back(*skip);
     std::erase(skips.unrecorded, *skip);
   }
-  std::ranges::stable_sort(skips.all, {}, &Skip::invocation);
+  std::ranges::sort(skips.all, {},
+                    [](const Skip& skip) { return std::pair(skip.invocation, xxh3_64(object_bytes(skip))); });
   return skips;
 }
 

@@ -146,7 +146,8 @@ TEST_CASE("each injected bug violates its expected invariant and a correct node 
     SUBCASE(std::string(mutant.name).c_str()) {
       Found found;
       std::uint64_t seed = 0;
-      while (found.violated.empty() && seed < mutant.seeds) found = run(++seed, mutant);
+      // A seed may expose the bug through another invariant first.
+      while (std::ranges::count(mutant.breaks, found.violated) == 0 && seed < mutant.seeds) found = run(++seed, mutant);
       std::puts(fmt::format("{}: {} seeds, {}: {}", mutant.name, seed, found.violated, found.text).c_str());
       CHECK_MESSAGE(std::ranges::count(mutant.breaks, found.violated) == 1, found.violated, ": ", found.text);
       const Found valid = run(seed, {.name = mutant.name, .scenario = mutant.scenario});

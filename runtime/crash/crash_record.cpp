@@ -135,7 +135,8 @@ void CrashFile::store_crash(const Crash& crash) {
   std::uint32_t count = stored.count;
   if (!std::exchange(has_crashed_, true)) {
     const bool repeats = record_.conditions == conditions_ && stored.invocation.id.batch > finished;
-    count = repeats ? count + 1 : 1;
+    const bool must_stay_halted = stored.halts() && record_.vote.is_cast != 0;  // See open().
+    count = repeats || must_stay_halted ? count + 1 : 1;
   } else if (stored.invocation.id < crash.invocation.id) {
     return;  // Another executor of this process has crashed in an earlier invocation.
   }

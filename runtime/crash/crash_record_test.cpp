@@ -46,6 +46,14 @@ TEST_CASE("two crashes before the batch of the first has finished halt the node"
   }
 }
 
+TEST_CASE("a halted member that has voted stays halted after another crash under new conditions") {
+  MemoryDisk disk;
+  for (int crash = 0; crash < 2; ++crash) Process(disk, 41).crash_in(42);
+  REQUIRE(Process(disk, 41).file->store_vote({.first_unseen = 42, .is_cast = 1}));
+  Process(disk, 29, {.conditions = 1}).crash_in(30);
+  CHECK(Process(disk, 29, {.conditions = 1}).file->crash().halts());
+}
+
 TEST_CASE("crashes in batches that then finish do not add up") {
   MemoryDisk disk;
   for (std::uint64_t batch = 1; batch <= 20; ++batch) Process(disk, batch - 1).crash_in(batch);

@@ -95,8 +95,7 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
   const auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
   const CrashRecord record = LOCKSTEP_TRY(CrashFile::read(disk, directory));
   const bool differed = evidence.fence || evidence.is_undecided;
-  const bool has_voted = record.vote.is_cast != 0;
-  if (!differed && has_voted)
+  if (record.vote.is_cast != 0)
     return fail(ErrorCode::usage,
                 fmt::format("{}: the member has voted on a skip, and another member may know the decision; start all "
                             "members, or use `skip --confirm` or `cluster force-reconfigure` if one is lost",
@@ -106,7 +105,7 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
                 fmt::format("{}: nothing to unfence: no divergence or repeated crash is recorded", directory));
   Unfenced unfenced;
   unfenced.from_snapshot = state.snapshot_index;
-  if (record.crash.halts() && !has_voted) unfenced.crashed_at = record.crash.invocation.id.text();
+  if (record.crash.halts()) unfenced.crashed_at = record.crash.invocation.id.text();
   if (differed) {
     const Fence fence = evidence.fence.value_or(Fence{evidence.undecided_at, {}});
     unfenced.diverged_at = fence.batch;
@@ -114,7 +113,7 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
     unfenced.evidence = choose_folder(disk, directory, fence.batch);
     LOCKSTEP_TRY(archive_diverged_state(disk, directory, unfenced.evidence, state, fence));
   }
-  if (!has_voted) LOCKSTEP_TRY(CrashFile::forget_crash(disk, directory));
+  LOCKSTEP_TRY(CrashFile::forget_crash(disk, directory));
   return unfenced;
 }
 

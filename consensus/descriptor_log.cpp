@@ -7,15 +7,11 @@
 
 namespace lockstep::consensus {
 
-const Entry& DescriptorLog::at(Index index) const {
-  LOCKSTEP_ASSERT(holds(index), "index must be within the log");
-  return entries_[index - first_];
-}
-
 void DescriptorLog::replace_from(Index index, std::span<const Entry> entries) {
   LOCKSTEP_ASSERT(index >= first_ && index <= last_index() + 1, "appended entries must be contiguous with the log");
-  entries_.resize(index - first_);
-  entries_.insert(entries_.end(), entries.begin(), entries.end());
+  if (index <= last_) entries_.resize(index - first_);
+  for (const Entry& entry : entries) entries_.push_back(entry);
+  last_ = index + entries.size() - 1;
 }
 
 void DescriptorLog::drop_through(Index index) {
@@ -23,11 +19,13 @@ void DescriptorLog::drop_through(Index index) {
   const auto dropped = std::min<std::uint64_t>(index - first_ + 1, entries_.size());
   entries_.erase(entries_.begin(), entries_.begin() + static_cast<std::ptrdiff_t>(dropped));
   first_ = index + 1;
+  last_ = std::max(last_, index);
 }
 
 void DescriptorLog::reset(Index first) {
   entries_.clear();
   first_ = first;
+  last_ = first - 1;
 }
 
 }  // namespace lockstep::consensus

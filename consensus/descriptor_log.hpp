@@ -8,6 +8,7 @@
 #include <span>
 
 #include "consensus/entry.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::consensus {
 
@@ -15,9 +16,12 @@ class DescriptorLog {
  public:
   [[nodiscard]] Index first_index() const { return first_; }
   /// Returns first_index() - 1 if the log is empty.
-  [[nodiscard]] Index last_index() const { return first_ + entries_.size() - 1; }
+  [[nodiscard]] Index last_index() const { return last_; }
   [[nodiscard]] bool holds(Index index) const { return index >= first_ && index <= last_index(); }
-  [[nodiscard]] const Entry& at(Index index) const;
+  [[nodiscard]] const Entry& at(Index index) const {
+    LOCKSTEP_ASSERT(holds(index), "index must be within the log");
+    return index == last_ ? entries_.back() : entries_[index - first_];
+  }
 
   /// Replaces the suffix starting at `index` with `entries`. Requires index <= last_index() + 1.
   void replace_from(Index index, std::span<const Entry> entries);
@@ -28,6 +32,7 @@ class DescriptorLog {
 
  private:
   Index first_ = 1;
+  Index last_ = 0;
   std::deque<Entry> entries_;
 };
 

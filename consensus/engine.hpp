@@ -56,6 +56,7 @@ struct Update {
   std::optional<Snapshot> install;
   std::vector<Message> messages;
 
+  [[nodiscard]] bool empty() const { return !vote && appends.empty() && !install && messages.empty(); }
   void clear() {
     vote.reset();
     appends.clear();
@@ -78,6 +79,11 @@ struct StoredState {
   /// not campaign. It also votes as if its log ended at this index in term `vote.term`, so that it rejects candidates
   /// that may lack the lost entries.
   Index recovery_target_index = 0;
+  /// Set with a recovery target if the node can have lost only entries that it acknowledged before syncing them. A
+  /// majority may have done so, and then no ordinary election can succeed. Such a node therefore votes and campaigns,
+  /// but only in an election that all voters support. The winner has the highest last term and index of all logs, so
+  /// it has every committed entry that any voter still has.
+  bool lost_unsynced = false;
 };
 
 /// Returns the initial state for the founding members of a cluster. Nodes that join later start empty.
@@ -100,6 +106,9 @@ struct Status {
   Index durable_index = 0;  ///< Last index that is durable locally.
   Index last_index = 0;
   std::uint64_t deadline_ms = 0;  ///< When to call timeout().
+  /// If this node has won an election only with the votes of nodes that lost unsynced entries: the end of its log at
+  /// the latest such election. Committed entries after it may be lost. Otherwise 0.
+  Index resumed_after_index = 0;
 };
 
 enum class CatchUp : std::uint8_t { none, running, aborted, finished };

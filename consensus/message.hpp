@@ -41,7 +41,8 @@ struct VoteRequest {
 struct VoteReply {
   Term term = 0;
   bool granted = false;
-  bool pre_vote = false;  ///< True in a reply to a pre-vote.
+  bool pre_vote = false;         ///< True in a reply to a pre-vote.
+  bool needs_unanimity = false;  ///< The vote counts only if all voters grant theirs. See StoredState::lost_unsynced.
 
   friend bool operator==(const VoteReply&, const VoteReply&) = default;
 };

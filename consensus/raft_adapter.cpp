@@ -61,6 +61,7 @@ Result<void> RaftAdapter::begin_call(std::uint64_t now_ms) {
 Result<void> RaftAdapter::start(const StoredState& state, Update& update) {
   vote_ = state.vote;
   recovery_target_index_ = state.recovery_target_index;
+  lost_unsynced_ = state.lost_unsynced;
   recovery_target_term_ =
       recovery_target_index_ == unknown_recovery_target ? std::numeric_limits<Term>::max() : state.vote.term;
   if (recovery_target_index_ != 0) raft_set_pre_vote(&raft_, true);
@@ -192,19 +193,19 @@ void RaftAdapter::vote_for(NodeId candidate, Update& update) {
 }
 
 void RaftAdapter::send_commit_index(NodeId peer, Update& update) const {
-  const auto known = progress(peer);
-  const Term term = known ? term_of(known->match_index) : 0;
+  const std::optional<Index> matched = match_index(peer);
+  const Term term = matched ? term_of(*matched) : 0;
   if (term == 0) return;
-  update.messages.push_back(
-      {peer, AppendRequest{raft_current_term(&raft_), known->match_index, term, commit_index_, {}}});
+  update.messages.push_back({peer, AppendRequest{raft_current_term(&raft_), *matched, term, commit_index_, {}}});
 }
 
 void RaftAdapter::may_lead(bool allowed) {
   may_lead_ = allowed;
-  raft_set_pre_vote(&raft_, options_.pre_vote || !may_campaign());
+  raft_set_pre_vote(&raft_, options_.pre_vote || !may_lead_ || is_recovering());
 }
 
 void RaftAdapter::start_recovery() {
+  lost_unsynced_ = false;
   recovery_target_index_ = unknown_recovery_target;
   recovery_target_term_ = std::numeric_limits<Term>::max();
   raft_set_pre_vote(&raft_, true);
@@ -235,7 +236,7 @@ void RaftAdapter::refresh() {
   }
   const Index covered = std::min<Index>(commit_index_, raft_.last_stored);
   if (recovery_target_index_ != 0 && !installing_ &&
-      (covered >= recovery_target_index_ || term_of(covered) > recovery_target_term_))
+      (leads() || covered >= recovery_target_index_ || term_of(covered) > recovery_target_term_))
     recovery_target_index_ = 0;
 }
 
@@ -248,6 +249,11 @@ std::optional<PeerProgress> RaftAdapter::progress(NodeId member) const {
   known.match_index = match;
   known.catch_up = static_cast<CatchUp>(catch_up);
   return known;
+}
+
+std::optional<Index> RaftAdapter::match_index(NodeId member) const {
+  raft_index match = 0;
+  return raft_match_index(&raft_, member, &match) == 0 ? std::optional<Index>(match) : std::nullopt;
 }
 
 Term RaftAdapter::term_of(Index index) const {

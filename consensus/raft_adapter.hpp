@@ -95,7 +95,9 @@ class RaftAdapter {
   bool limit_recovery_target(Term term, Index last_index);
 
   [[nodiscard]] bool is_recovering() const { return recovery_target_index_ != 0; }
-  [[nodiscard]] bool may_campaign() const { return may_lead_ && !is_recovering(); }
+  /// See StoredState::lost_unsynced.
+  [[nodiscard]] bool needs_unanimity() const { return is_recovering() && lost_unsynced_; }
+  [[nodiscard]] bool may_campaign() const { return may_lead_ && (!is_recovering() || lost_unsynced_); }
   /// Returns true if a log with this last entry may lack entries that this node acknowledged and then lost.
   [[nodiscard]] bool is_below_recovery_target(Term last_term, Index last_index) const;
 
@@ -121,6 +123,7 @@ class RaftAdapter {
   /// Returns the index of the last snapshot sent to `peer`, or 0.
   [[nodiscard]] Index snapshot_sent_to(NodeId peer) const;
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId member) const;
+  [[nodiscard]] std::optional<Index> match_index(NodeId member) const;
 
  private:
   [[nodiscard]] std::unexpected<Error> error_of(int raft_error, const char* what) const;
@@ -135,6 +138,7 @@ class RaftAdapter {
   std::optional<Error> fatal_error_;  ///< The error that stopped the engine. All later calls return it.
   std::uint64_t now_ms_ = 0;
   bool may_lead_ = true;
+  bool lost_unsynced_ = false;
   Index recovery_target_index_ = 0;
   Term recovery_target_term_ = 0;
   HardVote vote_;

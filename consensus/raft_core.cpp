@@ -67,6 +67,7 @@ class RaftCore final : public Engine {
   Index applied_index_ = 0;
   std::vector<CommittedMembership> memberships_;  ///< The snapshot's membership and all that were applied after it.
   Status status_;
+  std::vector<Entry> submitted_;  ///< Scratch space for submit().
 };
 
 Result<std::unique_ptr<Engine>> make_raft_engine(const RaftOptions& options) {
@@ -116,6 +117,10 @@ Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& up
   for (const Entry& entry : state.entries)
     if (entry.kind == EntryKind::membership) newest = entry.membership;
   if (is_sole_voter(newest)) {
+    if (state.lost_unsynced) {
+      state.recovery_target_index = 0;
+      receiver_.note_resumed(state.first_index + state.entries.size() - 1);
+    }
     if (state.recovery_target_index == unknown_recovery_target)
       return fail(ErrorCode::ambiguous,
                   "cannot load Raft state: this node has not finished joining, but its log lists it as the only voter; "
@@ -142,7 +147,7 @@ void RaftCore::restore_applied(const SnapshotMark& mark) {
 
 Result<void> RaftCore::receive(std::uint64_t now_ms, Message message, Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
-  LOCKSTEP_TRY(receiver_.receive(std::move(message), update));
+  LOCKSTEP_TRY(receiver_.receive(message, update));
   return finish(update);
 }
 
@@ -173,10 +178,9 @@ Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
 Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) {
   LOCKSTEP_TRY(raft_.begin_call(now_ms));
   LOCKSTEP_ASSERT(!batches.empty(), "submit() requires at least one batch");
-  std::vector<Entry> entries;
-  entries.reserve(batches.size());
-  for (const Descriptor& descriptor : batches) entries.push_back(batch_entry(raft_.term(), descriptor));
-  auto first = LOCKSTEP_TRY(raft_.append(entries, "cannot submit batches", update));
+  submitted_.clear();
+  for (const Descriptor& descriptor : batches) submitted_.push_back(batch_entry(raft_.term(), descriptor));
+  auto first = LOCKSTEP_TRY(raft_.append(submitted_, "cannot submit batches", update));
   LOCKSTEP_TRY(finish(update));
   return first;
 }
@@ -331,7 +335,7 @@ Result<void> RaftCore::finish(Update& update) {
   return {};
 }
 
-void RaftCore::refresh() {
+[[gnu::flatten]] void RaftCore::refresh() {
   raft_.refresh();
   status_.role = raft_.role();
   status_.term = raft_.term();
@@ -344,6 +348,7 @@ void RaftCore::refresh() {
   status_.applied_index = applied_index_;
   status_.durable_index = raft_.durable_index();
   status_.last_index = raft_.last_index();
+  status_.resumed_after_index = receiver_.resumed_after_index();
   status_.deadline_ms = std::max<std::uint64_t>(raft_timeout(&raft_.state()), raft_.now_ms() + 1);
 }
 

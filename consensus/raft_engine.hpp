@@ -64,6 +64,12 @@ struct RaftRules {
   /// 17. Run a pre-vote before every term increment. libraft skips it when retrying an election, so a partitioned
   /// candidate keeps raising its term and disrupts the leader when it rejoins.
   bool pre_vote_each_term = true;
+  /// 18. Count the vote of a node that lost unsynced entries only if all voters agree. Otherwise it could elect a
+  /// leader that lacks an entry which the node had acknowledged.
+  bool unanimity_after_loss = true;
+  /// 19. A follower with entries that it has not stored votes once its leader has been silent for an election timeout.
+  /// libraft would follow that leader until they are stored, and storing them may need a new leader's commit index.
+  bool vote_while_storing = true;
 };
 
 struct RaftOptions {

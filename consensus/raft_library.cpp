@@ -76,7 +76,7 @@ raft_configuration to_raft(const Membership& membership) {
   return configuration;
 }
 
-Membership from_raft(const raft_configuration& configuration) {
+[[gnu::noinline]] Membership from_raft(const raft_configuration& configuration) {
   Membership membership;
   membership.reserve(configuration.n);
   for (const raft_server& server : std::span(configuration.servers, configuration.n))

@@ -59,7 +59,7 @@ std::string_view fault_of(const ElectNow& request) {
 
 }  // namespace
 
-Result<void> RaftReceiver::receive(Message message, Update& update) {
+Result<void> RaftReceiver::receive(Message& message, Update& update) {
   const NodeId peer = message.peer;
   return std::visit(
       [&](auto& body) -> Result<void> {
@@ -94,19 +94,27 @@ Result<void> RaftReceiver::on(NodeId peer, const VoteRequest& request, Update& u
   const RaftRules& rules = options_.rules;
   const bool below_recovery_target = raft_.is_below_recovery_target(request.last_term, request.last_index);
   const bool lower_pre_vote = rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_.term();
-  if (below_recovery_target || lower_pre_vote) {
+  const Member* const self = find_member(raft_.membership(), options_.id);
+  const bool is_voter = self == nullptr || self->role == MemberRole::voter;
+  if ((below_recovery_target && !(raft_.needs_unanimity() && is_voter)) || lower_pre_vote) {
     update.messages.push_back({peer, VoteReply{raft_.term(), false, request.pre_vote}});
     return {};
   }
-  const Member* const self = find_member(raft_.membership(), options_.id);
-  if (rules.vote_before_promotion && self != nullptr && self->role != MemberRole::voter)
-    return vote_before_promotion(peer, request, update);
+  if (rules.vote_before_promotion && !is_voter) return vote_before_promotion(peer, request, update);
 
+  const bool is_storing = raft_.durable_index() < raft_.last_index();
+  const bool ignores_leader =
+      request.disrupt_leader || (rules.vote_while_storing && is_storing && !has_active_leader());
   raft_message message{};
   message.type = RAFT_REQUEST_VOTE;
   message.request_vote = {newest_message_version, request.term,    peer, request.last_index, request.last_term,
-                          request.disrupt_leader, request.pre_vote};
-  return raft_.deliver(peer, message, update);
+                          ignores_leader,         request.pre_vote};
+  const std::size_t earlier_messages = update.messages.size();
+  LOCKSTEP_TRY(raft_.deliver(peer, message, update));
+  for (Message& sent : std::span(update.messages).subspan(earlier_messages))
+    if (auto* const reply = std::get_if<VoteReply>(&sent.body))
+      reply->needs_unanimity = reply->granted && below_recovery_target && rules.unanimity_after_loss;
+  return {};
 }
 
 /// Handles a vote request on a non-voter. libraft would always reject it, but the candidate's log may already have
@@ -137,6 +145,33 @@ Result<void> RaftReceiver::vote_before_promotion(NodeId peer, const VoteRequest&
 Result<void> RaftReceiver::on(NodeId peer, const VoteReply& reply, Update& update) {
   if (options_.rules.votes_for_candidates_only && raft_.role() != Role::candidate) return {};
   if (!raft_.may_campaign()) return {};
+  const bool is_held = reply.needs_unanimity || (raft_.needs_unanimity() && options_.rules.unanimity_after_loss);
+  if (!reply.granted || !is_held) LOCKSTEP_TRY(deliver_vote(peer, reply, update));
+  return reply.granted && raft_.role() == Role::candidate ? count_vote(peer, reply, update) : Result<void>{};
+}
+
+/// Records a granted vote. Once all voters have granted theirs, gives libraft the votes that it has not seen.
+Result<void> RaftReceiver::count_vote(NodeId peer, const VoteReply& reply, Update& update) {
+  const bool is_pre_vote = raft_.state().candidate_state.in_pre_vote;
+  if (reply.pre_vote != is_pre_vote || (!is_pre_vote && reply.term != raft_.term())) return {};
+  if (ballot_.term != raft_.term() || ballot_.is_pre_vote != is_pre_vote) ballot_ = {raft_.term(), is_pre_vote};
+  ballot_.granted[peer] = reply;
+  std::size_t intact_voters = raft_.needs_unanimity() ? 0 : 1;
+  for (const Member& member : raft_.membership()) {
+    if (member.role != MemberRole::voter || member.id == options_.id) continue;
+    if (!ballot_.granted.contains(member.id)) return {};
+    if (!ballot_.granted[member.id].needs_unanimity) ++intact_voters;
+  }
+  const Index last_index = raft_.last_index();
+  const bool may_have_lost = 2 * intact_voters <= voter_count(raft_.membership());
+  for (const auto& [voter, vote] : std::exchange(ballot_.granted, {}))
+    if (raft_.role() == Role::candidate && raft_.term() == ballot_.term)
+      LOCKSTEP_TRY(deliver_vote(voter, vote, update));
+  if (raft_.leads() && may_have_lost) note_resumed(last_index);
+  return {};
+}
+
+Result<void> RaftReceiver::deliver_vote(NodeId peer, const VoteReply& reply, Update& update) {
   raft_message message{};
   message.type = RAFT_REQUEST_VOTE_RESULT;
   message.request_vote_result = {newest_message_version, reply.term, reply.granted, reply.pre_vote, 0, 0};
@@ -240,25 +275,24 @@ bool RaftReceiver::has_lost_entries(NodeId peer, const AppendReply& reply, Index
 
 Result<void> RaftReceiver::deliver_reply(NodeId peer, const AppendReply& reply, Update& update) {
   Term term = reply.term;
-  if (const auto known = raft_.progress(peer); raft_.leads() && known && term == raft_.term()) {
+  const std::optional<Index> before = raft_.match_index(peer);
+  if (raft_.leads() && before && term == raft_.term()) {
     // If the peer lost entries, pass libraft a higher term. The leader then steps down and forgets all match indexes.
-    if (has_lost_entries(peer, reply, known->match_index))
+    if (has_lost_entries(peer, reply, *before))
       ++term;
-    else if (options_.rules.drop_stale_rejections && reply.rejected_index != 0 &&
-             reply.rejected_index <= known->match_index)
+    else if (options_.rules.drop_stale_rejections && reply.rejected_index != 0 && reply.rejected_index <= *before)
       return {};
   }
   raft_message message{};
   message.type = RAFT_APPEND_ENTRIES_RESULT;
   message.append_entries_result = {newest_message_version, term, reply.rejected_index, reply.last_index, 0, 0};
-  const auto before = raft_.progress(peer);
   const Index committed = raft_.commit_index();
   LOCKSTEP_TRY(raft_.deliver(peer, message, update));
   // If a slow peer has just stored the last entry, and that entry is already committed, send the commit index now.
   // Otherwise the peer could not apply the entry until the next heartbeat.
-  const auto after = raft_.progress(peer);
-  const bool is_late = raft_.leads() && before && after && before->match_index < after->match_index &&
-                       after->match_index == raft_.last_index() && after->match_index <= committed;
+  const Index last_index = raft_.last_index();
+  const bool is_late = raft_.leads() && before && *before < last_index && last_index <= committed &&
+                       raft_.match_index(peer) == last_index;
   if (is_late) raft_.send_commit_index(peer, update);
   return {};
 }
@@ -274,7 +308,7 @@ Result<void> RaftReceiver::on(NodeId peer, InstallRequest& request, Update& upda
 }
 
 Result<void> RaftReceiver::on(NodeId peer, const ElectNow& request, Update& update) {
-  if (!raft_.may_campaign()) return {};
+  if (!raft_.may_campaign() || raft_.is_recovering()) return {};
   if (options_.rules.campaign_once_durable && raft_.durable_index() < request.last_index) {
     // Postpone the election until the local log is durable. Give up after an election timeout, because the leader then
     // abandons the leadership transfer.

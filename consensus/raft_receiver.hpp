@@ -16,13 +16,23 @@ class RaftReceiver {
   RaftReceiver(const RaftOptions& options, RaftAdapter& raft) : options_(options), raft_(raft) {}
 
   /// Handles one message. An invalid message changes nothing and returns ErrorCode::corrupt.
-  Result<void> receive(Message message, Update& update);
+  Result<void> receive(Message& message, Update& update);
   /// Call when more entries are durable. Starts the election of a leadership transfer that was waiting for them.
   Result<void> start_deferred_election(Update& update);
   /// Call when this node becomes leader. The rejections of an earlier term must not count as signs of lost entries.
   void forget_rejections() { rejects_since_ms_.clear(); }
 
+  /// See Status::resumed_after_index.
+  [[nodiscard]] Index resumed_after_index() const { return resumed_after_index_; }
+  void note_resumed(Index last_index) { resumed_after_index_ = last_index; }
+
  private:
+  /// The votes that this node has been granted in one phase of one election.
+  struct Ballot {
+    Term term = 0;
+    bool is_pre_vote = false;
+    std::map<NodeId, VoteReply> granted = {};
+  };
   /// A request to campaign (leadership transfer) that waits until the local log is durable.
   struct DeferredElection {
     NodeId leader = 0;
@@ -36,6 +46,8 @@ class RaftReceiver {
   Result<void> on(NodeId peer, const AppendReply& reply, Update& update);
   Result<void> on(NodeId peer, InstallRequest& request, Update& update);
   Result<void> on(NodeId peer, const ElectNow& request, Update& update);
+  Result<void> count_vote(NodeId peer, const VoteReply& reply, Update& update);
+  Result<void> deliver_vote(NodeId peer, const VoteReply& reply, Update& update);
   Result<void> deliver_entries(NodeId peer, const AppendRequest& request, Index previous_index, Term previous_term,
                                std::span<const Entry> entries, Update& update);
   Result<void> deliver_reply(NodeId peer, const AppendReply& reply, Update& update);
@@ -50,6 +62,8 @@ class RaftReceiver {
   const RaftOptions& options_;
   RaftAdapter& raft_;
   std::uint64_t leader_contact_ms_ = 0;  ///< Time of the last message from a leader.
+  Ballot ballot_;
+  Index resumed_after_index_ = 0;
   std::optional<DeferredElection> deferred_election_;
   std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< When each peer began rejecting entries it had acknowledged.
 };

@@ -439,4 +439,46 @@ TEST_CASE("pre_vote_each_term: an isolated candidate does not increase its term"
   }
 }
 
+VoteRequest vote_request(Term term, Index last_index, Term last_term) {
+  VoteRequest request;
+  request.term = term;
+  request.last_index = last_index;
+  request.last_term = last_term;
+  return request;
+}
+
+TEST_CASE("unanimity_after_loss: the vote of a node that lost unsynced entries counts only if all voters agree") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    StoredState state = stored(voters(3), 2, 1);
+    state.recovery_target_index = consensus::unknown_recovery_target;
+    state.lost_unsynced = true;
+    LoneEngine voter(state, with(&RaftRules::unanimity_after_loss, enabled));
+    const Update answer = voter.receive(2, vote_request(2, 3, 1));
+    const VoteReply vote = sent<VoteReply>(answer, 2);
+    CHECK(vote.granted);
+    CHECK(vote.needs_unanimity == enabled);
+
+    LoneEngine candidate(state, with(&RaftRules::unanimity_after_loss, enabled));
+    candidate.timeout();
+    for (const NodeId peer : ids({2, 3})) candidate.receive(peer, VoteReply{2, true, true, vote.needs_unanimity});
+    candidate.receive(2, vote);
+    CHECK((candidate.status().role == Role::candidate) == enabled);
+    candidate.receive(3, vote);
+    CHECK(candidate.status().role == Role::leader);
+    CHECK(candidate.status().resumed_after_index == (enabled ? 3 : 0));
+  }
+}
+
+TEST_CASE("vote_while_storing: a follower that cannot store its entries votes once its leader is silent") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::vote_while_storing, enabled));
+    follower.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
+    CHECK_FALSE(sent<VoteReply>(follower.receive(3, vote_request(3, 4, 2)), 3).granted);
+    follower.timeout();
+    CHECK(sent<VoteReply>(follower.receive(3, vote_request(3, 4, 2)), 3).granted == enabled);
+  }
+}
+
 }  // namespace lockstep::raft_rules_test

@@ -65,6 +65,7 @@ journal_tests = files(
   'snapshot/snapshot_test.cpp',
   'testing/memory_disk_test.cpp',
   'write/crash_test.cpp',
+  'write/group_test.cpp',
   'write/packing_test.cpp',
   'write/prune_test.cpp',
   'write/recovery_test.cpp',

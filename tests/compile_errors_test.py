@@ -31,6 +31,11 @@ def actor(body):
     return f"struct Bank {{ {body} }}; static_assert(actor_type<Bank>.id != 0);"
 
 
+def hinted(container, getters):
+    return actor(f"""{NAME} {ACCEPTS} {HANDLER} {container} accounts;
+                     using Prefetches = lockstep::Prefetches<Prefetch<&Bank::accounts, {getters}>>;""")
+
+
 CASES = {
     "mutable_invariants": ("invariants", actor(f"{NAME} {ACCEPTS} {HANDLER} void invariants(Invariants&) «|const» {{}}")),
     "bit_field": ("contains a bit-field .* use whole integers", state("std::uint8_t flags«: 3|» = 0;")),
@@ -108,6 +113,16 @@ CASES = {
                            actor(f"{FEED} bool may_read(const Balance&, const Query&) «|const» {{ return false; }}")),
     "unknown_public_stream": ("PublicStreams lists .* not a stream field",
                               actor(f'{FEED} using PublicStreams = lockstep::PublicStreams<«"fede"|"feed"»>;')),
+    "prefetch_without_key": ("Prefetch needs a field and a getter",
+                             actor(f"""{NAME} {ACCEPTS} {HANDLER} Map<std::uint64_t, std::int64_t> accounts;
+                                 using Prefetches = lockstep::Prefetches<Prefetch<«|&Bank::accounts, »&Deposit::account>>;""")),
+    "prefetch_of_vector": ("must be a Map, a HashMap or a Table",
+                           hinted("«Vector<int>|HashMap<std::uint64_t, int>»", "&Deposit::account")),
+    "prefetch_key_type": ("do not give the container's key", hinted("Map<«String|std::uint64_t», int>", "&Deposit::account")),
+    "prefetch_key_part": ("one getter for each field of the key",
+                          "struct Key { std::uint64_t a; std::int64_t b; auto operator<=>(const Key&) const = default; };" +
+                          hinted("Map<Key, int>", "&Deposit::account«|, &Deposit::amount»")),
+    "prefetch_unhandled": ("not in Accepts or Receives", hinted("Map<std::uint64_t, int>", "&«Withdraw|Deposit»::account")),
     "no_name": ("actor type has no name; add `static constexpr auto name",
                 f"struct Bank {{ «|{NAME}» {ACCEPTS} {HANDLER} }}; constexpr ActorType type = actor_type<Bank>;"),
 }

@@ -36,9 +36,13 @@ attempt "cluster simulation with membership changes and clean shutdowns, seeds 1
 attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
   -tc='an upgrade survives*'
 attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds
-for example in bank kv; do
-  attempt "$rounds rounds of kills, stops and partitions of three members, $example" \
-    python3 "$here"/end_to_end/cluster_rounds.py --build "$build" --example $example --rounds $rounds
+attempt "power cuts of a majority with durability write, $seeds seeds" env LOCKSTEP_SEEDS=$seeds \
+  "$build"/tests/simulation/simulation_test --minimal -tc='after a power cut of a majority*'
+for durability in fsync write; do
+  for example in bank kv; do
+    attempt "$rounds rounds of kills, stops and partitions of three members, $example, durability $durability" \
+      python3 "$here"/end_to_end/cluster_rounds.py --build "$build" --example $example --rounds $rounds --durability $durability
+  done
 done
 pytest=(env "TEST_BUILD=$build" python3 -m pytest)
 attempt "kill -9 under load, $kills times" "${pytest[@]}" "$here"/end_to_end/kv_crash_test.py --rounds $kills
@@ -47,8 +51,10 @@ attempt "three client libraries through $rounds leader kills" "${pytest[@]}" "$h
 attempt "a full disk" "${pytest[@]}" "$here"/end_to_end/full_disk_test.py
 if [[ -x $cluster && $length == --long ]]; then
   attempt "explore finds all planted bugs" "${pytest[@]}" "$here"/explore/explore_test.py -k planted --rounds $rounds
-  attempt "30-minute soak of three members" \
-    env "TMPDIR=${TMPDIR:-/var/tmp}" python3 "$here"/end_to_end/cluster_soak.py --build "$build"
+  for durability in fsync write; do
+    attempt "30-minute soak of three members, durability $durability" \
+      env "TMPDIR=${TMPDIR:-/var/tmp}" python3 "$here"/end_to_end/cluster_soak.py --build "$build" --durability $durability
+  done
 fi
 attempt "equal hashes on x86-64 and aarch64" "$here"/determinism/aarch64.sh "$build"
 printf '\n%d passed, %d failed%s\n' $passed $failed "$([[ $skipped -eq 0 ]] || echo ", $skipped skipped")"

@@ -21,6 +21,7 @@
 #include "lockstep/migrate.hpp"
 #include "lockstep/optional.hpp"
 #include "lockstep/pool.hpp"
+#include "lockstep/prefetch.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
 #include "lockstep/ring.hpp"

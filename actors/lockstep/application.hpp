@@ -64,12 +64,15 @@ class Application {
   /// Returns the name of a message type that some actor handles, or a placeholder. Takes linear time.
   [[nodiscard]] const char* message_name(std::uint32_t message_type) const;
   /// Returns true if `handler` can safely read the untrusted, 16-byte aligned `payload`.
-  [[nodiscard]] bool verify(const Handler& handler, std::span<const std::byte> payload) const;
+  [[nodiscard]] bool verify(const Handler& handler, std::span<const std::byte> payload) const {
+    return has_only_simple_messages_ ? handler.verify(payload) : verify_by_schema(handler, payload);
+  }
 
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
   /// Returns true if any actor can send actor-to-actor messages. If not, executor threads need not wait for each other.
   [[nodiscard]] bool has_sends() const { return has_sends_; }
   [[nodiscard]] bool has_global_queries() const { return has_global_queries_; }
+  [[nodiscard]] bool has_prefetch_hints() const { return has_prefetch_hints_; }
   [[nodiscard]] const Manifest& manifest() const { return manifest_; }
   /// Returns the encoded manifest, as stored in the journal's SCHEMA blocks and in snapshots.
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
@@ -79,6 +82,7 @@ class Application {
   [[nodiscard]] std::uint64_t digest() const { return digest_; }
 
  private:
+  [[nodiscard]] bool verify_by_schema(const Handler& handler, std::span<const std::byte> payload) const;
   [[nodiscard]] static std::uint64_t ids_of(std::uint32_t actor_type, std::uint32_t message_type) {
     return std::uint64_t{actor_type} << 32U | message_type;
   }
@@ -88,6 +92,8 @@ class Application {
   std::size_t mask_ = 0;
   bool has_sends_ = false;
   bool has_global_queries_ = false;
+  bool has_prefetch_hints_ = false;
+  bool has_only_simple_messages_ = true;  // See fbs::Object::is_simple.
   fbs::MessageTypes types_;
   Manifest manifest_;
   std::vector<std::byte> schema_;

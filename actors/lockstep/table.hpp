@@ -265,6 +265,9 @@ class Table {
   /// Traps if `key` is absent.
   [[nodiscard]] const Row& at(Key key) const { return rows().at(key); }
 
+  /// Serves lockstep::Prefetch. The table must not be empty.
+  void start_probe(detail::Probe& probe, Key key) const { rows().start_probe(probe, key); }
+
   /// Returns the rows in the order of the index that has this name.
   template <detail::NameLiteral name>
   [[nodiscard]] auto by() const {

@@ -43,6 +43,9 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
     for (const Handler& handler : actor.handlers) {
       Dispatch& added = add_dispatch(handler.message_type);
       has_global_queries_ |= handler.is_global;
+      has_prefetch_hints_ |= handler.start_probes != nullptr;
+      if (const fbs::Object* const type = types_.find(handler.message_type))
+        has_only_simple_messages_ &= type->is_simple;
       added.handler = &handler;
       added.handles[0] = handler.handle;
     }
@@ -67,7 +70,7 @@ Application Application::as_release(std::uint32_t number, std::vector<std::strin
   return {actors_, message_schemas_, number, std::move(retired)};
 }
 
-bool Application::verify(const Handler& handler, std::span<const std::byte> payload) const {
+bool Application::verify_by_schema(const Handler& handler, std::span<const std::byte> payload) const {
   const fbs::Object* const type = types_.find(handler.message_type);
   return type == nullptr || type->is_simple ? handler.verify(payload) : fbs::verify_message(*type, payload);
 }

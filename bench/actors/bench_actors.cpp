@@ -64,7 +64,7 @@ class Wallets {
  public:
   Wallets(Disk& disk, const std::string& directory)
       : log_(or_exit(HashLog::open(disk, directory, {}, 0, UINT64_MAX))),
-        checkpoints_(node_.execution().collector(), log_, &node_.execution().pool().written()),
+        checkpoints_(node_.execution().collector(), log_, &node_.execution().pool().durable()),
         snapshots_(disk, node_.execution(),
                    {.directory = directory, .genesis = encode(node_.genesis()), .shards = node_.genesis().shards}) {}
 
@@ -99,7 +99,7 @@ class Wallets {
     const Now now{clock_.real_ns(), clock_.steady_ns()};
     Execution& execution = node_.execution();
     node_.sequencer().do_work(now);
-    execution.pool().written().publish(execution.pool().sealed());
+    execution.pool().durable().publish(execution.pool().sealed());
     execution.pool().committed().publish(execution.pool().sealed());
     execution.agent(0).do_work(now);
     longest_poll_ns_ = std::max(longest_poll_ns_, clock_.steady_ns() - now.steady_ns);

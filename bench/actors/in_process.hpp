@@ -125,7 +125,7 @@ class InProcess {
   void poll_once() {
     sequencer_.do_work(now_);
     BatchPool& pool = execution_.pool();
-    pool.written().publish(pool.sealed());
+    pool.durable().publish(pool.sealed());
     pool.committed().publish(pool.sealed());
     execution_.agent(0).do_work(now_);
     while (execution_.collector().poll()) ++checkpoints_;

@@ -94,7 +94,7 @@ class LockstepRuntime final : public ActorRuntime {
     now_ = {clock_.real_ns(), clock_.steady_ns()};
     sequencer_.do_work(now_);
     BatchPool& pool = execution_.pool();
-    pool.written().publish(pool.sealed());
+    pool.durable().publish(pool.sealed());
     pool.committed().publish(pool.sealed());
     while (execution_.collector().poll()) {
     }

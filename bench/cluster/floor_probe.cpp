@@ -98,7 +98,8 @@ Histogram measure_syncs(const std::string& directory) {
   const std::string path = fmt::format("{}/floor", directory);
   PosixDisk disk;
   const auto file = or_exit(disk.open(path, OpenMode::create_direct));
-  or_exit(disk.zero_fill(file, std::uint64_t{syncs} * block_bytes));
+  or_exit(disk.allocate(file, std::uint64_t{syncs} * block_bytes));
+  or_exit(disk.write_zeros(file, 0, std::uint64_t{syncs} * block_bytes));
   or_exit(disk.sync(file));
   alignas(block_bytes) static std::array<char, block_bytes> block;
   block.fill('x');

@@ -27,6 +27,8 @@ WORKLOADS = {
     "leader": (None, "leader 1024", "a leader that serves the bank's requests, with 1,024 in flight"),
     "follower": (None, "follower 1024", "its follower"),
     "leader-lone": (None, "leader 1", "a leader with one request in flight"),
+    "sequencer": (None, "sequencer 1024", "the first thread of a leader with dedicated threads, for requests from a second perimeter"),
+    "shared-memory": (None, "shared-memory 1", "a lone deposit with durability none, from the poll that finds it to its reply"),
 }
 
 # An instruction belongs to the first component that matches the name of its source file, or else the name of its
@@ -38,14 +40,14 @@ COMPONENTS = {
     "replication": r"^cluster::|^consensus::|^raft_",
     "perimeter": r"^(Perimeter|Intake|Outbox|Native\w+|ClientShares|Connection\w*|Application|io::)",
     "sequencer and runner": r"^(Sequencer|Runner|BatchTimer|SessionDirectory)",
-    "journal": r"Journal|BlockStream|Segment|LookAhead|BatchPool|replay_journal",
+    "journal": r"Journal|Group|BlockStream|Segment|LookAhead|BatchPool|replay_journal",
     "sessions": r"session_table|reply_store|Session|ReplyStore",
     "write barrier": r"undo_log|UndoLog|Arena::(before_|save)",
     "state hash": r"Arena::hash_|page_sum|ShardMemory|[Cc]heckpoint|Scrubber",
     "timers and calls": r"timers\.|calls\.|Timer|_timer|Call|_call$|Context::cancel",
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
-    "containers and handlers": r"Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange)::|detail::handle",
+    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange)::|detail::handle",
     "dispatch": r"Executor|ActorHost|ActorMetrics|Mailbox|Backlog|InvocationMonitor",
 }
 OTHER = "other"

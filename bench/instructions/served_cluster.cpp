@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs three members with default settings on simulated I/O, and tells callgrind to count one of them.
+// Runs nodes on simulated I/O, and tells callgrind to count one node or one of its threads.
 
 #include <fmt/format.h>
+#include <sys/socket.h>
 #include <valgrind/callgrind.h>
 
 #include <algorithm>
@@ -9,22 +10,89 @@
 #include <string>
 #include <string_view>
 
+#include "base/ipc_channel.hpp"
 #include "base/text.hpp"
 #include "bench/instructions/workload.hpp"
 #include "bench/support/fatal.hpp"
 #include "clients/cpp/session.hpp"
+#include "runtime/core/runner.hpp"
 #include "tests/simulator/simulated_node.hpp"
 
 namespace lockstep::bench {
 namespace {
 
+/// A client that sends the bank's requests in a closed loop.
+class Load {
+ public:
+  explicit Load(std::string_view workload) : workload_name_(workload) {
+    session_.prepare_request({});
+    session_.on_connected();
+  }
+
+  [[nodiscard]] const Application& application() const { return workload_.application; }
+  [[nodiscard]] std::uint64_t replied() const { return replied_; }
+  [[nodiscard]] std::uint64_t sent() const { return sent_; }
+
+  /// Returns the bytes of the requests that may follow now, up to number `end`.
+  [[nodiscard]] std::string send(std::uint64_t end, std::uint64_t in_flight) {
+    for (; sent_ != end && sent_ - replied_ != in_flight && session_.can_request(); ++sent_) {
+      LoadCommand command(builder_, workload_name_);
+      workload_.request(sent_, command);
+      session_.send({.kind = wire::FrameKind::request,
+                     .message_type = command.message_type(),
+                     .actor_type = command.to().type,
+                     .key = command.to().key},
+                    command.payload());
+    }
+    std::string output(session_.output());
+    session_.on_written(output.size(), {});
+    return output;
+  }
+
+  void receive(std::span<const std::byte> bytes) {
+    while (!bytes.empty()) {
+      const std::span<std::byte> space = session_.input_space();
+      const std::size_t taken = std::min(space.size(), bytes.size());
+      std::ranges::copy(bytes.first(taken), space.begin());
+      bytes = bytes.subspan(taken);
+      session_.on_read(taken, {});
+      for (; const auto response = session_.next_response(); ++replied_)
+        if (response->kind != client::Response::Kind::reply) fatal(response->to_error().message);
+    }
+    if (!session_.is_connected()) fatal(session_.error().message);
+  }
+
+ private:
+  const CountedWorkload workload_ = bank_workload();
+  std::string_view workload_name_;
+  client::Session session_;
+  MessageBuilder builder_{4096};
+  std::uint64_t sent_ = 0;
+  std::uint64_t replied_ = 0;
+};
+
+/// Calls `poll`, and counts its instructions if `is_counted`.
+int counted(bool is_counted, const auto& poll) {
+  if (!is_counted) return poll();
+  CALLGRIND_TOGGLE_COLLECT;
+  const int done = poll();
+  CALLGRIND_TOGGLE_COLLECT;
+  return done;
+}
+
+constexpr std::int64_t start_ns = 1'800'000'000'000'000'000;
+
+/// Three members with default settings. For Role::sequencer, they have two perimeters and two executors on threads of
+/// their own, and the client uses the second perimeter.
 class Cluster {
  public:
-  Cluster() {
+  enum class Role { leader, follower, sequencer };
+
+  explicit Cluster(Role role) : role_(role) {
     fabric_.set_delay_us(1);
     for (std::uint32_t i = 0; i < 3; ++i) {
       NodeConfig config;
-      config.executors = 1;
+      config.executors = config.perimeters = role == Role::sequencer ? 2 : 1;
       config.journal_pack = false;  // Packing runs on another thread.
       config.cluster_node = i + 1;
       config.cluster_name = "counted";
@@ -34,98 +102,144 @@ class Cluster {
         options.seed = i + 1;
         return consensus::make_raft_engine(options);
       };
-      const auto& node = nodes_.emplace_back(workload_.application, nullptr, config, MemoryDisk(i + 1), clock_,
+      const auto& node = nodes_.emplace_back(load_.application(), nullptr, config, MemoryDisk(i + 1), clock_,
                                              &fabric_.plug_in(i, fmt::format("10.0.0.{}:7100", i + 1)));
       if (!node.rejection().empty()) fatal(node.rejection());
     }
     const auto leads = [](testing::SimulatedNode& each) { return each.node().consensus_status()->settled; };
     while (std::ranges::none_of(nodes_, leads)) step();
     leader_ = static_cast<std::size_t>(std::ranges::find_if(nodes_, leads) - nodes_.begin());
-    connection_ = nodes_[leader_].network().connect();
-    session_.prepare_request({});
-    session_.on_connected();
+    connection_ = network().connect();
   }
 
-  void count(bool leader) { counted_ = &nodes_[leader ? leader_ : (leader_ + 1) % nodes_.size()]; }
+  void start_counting() { counted_ = &nodes_[role_ == Role::follower ? (leader_ + 1) % nodes_.size() : leader_]; }
 
-  /// Sends `requests` in a closed loop, and waits for their replies.
   void serve(std::uint64_t requests, std::uint64_t in_flight) {
-    testing::FakeNetwork& network = nodes_[leader_].network();
-    for (const std::uint64_t end = sent_ + requests; replied_ != end; step()) {
-      const std::string input = network.client_reads(connection_);
-      for (auto rest = std::as_bytes(std::span(input)); !rest.empty();) rest = rest.subspan(receive(rest));
-      if (!session_.is_connected()) fatal(session_.error().message);
-      for (; sent_ != end && sent_ - replied_ != in_flight && session_.can_request(); ++sent_) {
-        LoadCommand command(builder_);
-        workload_.request(sent_, command);
-        session_.send({.kind = wire::FrameKind::request,
-                       .message_type = command.message_type(),
-                       .actor_type = command.to().type,
-                       .key = command.to().key},
-                      command.payload());
-      }
-      network.client_sends(connection_, session_.output());
-      session_.on_written(session_.output().size(), {});
+    for (const std::uint64_t end = load_.sent() + requests; load_.replied() != end; step()) {
+      const std::string input = network().client_reads(connection_);
+      load_.receive(std::as_bytes(std::span(input)));
+      network().client_sends(connection_, load_.send(end, in_flight));
     }
   }
 
  private:
-  std::size_t receive(std::span<const std::byte> bytes) {
-    const std::span<std::byte> space = session_.input_space();
-    const std::size_t taken = std::min(space.size(), bytes.size());
-    std::ranges::copy(bytes.first(taken), space.begin());
-    session_.on_read(taken, {});
-    for (; const auto response = session_.next_response(); ++replied_)
-      if (response->kind != client::Response::Kind::reply) fatal(response->to_error().message);
-    return taken;
-  }
+  [[nodiscard]] testing::FakeNetwork& network() { return nodes_[leader_].network(1); }
 
-  /// Polls each node until it is idle, as its thread does after a wakeup.
+  /// Polls each node until it is idle, as its threads do after a wakeup.
   void step() {
     for (testing::SimulatedNode& node : nodes_) {
-      if (&node == counted_) {
-        CALLGRIND_TOGGLE_COLLECT;
-      }
-      while (node.poll() != 0) {
-      }
-      if (&node == counted_) {
-        CALLGRIND_TOGGLE_COLLECT;
-      }
+      while (poll(node) != 0) continue;
       if (node.node().failed()) fatal(node.node().failure().message);
     }
     clock_.advance(100'000);
   }
+  int poll(testing::SimulatedNode& node) {
+    if (role_ != Role::sequencer) return counted(&node == counted_, [&] { return node.poll(); });
+    const auto runners = node.node().runners();
+    int done = counted(&node == counted_, [&] { return runners[0]->poll(); });
+    for (const auto& runner : runners.subspan(1)) done += runner->poll();
+    return done;
+  }
 
-  const CountedWorkload workload_ = bank_workload();
-  ManualClock clock_{1'800'000'000'000'000'000};
+  Role role_;
+  Load load_{""};
+  ManualClock clock_{start_ns};
   testing::PeerFabric fabric_{clock_, 1};
   std::deque<testing::SimulatedNode> nodes_;
   std::size_t leader_ = 0;
   const testing::SimulatedNode* counted_ = nullptr;
   io::ConnectionId connection_{};
-  client::Session session_;
-  MessageBuilder builder_{4096};
-  std::uint64_t sent_ = 0;
-  std::uint64_t replied_ = 0;
 };
+
+/// A standalone node with durability `none`, and a client that makes deposits over shared memory. Counts the polls
+/// from the one that finds a request until its reply is in the ring.
+class SharedMemoryNode {
+ public:
+  SharedMemoryNode() : node_(load_.application(), nullptr, config(), MemoryDisk(), clock_, nullptr) {
+    if (!node_.rejection().empty()) fatal(node_.rejection());
+    if (::socketpair(AF_UNIX, SOCK_STREAM, 0, sockets_) != 0) fatal("cannot create a pair of sockets");
+    // The node asks for the socket to wake the client, directly after it has put a reply in the ring.
+    node_.network().use_real_socket([this] {
+      set_collecting(false);
+      return sockets_[0];
+    });
+    node_.network().connect(/*listener=*/1);
+    while (node_.poll() != 0) continue;
+    channel_ = or_exit(IpcChannel::accept(sockets_[1]));
+  }
+
+  void start_counting() { is_counted_ = true; }
+
+  void serve(std::uint64_t requests, std::uint64_t in_flight) {
+    Runner& runner = *node_.node().runners()[0];
+    for (const std::uint64_t end = load_.sent() + requests; load_.replied() != end; clock_.advance(2'000)) {
+      const std::string output = load_.send(end, in_flight);
+      if (channel_->write(std::as_bytes(std::span(output))) != output.size()) fatal("the ring is full");
+      static_cast<void>(channel_->request_wakeup(IpcHeader::wake_on_input));
+      set_collecting(is_counted_);
+      runner.poll_while_spinning();
+      set_collecting(false);
+      char wakeups[16];
+      static_cast<void>(::recv(sockets_[1], wakeups, sizeof wakeups, MSG_DONTWAIT));
+      const std::size_t bytes = channel_->read(input_);
+      load_.receive(std::span(input_).first(bytes));
+      if (bytes != 0) runner.poll_while_spinning();  // The client needs at least this long for its next request.
+    }
+  }
+
+ private:
+  void set_collecting(bool is_collecting) {
+    if (std::exchange(is_collecting_, is_collecting) == is_collecting) return;
+    CALLGRIND_TOGGLE_COLLECT;
+  }
+  static NodeConfig config() {
+    NodeConfig config;
+    config.executors = 1;
+    config.durability = Durability::none;
+    config.ipc = "/node/socket";
+    return config;
+  }
+
+  Load load_{"deposits"};
+  ManualClock clock_{start_ns};
+  testing::SimulatedNode node_;
+  std::optional<IpcChannel> channel_;
+  std::vector<std::byte> input_ = std::vector<std::byte>(IpcChannel::ring_bytes);
+  int sockets_[2] = {};
+  bool is_counted_ = false;
+  bool is_collecting_ = false;
+};
+
+void count(auto&& nodes, std::uint64_t in_flight) {
+  const std::uint64_t requests = std::min<std::uint64_t>(2048 * in_flight, 32'768);
+  nodes.serve(300'000, 1024);
+  CALLGRIND_START_INSTRUMENTATION;
+  nodes.serve(requests / 8, in_flight);
+  nodes.start_counting();
+  nodes.serve(requests, in_flight);
+  CALLGRIND_DUMP_STATS;
+  CALLGRIND_STOP_INSTRUMENTATION;
+  fmt::print("{}\n", requests);
+}
 
 }  // namespace
 }  // namespace lockstep::bench
 
 int main(int argc, char** argv) {
-  using namespace lockstep;
-  const std::string_view role = argc == 3 ? argv[1] : "";
-  const std::uint64_t in_flight = argc == 3 ? parse_decimal<std::uint64_t>(argv[2]).value_or(0) : 0;
-  if ((role != "leader" && role != "follower") || in_flight == 0)
-    bench::fatal("usage: served_cluster (leader | follower) IN_FLIGHT");
-  const std::uint64_t requests = std::min<std::uint64_t>(2048 * in_flight, 32'768);
-  bench::Cluster cluster;
-  cluster.serve(300'000, 1024);
-  CALLGRIND_START_INSTRUMENTATION;
-  cluster.serve(requests / 8, in_flight);
-  cluster.count(role == "leader");
-  cluster.serve(requests, in_flight);
-  CALLGRIND_DUMP_STATS;
-  CALLGRIND_STOP_INSTRUMENTATION;
-  fmt::print("{}\n", requests);
+  using namespace lockstep::bench;
+  const std::string_view what = argc == 3 ? argv[1] : "";
+  const std::uint64_t in_flight = argc == 3 ? lockstep::parse_decimal<std::uint64_t>(argv[2]).value_or(0) : 0;
+  const char* const usage = "usage: served_cluster (leader | follower | sequencer | shared-memory) IN_FLIGHT";
+  if (in_flight == 0) fatal(usage);
+  if (what == "leader") {
+    count(Cluster(Cluster::Role::leader), in_flight);
+  } else if (what == "follower") {
+    count(Cluster(Cluster::Role::follower), in_flight);
+  } else if (what == "sequencer") {
+    count(Cluster(Cluster::Role::sequencer), in_flight);
+  } else if (what == "shared-memory") {
+    count(SharedMemoryNode(), in_flight);
+  } else {
+    fatal(usage);
+  }
 }

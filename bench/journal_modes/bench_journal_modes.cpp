@@ -150,7 +150,8 @@ class RawFile {
   RawFile(const std::string& path, std::span<const std::byte> source, std::uint32_t block_bytes)
       : path_(path), source_(source), block_bytes_(block_bytes) {
     file_ = or_exit(disk_.open(path, OpenMode::create_direct));
-    or_exit(disk_.zero_fill(file_, segment_bytes));
+    or_exit(disk_.allocate(file_, segment_bytes));
+    or_exit(disk_.write_zeros(file_, 0, segment_bytes));
     or_exit(disk_.sync(file_));
     if (ring_.open(64, 128) != 0 || ring_.bind_to_this_thread() != 0) fatal("io_uring is unavailable");
   }

@@ -78,7 +78,7 @@ double execute(const std::string& directory, const Batches& batches) {
         std::memcpy(pool.payload(header.index), batches.payloads[i].data(), batches.payloads[i].size());
         pool.header(header.index) = header;
         pool.publish_sealed(header.index);
-        pool.written().publish(header.index);
+        pool.durable().publish(header.index);
         pool.committed().publish(header.index);
         ++i;
       } else {

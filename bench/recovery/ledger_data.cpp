@@ -27,7 +27,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
   Execution& execution = node.execution();
   auto writer = or_exit(JournalWriter::open(disk, std::move(recovered), {}, LedgerNode::application().schema()));
   JournalPump journal(*writer, execution.pool(), Durability::write);
-  CheckpointAgent checkpoints(execution.collector(), log, &execution.pool().written());
+  CheckpointAgent checkpoints(execution.collector(), log, &execution.pool().durable());
   SnapshotAgent snapshots(disk, execution,
                           {.directory = directory,
                            .cluster_id = cluster,
@@ -57,7 +57,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
       bytes_at_snapshot = writer->counters().bytes;
   }
   while (execution.pool().executed_by_all() < execution.pool().sealed() ||
-         execution.pool().written().read() < execution.pool().sealed()) {
+         execution.pool().durable().read() < execution.pool().sealed()) {
     journal.do_work({0, clock.steady_ns()});
     execution.agent(0).do_work({});
     checkpoints.do_work({});

@@ -301,7 +301,7 @@ class Recorder {
                    {.executors = 1, .perimeters = 1, .slabs = 16, .max_batch_bytes = max_batch_bytes}),
         sequencer_(execution_.pool(), {}, {.schema_id = application_of(handlers).schema_id()}),
         journal_(*writer_, execution_.pool(), Durability::write),
-        checkpoints_(execution_.collector(), log_, &execution_.pool().written()),
+        checkpoints_(execution_.collector(), log_, &execution_.pool().durable()),
         executor_({.name = "executor", .spin_ns = 100'000}, clock_, nullptr, {&execution_.agent(0)}) {
     sequencer_.add_due(execution_.due(0));
     sequencer_.append_genesis(encode(genesis_of(handlers)), clock_.real_ns());
@@ -324,7 +324,7 @@ class Recorder {
     while (checkpoints_.do_work({}) > 0) {
     }
     BatchPool& pool = execution_.pool();
-    while (pool.written().read() < pool.sealed()) journal_.do_work({0, clock_.steady_ns()});
+    while (pool.durable().read() < pool.sealed()) journal_.do_work({0, clock_.steady_ns()});
     const std::uint64_t written_bytes = writer_->counters().bytes;
     or_exit(writer_->close());
     LOCKSTEP_ASSERT(replied_ == sent, "every request must get exactly one reply");

@@ -46,7 +46,7 @@ class Bench {
  public:
   explicit Bench(const std::string& directory)
       : log_(std::move(*HashLog::open(disk_, directory, {}, 0, UINT64_MAX))),
-        checkpoints_(node_.execution().collector(), log_, &node_.execution().pool().written()),
+        checkpoints_(node_.execution().collector(), log_, &node_.execution().pool().durable()),
         snapshots_(snapshot_disk_, node_.execution(),
                    {.directory = directory,
                     .genesis = encode(LedgerNode::genesis()),
@@ -107,7 +107,7 @@ class Bench {
     const Now now{clock_.real_ns(), clock_.steady_ns()};
     node_.sequencer().do_work(now);
     BatchPool& pool = node_.execution().pool();
-    pool.written().publish(pool.sealed());
+    pool.durable().publish(pool.sealed());
     pool.committed().publish(pool.sealed());
     executor_.notify();
     checkpoints_.do_work(now);

@@ -7,7 +7,6 @@
 #include "journal/write/writer.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
-#include "runtime/core/durability.hpp"
 
 namespace lockstep::bench {
 
@@ -24,7 +23,7 @@ class JournalPump {
     pool_.committed().publish(durability_ == Durability::fsync   ? writer_.durable_index()
                               : durability_ == Durability::write ? writer_.written_index()
                                                                  : writer_.appended_index());
-    pool_.written().publish(writer_.durable_index());
+    pool_.durable().publish(writer_.durable_index());
     return done;
   }
 

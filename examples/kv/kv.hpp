@@ -56,6 +56,10 @@ struct Database {
   lockstep::TimerId sweep_timer = lockstep::TimerId::none;
   std::int64_t sweep_at_ms = 0;  // The expiry time that sweep_timer waits for, or 0.
 
+  template <class... Ms>
+  using PrefetchKeyOf = lockstep::Prefetches<lockstep::Prefetch<&Database::entries, &Ms::key>...>;
+  using Prefetches = PrefetchKeyOf<Get, Set, IncrBy, Expire, Persist, Ttl>;
+
   template <class M>
     requires(!ReadOnly<M>)
   void on(const M& m, Context& cx) {

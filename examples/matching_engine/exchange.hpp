@@ -48,6 +48,9 @@ struct Account {
   lockstep::Map<lockstep::String, std::uint64_t> shares;  ///< Shares that no order has reserved, by symbol.
   lockstep::Table<&Reservation::order, lockstep::Index<"symbol", &Reservation::symbol>> reservations;
 
+  using Prefetches = lockstep::Prefetches<lockstep::Prefetch<&Account::reservations, &CancelOrder::order>,
+                                          lockstep::Prefetch<&Account::reservations, &Settle::order>>;
+
   void on(const DepositCash& m, lockstep::Context& cx);
   void on(const DepositShares& m, lockstep::Context& cx);
   void on(const PlaceOrder& m, lockstep::Context& cx);

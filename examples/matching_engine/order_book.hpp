@@ -41,6 +41,13 @@ struct OrderBook {
   std::uint64_t volume = 0;
   lockstep::Stream<4 << 20, Trade, LevelUpdate, TradingStatus> feed;
 
+  // Each of these messages looks for its order on both sides.
+  template <class M>
+  using Bid = lockstep::Prefetch<&OrderBook::book, &Book::bids, &decltype(Book::bids)::orders, &M::account, &M::order>;
+  template <class M>
+  using Ask = lockstep::Prefetch<&OrderBook::book, &Book::asks, &decltype(Book::asks)::orders, &M::account, &M::order>;
+  using Prefetches = lockstep::Prefetches<Bid<NewOrder>, Ask<NewOrder>, Bid<Cancel>, Ask<Cancel>>;
+
   void on(const NewOrder& m, lockstep::Context& cx) {
     const Entry entry{{m.account(), m.order()}, m.side(), m.kind(), m.price(), m.quantity()};
     ReportList reports;

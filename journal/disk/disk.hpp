@@ -33,6 +33,7 @@ enum class OpenMode {
   read,           ///< Opens an existing file for buffered reads.
   write_direct,   ///< Opens an existing file for O_DIRECT I/O. Offsets, lengths and buffers must be 4096-aligned.
   create_direct,  ///< Like write_direct, but creates the file. Fails if it exists.
+  create,         ///< Creates a file for buffered I/O. Fails if it exists.
   append,         ///< Buffered appends. Creates the file if it is missing.
 };
 
@@ -64,8 +65,13 @@ class Disk {
   [[nodiscard]] virtual Result<void> write(FileId file, std::uint64_t offset, std::span<const std::byte> bytes) = 0;
   [[nodiscard]] virtual Result<void> sync(FileId file) = 0;
   [[nodiscard]] virtual Result<void> sync_directory(const std::string& path) = 0;
-  /// Allocates [0, bytes) and writes zeros to it, because an O_DIRECT write into an unwritten extent is not durable.
-  [[nodiscard]] virtual Result<void> zero_fill(FileId file, std::uint64_t bytes) = 0;
+  /// Reserves space for [0, bytes) of an empty file, which then reads as zeros (fallocate(2)).
+  [[nodiscard]] virtual Result<void> allocate(FileId file, std::uint64_t bytes) = 0;
+  /// Writes zeros to an allocated range that has no data. The first write to such a range makes the next sync store the
+  /// file's extents too, so this speeds up the syncs of later writes.
+  [[nodiscard]] virtual Result<void> write_zeros(FileId file, std::uint64_t offset, std::uint64_t bytes) = 0;
+  /// Makes later reads come from the device. After a failed sync, the page cache can hold data that the device lacks.
+  virtual void drop_cache(FileId /*file*/) {}
   [[nodiscard]] virtual Result<void> truncate(FileId file, std::uint64_t bytes) = 0;
   [[nodiscard]] virtual Result<void> rename(const std::string& from, const std::string& to) = 0;
   [[nodiscard]] virtual Result<void> remove(const std::string& path) = 0;

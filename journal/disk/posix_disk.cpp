@@ -45,6 +45,8 @@ int flags_of(OpenMode mode) {
       return O_RDWR | O_DIRECT | O_CLOEXEC;
     case OpenMode::create_direct:
       return O_RDWR | O_DIRECT | O_CREAT | O_EXCL | O_CLOEXEC;
+    case OpenMode::create:
+      return O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC;
     case OpenMode::append:
       return O_RDWR | O_APPEND | O_CREAT | O_CLOEXEC;
   }
@@ -141,15 +143,23 @@ Result<void> PosixFiles::sync_directory(const std::string& path) {
   return {};
 }
 
-Result<void> PosixFiles::zero_fill(FileId file, std::uint64_t bytes) {
+Result<void> PosixFiles::allocate(FileId file, std::uint64_t bytes) {
   const int reserved =
       retry_on_eintr([&] { return ::fallocate(descriptor_of(file), 0, 0, static_cast<off_t>(bytes)); });
-  if (reserved != 0 && errno != EOPNOTSUPP) return failure(fmt::format("reserve {} bytes of", bytes), file);
+  if (reserved == 0) return {};
+  return errno == EOPNOTSUPP ? write_zeros(file, 0, bytes) : failure(fmt::format("reserve {} bytes of", bytes), file);
+}
+
+Result<void> PosixFiles::write_zeros(FileId file, std::uint64_t offset, std::uint64_t bytes) {
   for (std::uint64_t done = 0; done < bytes; done += zero_block_bytes) {
     const std::size_t piece = std::min<std::uint64_t>(zero_block_bytes, bytes - done);
-    LOCKSTEP_TRY(write(file, done, {zero_block, piece}));
+    LOCKSTEP_TRY(write(file, offset + done, {zero_block, piece}));
   }
   return {};
+}
+
+void PosixFiles::drop_cache(FileId file) {
+  ::posix_fadvise(descriptor_of(file), 0, 0, POSIX_FADV_DONTNEED);
 }
 
 Result<void> PosixFiles::truncate(FileId file, std::uint64_t bytes) {

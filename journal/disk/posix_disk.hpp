@@ -23,7 +23,9 @@ class PosixFiles : public Disk {
   Result<void> write(FileId file, std::uint64_t offset, std::span<const std::byte> bytes) override;
   Result<void> sync(FileId file) override;
   Result<void> sync_directory(const std::string& path) override;
-  Result<void> zero_fill(FileId file, std::uint64_t bytes) override;
+  Result<void> allocate(FileId file, std::uint64_t bytes) override;
+  Result<void> write_zeros(FileId file, std::uint64_t offset, std::uint64_t bytes) override;
+  void drop_cache(FileId file) override;
   Result<void> truncate(FileId file, std::uint64_t bytes) override;
   Result<void> rename(const std::string& from, const std::string& to) override;
   Result<void> remove(const std::string& path) override;

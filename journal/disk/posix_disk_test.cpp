@@ -37,7 +37,7 @@ TEST_CASE("a vectored write is contiguous and completes at the next poll") {
   const ScratchDirectory scratch;
   PosixDisk disk;
   const auto file = must(disk.open(scratch.file("data"), OpenMode::create_direct));
-  REQUIRE(disk.zero_fill(file, 4 * disk_block_bytes));
+  REQUIRE(disk.allocate(file, 4 * disk_block_bytes));
   AlignedBuffer first(disk_block_bytes), second(disk_block_bytes);
   std::memset(first.data(), 1, first.size());
   std::memset(second.data(), 2, second.size());

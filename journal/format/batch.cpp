@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "journal/format/batch.hpp"
 
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
 #include <algorithm>
 
 namespace lockstep {
@@ -18,15 +21,28 @@ struct ChainInput {
 };
 static_assert(sizeof(ChainInput) == 72);
 
+/// Equals xxh3_128(object_bytes(value)), but is compiled for the one size.
+[[gnu::flatten]] Digest hash_object(const auto& value) {
+  const XXH128_hash_t hash = XXH3_128bits(&value, sizeof value);
+  return {hash.low64, hash.high64};
+}
+
+/// Equals xxh3_128(bytes), and is faster for a single small record.
+Digest hash_sector(std::span<const std::byte> bytes) {
+  if (bytes.size() <= 64 || bytes.size() > 128) return xxh3_128(bytes);
+  const XXH128_hash_t hash = XXH3_128bits(bytes.data(), bytes.size());
+  return {hash.low64, hash.high64};
+}
+
 }  // namespace
 
-Digest hash_payload(std::span<const std::byte> payload, std::span<std::uint32_t> sector_hashes) {
+[[gnu::flatten]] Digest hash_payload(std::span<const std::byte> payload, std::span<std::uint32_t> sector_hashes) {
   Digest digest;
   for (std::size_t i = 0; i < sector_count(payload.size()); ++i) {
     const auto rest = payload.subspan(i * 4096);
-    const Digest pair[] = {digest, xxh3_128(rest.first(std::min<std::size_t>(rest.size(), 4096)))};
+    const Digest pair[] = {digest, hash_sector(rest.first(std::min<std::size_t>(rest.size(), 4096)))};
     if (!sector_hashes.empty()) sector_hashes[i] = static_cast<std::uint32_t>(pair[1].low);
-    digest = xxh3_128(std::as_bytes(std::span(pair)));
+    digest = hash_object(pair);
   }
   return digest;
 }
@@ -34,7 +50,7 @@ Digest hash_payload(std::span<const std::byte> payload, std::span<std::uint32_t>
 Digest batch_chain(const BatchHeader& header) {
   const ChainInput input{header.prev_chain, header.first_seq,    header.first_time_ns, header.last_time_ns,
                          header.schema_id,  header.record_count, header.payload_bytes, header.payload_digest};
-  return xxh3_128(object_bytes(input));
+  return hash_object(input);
 }
 
 JournalPosition position_after(const BatchHeader& batch) {
@@ -42,14 +58,15 @@ JournalPosition position_after(const BatchHeader& batch) {
 }
 
 BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content) {
-  const auto only = content.record_count == 1 ? RecordCursor(content.payload).next() : std::nullopt;
+  const bool is_single = content.record_count == 1 && content.payload.size() >= sizeof(RecordHeader);
+  const bool runs_nothing = is_single && is_quiet(reinterpret_cast<const RecordHeader*>(content.payload.data())->kind);
   BatchHeader header{.index = after.index + 1,
                      .first_seq = after.seq + 1,
                      .first_time_ns = content.first_time_ns,
                      .last_time_ns = content.last_time_ns,
                      .record_count = content.record_count,
                      .payload_bytes = static_cast<std::uint32_t>(content.payload.size()),
-                     .schema_id = only && is_quiet(only->header->kind) ? 0 : content.schema_id,
+                     .schema_id = runs_nothing ? 0 : content.schema_id,
                      .payload_digest = hash_payload(content.payload, content.sector_hashes),
                      .prev_chain = after.chain,
                      .chain = {}};
@@ -87,10 +104,6 @@ std::optional<const char*> batch_defect(const BatchView& batch) {
   if (cursor.corrupt()) return "record extends past the end of the payload";
   if (count != header.record_count) return "record count differs from the batch header";
   return std::nullopt;
-}
-
-bool is_skip(const BatchView& batch) {
-  return is_only(batch, RecordKind::skip);
 }
 
 std::optional<Skip> skipped_by(const RecordView& record) {

@@ -131,8 +131,9 @@ class RecordCursor {
 
 /// Returns true if the batch consists of one record of this kind.
 [[nodiscard]] inline bool is_only(const BatchView& batch, RecordKind kind) {
-  const auto record = batch.header->record_count == 1 ? RecordCursor(batch.payload).next() : std::nullopt;
-  return record && record->header->kind == kind;
+  if (batch.header->record_count != 1 || batch.payload.size() < sizeof(RecordHeader)) return false;
+  return reinterpret_cast<const RecordHeader*>(batch.payload.data())->kind == kind &&
+         RecordCursor(batch.payload).next();
 }
 
 /// Returns true for record kinds that, when alone in a batch, run no actor code at all, not even timers or deferred
@@ -150,7 +151,9 @@ class RecordCursor {
 }
 
 /// Returns true if the batch's only record is a skip record.
-[[nodiscard]] bool is_skip(const BatchView& batch);
+[[nodiscard]] inline bool is_skip(const BatchView& batch) {
+  return is_only(batch, RecordKind::skip);
+}
 /// Returns nullopt unless the record, or the batch's only record, is a valid skip record.
 [[nodiscard]] std::optional<Skip> skipped_by(const RecordView& record);
 [[nodiscard]] std::optional<Skip> skipped_by(const BatchView& batch);

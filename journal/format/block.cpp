@@ -2,6 +2,7 @@
 #include "journal/format/block.hpp"
 
 #include <algorithm>
+#include <array>
 #include <cstring>
 
 #include "lockstep/detail/assert.hpp"
@@ -35,7 +36,7 @@ bool is_padding(std::span<const std::byte> bytes) {
 bool known_type(BlockType type) {
   const auto value = static_cast<std::uint8_t>(type);
   return (value >= static_cast<std::uint8_t>(BlockType::batch) &&
-          value <= static_cast<std::uint8_t>(BlockType::schema)) ||
+          value <= static_cast<std::uint8_t>(BlockType::group)) ||
          (value & ignorable_block_bit) != 0;
 }
 
@@ -85,7 +86,7 @@ BlockExamination examine_header(std::span<const std::byte> image, std::uint64_t 
   const auto bytes = image.first(header->header_bytes);
   if (header->checksum != xxh3_128(bytes.subspan(checksum_bytes))) return reject_header_bytes(bytes, offset);
   if (header->version != journal_version || header->hash_algorithm != hash_xxh3 || !known_type(header->type) ||
-      (header->flags & ~block_flag_inline) != 0 || header->zero0 != 0 ||
+      (header->flags & ~block_flag_inline) != 0 || (header->group_size != 0) != (header->type == BlockType::group) ||
       !all_zero(std::as_bytes(std::span(header->zero))))
     return reject(BlockVerdict::newer, offset, "unsupported block version, type or flag");
   if (header->nonce != segment.nonce || header->segment_id != segment.segment_id)
@@ -128,6 +129,29 @@ BlockExamination reject_payload(const BlockExamination& intact, std::span<const 
   return result;
 }
 
+/// Returns true if the batches of a GROUP block fill its payload, and lead to the position in its header.
+bool is_consistent_group(const BlockHeader& block, std::span<const std::byte> payload) {
+  JournalPosition position = position_before(block);
+  std::size_t bytes = 0;
+  for (BatchCursor batches(block, payload); const auto batch = batches.next();) {
+    const BatchHeader& header = *batch->header;
+    if (header.first_time_ns < position.time_ns || header.last_time_ns < header.first_time_ns) return false;
+    position = position_after(header);
+    bytes += sizeof(GroupItem) + header.payload_bytes;
+  }
+  return bytes == payload.size() && position == position_after(batch_header_of(block));
+}
+
+/// Fills at most one sector. For a few KiB, memset() would use a string instruction, which is slow to start.
+void fill_with_padding(std::span<std::byte> bytes) {
+  static const auto sector = [] {
+    std::array<std::byte, disk_block_bytes> padding;
+    padding.fill(journal_padding);
+    return padding;
+  }();
+  if (!bytes.empty()) std::memcpy(bytes.data(), sector.data(), bytes.size());
+}
+
 }  // namespace
 
 bool all_zero(std::span<const std::byte> bytes) {
@@ -151,8 +175,7 @@ std::optional<SegmentHeaderDefect> segment_header_defect(const SegmentHeader& he
                                          : "the segment was written by a newer version of lockstep"};
   if (header.endian != endian_marker || header.segment_bytes < min_segment_bytes ||
       header.segment_bytes > max_segment_bytes || header.segment_bytes % disk_block_bytes != 0 ||
-      header.max_inflight == 0 || header.max_inflight > max_inflight_limit ||
-      header.max_batch_bytes > batch_bytes_limit)
+      header.max_inflight > max_inflight_limit || header.max_batch_bytes > batch_bytes_limit)
     return SegmentHeaderDefect{false, "the segment header has invalid limits"};
   return std::nullopt;
 }
@@ -160,7 +183,7 @@ std::optional<SegmentHeaderDefect> segment_header_defect(const SegmentHeader& he
 void pad_for_journal(std::span<std::byte> buffer, std::size_t payload_bytes) {
   const std::size_t end = round_up_to_block(payload_bytes);
   LOCKSTEP_ASSERT(end <= buffer.size(), "batch buffer must extend to the next multiple of 4096");
-  std::ranges::fill(buffer.subspan(payload_bytes, end - payload_bytes), journal_padding);
+  fill_with_padding(buffer.subspan(payload_bytes, end - payload_bytes));
 }
 
 bool is_padded_for_journal(std::span<const std::byte> payload) {
@@ -189,7 +212,7 @@ Digest build_block(BlockHeader header, std::span<const std::byte> payload, std::
   else
     std::ranges::copy(sector_hashes.first(table.size()), table.begin());
   used += table.size_bytes();
-  std::ranges::fill(block.subspan(used), journal_padding);
+  fill_with_padding(block.subspan(used));
   std::memcpy(block.data(), &header, sizeof header);
   header.checksum = xxh3_128(block.subspan(checksum_bytes));
   std::memcpy(block.data(), &header.checksum, sizeof header.checksum);
@@ -226,6 +249,40 @@ BlockHeader batch_block(const BatchHeader& batch) {
   return block;
 }
 
+JournalPosition position_before(const BlockHeader& block) {
+  return {block.index - batch_count(block), block.first_seq - 1, block.first_time_ns, block.prev_chain};
+}
+
+BatchCursor::BatchCursor(const BlockHeader& block, std::span<const std::byte> payload)
+    : batch_(block.type == BlockType::group ? batch_at(position_before(block)) : batch_header_of(block)),
+      rest_(payload),
+      remaining_(batch_count(block)),
+      is_group_(block.type == BlockType::group) {}
+
+std::optional<BatchView> BatchCursor::next() {
+  if (remaining_ == 0) return std::nullopt;
+  --remaining_;
+  if (!is_group_) return BatchView{&batch_, rest_};
+  GroupItem item;
+  if (rest_.size() < sizeof item) return std::nullopt;
+  std::memcpy(&item, rest_.data(), sizeof item);
+  if (item.payload_bytes > rest_.size() - sizeof item || item.payload_bytes % record_alignment != 0)
+    return std::nullopt;
+  const auto payload = rest_.subspan(sizeof item, item.payload_bytes);
+  rest_ = rest_.subspan(sizeof item + item.payload_bytes);
+  batch_.index += 1;
+  batch_.first_seq += batch_.record_count;
+  batch_.first_time_ns = item.first_time_ns;
+  batch_.last_time_ns = item.last_time_ns;
+  batch_.record_count = item.record_count;
+  batch_.payload_bytes = item.payload_bytes;
+  batch_.schema_id = item.schema_id;
+  batch_.payload_digest = hash_payload(payload);
+  batch_.prev_chain = batch_.chain;
+  batch_.chain = batch_chain(batch_);
+  return BatchView{&batch_, payload};
+}
+
 BlockExamination examine_block(std::span<const std::byte> image, std::uint64_t offset, const SegmentHeader& segment) {
   BlockExamination result = examine_header(image, offset, segment);
   if (result.verdict != BlockVerdict::valid) return result;
@@ -244,6 +301,11 @@ BlockExamination examine_block(std::span<const std::byte> image, std::uint64_t o
   if (header.payload_digest != hash_payload(payload) || !is_padding(area.subspan(header.payload_bytes)) ||
       !is_padding(block.subspan(table_end, header.header_bytes - table_end)))
     return reject_payload(result, block, offset);
+  if (header.type == BlockType::group && !is_consistent_group(header, payload)) {
+    result = reject(BlockVerdict::garbage, offset, "the batches do not match the header of their GROUP block");
+    result.header = &header;
+    return result;
+  }
   result.payload = payload;
   return result;
 }
@@ -254,12 +316,12 @@ const BlockHeader* find_block_header(std::span<const std::byte> image, std::uint
 }
 
 std::optional<std::string_view> continuity_defect(const JournalPosition& position, const BlockHeader& block) {
-  const bool is_batch = block.type == BlockType::batch;
-  if (block.index != position.index + (is_batch ? 1 : 0)) return "batch indexes have a gap";
+  if (block.index != position.index + batch_count(block)) return "batch indexes have a gap";
   if (block.first_seq != position.seq + 1) return "sequence numbers have a gap";
   if (block.first_time_ns < position.time_ns || block.last_time_ns < block.first_time_ns) return "timestamps decrease";
   if (block.prev_chain != position.chain) return "chain hash does not continue from the previous batch";
-  if (block.chain != (is_batch ? batch_chain(batch_header_of(block)) : position.chain))
+  if (block.type == BlockType::group) return std::nullopt;  // examine_block() has followed its chain.
+  if (block.chain != (block.type == BlockType::batch ? batch_chain(batch_header_of(block)) : position.chain))
     return "chain hash does not match the block header";
   return std::nullopt;
 }
@@ -284,7 +346,7 @@ TruncateTarget truncate_target(const JournalPosition& position) {
 }
 
 JournalPosition position_following(const JournalPosition& position, const BlockExamination& block) {
-  if (block.header->type == BlockType::batch) return position_after(batch_header_of(*block.header));
+  if (holds_batches(block.header->type)) return position_after(batch_header_of(*block.header));
   if (block.header->type == BlockType::truncate) return parse_truncate(block.payload).value_or(position);
   return position;
 }

@@ -40,6 +40,25 @@ Digest build_block(BlockHeader header, std::span<const std::byte> payload, std::
 /// Returns a block header filled in from `batch`. The caller sets the node-local fields, such as segment and offset.
 [[nodiscard]] BlockHeader batch_block(const BatchHeader& batch);
 
+/// Returns the journal position before a block, according to its header.
+[[nodiscard]] JournalPosition position_before(const BlockHeader& block);
+
+/// Iterates over the batches of a block. `payload` must stay valid. A block of another type has no batches.
+class BatchCursor {
+ public:
+  BatchCursor() = default;
+  BatchCursor(const BlockHeader& block, std::span<const std::byte> payload);
+
+  /// Returns the next batch, whose header is valid until the next call. Stops at a malformed batch.
+  [[nodiscard]] std::optional<BatchView> next();
+
+ private:
+  BatchHeader batch_;  // The latest batch of a GROUP block, or the only batch of a BATCH block.
+  std::span<const std::byte> rest_;
+  std::uint32_t remaining_ = 0;
+  bool is_group_ = false;
+};
+
 enum class BlockVerdict {
   valid,
   incomplete,   ///< The input is too short. Retry with the first `wanted_bytes` bytes of the block.

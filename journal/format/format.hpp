@@ -26,6 +26,10 @@
 ///     | header | sector hashes, 4 B  |0xA5| payload            | 0xA5 ...   |
 ///     +--------+---------------------+----+--------------------+------------+
 ///
+/// A GROUP block holds several small batches, so that they share a write and its sectors. Its payload is:
+///
+///     | GroupItem | records of a batch | GroupItem | records of the next batch | ...
+///
 /// Padding is 0xA5, so a written block has no all-zero 512-byte piece outside its payload. In an invalid block, 512
 /// zero bytes therefore indicate a torn write, and any other defect indicates corruption. A block is valid if its
 /// header checksum, payload digest and padding are correct and it continues from the previous block and batch. Sector
@@ -92,7 +96,8 @@ struct SegmentHeader {
   std::uint64_t prev_nonce = 0;     ///< Nonce of the previous segment; 0 for the first.
   std::uint64_t segment_bytes = 0;  ///< File size at creation.
   std::uint32_t block_bytes = disk_block_bytes;
-  std::uint32_t max_inflight = 0;  ///< In-flight block limit: block n waits until block n - max_inflight is durable.
+  /// Block n waits until block n - max_inflight is durable. 0 if there is no such limit.
+  std::uint32_t max_inflight = 0;
   std::uint32_t max_batch_bytes = 0;
   std::uint32_t max_record_bytes = 0;
   std::uint64_t incarnation = 0;  ///< The node's startup count when it created the segment.
@@ -117,7 +122,11 @@ enum class BlockType : std::uint8_t {
   truncate = 3,  ///< Payload: TruncateTarget. Written by a cluster member to discard uncommitted batches.
   seal = 4,      ///< Payload: SealSummary and its entries. Ends a segment.
   schema = 5,    ///< Payload: the program's manifest, which describes its actor and message types.
+  group = 6,     ///< Payload: consecutive batches of one term, each after a GroupItem.
 };
+[[nodiscard]] constexpr bool holds_batches(BlockType type) {
+  return type == BlockType::batch || type == BlockType::group;
+}
 /// Readers skip a block of unknown type, instead of failing, if the type has this bit set.
 inline constexpr std::uint8_t ignorable_block_bit = 0x80;
 
@@ -129,7 +138,7 @@ inline constexpr std::uint32_t block_flag_inline = 1;
 ///     +---------+-------+--------+-----+---------+-------------+-----------+-----------+------+------------+
 ///     | checksum| magic | version| type| hash alg| header bytes| cluster id| segment id| nonce| file offset|
 ///     +---------+-------+--------+-----+---------+-------------+-----------+-----------+------+------------+
-///     | block no| flags | total bytes | payload bytes | index | term | first seq | records | zero | first time | last
+///     | block no| flags | total bytes | payload bytes | index | term | first seq | records | group| first time | last
 ///     +---------+-------+-------------+---------------+-------+------+-----------+---------+------+------------+-----
 ///      72        76      80            84              88      96     104         112       116    120          128
 ///     +-----------+---------------+--------------+----------------+------------+-------+-----------+------+
@@ -138,7 +147,8 @@ inline constexpr std::uint32_t block_flag_inline = 1;
 ///      136         144             152            160              176          192     208         224    256
 ///
 /// Fields shared with BatchHeader are identical on all replicas. The others describe how this node stored the block. In
-/// non-BATCH blocks, the shared fields hold the current position: last index, next seq, timestamp and chain hash.
+/// a GROUP block, the shared fields describe all its batches as one, with the index of the last. In the other blocks,
+/// they hold the current position: last index, next seq, timestamp and chain hash.
 struct BlockHeader {
   Digest checksum;  ///< XXH3-128 of bytes [16, header_bytes), including any payload and padding stored there.
   std::uint64_t magic = block_magic;
@@ -158,7 +168,7 @@ struct BlockHeader {
   std::uint64_t term = 0;  ///< Raft term.
   std::uint64_t first_seq = 0;
   std::uint32_t record_count = 0;
-  std::uint32_t zero0 = 0;
+  std::uint32_t group_size = 0;  ///< The number of batches in a GROUP block; otherwise 0.
   std::int64_t first_time_ns = 0;
   std::int64_t last_time_ns = 0;
   std::uint64_t schema_id = 0;
@@ -179,12 +189,28 @@ static_assert(offsetof(BlockHeader, file_offset) == 64 && offsetof(BlockHeader, 
 static_assert(offsetof(BlockHeader, flags) == 76 && offsetof(BlockHeader, total_bytes) == 80);
 static_assert(offsetof(BlockHeader, payload_bytes) == 84 && offsetof(BlockHeader, index) == 88);
 static_assert(offsetof(BlockHeader, term) == 96 && offsetof(BlockHeader, first_seq) == 104);
-static_assert(offsetof(BlockHeader, record_count) == 112 && offsetof(BlockHeader, zero0) == 116);
+static_assert(offsetof(BlockHeader, record_count) == 112 && offsetof(BlockHeader, group_size) == 116);
 static_assert(offsetof(BlockHeader, first_time_ns) == 120 && offsetof(BlockHeader, last_time_ns) == 128);
 static_assert(offsetof(BlockHeader, schema_id) == 136 && offsetof(BlockHeader, durable_block) == 144);
 static_assert(offsetof(BlockHeader, commit_index) == 152 && offsetof(BlockHeader, payload_digest) == 160);
 static_assert(offsetof(BlockHeader, prev_chain) == 176 && offsetof(BlockHeader, chain) == 192);
 static_assert(offsetof(BlockHeader, prev_block) == 208 && offsetof(BlockHeader, zero) == 224);
+
+/// Returns the number of batches in a block.
+[[nodiscard]] constexpr std::uint32_t batch_count(const BlockHeader& block) {
+  return block.type == BlockType::batch ? 1 : block.group_size;
+}
+
+/// The fields of a BatchHeader that a reader cannot compute from the records and the previous batch.
+struct GroupItem {
+  std::uint32_t payload_bytes = 0;  ///< A multiple of 16.
+  std::uint32_t record_count = 0;
+  std::int64_t first_time_ns = 0;
+  std::int64_t last_time_ns = 0;
+  std::uint64_t schema_id = 0;
+};
+static_assert(sizeof(GroupItem) == 32 && offsetof(GroupItem, first_time_ns) == 8);
+static_assert(offsetof(GroupItem, schema_id) == 24);
 
 inline constexpr std::size_t inline_payload_bytes = disk_block_bytes - sizeof(BlockHeader);
 

@@ -109,7 +109,7 @@ Result<void> HardStateFile::create(Disk& disk, const std::string& directory, Har
   first.sequence = 1;
   first.checksum = checksum_of(first);
   AlignedBuffer sector(disk_block_bytes);
-  Result<void> result = disk.zero_fill(file, hard_state_file_bytes);
+  Result<void> result = disk.allocate(file, hard_state_file_bytes);
   if (result) result = write_copies(disk, file, first, sector);
   disk.close(file);
   if (result) result = disk.rename(temporary, path);

@@ -18,8 +18,8 @@
 ///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
-/// The boot clock and the backup index follow, up to offset 2344. The last 512 bytes hold the highest batch index that
-/// each cluster member is known to have stored.
+/// The boot clock, the backup index and a boot ID follow, up to offset 2352. The last 512 bytes hold the highest batch
+/// index that each cluster member is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -46,8 +46,10 @@ inline constexpr std::uint32_t hard_state_has_truncates = 2;
 /// Set if the node has peers or may get some. Without this flag the node is standalone, so all its batches are
 /// committed.
 inline constexpr std::uint32_t hard_state_is_member = 4;
+/// Set if the journal might contain GROUP blocks. The number of its blocks then does not bound that of its batches.
+inline constexpr std::uint32_t hard_state_has_groups = 8;
 inline constexpr std::uint32_t hard_state_known_flags =
-    hard_state_has_skips | hard_state_has_truncates | hard_state_is_member;
+    hard_state_has_skips | hard_state_has_truncates | hard_state_is_member | hard_state_has_groups;
 
 /// Records whether this member may have lost acknowledged batches. Such a member is restricted in voting and cannot
 /// lead until it has received them again. Persists across restarts.
@@ -55,7 +57,13 @@ enum class RecoveryState : std::uint8_t {
   normal = 0,
   recovering = 1,  ///< The member is new or lost its log tail, so it might lack batches up to recovery_target_index.
   repairing = 2,   ///< Acknowledged batches are missing and must be fetched from peers.
+  /// Like `recovering`, but only batches that were never synced can be missing. The member therefore takes part in a
+  /// unanimous election (consensus/engine.hpp).
+  lost_unsynced = 3,
 };
+
+/// A value of HardState::unsynced_boot_id that matches no boot of the host.
+inline constexpr std::uint64_t unmatched_boot_id = UINT64_MAX;
 
 /// Means that a member does not know how far its log must reach before it may vote. A new member starts with this
 /// recovery_target_index, because it cannot know which batches an earlier node with the same id acknowledged.
@@ -118,7 +126,9 @@ struct HardState {
   std::uint64_t activation_index = 0;
   BootClock boot_clock;
   std::uint64_t backup_index = 0;  ///< The first batch that a backup still needed, or 0 if the node has no backup.
-  std::uint8_t zero2[3584 - 2344] = {};
+  /// Not 0 while a member may acknowledge batches that are only in the page cache: the Clock::boot_id() of its host.
+  std::uint64_t unsynced_boot_id = 0;
+  std::uint8_t zero2[3584 - 2352] = {};
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
@@ -141,7 +151,7 @@ static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, 
 static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, config_bytes) == 224);
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, last_build) == 2280);
 static_assert(offsetof(HardState, activation_index) == 2312 && offsetof(HardState, boot_clock) == 2320);
-static_assert(offsetof(HardState, backup_index) == 2336);
+static_assert(offsetof(HardState, backup_index) == 2336 && offsetof(HardState, unsynced_boot_id) == 2344);
 
 /// An open hard state file. The destructor closes the file, which releases any lock on it.
 class HardStateFile {

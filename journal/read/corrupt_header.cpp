@@ -78,7 +78,7 @@ std::optional<SegmentHeader> derived_segment_header(Disk& disk, const std::strin
     file_bytes = std::max(file_bytes, std::uint64_t{round_up_to_block(segment.file_bytes())});
   header.segment_bytes = std::clamp(std::max(header.segment_bytes, file_bytes), min_segment_bytes, max_segment_bytes);
   // If max_inflight is unknown, use 1. The lower it is, the fewer invalid blocks can be mistaken for torn writes.
-  header.max_inflight = std::max(header.max_inflight, 1U);
+  if (!previous && !next) header.max_inflight = 1;
   header.max_batch_bytes = batch_bytes_limit;
   if (header.max_record_bytes == 0) header.max_record_bytes = batch_bytes_limit;
   finish_segment_header(header);

@@ -71,12 +71,12 @@ void GapSearch::close_gap(const JournalPosition& start) {
   uncommitted_.clear();
 }
 
-/// Advances committed_ to the commit index recorded in the block. Committed batches are never truncated.
+/// Advances committed_ to the commit index recorded in the block. Committed batches are never truncated. Only the
+/// end of a block counts, because a repair keeps or drops whole blocks.
 void GapSearch::note_committed(std::uint64_t id, const BlockHeader& header) {
-  const bool is_batch = header.type == BlockType::batch;
-  const std::uint64_t kept = position_->index - (is_batch ? 1 : 0);
+  const std::uint64_t kept = position_->index - batch_count(header);
   while (!uncommitted_.empty() && uncommitted_.back().position.index > kept) uncommitted_.pop_back();
-  if (is_batch) uncommitted_.push_back({id, *position_});
+  if (holds_batches(header.type)) uncommitted_.push_back({id, *position_});
   commit_index_ = std::max(commit_index_, header.commit_index);
   for (; !uncommitted_.empty() && uncommitted_.front().position.index <= commit_index_; uncommitted_.pop_front())
     committed_ = uncommitted_.front();
@@ -97,7 +97,9 @@ bool GapSearch::take(std::uint64_t id, const BlockExamination& block) {
   if (open_) close_gap(start);
   position_ = position_following(start, block);
   observe_position(anchors_, *position_);
-  if (header.type == BlockType::batch && !gaps_.empty() && gaps_.back().term_after == 0)
+  for (BatchCursor batches(header, block.payload); const auto batch = batches.next();)
+    observe_position(anchors_, position_after(*batch->header));
+  if (holds_batches(header.type) && !gaps_.empty() && gaps_.back().term_after == 0)
     gaps_.back().term_after = header.term;
   note_committed(id, header);
   return true;

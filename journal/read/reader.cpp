@@ -201,6 +201,11 @@ Result<std::optional<BatchView>> JournalReader::next() {
 
 Result<std::optional<BatchView>> JournalReader::next_batch() {
   for (;;) {
+    if (const auto batch = batches_.next()) {
+      position_ = position_after(*batch->header);
+      if (!ahead_ || !ahead_->is_truncated({segment_id_, block_offset_}, position_.index)) return batch;
+      continue;
+    }
     if (sealed_) {
       if (!LOCKSTEP_TRY(next_segment())) return std::nullopt;
     }
@@ -220,15 +225,13 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
       }
     if (header.type == BlockType::schema) keep_schema(block);
     if (header.type == BlockType::seal) sealed_ = true;
-    const bool is_batch = header.type == BlockType::batch;
-    if (is_batch) batch_ = batch_header_of(header), term_ = header.term;
     if (!is_ignorable(header.type)) commit_index_ = std::max(commit_index_, header.commit_index);
-    const bool truncated = is_batch && ahead_ && ahead_->is_truncated({segment_id_, segment_.offset()}, header.index);
-    if (!is_ignorable(header.type)) position_ = position_following(position_, block);
+    if (header.type == BlockType::truncate) position_ = position_following(position_, block);
+    if (holds_batches(header.type)) term_ = header.term;
+    batches_ = BatchCursor(header, block.payload);
+    block_offset_ = segment_.offset();
     segment_.accept(block);
     tail_.reset();
-    if (!is_batch || truncated) continue;
-    return BatchView{&batch_, block.payload};
   }
 }
 

@@ -161,7 +161,8 @@ class JournalReader {
   bool gap_ = false;                      ///< The last error was caused by an intact block that was out of sequence.
   bool position_known_ = false;
   JournalPosition position_;
-  BatchHeader batch_;
+  BatchCursor batches_;  ///< The unread batches of the latest block.
+  std::uint64_t block_offset_ = 0;
   std::uint64_t term_ = 0;
   std::uint64_t commit_index_ = 0;
   std::vector<Schema> schemas_;

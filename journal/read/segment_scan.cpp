@@ -59,15 +59,15 @@ std::optional<std::string_view> defect_in_sequence(const SegmentScan& scan, cons
     return target ? context.uncommitted->defect_of(*target)
                   : std::optional<std::string_view>("invalid TRUNCATE payload length");
   }
-  if (header.type != BlockType::batch || !context.check_records) return std::nullopt;
-  const BatchHeader batch = batch_header_of(header);
-  const auto defect = batch_defect({&batch, block.payload});
-  if (!defect) return std::nullopt;
-  return *defect;
+  if (!context.check_records) return std::nullopt;
+  for (BatchCursor batches(header, block.payload); const auto batch = batches.next();)
+    if (const auto defect = batch_defect(*batch)) return *defect;
+  return std::nullopt;
 }
 
-void take(SegmentScan& scan, const BlockExamination& block, std::uint64_t offset, UncommittedPositions* uncommitted) {
+void take(SegmentScan& scan, const BlockExamination& block, std::uint64_t offset, const ScanContext& context) {
   const BlockHeader& header = *block.header;
+  UncommittedPositions* const uncommitted = context.uncommitted;
   ++scan.blocks;
   if (header.type == BlockType::seal) scan.sealed = true;
   if (header.type == BlockType::schema) scan.schema_ids.push_back(header.schema_id);
@@ -76,22 +76,24 @@ void take(SegmentScan& scan, const BlockExamination& block, std::uint64_t offset
     scan.seal.rewind_to(scan.position);
     if (uncommitted != nullptr) uncommitted->rewind_to(scan.position);
   }
-  if (header.type != BlockType::batch) return;
-  const BatchHeader batch = batch_header_of(header);
-  scan.seal.add_batch(batch, offset);
-  scan.position = position_after(batch);
-  scan.has_skips = scan.has_skips || is_skip({&batch, block.payload});
-  if (uncommitted != nullptr) uncommitted->pass(scan.position, header.commit_index);
-  if (scan.batches++ == 0) scan.first_index = batch.index;
-  scan.records += batch.record_count;
-  scan.payload_bytes += batch.payload_bytes;
+  if (!holds_batches(header.type)) return observe_position(context.anchors, scan.position);
+  scan.seal.add_batches(header, offset);
+  scan.records += header.record_count;
+  scan.payload_bytes += header.payload_bytes;
+  for (BatchCursor batches(header, block.payload); const auto batch = batches.next();) {
+    scan.position = position_after(*batch->header);
+    observe_position(context.anchors, scan.position);
+    scan.has_skips = scan.has_skips || is_skip(*batch);
+    if (uncommitted != nullptr) uncommitted->pass(scan.position, header.commit_index);
+    if (scan.batches++ == 0) scan.first_index = scan.position.index;
+  }
 }
 
 std::string evidence_text(const TailEvidence& evidence, std::string_view cause, const ScanContext& context) {
   std::string text(cause);
   if (evidence.highest_durable >= evidence.bad_block)
     text += fmt::format("; a later block records that block {} was durable", evidence.highest_durable);
-  if (evidence.highest_block >= evidence.bad_block + evidence.max_inflight)
+  if (evidence.exceeds_inflight_limit())
     text += fmt::format("; block {} was submitted only after this one was durable", evidence.highest_block);
   if (evidence.later_segment_has_blocks) text += "; a later segment has blocks";
   if (evidence.hard_state_covers)
@@ -155,11 +157,6 @@ EndClassification classify_end(BlockStream& segment, const BlockExamination& bad
   return result;
 }
 
-JournalPosition position_before(const BlockHeader& block) {
-  const bool is_batch = block.type == BlockType::batch;
-  return {block.index - (is_batch ? 1 : 0), block.first_seq - 1, block.first_time_ns, block.prev_chain};
-}
-
 std::optional<Error> block_incompatibility(const BlockStream& segment, const BlockExamination& block,
                                            bool has_truncates) {
   if (block.verdict == BlockVerdict::newer)
@@ -212,8 +209,7 @@ Result<SegmentScan> scan_segment(BlockStream& segment, const ScanContext& contex
       return std::unexpected(std::move(*error));
     if (block.verdict != BlockVerdict::valid) break;
     end = {};
-    take(scan, block, segment.offset(), context.uncommitted);
-    observe_position(context.anchors, scan.position);
+    take(scan, block, segment.offset(), context);
     segment.accept(block);
   }
   scan.end_offset = segment.offset();

@@ -104,7 +104,4 @@ struct EndClassification {
 /// Returns true if readers may skip this block type.
 [[nodiscard]] bool is_ignorable(BlockType type);
 
-/// Returns the journal position before a block, according to its header.
-[[nodiscard]] JournalPosition position_before(const BlockHeader& block);
-
 }  // namespace lockstep

@@ -20,8 +20,7 @@ const char* name_of(TailClass tail) {
 }
 
 TailClass classify_tail(const TailEvidence& evidence) {
-  const bool was_durable = evidence.highest_durable >= evidence.bad_block ||
-                           evidence.highest_block >= evidence.bad_block + evidence.max_inflight ||
+  const bool was_durable = evidence.highest_durable >= evidence.bad_block || evidence.exceeds_inflight_limit() ||
                            evidence.later_segment_has_blocks || evidence.hard_state_covers;
   if (was_durable) return TailClass::corrupt;
   if (evidence.garbage || evidence.short_file) return TailClass::ambiguous;

@@ -23,7 +23,7 @@ enum class TailClass {
 /// The facts from which classify_tail() decides whether a segment's first invalid block is a torn write or corruption.
 struct TailEvidence {
   std::uint64_t bad_block = 0;        ///< Number of the first invalid block.
-  std::uint64_t max_inflight = 0;     ///< The writer's limit on in-flight blocks.
+  std::uint64_t max_inflight = 0;     ///< The writer's limit on in-flight blocks, or 0 for none.
   std::uint64_t highest_durable = 0;  ///< Highest block number that any block header records as durable.
   std::uint64_t highest_block = 0;    ///< Highest block number with a valid header.
   bool later_segment_has_blocks = false;
@@ -31,6 +31,10 @@ struct TailEvidence {
   bool garbage = false;            ///< A sector is corrupt rather than unwritten.
   bool short_file = false;         ///< The file is shorter than its allocated size.
   bool data_follows = false;       ///< There are nonzero bytes at or after bad_block.
+
+  [[nodiscard]] bool exceeds_inflight_limit() const {
+    return max_inflight != 0 && highest_block >= bad_block + max_inflight;
+  }
 };
 [[nodiscard]] TailClass classify_tail(const TailEvidence& evidence);
 

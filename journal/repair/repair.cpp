@@ -200,11 +200,8 @@ Result<void> GapFiller::write_file(SegmentBuilder& file, std::size_t& filled) {
     if (!kept.is_after_gap) LOCKSTEP_TRY(add_kept(file, kept));
   for (; filled < batches_.size(); ++filled) {
     const auto& [batch, term, is_committed] = batches_[filled];
-    if (block_total_bytes(batch.payload.size()) + bytes_after_gap_ > file.remaining_bytes()) break;
-    BlockHeader header = batch_block(*batch.header);
-    header.term = term;
-    header.commit_index = term == 0 || !is_committed ? 0 : batch.header->index;
-    LOCKSTEP_TRY(file.add(header, batch.payload));
+    if (!file.has_room_for(batch, term, bytes_after_gap_)) break;
+    LOCKSTEP_TRY(file.add(batch, term, term == 0 || !is_committed ? 0 : batch.header->index));
   }
   for (const KeptBlock& kept : kept_)
     if (kept.is_after_gap) LOCKSTEP_TRY(add_kept(file, kept));
@@ -225,7 +222,7 @@ Result<std::size_t> GapFiller::run() {
   std::size_t filled = 0;
   Result<void> result;
   {
-    SegmentBuilder file(disk_, temporary, header, before_);
+    SegmentBuilder file(disk_, temporary, header, before_, (state_.flags & hard_state_has_groups) != 0);
     result = write_file(file, filled);
   }
   if (result) result = replace_segment(disk_, directory_, gap_.segment_id, temporary);

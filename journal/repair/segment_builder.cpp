@@ -16,6 +16,41 @@ Result<void> SegmentBuilder::start() {
 }
 
 Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> payload) {
+  LOCKSTEP_TRY(add_group());
+  return add_block(header, payload);
+}
+
+bool SegmentBuilder::has_room_for(const BatchView& batch, std::uint64_t term, std::uint64_t reserved_bytes) const {
+  std::uint64_t bytes =
+      block_total_bytes(group_.is_small(batch) ? GroupBuilder::bytes_of(batch) : batch.payload.size());
+  if (!group_.empty() && group_.can_add(batch, term))
+    bytes = block_total_bytes(group_.bytes() + GroupBuilder::bytes_of(batch)) - block_total_bytes(group_.bytes());
+  return bytes + reserved_bytes <= remaining_bytes();
+}
+
+Result<void> SegmentBuilder::add(const BatchView& batch, std::uint64_t term, std::uint64_t commit_index) {
+  if (!group_.can_add(batch, term)) LOCKSTEP_TRY(add_group());
+  if (group_.is_small(batch)) {
+    group_.add(batch, term);
+    group_commit_index_ = std::max(group_commit_index_, commit_index);
+    return {};
+  }
+  BlockHeader header = batch_block(*batch.header);
+  header.term = term;
+  header.commit_index = commit_index;
+  return add_block(header, batch.payload);
+}
+
+Result<void> SegmentBuilder::add_group() {
+  if (group_.empty()) return {};
+  BlockHeader header = group_.header();
+  header.commit_index = std::exchange(group_commit_index_, 0);
+  LOCKSTEP_TRY(add_block(header, group_.payload()));
+  group_.clear();
+  return {};
+}
+
+Result<void> SegmentBuilder::add_block(BlockHeader header, std::span<const std::byte> payload) {
   header.cluster_id = header_.cluster_id;
   header.segment_id = header_.segment_id;
   header.nonce = header_.nonce;
@@ -33,8 +68,8 @@ Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> 
   pad_for_journal(area, payload.size());
   build_block(header, area.first(payload.size()), block);
   std::memcpy(&last_checksum_, block.data(), sizeof last_checksum_);
-  if (header.type == BlockType::batch) {
-    seal_.add_batch(batch_header_of(header), offset_);
+  if (holds_batches(header.type)) {
+    seal_.add_batches(header, offset_);
     position_ = position_after(batch_header_of(header));
   }
   if (header.type == BlockType::truncate) {
@@ -52,7 +87,8 @@ Result<void> SegmentBuilder::flush() {
 }
 
 Result<void> SegmentBuilder::finish() {
-  LOCKSTEP_TRY(add(control_header(BlockType::seal, header_, position_), seal_.payload()));
+  LOCKSTEP_TRY(add_group());
+  LOCKSTEP_TRY(add_block(control_header(BlockType::seal, header_, position_), seal_.payload()));
   LOCKSTEP_TRY(flush());
   return disk_.sync(file_.id());
 }

@@ -159,7 +159,7 @@ JournalBuilder::JournalBuilder(Disk& disk, std::string directory, const HardStat
   state_.cluster_id = header_.cluster_id = source.cluster_id;
   state_.replica_id = header_.replica_id = standalone_replica_id;
   state_.incarnation = header_.incarnation = source.incarnation;
-  state_.flags = source.flags & ~hard_state_is_member;
+  state_.flags = (source.flags & ~hard_state_is_member) | hard_state_has_groups;
   state_.last_build = source.last_build;
   // Readers assume that segment 1 starts at batch 1, so a journal that starts later must begin with segment 2.
   state_.oldest_segment_id = before.index == 0 ? 1 : 2;
@@ -177,7 +177,7 @@ Result<void> JournalBuilder::begin_segment(std::span<const std::byte> manifest) 
   header_.nonce = xxh3_64(object_bytes(position_.chain), header_.segment_id);
   header_.created_ns = position_.time_ns;
   finish_segment_header(header_);
-  segment_.emplace(disk_, directory_ + "/" + segment_name(header_.segment_id), header_, position_);
+  segment_.emplace(disk_, directory_ + "/" + segment_name(header_.segment_id), header_, position_, /*groups=*/true);
   LOCKSTEP_TRY(segment_->start());
   if (manifest.empty()) return {};
   BlockHeader block = control_header(BlockType::schema, header_, position_);
@@ -186,16 +186,14 @@ Result<void> JournalBuilder::begin_segment(std::span<const std::byte> manifest) 
 }
 
 Result<void> JournalBuilder::add(const BatchView& batch, std::span<const std::byte> manifest) {
+  constexpr std::uint64_t term = 1;
   const BatchHeader& header = *batch.header;
   const bool has_other_manifest = header.schema_id != schema_id_ && !manifest.empty() && !is_quiet(batch);
-  if (!segment_ || has_other_manifest || segment_->remaining_bytes() < block_total_bytes(header.payload_bytes))
-    LOCKSTEP_TRY(begin_segment(manifest));
-  BlockHeader block = batch_block(header);
-  block.term = 1;
+  if (!segment_ || has_other_manifest || !segment_->has_room_for(batch, term)) LOCKSTEP_TRY(begin_segment(manifest));
   if (is_skip(batch)) state_.flags |= hard_state_has_skips;
   if (is_only(batch, RecordKind::activate)) state_.activation_index = header.index;
   position_ = position_after(header);
-  return segment_->add(block, batch.payload);
+  return segment_->add(batch, term, /*commit_index=*/0);
 }
 
 Result<void> JournalBuilder::finish(const SnapshotReader* snapshot) {

@@ -32,7 +32,8 @@ class JournalRun {
                                                                  std::uint64_t seed = 1,
                                                                  const JournalOptions& options = small_journal,
                                                                  std::span<const std::byte> schema = {}) {
-    auto recovered = LOCKSTEP_TRY(recover(disk, {.directory = directory, .seed = seed}));
+    auto recovered =
+        LOCKSTEP_TRY(recover(disk, {.directory = directory, .durability = options.durability, .seed = seed}));
     history.resize(std::min<std::size_t>(history.size(), recovered.position.index));
     std::unique_ptr<JournalRun> run(new JournalRun(history, seed, recovered.position, schema_id_of(schema)));
     run->writer_ = LOCKSTEP_TRY(JournalWriter::open(disk, std::move(recovered), options, schema));
@@ -54,7 +55,7 @@ class JournalRun {
   }
   bool append(OwnedBatch batch) {
     if (!wait_for_capacity()) return false;
-    while (!alive_.empty() && alive_.front().header.index <= writer_->durable_index()) alive_.pop_front();
+    while (!alive_.empty() && alive_.front().header.index <= writer_->released_index()) alive_.pop_front();
     alive_.push_back(std::move(batch));
     history_.push_back(alive_.back().header);
     writer_->append(alive_.back().view());

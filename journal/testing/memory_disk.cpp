@@ -11,6 +11,7 @@
 
 #include "base/aligned_buffer.hpp"
 #include "base/error.hpp"
+#include "journal/format/block.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
@@ -91,11 +92,11 @@ void MemoryDisk::release(std::uint64_t bytes) {
 
 Result<FileId> MemoryDisk::open(const std::string& path, OpenMode mode) {
   auto found = names_.find(path);
-  const bool creates = mode == OpenMode::create_direct || mode == OpenMode::append;
+  const bool is_exclusive = mode == OpenMode::create_direct || mode == OpenMode::create;
+  const bool creates = is_exclusive || mode == OpenMode::append;
   if (faults_.dead()) return std::unexpected(system_error("open", path, EIO));
   if (found == names_.end() && !creates) return std::unexpected(system_error("open", path, ENOENT));
-  if (found != names_.end() && mode == OpenMode::create_direct)
-    return std::unexpected(system_error("open", path, EEXIST));
+  if (found != names_.end() && is_exclusive) return std::unexpected(system_error("open", path, EEXIST));
   if (found == names_.end()) {
     LOCKSTEP_TRY(step_or_fail("open", path));
     change_name({path, std::make_shared<MemoryFile>(), ""});
@@ -229,7 +230,7 @@ Result<void> MemoryDisk::sync_directory(const std::string& path) {
   return {};
 }
 
-Result<void> MemoryDisk::zero_fill(FileId file, std::uint64_t bytes) {
+Result<void> MemoryDisk::allocate(FileId file, std::uint64_t bytes) {
   auto handle = LOCKSTEP_TRY(handle_of(file, "zero-fill"));
   LOCKSTEP_TRY(step_or_fail("zero-fill", handle->path));
   MemoryFile& target = *handle->file;
@@ -239,6 +240,17 @@ Result<void> MemoryDisk::zero_fill(FileId file, std::uint64_t bytes) {
     return std::unexpected(system_error("reserve space for", handle->path, ENOSPC));
   }
   target.zero_fill(bytes);
+  return {};
+}
+
+Result<void> MemoryDisk::write_zeros(FileId file, std::uint64_t offset, std::uint64_t bytes) {
+  auto handle = LOCKSTEP_TRY(handle_of(file, "zero-fill"));
+  LOCKSTEP_TRY(step_or_fail("zero-fill", handle->path));
+  MemoryFile& target = *handle->file;
+  LOCKSTEP_ASSERT(offset + bytes <= target.view().size(), "write_zeros() requires an allocated range");
+  if (!all_zero(std::span(target.view()).subspan(offset, bytes)))
+    target.write(offset, std::vector<std::byte>(bytes), handle->buffered);
+  zeroed_bytes_ += bytes;
   return {};
 }
 

@@ -29,8 +29,10 @@ class MemoryDisk final : public Disk {
 
   /// Schedules a fault for the nth mutating operation from now (1 is the next).
   void fail_at(std::uint64_t nth, Fault fault, int error) { faults_.at(nth, {fault, error}); }
-  /// Returns the number of mutating operations so far: write, sync, zero_fill, truncate, create, rename and remove.
+  /// Returns the number of mutating operations so far: write, sync, allocate, truncate, create, rename and remove.
   [[nodiscard]] std::uint64_t operations() const { return faults_.operations(); }
+  /// Returns the total size of the ranges passed to write_zeros().
+  [[nodiscard]] std::uint64_t zeroed_bytes() const { return zeroed_bytes_; }
   [[nodiscard]] DiskFaults& faults() { return faults_; }
   /// Returns the number of submitted calls that have not completed.
   [[nodiscard]] std::size_t in_flight() const { return submitted_.size(); }
@@ -81,7 +83,8 @@ class MemoryDisk final : public Disk {
   Result<void> write(FileId file, std::uint64_t offset, std::span<const std::byte> bytes) override;
   Result<void> sync(FileId file) override;
   Result<void> sync_directory(const std::string& path) override;
-  Result<void> zero_fill(FileId file, std::uint64_t bytes) override;
+  Result<void> allocate(FileId file, std::uint64_t bytes) override;
+  Result<void> write_zeros(FileId file, std::uint64_t offset, std::uint64_t bytes) override;
   Result<void> truncate(FileId file, std::uint64_t bytes) override;
   Result<void> rename(const std::string& from, const std::string& to) override;
   Result<void> remove(const std::string& path) override;
@@ -172,6 +175,7 @@ class MemoryDisk final : public Disk {
 
   DiskFaults faults_;
   std::uint64_t free_bytes_ = UINT64_MAX;
+  std::uint64_t zeroed_bytes_ = 0;
 };
 
 }  // namespace lockstep

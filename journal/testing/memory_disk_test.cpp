@@ -138,13 +138,13 @@ TEST_CASE("zero-filling a file beyond the free space fails and leaves the disk f
   Fixture fixture;
   fixture.disk.set_free_bytes(3 * sector_bytes);
   const FileId large = fixture.disk.open("d/large", OpenMode::create_direct).value();
-  check_error(fixture.disk.zero_fill(large, 8 * sector_bytes), ErrorCode::full);
+  check_error(fixture.disk.allocate(large, 8 * sector_bytes), ErrorCode::full);
   CHECK(fixture.disk.bytes("d/large").size() == 3 * sector_bytes);
   CHECK_FALSE(fixture.disk.write(large, 3 * sector_bytes, fixture.ones.span()));
   fixture.disk.close(large);
   REQUIRE(fixture.disk.remove("d/large"));
   const FileId small = fixture.disk.open("d/small", OpenMode::create_direct).value();
-  CHECK(fixture.disk.zero_fill(small, 3 * sector_bytes));
+  CHECK(fixture.disk.allocate(small, 3 * sector_bytes));
 }
 
 TEST_CASE("an injected read error occurs once, but reads of a byte marked unreadable fail until the mark is cleared") {

@@ -25,7 +25,8 @@ class AcceptingDisk final : public Disk {
   }
   Result<void> sync(FileId file) override { return files_.sync(file); }
   Result<void> sync_directory(const std::string& path) override { return files_.sync_directory(path); }
-  Result<void> zero_fill(FileId file, std::uint64_t bytes) override { return files_.zero_fill(file, bytes); }
+  Result<void> write_zeros(FileId, std::uint64_t, std::uint64_t) override { return {}; }
+  Result<void> allocate(FileId file, std::uint64_t bytes) override { return files_.allocate(file, bytes); }
   Result<void> truncate(FileId file, std::uint64_t bytes) override { return files_.truncate(file, bytes); }
   Result<void> rename(const std::string& from, const std::string& to) override { return files_.rename(from, to); }
   Result<void> remove(const std::string& path) override { return files_.remove(path); }

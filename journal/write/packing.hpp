@@ -57,6 +57,7 @@ class PackingQueue {
   void add(const SegmentUsage& segment);
   /// Returns true if add() has ever queued a segment.
   [[nodiscard]] bool was_used() const { return was_used_; }
+  [[nodiscard]] bool empty() const { return waiting_.empty(); }
   [[nodiscard]] Pacer& pacer() { return pacer_; }
 
   /// Selects the next segment for run() to pack. Returns false if no segment is ready or one is already being packed.

@@ -51,6 +51,8 @@ class Recovery {
   [[nodiscard]] std::string hash_log_advice(const Finding& corrupt) const;
   Result<void> evaluate_findings();
   Result<void> record_gaps();
+  [[nodiscard]] HardState next_incarnation() const;
+  [[nodiscard]] std::uint64_t last_index_in(std::uint64_t blocks, std::uint64_t after_index) const;
   Result<void> begin_recovering();
   Result<void> drop_preallocated();
   Result<void> seal_last();
@@ -123,7 +125,16 @@ Result<void> Recovery::sync_segments() {
         disk_, file.id(),
         fmt::format("{} still has an in-flight write from a previous process; retry when the disk responds",
                     path_of(id))));
-    LOCKSTEP_TRY(disk_.sync(file.id()));
+    const Result<void> synced = disk_.sync(file.id());
+    HardState state = hard_state_.value();
+    // After a failed writeback, the page cache may hold blocks that the disk lacks.
+    if ((state.flags & hard_state_has_groups) != 0) disk_.drop_cache(file.id());
+    if (!synced && state.unsynced_boot_id != 0) {
+      // The kernel reports a failed writeback only once, so the next startup would not know of it.
+      state.unsynced_boot_id = unmatched_boot_id;
+      static_cast<void>(hard_state_.store(state));
+    }
+    LOCKSTEP_TRY(synced);
   }
   return disk_.sync_directory(options_.directory);
 }
@@ -291,13 +302,33 @@ Result<void> Recovery::keep_bad_copies() const {
   return {};
 }
 
+/// Returns the hard state for the process that starts now.
+HardState Recovery::next_incarnation() const {
+  HardState next = hard_state_.value();
+  ++next.incarnation;
+  if (!options_.durability) return next;
+  if (next.unsynced_boot_id != 0 && next.unsynced_boot_id != options_.boot_id && options_.cluster) {
+    if (next.recovery_state != RecoveryState::recovering) next.recovery_state = RecoveryState::lost_unsynced;
+    next.recovery_target_index = unknown_recovery_target;
+  }
+  if (options_.durability != Durability::fsync) next.flags |= hard_state_has_groups;
+  next.unsynced_boot_id = 0;
+  if (options_.durability == Durability::write && options_.cluster)
+    next.unsynced_boot_id = options_.boot_id != 0 ? options_.boot_id : unmatched_boot_id;
+  return next;
+}
+
+/// Returns the highest batch that `blocks` unreadable blocks after batch `after_index` may hold.
+std::uint64_t Recovery::last_index_in(std::uint64_t blocks, std::uint64_t after_index) const {
+  return (hard_state_.value().flags & hard_state_has_groups) != 0 ? unknown_recovery_target : after_index + blocks;
+}
+
 /// Removes the segments that the previous process preallocated but never used. Updates the hard state first, and then
 /// removes the files from the highest id down, so that a crash leaves no gap in the ids. Must run before seal_last().
 /// Once the last used segment is finished, a later recovery can no longer tell that a corrupt segment after it never
 /// held batches.
 Result<void> Recovery::drop_preallocated() {
-  HardState next = hard_state_.value();
-  ++next.incarnation;
+  HardState next = next_incarnation();
   next.newest_segment_id = last_used_id();
   // The repair is complete once the journal again holds every batch that this member may have acknowledged.
   if (next.recovery_state == RecoveryState::repairing && position_.index >= next.recovery_target_index)
@@ -349,12 +380,12 @@ Result<void> Recovery::record_gaps() {
   if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));
   gaps_ = std::move(gaps);
   position_ = gaps_.front().before;
-  HardState next = hard_state_.value();
-  ++next.incarnation;
+  HardState next = next_incarnation();
   if (next.recovery_state == RecoveryState::normal) next.recovery_state = RecoveryState::repairing;
   for (const Gap& gap : gaps_) {
-    const std::uint64_t in_flight = gap.is_uncertain ? last_header_.max_inflight : 0;
-    next.recovery_target_index = std::max(next.recovery_target_index, gap.last_index + in_flight);
+    const std::uint64_t target =
+        gap.is_uncertain ? last_index_in(last_header_.max_inflight, gap.last_index) : gap.last_index;
+    next.recovery_target_index = std::max(next.recovery_target_index, target);
     // This gap has no known end, so acknowledged batches may still be missing after it is filled.
     if (!gap.chain) next.recovery_state = RecoveryState::recovering;
   }
@@ -368,13 +399,15 @@ Result<void> Recovery::begin_recovering() {
   const auto ambiguous = static_cast<std::uint64_t>(std::ranges::count_if(findings_, is_ambiguous));
   if (!options_.cluster || ambiguous == 0) return {};
   HardState next = hard_state_.value();
-  next.recovery_state = RecoveryState::recovering;
-  // Compute an upper bound on the number of lost batches. If only the tail is corrupt, at most max_inflight were lost.
-  // Otherwise assume a full segment of batches for each defect.
+  // A power cut can leave any bytes in place of unsynced writes.
+  const bool is_unsynced_tail = next_incarnation().recovery_state == RecoveryState::lost_unsynced;
+  next.recovery_state = is_unsynced_tail ? RecoveryState::lost_unsynced : RecoveryState::recovering;
+  // Compute an upper bound on the number of lost blocks. If only the tail is corrupt, at most max_inflight were lost.
+  // Otherwise assume a full segment of blocks for each defect.
   const bool tail_only = ambiguous == 1 && last_.tail == TailClass::ambiguous;
   const std::uint64_t max_lost =
       tail_only ? last_header_.max_inflight : ambiguous * (max_segment_bytes / disk_block_bytes);
-  next.recovery_target_index = std::max(next.recovery_target_index, position_.index + max_lost);
+  next.recovery_target_index = std::max(next.recovery_target_index, last_index_in(max_lost, position_.index));
   return hard_state_.store(next);
 }
 

@@ -21,6 +21,7 @@
 #include "journal/format/format.hpp"
 #include "journal/read/gaps.hpp"
 #include "journal/read/tail_classification.hpp"
+#include "journal/write/durability.hpp"
 #include "journal/write/maintenance.hpp"
 #include "journal/write/packing.hpp"
 
@@ -42,6 +43,10 @@ struct RecoveryOptions {
   /// Set if this node joins a running cluster. A new journal then starts in RecoveryState::recovering, because an
   /// earlier node with the same id may have acknowledged batches that this node lacks.
   bool joins = false;
+  /// Set by a node that will append to the journal: how it acknowledges batches. If a member ran with Durability::write
+  /// and the page cache may have lost batches since, it enters RecoveryState::lost_unsynced.
+  std::optional<Durability> durability = std::nullopt;
+  std::uint64_t boot_id = 0;  ///< With `durability`: the Clock::boot_id() of the host.
   /// Called once the journal is verified, before recovery modifies any file. Returning an error aborts recovery.
   std::function<Result<void>(bool has_gaps)> before_changes = {};
   std::uint64_t seed = 0;  ///< Random seed. 0 uses std::random_device.

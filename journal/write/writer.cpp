@@ -21,6 +21,14 @@ constexpr std::uint64_t maintenance_token = max_inflight_limit + 2;
 constexpr std::uint64_t packing_token = max_inflight_limit + 3;
 constexpr std::uint64_t task_token = max_inflight_limit + 4;
 
+/// Up to this average size of a block, writing zeros first costs less than it saves in syncs.
+constexpr std::uint64_t small_block_bytes = 16U << 10U;
+
+Result<void> zero_segment(Disk& disk, FileId file, const SegmentHeader& header) {
+  LOCKSTEP_TRY(disk.write_zeros(file, sizeof header, header.segment_bytes - sizeof header));
+  return disk.sync(file);
+}
+
 std::string reason_of(std::int64_t result, std::uint32_t expected) {
   if (result >= 0) return fmt::format("only {} of {} bytes were written", result, expected);
   const int error = static_cast<int>(-result);
@@ -65,9 +73,16 @@ Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered
                                                 recovered.directory, recovered.gaps.front().before.index + 1));
   std::unique_ptr<JournalWriter> writer(new JournalWriter(disk, std::move(recovered), options, schema));
   LOCKSTEP_TRY(writer->check_options());
+  LOCKSTEP_ASSERT(options.durability == Durability::fsync || (writer->hard_state().flags & hard_state_has_groups) != 0,
+                  "recovery must have been given the writer's durability");
   writer->slots_.resize(options.max_inflight);
   const std::size_t header_bytes = block_header_bytes(std::max<std::size_t>(options.max_batch_bytes, schema.size()));
-  for (Slot& slot : writer->slots_) slot.block = AlignedBuffer(header_bytes);
+  const std::uint32_t max_group_bytes = options.durability == Durability::fsync ? 0 : options.max_batch_bytes;
+  writer->group_ = GroupBuilder(max_group_bytes);
+  for (Slot& slot : writer->slots_) {
+    slot.block = AlignedBuffer(header_bytes);
+    slot.group = GroupBuilder(max_group_bytes);
+  }
   writer->preallocated_.reserve(options.preallocated_segments + 1);
   return writer;
 }
@@ -120,7 +135,7 @@ SegmentHeader JournalWriter::next_segment_header() const {
   if (header.segment_id == small_segment_id_)
     header.segment_bytes =
         std::min(header.segment_bytes, min_segment_bytes + 4 * block_total_bytes(options_.max_batch_bytes));
-  header.max_inflight = options_.max_inflight;
+  header.max_inflight = syncs_each_write() ? options_.max_inflight : 0;
   header.max_batch_bytes = options_.max_batch_bytes;
   header.max_record_bytes = options_.max_record_bytes;
   header.incarnation = hard_state().incarnation;
@@ -152,31 +167,73 @@ bool JournalWriter::fits(std::uint32_t total_bytes) const {
 }
 
 bool JournalWriter::can_append() const {
-  return !failure_ && !closing_ && !held_ && !truncate_target_ && stage_ == Stage::open && slot_free() &&
-         (fits(block_total_bytes(options_.max_batch_bytes)) || !preallocated_.empty());
+  if (failure_ || closing_ || held_ || truncate_target_) return false;
+  // A batch that waits in a group needs no slot, but must have its space on the disk.
+  if (syncs_each_write() && (stage_ != Stage::open || !slot_free())) return false;
+  if (!preallocated_.empty()) return true;
+  const std::uint32_t group_bytes = group_.empty() ? 0 : block_total_bytes(group_.bytes());
+  return stage_ == Stage::open && fits(group_bytes + block_total_bytes(options_.max_batch_bytes));
 }
 
 void JournalWriter::append(const BatchView& batch, std::uint64_t term) {
   LOCKSTEP_ASSERT(can_append(), "append() requires can_append()");
-  LOCKSTEP_ASSERT(batch.header->index == position_.index + 1, "batch index must be contiguous");
+  LOCKSTEP_ASSERT(batch.header->index == appended_index() + 1, "batch index must be contiguous");
   LOCKSTEP_ASSERT(batch.header->schema_id == schema_id_ || is_quiet(batch), "batch schema id must match the journal's");
   LOCKSTEP_ASSERT(batch.payload.size() <= options_.max_batch_bytes, "batch size must not exceed max_batch_bytes");
+  if (joins_group(batch, term)) return group_.add(batch, term);
   held_ = batch;
   held_term_ = term;
-  submit_held();
+  borrowed_index_ = batch.header->index;
+  submit_waiting();
 }
 
-void JournalWriter::submit_held() {
-  if (!held_ || stage_ != Stage::open || failure_) return;
-  if (!fits(block_total_bytes(held_->payload.size()))) {
+bool JournalWriter::joins_group(const BatchView& batch, std::uint64_t term) const {
+  const bool must_wait = durability() == Durability::none || !group_.empty() || written_ != submitted_;
+  if (!must_wait || !group_.can_add(batch, term)) return false;
+  // submit_batch() reports a batch that was corrupted in memory.
+  const Digest& previous_chain = group_.empty() ? position_.chain : group_.header().chain;
+  if (batch.header->prev_chain != previous_chain) return false;
+  return batch.payload.size() > inline_payload_bytes || hash_payload(batch.payload) == batch.header->payload_digest;
+}
+
+/// Returns when the group should be written, or INT64_MAX if it waits for a completion or is empty.
+inline std::int64_t JournalWriter::group_due_ns() const {
+  if (group_.empty() || stage_ != Stage::open || !slot_free() || failure_) return INT64_MAX;
+  if (held_ || truncate_target_ || closing_) return INT64_MIN;
+  if (durability() == Durability::none) return next_group_ns_;
+  return written_ == submitted_ ? INT64_MIN : INT64_MAX;
+}
+
+/// Returns true if a block with batches can be submitted now. Otherwise starts what must precede it.
+bool JournalWriter::begin_block(std::size_t payload_bytes) {
+  if (stage_ != Stage::open || failure_) return false;
+  if (!fits(block_total_bytes(payload_bytes))) {
     stage_ = Stage::seal_pending;
-    return;
+    return false;
   }
   if (!schema_written_ && slot_free()) submit_schema();
-  if (!schema_written_ || !slot_free()) return;
-  const BatchView batch = *held_;
-  held_.reset();
-  submit_batch(batch, held_term_);
+  return schema_written_ && slot_free();
+}
+
+/// Submits the group and the held batch, as far as possible. Returns the number of submitted blocks.
+int JournalWriter::submit_waiting() {
+  const std::uint64_t before = submitted_;
+  if (polled_at_ns_ >= group_due_ns() && begin_block(group_.bytes())) submit_group();
+  if (held_ && group_.empty() && joins_group(*held_, held_term_)) {
+    group_.add(*std::exchange(held_, std::nullopt), held_term_);
+  } else if (held_ && group_.empty() && begin_block(held_->payload.size())) {
+    submit_batch(*std::exchange(held_, std::nullopt), held_term_);
+  }
+  return static_cast<int>(submitted_ - before);
+}
+
+void JournalWriter::submit_group() {
+  GroupBuilder& full = slot_of(submitted_ + 1).group;
+  std::swap(full, group_);
+  group_.clear();
+  next_group_ns_ = polled_at_ns_ + options_.group_interval_ns;
+  BlockHeader header = full.header();
+  submit(header, {.payload = full.payload()});
 }
 
 void JournalWriter::submit_schema() {
@@ -203,8 +260,7 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
                     logical.index, position_.index, *defect)};
     return;
   }
-  const std::uint64_t offset = offset_;
-  if (logical.payload_bytes == batch.payload.size() && submit(header, batch)) return seal_.add_batch(logical, offset);
+  if (logical.payload_bytes == batch.payload.size() && submit(header, batch)) return;
   failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} changed in memory after hashing (payload digest "
                                                    "mismatch) and was not written; check this host's memory",
                                                    logical.index)};
@@ -214,7 +270,7 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
 bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   LOCKSTEP_ASSERT(slot_free(), "at most max_inflight blocks may be in flight");
   const std::span<const std::byte> payload = content.payload;
-  const JournalPosition end = content.header != nullptr ? position_after(*content.header) : position_;
+  const JournalPosition end = holds_batches(header.type) ? position_after(batch_header_of(header)) : position_;
   Slot& slot = slot_of(submitted_ + 1);
   header.cluster_id = segment_.header.cluster_id;
   header.segment_id = segment_.header.segment_id;
@@ -237,9 +293,9 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   std::memcpy(&last_checksum_, block.data(), sizeof last_checksum_);
   position_ = end;
 
-  slot.mode = options_.synced_writes && all_durable() ? WriteMode::synced : WriteMode::plain;
+  slot.mode = options_.synced_writes && syncs_each_write() && all_durable() ? WriteMode::synced : WriteMode::plain;
   ++submitted_;
-  if (slot.mode == WriteMode::synced) begin_sync(submitted_);
+  if (slot.mode == WriteMode::synced) begin_sync({submitted_, position_.index, position_.chain});
   slot.offset = offset_;
   slot.block_no = header.block_no;
   slot.total_bytes = block_total_bytes(payload.size());
@@ -252,6 +308,10 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
     LOCKSTEP_ASSERT(is_padded_for_journal(payload), "batch buffer must be padded by pad_for_journal()");
     if (!is_in_place)
       slot.pieces[pieces++] = {const_cast<std::byte*>(payload.data()), round_up_to_block(payload.size())};
+  }
+  if (holds_batches(header.type)) {
+    seal_.add_batches(header, offset_);
+    average_block_bytes_ = (255 * average_block_bytes_ + slot.total_bytes) / 256;
   }
   offset_ += slot.total_bytes;
   usage_.used_bytes = offset_;
@@ -271,14 +331,15 @@ int JournalWriter::poll(std::int64_t now_ns) {
   polled_at_ns_ = now_ns;
   int done = reap(now_ns);
   if (failure_) return done;
-  done += truncate();
-  done += roll();
-  submit_held();
-  done += sync_written();
-  done += mark_when_idle(now_ns);
+  if (truncate_target_) done += truncate();
+  if (stage_ != Stage::open) done += roll();
+  if (has_waiting_blocks()) done += submit_waiting();
+  if (now_ns >= sync_due_ns()) done += sync_written();
+  if (needs_mark()) done += mark_when_idle(now_ns);
   done += start_maintenance();
-  done += preallocate_segment(now_ns);
-  done += start_packing();
+  if (needs_segment()) done += preallocate_segment(now_ns);
+  if (may_zero_next_segment()) done += zero_next_segment();
+  if (!packing_.empty()) done += start_packing();
   if (!tasks_.empty()) done += advance_tasks();
   pace_background_tasks();
   return done;
@@ -314,18 +375,22 @@ int JournalWriter::advance_tasks() {
   return 1;
 }
 
-void JournalWriter::pace_background_tasks() {
+inline void JournalWriter::pace_background_tasks() {
   packing_.pacer().set_journal_bytes(counters_.bytes);
   preallocation_pacer_.set_journal_bytes(counters_.bytes);
-  if (preallocation_ != Preallocation::creating || closing_) return;
-  const std::uint64_t room = stage_ == Stage::open ? segment_.header.segment_bytes - offset_ : 0;
-  if (preallocated_.empty() && room < options_.segment_bytes / 2) preallocation_pacer_.set_mode(Pacer::Mode::urgent);
+  const bool is_needless = stage_ != Stage::open || average_block_bytes_ > 2 * small_block_bytes;
+  if (preallocation_ == Preallocation::zeroing && is_needless) preallocation_pacer_.set_mode(Pacer::Mode::cancelled);
 }
 
 int JournalWriter::reap(std::int64_t now_ns) {
-  int done = 0;
-  for (const DiskCompletion& completion : disk_->poll()) {
-    ++done;
+  const std::span<const DiskCompletion> completions = disk_->poll();
+  if (!completions.empty()) finish_operations(completions, now_ns);
+  return static_cast<int>(completions.size());
+}
+
+[[gnu::noinline]] void JournalWriter::finish_operations(std::span<const DiskCompletion> completions,
+                                                        std::int64_t now_ns) {
+  for (const DiskCompletion& completion : completions) {
     --outstanding_;
     if (completion.token < slots_.size()) {
       Slot& slot = slots_[completion.token];
@@ -343,7 +408,6 @@ int JournalWriter::reap(std::int64_t now_ns) {
       finish_maintenance();
     }
   }
-  return done;
 }
 
 void JournalWriter::finish_write(Slot& slot, std::int64_t result) {
@@ -352,8 +416,11 @@ void JournalWriter::finish_write(Slot& slot, std::int64_t result) {
     return fail_with(fmt::format("write block {} at offset {} of {}/{}: {}", slot.block_no, slot.offset, directory_,
                                  segment_name(segment_.header.segment_id), reason_of(result, slot.total_bytes)));
   slot.written = true;
-  while (written_ < submitted_ && slot_of(written_ + 1).written) ++written_;
-  if (written_ > 0) written_index_ = std::max(written_index_, slot_of(written_).index);
+  while (written_ < submitted_ && slot_of(written_ + 1).written) {
+    const Slot& next = slot_of(++written_);
+    written_index_ = next.index;
+    written_chain_ = next.chain;
+  }
 }
 
 void JournalWriter::finish_sync(std::int64_t result, std::int64_t now_ns) {
@@ -363,22 +430,28 @@ void JournalWriter::finish_sync(std::int64_t result, std::int64_t now_ns) {
     return fail_with(
         fmt::format("sync {}/{}: {}", directory_, segment_name(segment_.header.segment_id), reason_of(result, 0)));
   sync_latency_.add(now_ns - sync_started_ns_);
-  durable_ = sync_covers_;
-  durable_index_ = slot_of(durable_).index;
-  durable_chain_ = slot_of(durable_).chain;
+  durable_ = sync_covers_.block;
+  durable_index_ = sync_covers_.index;
+  durable_chain_ = sync_covers_.chain;
   idle_since_ns_ = now_ns;
 }
 
-void JournalWriter::begin_sync(std::uint64_t last_block) {
+void JournalWriter::begin_sync(const Progress& covered) {
   sync_running_ = true;
-  sync_covers_ = last_block;
+  sync_covers_ = covered;
   sync_started_ns_ = polled_at_ns_;
   ++counters_.syncs;
 }
 
+/// Returns when the next sync should start, or INT64_MAX if it waits for a completion.
+inline std::int64_t JournalWriter::sync_due_ns() const {
+  if (failure_ || sync_running_ || written_ == durable_) return INT64_MAX;
+  const bool may_wait = !syncs_each_write() && stage_ == Stage::open && !truncating() && !closing_;
+  return may_wait ? sync_started_ns_ + options_.sync_interval_ns : INT64_MIN;
+}
+
 int JournalWriter::sync_written() {
-  if (failure_ || sync_running_ || written_ == durable_) return 0;
-  begin_sync(written_);
+  begin_sync({written_, written_index_, written_chain_});
   ++outstanding_;
   disk_->submit_sync(segment_.file, sync_token);
   return 1;
@@ -390,8 +463,8 @@ int JournalWriter::roll() {
     stage_ = Stage::between;
     return 1;
   }
-  const bool next_wanted = held_ || truncate_target_ || !closing_;
-  if (stage_ != Stage::between || !all_durable() || !next_wanted || preallocated_.empty()) return 0;
+  if (stage_ != Stage::between || !all_durable() || (closing_ && !has_waiting_blocks())) return 0;
+  if (preallocated_.empty() || preallocation_ == Preallocation::zeroing) return 0;
   if (segment_.file != FileId::none) disk_->close(segment_.file);
   if (options_.pack) packing_.add(usage_);
   const Segment next = preallocated_.front();
@@ -400,12 +473,12 @@ int JournalWriter::roll() {
   return 1;
 }
 
-bool JournalWriter::needs_mark() const {
-  return !failure_ && !tail_marked_ && !held_ && stage_ == Stage::open && all_durable();
+inline bool JournalWriter::needs_mark() const {
+  return !failure_ && !tail_marked_ && !held_ && group_.empty() && stage_ == Stage::open && all_durable();
 }
 
 int JournalWriter::mark_when_idle(std::int64_t now_ns) {
-  if (!needs_mark() || (!closing_ && now_ns - idle_since_ns_ < options_.mark_after_ns)) return 0;
+  if (!closing_ && now_ns - idle_since_ns_ < options_.mark_after_ns) return 0;
   if (fits(block_total_bytes(0))) {
     submit_control(BlockType::mark, {});
     ++counters_.marks;
@@ -416,7 +489,7 @@ int JournalWriter::mark_when_idle(std::int64_t now_ns) {
 }
 
 std::size_t JournalWriter::wanted_segments() const {
-  if (closing_) return held_ || truncate_target_ ? 1 : 0;
+  if (closing_) return has_waiting_blocks() ? 1 : 0;
   // Right after a live upgrade, postpone preallocating segments until 128 KiB have been written. Preallocation would
   // slow the writes that the leader election and the first client replies wait for.
   constexpr std::uint64_t first_writes_bytes = 128U << 10U;
@@ -426,18 +499,20 @@ std::size_t JournalWriter::wanted_segments() const {
   return options_.preallocated_segments;
 }
 
-bool JournalWriter::needs_segment() const {
-  return !failure_ && !maintenance_running_ && preallocation_ == Preallocation::idle &&
-         preallocated_.size() < wanted_segments();
+inline bool JournalWriter::needs_segment() const {
+  return preallocated_.size() < options_.preallocated_segments && !failure_ && !maintenance_running_ &&
+         preallocation_ == Preallocation::idle && preallocated_.size() < wanted_segments();
 }
 
 int JournalWriter::preallocate_segment(std::int64_t now_ns) {
-  if (!needs_segment() || now_ns < preallocate_after_ns_) return 0;
+  if (now_ns < preallocate_after_ns_) return 0;
   preallocation_ = Preallocation::creating;
   preallocation_error_.reset();
   preallocation_pacer_.start();
-  if (closing_) preallocation_pacer_.set_mode(Pacer::Mode::urgent);
-  preallocation_result_ = {FileId::none, next_segment_header()};
+  preallocation_pacer_.set_mode(Pacer::Mode::urgent);
+  // The load is not known yet when the first segment is created, and no client waits for it.
+  const bool is_first = counters_.segments == 0 && preallocated_.empty();
+  preallocation_result_ = {FileId::none, next_segment_header(), is_first && gains_from_zeros()};
   ++outstanding_;
   disk_->submit_background(
       [this, reserved_bytes = reserved_bytes_](Disk& disk) -> Result<void> {
@@ -445,29 +520,71 @@ int JournalWriter::preallocate_segment(std::int64_t now_ns) {
         // Remove any file left by a failed attempt or a crash.
         static_cast<void>(
             disk.remove(directory_ + "/" + segment_name(preallocation_result_.header.segment_id) + ".tmp"));
-        auto file = make_segment(disk, directory_, preallocation_result_.header, reserved_bytes);
+        Segment& segment = preallocation_result_;
+        const OpenMode mode = durability() == Durability::write ? OpenMode::create : OpenMode::create_direct;
+        const auto file = make_segment(disk, directory_, segment.header, reserved_bytes, mode);
         if (!file) {
           preallocation_error_ = file.error();
           return std::unexpected(file.error());
         }
-        preallocation_result_.file = *file;
+        segment.file = *file;
+        if (!segment.has_written_zeros) return {};
+        if (const auto zeroed = zero_segment(disk, *file, segment.header); !zeroed)
+          preallocation_error_ = zeroed.error();
         return {};
       },
       preallocation_token);
   return 1;
 }
 
-void JournalWriter::finish_preallocation(std::int64_t now_ns) {
-  preallocation_ = preallocation_error_ ? Preallocation::idle : Preallocation::created;
-  if (!preallocation_error_) return;
-  if (preallocation_error_->code == ErrorCode::busy && preallocation_pacer_.mode() == Pacer::Mode::cancelled) return;
-  if (preallocation_error_->code == ErrorCode::full) {
-    const bool may_prune = !closing_ && hard_state().previous_snapshot_index <= verified_index_;
-    if (!may_prune || !maintenance_.request_prune_oldest()) out_of_space_ = preallocation_error_;
-    preallocate_after_ns_ = now_ns + options_.space_retry_ns;
-  } else if (!failure_) {
-    failure_ = preallocation_error_;
+bool JournalWriter::gains_from_zeros() const {
+  return syncs_each_write() && average_block_bytes_ <= small_block_bytes;
+}
+
+inline bool JournalWriter::may_zero_next_segment() const {
+  if (preallocation_ != Preallocation::idle || preallocated_.empty() || stage_ != Stage::open) return false;
+  if (closing_ || !gains_from_zeros()) return false;
+  if (!segment_.has_written_zeros) return true;
+  return !preallocated_.front().has_written_zeros && offset_ >= segment_.header.segment_bytes / 4;
+}
+
+int JournalWriter::zero_next_segment() {
+  if (preallocated_.front().has_written_zeros) {
+    stage_ = Stage::seal_pending;  // The load has dropped, so continue where syncs are fast.
+    return 1;
   }
+  preallocation_ = Preallocation::zeroing;
+  preallocation_error_.reset();
+  preallocation_pacer_.start();
+  preallocation_result_ = preallocated_.front();
+  ++outstanding_;
+  disk_->submit_background(
+      [this](Disk& disk) -> Result<void> {
+        disk.pace_with(preallocation_pacer_);
+        const auto zeroed = zero_segment(disk, preallocation_result_.file, preallocation_result_.header);
+        if (!zeroed) preallocation_error_ = zeroed.error();
+        return zeroed;
+      },
+      preallocation_token);
+  return 1;
+}
+
+void JournalWriter::finish_preallocation(std::int64_t now_ns) {
+  const bool is_cancelled = preallocation_error_ && preallocation_error_->code == ErrorCode::busy &&
+                            preallocation_pacer_.mode() == Pacer::Mode::cancelled;
+  const bool is_full = preallocation_error_ && preallocation_error_->code == ErrorCode::full;
+  if (preallocation_error_ && !is_cancelled && !is_full && !failure_) failure_ = preallocation_error_;
+  // The zeros are optional. A copy-on-write file system may lack the space for them.
+  if (preallocation_ == Preallocation::zeroing) {
+    preallocated_.front().has_written_zeros = !is_cancelled;
+    preallocation_ = Preallocation::idle;
+    return;
+  }
+  preallocation_ = preallocation_result_.file != FileId::none ? Preallocation::created : Preallocation::idle;
+  if (preallocation_ == Preallocation::created || !is_full) return;
+  const bool may_prune = !closing_ && hard_state().previous_snapshot_index <= verified_index_;
+  if (!may_prune || !maintenance_.request_prune_oldest()) out_of_space_ = preallocation_error_;
+  preallocate_after_ns_ = now_ns + options_.space_retry_ns;
 }
 
 Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
@@ -482,7 +599,7 @@ Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
 /// Performs the next step of a pending log truncation. The steps are: wait for in-flight writes, lower the durable
 /// index in the hard state, and write the TRUNCATE block.
 int JournalWriter::truncate() {
-  if (!truncate_target_ || held_ || !all_durable() || maintenance_running_) return 0;
+  if (held_ || !group_.empty() || !all_durable() || maintenance_running_) return 0;
   const JournalPosition& target = *truncate_target_;
   if (durable_index_ > target.index) {
     durable_index_ = target.index;
@@ -502,7 +619,7 @@ int JournalWriter::truncate() {
   BlockHeader header = control_header(BlockType::truncate, segment_.header, position_);
   position_ = target;
   seal_.rewind_to(target);
-  written_index_ = durable_index_ = target.index;
+  written_index_ = durable_index_ = borrowed_index_ = target.index;
   submit(header, {.payload = object_bytes(payload)});
   truncate_block_ = submitted_;
   truncate_target_.reset();
@@ -524,6 +641,7 @@ int JournalWriter::start_maintenance() {
 void JournalWriter::finish_maintenance() {
   maintenance_running_ = false;
   auto fatal = maintenance_.finish();
+  has_hard_state_failed_ = has_hard_state_failed_ || fatal;
   if (fatal && !failure_) failure_ = std::move(fatal);
   preallocate_after_ns_ = INT64_MIN;  // Pruning may have freed space, so allow preallocation to retry now.
   if (failure_ || preallocation_ != Preallocation::recording) return;
@@ -536,23 +654,37 @@ void JournalWriter::finish_maintenance() {
 std::int64_t JournalWriter::deadline_ns() const {
   std::int64_t deadline = needs_mark() ? idle_since_ns_ + options_.mark_after_ns : INT64_MAX;
   if (needs_segment()) deadline = std::min(deadline, preallocate_after_ns_);
-  return deadline;
+  return std::min({deadline, group_due_ns(), sync_due_ns()});
 }
 
 Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
   closing_ = true;
-  preallocation_pacer_.set_mode(wanted_segments() > 0 ? Pacer::Mode::urgent : Pacer::Mode::cancelled);
+  const bool is_needed = wanted_segments() > 0 && preallocation_ != Preallocation::zeroing;
+  preallocation_pacer_.set_mode(is_needed ? Pacer::Mode::urgent : Pacer::Mode::cancelled);
   packing_.pacer().set_mode(Pacer::Mode::cancelled);
-  const auto settled = [this] { return all_durable() && tail_marked_ && !held_ && !truncate_target_; };
-  const auto stuck = [this] { return failure_ || ((held_ || truncate_target_) && out_of_space_); };
+  const auto settled = [this] { return all_durable() && tail_marked_ && !has_waiting_blocks(); };
+  const auto stuck = [this] { return failure_ || (has_waiting_blocks() && out_of_space_ && stage_ == Stage::between); };
   // Drain in-flight operations even after a failure. They use this object's memory and the batch buffers.
   while (outstanding_ > 0 || (!stuck() && !settled())) {
     if (poll_disk) poll_disk();
     if (poll(idle_since_ns_) == 0) std::this_thread::yield();
   }
+  if (failure_ && durability() == Durability::write && hard_state().is_member()) {
+    // Acknowledged batches may not have reached the disk, so the next startup must not trust the page cache.
+    HardState state = hard_state();
+    state.unsynced_boot_id = unmatched_boot_id;
+    if (!has_hard_state_failed_) static_cast<void>(maintenance_.store(state));
+  }
   if (failure_) return std::unexpected(*failure_);
-  if (held_ || truncate_target_) return std::unexpected(*out_of_space_);
-  return maintenance_.store(next_hard_state(newest_header_.segment_id));
+  if (has_waiting_blocks()) return std::unexpected(*out_of_space_);
+  return maintenance_.store(closed_hard_state(newest_header_.segment_id));
+}
+
+/// Returns the hard state of a journal whose batches are all durable.
+HardState JournalWriter::closed_hard_state(std::uint64_t newest_segment_id) const {
+  HardState state = next_hard_state(newest_segment_id);
+  if (durability() == Durability::write) state.unsynced_boot_id = 0;
+  return state;
 }
 
 Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
@@ -567,7 +699,7 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
   }
   // Remove the unused preallocated segments. Update the hard state first and then remove the files from the highest id
   // down, so that a crash leaves no gap in the segment ids.
-  const HardState state = next_hard_state(segment_.header.segment_id);
+  const HardState state = closed_hard_state(segment_.header.segment_id);
   LOCKSTEP_TRY(maintenance_.store(state));
   for (std::uint64_t id = newest_header_.segment_id; id > state.newest_segment_id; --id) {
     LOCKSTEP_TRY(disk_->remove(directory_ + "/" + segment_name(id)));
@@ -584,9 +716,10 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
 
 // `what` follows "cannot ", as in "write block 7 at offset 8192 of PATH: REASON".
 void JournalWriter::fail_with(const std::string& what) {
-  failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after batch {} are not durable and will not be "
-                                              "acknowledged; the node is stopping; check the disk before restarting",
-                                              what, durable_index_)};
+  const char* const outcome = syncs_each_write() ? "will not be acknowledged" : "may be lost";
+  failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after batch {} are not durable and {}; the node is "
+                                              "stopping; check the disk before restarting",
+                                              what, durable_index_, outcome)};
 }
 
 }  // namespace lockstep

@@ -6,9 +6,17 @@
 /// or failed sync is fatal: failure() is set, both indexes stop and nothing is retried. The caller decides when a batch
 /// counts as committed.
 ///
+/// | Durability | stored_index()    | Small batches share a GROUP block | A sync starts                  |
+/// | fsync      | the durable index | never                             | after each write               |
+/// | write      | the written index | while a write is in flight        | at most sync_interval_ns apart |
+/// | none       | the last append   | for group_interval_ns             | at most sync_interval_ns apart |
+///
 /// A full segment ends with a SEAL block, which is durable before the next segment is written. Segments are
 /// preallocated in the background. When space runs out, can_append() returns false. About 1 ms after the last batch
 /// becomes durable, a MARK block records that fact, so later corruption is not mistaken for a torn tail.
+///
+/// A sync is faster if the block replaces written zeros (Disk::write_zeros()), but the zeros double the disk traffic.
+/// The next segment is therefore filled with zeros only while clients wait for the syncs of small blocks.
 ///
 /// Single-threaded. No other component may submit calls to the same Disk. append() and poll() allocate only at segment
 /// boundaries. The writer never reads a clock.
@@ -21,6 +29,7 @@
 
 #include "base/metrics.hpp"
 #include "journal/format/segment_file.hpp"
+#include "journal/write/durability.hpp"
 #include "journal/write/maintenance.hpp"
 #include "journal/write/packing.hpp"
 #include "journal/write/recovery.hpp"
@@ -29,17 +38,22 @@ namespace lockstep {
 
 struct JournalOptions {
   std::uint64_t segment_bytes = 64 << 20;
-  std::uint32_t max_inflight = 8;  ///< Maximum number of blocks submitted but not yet durable.
+  std::uint32_t max_inflight =
+      8;  ///< Maximum number of blocks submitted but not yet durable (without `fsync`: written).
   std::uint32_t max_batch_bytes = 1 << 20;
   std::uint32_t max_record_bytes = 256 << 10;
   std::uint32_t preallocated_segments = 2;
   std::int64_t mark_after_ns = 1'000'000;
   std::int64_t space_retry_ns = 1'000'000'000;  ///< Preallocation retry interval on a full disk.
   std::uint8_t build_id[32] = {};               ///< Program hash, for diagnostics only.
-  /// If true, a block is written and synced in one operation when no other block is in flight. written_index() then
-  /// advances only once that block is durable.
+  /// With `fsync`: if true, a block is written and synced in one operation when no other block is in flight.
+  /// written_index() then advances only once that block is durable.
   bool synced_writes = false;
   bool pack = false;  ///< Save space by removing the padding from finished segments that are mostly padding.
+  /// Must equal RecoveryOptions::durability, unless it is `fsync`.
+  Durability durability = Durability::fsync;
+  std::int64_t sync_interval_ns = 10'000'000;
+  std::int64_t group_interval_ns = 1'000'000;
 };
 
 struct JournalCounters {
@@ -65,9 +79,9 @@ class JournalWriter {
   /// Returns true if the limit on in-flight blocks and the free disk space allow one more append().
   [[nodiscard]] bool can_append() const;
   /// Appends the next batch. It must follow the previous batch, match schema_id(), and use a 4096-aligned buffer padded
-  /// by pad_for_journal(). Header and payload must stay valid and unchanged until durable_index() reaches the batch. If
-  /// the batch has no sector hashes, a payload digest mismatch sets failure(). `term` is the Raft term; the chain hash
-  /// excludes it.
+  /// by pad_for_journal(). Header and payload must stay valid and unchanged until released_index() reaches the batch.
+  /// If the batch has no sector hashes, a payload digest mismatch sets failure(). `term` is the Raft term; the chain
+  /// hash excludes it.
   void append(const BatchView& batch, std::uint64_t term = 0);
 
   /// Declares that each batch within `memory` is preceded by block_header_bytes() of unused memory. Such a batch and
@@ -87,10 +101,27 @@ class JournalWriter {
   /// Handles completions and submits pending work. Call it in every poll iteration with the monotonic time. Returns the
   /// number of steps performed.
   int poll(std::int64_t now_ns);
+  /// Returns true if poll() needs no call before a disk completion or deadline_ns(), except for background work that
+  /// was requested since the last call.
+  [[nodiscard]] bool is_steady() const { return stage_ == Stage::open && !held_ && !truncate_target_ && !failure_; }
+  /// Handles completions only, which is cheap if there are none. Call poll() next if the result is not 0.
+  int reap(std::int64_t now_ns);
   /// Returns the monotonic time by which poll() must run even without a completion, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const;
 
-  [[nodiscard]] std::uint64_t appended_index() const { return held_ ? held_->header->index : position_.index; }
+  [[nodiscard]] Durability durability() const { return options_.durability; }
+  [[nodiscard]] std::uint64_t appended_index() const {
+    return held_ ? held_->header->index : group_.empty() ? position_.index : group_.header().index;
+  }
+  /// Returns the last batch that is as safe as durability() requires.
+  [[nodiscard]] std::uint64_t stored_index() const {
+    if (durability() == Durability::fsync) return durable_index_;
+    return durability() == Durability::write ? written_index_ : appended_index();
+  }
+  /// Returns the last batch whose buffer may be reused. Unless durability() is `none`, a reader can find that batch.
+  [[nodiscard]] std::uint64_t released_index() const {
+    return durability() == Durability::none && borrowed_index_ > written_index_ ? written_index_ : stored_index();
+  }
   [[nodiscard]] std::uint64_t written_index() const { return written_index_; }
   [[nodiscard]] std::uint64_t durable_index() const { return durable_index_; }
   [[nodiscard]] const std::optional<Error>& failure() const { return failure_; }
@@ -154,6 +185,7 @@ class JournalWriter {
   /// An in-flight block and the journal position after it.
   struct Slot {
     AlignedBuffer block;
+    GroupBuilder group;  ///< Holds the payload of a GROUP block.
     iovec pieces[2] = {};
     std::uint64_t offset = 0;
     std::uint32_t block_no = 0;
@@ -170,6 +202,13 @@ class JournalWriter {
   struct Segment {
     FileId file = FileId::none;
     SegmentHeader header;
+    bool has_written_zeros = false;
+  };
+  /// The end of the blocks that have reached some stage.
+  struct Progress {
+    std::uint64_t block = 0;
+    std::uint64_t index = 0;
+    Digest chain;
   };
   enum class Stage {
     open,          ///< segment_ accepts blocks.
@@ -178,9 +217,10 @@ class JournalWriter {
   };
   enum class Preallocation {
     idle,
-    creating,   ///< A background task is filling the file with zeros. Hard state updates need not wait for it.
+    creating,   ///< A background task is creating the file. Hard state updates need not wait for it.
     created,    ///< The file is durable, but the hard state does not list it yet.
     recording,  ///< A background hard state update is adding the segment to the hard state.
+    zeroing,    ///< A background task is writing zeros to the first preallocated segment.
   };
 
   JournalWriter(Disk& disk, Recovered&& recovered, const JournalOptions& options, std::span<const std::byte> schema);
@@ -188,27 +228,37 @@ class JournalWriter {
   [[nodiscard]] Result<void> check_options() const;
   [[nodiscard]] SegmentHeader next_segment_header() const;
   [[nodiscard]] HardState next_hard_state(std::uint64_t newest_segment_id) const;
+  [[nodiscard]] HardState closed_hard_state(std::uint64_t newest_segment_id) const;
   void begin_segment(const Segment& segment);
 
-  [[nodiscard]] bool slot_free() const { return submitted_ - durable_ < slots_.size(); }
+  [[nodiscard]] bool syncs_each_write() const { return durability() == Durability::fsync; }
+  [[nodiscard]] bool slot_free() const {
+    return submitted_ - (syncs_each_write() ? durable_ : written_) < slots_.size();
+  }
   [[nodiscard]] bool all_durable() const { return durable_ == submitted_; }
+  [[nodiscard]] bool has_waiting_blocks() const { return held_ || !group_.empty() || truncate_target_; }
   [[nodiscard]] Slot& slot_of(std::uint64_t block) { return slots_[(block - 1) % slots_.size()]; }
   [[nodiscard]] std::uint64_t schema_block_bytes() const {
     return schema_bytes_ == 0 ? 0 : block_total_bytes(schema_bytes_);
   }
   [[nodiscard]] bool fits(std::uint32_t total_bytes) const;
-  void submit_held();
+  [[nodiscard]] bool begin_block(std::size_t payload_bytes);
+  [[nodiscard]] bool joins_group(const BatchView& batch, std::uint64_t term) const;
+  [[nodiscard]] std::int64_t group_due_ns() const;
+  [[nodiscard]] std::int64_t sync_due_ns() const;
+  int submit_waiting();
+  void submit_group();
   void submit_batch(const BatchView& batch, std::uint64_t term);
   void submit_schema();
   void submit_control(BlockType type, std::span<const std::byte> payload);
   bool submit(BlockHeader& header, const BatchView& content);
 
-  int reap(std::int64_t now_ns);
+  void finish_operations(std::span<const DiskCompletion> completions, std::int64_t now_ns);
   void finish_write(Slot& slot, std::int64_t result);
   void finish_sync(std::int64_t result, std::int64_t now_ns);
   void finish_preallocation(std::int64_t now_ns);
   int sync_written();
-  void begin_sync(std::uint64_t last_block);
+  void begin_sync(const Progress& covered);
   int roll();
   int start_packing();
   int advance_tasks();
@@ -216,6 +266,9 @@ class JournalWriter {
   [[nodiscard]] std::size_t wanted_segments() const;
   [[nodiscard]] bool needs_segment() const;
   int preallocate_segment(std::int64_t now_ns);
+  [[nodiscard]] bool gains_from_zeros() const;
+  [[nodiscard]] bool may_zero_next_segment() const;
+  int zero_next_segment();
   int start_maintenance();
   int truncate();
   void finish_maintenance();
@@ -255,7 +308,7 @@ class JournalWriter {
   std::vector<Slot> slots_;
   std::size_t outstanding_ = 0;  ///< Disk operations awaiting completion.
   bool sync_running_ = false;
-  std::uint64_t sync_covers_ = 0;
+  Progress sync_covers_;
   std::int64_t sync_started_ns_ = 0;
   LatencyHistogram sync_latency_;
 
@@ -264,11 +317,16 @@ class JournalWriter {
   /// An appended batch that is waiting for a new segment, or for the number of in-flight blocks to drop.
   std::optional<BatchView> held_;
   std::uint64_t held_term_ = 0;
+  GroupBuilder group_;  ///< The appended batches that follow position_ and precede held_.
+  std::int64_t next_group_ns_ = 0;
+  std::uint64_t borrowed_index_ = 0;  ///< The latest batch that append() did not copy.
+  std::uint64_t average_block_bytes_ = 0;
   std::uint64_t commit_index_ = 0;
   std::optional<JournalPosition> truncate_target_;  ///< Target of a truncation that is not yet submitted to disk.
   /// Value of submitted_ after the latest TRUNCATE block. The truncation is durable once durable_ reaches this value.
   std::uint64_t truncate_block_ = 0;
   std::uint64_t written_index_ = 0;
+  Digest written_chain_;
   std::uint64_t durable_index_ = 0;
   Digest durable_chain_;
   std::int64_t idle_since_ns_ = 0;
@@ -281,7 +339,8 @@ class JournalWriter {
   std::uint64_t small_segment_id_ = 0;
   /// A background task is updating the hard state and pruning segments. At most one runs at a time.
   bool maintenance_running_ = false;
-  Segment preallocation_result_;  ///< The new segment. Read only after the preallocation task completes.
+  bool has_hard_state_failed_ = false;  ///< It must not be stored again.
+  Segment preallocation_result_;        ///< The new segment. Read only after the preallocation task completes.
   Preallocation preallocation_ = Preallocation::idle;
   std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
   Pacer preallocation_pacer_;

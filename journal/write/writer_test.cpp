@@ -92,6 +92,23 @@ TEST_CASE("T55: batches of every size around a sector boundary are read back unc
   CHECK(read_and_compare(every.disk, directory, every.history).value() == every.history.size());
 }
 
+TEST_CASE("segments are filled with zeros only while the blocks are small") {
+  Run fixture({.segment_bytes = 1 << 20, .max_batch_bytes = 64 << 10});
+  const auto write_segments = [&](std::uint64_t segments, std::uint32_t record_length) {
+    const std::uint64_t zeroed_bytes = fixture.disk.zeroed_bytes();
+    const JournalCounters& counters = fixture.run->writer().counters();
+    for (const std::uint64_t end = counters.segments + segments; counters.segments < end;)
+      REQUIRE(fixture.run->write_batch({record_length}));
+    return fixture.disk.zeroed_bytes() - zeroed_bytes;
+  };
+  write_segments(8, 60'000);
+  CHECK(write_segments(5, 60'000) == 0);
+  CHECK(write_segments(4, 48) > 1 << 20);
+  write_segments(8, 60'000);
+  CHECK(write_segments(5, 60'000) == 0);
+  CHECK(read_and_compare(fixture.disk, directory, fixture.history).value() == fixture.history.size());
+}
+
 TEST_CASE("at most max_inflight blocks are submitted but not durable") {
   Run run;
   REQUIRE(run.run->wait_for_capacity());

@@ -35,7 +35,7 @@ struct RespFixture : PerimeterFixture {
       while (const auto record = cursor.next()) records.push_back(*record->header);
     }
     executed = pool.sealed();
-    pool.written().publish(executed);
+    pool.durable().publish(executed);
     pool.committed().publish(executed);
     pool.executed(0).publish(executed);
     return records;

@@ -112,7 +112,7 @@ class UnevenScheduler {
     std::memcpy(pool().payload(index), batch.payload.data(), batch.payload.size());
     pool().header(index) = *batch.header;
     pool().publish_sealed(index);
-    pool().written().publish(index);
+    pool().durable().publish(index);
     pool().committed().publish(index);
     sealed_ = index;
   }

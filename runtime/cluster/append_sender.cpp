@@ -4,7 +4,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "journal/format/block.hpp"
 #include "runtime/cluster/log_entry.hpp"
 
 namespace lockstep::cluster {
@@ -37,27 +36,37 @@ void AppendSender::send(const consensus::Message& message) {
 void AppendSender::take_request(NodeId peer, const AppendRequest& request) {
   const std::optional<io::ConnectionId> connection = context_.peers.connection_to(peer);
   if (!connection) return;
-  const std::uint64_t now_ms = context_.state.now_ms();
-  Stream& stream = streams_[peer];
-  const bool is_same_link = stream.connection == *connection && stream.term == request.term;
-  // The engine names an index after the stream's last batch if it has decided to send a snapshot. A request at the
-  // match index may only bring the commit index.
-  const Index match_index = match_index_of(peer);
-  const bool is_elsewhere = match_index >= stream.start
-                                ? request.previous_index > stream.last_index
-                                : request.previous_index != stream.start && request.previous_index != match_index;
-  if (!is_same_link || stream.is_rejected || is_elsewhere) {
-    stream = {.connection = *connection,
-              .term = request.term,
-              .start = request.previous_index,
-              .last_index = request.previous_index,
-              .last_term = request.previous_term,
-              .ambiguous_until_ms = is_same_link ? now_ms + election_ms_ : 0};
-  }
+  const auto known = streams_.find(peer);
+  const bool is_same_link =
+      known != streams_.end() && known->second.connection == *connection && known->second.term == request.term;
+  const bool continues = is_same_link && !known->second.is_rejected && !starts_elsewhere(peer, known->second, request);
+  Stream& stream = continues ? known->second : start_stream(peer, *connection, request, is_same_link);
   stream.commit_index = std::max(stream.commit_index, request.commit_index);
   stream.is_requested = true;
-  stream.requested_ms = now_ms;
+  stream.requested_ms = context_.state.now_ms();
   stream.journal->has_failed = false;
+}
+
+/// The engine names an index after the stream's last batch if it has decided to send a snapshot. A request at the match
+/// index may only bring the commit index.
+inline bool AppendSender::starts_elsewhere(NodeId peer, Stream& stream, const AppendRequest& request) const {
+  if (!stream.is_matched) {
+    const Index match_index = match_index_of(peer);
+    if (match_index < stream.start)
+      return request.previous_index != stream.start && request.previous_index != match_index;
+    stream.is_matched = true;
+  }
+  return request.previous_index > stream.last_index;
+}
+
+[[gnu::noinline]] AppendSender::Stream& AppendSender::start_stream(NodeId peer, io::ConnectionId connection,
+                                                                   const AppendRequest& request, bool is_same_link) {
+  return streams_[peer] = {.connection = connection,
+                           .term = request.term,
+                           .start = request.previous_index,
+                           .last_index = request.previous_index,
+                           .last_term = request.previous_term,
+                           .ambiguous_until_ms = is_same_link ? context_.state.now_ms() + election_ms_ : 0};
 }
 
 void AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
@@ -82,10 +91,20 @@ bool AppendSender::is_current(NodeId peer, const Stream& stream) const {
 
 int AppendSender::poll(Index log_end) {
   log_end_ = log_end;
-  std::erase_if(streams_, [this](const auto& each) { return !is_current(each.first, each.second); });
+  has_more_ = false;
   const bool flushes_commit_index = std::exchange(flushes_commit_index_, false);
   int done = 0;
-  for (auto& [peer, stream] : streams_) done += advance(peer, stream, flushes_commit_index);
+  for (auto each = streams_.begin(); each != streams_.end();) {
+    auto& [peer, stream] = *each;
+    const bool has_work = stream.last_index < log_end || flushes_commit_index || needs_heartbeat(stream);
+    if ((has_work || log_end == 0) && !is_current(peer, stream)) {
+      each = streams_.erase(each);
+      continue;
+    }
+    if (has_work) done += advance(peer, stream, flushes_commit_index);
+    stream.is_requested = false;
+    ++each;
+  }
   return done;
 }
 
@@ -93,7 +112,7 @@ bool AppendSender::has_sent_commit_index(Index index) const {
   return std::ranges::all_of(streams_, [&](const auto& each) { return each.second.sent_commit_index >= index; });
 }
 
-int AppendSender::advance(NodeId peer, Stream& stream, bool flushes_commit_index) {
+[[gnu::noinline]] int AppendSender::advance(NodeId peer, Stream& stream, bool flushes_commit_index) {
   const std::uint64_t now_ms = context_.state.now_ms();
   // The engine stops making requests for a peer that is to get no more of the log, such as a former member.
   if (stream.is_rejected || (!stream.is_requested && now_ms > stream.requested_ms + election_ms_)) return 0;
@@ -104,18 +123,21 @@ int AppendSender::advance(NodeId peer, Stream& stream, bool flushes_commit_index
   for (std::uint64_t bytes = 0; stream.unacknowledged_bytes < window_bytes; ++done) {
     const Index end = sendable_end(stream, match_index);
     if (stream.last_index >= end) break;
-    const consensus::Entry* const next = context_.engine.entry(stream.last_index + 1);
-    if (bytes >= step_bytes || next == nullptr || !find(stream, stream.last_index + 1, *next)) break;
+    const Index next = stream.last_index + 1;
+    has_more_ = has_more_ || bytes >= step_bytes;
+    if (bytes >= step_bytes || !has_batch(stream, next)) break;
     const std::uint64_t sent = send_request(peer, stream, end);
     if (sent == 0) break;
     bytes += sent;
   }
-  // The engine also makes a request for each new batch and acknowledgement. Those need no heartbeat.
-  const bool needs_heartbeat =
-      std::exchange(stream.is_requested, false) && (!stream.sent_ms || now_ms > *stream.sent_ms + election_ms_ / 30);
-  if (needs_heartbeat || (flushes_commit_index && stream.sent_commit_index < stream.commit_index))
+  if (needs_heartbeat(stream) || (flushes_commit_index && stream.sent_commit_index < stream.commit_index))
     send_request(peer, stream, stream.last_index);
   return done;
+}
+
+/// The engine also makes a request for each new batch and acknowledgement. Those need no heartbeat.
+bool AppendSender::needs_heartbeat(const Stream& stream) const {
+  return stream.is_requested && (!stream.sent_ms || context_.state.now_ms() > *stream.sent_ms + election_ms_ / 30);
 }
 
 /// Returns the index up to which the stream may send batches now.
@@ -133,12 +155,18 @@ Index AppendSender::sendable_end(const Stream& stream, Index match_index) const 
 
 /// Sends one request with the stream's next batches, up to index `end` at most. Returns the size of those batches.
 std::uint64_t AppendSender::send_request(NodeId peer, Stream& stream, Index end) {
-  AppendRequest request{stream.term, stream.last_index, stream.last_term, stream.commit_index, {}};
+  auto& request = std::get<AppendRequest>(message_.body);
+  request.term = stream.term;
+  request.previous_index = stream.last_index;
+  request.previous_term = stream.last_term;
+  request.commit_index = stream.commit_index;
+  request.entries.clear();
   for (Index index = stream.last_index + 1; index <= end && request.entries.size() < max_request_batches; ++index)
     request.entries.push_back(*context_.engine.entry(index));
   encoding_ = &stream;
   encoded_bytes_ = 0;
-  context_.peers.send({peer, std::move(request)}, *this);
+  message_.peer = peer;
+  context_.peers.send(message_, *this);
   stream.sent_ms = context_.state.now_ms();
   stream.sent_commit_index = stream.commit_index;
   if (encoded_bytes_ != 0) stream.unacknowledged.push_back({stream.last_index, encoded_bytes_});
@@ -159,13 +187,22 @@ Result<BatchView> AppendSender::batch(Index index, const consensus::Entry& entry
   return *found;
 }
 
+bool AppendSender::is_in_pool(Index index) const {
+  // A newer batch may have overwritten the buffer.
+  const Index end = context_.sequencer.end().index;
+  return index <= end && index + context_.pool.slabs() > end + 1 && context_.pool.header(index).index == index;
+}
+
+/// Returns false if a batch has to be read from the journal first, or if the engine's log no longer has it.
+bool AppendSender::has_batch(Stream& stream, Index index) {
+  const consensus::Entry* const entry = context_.engine.entry(index);
+  return entry != nullptr && (is_in_pool(index) || find(stream, index, *entry));
+}
+
 /// Returns the batch of a Raft entry. The view is valid until the stream asks for another batch.
 std::optional<BatchView> AppendSender::find(Stream& stream, Index index, const consensus::Entry& entry) {
-  std::optional<BatchView> found = context_.barriers.find(index);
-  const Index end = context_.sequencer.end().index;
-  // Use the in-memory copy only if its buffer still holds this batch. A newer batch may have overwritten it.
-  if (!found && index <= end && index + context_.pool.slabs() > end + 1 && context_.pool.header(index).index == index)
-    found = context_.pool.view(index);
+  std::optional<BatchView> found = context_.barriers.empty() ? std::nullopt : context_.barriers.find(index);
+  if (!found && is_in_pool(index)) found = context_.pool.view(index);
   if (!found) found = read(stream, index, entry.term);
   const bool is_entry =
       found && (entry.kind != consensus::EntryKind::batch || descriptor_of(*found->header) == entry.descriptor);
@@ -173,10 +210,10 @@ std::optional<BatchView> AppendSender::find(Stream& stream, Index index, const c
 }
 
 /// Returns a batch that was read ahead. Otherwise starts reading at that batch, and returns nullopt.
-std::optional<BatchView> AppendSender::read(Stream& stream, Index index, consensus::Term term) {
+[[gnu::noinline]] std::optional<BatchView> AppendSender::read(Stream& stream, Index index, consensus::Term term) {
   ReadAhead& journal = *stream.journal;
-  const Index last = context_.pool.written().read();
-  if (journal.is_reading || journal.has_failed || index > last) return std::nullopt;
+  const Index last = std::min(context_.writer.released_index(), context_.pool.sealed());
+  if (journal.is_reading || journal.has_failed || index > last || context_.writer.truncating()) return std::nullopt;
   if (const auto& batches = journal.batches; !batches.empty() && index - batches[0].header.index < batches.size()) {
     const ReadAhead::Batch& batch = batches[index - batches[0].header.index];
     if (batch.term == term) return BatchView{&batch.header, batch.payload};
@@ -210,7 +247,7 @@ void AppendSender::ReadAhead::read(Disk& disk, const std::string& directory, Ind
     const auto& [header, payload, sector_hashes] = **next;
     if (header->index < first + batches.size()) continue;  // The batch was sent from memory.
     batches.push_back({*header, reader->term(), {payload.begin(), payload.end()}});
-    bytes += block_total_bytes(payload.size());
+    bytes += entry_bytes(payload.size());
   }
 }
 

@@ -44,6 +44,9 @@ class AppendSender final : private BatchSource {
   /// positive number if it did any work.
   int poll(consensus::Index log_end);
 
+  /// Returns true if the last poll() has sent all that it could.
+  [[nodiscard]] bool is_idle() const { return !has_more_; }
+
   /// Makes the next poll() send the commit index to each peer that lacks it, even if there are no new batches.
   void flush_commit_index() { flushes_commit_index_ = true; }
   /// Returns true if every stream has carried a commit index of at least `index`.
@@ -75,6 +78,7 @@ class AppendSender final : private BatchSource {
     consensus::Index start = 0;  ///< The index before the stream's first batch.
     consensus::Index last_index = 0;
     consensus::Term last_term = 0;
+    bool is_matched = false;  ///< The peer is known to have acknowledged `start`.
     bool is_rejected = false;
     /// Until this time, a rejection may belong to the previous stream. 0 if that had another connection or term.
     std::uint64_t ambiguous_until_ms = 0;
@@ -92,9 +96,16 @@ class AppendSender final : private BatchSource {
   };
 
   void take_request(consensus::NodeId peer, const consensus::AppendRequest& request);
+  [[nodiscard]] bool starts_elsewhere(consensus::NodeId peer, Stream& stream,
+                                      const consensus::AppendRequest& request) const;
+  Stream& start_stream(consensus::NodeId peer, io::ConnectionId connection, const consensus::AppendRequest& request,
+                       bool is_same_link);
+  [[nodiscard]] bool is_in_pool(consensus::Index index) const;
+  [[nodiscard]] bool has_batch(Stream& stream, consensus::Index index);
   [[nodiscard]] consensus::Index match_index_of(consensus::NodeId peer) const;
   [[nodiscard]] bool is_current(consensus::NodeId peer, const Stream& stream) const;
   int advance(consensus::NodeId peer, Stream& stream, bool flushes_commit_index);
+  [[nodiscard]] bool needs_heartbeat(const Stream& stream) const;
   [[nodiscard]] consensus::Index sendable_end(const Stream& stream, consensus::Index match_index) const;
   std::uint64_t send_request(consensus::NodeId peer, Stream& stream, consensus::Index end);
   [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
@@ -107,6 +118,8 @@ class AppendSender final : private BatchSource {
   std::map<consensus::NodeId, Stream> streams_;
   consensus::Index log_end_ = 0;
   bool flushes_commit_index_ = false;
+  bool has_more_ = false;
+  consensus::Message message_{0, consensus::AppendRequest{}};  // Reused, so that a request allocates nothing.
   Stream* encoding_ = nullptr;  // The stream whose request is being encoded, and the bytes of its batches so far.
   std::uint64_t encoded_bytes_ = 0;
 };

@@ -31,6 +31,7 @@ class BarrierQueue {
 
   /// Copies `batch` to the end of the queue. Returns false if the batch is not a leader's no-op entry (barrier).
   [[nodiscard]] bool push(const BatchView& batch);
+  [[nodiscard]] bool empty() const { return barriers_.empty(); }
   void pop() { barriers_.pop_front(); }
   void truncate_after(consensus::Index index);
 

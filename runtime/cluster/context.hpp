@@ -17,7 +17,6 @@
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
-#include "runtime/core/durability.hpp"
 #include "runtime/core/leadership.hpp"
 #include "runtime/sequencer/cluster_clock.hpp"
 #include "runtime/sequencer/sequencer.hpp"
@@ -94,7 +93,6 @@ struct Dependencies {
   bool is_log_only = false;              ///< The member stores the log and votes, but does not apply batches.
   /// The node has no peer port, so no other node will ever read the Raft log of this run.
   bool is_standalone = false;
-  Durability durability = Durability::fsync;  ///< Another mode requires `is_standalone`.
 };
 
 struct Context : Dependencies {

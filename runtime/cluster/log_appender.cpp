@@ -57,15 +57,40 @@ bool LogAppender::persist_initial_log(const consensus::StoredState& stored) {
   return writer.durable_index() >= submitted_;
 }
 
-std::vector<consensus::Descriptor> LogAppender::take_sealed() {
-  const std::uint64_t sealed = context_.pool.sealed();
-  std::vector<consensus::Descriptor> descriptors;
-  for (std::uint64_t index = submitted_ + 1; index <= sealed; ++index) {
-    descriptors.push_back(descriptor_of(context_.pool.header(index)));
-    uncommitted_.push_back(position_after(context_.pool.header(index)));
+int LogAppender::commit_ahead() {
+  BatchPool& pool = context_.pool;
+  const consensus::Index before = submitted_;
+  if (!actions_.empty() || pool.committed().read() != before) return 0;
+  while (has_sealed()) {
+    if (has_unappended()) append_committed();
+    const BatchView batch = pool.view(submitted_ + 1);
+    if (!context_.writer.can_append() || batch.header->schema_id == 0 || is_skip(batch)) break;
+    committed_ahead_ = ++submitted_;
+    has_unappended_ = true;
+    pool.committed().publish(submitted_);
   }
-  submitted_ = sealed;
-  return descriptors;
+  return static_cast<int>(submitted_ - before);
+}
+
+[[gnu::noinline]] void LogAppender::append_committed() {
+  const BatchView batch = context_.pool.hashed_view(committed_ahead_);
+  has_unappended_ = false;
+  sealed_.push_back(descriptor_of(*batch.header));
+  uncommitted_.front() = position_after(*batch.header);
+  context_.writer.set_commit_index(committed_ahead_ - 1);
+  context_.writer.append(batch, context_.engine.status().term);
+  context_.pool.release(context_.writer.released_index());
+}
+
+std::span<const consensus::Descriptor> LogAppender::take_sealed() {
+  for (; has_sealed(); ++submitted_) {
+    const BatchHeader& batch = context_.pool.header(submitted_ + 1);
+    sealed_.push_back(descriptor_of(batch));
+    uncommitted_.push_back(position_after(batch));
+  }
+  taken_.clear();
+  if (!sealed_.empty()) std::swap(taken_, sealed_);
+  return taken_;
 }
 
 void LogAppender::adopt_last_batch() {
@@ -75,11 +100,7 @@ void LogAppender::adopt_last_batch() {
 
 LogAppender::DurableAppends LogAppender::take_durable() {
   DurableAppends durable;
-  const JournalWriter& writer = context_.writer;
-  const consensus::Index stored = context_.durability == Durability::fsync   ? writer.durable_index()
-                                  : context_.durability == Durability::write ? writer.written_index()
-                                                                             : writer.appended_index();
-  for (; !placed_.empty() && placed_.front().last_index <= stored; placed_.pop_front()) {
+  for (; has_durable(); placed_.pop_front()) {
     durable.newest = placed_.front().ticket;
     ++durable.count;
   }
@@ -88,11 +109,17 @@ LogAppender::DurableAppends LogAppender::take_durable() {
 
 void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>& batches,
                         consensus::Index first_batch) {
+  // An append request only updates its stream, so it need not wait for anything but a vote or an install.
+  const bool sends_at_once = actions_.empty() && !update.vote && !update.install;
   if (update.vote) actions_.emplace_back(VoteAction{*update.vote});
   for (consensus::Append& append : update.appends) {
     AppendAction action{std::move(append)};
     const consensus::Index first = action.append.first_index;
     roster_.note_entries(action.append);
+    if (first <= committed_ahead_) {
+      action.placed = committed_ahead_ + 1 - first;
+      action.conflicts_truncated = true;
+    }
     if (!batches.empty() && first >= first_batch && first - first_batch < batches.size())
       action.batches.assign(
           batches.begin() + static_cast<std::ptrdiff_t>(first - first_batch),
@@ -106,8 +133,13 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
     kept_bytes_ = 0;
     actions_.emplace_back(InstallAction{*update.install});
   }
-  for (consensus::Message& message : update.messages)
-    if (actions_.size() < queued_actions_limit) actions_.emplace_back(std::move(message));
+  for (consensus::Message& message : update.messages) {
+    if (sends_at_once && std::holds_alternative<AppendRequest>(message.body)) {
+      static_cast<void>(run(message));
+    } else if (actions_.size() < queued_actions_limit) {
+      actions_.emplace_back(std::move(message));
+    }
+  }
   update.clear();
 }
 
@@ -152,7 +184,7 @@ void LogAppender::keep_batches(AppendAction& action) {
 }
 
 int LogAppender::run_actions() {
-  int done = move_barriers_to_pool();
+  int done = context_.barriers.empty() ? 0 : move_barriers_to_pool();
   while (!actions_.empty() && !context_.state.has_ended()) {
     if (!std::visit([this](auto& action) { return run(action); }, actions_.front())) return done + send_ahead();
     if (const auto* const append = std::get_if<AppendAction>(&actions_.front()); append != nullptr)
@@ -201,7 +233,9 @@ bool LogAppender::run(AppendAction& action) {
     context_.writer.append(queued ? *queued : context_.pool.hashed_view(index),
                            action.append.entries[action.placed].term);
   }
-  placed_.push_back({action.append.ticket, action.append.first_index + action.append.entries.size() - 1});
+  const auto& entries = action.append.entries;
+  const bool needs_sync = std::ranges::find(entries, EntryKind::membership, &consensus::Entry::kind) != entries.end();
+  placed_.push_back({action.append.ticket, action.append.first_index + entries.size() - 1, needs_sync});
   return true;
 }
 

@@ -41,19 +41,39 @@ class LogAppender {
 
   /// Writes the first batch of a new cluster. Returns true once all of `stored` is durable.
   [[nodiscard]] bool persist_initial_log(const consensus::StoredState& stored);
-  /// Returns the batches the sequencer has completed since the last call. The caller must submit them to Raft.
-  [[nodiscard]] std::vector<consensus::Descriptor> take_sealed();
+  /// Returns true if take_sealed() has batches to return.
+  [[nodiscard]] bool has_unsubmitted() const { return has_sealed() || !sealed_.empty(); }
+  /// Returns true if the sequencer has completed a batch that this class has not seen.
+  [[nodiscard]] bool has_sealed() const { return context_.pool.sealed() != submitted_; }
+  /// Commits the sealed batches ahead of the engine, which later takes many of them in one call. Requires a standalone
+  /// node with Durability::none. Stops at a batch that needs the engine. Returns the number of batches. The journal has
+  /// room for the last one, but has not taken it yet, so that it can be executed first.
+  int commit_ahead();
+  [[nodiscard]] bool has_unappended() const { return has_unappended_; }
+  /// Appends that last batch. If has_unappended(), call it before anything else uses the journal writer.
+  void append_committed();
+  /// Returns the batches the sequencer has completed since the last call. The caller must submit them to Raft. The
+  /// result is valid until the next call.
+  [[nodiscard]] std::span<const consensus::Descriptor> take_sealed();
   /// Marks the newest batch as already in the Raft log, so that take_sealed() does not return it.
   void adopt_last_batch();
   /// Returns the appends that became as durable as configured since the last call. The caller must report them to the
   /// engine.
   [[nodiscard]] DurableAppends take_durable();
+  [[nodiscard]] bool has_durable() const {
+    if (placed_.empty()) return false;
+    const JournalWriter& writer = context_.writer;
+    return placed_.front().last_index <= (placed_.front().needs_sync ? writer.durable_index() : writer.stored_index());
+  }
 
   /// Returns false if more than a leader's window of received batches is waiting for the journal.
   [[nodiscard]] bool has_room() const { return kept_bytes_ <= AppendSender::window_bytes; }
   /// Queues the actions that the Raft engine requested in `update`, for run_actions(). On a follower, `batches` holds
   /// the data received from the leader, starting at log index `first_batch`.
   void queue(consensus::Update& update, const std::vector<BatchView>& batches = {}, consensus::Index first_batch = 0);
+  /// Returns true if this class has nothing to do before the next event or disk completion.
+  [[nodiscard]] bool is_idle() const { return !has_actions() && !has_durable(); }
+  [[nodiscard]] bool has_actions() const { return !actions_.empty() || !context_.barriers.empty(); }
   /// Runs queued actions until one blocks. Returns the number completed.
   int run_actions();
   /// Copies the batches of the appends that queue() has just added, before the receive buffer is reused.
@@ -91,6 +111,8 @@ class LogAppender {
   struct Placed {
     consensus::Ticket ticket = 0;
     consensus::Index last_index = 0;
+    /// A membership entry is synced in every mode, like a vote. Members that had lost it could form a second cluster.
+    bool needs_sync = false;
   };
 
   void keep_batches(AppendAction& action);
@@ -123,8 +145,12 @@ class LogAppender {
   /// Last batch that was committed before startup, which must never be truncated. It can exceed committed_before_,
   /// because the node may have executed batches whose commit the journal does not record yet.
   consensus::Index protected_index_ = 0;
-  consensus::Index truncated_to_ = 0;  ///< Last batch that the latest truncation kept.
-  consensus::Index submitted_ = 0;     ///< Index of the last batch added to the Raft log.
+  consensus::Index truncated_to_ = 0;     ///< Last batch that the latest truncation kept.
+  consensus::Index submitted_ = 0;        ///< Index of the last batch added to the Raft log.
+  consensus::Index committed_ahead_ = 0;  ///< The last batch that commit_ahead() has taken.
+  bool has_unappended_ = false;
+  std::vector<consensus::Descriptor> sealed_;  ///< The batches for the next take_sealed().
+  std::vector<consensus::Descriptor> taken_;
   /// The points at which Raft may still truncate the journal: the end of the last committed batch and of each later
   /// one.
   std::deque<JournalPosition> uncommitted_;

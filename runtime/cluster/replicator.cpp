@@ -48,20 +48,53 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
 
 int Replicator::do_work(const Now& now) {
   context_.state.set_time(now);
+  if (context_.state.has_ended()) return work(now);
+  int done = 0;
+  if (context_.writer.durability() == Durability::none) {
+    if (appender_.has_sealed()) done = appender_.commit_ahead();
+    // Let the executors run first, but not twice in a row.
+    has_deferred_work_ = done != 0 && !has_deferred_work_;
+    if (has_deferred_work_) return done;
+    if (appender_.has_unappended()) {
+      appender_.append_committed();
+      deadline_ns_ = std::min(deadline_ns_, context_.writer.deadline_ns());
+    }
+  }
+  const int completions = context_.writer.reap(now.steady_ns);
+  if (completions != 0 || !is_idle(now)) {
+    const bool was_full = !context_.pool.can_open(context_.pool.sealed() + 1 + context_.pool.slabs() / 4);
+    done += work(now);
+    // A completed write that commits nothing needs no further poll, unless another agent waits for its buffer.
+    return was_full || !is_steady_ ? done + completions : done;
+  }
+  deadline_ns_ = std::min(deadline_ns_, next_tend_ns_);
+  return done;
+}
+
+inline bool Replicator::is_idle(const Now& now) {
+  return is_steady_ && now.steady_ns < std::min(deadline_ns_, next_tend_ns_) && !appender_.has_sealed() &&
+         context_.writer.is_steady() && !has_reads() && !transfer_.is_requested() && !context_.peers.has_work();
+}
+
+[[gnu::noinline]] int Replicator::work(const Now& now) {
   const std::uint64_t changes_before = gate_.changes();
   int done = work_on_log(now);
   // Drain network events even if the replicator has not started or has stopped.
   done += context_.peers.poll(now, *this);
   hash_secret_.poll();
-  if (context_.state.is_working()) done += advance(now);
-  context_.peers.flush();
+  if (context_.state.is_working()) {
+    done += advance(now);
+  } else {
+    is_steady_ = false;
+  }
+  done += context_.peers.flush();
   // Count a change of leadership as work done. A thread that has done work wakes the other client I/O threads, which
   // then notice the change.
   return done + (gate_.changes() != changes_before ? 1 : 0);
 }
 
 /// Polls the journal writer, submits new batches to the Raft engine and reports those that became durable.
-int Replicator::work_on_log(const Now& now) {
+[[gnu::always_inline]] inline int Replicator::work_on_log(const Now& now) {
   if (context_.state.has_ended()) return 0;
   int done = context_.writer.poll(now.steady_ns);
   publisher_.watch_space();
@@ -73,13 +106,14 @@ int Replicator::work_on_log(const Now& now) {
   }
   if (losses_.take_batch_request() && !lacks_space()) context_.sequencer.seal_checkpoint();
   done += submit_sealed();
-  return done + report_durable();
+  report_durable();
+  return done;
 }
 
-int Replicator::advance(const Now& now) {
+[[gnu::always_inline]] inline int Replicator::advance(const Now& now) {
   check_timeout();
   int done = run_actions();
-  if (context_.durability == Durability::none) done += report_durable();
+  if (context_.writer.durability() == Durability::none) done += report_durable();
   const std::uint64_t committed_before = context_.pool.committed().read();
   done += publish_commit(now);
   // A commit lets the sequencer seal the open batch. Its I/O then starts before the committed batch executes.
@@ -88,8 +122,11 @@ int Replicator::advance(const Now& now) {
   const bool tends = needs_tending(now);
   if (tends) done += tend(now);
   done += skips_.lead() + send_log(now);
-  done += gate_.poll_read_index(now);
+  if (has_reads()) done += gate_.poll_read_index(now);
   if (tends) publish_status();
+  const consensus::Status& status = context_.engine.status();
+  is_steady_ = !tends && (status.settled || status.role == Role::follower) && status.transferring_to == 0 &&
+               appender_.is_idle() && sender_.is_idle();
   deadline_ns_ = std::min({tends ? tend_deadline_ns_ : std::min(tend_deadline_ns_, now.steady_ns + tend_interval_ns),
                            context_.writer.deadline_ns(), gate_.deadline_ns(), hint_due_ns_,
                            static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
@@ -97,13 +134,12 @@ int Replicator::advance(const Now& now) {
 }
 
 bool Replicator::needs_tending(const Now& now) {
-  const consensus::Status& status = context_.engine.status();
-  const Standing standing{status.role, status.term, status.leader, status.settled};
+  const Standing standing = standing_of(context_.engine.status());
   return std::exchange(standing_, standing) != standing || now.steady_ns >= next_tend_ns_ || transfer_.is_requested();
 }
 
 /// Does all the work that a batch does not need: snapshots, membership, clocks, health and repair.
-int Replicator::tend(const Now& now) {
+[[gnu::noinline]] int Replicator::tend(const Now& now) {
   int done = keep_snapshots();
   done += fetch_snapshot();
   if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
@@ -118,6 +154,7 @@ int Replicator::tend(const Now& now) {
     (void)transfer_leadership_to(successor);  // Retried later.
   divergence_.reopen_if_fenced();
   if (!losses_.lacks_batches()) repair_.poll_recovery();
+  losses_.report_possible_loss();
   gate_.update();
   tend_deadline_ns_ = std::min({context_.peers.deadline_ns(), snapshots_.deadline_ns(), progress_.deadline_ns()});
   next_tend_ns_ =
@@ -126,7 +163,7 @@ int Replicator::tend(const Now& now) {
 }
 
 /// Starts the Raft engine. In a new cluster, returns false until the first batch is durable.
-bool Replicator::start() {
+[[gnu::noinline]] bool Replicator::start() {
   if (!appender_.persist_initial_log(stored_)) return false;
   context_.state.start();
   if (context_.is_log_only) context_.engine.may_lead(false);
@@ -135,21 +172,24 @@ bool Replicator::start() {
   return true;
 }
 
-std::uint64_t Replicator::timeout_ms() const {
+inline std::uint64_t Replicator::timeout_ms() const {
   // A leader without peers sends no heartbeats.
   if (context_.is_standalone && context_.engine.status().role == Role::leader) return INT64_MAX / 1'000'000;
   return std::max(context_.engine.status().deadline_ms, no_election_until_ms_);
 }
 
-void Replicator::check_timeout() {
+[[gnu::always_inline]] inline void Replicator::check_timeout() {
   if (context_.engine.status().leader != 0) no_election_until_ms_ = 0;
   if (context_.state.now_ms() < timeout_ms()) return;
   accept(context_.engine.timeout(context_.state.now_ms(), update_));
 }
 
 int Replicator::submit_sealed() {
-  const std::vector<consensus::Descriptor> descriptors = appender_.take_sealed();
-  if (descriptors.empty()) return 0;
+  return appender_.has_unsubmitted() ? submit_to_engine() : 0;
+}
+
+[[gnu::noinline]] int Replicator::submit_to_engine() {
+  const std::span<const consensus::Descriptor> descriptors = appender_.take_sealed();
   const auto first = context_.engine.submit(context_.state.now_ms(), descriptors, update_);
   LOCKSTEP_ASSERT(!first || *first + descriptors.size() == context_.pool.sealed() + 1,
                   "the last Raft log index must equal the index of the last batch proposed");
@@ -157,9 +197,10 @@ int Replicator::submit_sealed() {
   return static_cast<int>(descriptors.size());
 }
 
-int Replicator::report_durable() {
+[[gnu::always_inline]] inline int Replicator::report_durable() {
+  if (!appender_.has_durable()) return 0;
   const auto [count, newest] = appender_.take_durable();
-  if (count != 0) accept(context_.engine.persisted(context_.state.now_ms(), newest, update_));
+  accept(context_.engine.persisted(context_.state.now_ms(), newest, update_));
   return count;
 }
 
@@ -217,12 +258,14 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
     case PeerFrameKind::batch_piece:
       repair_.on_batch_piece(peer, LOCKSTEP_TRY(read_batch_piece(body)));
       return {};
-    default:
-      return on_message(LOCKSTEP_TRY(read_message(peer, kind, body)));
+    default: {
+      Result<PeerMessage> message = read_message(peer, kind, body);
+      return message ? on_message(*message) : std::unexpected(message.error());
+    }
   }
 }
 
-Result<void> Replicator::on_message(PeerMessage message) {
+Result<void> Replicator::on_message(PeerMessage& message) {
   if (!context_.state.is_working()) return {};
   consensus::Index first_batch = 0;
   if (auto* const request = std::get_if<AppendRequest>(&message.message.body); request != nullptr) {
@@ -247,26 +290,29 @@ Result<void> Replicator::on_message(PeerMessage message) {
   }
   appender_.queue(update_, message.batches, first_batch);
   run_actions();
-  appender_.keep_batches();
+  if (appender_.has_actions()) appender_.keep_batches();
   return {};
 }
 
 void Replicator::accept(const Result<void>& done) {
   if (!done) return context_.state.fail_with(done.error());
-  appender_.queue(update_);
+  if (!update_.empty()) appender_.queue(update_);
 }
 
 int Replicator::run_actions() {
-  gate_.update();  // A deposed leader must stop creating batches before it stores those of the new leader.
-  return appender_.run_actions();
+  // A deposed leader must stop creating batches before it stores those of the new leader.
+  const consensus::Status& status = context_.engine.status();
+  if (standing_of(status) != standing_ || status.transferring_to != 0 || !is_steady_) gate_.update();
+  return appender_.has_actions() ? appender_.run_actions() : 0;
 }
 
-int Replicator::publish_commit(const Now& now) {
+[[gnu::always_inline]] inline int Replicator::publish_commit(const Now& now) {
   if (context_.state.has_ended()) return 0;
   BatchPool& pool = context_.pool;
   const consensus::Status& status = context_.engine.status();
-  int moved = release_slabs();
-  if (status.installing) return moved;
+  release_slabs();
+  if (status.installing) return 0;
+  int moved = 0;
   const std::uint64_t committed = appender_.committed_here();
   context_.writer.set_commit_index(committed);
   if (committed > pool.committed().read() && !divergence_.is_fenced() && !upgrades_.is_copying()) {
@@ -279,23 +325,24 @@ int Replicator::publish_commit(const Now& now) {
     ++moved;
   }
   const consensus::Index applied = std::min(pool.executed_by_all(), status.commit_index);
-  if (applied > status.applied_index) {
+  // The engine needs the applied index only to settle a new leader, and for the work of tend().
+  if (applied > status.applied_index && (!is_steady_ || now.steady_ns >= next_tend_ns_)) {
     accept(context_.engine.applied(context_.state.now_ms(), applied, update_));
     moved += 1 + run_actions();
   }
   return moved;
 }
 
-/// Allows the buffers of durable batches to be reused. Does nothing during a truncation, when the durable index is out
+/// Allows the buffers of stored batches to be reused. Does nothing during a truncation, when the durable index is out
 /// of date.
-int Replicator::release_slabs() {
+[[gnu::always_inline]] inline void Replicator::release_slabs() {
+  if (context_.writer.truncating()) return;
+  context_.pool.release(std::min(context_.writer.released_index(), context_.pool.sealed()));
   const std::uint64_t durable = std::min(context_.writer.durable_index(), context_.pool.sealed());
-  if (context_.writer.truncating() || durable <= context_.pool.written().read()) return 0;
-  context_.pool.written().publish(durable);
-  return 1;
+  if (durable > context_.pool.durable().read()) context_.pool.durable().publish(durable);
 }
 
-int Replicator::send_log(const Now& now) {
+[[gnu::always_inline]] inline int Replicator::send_log(const Now& now) {
   if (context_.state.has_ended()) return 0;
   if (now.steady_ns >= hint_due_ns_) {
     hint_due_ns_ = INT64_MAX;
@@ -384,6 +431,15 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   if (sequencer.is_frozen()) return fail(ErrorCode::busy, "cannot change the membership during an upgrade; retry");
   if (skips_.is_voting())
     return fail(ErrorCode::busy, "cannot change the membership while the members vote on a skip; start all members");
+  for (const consensus::Member& member : members) {
+    const bool is_promoted =
+        member.role == consensus::MemberRole::voter && !consensus::is_voter(context_.engine.membership(), member.id);
+    // A recovering voter would enlarge the quorum of an election without taking part in it.
+    if (!is_promoted || progress_.can_vote(member.id)) continue;
+    const char* const reason = context_.peers.is_connected(member.id) ? "it has not caught up; retry"
+                                                                      : "it is not connected; check that it is running";
+    return fail(ErrorCode::busy, fmt::format("cannot promote node {}: {}", member.id, reason));
+  }
   sequencer.seal_open();
   submit_sealed();
   const consensus::Index index = sequencer.end().index + 1;
@@ -394,18 +450,7 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   // limit to client batches.
   if (index > context_.pool.committed().read() + context_.pool.slabs() - context_.pool.slabs() / 4) return std::nullopt;
   const auto given = context_.engine.change_membership(context_.state.now_ms(), members, update_);
-  if (!given) {
-    // If the learner to promote is disconnected, Raft's error says only that the learner lags. Report the real cause.
-    const auto is_away = [&](const consensus::Member& member) {
-      const consensus::Member* const before = consensus::find_member(context_.engine.membership(), member.id);
-      return member.role == consensus::MemberRole::voter && before != nullptr &&
-             before->role != consensus::MemberRole::voter && !context_.peers.is_connected(member.id);
-    };
-    const auto away = std::ranges::find_if(members, is_away);
-    if (away == members.end()) return std::unexpected(given.error());
-    return fail(given.error().code,
-                fmt::format("cannot promote node {}: it is not connected; check that it is running", away->id));
-  }
+  if (!given) return std::unexpected(given.error());
   LOCKSTEP_ASSERT(*given == index, "a membership entry's Raft index must equal its batch index");
   sequencer.set_sequencing(false);
   const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
@@ -462,9 +507,9 @@ bool Replicator::is_drained() {
   if (context_.is_standalone) {
     BatchPool& pool = context_.pool;
     // No client waits for the batches that a full disk holds up, once the perimeters have stopped.
-    if (context_.is_log_only || (lacks_space() && pool.committed().read() == pool.written().read())) return true;
+    if (context_.is_log_only || (lacks_space() && pool.committed().read() == pool.durable().read())) return true;
     const std::uint64_t sealed = context_.sequencer.is_hashed() ? pool.sealed() : UINT64_MAX;
-    return pool.executed_by_all() == sealed && pool.written().read() == sealed;
+    return pool.executed_by_all() == sealed && pool.durable().read() == sealed;
   }
   // A member waits only for the leadership transfer, because its pending batches may never commit.
   // Read the request flag before the status. step_down() publishes the status before it clears the flag, so in this
@@ -474,7 +519,7 @@ bool Replicator::is_drained() {
   return now.role != Role::leader || (!is_requested && now.transferring_to == 0);
 }
 
-void Replicator::publish_status() {
+[[gnu::noinline]] void Replicator::publish_status() {
   publisher_.publish(context_.state.now_ms(), snapshots_.progress(), progress_.health());
 }
 

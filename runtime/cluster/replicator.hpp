@@ -13,7 +13,8 @@
 /// * Raft log entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch in the pool.
 /// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
 /// * A follower keeps received batches in a queue until it has free batch buffers (slabs) for them.
-/// * A standalone node is the only voter. It may commit before its journal is synced (see Durability).
+/// * A standalone node is the only voter. It commits a batch before the engine knows of it if its Durability is `none`.
+/// * A poll without input returns at once. Other threads' requests wait for the next tend(), at most a millisecond.
 /// * A log-only member stores the log and votes, but never executes batches or leads. It treats a batch as executed as
 ///   soon as the batch commits.
 ///
@@ -112,11 +113,16 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   void on_connected(consensus::NodeId peer, bool is_log_only) override;
   [[nodiscard]] Result<void> on_frame(consensus::NodeId peer, PeerFrameKind kind,
                                       std::span<const std::byte> body) override;
-  [[nodiscard]] Result<void> on_message(PeerMessage message);
+  [[nodiscard]] Result<void> on_message(PeerMessage& message);
   [[nodiscard]] Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members) override;
   [[nodiscard]] Result<void> transfer_leadership_to(consensus::NodeId node) override;
   [[nodiscard]] Result<void> start_catch_up(consensus::NodeId learner) override;
 
+  [[nodiscard]] bool is_idle(const Now& now);
+  [[nodiscard]] bool has_reads() const {
+    return context_.leadership.reads.wanted() > context_.leadership.reads.passed();
+  }
+  int work(const Now& now);
   int work_on_log(const Now& now);
   int advance(const Now& now);
   [[nodiscard]] bool needs_tending(const Now& now);
@@ -125,9 +131,10 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] std::uint64_t timeout_ms() const;
   void check_timeout();
   int submit_sealed();
+  int submit_to_engine();
   int report_durable();
   int publish_commit(const Now& now);
-  int release_slabs();
+  void release_slabs();
   int send_log(const Now& now);
   int keep_snapshots();
   int compact_engine_log();
@@ -145,9 +152,14 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   consensus::Update update_;
   consensus::Index compacted_index_ = 0;  ///< Applied index when compact_engine_log() last trimmed the log.
   std::int64_t deadline_ns_ = 0;
+  bool is_steady_ = false;  ///< The last work() has left nothing that can proceed without input or a deadline.
+  bool has_deferred_work_ = false;
   std::int64_t hint_due_ns_ = INT64_MAX;  ///< When a leader sends its commit index, unless new batches have carried it.
   std::uint64_t no_election_until_ms_ = 0;
   using Standing = std::tuple<consensus::Role, consensus::Term, consensus::NodeId, bool>;
+  [[nodiscard]] static Standing standing_of(const consensus::Status& status) {
+    return {status.role, status.term, status.leader, status.settled};
+  }
   Standing standing_;                  ///< Role, term, leader and Status::settled at the last poll.
   std::int64_t next_tend_ns_ = 0;      ///< Polls before this time skip tend().
   std::int64_t tend_deadline_ns_ = 0;  ///< When tend() has work even without input.

@@ -308,7 +308,7 @@ TEST_CASE("a follower acknowledges only durable appends, but may advance its com
   fixture.disk.complete_only(UINT64_MAX);
   REQUIRE(fixture.wait([&] { return !fixture.engine.persisted_tickets.empty(); }));
   CHECK(fixture.engine.persisted_tickets == std::vector<Ticket>{1});
-  CHECK(fixture.pool.written().read() == 2);
+  CHECK(fixture.pool.durable().read() == 2);
   CHECK(std::ranges::equal(fixture.pool.view(2).payload, fixture.leader.batches[1].view().payload));
 }
 
@@ -324,13 +324,13 @@ TEST_CASE("a follower never executes a deposed leader's batches that conflict wi
   fixture.poll_times(200);
   CHECK(fixture.engine.status_.commit_index == 4);
   CHECK(fixture.pool.committed().read() == 2);
-  CHECK(fixture.pool.written().read() == 2);
+  CHECK(fixture.pool.durable().read() == 2);
   // Complete one write per iteration, and check that no batch's buffer is released before the batch is durable.
   bool kept = true;
   REQUIRE(fixture.wait([&] {
     fixture.disk.complete_only(1);
     const std::uint64_t durable = fixture.writer->truncating() ? 2 : fixture.writer->durable_index();
-    kept = kept && fixture.pool.written().read() <= durable;
+    kept = kept && fixture.pool.durable().read() <= durable;
     return fixture.pool.committed().read() == 4 && fixture.writer->durable_index() == 4;
   }));
   CHECK(kept);
@@ -422,8 +422,7 @@ TEST_CASE("a heartbeat to one peer does not cancel the broadcast of a new commit
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
   fixture.engine.status_.role = Role::leader;
   fixture.engine.status_.commit_index = 1;
-  fixture.poll_once();
-  REQUIRE(fixture.pool.committed().read() == 1);
+  REQUIRE(fixture.wait([&] { return fixture.pool.committed().read() == 1; }));
   CHECK(fixture.engine.hints == 0);
   fixture.engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
   fixture.engine.status_.deadline_ms = 0;

@@ -62,6 +62,7 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
   log.state.vote = vote_of(hard_state);
   if (hard_state.recovery_state != RecoveryState::normal)
     log.state.recovery_target_index = hard_state.recovery_target_index;
+  log.state.lost_unsynced = hard_state.recovery_state == RecoveryState::lost_unsynced;
   auto base = LOCKSTEP_TRY(find_base(directory, hard_state, snapshot));
   log.state.first_index = base.index + 1;
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, log.state.first_index));

@@ -15,6 +15,8 @@ struct Now {
   std::int64_t real_ns = 0;    ///< Unix time for record timestamps. A node reads it from ClusterClock.
   std::int64_t steady_ns = 0;  ///< Monotonic clock, used for deadlines and to measure idle time.
   bool may_sleep = true;       ///< The thread sleeps if this iteration finds no work. False while it spins.
+  /// For a monitor (Runner::set_monitors()): the monotonic time after this thread's executors have run, or else 0.
+  std::int64_t executed_ns = 0;
 };
 
 class Agent {
@@ -23,6 +25,10 @@ class Agent {
   [[nodiscard]] virtual std::string_view name() const = 0;
   /// Performs pending work. Returns the number of work items, or 0 if idle.
   virtual int do_work(const Now& now) = 0;
+  /// Sends what the executors of the same thread have just produced, so that it need not wait for the next do_work().
+  virtual void send_output(std::int64_t /*steady_ns*/) {}
+  /// Lets an executor get ready for its next batch, once its output has been sent.
+  virtual void prepare() {}
   /// Returns the monotonic time by which do_work() must run even without input, or INT64_MAX for no deadline.
   [[nodiscard]] virtual std::int64_t deadline_ns() const { return INT64_MAX; }
   /// Called by other threads to decide whether to wake this agent's thread. Returns false if they have given the agent

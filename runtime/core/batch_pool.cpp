@@ -32,7 +32,7 @@ BatchPool::BatchPool(const Options& options)
       flags_(options.slabs),
       read_index_(options.last_index),
       sealed_(options.last_index),
-      written_(options.last_index),
+      durable_(options.last_index),
       committed_(options.last_index),
       executed_(options.executors) {
   LOCKSTEP_ASSERT(std::has_single_bit(options.slabs) && options.slabs >= 2,
@@ -45,7 +45,7 @@ BatchPool::BatchPool(const Options& options)
 
 bool BatchPool::can_open(std::uint64_t index) {
   if (index - read_index_ <= options_.slabs) return true;
-  read_index_ = std::min(written_.read(), executed_by_all());
+  read_index_ = std::min(std::max(durable_.read(), released_), executed_by_all());
   return index - read_index_ <= options_.slabs;
 }
 
@@ -59,7 +59,7 @@ void BatchPool::add_committed(const BatchView& batch) {
     std::memcpy(to + at, from + at, 16);  // Records are padded to 16 bytes.
   header(index) = *batch.header;
   publish_sealed(index);
-  written_.publish(index);
+  durable_.publish(index);
   committed_.publish(index);
 }
 
@@ -67,24 +67,8 @@ void BatchPool::truncate(std::uint64_t index) {
   LOCKSTEP_ASSERT(committed_.read() <= index && index <= sealed(),
                   "truncation index must be between the last committed batch and the last batch in the pool");
   sealed_.publish(index);
-  if (written_.read() > index) written_.publish(index);
-}
-
-BatchView BatchPool::view(std::uint64_t index) const {
-  const BatchHeader& header = headers_[index & mask_];
-  LOCKSTEP_ASSERT(header.index == index, "batch must not be read after its buffer is reused");
-  return {&header, {slab(index), header.payload_bytes}};
-}
-
-std::span<const std::byte> BatchPool::padded_payload(std::uint64_t index) const {
-  const std::size_t bytes = headers_[index & mask_].payload_bytes;
-  return {slab(index), (bytes + slab_alignment - 1) & ~(slab_alignment - 1)};
-}
-
-std::uint64_t BatchPool::executed_by_all() const {
-  std::uint64_t slowest = UINT64_MAX;
-  for (const SharedCursor& cursor : executed_) slowest = std::min(slowest, cursor.read());
-  return slowest;
+  released_ = std::min(released_, index);
+  if (durable_.read() > index) durable_.publish(index);
 }
 
 }  // namespace lockstep

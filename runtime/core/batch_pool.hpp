@@ -10,15 +10,16 @@
 ///     ──┬─────▼──┬────────┬──────▼─┬────────┬──────▼─┬──
 ///       │  N + 1 │ N      │  N - 1 │  N - 2 │  N - 3 │      slab = [ payload, 4096-aligned | header beside ]
 ///     ──┴────────┴────────┴────────┴────────┴────────┴──
-///             sealed = N    written = N - 2   committed = N - 3   executed[i] = N - 4
+///             sealed = N    durable = N - 2   committed = N - 3   executed[i] = N - 4
 ///
-/// A batch is "sealed" once the sequencer has finished filling it. Invariants: written <= sealed and executed[i] <=
-/// committed <= sealed. Slab reuse does not depend on `committed`, which runs ahead of `written` with durability=none.
-/// Cursors only increase, except that truncate() lowers `sealed` and `written` in a cluster.
+/// A batch is "sealed" once the sequencer has finished filling it. Invariants: durable <= sealed and executed[i] <=
+/// committed <= sealed. Slab reuse does not depend on `committed`, which runs ahead of `durable` with durability=none.
+/// Cursors only increase, except that truncate() lowers `sealed` and `durable` in a cluster.
 ///
-/// Only the sequencer thread calls can_open, payload, header, publish_sealed and truncate. Any thread may read the
-/// batches up to a cursor value that it has loaded.
+/// Only the sequencer thread calls can_open, payload, header, publish_sealed, release and truncate. Any thread may read
+/// the batches up to a cursor value that it has loaded.
 
+#include <algorithm>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
@@ -28,6 +29,7 @@
 
 #include "base/cpu.hpp"
 #include "journal/format/batch.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/memory/region.hpp"
 
 namespace lockstep {
@@ -96,6 +98,9 @@ class BatchPool {
   /// Publishes batch `index` to the readers. The batch is immutable afterwards.
   void publish_sealed(std::uint64_t index) { sealed_.publish(index); }
 
+  /// Reports that the journal no longer needs the buffers up to batch `index`, although they may not be durable.
+  void release(std::uint64_t index) { released_ = index; }
+
   /// Discards the batches after `index` following a leader change. They must be uncommitted and have no readers.
   void truncate(std::uint64_t index);
 
@@ -103,19 +108,26 @@ class BatchPool {
 
   /// Returns published batch `index`. The caller's progress cursor must still be below `index`, because the batch's
   /// buffer may be reused after that.
-  [[nodiscard]] BatchView view(std::uint64_t index) const;
-  /// Returns the payload padded to the journal's block size.
-  [[nodiscard]] std::span<const std::byte> padded_payload(std::uint64_t index) const;
+  [[nodiscard]] BatchView view(std::uint64_t index) const {
+    const BatchHeader& header = headers_[index & mask_];
+    LOCKSTEP_ASSERT(header.index == index, "batch must not be read after its buffer is reused");
+    return {&header, {slab(index), header.payload_bytes}};
+  }
 
   [[nodiscard]] std::uint64_t sealed() const { return sealed_.read(); }
-  /// The replicator advances this cursor when the journal no longer needs a batch's buffer.
-  [[nodiscard]] SharedCursor& written() { return written_; }
+  /// The replicator advances this cursor when a batch is synced. Its buffer can then be reused.
+  [[nodiscard]] SharedCursor& durable() { return durable_; }
+  [[nodiscard]] const SharedCursor& durable() const { return durable_; }
   /// The replicator advances this cursor when a batch may be executed and its replies sent.
   [[nodiscard]] SharedCursor& committed() { return committed_; }
   /// Executor `i` advances this cursor when it no longer needs a batch's buffer.
   [[nodiscard]] SharedCursor& executed(std::uint32_t i) { return executed_[i]; }
   /// Returns the index of the last batch that every executor has finished.
-  [[nodiscard]] std::uint64_t executed_by_all() const;
+  [[nodiscard]] std::uint64_t executed_by_all() const {
+    std::uint64_t slowest = executed_.front().read();
+    for (const SharedCursor& cursor : std::span(executed_).subspan(1)) slowest = std::min(slowest, cursor.read());
+    return slowest;
+  }
 
   /// Copies a committed batch from a journal into the pool. can_open() must be true for the batch.
   void add_committed(const BatchView& batch);
@@ -138,8 +150,9 @@ class BatchPool {
   std::vector<std::uint32_t> sector_hashes_;
   std::vector<Flags> flags_;  // Per-batch metadata that is not journaled.
   std::uint64_t read_index_;  ///< Last batch known to be released by all readers. Used only by the sequencer thread.
+  std::uint64_t released_ = 0;
   SharedCursor sealed_;
-  SharedCursor written_;
+  SharedCursor durable_;
   SharedCursor committed_;
   std::vector<SharedCursor> executed_;
 };

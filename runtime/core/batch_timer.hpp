@@ -26,11 +26,7 @@ class BatchTimer final : public Agent {
 
   [[nodiscard]] std::string_view name() const override { return "batch timer"; }
   int do_work(const Now& now) override {
-    const std::uint64_t sealed = pool_.sealed();
-    sealed_ = std::min(sealed_, sealed);  // A new leader may have truncated the log.
-    while (sealed_ < sealed) since_ns(++sealed_) = now.steady_ns;
-    advance(committed_, pool_.committed().read(), now.steady_ns, commit_);
-    if (executed_ < committed_) advance(executed_, pool_.executed_by_all(), now.steady_ns, execution_);
+    if (sealed_ != pool_.sealed() || committed_ != pool_.committed().read() || executed_ != committed_) measure(now);
     return 0;
   }
 
@@ -38,6 +34,14 @@ class BatchTimer final : public Agent {
   [[nodiscard]] const LatencyHistogram& execution_latency() const { return execution_; }
 
  private:
+  [[gnu::noinline]] void measure(const Now& now) {
+    const std::uint64_t sealed = pool_.sealed();
+    sealed_ = std::min(sealed_, sealed);  // A new leader may have truncated the log.
+    while (sealed_ < sealed) since_ns(++sealed_) = now.steady_ns;
+    advance(committed_, pool_.committed().read(), now.steady_ns, commit_);
+    if (executed_ < committed_)
+      advance(executed_, pool_.executed_by_all(), std::max(now.steady_ns, now.executed_ns), execution_);
+  }
   std::int64_t& since_ns(std::uint64_t index) { return since_ns_[index & (since_ns_.size() - 1)]; }
   void advance(std::uint64_t& cursor, std::uint64_t end, std::int64_t now_ns, LatencyHistogram& latency) {
     while (cursor < end) {

@@ -70,6 +70,8 @@ class CheckpointCollector {
 
   // Consumer interface; single-threaded.
 
+  /// Returns false if poll() would return nothing.
+  [[nodiscard]] bool may_have_checkpoint() const { return filled_.front().read() != taken_.read(); }
   /// Returns the next checkpoint that all executors have reached, if any.
   [[nodiscard]] std::optional<Checkpoint> poll();
 

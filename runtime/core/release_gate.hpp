@@ -22,6 +22,8 @@ class ReleaseGate {
 
   /// Returns the last batch that every executor has finished.
   [[nodiscard]] std::uint64_t finished() const { return pool_.executed_by_all(); }
+  /// Returns the last batch that is durable in the local journal.
+  [[nodiscard]] std::uint64_t durable() const { return pool_.durable().read(); }
   /// Returns how many batches an executor can be ahead of finished(). It is a power of two.
   [[nodiscard]] std::uint64_t max_lead() const { return pool_.slabs(); }
 

@@ -42,7 +42,9 @@ struct RunnerOptions {
 
 class Runner {
  public:
-  /// If there are `executors`, a `reactor` must have been created with ReactorOptions::changes_owner.
+  /// If there are `executors`, a `reactor` must have been created with ReactorOptions::changes_owner. The
+  /// first of the `agents` then sends their output. An executor is polled only if it may have work or its deadline has
+  /// come.
   Runner(RunnerOptions options, Clock& clock, io::Reactor* reactor, std::vector<Agent*> agents,
          std::vector<Agent*> executors = {});
   ~Runner();
@@ -54,6 +56,9 @@ class Runner {
   /// Makes each of `runners` wake all the others after doing work. Call before start().
   static void connect_peers(std::span<const std::unique_ptr<Runner>> runners);
 
+  /// Sets the agents that no reply waits for. They are polled last, after the executors. Call before start().
+  void set_monitors(std::vector<Agent*> monitors) { monitors_ = std::move(monitors); }
+
   /// Sets a callback that runs on the runner's thread when the loop exits. Call before start().
   void set_on_stop(std::function<void()> on_stop) { on_stop_ = std::move(on_stop); }
 
@@ -64,6 +69,8 @@ class Runner {
 
   /// Runs one poll iteration without sleeping. Returns the number of work items.
   int poll() { return iterate(Role::runner, true); }
+  /// Like poll(), for a thread that will poll again at once.
+  int poll_while_spinning() { return iterate(Role::runner, false); }
   /// Like poll(), but omits the executors, as the standby thread does.
   int poll_as_standby() { return iterate(Role::standby, true); }
   /// Returns the monotonic time at which the latest poll began or, if the runner sleeps, at which it should wake
@@ -85,7 +92,7 @@ class Runner {
   void loop(Role role);
   [[nodiscard]] bool continues(Role role) const;
   int iterate(Role role, bool may_sleep);
-  int execute(const Now& now);
+  int execute(Now& now);
   void take_back();
   void stand_by();
   [[nodiscard]] bool spin(Role role);
@@ -98,6 +105,7 @@ class Runner {
   io::Reactor* reactor_;
   std::vector<Agent*> agents_;
   std::vector<Agent*> executors_;
+  std::vector<Agent*> monitors_;
   std::vector<Runner*> peers_;
   std::function<void()> on_stop_;
   std::thread thread_;

@@ -129,9 +129,17 @@ void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
   raise(signal);
 }
 
+/// Gives the journal's thread, or the standby that replaces it, time to sync the batches up to the one that crashed.
+void await_journal(const CrashFile& file, std::uint64_t batch) {
+  constexpr int max_wait_ms = 2000;
+  constexpr timespec one_ms{.tv_sec = 0, .tv_nsec = 1'000'000};
+  for (int ms = 0; ms != max_wait_ms && file.awaits_journal(batch); ++ms) nanosleep(&one_ms, nullptr);
+}
+
 [[noreturn]] void report_and_die(CrashContext& context) {
   alarm(report_timeout_s);  // Ends the process if the disk stalls or the report deadlocks.
   const Crash crash = record_crash(context);
+  if (context.file != nullptr) await_journal(*context.file, crash.invocation.id.batch);
   const bool is_timeout = context.signal == timeout_signal;
   fmt::memory_buffer line = describe_invocation(*context.application, crash.invocation, true, crash.string_key);
   append_formatted(line, " crashed the program: {}{}", context.cause,

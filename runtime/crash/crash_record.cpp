@@ -99,14 +99,15 @@ Result<std::unique_ptr<CrashFile>> CrashFile::open(Disk& disk, const std::string
       LOCKSTEP_TRY(has_crash_file(disk, directory)) ? OpenMode::write_direct : OpenMode::create_direct;
   auto file = LOCKSTEP_TRY(OwnedFile::open(disk, directory + "/" + file_name, mode));
   LOCKSTEP_TRY(disk.sync_directory(directory));
-  std::unique_ptr<CrashFile> opened(new CrashFile(disk, std::move(file), record, start.conditions));
+  std::unique_ptr<CrashFile> opened(new CrashFile(disk, std::move(file), record, start));
   return opened;
 }
 
-CrashFile::CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, std::uint64_t conditions)
+CrashFile::CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, const Start& start)
     : disk_(disk),
       file_(std::move(file)),
-      conditions_(conditions),
+      conditions_(start.conditions),
+      awaits_journal_(start.awaits_journal),
       record_(record),
       unseen_by_file_(record.first_unseen) {}
 

@@ -104,6 +104,7 @@ class CrashFile {
     std::uint64_t conditions = 0;
     /// Set for a standalone node, which has no votes to keep and never sees a batch again that its journal has lost.
     std::optional<std::uint64_t> journal_end = {};
+    bool awaits_journal = false;  ///< Set if the node acknowledges batches that are only in its memory.
   };
   /// Opens or creates the file. `disk` must allow blocking calls on any thread, and must outlive the result.
   [[nodiscard]] static Result<std::unique_ptr<CrashFile>> open(Disk& disk, const std::string& directory,
@@ -118,6 +119,10 @@ class CrashFile {
   [[nodiscard]] Result<void> end_serving();
   /// Stops releasing, and stores the crash with the evidence. Ignores errors. Safe in a signal handler.
   void store_crash(const Crash& crash);
+
+  /// Returns true if the process would lose acknowledged batches by exiting after a crash in `batch`. Another thread is
+  /// writing them meanwhile. Safe in a signal handler.
+  [[nodiscard]] bool awaits_journal(std::uint64_t batch) const { return awaits_journal_ && gate_->durable() < batch; }
 
   /// Reports that results of `batch` exist, such as a hash or a snapshot.
   void note_seen(std::uint64_t batch);
@@ -137,7 +142,7 @@ class CrashFile {
  private:
   class Lock;
 
-  CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, std::uint64_t conditions);
+  CrashFile(Disk& disk, OwnedFile file, const CrashRecord& record, const Start& start);
   [[nodiscard]] std::uint64_t unseen_after(std::uint64_t released) const;
   [[nodiscard]] Result<void> store();
 
@@ -145,6 +150,7 @@ class CrashFile {
   Disk& disk_;
   OwnedFile file_;
   const std::uint64_t conditions_;
+  const bool awaits_journal_;
   ReleaseGate* gate_ = nullptr;
 
   mutable std::atomic_flag is_locked_;  // Guards the members below. A mutex is not safe in a signal handler.

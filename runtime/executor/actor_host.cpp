@@ -250,6 +250,7 @@ void ActorHost::note_stop() {
 }
 
 void ActorHost::remove_stopped() {
+  if (stopped_.empty()) return;
   for (const Address& address : stopped_) shard_of(address).memory.remove(shard_of(address).memory.find(address));
   actor_count_ -= stopped_.size();
   stopped_.clear();
@@ -384,7 +385,7 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Sh
       .target = actor, .message_type = due.message_type, .payload = timer_payload_, .sender = actor, .timer = entry.id};
 }
 
-std::int64_t ActorHost::earliest_deadline_ns() {
+[[gnu::noinline]] std::int64_t ActorHost::earliest_deadline_ns() {
   while (!timers_.empty() && !has_timer(timers_.earliest())) timers_.pop();
   return timers_.empty() ? INT64_MAX : timers_.earliest().deadline_ns;
 }

@@ -92,10 +92,14 @@ class ActorHost {
             InvocationMonitor::Options monitor);
 
   /// Prepares the calling thread for deliver() and take_timer(), until the result is destroyed.
-  [[nodiscard]] CurrentArena enter_thread() {
+  [[nodiscard]] CurrentArena enter_thread(bool is_prepared = false) {
+    if (!is_prepared) prepare_thread();
+    return CurrentArena(arena_);
+  }
+  /// Does the part of enter_thread() that lasts until the thread runs application code.
+  void prepare_thread() {
     environment_.enter_thread();
     monitor_.enter_thread();
-    return CurrentArena(arena_);
   }
 
   /// Runs the handler for `delivery` in `shard`, unless it is skipped. Returns the handler's output in

@@ -40,7 +40,7 @@ Mailbox::Mailbox() : newest_(&chunks_.emplace_back(mailbox_chunk_bytes).frames) 
   entries_.reserve(2 * entries_.capacity());
 }
 
-void Mailbox::sort(bool out_of_order) {
+[[gnu::noinline]] void Mailbox::sort(bool out_of_order) {
   if (!may_be_unsorted_ && !out_of_order) return;
   // Messages are normally sorted by the journal record that caused them (cause_seq). `out_of_order` means that a shard
   // sent its messages in a different order. Ignore cause_seq then, because one sender's messages must arrive in the

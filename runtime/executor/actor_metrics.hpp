@@ -71,6 +71,7 @@ class ActorMetrics {
   /// updated whenever the state is hashed.
   Counter state_bytes;
   Counter fullest_shard_bytes;
+  Counter followed_hints;  ///< See lockstep::Prefetch.
 
  private:
   void count(const Actor& actor, std::uint64_t times);

@@ -5,27 +5,27 @@
 
 namespace lockstep {
 
-void Backlog::pause(std::uint32_t shard) {
+[[gnu::noinline]] void Backlog::pause(std::uint32_t shard) {
   if (const auto [at, is_new] = queues_.try_emplace(shard); is_new) at->second.advanced_pass = pass_;
 }
 
-bool Backlog::is_paused(std::uint32_t shard) const {
+[[gnu::noinline]] bool Backlog::is_paused(std::uint32_t shard) const {
   return queues_.contains(shard);
 }
 
-bool Backlog::has_run_away(const CascadeId& cascade) const {
+[[gnu::noinline]] bool Backlog::has_run_away(const CascadeId& cascade) const {
   return runaways_.contains(cascade);
 }
 
-bool Backlog::may_send(std::uint32_t shard) const {
+[[gnu::noinline]] bool Backlog::may_send(std::uint32_t shard) const {
   return usage_[shard].pass != pass_ || usage_[shard].sent_bytes < limits_.shard_send_bytes;
 }
 
-void Backlog::add(std::uint32_t shard, std::uint64_t seq, Work work) {
+[[gnu::noinline]] void Backlog::add(std::uint32_t shard, std::uint64_t seq, Work work) {
   queues_[shard].this_round.emplace(Rank{seq, true, ++arrivals_}, std::move(work));
 }
 
-void Backlog::add_message(const Envelope& message, std::int64_t stamp_ns) {
+[[gnu::noinline]] void Backlog::add_message(const Envelope& message, std::int64_t stamp_ns) {
   const std::span<const std::byte> frame = message.bytes();
   Queue& queue = queues_[message.shard];
   Rank& rank = queue.last_ranks[{message.sender(), message.effect.target()}];
@@ -36,7 +36,7 @@ void Backlog::add_message(const Envelope& message, std::int64_t stamp_ns) {
   report_.largest = std::max(report_.largest, CascadeSize{bytes, cascade_of(message)});
 }
 
-std::optional<Backlog::Work> Backlog::take() {
+[[gnu::noinline]] std::optional<Backlog::Work> Backlog::take() {
   for (auto at = queues_.lower_bound(next_shard_); at != queues_.end(); ++at) {
     auto& [shard, queue] = *at;
     const bool has_work = !queue.this_round.empty() || !queue.next_round.empty();
@@ -48,7 +48,7 @@ std::optional<Backlog::Work> Backlog::take() {
   return std::nullopt;
 }
 
-Backlog::Work Backlog::pop(Queue& queue) const {
+[[gnu::noinline]] Backlog::Work Backlog::pop(Queue& queue) const {
   const bool advances = queue.next_round.empty() ||
                         (!queue.this_round.empty() &&
                          (queue.is_starved || queue.this_round.begin()->first < queue.next_round.begin()->first));

@@ -63,6 +63,9 @@ class Backlog {
   }
   [[nodiscard]] bool empty() const { return queues_.empty(); }
 
+  /// Returns true if this pass began a round, and has neither sent nor queued anything. It then needs no next_pass().
+  [[nodiscard]] bool is_pass_unused() const { return is_first_pass_ && !report_.sent && queues_.empty(); }
+
   /// Queues a due timer or a client request that must wait because its shard is paused (see must_wait()).
   void add(std::uint32_t shard, std::uint64_t seq, Work work);
   /// Queues a copy of an actor message that cannot run yet because its target shard is paused.
@@ -85,8 +88,8 @@ class Backlog {
   void end_batch(Keep&& keep) {
     for (const auto& [shard, queue] : queues_)
       for (const auto& entry : queue.this_round) keep(std::get<Message>(entry.second).envelope());
-    queues_.clear();
-    runaways_.clear();
+    if (!queues_.empty()) queues_.clear();
+    if (!runaways_.empty()) runaways_.clear();
     measured_ = {};
   }
 

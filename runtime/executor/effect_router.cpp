@@ -277,7 +277,10 @@ bool EffectRouter::announce(const Envelope& deferred) {
 
 void EffectRouter::take_unanswered(std::vector<Waiting>& unanswered) {
   if (sessions_.running() == 0) waiting_.clear();
-  if (waiting_.empty() && sessionless_.empty()) return;
+  if (!waiting_.empty() || !sessionless_.empty()) find_unanswered(unanswered);
+}
+
+[[gnu::noinline]] void EffectRouter::find_unanswered(std::vector<Waiting>& unanswered) {
   announced_.clear();
   for (const Mailbox::Entry& entry : received())
     announced_.emplace_back(entry.message->session, entry.message->request, entry.message->shard);
@@ -299,7 +302,7 @@ void EffectRouter::take_unanswered(std::vector<Waiting>& unanswered) {
 
 // Passes.
 
-void EffectRouter::take_inbound() {
+[[gnu::noinline]] void EffectRouter::take_inbound() {
   for (Peer& peer : peers_) {
     for (auto frame = peer.inbound->peek(); !frame.empty(); frame = peer.inbound->peek()) {
       if (frame.size() == sizeof(PassReport)) {
@@ -330,7 +333,7 @@ bool EffectRouter::close_pass() {
 }
 
 std::optional<PassReport> EffectRouter::finish_pass() {
-  take_inbound();
+  if (!peers_.empty()) take_inbound();
   PassReport all = backlog_.report();
   for (const Peer& peer : peers_) {
     if (peer.passes_closed <= pass_) return std::nullopt;

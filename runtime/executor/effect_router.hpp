@@ -134,6 +134,7 @@ class EffectRouter {
   [[nodiscard]] std::byte* claim_message(std::uint32_t shard, std::uint64_t cause_seq, std::size_t bytes);
   void await_reply(const Delivery& request);
   void await_sessionless(const Waiting& request);
+  void find_unanswered(std::vector<Waiting>& unanswered);
   void mark_answered(const Delivery& cause);
   void send(const ReplyFrame& frame, const std::byte* payload);
   [[nodiscard]] bool try_send(const ReplyFrame& frame, const std::byte* payload);

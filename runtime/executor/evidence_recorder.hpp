@@ -142,6 +142,8 @@ class EvidenceRecorder final : private HashObserver {
     if (requested_.load(std::memory_order_acquire)) [[unlikely]]  // Pairs with the store in request().
       serve_request();
   }
+  /// Returns true if poll() has a request to serve. Thread-safe.
+  [[nodiscard]] bool is_requested() const { return requested_.load(std::memory_order_relaxed); }
 
  private:
   static constexpr std::size_t chunk_bytes = 1U << 20U;

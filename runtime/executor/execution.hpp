@@ -38,6 +38,7 @@ class ExecutorAgent final : public Agent {
 
   [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
+  void prepare() override { executor_.prepare(); }
   [[nodiscard]] bool may_have_work() const override;
   [[nodiscard]] std::int64_t deadline_ns() const override {
     return std::min(executor_.streams().deadline_ns(), next_scrub_ns());

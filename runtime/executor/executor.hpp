@@ -33,7 +33,9 @@
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/backlog.hpp"
 #include "runtime/executor/effect_router.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/observers.hpp"
+#include "runtime/executor/prefetcher.hpp"
 #include "runtime/executor/scrubber.hpp"
 #include "runtime/executor/session_table.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
@@ -72,6 +74,10 @@ class Executor {
   /// returns false for the batch that completes an upgrade, because only the new release may continue past it.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
+  /// Does a part of the next step() in advance. The same thread must make that call, and run no other application code
+  /// before it.
+  void prepare();
+
   /// Makes the replies of released batches visible. Call whenever an executor has finished a batch.
   void release_replies() { router_.release_replies(); }
   /// Returns the batch that all executors must finish before this one can release more replies, or UINT64_MAX.
@@ -102,10 +108,10 @@ class Executor {
   [[nodiscard]] bool has_global_query() const { return has_global_query_; }
   [[nodiscard]] bool is_in_batch() const { return phase_ != Phase::idle; }
   /// Serves some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
-  int serve_streams(std::int64_t now_ns);
+  int serve_streams(std::int64_t now_ns) { return streams_.has_reads() ? serve_stream_reads(now_ns) : 0; }
   [[nodiscard]] const StreamServer& streams() const { return streams_; }
-  /// Returns true if another thread has queued a query, asked for queries to stop, or forced a snapshot. New batches do
-  /// not count. Thread-safe.
+  /// Returns true if another thread has queued a query, asked for queries to stop or for evidence, or forced a
+  /// snapshot. New batches do not count. Thread-safe.
   [[nodiscard]] bool has_input() const;
   /// Returns true if the executor has work that can continue only after another thread empties a ring.
   [[nodiscard]] bool has_blocked_output() const;
@@ -156,6 +162,7 @@ class Executor {
     bool has_postponed = false;
   };
 
+  int serve_stream_reads(std::int64_t now_ns);
   void begin(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
   void finish_after_jump();
@@ -166,7 +173,9 @@ class Executor {
   void run_timer(const TimerIndex::Entry& entry, Shard& shard);
   template <Path path>
   [[nodiscard, gnu::noinline, gnu::flatten]] bool run_records();
-  void prefetch_actors();
+  void prefetch_records();
+  void prefetch_messages();
+  [[nodiscard]] int prefetch_queries(ByteRing& ring);
   template <Path path>
   [[nodiscard]] bool accept_request(const RecordHeader& header);
   void delay_request(const RecordHeader& header, std::uint32_t shard);
@@ -186,11 +195,13 @@ class Executor {
   [[nodiscard]] bool run_backlog();
   [[nodiscard]] bool close_pass();
   [[nodiscard]] bool await_peers();
+  void end_passes();
   void defer();
   [[nodiscard]] bool announce();
   void settle();
   [[nodiscard]] bool checkpoint();
   void finish();
+  [[nodiscard]] std::int64_t earliest_deadline_ns();
   void publish_due();
   [[nodiscard]] bool postpone(std::span<const std::byte> frame, ByteRing& ring);
   void forget_large_replies();
@@ -215,10 +226,12 @@ class Executor {
   EffectRouter router_;
   StreamServer streams_{host_, options_.replies};
   Scrubber scrubber_{*options_.application, host_, sessions_};
+  Prefetcher prefetcher_{*options_.application, host_, options_.genesis.shards};
 
   // State of the current batch.
   Phase phase_ = Phase::idle;
   BatchHeader batch_;
+  bool is_prepared_ = false;
   bool take_snapshot_ = false;
   bool is_checkpoint_ = false;
   const std::byte* next_record_ = nullptr;
@@ -228,7 +241,9 @@ class Executor {
   std::uint8_t message_key_units_ = 0;  // Not 0 if message_ holds a string key.
   Delivery query_;
   std::optional<Delivery> timer_;
-  const std::byte* prefetched_ = nullptr;  // The actors of the records before this address have been prefetched.
+  const std::byte* prefetched_ = nullptr;  // The records before this address have been prefetched.
+  bool prefetches_messages_ = false;
+  std::vector<std::uint32_t> invocations_ = std::vector<std::uint32_t>(options_.genesis.shards);  // So far, by shard.
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
@@ -253,10 +268,29 @@ class Executor {
   bool is_observed_ = false;  // The batch needs Path::general.
   bool is_paused_ = false;
 
+  std::optional<TimerIndex::Entry> earliest_timer_;  // It was pending at the end of the previous batch.
   std::int64_t executed_ns_ = 0;
   std::uint64_t executed_seq_ = 0;
   std::uint64_t handlers_run_ = 0;
   std::uint64_t progress_ = 0;
 };
+
+inline bool Executor::has_input() const {
+  for (const ByteRing* ring : options_.queries)
+    if (ring->has_frames()) return true;
+  return queries_.load() == Queries::stopping || (host_.recorder() != nullptr && host_.recorder()->is_requested()) ||
+         (options_.capture != nullptr && options_.capture->is_forced());
+}
+
+inline bool Executor::has_blocked_output() const {
+  return !router_.is_flushed() || (streams_.has_reads() && streams_.has_ready_reads()) ||
+         (options_.capture != nullptr && options_.capture->active());
+}
+
+inline int Executor::capture() {
+  if (options_.capture == nullptr) return 0;
+  if (options_.capture->take_forced()) begin_snapshot();
+  return options_.capture->active() ? options_.capture->capture() : 0;
+}
 
 }  // namespace lockstep

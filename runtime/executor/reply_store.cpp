@@ -40,7 +40,7 @@ void ReplyStore::end_batch(std::uint64_t running) {
   offer_.reset();
 }
 
-void ReplyStore::resume(std::uint64_t running) {
+[[gnu::noinline]] void ReplyStore::resume(std::uint64_t running) {
   may_have_borrowed_ = true;
   history_.usages[batches_ & (history_.usages.size() - 1)] = measure(running);
 }
@@ -58,7 +58,8 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
   return usage;
 }
 
-ReplyStore::Room ReplyStore::borrow(Pool pool, std::uint32_t shard, std::uint64_t bytes, std::uint64_t held_bytes) {
+[[gnu::noinline]] ReplyStore::Room ReplyStore::borrow(Pool pool, std::uint32_t shard, std::uint64_t bytes,
+                                                      std::uint64_t held_bytes) {
   if (!offer_ && !(offer_ = compute_offer())) return Room::unknown;
   may_have_borrowed_ = true;
   const std::uint64_t limit = limit_bytes(pool, shard);
@@ -69,11 +70,11 @@ ReplyStore::Room ReplyStore::borrow(Pool pool, std::uint32_t shard, std::uint64_
   return is_fair ? Room::yes : Room::no;
 }
 
-std::uint64_t ReplyStore::limit_bytes(Pool pool, std::uint32_t shard) const {
+[[gnu::noinline]] std::uint64_t ReplyStore::limit_bytes(Pool pool, std::uint32_t shard) const {
   return own_bytes_[pool] + shares_[shard].borrowed_bytes[pool] + offer_.value().share_bytes[pool];
 }
 
-std::optional<ReplyStore::Offer> ReplyStore::compute_offer() {
+[[gnu::noinline]] std::optional<ReplyStore::Offer> ReplyStore::compute_offer() {
   std::array<std::uint64_t, 2> free_bytes = lendable_bytes_;
   std::uint64_t active = 0;
   for (const SharedReplyStore::History& history : shared_.histories_) {
@@ -95,7 +96,7 @@ std::optional<ReplyStore::Offer> ReplyStore::compute_offer() {
   return Offer{active, {free_bytes[small] / active, free_bytes[large] / active}};
 }
 
-void ReplyStore::take_list() {
+[[gnu::noinline]] void ReplyStore::take_list() {
   const std::lock_guard lock(shared_.mutex_);
   if (shared_.free_lists_.empty()) {
     auto& block = shared_.blocks_.emplace_back(std::make_unique_for_overwrite<ReplyChunk[]>(chunks_per_list));
@@ -107,7 +108,7 @@ void ReplyStore::take_list() {
   shared_.free_lists_.pop_back();
 }
 
-void ReplyStore::return_list() {
+[[gnu::noinline]] void ReplyStore::return_list() {
   ReplyChunk* last = free_;
   for (std::size_t i = 1; i < chunks_per_list; ++i) last = last->next;
   free_count_ -= chunks_per_list;

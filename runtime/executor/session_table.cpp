@@ -212,7 +212,7 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
   queue_capacity_ += replies.capacity();
 }
 
-void SessionTable::trim_queues() {
+[[gnu::noinline]] void SessionTable::trim_queues() {
   queue_capacity_ = 0;
   for (auto& [number, session] : sessions_) {
     session.replies = std::vector(unacknowledged(session).begin(), unacknowledged(session).end());

@@ -64,8 +64,7 @@ struct Shard {
   }
 
   const std::uint32_t number;
-  std::uint32_t invocations = 0;  ///< Handlers that have started in this batch.
-  Digest effects;                 ///< Running hash of the shard's output: replies, actor messages and failures.
+  Digest effects;  ///< Running hash of the shard's output: replies, actor messages and failures.
   ShardMemory memory;
   std::vector<std::byte> deferred;  ///< The Envelopes that the next batch delivers first.
 };

@@ -71,7 +71,7 @@ TEST_CASE("a vectored O_DIRECT write can be read back after a sync") {
     const std::string path = directory.path + "/segment";
     auto file = disk.open(path, OpenMode::create_direct);
     REQUIRE(file);
-    REQUIRE(disk.zero_fill(*file, 1 << 20));
+    REQUIRE(disk.allocate(*file, 1 << 20));
     CHECK(disk.size(*file).value() == 1 << 20);
 
     const auto pages = std::make_unique<Page[]>(3);
@@ -104,7 +104,7 @@ TEST_CASE("concurrent writes each complete once with their own token") {
     auto file = disk.open(directory.path + "/segment", OpenMode::create_direct);
     REQUIRE(file);
     constexpr std::size_t count = 200;
-    REQUIRE(disk.zero_fill(*file, count * sizeof(Page)));
+    REQUIRE(disk.allocate(*file, count * sizeof(Page)));
     const auto pages = std::make_unique<Page[]>(count);
     for (std::size_t i = 0; i < count; ++i) {
       std::memset(&pages[i], static_cast<int>(i), sizeof(Page));
@@ -199,7 +199,7 @@ TEST_CASE("background work runs on another thread and wakes the reactor") {
     const auto preallocate_segment = [&](Disk& disk) -> Result<void> {
       worker = std::this_thread::get_id();
       auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::create_direct));
-      auto filled = disk.zero_fill(file, 64 << 10);
+      auto filled = disk.allocate(file, 64 << 10);
       disk.close(file);
       return filled;
     };
@@ -307,7 +307,7 @@ TEST_CASE("a deleted file is truncated only if it has no other link or reader") 
   BackgroundDisk disk;
   disk.pace_with(pacer);
   const auto file = OwnedFile::open(disk, path, OpenMode::create_direct).value();
-  REQUIRE(disk.zero_fill(file.id(), 200 << 10));
+  REQUIRE(disk.allocate(file.id(), 200 << 10));
   const auto bytes_left = [&] {
     disk.free_gradually(file.id());
     return disk.size(file.id()).value();
@@ -319,7 +319,7 @@ TEST_CASE("a deleted file is truncated only if it has no other link or reader") 
   reader.close();
   CHECK(bytes_left() == 0);
   pacer.set_mode(Pacer::Mode::cancelled);
-  CHECK(!disk.zero_fill(file.id(), 4096));
+  CHECK(!disk.write_zeros(file.id(), 0, 4096));
 }
 
 }  // namespace lockstep::disk_test

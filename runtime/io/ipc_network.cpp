@@ -28,15 +28,17 @@ std::optional<Descriptor> IpcNetwork::release_listener(std::uint32_t index) {
 }
 
 IpcNetwork::Client* IpcNetwork::find(ConnectionId id) {
+  if (id == latest_id_) return latest_;
   const auto found = clients_.find(id);
-  return found == clients_.end() ? nullptr : &found->second;
+  if (found == clients_.end()) return nullptr;
+  latest_id_ = id;
+  return latest_ = &found->second;
 }
 
-std::span<const NetworkEvent> IpcNetwork::poll() {
+[[gnu::flatten]] std::span<const NetworkEvent> IpcNetwork::poll() {
   events_.clear();
   wants_poll_ = false;
-  for (const ConnectionId id : closed_) clients_.erase(id);
-  closed_.clear();
+  if (!closed_.empty()) forget_closed();
   for (const NetworkEvent& event : network_.poll()) take(event);
   for (auto& [id, client] : clients_) {
     if (client.is_closing || transfer(id, client) || !may_sleep_) continue;
@@ -49,7 +51,14 @@ std::span<const NetworkEvent> IpcNetwork::poll() {
   return events_;
 }
 
-void IpcNetwork::take(const NetworkEvent& event) {
+[[gnu::noinline]] void IpcNetwork::forget_closed() {
+  for (const ConnectionId id : closed_) clients_.erase(id);
+  closed_.clear();
+  latest_id_ = ConnectionId::none;
+  latest_ = nullptr;
+}
+
+[[gnu::noinline]] void IpcNetwork::take(const NetworkEvent& event) {
   if (event.kind == NetworkEventKind::accepted && event.listener == local_listener_) return accept(event);
   Client* const client = find(event.connection);
   if (client == nullptr) return events_.push_back(event);
@@ -80,18 +89,19 @@ void IpcNetwork::accept(const NetworkEvent& event) {
   network_.close(event.connection);
 }
 
+/// Returns true if it has received input. The caller then polls again, which it need not do after a `sent` event.
 bool IpcNetwork::transfer(ConnectionId id, Client& client) {
-  const std::size_t events_before = events_.size();
   if (client.is_sending) {
     client.unsent = client.unsent.subspan(client.channel.write(client.unsent));
     client.is_sending = !client.unsent.empty();
     if (!client.is_sending) events_.push_back({.kind = NetworkEventKind::sent, .connection = id});
   }
-  if (const std::size_t bytes = client.is_paused ? 0 : client.channel.read(client.input); bytes != 0)
+  const std::size_t bytes = client.is_paused ? 0 : client.channel.read(client.input);
+  if (bytes != 0)
     events_.push_back({.kind = NetworkEventKind::received, .connection = id, .data = {client.input.data(), bytes}});
   wake(id, client);
   if (client.channel.is_corrupt()) close(id);
-  return events_.size() != events_before;
+  return bytes != 0;
 }
 
 void IpcNetwork::wake(ConnectionId id, Client& client) {
@@ -120,7 +130,7 @@ void IpcNetwork::resume(ConnectionId id) {
   wants_poll_ = true;
 }
 
-void IpcNetwork::close(ConnectionId id) {
+[[gnu::noinline]] void IpcNetwork::close(ConnectionId id) {
   if (Client* const client = find(id)) client->is_closing = true;
   network_.close(id);
 }

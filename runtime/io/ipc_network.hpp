@@ -62,6 +62,7 @@ class IpcNetwork final : public Network {
   };
 
   [[nodiscard]] Client* find(ConnectionId id);
+  void forget_closed();
   void take(const NetworkEvent& event);
   void accept(const NetworkEvent& event);
   /// Moves data in both directions. Returns true if that produced an event.
@@ -73,6 +74,8 @@ class IpcNetwork final : public Network {
   std::uint32_t local_listener_ = UINT32_MAX;
   std::string path_;  ///< The file to remove at the end.
   std::unordered_map<ConnectionId, Client> clients_;
+  ConnectionId latest_id_ = ConnectionId::none;  ///< Of the client that find() returned last.
+  Client* latest_ = nullptr;
   std::vector<ConnectionId> closed_;  ///< Removed by the next poll(), because events may point to their input.
   std::vector<NetworkEvent> events_;
   std::set<std::string> logged_errors_;

@@ -14,12 +14,16 @@ Result<Endpoint> NetworkSplit::Side::listen(const Endpoint& at) {
 
 Result<ConnectionId> NetworkSplit::Side::connect(const Endpoint& to) {
   auto connection = split_.network_.connect(to);
-  if (connection && index_ == 1) split_.second_connections_.insert(*connection);
+  if (connection && index_ == 1) split_.second_connections_.push_back(*connection);
   return connection;
 }
 
 std::span<const NetworkEvent> NetworkSplit::Side::poll() {
-  if (index_ == 0) split_.gather();
+  if (index_ == 0) {
+    const std::span<const NetworkEvent> events = split_.network_.poll();
+    if (!events.empty()) split_.distribute(events);
+  }
+  if (events_.empty()) return {};
   delivered_.clear();
   std::swap(delivered_, events_);
   return delivered_;
@@ -31,18 +35,18 @@ std::optional<Descriptor> NetworkSplit::Side::release_listener(std::uint32_t ind
   return split_.network_.release_listener(static_cast<std::uint32_t>(found - split_.listeners_.begin()));
 }
 
-void NetworkSplit::gather() {
-  for (const NetworkEvent& event : network_.poll()) {
+[[gnu::noinline]] void NetworkSplit::distribute(std::span<const NetworkEvent> events) {
+  for (const NetworkEvent& event : events) {
     if (event.kind == NetworkEventKind::accepted) {
       const Listener& listener = listeners_[event.listener];
-      if (listener.side == 1) second_connections_.insert(event.connection);
+      if (listener.side == 1) second_connections_.push_back(event.connection);
       side(listener.side).events_.push_back(event);
       side(listener.side).events_.back().listener = listener.index;
       continue;
     }
-    const bool second = !second_connections_.empty() && second_connections_.contains(event.connection);
+    const bool second = std::ranges::find(second_connections_, event.connection) != second_connections_.end();
     side(second ? 1 : 0).events_.push_back(event);
-    if (second && event.kind == NetworkEventKind::closed) second_connections_.erase(event.connection);
+    if (second && event.kind == NetworkEventKind::closed) std::erase(second_connections_, event.connection);
   }
 }
 

@@ -5,7 +5,6 @@
 /// connections. Only first().poll() polls the underlying network, so call it before second().poll() in each iteration.
 /// The events of both sides are valid until the next first().poll(). Not thread-safe.
 
-#include <unordered_set>
 #include <vector>
 
 #include "runtime/io/network.hpp"
@@ -59,14 +58,14 @@ class NetworkSplit {
     std::uint32_t index = 0;
   };
 
-  void gather();
+  void distribute(std::span<const NetworkEvent> events);
   [[nodiscard]] Side& side(std::size_t index) { return index == 0 ? first_ : second_; }
 
   Network& network_;
   Side first_;
   Side second_;
   std::vector<Listener> listeners_;
-  std::unordered_set<ConnectionId> second_connections_;  ///< Connections that belong to second().
+  std::vector<ConnectionId> second_connections_;  ///< Connections that belong to second(). They are few.
 };
 
 }  // namespace lockstep::io

@@ -40,6 +40,8 @@ class Reactor {
   [[nodiscard]] virtual Disk& blocking_disk();
   /// Submits queued operations and collects completions without blocking. Returns the number of completions.
   virtual int run_once() = 0;
+  /// Like run_once(), but may do nothing if no operation is queued.
+  virtual int submit() { return run_once(); }
   /// Sleeps until I/O completes, wake() is called or the timeout expires (never, if negative). Call run_once() next.
   virtual void wait(std::int64_t timeout_ns) = 0;
   /// Makes the calling thread the owner. Requires ReactorOptions::changes_owner. The previous owner must have stopped

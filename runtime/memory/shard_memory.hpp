@@ -97,8 +97,12 @@ class ShardMemory final : private ArenaOwner {
   [[nodiscard]] std::uint32_t find(const Address& actor) const {
     if (!actor.string_key.empty()) [[unlikely]]
       return find_string(actor);
-    std::uint32_t index = bucket_of(actor);
-    while (index != none && (slot(index).key != actor.key || slot(index).type != actor.type)) index = slot(index).next;
+    return find_in(bucket_of(actor), actor.type, actor.key);
+  }
+  /// Returns the first arena in a bucket that has this type and key, or `none`. A string key is compared by its hash.
+  [[nodiscard]] std::uint32_t find_in(std::uint32_t bucket, std::uint32_t type, std::uint64_t key) const {
+    std::uint32_t index = bucket;
+    while (index != none && (slot(index).key != key || slot(index).type != type)) index = slot(index).next;
     return index;
   }
   /// Returns the arena of an actor with this ShortAddress for which matches(index) is true, or `none`. If there are

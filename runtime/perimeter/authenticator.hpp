@@ -100,6 +100,10 @@ class Authenticator {
   /// Switches to the latest version of the credentials file, and returns true if it has changed. The caller must then
   /// close each connection for which is_revoked() is true.
   bool follow_credentials();
+  /// Returns true if the credentials have changed, or TLS handshakes wait for a poll.
+  [[nodiscard]] bool has_work() const {
+    return (access_ != nullptr && !access_->is_current(table_.get())) || has_queued_handshakes();
+  }
   /// Returns the monotonic time by which an idle thread must call follow_credentials() again.
   [[nodiscard]] std::int64_t deadline_ns(std::int64_t now_ns) const {
     return has_credentials() ? now_ns + std::chrono::nanoseconds(ClientAccess::check_interval).count() : INT64_MAX;

@@ -268,7 +268,8 @@ std::uint64_t Intake::node_version() const {
       destinations_.pause_number != nullptr ? destinations_.pause_number->load(std::memory_order_relaxed) : 0;
   if (destinations_.leadership != nullptr)
     changes += destinations_.leadership->step_downs.load(std::memory_order_relaxed);
-  return 4 * changes + (is_behind() ? 2 : 0) + (leader() != 0 ? 1 : 0);
+  const bool is_full = destinations_.disk_full != nullptr && destinations_.disk_full->load(std::memory_order_relaxed);
+  return 8 * changes + (is_full ? 4 : 0) + (is_behind() ? 2 : 0) + (leader() != 0 ? 1 : 0);
 }
 
 bool Intake::is_blocked() const {

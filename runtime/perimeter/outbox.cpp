@@ -15,18 +15,18 @@ constexpr std::size_t first_bytes = 4096;
 }  // namespace
 
 std::string Outbox::take_buffer() {
-  std::string buffer;
   if (spare_.empty()) {
+    std::string buffer;
     buffer.reserve(first_bytes);
-  } else {
-    buffer.swap(spare_.back());
-    spare_.pop_back();
-    spare_bytes_ -= buffer.capacity();
+    return buffer;
   }
+  std::string buffer = std::move(spare_.back());
+  spare_.pop_back();
+  spare_bytes_ -= buffer.capacity();
   return buffer;
 }
 
-void Outbox::release_buffer(std::string& buffer) {
+[[gnu::noinline]] void Outbox::release_buffer(std::string& buffer) {
   std::string taken = std::exchange(buffer, std::string());
   if (taken.capacity() < first_bytes || taken.capacity() > largest_kept_bytes || spare_bytes_ > max_spare_bytes) return;
   taken.clear();
@@ -34,18 +34,18 @@ void Outbox::release_buffer(std::string& buffer) {
   spare_.push_back(std::move(taken));
 }
 
-void Outbox::mark(Connection& connection) {
+[[gnu::flatten]] void Outbox::mark(Connection& connection) {
   connection.dirty = true;
   dirty_.push_back(&connection);
   if (connection.output.capacity() < first_bytes) connection.output = take_buffer();
 }
 
-void Outbox::flush(std::int64_t now_ns) {
+[[gnu::flatten]] void Outbox::flush(std::int64_t now_ns) {
   for (Connection* const connection : dirty_) {
     connection->dirty = false;
     if (connection->output.empty()) release_buffer(connection->output);
     if (connection->closing || connection->sending) continue;
-    if (connection->outgoing.empty()) connection->outgoing.swap(connection->output);
+    if (connection->outgoing.empty()) connection->outgoing = std::exchange(connection->output, std::string());
     if (!connection->outgoing.empty()) send_piece(*connection, now_ns);
   }
   dirty_.clear();

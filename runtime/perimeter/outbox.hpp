@@ -37,6 +37,8 @@ class Outbox {
 
   /// Sends buffered output.
   void flush(std::int64_t now_ns);
+  /// Returns true if flush() has something to send.
+  [[nodiscard]] bool has_output() const { return !dirty_.empty(); }
   /// Handles a send completion.
   void sent(Connection& connection);
 

@@ -29,6 +29,11 @@ std::uint64_t random_secret() {
   return secret;
 }
 
+[[gnu::noinline]] void log_tls_failure(std::span<const std::byte> reason) {
+  log(LogLevel::debug, "tls", "closed a client connection: {}",
+      std::string_view(reinterpret_cast<const char*>(reason.data()), reason.size()));
+}
+
 }  // namespace
 
 Perimeter::Perimeter(io::Network& network, const Application& application, Intake::Destinations destinations,
@@ -66,49 +71,99 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
   leader_by_ns_ = leader_by_ns;
 }
 
-int Perimeter::do_work(const Now& now) {
+[[gnu::flatten]] int Perimeter::do_work(const Now& now) {
   if (now.real_ns - now_.real_ns > options_.max_poll_gap_ns && now_.real_ns != 0) [[unlikely]] {
     suspended_at_ns_ = now_.real_ns;
     caught_up_at_ns_ = now.steady_ns + 1'000'000'000;
   }
   now_ = now;
-  seen_version_.store(intake_.node_version(), std::memory_order_relaxed);
   if (ipc_ != nullptr) ipc_->set_may_sleep(now.may_sleep);
+  if (!is_idle()) return serve_all();
+  const std::span<const io::NetworkEvent> events = network_.poll();
+  return events.empty() ? 0 : serve_events(events);
+}
+
+/// Returns true if only the network can have work for this thread.
+[[gnu::always_inline]] inline bool Perimeter::is_idle() const {
+  return is_settled_ && now_.steady_ns < deadline_ns_ && stop_by_ns_.load(std::memory_order_relaxed) == INT64_MAX &&
+         !authenticator_.has_work() && !may_have_work();
+}
+
+void Perimeter::send_output(std::int64_t steady_ns) {
+  now_.steady_ns = steady_ns;
+  if (drain_replies</*sends=*/true>() == 0) return;
+  is_settled_ = false;
+}
+
+inline void Perimeter::begin_poll() {
   for (const auto& codec : codecs_) codec->begin_poll();
-  if (subscriptions_.begin_poll(now.steady_ns)) [[unlikely]]
+  subscriptions_.begin_poll(now_.steady_ns);
+  is_settled_ = false;
+}
+
+[[gnu::noinline]] int Perimeter::serve_all() {
+  seen_version_.store(intake_.node_version(), std::memory_order_relaxed);
+  begin_poll();
+  int done = work_off_backlog();
+  done += take_events(network_.poll());
+  done += subscriptions_.send_reads();
+  intake_.flush();
+  return done + finish_poll();
+}
+
+[[gnu::noinline, gnu::flatten]] int Perimeter::serve_events(std::span<const io::NetworkEvent> events) {
+  begin_poll();
+  int done = take_events(events);
+  if (subscriptions_.has_unsent_reads()) done += subscriptions_.send_reads();
+  intake_.flush();
+  // A spinning thread polls again at once, so a lone request need not wait for the rest.
+  return !now_.may_sleep && done != 0 ? done : done + finish_poll();
+}
+
+/// Delivers replies, follows the node's state, and retries the input that had to wait.
+int Perimeter::work_off_backlog() {
+  if (subscriptions_.has_fallen_behind()) [[unlikely]]
     for (Connection* const connection : subscriptions_.end_all()) end(*connection);
-  int done = drain_replies();
+  int done = has_replies() ? drain_replies</*sends=*/false>() : 0;
   follow_leadership();
   intake_.follow_pause();
   if (intake_.follow_disk()) interrupt_all(Interruption::disk_full);
   if (authenticator_.follow_credentials()) interrupt_all(Interruption::credential_revoked);
   if (!inherited_.empty()) adopt_inherited();
   done += intake_.release_queries();
-  done += retry_held();
-  done += take_events();
-  done += subscriptions_.send_reads();
-  intake_.flush();
+  return held_.empty() ? done : done + retry_held();
+}
+
+/// Returns 1 if the thread must poll again before it sleeps, and otherwise 0.
+[[gnu::noinline]] int Perimeter::finish_poll() {
   close_timed_out();
   step_stop();
-  outbox_.flush(now.steady_ns);
+  if (outbox_.has_output()) outbox_.flush(now_.steady_ns);
   close_ended();
   metrics_.connections.set(connections_.count());
   metrics_.memory_bytes.set(shares_.memory_bytes());
   metrics_.sent_bytes_total.set(outbox_.bytes_sent());
   is_blocked_.store(!held_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads(),
                     std::memory_order_relaxed);
-  return ipc_ != nullptr && ipc_->wants_poll() ? done + 1 : done;
+  is_settled_ = ended_.empty() && !outbox_.has_output() && leader_by_ns_ == INT64_MAX;
+  return ipc_ != nullptr && ipc_->wants_poll() ? 1 : 0;
+}
+
+inline bool Perimeter::has_replies() const {
+  for (const ByteRing* ring : replies_)
+    if (ring->has_frames()) return true;
+  return false;
 }
 
 bool Perimeter::may_have_work() const {
   return is_blocked_.load(std::memory_order_relaxed) ||
-         seen_version_.load(std::memory_order_relaxed) != intake_.node_version() ||
-         std::ranges::any_of(replies_, &ByteRing::has_frames);
+         seen_version_.load(std::memory_order_relaxed) != intake_.node_version() || has_replies();
 }
 
 /// Delivers the replies that the executors have queued. Reads a limited number of bytes from each queue, so that large
 /// replies cannot delay journal writes and Raft traffic on this thread. A codec may expand those bytes many times.
-int Perimeter::drain_replies() {
+template <bool sends>
+[[gnu::noinline, gnu::flatten]] int Perimeter::drain_replies() {
   constexpr std::size_t max_bytes = 128U << 10U;
   int done = 0;
   Connection* unmeasured = nullptr;  // Consecutive replies to one connection share a check of its memory.
@@ -123,8 +178,9 @@ int Perimeter::drain_replies() {
       ring->release();
       ++done;
     }
-    ring->flush();
   }
+  if (sends) outbox_.flush(now_.steady_ns);
+  for (ByteRing* const ring : replies_) ring->flush();
   if (unmeasured != nullptr) limit_memory(*unmeasured);
   return done;
 }
@@ -213,8 +269,8 @@ int Perimeter::retry_held() {
   return static_cast<int>(tried);
 }
 
-int Perimeter::take_events() {
-  const std::span<const io::NetworkEvent> events = network_.poll();
+int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
+  int done = static_cast<int>(events.size());
   for (const io::NetworkEvent& event : events) {
     if (event.kind == io::NetworkEventKind::accepted) {
       admit(event.connection, *listeners_[event.listener]);
@@ -228,15 +284,17 @@ int Perimeter::take_events() {
         break;
       case io::NetworkEventKind::sent:
         outbox_.sent(*connection);
+        // The end of a reply needs no further poll.
+        if (!connection->dirty && connection->subscriptions == 0 && connection->postponed_count == 0 &&
+            !connection->awaits_output && !connection->close_when_flushed)
+          --done;
         if (connection->subscriptions != 0) subscriptions_.resume(*connection);
         if (connection->postponed_count != 0) resume_postponed(*connection);
         if (connection->awaits_output && connection->hold == Hold::none) hold(*connection, Hold::capacity);
         limit_memory(*connection);
         break;
       case io::NetworkEventKind::closed:
-        if (!event.data.empty())
-          log(LogLevel::debug, "tls", "closed a client connection: {}",
-              std::string_view(reinterpret_cast<const char*>(event.data.data()), event.data.size()));
+        if (!event.data.empty()) log_tls_failure(event.data);
         on_closed(*connection);
         break;
       case io::NetworkEventKind::connected:
@@ -248,11 +306,11 @@ int Perimeter::take_events() {
         break;
     }
   }
-  return static_cast<int>(events.size()) + (authenticator_.has_queued_handshakes() ? 1 : 0);
+  return done + (authenticator_.has_queued_handshakes() ? 1 : 0);
 }
 
 /// Registers a new connection. If the node is stopping or has no capacity for it, closes it and returns null.
-Connection* Perimeter::admit(io::ConnectionId id, Codec& codec) {
+[[gnu::noinline]] Connection* Perimeter::admit(io::ConnectionId id, Codec& codec) {
   Connection* const connection = stop_ == Stop::no ? connections_.open(id) : nullptr;
   if (connection == nullptr) {
     metrics_.connections_rejected_total.add();
@@ -306,12 +364,13 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
     hold(connection, Hold::capacity);  // Queue after the connections that are already paused.
 }
 
-void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
+[[gnu::noinline, gnu::flatten]] void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   if (leader_by_ns_ != INT64_MAX && !connection.codec->traits.has_sessions) [[unlikely]] {
     keep_rest(connection, bytes);
     return hold(connection, Hold::capacity);
   }
   const std::uint32_t in_flight_before = connection.in_flight;
+  const bool had_no_input = connection.input.empty() && !connection.state;
   connection.allowance =
       std::min(connection.codec->traits.max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
   if (connection.postponed_count != 0) connection.allowance = 0;
@@ -356,7 +415,8 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
     ++connection.usage.uses;
     connection.usage.last_use_ns = now_.steady_ns;
   }
-  limit_memory(connection);
+  const bool has_used_no_buffer = had_no_input && connection.input.empty() && !connection.dirty && !connection.state;
+  if (!has_used_no_buffer) limit_memory(connection);
 }
 
 /// Starts, stops or enforces the timeout for receiving a complete frame. `restart` is true if a new frame has begun.
@@ -409,8 +469,11 @@ void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> res
 
 /// Sets the connection's pause state and updates the network and the retry queue to match.
 void Perimeter::hold(Connection& connection, Hold hold) {
+  if (connection.hold != hold) change_hold(connection, hold);
+}
+
+[[gnu::noinline]] void Perimeter::change_hold(Connection& connection, Hold hold) {
   const Hold before = std::exchange(connection.hold, hold);
-  if (before == hold) return;
   if (before == Hold::none) {
     network_.pause(connection.id);
     if (hold != Hold::ended) metrics_.holds_total.add();
@@ -427,7 +490,7 @@ void Perimeter::hold(Connection& connection, Hold hold) {
 }
 
 /// Stops reading and closes the connection once its output is flushed.
-void Perimeter::end(Connection& connection) {
+[[gnu::noinline]] void Perimeter::end(Connection& connection) {
   hold(connection, Hold::ended);
   if (connection.close_when_flushed) return;
   connection.close_when_flushed = true;
@@ -436,7 +499,7 @@ void Perimeter::end(Connection& connection) {
   ended_.push_back(&connection);
 }
 
-void Perimeter::close(Connection& connection) {
+[[gnu::noinline]] void Perimeter::close(Connection& connection) {
   if (connection.closing) return;
   retire(connection);
   network_.close(connection.id);
@@ -454,7 +517,7 @@ void Perimeter::retire(Connection& connection) {
   in_flight_ -= std::exchange(connection.in_flight, 0U);
 }
 
-void Perimeter::on_closed(Connection& connection) {
+[[gnu::noinline]] void Perimeter::on_closed(Connection& connection) {
   if (!connection.closing) retire(connection);
   std::erase(held_, &connection);
   if (connection.close_when_flushed) std::erase(ended_, &connection);
@@ -470,7 +533,7 @@ void Perimeter::limit_memory(Connection& connection) {
   if (shares_.exceeds_memory()) reclaim_memory();
 }
 
-[[gnu::cold]] void Perimeter::reclaim_memory() {
+[[gnu::cold, gnu::noinline]] void Perimeter::reclaim_memory() {
   const auto stalled_ns = [this](const Connection& each) {
     return std::max(each.hold == Hold::none ? frames_.waited_ns(each, now_.steady_ns) : 0,
                     outbox_.deadlines().waited_ns(each, now_.steady_ns));
@@ -478,7 +541,7 @@ void Perimeter::limit_memory(Connection& connection) {
   for (Connection* const victim : shares_.memory_victims(stalled_ns)) cut_off(*victim);
 }
 
-void Perimeter::cut_off(Connection& connection) {
+[[gnu::noinline]] void Perimeter::cut_off(Connection& connection) {
   metrics_.cut_off_total.add();
   close(connection);
 }

@@ -90,23 +90,33 @@ class Perimeter final : public Agent {
 
   [[nodiscard]] std::string_view name() const override { return "perimeter"; }
   int do_work(const Now& now) override;
+  void send_output(std::int64_t steady_ns) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
   [[nodiscard]] bool may_have_work() const override;
 
  private:
+  template <bool sends>
   int drain_replies();
   [[nodiscard]] Connection* deliver(std::span<const std::byte> frame);
   void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   void resume_postponed(Connection& connection);
   void estimate_wait(Connection& connection);
   int retry_held();
-  int take_events();
+  [[nodiscard]] bool is_idle() const;
+  [[nodiscard]] bool has_replies() const;
+  void begin_poll();
+  int serve_all();
+  int serve_events(std::span<const io::NetworkEvent> events);
+  int work_off_backlog();
+  int finish_poll();
+  int take_events(std::span<const io::NetworkEvent> events);
   Connection* admit(io::ConnectionId id, Codec& codec);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
   void on_closed(Connection& connection);
   void feed(Connection& connection, std::span<const std::byte> bytes);
   void keep_rest(Connection& connection, std::span<const std::byte> rest);
   void hold(Connection& connection, Hold hold);
+  void change_hold(Connection& connection, Hold hold);
   void end(Connection& connection);
   void close(Connection& connection);
   void retire(Connection& connection);
@@ -147,6 +157,7 @@ class Perimeter final : public Agent {
   DeadlineList<&Connection::frame_deadline> frames_;
   std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
+  bool is_settled_ = false;           ///< The last poll has left nothing for the next one to do.
   std::int64_t suspended_at_ns_ = 0;  ///< Cluster time of the last poll before the latest suspension.
   std::int64_t caught_up_at_ns_ = 0;  ///< Monotonic time by which the input of that period has been received.
 

@@ -90,7 +90,7 @@ class EchoNode {
       if (sequencer_.do_work({clock.real_ns(), clock.steady_ns()}) == 0 && executed == pool_.sealed())
         std::this_thread::sleep_for(std::chrono::microseconds(100));
       for (; executed != pool_.sealed(); ++executed) echo(pool_.view(executed + 1));
-      pool_.written().publish(executed);
+      pool_.durable().publish(executed);
       pool_.committed().publish(executed);
       pool_.executed(0).publish(executed);
       for (auto& side : sides) side->replies.publish();

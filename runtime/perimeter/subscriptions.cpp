@@ -83,7 +83,7 @@ void Subscriptions::schedule(Entry entry) {
   blocked_.insert(blocked_key(entry));
 }
 
-void Subscriptions::resume(const Connection& connection) {
+[[gnu::noinline]] void Subscriptions::resume(const Connection& connection) {
   for (auto key = blocked_.lower_bound({connection.route, 0, 0});
        key != blocked_.end() && key->route == connection.route;)
     start_read(all_.find({connection.route, key++->id}));
@@ -95,15 +95,18 @@ void Subscriptions::start_read(Entry entry) {
   ready_.push_back(entry);
 }
 
-bool Subscriptions::begin_poll(std::int64_t now_ns) {
+void Subscriptions::begin_poll(std::int64_t now_ns) {
   now_ns_ = now_ns;
   const bool has_leader = intake_.may_sequence() || intake_.leader() != 0;
   leaderless_since_ns_ = has_leader ? std::nullopt : std::optional(leaderless_since_ns_.value_or(now_ns));
+}
+
+bool Subscriptions::has_fallen_behind() {
   return !std::exchange(is_behind_, intake_.is_behind()) && is_behind_;
 }
 
 // The executors may have stalled, so this cannot wait for the outstanding reads.
-std::vector<Connection*> Subscriptions::end_all() {
+[[gnu::noinline]] std::vector<Connection*> Subscriptions::end_all() {
   std::vector<Connection*> closing;
   for (Entry entry = all_.begin(); entry != all_.end();) {
     const Subscription& subscription = entry->second;
@@ -115,7 +118,7 @@ std::vector<Connection*> Subscriptions::end_all() {
   return closing;
 }
 
-int Subscriptions::send_reads() {
+[[gnu::noinline]] int Subscriptions::send_reads() {
   int sent = 0;
   for (; !ready_.empty(); ready_.pop_front(), ++sent) {
     auto& [key, subscription] = *ready_.front();

@@ -63,8 +63,10 @@ class Subscriptions {
   Subscriptions(const Application& application, Intake& intake, PerimeterMetrics& metrics)
       : application_(application), intake_(intake), metrics_(metrics) {}
 
-  /// Call at the start of each poll, with the monotonic time. Returns true if the caller must call end_all().
-  [[nodiscard]] bool begin_poll(std::int64_t now_ns);
+  /// Call at the start of each poll, with the monotonic time.
+  void begin_poll(std::int64_t now_ns);
+  /// Returns true once each time that this member falls behind. The caller must then call end_all().
+  [[nodiscard]] bool has_fallen_behind();
   /// Ends all subscriptions, because this member has fallen behind. Returns the connections that must close.
   [[nodiscard]] std::vector<Connection*> end_all();
 

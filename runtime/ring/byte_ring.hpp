@@ -186,6 +186,13 @@ class ByteRing {
     return consumer_.available() == 0;
   }
 
+  /// Passes the frames that peek() will return to `visit`, until it returns false or they end. Releases none.
+  void look_ahead(auto&& visit) {
+    const std::uint64_t position = consumer_.next;
+    while (consumer_.available() != 0 && visit(peek())) release();
+    consumer_.next = position;
+  }
+
  private:
   struct Header {
     std::uint32_t bytes;   ///< Payload size, or padding_mark.

@@ -68,6 +68,7 @@ class Sequencer final : public Agent {
     std::int64_t idle_checkpoint_ns = 0;
     bool starts_at_checkpoint = false;         ///< The journal's last batch is a checkpoint.
     std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
+    bool batches_share_blocks = false;  ///< The journal groups small batches, so they count less towards a snapshot.
   };
 
   /// Creates a sequencer whose first batch will follow `end`, the current end of the journal. `pool` must start at the
@@ -157,10 +158,13 @@ class Sequencer final : public Agent {
   static constexpr std::uint32_t nothing_claimed = UINT32_MAX;
   static constexpr std::int64_t unknown_lead_ns = INT64_MIN / 2;
 
+  [[nodiscard]] bool is_idle(const Now& now) const;
+  int work(const Now& now);
   void note_activation();
   void note_close(std::uint64_t session);
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
+  void pad_slab(std::uint64_t index, std::size_t payload_bytes);
   void seal();
   void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
   void publish(const BatchView& view);
@@ -213,6 +217,12 @@ class Sequencer final : public Agent {
   std::int64_t checkpoint_due_ns_ = 0;
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall minus monotonic time at the last poll. Detects jumps.
   std::int64_t deadline_ns_ = INT64_MAX;
+  /// What the last call of work() started from.
+  struct {
+    std::uint64_t index = 0;
+    std::uint64_t executed = 0;
+    std::int64_t until_real_ns = INT64_MIN;
+  } idle_;
   std::optional<Activation> activation_;
   std::size_t paused_rings_ = 0;
   alignas(128) std::atomic<std::uint64_t> pause_number_{0};

@@ -46,7 +46,7 @@ struct Fixture {
   }
   int work(std::int64_t real_ns = 0) { return sequencer.do_work({.real_ns = real_ns, .steady_ns = real_ns / 2}); }
   void finish(std::uint64_t index) {
-    pool.written().publish(index);
+    pool.durable().publish(index);
     pool.committed().publish(index);
     pool.executed(0).publish(index);
   }
@@ -147,7 +147,7 @@ TEST_CASE("a full batch is published immediately and its buffer is reused only a
   CHECK(fixture.pool.sealed() == 4);
   for (std::uint64_t index = 1; index <= 4; ++index) CHECK(batch_defect(fixture.pool.view(index)) == std::nullopt);
 
-  fixture.pool.written().publish(1);
+  fixture.pool.durable().publish(1);
   fixture.pool.committed().publish(1);
   CHECK_FALSE(fixture.add(payload, 6));  // The executor has not released batch 1.
   fixture.pool.executed(0).publish(1);
@@ -167,10 +167,10 @@ TEST_CASE("the largest payload fills a batch alone") {
 
 TEST_CASE("the last payload block is padded with 0xA5") {
   Fixture fixture;
-  REQUIRE(fixture.add("hello", 1));
+  REQUIRE(fixture.add(std::string(3900, 'x'), 1));
   fixture.work();
-  const auto padded = fixture.pool.padded_payload(1);
-  REQUIRE(padded.size() == 4096);
+  const std::span padded(fixture.pool.payload(1), 4096);
+  REQUIRE(fixture.header(1).payload_bytes < padded.size());
   for (std::size_t i = fixture.header(1).payload_bytes; i != padded.size(); ++i) REQUIRE(padded[i] == std::byte{0xA5});
 }
 
@@ -203,10 +203,14 @@ TEST_CASE("the genesis record comes before any client record in the first batch"
 }
 
 TEST_CASE("the sequencer publishes one empty batch when a timer becomes due") {
-  Fixture fixture({.index = 3, .seq = 5, .time_ns = 100, .chain = {}});
+  const JournalPosition start{.index = 3, .seq = 5, .time_ns = 100, .chain = {}};
   NextDue due;
+  Fixture without_timer(start);
+  without_timer.sequencer.add_due(due);
+  CHECK(without_timer.work(200) == 0);
+
+  Fixture fixture(start);
   fixture.sequencer.add_due(due);
-  CHECK(fixture.work(200) == 0);
   due.time_ns.store(300);
   CHECK(fixture.work(200) == 0);
   // The monotonic clock reads half the wall clock, so 100. The timer is due 300 - 200 = 100 ns later.

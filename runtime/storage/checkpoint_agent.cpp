@@ -29,6 +29,10 @@ Checkpoint checkpoint_of(const SnapshotHeader& header) {
 }
 
 int CheckpointAgent::do_work(const Now&) {
+  return collector_.may_have_checkpoint() ? take_checkpoints() : 0;
+}
+
+[[gnu::noinline]] int CheckpointAgent::take_checkpoints() {
   int taken = 0;
   while (const auto checkpoint = collector_.poll()) {
     ++taken;

@@ -58,6 +58,7 @@ class CheckpointAgent final : public Agent {
   [[nodiscard]] std::optional<Checkpoint> find(std::uint64_t batch) const;
 
  private:
+  int take_checkpoints();
   void append(const Checkpoint& checkpoint);
 
   CheckpointCollector& collector_;

@@ -40,6 +40,12 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
 }
 
 int SnapshotAgent::do_work(const Now& now) {
+  const bool is_requested = requested_.load(std::memory_order_relaxed) != covered_requests_;
+  return stage_ != Stage::idle || is_requested || now.steady_ns >= polled_at_ns_ + busy_ns ? poll(now) : 0;
+}
+
+[[gnu::noinline]] int SnapshotAgent::poll(const Now& now) {
+  polled_at_ns_ = now.steady_ns;
   if (now.steady_ns >= measure_at_ns_) measure_space(now.steady_ns);
   const bool is_sampling = measure_execution(now.steady_ns);
   auto done = work(now);
@@ -226,7 +232,7 @@ Result<int> SnapshotAgent::wait() {
     ring.flush();
     if (!ended_[i]) return 0;
   }
-  if (execution_.pool().written().read() < index_) return 0;
+  if (execution_.pool().durable().read() < index_) return 0;
   checkpoint_ = combine(control_.batch, xxh3_128(options_.genesis), control_.shards);
   const SnapshotHeader header = snapshot_header_of(checkpoint_, options_.cluster_id, options_.genesis);
   LOCKSTEP_TRY(writer_->seal(header, options_.manifest));

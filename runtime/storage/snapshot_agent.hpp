@@ -107,6 +107,7 @@ class SnapshotAgent final : public Agent {
   int drain(std::int64_t now_ns);
   void abandon(const std::string& reason);
   void finish(const std::string& failure);
+  int poll(const Now& now);
   [[nodiscard]] Result<int> work(const Now& now);
 
   static constexpr std::size_t bytes_per_poll = std::size_t{1} << 20;
@@ -118,6 +119,7 @@ class SnapshotAgent final : public Agent {
   SnapshotMetrics metrics_;
 
   Stage stage_ = Stage::idle;
+  std::int64_t polled_at_ns_ = INT64_MIN;
   std::int64_t deadline_ns_ = 0;
   std::int64_t requested_at_ns_ = 0;
   std::int64_t not_before_ns_ = INT64_MIN;

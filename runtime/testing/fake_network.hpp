@@ -7,6 +7,7 @@
 #include <array>
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <map>
 #include <memory>
 #include <random>
@@ -47,6 +48,9 @@ class FakeNetwork final : public io::Network {
   [[nodiscard]] bool is_listening() const { return listening_; }
   [[nodiscard]] std::size_t open_count() const { return sockets_.size(); }
 
+  /// Makes socket_of() return a real socket, through which a node can offer shared memory and wake its client.
+  void use_real_socket(std::function<int()> get_socket) { get_socket_ = std::move(get_socket); }
+
   /// Forgets the test's connections, when the node that served them has gone.
   void drop_clients();
   /// Adds a socket. The low 32 bits of its connection id are the first unused number at or after `slot`.
@@ -60,6 +64,7 @@ class FakeNetwork final : public io::Network {
   void pause(io::ConnectionId id) override;
   void resume(io::ConnectionId id) override;
   void close(io::ConnectionId id) override;
+  int socket_of(io::ConnectionId) override { return get_socket_ ? get_socket_() : -1; }
 
  private:
   [[nodiscard]] FakeSocket* find(io::ConnectionId id) const;
@@ -81,6 +86,7 @@ class FakeNetwork final : public io::Network {
   std::size_t chunk_bytes_ = SIZE_MAX;
   std::uint64_t generation_ = 0;
   bool listening_ = true;
+  std::function<int()> get_socket_;
 };
 
 /// The links between FakeNetworks, in simulated time. Each chunk arrives after a seeded random delay. A partition holds

@@ -138,7 +138,7 @@ struct NodeFixture {
       }
     }
     executed = until;
-    pool.written().publish(until);
+    pool.durable().publish(until);
     pool.committed().publish(until);
     pool.executed(0).publish(until);
     return requests;

@@ -43,7 +43,7 @@ class SnapshotFixture {
                                 .pages_per_poll = layout.pages_per_poll},
                     .last_index = layout.from}),
         log_(std::move(*HashLog::open(disk, directory, {}, 0, UINT64_MAX))),
-        checkpoints_(execution_.collector(), log_, &execution_.pool().written()),
+        checkpoints_(execution_.collector(), log_, &execution_.pool().durable()),
         agent_(disk, execution_,
                {.directory = directory,
                 .genesis = encode(layout_.genesis),
@@ -70,7 +70,7 @@ class SnapshotFixture {
         is_checkpoint(last_.first_seq, last_.record_count, layout_.genesis.checkpoint_interval) &&
         control().wanted.exchange(false);
     pool().publish_sealed(last_.index);
-    pool().written().publish(last_.index);
+    pool().durable().publish(last_.index);
     pool().committed().publish(last_.index);
     poll();
   }

@@ -90,7 +90,7 @@ std::optional<std::int64_t> BackupSource::lag_ns() {
 std::uint64_t BackupSource::last_batch() {
   // Read in this order. Once a batch has been executed, no uncommitted batch of the same index counts as written.
   const std::uint64_t executed = state_.execution().pool().executed_by_all();
-  return std::min(executed, state_.execution().pool().written().read());
+  return std::min(executed, state_.execution().pool().durable().read());
 }
 
 Result<std::string> BackupSource::offer() {

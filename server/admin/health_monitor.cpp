@@ -29,9 +29,9 @@ int HealthMonitor::do_work(const Now& now) {
 void HealthMonitor::watch_full_disk() {
   constexpr std::uint64_t max_wait_ms = 5000;
   BatchPool& pool = state_.execution().pool();
-  const std::uint64_t written = pool.written().read();
-  const bool is_blocked = log_.lacks_space() && written < pool.sealed();
-  full_disk_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), is_blocked, written);
+  const std::uint64_t durable = pool.durable().read();
+  const bool is_blocked = log_.lacks_space() && durable < pool.sealed();
+  full_disk_.update(static_cast<std::uint64_t>(now_ns_ / 1'000'000), is_blocked, durable);
   const bool rejects = full_disk_.current_ms() >= max_wait_ms;
   if (rejects_requests_.exchange(rejects, std::memory_order_relaxed) == rejects) return;
   for (const auto& runner : runners_) runner->notify();
@@ -80,10 +80,10 @@ void HealthMonitor::sample() {
   now_ns_ = env_.clock.steady_ns();
   const auto now_ms = static_cast<std::uint64_t>(now_ns_ / 1'000'000);
   BatchPool& pool = state_.execution().pool();
-  const std::uint64_t written = pool.written().read();
+  const std::uint64_t durable = pool.durable().read();
   const std::uint64_t executed = pool.executed_by_all();
   const ExecutorActivity activity = state_.activity();
-  disk_.update(now_ms, written < pool.sealed() && !log_.lacks_space(), written);
+  disk_.update(now_ms, durable < pool.sealed() && !log_.lacks_space(), durable);
   batches_.update(now_ms, executed < pool.committed().read(), executed + activity.messages);
   handlers_.update(now_ms, true, executed + activity.handlers + activity.local_work);
 }

@@ -199,10 +199,12 @@ void add_state_samples(StateMachine& state, std::vector<Sample>& all) {
   double state_bytes = 0;
   double shard_bytes = 0;
   double delayed = 0;
+  double hints = 0;
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     const ActorMetrics& metrics = execution.host(i).metrics();
     state_bytes += static_cast<double>(metrics.state_bytes.value());
     shard_bytes = std::max(shard_bytes, static_cast<double>(metrics.fullest_shard_bytes.value()));
+    hints += static_cast<double>(metrics.followed_hints.value());
     delayed += static_cast<double>(execution.agent(i).delayed_batches());
   }
   using enum Sample::Kind;
@@ -212,6 +214,7 @@ void add_state_samples(StateMachine& state, std::vector<Sample>& all) {
   add(gauge, "lockstep_state_bytes", "Size of the state, which is about the size of a snapshot.", state_bytes);
   add(gauge, "lockstep_shard_fullest_ratio", "Share of shard_memory_bytes that the fullest shard has used.",
       shard_bytes / static_cast<double>(state.genesis().shard_memory_bytes));
+  add(counter, "lockstep_prefetches_total", "Entries that were prefetched because of a hint.", hints);
   add(counter, "lockstep_snapshot_delayed_batches_total", "Times an executor delayed a batch for a snapshot.", delayed);
 }
 

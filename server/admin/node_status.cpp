@@ -23,8 +23,9 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Repair, gaps, first_
                                                 activity)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Cluster, node, name, build, encrypted, peers, role, term,
                                                 leader, stale, lost_batches, accepts_requests, last_batch,
-                                                durable_batch, committed_batch, applied_batch, recovering, installing,
-                                                transferring_to, disk_full, members, fetching, repairing)
+                                                durable_batch, committed_batch, applied_batch, recovering,
+                                                resumed_after_batch, installing, transferring_to, disk_full, members,
+                                                fetching, repairing)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Clock, alarm, offset_ms)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Upgrade, phase, has_snapshot, attempt, term, plan,
                                                 expected_pause_ms, reason, pause_ms)

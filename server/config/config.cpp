@@ -133,7 +133,8 @@ std::vector<Key> make_config_keys() {
            "Address that serves only /metrics, /livez and /readyz. Empty disables it."),
       choice("node", "durability", &NodeConfig::durability,
              {{"fsync", Durability::fsync}, {"write", Durability::write}, {"none", Durability::none}},
-             "Reply after the journal is synced (fsync), after it is written (write), or without waiting (none)."),
+             "Reply after the journal is synced (fsync), once it is in the page cache (write), or without waiting "
+             "(none)."),
       choice("node", "io", &NodeConfig::io,
              {{"auto", io::Backend::automatic}, {"uring", io::Backend::uring}, {"epoll", io::Backend::epoll}},
              "I/O backend: auto, uring or epoll."),
@@ -362,7 +363,8 @@ Result<void> validate_cluster(const NodeConfig& config) {
     return reject("[cluster] TLS needs certificate, certificate_key and authority: set all three, or none");
   if (config.cluster_bootstrap && config.cluster_join)
     return reject("[cluster] bootstrap and join are mutually exclusive");
-  if (config.durability != Durability::fsync) return reject("[node] durability must be \"fsync\" on a cluster member");
+  if (config.durability == Durability::none)
+    return reject("[node] durability must be \"fsync\" or \"write\" on a cluster member");
   return {};
 }
 

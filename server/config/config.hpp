@@ -19,7 +19,7 @@
 #include "base/error.hpp"
 #include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
-#include "runtime/core/durability.hpp"
+#include "journal/write/durability.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/sockets.hpp"

@@ -16,7 +16,8 @@ namespace lockstep {
 
 struct NodeAgents {
   std::vector<Agent*> perimeters;
-  std::vector<Agent*> storage;  ///< Components that order and store batches; polled in order on the first I/O thread.
+  std::vector<Agent*> storage;   ///< Components that order and store batches; polled in order on the first I/O thread.
+  std::vector<Agent*> monitors;  ///< Components that no reply waits for; polled last on the first I/O thread.
   std::vector<Agent*> executors;
   Agent* snapshots = nullptr;  ///< Writes snapshots; null if they are disabled.
 };

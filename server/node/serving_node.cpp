@@ -129,7 +129,7 @@ void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
   saved_batch_ = evidence.header().last_batch;
   // The diagnostics bundle includes a slice of the journal up to saved_batch_, so wait until that batch is written. A
   // member can execute a batch before its own disk has stored it.
-  while (!stopped_ && state_.execution().pool().written().read() < saved_batch_)
+  while (!stopped_ && state_.execution().pool().durable().read() < saved_batch_)
     std::this_thread::sleep_for(bundle_poll_interval);
   state_.checkpoints().save();
   const auto path = save_bundle(config_.data, alarm.batch, evidence);
@@ -454,11 +454,11 @@ void ServingNode::make_runners() {
   NodeAgents agents;
   for (const auto& perimeter : perimeters_) agents.perimeters.push_back(perimeter.get());
   agents.storage = {&log_->sequencer(), &log_->replicator()};
-  agents.storage.push_back(&state_->start_monitoring());
-  if (!is_fenced()) agents.storage.push_back(&state_->checkpoints());
+  agents.monitors.push_back(&state_->start_monitoring());
+  if (!is_fenced()) agents.monitors.push_back(&state_->checkpoints());
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
-  agents.storage.push_back(&health_);
-  agents.storage.push_back(upgrades_.get());
+  agents.monitors.push_back(&health_);
+  agents.monitors.push_back(upgrades_.get());
   agents.snapshots = state_->snapshots();
   runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
   // The journal must be closed on the first runner's thread, which owns the disk's io_uring.

@@ -99,6 +99,8 @@ Result<consensus::Membership> parse_members(std::string_view text) {
     consensus::Member member;
     if (equals == std::string_view::npos || !read_number(one.substr(0, equals), member.id))
       return fail(ErrorCode::usage, fmt::format("[cluster] members: '{}' is not ID=ADDRESS:PORT", one));
+    if (one.contains(','))
+      return fail(ErrorCode::usage, "[cluster] members: separate the members with spaces, not with commas");
     member.address = one.substr(equals + 1);
     LOCKSTEP_TRY(parse_member_address(member.address));
     members.push_back(std::move(member));
@@ -220,8 +222,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
                                                           .agreement = CheckpointAgreement(self_, std::move(voters)),
                                                           .snapshots = parts.snapshots,
                                                           .is_log_only = parts.is_log_only,
-                                                          .is_standalone = is_standalone_,
-                                                          .durability = config.durability},
+                                                          .is_standalone = is_standalone_},
                                              *changer_, std::move(stored_.state), parts.committed, options);
   return {};
 }
@@ -235,6 +236,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.hello.node = self_;
   options.hello.build = own_build();
   options.hello.upgrades = config.cluster_upgrade ? 1 : 0;
+  options.hello.durability = std::to_underlying(config.durability);
   options.hello.batch_slabs = config.batch_slabs;
   options.hello.max_batch_bytes = config.max_batch_bytes;
   options.key = key_;

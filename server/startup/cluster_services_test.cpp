@@ -56,6 +56,8 @@ TEST_CASE("cluster settings are validated") {
   config.cluster_bootstrap = config.cluster_join = false;
   config.durability = Durability::none;
   CHECK_FALSE(validate(config));
+  config.durability = Durability::write;
+  CHECK(validate(config));
   config.durability = Durability::fsync;
   config.perimeters = 2;
   CHECK(validate(config));

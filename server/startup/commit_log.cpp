@@ -29,7 +29,8 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .hash_secret = state.genesis().hash_secret,
                                    .idle_checkpoint_ns = std::int64_t{env.config.idle_checkpoint_ms} * 1'000'000,
                                    .starts_at_checkpoint = state.checkpoints().find(after.index).has_value(),
-                                   .max_key_wait_ns = max_key_wait_ns(state.genesis())};
+                                   .max_key_wait_ns = max_key_wait_ns(state.genesis()),
+                                   .batches_share_blocks = env.config.durability == Durability::none};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
   for (const auto& [session, last_activity_ns] : execution.sessions())
@@ -44,7 +45,8 @@ Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, R
   options.max_inflight = env.config.journal_inflight;
   options.max_batch_bytes = env.config.max_batch_bytes;
   options.max_record_bytes = env.config.max_frame_bytes;
-  options.synced_writes = env.config.durability != Durability::write;
+  options.synced_writes = true;
+  options.durability = env.config.durability;
   options.pack = env.config.journal_pack;
   return JournalWriter::open(env.disk(), std::move(journal), options, env.application.schema());
 }
@@ -65,7 +67,7 @@ Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_i
           fmt::format("{}: uncommitted batch {} does not fit in the batch pool; raise slabs or max_bytes in [batches]",
                       env.config.data, index));
     sequencer.follow(*batch);
-    pool.written().publish(index);
+    pool.durable().publish(index);
   }
 }
 

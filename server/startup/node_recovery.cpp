@@ -328,6 +328,8 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   const NodeConfig& config = env.config;
   auto member = LOCKSTEP_TRY(cluster::ClusterServices::make(config, &env.application.manifest()));
   RecoveryOptions options = member->recovery_options(config);
+  options.durability = config.durability;
+  options.boot_id = env.clock.boot_id();
   if (env.is_member()) {
     // A founder has no peer from which to fetch what recovery drops, so it recovers as a standalone node.
     options.cluster = !LOCKSTEP_TRY(check_founder(env.disk(), config, member->initial_members()));

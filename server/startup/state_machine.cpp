@@ -85,6 +85,7 @@ Result<void> StateMachine::review_crashes(const ReplayPlan& plan) {
                                       host_limits().memory_bytes, xxh3_64(std::as_bytes(std::span(skips_.all)))};
   CrashFile::Start start{.conditions = xxh3_64(std::as_bytes(std::span(conditions)))};
   if (!env_.is_member()) start.journal_end = plan.journal_end.index;
+  start.awaits_journal = config_.durability == Durability::none;
   crash_file_ = LOCKSTEP_TRY(CrashFile::open(disk, config_.data, start));
   if (identity_.recovery_state != RecoveryState::normal) LOCKSTEP_TRY(crash_file_->distrust());
   if (!env_.is_member()) crash_file_->note_committed_earlier(plan.journal_end.index);
@@ -248,7 +249,7 @@ Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
     log(LogLevel::warning, "node",
         "{}: truncated hashes of unsynced batches up to batch {}; the journal ends at batch {}", path,
         hash_log_->truncated_index(), last_index);
-  const SharedCursor* const durable = config_.durability == Durability::fsync ? &execution_->pool().written() : nullptr;
+  const SharedCursor* const durable = config_.durability != Durability::none ? &execution_->pool().durable() : nullptr;
   checkpoints_ = std::make_unique<CheckpointAgent>(execution_->collector(), *hash_log_, durable);
   return {};
 }

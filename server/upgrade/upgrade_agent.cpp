@@ -249,9 +249,13 @@ bool UpgradeAgent::is_active() const {
          paused_since_ns_ != 0;
 }
 
-int UpgradeAgent::do_work(const Now& now) {
+[[gnu::flatten]] int UpgradeAgent::do_work(const Now& now) {
   deadline_ns_ = INT64_MAX;
-  if (!is_active() || wants_switch()) return 0;
+  return is_active() ? work(now) : 0;
+}
+
+[[gnu::noinline]] int UpgradeAgent::work(const Now& now) {
+  if (wants_switch()) return 0;
   now_ns_ = now.steady_ns;
   deadline_ns_ = now_ns_ + upgrade_poll_ns;
   int done = 0;

@@ -72,6 +72,7 @@ class UpgradeAgent final : public Agent {
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 
  private:
+  int work(const Now& now);
   [[nodiscard]] bool is_active() const;
   bool coordinate();
   void on_order(std::uint64_t sender, const UpgradeMessageHeader& order);

@@ -39,7 +39,8 @@ class Rounds:
     def __init__(self, options, network):
         build, example, self.seed = options.build, options.example, options.seed
         # Frequent checkpoints give a short run enough hashes to compare.
-        settings = node_settings | {"genesis.checkpoint_interval": 64, "cluster.election_ms": options.election_ms}
+        settings = node_settings | {"genesis.checkpoint_interval": 64, "cluster.election_ms": options.election_ms,
+                                    "node.durability": options.durability}
         self.cluster = Cluster(f"{build}/examples/{example}/{example}", options.data, settings, network=network,
                                tool=f"{build}/tools/lockstep", resp=example == "kv", start=False)
         self.history = History(f"{options.data}/history.jsonl")
@@ -130,6 +131,7 @@ def parse_options():
     parser = argparse.ArgumentParser()
     parser.add_argument("--build", type=os.path.abspath, required=True)
     parser.add_argument("--example", choices=("bank", "kv"), required=True)
+    parser.add_argument("--durability", choices=("fsync", "write"), default="fsync")
     parser.add_argument("--rounds", type=int, default=50)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**6))
     parser.add_argument("--clients", type=int, default=6)

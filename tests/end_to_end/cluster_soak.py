@@ -138,6 +138,7 @@ def parse_options():
     parser.add_argument("--build", default="build/main", help="build directory (default: %(default)s)")
     parser.add_argument("--minutes", type=float, default=30, help="duration; each fault runs at least once (default: %(default)s)")
     parser.add_argument("--state-mib", type=int, default=1024, help="size of the stored values (default: %(default)s)")
+    parser.add_argument("--durability", choices=("fsync", "write"), default="fsync", help="of all members (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="chooses the faults and keys (default: random)")
     parser.add_argument("--hostility", type=float, default=0.25, help="scales the number of misbehaving clients (default: %(default)s)")
     parser.add_argument("--faults", nargs="+", choices=faults.kinds, default=list(faults.kinds), metavar="FAULT", help="any of %(choices)s (default: all)")
@@ -154,7 +155,8 @@ def main():
         signal.signal(number, signal.default_int_handler)
     work = tempfile.mkdtemp(prefix="lockstep-soak-")
     print(f"--seed {options.seed}; after a failure, the logs are in {work}", flush=True)
-    cluster = Cluster(f"{options.build}/tests/end_to_end/faulty_kv", work, {"http.listen": "127.0.0.1:0"},
+    cluster = Cluster(f"{options.build}/tests/end_to_end/faulty_kv", work,
+                      {"http.listen": "127.0.0.1:0", "node.durability": options.durability},
                       tool=f"{options.build}/tools/lockstep",
                       network=NamedHosts(work), resp=True, start=False)
     soak = Soak(options, cluster)

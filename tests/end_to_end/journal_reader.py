@@ -8,7 +8,7 @@ import os
 import struct
 
 sector = 4096
-batch_block, mark_block, seal_block = 1, 2, 4
+batch_block, mark_block, seal_block, group_block = 1, 2, 4, 6
 Block = collections.namedtuple("Block", "offset kind index header payload")
 xxhash = ctypes.CDLL("libxxhash.so.0")
 
@@ -120,6 +120,18 @@ def blocks(segment):
         at, number, previous_digest = at + total, number + 1, segment[at:at + 16]
 
 
+def batches_of(kind, header, payload):
+    """Yields (the bytes of its two timestamps and schema id, record count, payload) for each batch of a block."""
+    count, group_size = struct.unpack_from("<II", header, 112)
+    if kind == batch_block:
+        yield header[120:144], count, payload
+    at = 0
+    for _ in range(group_size):
+        length, count = struct.unpack_from("<II", payload, at)
+        yield payload[at + 8:at + 32], count, payload[at + 32:at + 32 + length]
+        at += 32 + length
+
+
 def read(directory):
     """Yields (index, formatted chain hash, records) for each batch of a journal."""
     state = hard_state(directory)
@@ -134,21 +146,21 @@ def read(directory):
             segment = file.read()
         assert segment[32:48] == state["cluster"]
         for _, kind, block_index, header, payload in blocks(segment):
-            if kind != batch_block:
+            if kind not in (batch_block, group_block):
                 assert header[192:208] == chain or index == 0
                 continue
-            fields = {name: header[at:at + size] for name, at, size in (
-                ("previous", 176, 16), ("first_seq", 104, 8), ("first_time", 120, 8), ("last_time", 128, 8),
-                ("schema", 136, 8), ("count", 112, 4), ("bytes", 84, 4), ("digest", 160, 16))}
+            batches = list(batches_of(kind, header, payload))
             if index == 0:
-                index, chain = block_index - 1, fields["previous"]
-                seq = struct.unpack("<Q", fields["first_seq"])[0] - 1
-            index += 1
-            assert block_index == index and fields["previous"] == chain
-            chain = digest(b"".join(fields.values()))
+                index, chain = block_index - len(batches), header[176:192]
+                seq = struct.unpack_from("<Q", header, 104)[0] - 1
+            assert block_index == index + len(batches) and header[176:192] == chain
+            for times_and_schema, count, batch in batches:
+                index += 1
+                chain = digest(chain + struct.pack("<Q", seq + 1) + times_and_schema + struct.pack("<II", count, len(batch))
+                               + payload_digest(batch))
+                content = list(records(batch))
+                assert [record["seq"] for record in content] == list(range(seq + 1, seq + 1 + count))
+                seq += count
+                yield index, format_digest(chain), content
             assert header[192:208] == chain, f"batch {index}: chain hash mismatch"
-            content = list(records(payload))
-            assert [record["seq"] for record in content] == list(range(seq + 1, seq + 1 + len(content)))
-            seq += len(content)
-            yield index, format_digest(chain), content
         segment_id += 1

@@ -97,6 +97,15 @@ def test_python_reader_agrees(data):
     compare_with_python_reader(data)
 
 
+def test_python_reader_agrees_on_groups(work):
+    with serve(bank, work + "/data", "--durability", "none") as node:
+        run(bank, "bench", "--connect", node.addresses["listen"], "--requests", "2000", "--connections", "1", "--depth", "1")
+        node.stop()
+    segment = Path(work, "data", "seg-0000000000000001.jnl").read_bytes()
+    assert any(block.kind == journal_reader.group_block for block in journal_reader.blocks(segment))
+    compare_with_python_reader(work + "/data")
+
+
 def test_single_requests_are_packed(work):
     data, requests = work + "/packed", 1000
     # Start twice to get two segments. A corrupt SEAL block, which ends a segment, is repairable only if another segment

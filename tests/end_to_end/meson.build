@@ -73,6 +73,7 @@ end_to_end += {
   'client_scenario': [bank, bank_client, typescript],
   'cluster': [bank, lockstep, bank_client],
   'deploy': [bank, lockstep],
+  'durability': [kv, lockstep, poison],
   'console': [cards, bank, kv, lockstep, planted_programs],
   'health': [poison, bank, lockstep],
   'membership': [bank, lockstep, bank_client],

@@ -128,6 +128,7 @@ def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
     cluster.env = dict.fromkeys(range(3), fixed)
     cluster.start(0, 1, 2)
     assert poison_add(cluster, crash_value) == crash_value
+    poison_add(cluster, 0)  # With this batch, every journal records that the previous one is committed.
     cluster.wait_converged()
     cluster.stop()
     cluster.env = {}

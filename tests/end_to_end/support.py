@@ -114,9 +114,13 @@ def flip_bit(path, offset):
 
 def forget_boot(data):
     """Erases the boot clock in a stopped node's hard state, as if the host had rebooted."""
+    change_hard_state(data, 2320, bytes(16))
+
+
+def change_hard_state(data, offset, value):
     with open(f"{data}/hardstate", "r+b") as file:
         state = bytearray(file.read(4096))
-        state[2320:2336] = bytes(16)
+        state[offset:offset + len(value)] = value
         state[:16] = digest(bytes(state[16:]))
         for copy in (0, 1):
             struct.pack_into("<H", state, 26, copy)

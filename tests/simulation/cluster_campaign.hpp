@@ -44,8 +44,8 @@ inline const Application& campaign_application() {
 class ClusterCampaign {
  public:
   ClusterCampaign(const Application& application, std::uint64_t seed, EngineFaults faults = {},
-                  std::uint64_t snapshot_every_bytes = 0)
-      : members_(application, 3, seed, std::move(faults), snapshot_every_bytes),
+                  std::uint64_t snapshot_every_bytes = 0, Durability durability = Durability::fsync)
+      : members_(application, 3, seed, std::move(faults), snapshot_every_bytes, nullptr, durability),
         test_clients_(members_, 3, seed, 3, 3),
         injector_(members_, seed, [this](std::uint32_t member) { test_clients_.on_member_crash(member); }),
         operator_(members_, seed, [this](std::uint32_t member) { test_clients_.on_member_crash(member); }) {}

@@ -32,9 +32,9 @@ std::string campaign(std::uint64_t seed, const EngineFaults& faults) {
   campaign.run();
   return verdict(campaign.members().oracle());
 }
-template <void (*happens)(SimulatedMembers&, TestClients&, std::uint64_t)>
+template <void (*happens)(SimulatedMembers&, TestClients&, std::uint64_t), Durability durability = Durability::fsync>
 std::string directed(std::uint64_t seed, const EngineFaults& faults) {
-  SimulatedMembers members(campaign_application(), 3, seed, faults);
+  SimulatedMembers members(campaign_application(), 3, seed, faults, 0, nullptr, durability);
   TestClients test_clients(members, 3, seed, 3, 3);
   happens(members, test_clients, seed);
   if (members.violation().empty()) check_convergence(members, test_clients);
@@ -106,6 +106,8 @@ std::vector<Mutant> mutants() {
                    directed<truncation_while_writes_are_in_flight>),
       without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic},
                    directed<a_stream_restarts_below_the_commit_index>),
+      without_rule("votes while recovering from a power cut", &RaftRules::unanimity_after_loss,
+                   {invariant::same_journal}, directed<the_only_copy_is_cut_off, Durability::write>),
       mutant_in_node("treats the whole journal as committed on restart", NodeBug::restart_commits_all, two_journals),
       mutant_in_node("does not rewind the sequencer after truncation", NodeBug::skip_rewind, two_journals),
       // A follower may reject the decreasing timestamp, and stop, before the batch commits.

@@ -76,6 +76,22 @@ inline void followers_lose_what_they_were_sent(SimulatedMembers& members, TestCl
   members.fabric().heal();
 }
 
+/// For Durability::write. The leader commits with one follower, which then loses power. The leader is cut off, so the
+/// two members that lack those batches could elect each other.
+inline void the_only_copy_is_cut_off(SimulatedMembers& members, TestClients& test_clients, std::uint64_t /*seed*/) {
+  const auto leader = warm_up(members, test_clients);
+  if (!leader) return members.oracle().report_violation(invariant::convergence, "no leader was elected");
+  const std::uint32_t follower = (*leader + 1) % members.size();
+  members.isolate(third(*leader, follower));
+  members.wait([&] { return test_clients.act(), false; }, 100 * ms_ns);
+  members.kill(follower);
+  members.fabric().heal();
+  members.isolate(*leader);
+  members.start(follower);
+  members.wait([&] { return test_clients.act(), false; }, 5000 * ms_ns);
+  members.fabric().heal();
+}
+
 /// Resets connections while a follower has many committed batches that it has not stored. The leader then sends those
 /// again, and the first request ends below the follower's commit index.
 inline void a_stream_restarts_below_the_commit_index(SimulatedMembers& members, TestClients& test_clients,

@@ -3,6 +3,7 @@
 #include <doctest/doctest.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <chrono>
 #include <cstdio>
@@ -290,9 +291,9 @@ TEST_CASE("a follower installs a snapshot while received batches wait for its ex
   }
 }
 
-TEST_CASE("random faults lose no acknowledged writes and all members converge") {
-  // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED. LOCKSTEP_SECONDS
-  // limits the run time.
+/// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED. LOCKSTEP_SECONDS
+/// limits the run time. `test_case` selects the caller on the command line.
+void run_random_faults(Durability durability, std::string_view test_case) {
   const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
   const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
   const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 20);
@@ -301,12 +302,13 @@ TEST_CASE("random faults lose no acknowledged writes and all members converge") 
   std::uint64_t run = 0;
   for (; run < seeds && !progress.is_over(); ++run) {
     // Odd seeds enable snapshots and pruning.
-    ClusterCampaign campaign(campaign_application(), first + run, {}, (first + run) % 2 == 0 ? 0 : snapshots_often);
+    ClusterCampaign campaign(campaign_application(), first + run, {}, (first + run) % 2 == 0 ? 0 : snapshots_often,
+                             durability);
     campaign.enable_maintenance();
     campaign.run();
     CHECK_MESSAGE(campaign.members().violation().empty(),
-                  fmt::format("{}reproduce with: LOCKSTEP_SEED={} {} -tc='random faults*'",
-                              campaign.members().describe(), first + run, program_invocation_name));
+                  fmt::format("{}reproduce with: LOCKSTEP_SEED={} {} -tc='{}'", campaign.members().describe(),
+                              first + run, program_invocation_name, test_case));
     sum.add(campaign.stats());
     progress.report(run + 1);
   }
@@ -316,6 +318,75 @@ TEST_CASE("random faults lose no acknowledged writes and all members converge") 
   CHECK(sum.queries > 40 * run);
   CHECK(sum.maintenance.changes >= run / 2);
   CHECK(sum.maintenance.shutdowns >= run / 2);
+}
+
+TEST_CASE("random faults lose no acknowledged writes and all members converge") {
+  run_random_faults(Durability::fsync, "random faults*");
+}
+
+TEST_CASE("durability write loses nothing to crashes of all processes and power cuts of a minority") {
+  run_random_faults(Durability::write, "durability write loses*");
+}
+
+/// Cuts the power of `cuts` members under load, and restarts them. The others survive, or only their processes crash.
+/// Returns the number of committed batches that the cluster has lost.
+std::uint64_t cut_power_of_majority(std::uint64_t seed, std::uint32_t cuts) {
+  constexpr std::int64_t ms_ns = 1'000'000;
+  std::mt19937_64 random(seed);
+  SimulatedMembers members(application<bank::Branch>(), 3, seed, {}, seed % 2 * snapshots_often, nullptr,
+                           Durability::write);
+  members.oracle().allow_reported_loss();
+  TestClients before(members, 3, seed);
+  const std::uint64_t replies = 50 + random() % 1500;
+  REQUIRE(members.wait([&] { return before.act(), before.replied() > replies; }));
+  const consensus::Index synced = members.oracle().committed_index();
+  members.wait([&] { return before.act(), false; }, 50 * ms_ns);
+
+  std::array<std::uint32_t, 3> order{0, 1, 2};
+  std::ranges::shuffle(order, random);
+  if (cuts == 2 && random() % 2 == 0) members.isolate(order[2]);
+  members.wait([&] { return before.act(), false; }, static_cast<std::int64_t>(random() % 8) * ms_ns);
+  for (std::uint32_t i = 0; i < 3; ++i) {
+    if (i >= cuts && random() % 2 == 0) continue;
+    before.on_member_crash(order[i]);
+    members.kill(order[i], i < cuts ? SimulatedMembers::Crash::power_cut : SimulatedMembers::Crash::process_crash);
+  }
+  members.wait([] { return false; }, 3000 * ms_ns);
+  members.fabric().heal();
+
+  // The last member to return may have the longest log, so the others wait for it.
+  for (const std::uint32_t member : {order[1], order[2]})
+    if (!members.is_up(member)) members.start(member);
+  TestClients after(members, 3, seed + 1);
+  const auto has_leader = [&] { return reopen_pending(members, after), members.leader().has_value(); };
+  CHECK_FALSE(members.wait(has_leader, 3000 * ms_ns));
+  members.start(order[0]);
+  REQUIRE_MESSAGE(members.wait(has_leader), members.describe());
+  CHECK(members.oracle().loss_reports() >= 1);
+  CHECK(members.status(*members.leader())->resumed_after_index >= synced);
+
+  const auto has_served = [&] { return reopen_pending(members, after), after.act(), after.replied() > 300; };
+  REQUIRE_MESSAGE(members.wait(has_served), members.describe());
+  const auto has_settled = [&] {
+    reopen_pending(members, after);
+    after.finish();
+    return after.all_replied() && members.all_caught_up();
+  };
+  REQUIRE_MESSAGE(members.wait(has_settled), members.describe());
+  members.compare();
+  CHECK_MESSAGE(members.violation().empty(), members.describe());
+  CHECK(after.violation() == "");
+  return members.oracle().lost_entries();
+}
+
+TEST_CASE("after a power cut of a majority, durability write resumes on one history and reports the possible loss") {
+  const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
+  std::uint64_t lost_batches = 0;
+  for (std::uint64_t seed = first; seed < first + from_environment("LOCKSTEP_SEEDS", 20); ++seed) {
+    CAPTURE(seed);
+    lost_batches += cut_power_of_majority(seed, seed % 4 < 2 ? 3 : 2);
+  }
+  CHECK(lost_batches > 0);
 }
 
 }  // namespace lockstep::cluster_simulation_test

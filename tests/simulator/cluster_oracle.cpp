@@ -42,6 +42,8 @@ class WatchedEngine final : public consensus::testing::ForwardingEngine {
   }
   void adjust(consensus::Status& status) override {
     if (status.role == consensus::Role::leader) oracle_.leads(node_, status.term);
+    if (std::exchange(seen_resumption_, status.resumed_after_index) != status.resumed_after_index)
+      oracle_.resumed(node_, status.resumed_after_index);
     if (status.commit_index < seen_commit_)
       oracle_.report_violation(invariant::commit_monotonic, fmt::format("node {}: commit index decreased from {} to {}",
                                                                         node_, seen_commit_, status.commit_index));
@@ -56,6 +58,7 @@ class WatchedEngine final : public consensus::testing::ForwardingEngine {
   consensus::Index first_ = 1;  ///< Index of log_[0].
   std::vector<consensus::Entry> log_;
   consensus::Index seen_commit_ = 0;
+  consensus::Index seen_resumption_ = 0;
 };
 
 }  // namespace
@@ -98,6 +101,17 @@ void ClusterOracle::committed(consensus::NodeId node, consensus::Index index, co
                      fmt::format("batch {} has timestamps {} to {}, but the previous batch ended at {}", index,
                                  batch.first_stamp_ns, batch.last_stamp_ns, last_stamp_ns_));
   last_stamp_ns_ = batch.last_stamp_ns;
+}
+
+void ClusterOracle::resumed(consensus::NodeId node, consensus::Index index) {
+  if (!may_lose_entries_)
+    return report_violation(invariant::true_loss_reports, fmt::format("node {} resumed after batch {}", node, index));
+  ++loss_reports_;
+  lost_entries_ += std::erase_if(history_, [&](const auto& entry) { return entry.first > index; });
+  std::erase_if(roots_, [&](const auto& root) { return root.first > index; });
+  last_stamp_ns_ = INT64_MIN;
+  for (const auto& [kept_index, entry] : history_)
+    if (entry.kind == consensus::EntryKind::batch) last_stamp_ns_ = entry.descriptor.last_stamp_ns;
 }
 
 void ClusterOracle::fenced(consensus::NodeId node) {

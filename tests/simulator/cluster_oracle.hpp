@@ -29,6 +29,7 @@ inline constexpr std::string_view members_stay_up = "no member fails unexpectedl
 inline constexpr std::string_view exactly_once = "each request executes exactly once";
 inline constexpr std::string_view linearizable = "registers are linearizable";
 inline constexpr std::string_view results_are_final = "every result that a client saw is in the final history";
+inline constexpr std::string_view true_loss_reports = "a loss is reported only after a majority has lost power";
 inline constexpr std::string_view convergence = "the cluster converges after faults stop";
 }  // namespace invariant
 
@@ -50,6 +51,12 @@ class ClusterOracle {
   void voted(consensus::NodeId voter, consensus::Term term, consensus::NodeId candidate);
   /// Records that `node` committed `entry`. Each node reports its entries in order.
   void committed(consensus::NodeId node, consensus::Index index, const Entry& entry);
+  /// Lets the cluster drop committed entries, provided that the new leader reports it.
+  void allow_reported_loss() { may_lose_entries_ = true; }
+  /// Records that `node` reports the possible loss of the entries after `index`.
+  void resumed(consensus::NodeId node, consensus::Index index);
+  [[nodiscard]] std::uint64_t loss_reports() const { return loss_reports_; }
+  [[nodiscard]] std::uint64_t lost_entries() const { return lost_entries_; }
   /// Stops comparing state hashes, for tests in which the cluster itself must detect that a member's state differs.
   void disable_state_checks() { compares_roots_ = false; }
   void fenced(consensus::NodeId node);
@@ -69,6 +76,9 @@ class ClusterOracle {
   std::map<std::uint64_t, HashEntry> roots_;
   std::uint64_t roots_compared_ = 0;
   bool compares_roots_ = true;
+  bool may_lose_entries_ = false;
+  std::uint64_t loss_reports_ = 0;
+  std::uint64_t lost_entries_ = 0;
 };
 
 }  // namespace lockstep::testing

@@ -58,6 +58,7 @@ std::string remove_segment(MemoryDisk& disk, const std::string& path) {
 
 void FaultInjector::step() {
   if (below(300) == 0) inject_fault();
+  if (members_.durability() == Durability::write && below(4000) == 0) crash_all_processes();
   if (below(3000) == 0) {
     const auto member = static_cast<std::uint32_t>(below(members_.size()));
     members_.trace("node {} pauses all client I/O threads but the first", member + 1);
@@ -92,7 +93,24 @@ void FaultInjector::crash_member(std::uint32_t member) {
   ++stats_.crashes;
   before_crash_(member);
   const std::uint64_t how = below(6);
+  // With Durability::write, a node that stops after a disk error records that it may have lost batches.
+  if (members_.has_failed(member) && members_.durability() == Durability::write) {
+    members_.set_disk(member, Pace::normal);
+    static_cast<void>(members_.poll_shutdown(member));
+    static_cast<void>(members_.at(member).node().stop());
+  }
+  if (!members_.tolerates_power_cut(member)) return members_.kill(member, Crash::process_crash);
   members_.kill(member, how == 0 ? Crash::silent_cut : how < 3 ? Crash::process_crash : Crash::power_cut);
+}
+
+void FaultInjector::crash_all_processes() {
+  for (std::uint32_t i = 0; i < members_.size(); ++i) {
+    if (!members_.is_up(i) || members_.may_fail(i)) continue;
+    ++stats_.crashes;
+    before_crash_(i);
+    members_.kill(i, Crash::process_crash);
+  }
+  start_all();
 }
 
 void FaultInjector::inject_fault() {
@@ -176,6 +194,7 @@ void FaultInjector::inject_disk_fault(std::uint32_t member) {
       members_.trace("node {}'s disk is slow", member + 1);
       return members_.set_disk(member, below(4) == 0 ? Pace::very_slow : Pace::slow);
     case 2:
+      if (!members_.tolerates_power_cut(member)) return;
       members_.trace("disk error scheduled on node {}", member + 1);
       return members_.fail_disk(member, 1 + below(30),
                                 below(2) == 0 ? MemoryDisk::Fault::error : MemoryDisk::Fault::short_write);

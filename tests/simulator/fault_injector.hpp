@@ -2,7 +2,8 @@
 #pragma once
 
 /// Injects seeded network, disk, clock and crash faults into a cluster. A disk is corrupted only while
-/// all other members hold all committed entries. See also SimulatedOperator.
+/// all other members hold all committed entries. With Durability::write, only one member at a time loses unsynced
+/// writes. See also SimulatedOperator.
 
 #include <cstdint>
 #include <functional>
@@ -60,6 +61,7 @@ class FaultInjector {
   /// Picks a random member, biased toward the leader.
   std::uint32_t target();
   void crash_member(std::uint32_t member);
+  void crash_all_processes();
 
   void inject_fault();
   void start_all();

@@ -7,6 +7,7 @@
 #include <map>
 #include <thread>
 
+#include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
@@ -19,14 +20,15 @@ namespace lockstep::testing {
 
 SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed,
                                    EngineFaults faults, std::uint64_t snapshot_every_bytes,
-                                   const resp::Application* resp)
+                                   const resp::Application* resp, Durability durability)
     : releases_{{application.release(), &application}},
       random_(seed),
       clock_(1'700'000'000'000'000'000),
       fabric_(clock_, seed),
       faults_(std::move(faults)),
       snapshot_every_bytes_(snapshot_every_bytes),
-      resp_(resp) {
+      resp_(resp),
+      durability_(durability) {
   for (std::uint32_t i = 1; i <= size; ++i) members_.push_back({.disk = MemoryDisk(seed * 100 + i)});
   for (std::uint32_t i = 0; i < size; ++i) start(i);
 }
@@ -82,6 +84,7 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   config.cluster_name = "simulated";
   config.cluster_bootstrap = !it.joins;
   config.cluster_join = it.joins;
+  config.durability = durability_;
   config.snapshot_every_bytes = snapshot_every_bytes_;
   for (std::uint32_t i = 1; i <= size(); ++i)
     if (it.joins || !members_[i - 1].joins)
@@ -134,6 +137,39 @@ void SimulatedMembers::reset_clock(std::uint32_t member) {
 void SimulatedMembers::save_disk(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed) {
   const MemoryDisk& disk = *members_[member].live_disk;
   members_[member].disk = how == Crash::process_crash ? disk.copy() : disk.after_power_cut(seed ? *seed : random_());
+  members_[member].was_intact = is_intact(member);
+  if (how == Crash::process_crash) return;
+  ++members_[member].power_cuts;
+  note_loss(member);
+}
+
+void SimulatedMembers::replace_disk(std::uint32_t member, MemoryDisk disk) {
+  members_[member].disk = std::move(disk);
+  note_loss(member);
+}
+
+void SimulatedMembers::note_loss(std::uint32_t member) {
+  members_[member].was_intact = false;
+  members_[member].committed_at_loss = oracle_.committed_index();
+}
+
+/// Returns true if a member with Durability::write has every batch that it has acknowledged, and has recorded that.
+bool SimulatedMembers::is_intact(std::uint32_t member) const {
+  const Member& it = members_[member];
+  if (it.node == nullptr) return it.was_intact;
+  const auto current = is_up(member) ? status(member) : std::nullopt;
+  if (durability_ == Durability::fsync || !current || current->recovering || it.may_fail) return false;
+  MemoryDisk disk = it.live_disk->copy();
+  if (const auto state = load_hard_state(disk, "/node"); !state || state->recovery_state != RecoveryState::normal)
+    return false;
+  return it.was_intact || std::min(current->durable_index, current->commit_index) >= it.committed_at_loss;
+}
+
+bool SimulatedMembers::tolerates_power_cut(std::uint32_t member) const {
+  if (durability_ == Durability::fsync) return true;
+  for (std::uint32_t i = 0; i < size(); ++i)
+    if (i != member && !is_retired(i) && !is_intact(i)) return false;
+  return true;
 }
 
 std::optional<std::uint32_t> SimulatedMembers::running_member() const {
@@ -189,7 +225,9 @@ void SimulatedMembers::stop(std::uint32_t member) {
   if (!stopped && !may_fail(member) && !has_failed(member))
     oracle_.report_violation(invariant::members_stay_up,
                              fmt::format("node {}: {}", member + 1, stopped.error().message));
+  const bool is_synced = stopped && is_intact(member);
   kill(member);  // The host loses power after the process has ended.
+  members_[member].was_intact = is_synced;
 }
 
 bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
@@ -289,7 +327,7 @@ bool SimulatedMembers::others_have_all(std::uint32_t member) const {
     if (!other || other->recovering || std::min(other->durable_index, other->commit_index) < oracle_.committed_index())
       return false;
   }
-  return true;
+  return tolerates_power_cut(member);
 }
 
 std::string SimulatedMembers::describe() const {
@@ -345,6 +383,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   Member& it = members_[member];
   it.clock = std::make_unique<MemberClock>(clock_);
   it.clock->step(it.clock_off_ns);
+  if (durability_ == Durability::write) it.clock->set_boot_id(1 + it.power_cuts);
   it.hash_log_read_bytes = sizeof(HashLogHeader);
   ++it.starts;
   it.may_fail = it.failed = it.is_watched = false;

@@ -107,7 +107,8 @@ class SimulatedMembers {
  public:
   /// Starts a cluster. Members take a snapshot every `snapshot_every_bytes` of journal. 0 disables snapshots.
   SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed, EngineFaults faults = {},
-                   std::uint64_t snapshot_every_bytes = 0, const resp::Application* resp = nullptr);
+                   std::uint64_t snapshot_every_bytes = 0, const resp::Application* resp = nullptr,
+                   Durability durability = Durability::fsync);
 
   /// Simulates a standalone node as member 0, which is down until start_standalone().
   SimulatedMembers(const Application& application, MemoryDisk disk, std::uint64_t seed = 0);
@@ -135,6 +136,7 @@ class SimulatedMembers {
   /// Returns true if the member started successfully and has not been killed.
   [[nodiscard]] bool is_up(std::uint32_t member) const;
   [[nodiscard]] SimulatedNode& at(std::uint32_t member) { return *members_[member].node; }
+  [[nodiscard]] Durability durability() const { return durability_; }
   [[nodiscard]] ManualClock& clock() { return clock_; }
   [[nodiscard]] PeerFabric& fabric() { return fabric_; }
 
@@ -214,7 +216,7 @@ class SimulatedMembers {
   /// Returns how often the member has been started.
   [[nodiscard]] std::uint64_t starts(std::uint32_t member) const { return members_[member].starts; }
   /// Replaces the disk of a stopped member.
-  void replace_disk(std::uint32_t member, MemoryDisk disk) { members_[member].disk = std::move(disk); }
+  void replace_disk(std::uint32_t member, MemoryDisk disk);
   [[nodiscard]] const MemoryDisk& disk_of(std::uint32_t member) const { return members_[member].disk; }
 
   /// Blocks all traffic between the member and its peers until fabric().heal() is called.
@@ -246,6 +248,9 @@ class SimulatedMembers {
 
   /// Returns true if all members other than `member` are running and have stored every committed entry.
   [[nodiscard]] bool others_have_all(std::uint32_t member) const;
+  /// Returns true if the cluster must keep all acknowledged writes even if `member` loses its unsynced ones now. With
+  /// Durability::write, that requires that no other member still lacks what it has lost.
+  [[nodiscard]] bool tolerates_power_cut(std::uint32_t member) const;
   /// Formats the violation, member statuses and fault trace for a failure report.
   [[nodiscard]] std::string describe() const;
 
@@ -274,6 +279,10 @@ class SimulatedMembers {
     std::int64_t perimeters_paused_until_ns = 0;
     std::int64_t next_completion_ns = 0;  ///< When a very slow disk next completes its operations.
     std::uint64_t starts = 0;
+    std::uint64_t power_cuts = 0;
+    /// The cluster's commit index when this member last lost data.
+    consensus::Index committed_at_loss = 0;
+    bool was_intact = true;  ///< The value of is_intact() while the member is down.
     std::int64_t clock_off_ns = 0;
     std::int64_t max_clock_off_ns = 0;
     std::optional<std::string> moved_to = {};
@@ -294,6 +303,8 @@ class SimulatedMembers {
   };
 
   void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, FakeNetwork* host);
+  [[nodiscard]] bool is_intact(std::uint32_t member) const;
+  void note_loss(std::uint32_t member);
   void poll_once(std::uint32_t member);
   void save_disk(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed);
   Result<void> switch_release(std::uint32_t member);
@@ -316,6 +327,7 @@ class SimulatedMembers {
   EngineFaults faults_;
   std::uint64_t snapshot_every_bytes_;
   const resp::Application* resp_ = nullptr;
+  Durability durability_;
   ClusterOracle oracle_;
   std::vector<Member> members_;
   std::vector<std::string> trace_;

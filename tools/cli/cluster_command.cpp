@@ -297,6 +297,7 @@ void print_text(const ClusterReport& summary) {
     for (const std::string& note : row.notes) fmt::print("      {}\n", note);
   }
   fmt::print("{} of {} voters reachable; ", summary.reachable, summary.voters);
+  if (!summary.durability.empty()) fmt::print("durability {}; ", summary.durability);
   if (summary.connected > summary.reachable) fmt::print("the leader reaches {}; ", summary.connected);
   fmt::print("{}; ", summary.leader == 0 ? "no reachable leader" : fmt::format("leader is node {}", summary.leader));
   if (summary.roots.kind == HashVerdict::Kind::equal) {
@@ -346,6 +347,7 @@ void print_json(const ClusterReport& summary, const ClusterStatusOptions& option
                      {"reason", summary.reason},
                      {"alerts", summary.alerts},
                      {"leader", summary.leader},
+                     {"durability", summary.durability},
                      {"voters", summary.voters},
                      {"reachable", summary.reachable},
                      {"members", nlohmann::json::array()}};

@@ -47,6 +47,10 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
     row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
   if (row.has_lost_data) row.notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
   if (row.notes.empty() && !row.not_ready.empty()) row.notes.push_back("NOT READY: " + row.not_ready);
+  if (cluster.resumed_after_batch != 0)
+    row.notes.push_back(
+        fmt::format("resumed after a majority lost unsynced writes; any that followed batch {} are lost",
+                    cluster.resumed_after_batch));
   if (cluster.installing) row.notes.emplace_back("installing a snapshot");
   if (cluster.transferring_to != 0)
     row.notes.push_back(fmt::format("transferring leadership to node {}", cluster.transferring_to));
@@ -214,6 +218,7 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.has_clock_alarm = status.clock.alarm;
   row.is_disk_full = cluster.disk_full;
   row.build = cluster.build;
+  row.durability = status.durability;
   row.term = cluster.term;
   row.leader = cluster.leader;
   row.last_batch = cluster.last_batch;
@@ -246,6 +251,7 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
     const bool leads = authority.role == "leader";
     if (leads) summary.leader = authority.node;
     summary.alerts = authority.alerts;
+    summary.durability = authority.durability;
     std::set<std::uint64_t> counted;
     for (ClusterRow& row : summary.rows) {
       const KnownMember* const known = row.error ? nullptr : find_known(authority.members, row.node);
@@ -259,6 +265,9 @@ ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vecto
     add_missing_members(summary, authority);
     add_peer_reports(summary, authority);
   }
+  for (ClusterRow& row : summary.rows)
+    if (!row.error && !summary.durability.empty() && row.durability != summary.durability)
+      row.notes.push_back(fmt::format("its durability is {}; use the same on all members", row.durability));
   note_divergence(summary);
   std::ranges::sort(summary.rows, {},
                     [](const ClusterRow& row) { return std::pair(row.node == 0 ? UINT64_MAX : row.node, row.admin); });

@@ -24,6 +24,7 @@ struct ClusterRow {
   std::string address;
   std::string role;   ///< leader, follower, candidate, learner, replaying, repairing, non-member, stuck or deposed.
   std::string build;  ///< Short build ID.
+  std::string durability;
   std::uint64_t term = 0;
   std::uint64_t leader = 0;  ///< ID of the leader known to this member, or 0.
   std::uint64_t last_batch = 0;
@@ -49,6 +50,7 @@ struct ClusterReport {
   std::size_t voters = 0;
   std::size_t reachable = 0;  ///< Number of voters that answered the status request.
   std::size_t connected = 0;  ///< Number of voters connected to the leader, including the leader itself.
+  std::string durability;     ///< That of the member whose alerts are shown; empty if there is none.
   HashVerdict roots;          ///< Result of comparing the state hashes of the reachable members.
   ExitCode verdict = ExitCode::incomplete;
   std::vector<std::string> alerts;  ///< Those of the leader or, without one, of the most up-to-date member.

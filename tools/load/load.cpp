@@ -195,8 +195,11 @@ void LoadWorker::wait(std::int64_t until_ns) {
 
 void LoadWorker::receive(Member& member) {
   member.connection.receive();
-  const std::int64_t now_ns = steady_ns();
-  while (const auto reply = member.connection.next_reply()) count(*reply, now_ns);
+  std::int64_t now_ns = 0;
+  while (const auto reply = member.connection.next_reply()) {
+    if (now_ns == 0) now_ns = steady_ns();
+    count(*reply, now_ns);
+  }
   if (member.connection.close_reason()) retire(member);
 }
 

@@ -18,6 +18,7 @@
 #include "lockstep/detail/padding.hpp"
 #include "lockstep/detail/stream_type.hpp"
 #include "lockstep/invariants.hpp"
+#include "lockstep/prefetch.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
 #include "lockstep/state_descriptor.hpp"
@@ -44,6 +45,8 @@ struct Handler {
   bool is_global = false;                       ///< The query takes a GlobalQuery.
   KeyRule keys = {};                            ///< The valid keys of the actor type.
   std::span<const DeclaredReply> replies = {};  ///< Empty if the actor declares none for this message.
+  /// Starts a probe at `next` for each Prefetch of the message, and returns their end. Null if there is none.
+  detail::Probe* (*start_probes)(const std::byte* root, const std::byte* payload, detail::Probe* next) = nullptr;
 
   /// Returns true for a read-only handler, whose messages are not journaled.
   [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
@@ -211,11 +214,24 @@ void reply(const std::byte* root, const std::byte* payload, GlobalQuery& query) 
 }
 
 template <class A, class M>
+Probe* start_probes(const std::byte* root, const std::byte* payload, Probe* next) {
+  return start_probes(typename A::Prefetches{}, *std::launder(reinterpret_cast<const A*>(root)), decode<M>(payload),
+                      next);
+}
+
+template <class A, class M>
 consteval Handler handler() {
   Handler result{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
   result.from_clients = AcceptsOf<A>::template contains<M>;
   result.replies = replies_of<A, M>;
   result.keys = key_rule<A>();
+  if constexpr (requires { typename A::Prefetches; }) {
+    static_assert(handles_hinted_messages<A>(typename A::Prefetches{}),
+                  "lockstep: a Prefetch names a message that is not in Accepts or Receives");
+    constexpr std::size_t hints = count_hints<M>(typename A::Prefetches{});
+    static_assert(hints <= max_hints_per_message, "lockstep: Prefetches may have at most four hints for one message");
+    if constexpr (hints != 0) result.start_probes = start_probes<A, M>;
+  }
   if constexpr (check_handler<A, M>()) {
     if constexpr (Handles<A, M>) {
       result.handle = handle<A, M>;

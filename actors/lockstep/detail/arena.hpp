@@ -192,6 +192,11 @@ class Arena {
   [[nodiscard]] static Arena& current_unchecked() { return *current_.arena; }
   /// Sets this thread's current arena, which may be null, and returns the previous one.
   static Arena* set_current(Arena* arena);
+  /// Makes containers read the contiguous arena at `base`, until the next set_current(). They must not write.
+  static void read_at(const std::byte* base) {
+    current_.base = const_cast<std::byte*>(base);
+    current_.contiguous_bytes = UINT64_MAX;
+  }
   /// Returns current().at(link). Containers call this for every access.
   [[nodiscard, gnu::always_inline]] static std::byte* current_at(Link link) {
     if (offset_of(link) >= current_.contiguous_bytes) [[unlikely]]

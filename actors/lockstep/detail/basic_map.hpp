@@ -9,6 +9,7 @@
 #include "lockstep/cursor.hpp"
 #include "lockstep/detail/elements.hpp"
 #include "lockstep/detail/key.hpp"
+#include "lockstep/detail/probe.hpp"
 
 namespace lockstep::detail {
 
@@ -267,6 +268,9 @@ class alignas(8) BasicMap {
   friend bool operator==(const Derived& a, const Derived& b) {
     return a.size() == b.size() && std::equal(a.begin(), a.end(), b.begin());
   }
+
+  /// Serves lockstep::Prefetch. The map must not be empty.
+  void start_probe(Probe& probe, Key key) const { index_.start_probe(probe, key); }
 
  protected:
   [[nodiscard]] const Index& index() const { return index_; }

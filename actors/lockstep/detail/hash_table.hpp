@@ -7,6 +7,7 @@
 
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
+#include "lockstep/detail/probe.hpp"
 
 namespace lockstep::detail {
 
@@ -48,6 +49,13 @@ class HashTable {
     return position(link.is_null() ? buckets_.next_chain(hash) : link);
   }
 
+  void start_probe(Probe& probe, Key key) const {
+    probe.hash = hash_of(key);
+    probe.at = &buckets_.chain(probe.hash);
+    probe.advance = probe_link;
+    __builtin_prefetch(probe.at);
+  }
+
   /// Checks that an iterator's position still refers to an entry of this table, and returns it. Traps otherwise.
   [[nodiscard]] Position checked(Position at) const { return {slot_of(at), at.hash}; }
   [[nodiscard]] Position first() const { return position(buckets_.first()); }
@@ -76,6 +84,25 @@ class HashTable {
     return static_cast<std::uint32_t>(Traits::keyed_hash(buckets_.secret(), key));
   }
   [[nodiscard]] static Position position(Link link) { return {link, link.is_null() ? 0 : node(link).hash}; }
+
+  static void probe_link(Probe& probe) {
+    const Link link = *static_cast<const Link*>(probe.at);
+    probe.advance = link.is_null() ? nullptr : probe_node;
+    probe.at = &node(link);
+    prefetch_bytes(probe.at, block_bytes());
+  }
+  static void probe_node(Probe& probe) {
+    const auto& found = *static_cast<const HashNode*>(probe.at);
+    if (found.hash != probe.hash) {
+      probe.at = &found.next;
+      return probe_link(probe);
+    }
+    probe.advance = nullptr;
+    const auto& [key, value] =
+        *reinterpret_cast<const Entry*>(static_cast<const std::byte*>(probe.at) + entry_offset());
+    prefetch_strings(key);
+    prefetch_strings(value);
+  }
 
   /// Returns the link that points to the entry at `at`: the head of its bucket, or the previous node's `next`.
   [[nodiscard]] const Link& slot_of(Position at) const {

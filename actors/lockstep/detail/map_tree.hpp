@@ -13,6 +13,7 @@
 #endif
 
 #include "lockstep/detail/key.hpp"
+#include "lockstep/detail/probe.hpp"
 
 namespace lockstep::detail {
 
@@ -185,6 +186,13 @@ class MapTree {
   [[nodiscard]] Position upper_bound(Key key) const {
     const Position at = lower_bound(key);
     return !at.link.is_null() && has_key(at.link, key) ? next(at) : at;
+  }
+
+  void start_probe(Probe& probe, Key key) const {
+    probe.set_key(key);
+    probe.at = bytes_at<true>(root_);
+    probe.advance = probe_node;
+    __builtin_prefetch(probe.at);
   }
 
   /// Returns the first entry whose key does not satisfy `is_before`, as std::partition_point does.
@@ -368,6 +376,36 @@ class MapTree {
       if (--level != 0) prefetch<sizeof(MapLeaf), sizeof(Inner)>(node);
     }
     return *reinterpret_cast<MapLeaf*>(node);
+  }
+  struct ProbeTraits : Traits {
+    [[nodiscard]] static bool less(Key a, Key b) {
+      if constexpr (std::is_integral_v<K> || std::is_same_v<K, String>) {
+        return Traits::less(a, b);
+      } else {
+        return is_descending ? compare_fields(b, a) < 0 : compare_fields(a, b) < 0;
+      }
+    }
+  };
+  static void probe_node(Probe& probe) {
+    const Key key = probe.key<std::remove_cvref_t<Key>>();
+    if (const auto& leaf = *static_cast<const MapLeaf*>(probe.at); leaf.level == 0) {
+      probe.advance = nullptr;
+      const std::uint64_t matches = match_labels(leaf, label_of(key));
+      if (matches == 0) return;
+      probe.at = bytes_at<true>(leaf.links[__builtin_ctzll(matches)]);
+      prefetch_bytes(probe.at, sizeof(Entry));
+      if constexpr (!std::is_trivially_copyable_v<K> || !std::is_trivially_copyable_v<V>) probe.advance = probe_entry;
+      return;
+    }
+    const auto& inner = *static_cast<const Inner*>(probe.at);
+    probe.at = bytes_at<true>(inner.links[count_up_to<ProbeTraits>(inner.labels + 1, inner.count - 1, key)]);
+    if (inner.level == 1) return prefetch_bytes(probe.at, sizeof(MapLeaf));
+    prefetch_bytes(probe.at, sizeof(Inner));
+  }
+  static void probe_entry(Probe& probe) {
+    probe.advance = nullptr;
+    prefetch_strings(static_cast<const Entry*>(probe.at)->first);
+    prefetch_strings(static_cast<const Entry*>(probe.at)->second);
   }
   /// Makes two leaves adjacent. A null link stands for an end of the list.
   void connect(Link left, Link right) {

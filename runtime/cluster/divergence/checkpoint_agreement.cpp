@@ -23,6 +23,11 @@ void CheckpointAgreement::note_log_only(consensus::NodeId node, bool is_log_only
     log_only_nodes_.erase(node);
 }
 
+void CheckpointAgreement::forget_reports_ahead(consensus::NodeId node) {
+  for (auto& [number, batch] : batches_)
+    if (!batch.by_node.contains(self_)) batch.by_node.erase(node);
+}
+
 AgreementVerdict CheckpointAgreement::note(consensus::NodeId node, const Checkpoint& checkpoint) {
   // Only the newest `kept` checkpoints are stored. Ignore a report that is older than all of them.
   if (batches_.size() >= kept && checkpoint.batch < batches_.begin()->first) return {};

@@ -54,6 +54,8 @@ class CheckpointAgreement {
   void set_voters(std::vector<consensus::NodeId> voters) { voters_ = std::move(voters); }
   /// Records whether a member is log-only. Such a member does not execute batches, so it reports no state hashes.
   void note_log_only(consensus::NodeId node, bool is_log_only);
+  /// Discards what `node` has reported about batches that this member has not reported itself.
+  void forget_reports_ahead(consensus::NodeId node);
   /// Records a member's state hashes and ignores duplicates. Learners are compared but do not count toward a majority.
   /// Returns `pending` unless this report changes the outcome: a majority now agrees, no majority is possible any more,
   /// or another member is found to have diverged.

@@ -19,6 +19,8 @@ void DivergenceMonitor::take_checkpoint(const Checkpoint& checkpoint) {
 /// otherwise wait indefinitely for the next hash.
 void DivergenceMonitor::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
   context_.agreement.note_log_only(peer, is_log_only);
+  // The peer may have reported batches that the whole cluster has lost since, and whose indexes will be used again.
+  if (context_.writer.durability() == Durability::write) context_.agreement.forget_reports_ahead(peer);
   if (newest_checkpoint_)
     context_.peers.send(peer, PeerFrameKind::checkpoint, object_bytes(body_of(*newest_checkpoint_)));
 }

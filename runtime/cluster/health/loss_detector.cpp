@@ -29,11 +29,7 @@ void LossDetector::update() {
   next[context_.self] = acknowledged_[context_.self];
   for (const consensus::Member& member : members) {
     if (member.id >= next.size()) continue;
-    const consensus::Index stored =
-        member.id == context_.self
-            ? status.durable_index
-            : context_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
-    next[member.id] = std::max(acknowledged_[member.id], std::min(stored, status.commit_index));
+    next[member.id] = std::max(acknowledged_[member.id], std::min(synced_index_of(member.id), status.commit_index));
   }
   // If this is the only member, forget which batches it has acknowledged, so that it never reports them as lost. An
   // operator who runs `cluster force-reconfigure` accepts the remaining log even if batches are missing.
@@ -41,6 +37,23 @@ void LossDetector::update() {
   acknowledged_ = next;
   check_own_log();
   log_awaited_member();
+}
+
+/// With Durability::write, an acknowledgement proves no sync, so each member reports only about itself.
+consensus::Index LossDetector::synced_index_of(consensus::NodeId node) const {
+  const bool is_synced_later = context_.writer.durability() == Durability::write;
+  const consensus::Index stored = context_.engine.status().durable_index;
+  if (node == context_.self) return is_synced_later ? std::min(stored, context_.writer.durable_index()) : stored;
+  return is_synced_later ? 0 : context_.engine.progress(node).value_or(consensus::PeerProgress{}).match_index;
+}
+
+void LossDetector::report_possible_loss() {
+  const consensus::Index index = context_.engine.status().resumed_after_index;
+  if (std::exchange(reported_resumption_, index) == index) return;
+  log(LogLevel::error, "cluster",
+      "the cluster has resumed after batch {} from the longest surviving log, because a majority of the members lost "
+      "their unsynced writes; writes that were acknowledged after that batch are lost, if there were any",
+      index);
 }
 
 bool LossDetector::may_be_erased() const {

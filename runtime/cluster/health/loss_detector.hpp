@@ -51,13 +51,17 @@ class LossDetector {
   /// Returns true if this member's data may have been erased: its log has only the first batch, and the cluster is not
   /// known to be new. The member must then not start an election.
   [[nodiscard]] bool may_be_erased() const;
+  /// Logs it if this member has been elected although acknowledged batches may be lost.
+  void report_possible_loss();
 
  private:
+  [[nodiscard]] consensus::Index synced_index_of(consensus::NodeId node) const;
   [[nodiscard]] consensus::NodeId awaited_member() const;
   void log_awaited_member();
   void check_own_log();
 
   Context& context_;
+  consensus::Index reported_resumption_ = 0;
   AcknowledgedIndexes acknowledged_;
   std::set<consensus::NodeId> reporters_;
   std::uint64_t next_warning_ms_ = 0;

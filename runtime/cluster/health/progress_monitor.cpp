@@ -38,8 +38,8 @@ void ProgressMonitor::measure() {
   // A follower's batches may also wait for the executors to free a buffer, which is not the disk's fault.
   const JournalWriter& writer = context_.writer;
   const bool is_writing =
-      writer.durable_index() < writer.appended_index() || writer.truncating() || !writer.can_append();
-  disk_.update(now_ms, (status.durable_index < status.last_index && is_writing) || stores_term, writer.durable_index());
+      writer.stored_index() < writer.appended_index() || writer.truncating() || !writer.can_append();
+  disk_.update(now_ms, (status.durable_index < status.last_index && is_writing) || stores_term, writer.stored_index());
   execution_.update(now_ms, status.applied_index < status.commit_index, status.applied_index);
 }
 
@@ -77,6 +77,8 @@ bool ProgressMonitor::update_verdict(bool is_clock_off) {
   problem_ = find_problem();
   std::uint64_t flags = 0;
   if (!status.recovering && !context_.is_log_only && !is_clock_off) flags |= ProgressBody::can_lead;
+  if (!status.recovering && context_.writer.hard_state().recovery_state == RecoveryState::normal)
+    flags |= ProgressBody::can_vote;
   if (is_clock_off) flags |= ProgressBody::has_wrong_clock;
   if (!find_stall().empty()) flags |= ProgressBody::is_stalled;
   if (problem_.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
@@ -97,6 +99,9 @@ std::string_view ProgressMonitor::find_problem() const {
   if (losses_.has_lost_batches()) return "the node has lost acknowledged batches";
   if (const std::string_view stall = find_stall(); !stall.empty()) return stall;
   if (losses_.may_be_erased()) return "the node is waiting for all initial members to connect";
+  if (status.recovering && status.leader == 0 &&
+      context_.writer.hard_state().recovery_state == RecoveryState::lost_unsynced)
+    return "the node may have lost unsynced batches, and waits for a leader or for all members";
   if (status.recovering) return "the node has not caught up with a leader";
   if (status.role != consensus::Role::leader) {
     const ProgressBody* const leader = recent_report(status.leader);
@@ -115,6 +120,11 @@ const ProgressBody* ProgressMonitor::recent_report(consensus::NodeId peer) const
   const ProgressBody& report = found->second.body;
   const consensus::Status& status = context_.engine.status();
   return report.term == status.term && report.leader == status.leader ? &report : nullptr;
+}
+
+bool ProgressMonitor::can_vote(consensus::NodeId peer) const {
+  const ProgressBody* const report = recent_report(peer);
+  return report != nullptr && report->has(ProgressBody::can_vote);
 }
 
 std::vector<consensus::NodeId> ProgressMonitor::working_followers() const {

@@ -73,6 +73,8 @@ class ProgressMonitor {
         problem_, losses_.has_lost_batches(),        context_.state.now_ms() + 2 * options_.election_ms, wrong_clocks_,
         behind_,  own_.has(ProgressBody::is_stalled)};
   }
+  /// Returns true if the peer has recently reported ProgressBody::can_vote.
+  [[nodiscard]] bool can_vote(consensus::NodeId peer) const;
   [[nodiscard]] std::int64_t deadline_ns() const { return static_cast<std::int64_t>(next_report_ms_) * 1'000'000; }
 
   void on_connected(consensus::NodeId peer) {

@@ -34,11 +34,16 @@ Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (!state.is_member())
     return fail(ErrorCode::usage, fmt::format("{}: cannot reconfigure a standalone node", directory));
-  if (state.recovery_target_index == unknown_recovery_target)
+  if (state.recovery_state == RecoveryState::lost_unsynced) return {};
+  if (state.recovery_target_index == unknown_recovery_target) {
+    // With GROUP blocks, a corrupt tail also leaves the number of lost batches unknown.
+    const bool may_be_tail = (state.flags & hard_state_has_groups) != 0;
+    if (may_be_tail && request.accept_tail) return {};
     return fail(ErrorCode::usage,
                 fmt::format("{}: this member had not caught up with the leader when it stopped; use another "
-                            "member's directory",
-                            directory));
+                            "member's directory{}",
+                            directory, may_be_tail ? ", or pass --accept-tail to accept the loss" : ""));
+  }
   if (state.recovery_state != RecoveryState::normal && !request.accept_tail)
     return fail(ErrorCode::ambiguous,
                 fmt::format("{}: the journal tail was corrupt, and acknowledged batches up to {} may be missing; use "
@@ -103,6 +108,7 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   state.voted_for = stored_vote(self);
   state.recovery_state = RecoveryState::normal;
   state.recovery_target_index = 0;
+  state.unsynced_boot_id = 0;
   LOCKSTEP_TRY(recovered->hard_state.store(state));
   const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(*recovered), {.kind = RecordKind::membership},
                                                 encode({reconfigured.member}), 0, schema, {}, state.term));

@@ -21,6 +21,12 @@ namespace {
 /// A stalled repair is logged after every peer has been asked this many times without success (about one second).
 constexpr int backoffs_before_warning = 10;
 
+/// Returns the least space that a batch can take in a rebuilt segment.
+std::uint64_t least_bytes_of(std::size_t payload_bytes, const HardState& state) {
+  const bool has_groups = (state.flags & hard_state_has_groups) != 0;
+  return has_groups ? sizeof(GroupItem) + payload_bytes : block_total_bytes(payload_bytes);
+}
+
 }  // namespace
 
 JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, CorruptLog left)
@@ -146,7 +152,7 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
     }
     gathered_.push_back(
         {*batch.header, {batch.payload.begin(), batch.payload.end()}, given.term, is_intact && is_committed});
-    gathered_bytes_ += block_total_bytes(batch.payload.size());
+    gathered_bytes_ += least_bytes_of(batch.payload.size(), state());
     position_ = position_after(*batch.header);
   }
   if (!reply.batches.empty()) {
@@ -201,7 +207,7 @@ void JournalRepair::fill() {
     return fall_back("the missing batches do not fit in the existing segments");
   if (*filled != 0) gap.before = position_after(gathered_[*filled - 1].header);
   ++gap.segment_id;
-  for (std::size_t i = 0; i < *filled; ++i) gathered_bytes_ -= block_total_bytes(gathered_[i].payload.size());
+  for (std::size_t i = 0; i < *filled; ++i) gathered_bytes_ -= least_bytes_of(gathered_[i].payload.size(), state());
   gathered_.erase(gathered_.begin(), gathered_.begin() + static_cast<std::ptrdiff_t>(*filled));
 }
 

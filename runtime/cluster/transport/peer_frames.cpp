@@ -55,7 +55,8 @@ void write(const VoteRequest& vote, std::string& output) {
 }
 
 void write(const VoteReply& vote, std::string& output) {
-  write_body(PeerFrameKind::vote_reply, VoteReplyBody{vote.term, vote.granted, vote.pre_vote, {}}, output);
+  write_body(PeerFrameKind::vote_reply, VoteReplyBody{vote.term, vote.granted, vote.pre_vote, vote.needs_unanimity, {}},
+             output);
 }
 
 void write(const AppendReply& reply, std::string& output) {
@@ -214,8 +215,10 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
                            {}};
       return bad("malformed vote_request");
     case PeerFrameKind::vote_reply:
-      if (const auto vote = read_body<VoteReplyBody>(body); vote && vote->granted <= 1 && vote->pre_vote <= 1)
-        return PeerMessage{{peer, VoteReply{vote->term, vote->granted != 0, vote->pre_vote != 0}}, {}};
+      if (const auto vote = read_body<VoteReplyBody>(body);
+          vote && (vote->granted | vote->pre_vote | vote->needs_unanimity) <= 1)
+        return PeerMessage{
+            {peer, VoteReply{vote->term, vote->granted != 0, vote->pre_vote != 0, vote->needs_unanimity != 0}}, {}};
       return bad("malformed vote_reply");
     case PeerFrameKind::append_request:
       return read_append(peer, body);

@@ -119,7 +119,7 @@ struct PeerHello {
   std::uint8_t is_empty = 0;     ///< 1 if the sender has no log and no recorded vote.
   std::uint8_t upgrades = 0;     ///< 1 if the sender accepts other builds (rolling upgrade).
   std::uint8_t is_log_only = 0;  ///< 1 if the sender does not apply the log and so sends no state hashes.
-  std::uint8_t zero = 0;
+  std::uint8_t durability = 0;   ///< The sender's Durability.
   ClusterId cluster_id;
   std::uint64_t node = 0;
   std::uint64_t application = 0;  ///< Application::digest(): messages, actors and state layout.
@@ -160,6 +160,7 @@ struct ProgressBody {
   static constexpr std::uint64_t has_lost_batches = 8;
   static constexpr std::uint64_t has_wrong_clock = 16;
   static constexpr std::uint64_t receiver_is_behind = 32;  ///< Set only by a leader.
+  static constexpr std::uint64_t can_vote = 64;  ///< The sender is not recovering, and would not be after a crash.
 
   std::uint64_t term = 0;
   std::uint64_t leader = 0;
@@ -198,7 +199,8 @@ struct VoteReplyBody {
   std::uint64_t term = 0;
   std::uint8_t granted = 0;
   std::uint8_t pre_vote = 0;
-  std::uint8_t zero[6] = {};
+  std::uint8_t needs_unanimity = 0;
+  std::uint8_t zero[5] = {};
 };
 static_assert(sizeof(VoteReplyBody) == 16 && offsetof(VoteReplyBody, pre_vote) == 9);
 

@@ -169,6 +169,9 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
         fmt::format("node {} has {} batch buffers of {} bytes, but this node has {} of {} bytes; use the same "
                     "[batches] slabs, [batches] max_bytes and [limits] max_frame_bytes on all members",
                     hello.node, hello.batch_slabs, hello.max_batch_bytes, own.batch_slabs, own.max_batch_bytes));
+  if (hello.durability != own.durability)
+    return fail_with(
+        fmt::format("node {} has another [node] durability than this node; use the same on all members", hello.node));
   peer_ = hello;
   stage_ = Stage::proof;
   if (side_ == PeerSide::dialer)

@@ -175,14 +175,30 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId
 
 int PeerMesh::poll(const Now& now, PeerHandler& handler) {
   now_ns_ = now.steady_ns;
-  const std::span<const io::NetworkEvent> events = network_.poll();
-  for (const io::NetworkEvent& event : events) take_event(event, handler);
+  const std::span<const io::NetworkEvent> events = events_.empty() ? network_.poll() : std::exchange(events_, {});
+  int done = 0;
+  for (const io::NetworkEvent& event : events) {
+    take_event(event, handler);
+    done += event.kind != io::NetworkEventKind::sent ? 1 : 0;
+  }
+  if (now_ns_ >= next_tend_ns_) tend();
+  return done;
+}
+
+bool PeerMesh::has_work() {
+  if (events_.empty()) events_ = network_.poll();
+  return !events_.empty() || has_output_;
+}
+
+/// Does the work that depends on time.
+[[gnu::noinline]] void PeerMesh::tend() {
+  constexpr std::int64_t interval_ns = 1'000'000;
+  next_tend_ns_ = now_ns_ + interval_ns;
   drop_silent();
   send_keepalives();
   std::erase_if(peers_, [](const Peer& peer) { return peer.is_non_member && peer.connection == nullptr; });
   for (Peer& peer : peers_)
     if (peer.connection == nullptr && dials(peer) && dial_due_ns(peer) <= now_ns_) dial(peer);
-  return static_cast<int>(events.size());
 }
 
 bool PeerMesh::dials(const Peer& peer) const {
@@ -215,7 +231,7 @@ void PeerMesh::dial(Peer& peer) {
   peer.dial_at_ns = now_ns_ + options_.dial_again_ns;
 }
 
-void PeerMesh::accept(io::ConnectionId id) {
+[[gnu::noinline]] void PeerMesh::accept(io::ConnectionId id) {
   while (unauthenticated_.size() >= max_unauthenticated) {
     std::vector<SlotHolder> holders;
     for (const auto& each : unauthenticated_) holders.push_back(each->usage);
@@ -242,7 +258,7 @@ void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
   if (event.kind == io::NetworkEventKind::received) take(*connection, event.data, handler);
 }
 
-void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler) {
+[[gnu::noinline]] void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler) {
   PeerLink& link = *connection.link;
   connection.last_received_ns = now_ns_;
   ++connection.usage.uses;
@@ -283,7 +299,7 @@ Result<void> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
 }
 
 /// Attaches a newly authenticated connection to its peer. Drops any older connection, which the peer has abandoned.
-PeerMesh::Peer* PeerMesh::attach(Connection& incoming) {
+[[gnu::noinline]] PeerMesh::Peer* PeerMesh::attach(Connection& incoming) {
   Peer* peer = find_node(incoming.link->peer());
   if (peer == nullptr && std::ranges::find(removed_, incoming.link->peer(), &RemovedPeer::node) != removed_.end()) {
     send_removal_notice(incoming);
@@ -344,13 +360,13 @@ void PeerMesh::log_fault(const Connection& connection, std::string_view fault) {
       peer == nullptr ? "an unauthenticated peer" : "node " + std::to_string(peer->address.node), fault);
 }
 
-void PeerMesh::drop(Connection& connection, const std::string& why) {
+[[gnu::noinline]] void PeerMesh::drop(Connection& connection, const std::string& why) {
   if (!why.empty()) log_fault(connection, why);
   network_.close(connection.id);
   closing_.push_back(detach(connection));
 }
 
-void PeerMesh::closed(const io::NetworkEvent& event) {
+[[gnu::noinline]] void PeerMesh::closed(const io::NetworkEvent& event) {
   if (Connection* const connection = find(event.connection); connection != nullptr) {
     const bool was_dialed = connection->connected && owner(*connection) != nullptr;
     if (!event.data.empty())
@@ -388,6 +404,7 @@ void PeerMesh::send_keepalives() {
 }
 
 std::string* PeerMesh::output_for(consensus::NodeId node) {
+  has_output_ = true;
   Peer* const peer = find_node(node);
   if (peer == nullptr || peer->connection == nullptr || !peer->connection->link->is_open()) return nullptr;
   std::string& output = peer->connection->link->output();
@@ -412,14 +429,21 @@ void PeerMesh::broadcast(const Checkpoint& checkpoint) {
   }
 }
 
-void PeerMesh::flush() {
+int PeerMesh::flush() {
+  has_output_ = false;
+  int sends = 0;
+  const auto send_output = [&](Connection& connection) {
+    if (!connection.connected || connection.sending || connection.link->output().empty()) return;
+    flush(connection);
+    ++sends;
+  };
   for (const Peer& peer : peers_)
-    if (peer.connection != nullptr) flush(*peer.connection);
-  for (const auto& incoming : unauthenticated_) flush(*incoming);
+    if (peer.connection != nullptr) send_output(*peer.connection);
+  for (const auto& incoming : unauthenticated_) send_output(*incoming);
+  return sends;
 }
 
-void PeerMesh::flush(Connection& connection) {
-  if (!connection.connected || connection.sending || connection.link->output().empty()) return;
+[[gnu::noinline]] void PeerMesh::flush(Connection& connection) {
   connection.in_flight.clear();
   std::swap(connection.in_flight, connection.link->output());
   connection.sending = true;
@@ -441,7 +465,7 @@ std::int64_t PeerMesh::deadline_ns() const {
     if (peer.connection == nullptr && dials(peer)) earliest = std::min(earliest, dial_due_ns(peer));
   }
   for (const auto& incoming : unauthenticated_) look(*incoming);
-  return earliest;
+  return std::max(earliest, next_tend_ns_);
 }
 
 }  // namespace lockstep::cluster

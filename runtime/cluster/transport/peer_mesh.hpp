@@ -149,16 +149,18 @@ class PeerMesh {
   void set_hash_secret(const HashSecret& secret);
   [[nodiscard]] const HashSecret& hash_secret() const { return options_.hash_secret; }
 
-  /// Processes network events and dials disconnected peers. Returns the number of events.
+  /// Processes network events and dials disconnected peers. Returns the number of events other than completed sends.
   int poll(const Now& now, PeerHandler& handler);
+  /// Returns true if poll() or flush() has work that deadline_ns() does not cover. The caller must then call both.
+  [[nodiscard]] bool has_work();
   /// Queues a Raft message, reading its entries from `batches`.
   void send(const consensus::Message& message, BatchSource& batches);
   /// Queues a frame whose body is already encoded.
   void send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body);
   /// Queues this member's state hashes for every connected peer.
   void broadcast(const Checkpoint& checkpoint);
-  /// Sends the queued frames. Call once per poll iteration.
-  void flush();
+  /// Sends the queued frames. Call once per poll iteration. Returns the number of sends.
+  int flush();
 
   [[nodiscard]] bool is_connected(consensus::NodeId node) const;
   /// Returns nullopt unless is_connected(). A later connection to the node has another ID.
@@ -227,6 +229,7 @@ class PeerMesh {
   void closed(const io::NetworkEvent& event);
   /// Removes `connection` from the mesh and returns it. If it belonged to a known peer, schedules a reconnect.
   std::unique_ptr<Connection> detach(Connection& connection);
+  void tend();
   void drop_silent();
   void send_keepalives();
   void flush(Connection& connection);
@@ -237,6 +240,9 @@ class PeerMesh {
   Options options_;
   PeerLink::Self self_;
   std::int64_t now_ns_ = 0;
+  std::int64_t next_tend_ns_ = 0;
+  std::span<const io::NetworkEvent> events_;  ///< Found by has_work(), for the next poll().
+  bool has_output_ = false;
   std::uint64_t accepted_ = 0;
   bool dials_all_ = false;
   std::vector<Peer> peers_;

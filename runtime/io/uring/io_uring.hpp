@@ -78,16 +78,18 @@ class IoUring {
   /// Returns true if completions are ready, or will be after submit_and_gather().
   [[nodiscard]] bool has_completions() const;
 
+  /// Returns true if operations are queued that the kernel has not seen.
+  [[nodiscard]] bool has_submissions() const { return io_uring_sq_ready(&ring_) != 0 || !waiting_.empty(); }
+
   /// Calls `sink(const RingCompletion&)` for each ready completion. Returns the count.
   template <class Sink>
   int reap(Sink&& sink) {
     int total = 0;
     for (;;) {
-      std::array<RingCompletion, 256> batch;
-      const unsigned count = take(batch);
-      for (unsigned i = 0; i < count; ++i) sink(batch[i]);
+      const unsigned count = take(reaped_);
+      for (unsigned i = 0; i < count; ++i) sink(reaped_[i]);
       total += static_cast<int>(count);
-      if (count < batch.size()) return total;
+      if (count < reaped_.size()) return total;
     }
   }
 
@@ -109,6 +111,7 @@ class IoUring {
   unsigned take(std::span<RingCompletion> batch);
   [[nodiscard]] unsigned kernel_flags() const;
 
+  std::array<RingCompletion, 256> reaped_;  // Not a local variable, which each reap() would initialise.
   io_uring ring_{};
   bool open_ = false;
   bool bound_ = false;

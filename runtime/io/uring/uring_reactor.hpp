@@ -59,6 +59,7 @@ class UringReactor final : public Reactor {
   Network& network() override { return network_; }
   Disk& disk() override { return disk_; }
   int run_once() override;
+  int submit() override { return ring_.has_submissions() ? run_once() : 0; }
   void wait(std::int64_t timeout_ns) override;
   void change_owner() override;
   void wake() override { waker_.wake(); }

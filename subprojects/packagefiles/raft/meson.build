@@ -15,6 +15,10 @@ foreach name : [
 endforeach
 
 # Assertions are off, as in upstream's release build. Sanitizers are off, as in a packaged library.
+# One unit lets the compiler inline the many small functions that each step calls. It includes the sources by absolute
+# paths, which must not appear in the library.
 raft_lib = static_library('raft', sources, include_directories: 'include',
-  c_args: ['-D_GNU_SOURCE', '-DNDEBUG', '-fno-strict-aliasing', '-fno-sanitize=all'], override_options: 'unity=off')
+  c_args: ['-D_GNU_SOURCE', '-DNDEBUG', '-fno-strict-aliasing', '-fno-sanitize=all',
+    '-fmacro-prefix-map=@0@/='.format(meson.global_build_root())],
+  override_options: ['unity=on', 'unity_size=100'])
 raft_dep = declare_dependency(link_with: raft_lib, include_directories: include_directories('include', is_system: true))

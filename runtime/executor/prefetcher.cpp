@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/prefetcher.hpp"
+
+#include <utility>
+
+namespace lockstep {
+
+void Prefetcher::run() {
+  const std::span<const Message> messages(messages_.data(), std::exchange(count_, 0));
+  if (loads_actors_) {
+    for (const Message& message : messages) message.memory->prefetch_slot(*message.bucket);
+    for (const Message& message : messages) message.memory->prefetch_head(*message.bucket);
+  }
+  if (!follows_hints_) return;
+  Arena* const current = Arena::set_current(nullptr);
+  follow_hints(messages);
+  Arena::set_current(current);
+}
+
+[[gnu::noinline]] void Prefetcher::follow_hints(std::span<const Message> messages) {
+  detail::Probe* active[std::tuple_size_v<decltype(probes_)>];
+  detail::Probe** active_end = active;
+  detail::Probe* next = probes_.data();
+  for (const Message& message : messages) {
+    const Handler* const handler = application_.find(message.actor_type, message.message_type);
+    if (handler == nullptr || handler->start_probes == nullptr) continue;
+    const std::uint32_t index = message.memory->find_in(*message.bucket, message.actor_type, message.key);
+    if (index == ShardMemory::none) continue;
+    const std::byte* const arena = message.memory->image(index).data();
+    Arena::read_at(arena);
+    const std::byte* const root = arena + sizeof(ArenaHeader) + sizeof(ActorHeader);
+    for (const detail::Probe* const end = handler->start_probes(root, message.payload, next); next != end; ++next) {
+      next->arena = arena;
+      *active_end++ = next;
+    }
+  }
+  host_.metrics().followed_hints.add(static_cast<std::uint64_t>(active_end - active));
+  while (active_end != active) {
+    detail::Probe** kept_end = active;
+    for (detail::Probe* const probe : std::span(active, active_end)) {
+      Arena::read_at(probe->arena);
+      probe->advance(*probe);
+      *kept_end = probe;
+      kept_end += probe->advance != nullptr ? 1 : 0;
+    }
+    active_end = kept_end;
+  }
+}
+
+}  // namespace lockstep

@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <doctest/doctest.h>
+
+#include <random>
+#include <string>
+
+#include "lockstep/detail/encode.hpp"
+#include "replay/test_kit/inline_replayer.hpp"
+#include "replay/test_kit/memory_journal.hpp"
+#include "test_messages_bfbs_generated.h"
+#include "test_messages_generated.h"
+
+namespace lockstep::prefetcher_test {
+
+using namespace testing;
+
+/// No handler uses a key with this part, so only a hint could pass it to a comparison.
+constexpr std::uint64_t fatal_part = UINT64_MAX;
+std::uint64_t fatal_comparisons = 0;
+
+struct PairKey {
+  std::uint64_t first = 0;
+  std::uint64_t second = 0;
+
+  friend bool operator==(const PairKey&, const PairKey&) = default;
+  friend std::strong_ordering operator<=>(const PairKey& a, const PairKey& b) {
+    if (a.second == fatal_part || b.second == fatal_part) ++fatal_comparisons;
+    return std::pair(a.first, a.second) <=> std::pair(b.first, b.second);
+  }
+};
+
+struct Row {
+  std::uint64_t id = 0;
+  std::uint64_t value = 0;
+};
+
+/// The hints for `b` are wrong, because the handlers never use it as a key.
+template <bool has_hints>
+struct Store {
+  static constexpr auto name = "store";
+  using Accepts = lockstep::Accepts<Do>;
+  using Receives = lockstep::Receives<Pass>;
+  using Sends = lockstep::Sends<Pass>;
+  using Schema = OrderBinarySchema;
+
+  Map<std::uint64_t, std::uint64_t> numbers;
+  HashMap<String, String> texts;
+  Map<PairKey, std::uint64_t> pairs;
+  Table<&Row::id> rows;
+
+  using Hints = lockstep::Prefetches<Prefetch<&Store::numbers, &Do::a>, Prefetch<&Store::numbers, &Do::b>,
+                                     Prefetch<&Store::texts, &Do::text>, Prefetch<&Store::pairs, &Do::a, &Do::b>,
+                                     Prefetch<&Store::rows, &Pass::a>>;
+  using Prefetches = std::conditional_t<has_hints, Hints, lockstep::Prefetches<>>;
+
+  void on(const Do& m, Context& cx) {
+    if (m.op() == 0) return cx.stop();
+    if (m.op() % 4 == 1) {
+      numbers.erase(m.a());
+      pairs.erase(PairKey{m.a(), 0});
+      return;
+    }
+    numbers[m.a()] += m.op();
+    pairs[PairKey{m.a(), 0}] += m.op();
+    texts[m.text()->string_view()] = std::string(200, 'x');
+    cx.send<Pass>(ref<Store>(m.a() % 3), 0U, m.a(), 0U);
+    cx.reply<Done>(0U, numbers.at(m.a()), texts.size());
+  }
+  void on(const Pass& m, Context&) {
+    if (rows.erase(m.a()) == 0) rows.insert(Row{m.a(), rows.size()});
+  }
+};
+
+Checkpoint run(const Application& program, std::uint32_t executors) {
+  const Genesis genesis({}, program.digest(), 1);
+  MemoryJournal journal(genesis, program.schema_id(), 0);
+  MessageBuilder builder(4096);
+  std::mt19937_64 random(1);
+  for (std::uint32_t i = 1; i <= 40'000; ++i) {
+    const std::uint64_t key = random() % 50'000;
+    const std::uint64_t wrong_key = random() % 100 == 0 ? fatal_part : random();
+    const std::uint32_t op = i == 35'000 ? 0 : i;
+    const auto payload = builder.encode<Do>(op, key, wrong_key, std::to_string(key));
+    journal.add({Address{name_id("store"), 0, random() % 3}, message_id<Do>}, payload, i);
+    if (random() % 100 == 0) journal.seal(i);
+  }
+  journal.seal(40'000);
+  InlineReplayer replayer(program, genesis, {.executors = executors});
+  for (std::size_t i = 0; i < journal.size(); ++i) replayer.run(journal.batch(i));
+  CHECK((replayer.host(0).metrics().followed_hints.value() > 1000) == program.has_prefetch_hints());
+  return replayer.end();
+}
+
+TEST_CASE("right and wrong prefetch hints change no result, and run no comparison of the application") {
+  const Checkpoint expected = run(application<Store<false>>(), 1);
+  for (const std::uint32_t executors : {1U, 2U}) {
+    const Checkpoint hinted = run(application<Store<true>>(), executors);
+    CHECK(fatal_comparisons == 0);
+    CHECK(hinted.chain == expected.chain);
+    CHECK(hinted.root == expected.root);
+    CHECK(hinted.effects == expected.effects);
+  }
+}
+
+}  // namespace lockstep::prefetcher_test

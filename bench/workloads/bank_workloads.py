@@ -49,7 +49,7 @@ def programs(run):
 
 
 @contextlib.contextmanager
-def three_nodes(bank, work):
+def three_nodes(bank, work, settings=None):
     """Starts three nodes and yields the leader's address. Unlike cluster.Cluster, also supports commit f94c6f9."""
     current = "bootstrap" in run_load([bank, "serve", "--data", work, "--dump-config"])
     bootstrap, leading = ("bootstrap", "accepts_requests") if current else ("begin", "stamps")
@@ -59,7 +59,7 @@ def three_nodes(bank, work):
         key.chmod(0o600)
         shared = {"cluster.name": "bench", "cluster.key_file": str(key), f"cluster.{bootstrap}": True,
                   "cluster.members": " ".join(f"{i}=127.0.0.1:{port}" for i, port in enumerate(free_ports(3), 1))}
-        configs = [write_config(f"{directory}/{i}.toml", shared, {"cluster.node": i}) for i in (1, 2, 3)]
+        configs = [write_config(f"{directory}/{i}.toml", shared, settings or {}, {"cluster.node": i}) for i in (1, 2, 3)]
         nodes = [stack.enter_context(Node(bank, f"{config}.data", "--config", config, wait=False)) for config in configs]
         leaders = wait_until("a leader is elected",
                              lambda: [node for node in nodes if node.try_status().get("cluster", {}).get(leading)])
@@ -79,6 +79,39 @@ def replication(run, work):
     run.compare("Three nodes, one in flight, p50", " µs", ours.p50, "Baseline", old[0].p50 if old else None, at_most=0.6)
     run.report.percentiles("replication", "bank, three nodes, one request in flight",
                            {name: result.distribution for name, result in zip(("lockstep", "baseline"), (ours, *old))})
+
+
+def durability(run, work):
+    """Three nodes with durability write, compared with fsync"""
+    bank = run.example("bank")
+
+    def samples(requests, *arguments, **options):
+        def sample(mode):
+            with three_nodes(bank, work, {"node.durability": mode}) as leader:
+                return native_load(bank, leader, requests, "--warmup", requests // 10, *arguments)
+
+        return run.alternate([functools.partial(sample, mode) for mode in ("write", "fsync")], **options)
+
+    write, fsync = samples(1_500_000, "--connections", 1, "--depth", 1024)
+    run.compare("Three nodes, write, 1,024 in flight", "/s", write.rate, "fsync", fsync.rate, at_least=1.3)
+    write, fsync = samples(8_000, *ONE_IN_FLIGHT, key=lambda result: result.p50)
+    run.compare("Three nodes, write, one in flight, p50", " µs", write.p50, "fsync", fsync.p50, at_most=0.5)
+
+
+def shared_memory(run, work):
+    """Deposits over shared memory with durability none and one in flight; client and node spin"""
+    bank = run.example("bank")
+
+    def node_ns():
+        with Node(bank, f"{work}/data", "--ipc", f"{work}/socket", "--durability", "none", "--spin-us", "1000000"):
+            return 1000 * native_load(bank, f"ipc:{work}/socket", 1_000_000, "--spin", "--workload", "deposits",
+                                      "--warmup", 10_000, *ONE_IN_FLIGHT).p50
+
+    def cache_line_ns():
+        return json.loads(run_load([f"{run.options.build}/bench/cluster/floor_probe", work]))["regime_ns"]
+
+    ours, bare = run.alternate([node_ns, cache_line_ns], key=float)
+    run.compare("Shared memory, one in flight, p50", " ns", ours, "Round trip of a cache line", bare, at_most=10.0)
 
 
 def replay(run, work):
@@ -126,4 +159,4 @@ def journal_size(run, work):
                 at_most=1.0)
 
 
-ALL = [tail_latency, replication, replay, executors, journal_size]
+ALL = [tail_latency, replication, durability, shared_memory, replay, executors, journal_size]

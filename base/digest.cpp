@@ -2,6 +2,7 @@
 #include "lockstep/detail/digest.hpp"
 
 #define XXH_INLINE_ALL
+#define XXH_FORCE_MEMORY_ACCESS 0  // Read with memcpy(). The default of g++ can break strict aliasing.
 #include <xxhash.h>
 
 #include <fmt/format.h>

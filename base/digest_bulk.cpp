@@ -2,6 +2,7 @@
 #include "base/digest_bulk.hpp"
 
 #define XXH_INLINE_ALL
+#define XXH_FORCE_MEMORY_ACCESS 0  // Read with memcpy(). The default of g++ can break strict aliasing.
 #include <xxhash.h>
 
 namespace lockstep {

@@ -117,5 +117,6 @@ replay_tests = files(
   'test_kit/stream_test.cpp',
   'test_kit/test_input_test.cpp',
   'test_kit/test_kit_test.cpp',
+  'test_kit/transaction_test.cpp',
 )
 allocation_tests += files('core/replay_memory_test.cpp')

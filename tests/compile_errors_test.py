@@ -123,6 +123,14 @@ CASES = {
                           "struct Key { std::uint64_t a; std::int64_t b; auto operator<=>(const Key&) const = default; };" +
                           hinted("Map<Key, int>", "&Deposit::account«|, &Deposit::amount»")),
     "prefetch_unhandled": ("not in Accepts or Receives", hinted("Map<std::uint64_t, int>", "&«Withdraw|Deposit»::account")),
+    "invoked_query": ("invoke.. cannot run a query",
+                      actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, GetBalance>; void on(const GetBalance&, Query&) const {{}}
+                          void on(const Deposit&, Transaction& tx) {{ tx.invoke<«GetBalance|Deposit»>(ref<Bank>(1), {{}}); }}""")),
+    "actor_index_field": ("a field in an actor's Indexes must be an integer",
+                          actor(f'{NAME} {ACCEPTS} {HANDLER} «String|Time» best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;')),
+    "unknown_actor_index": ("Indexes have no index with this name",
+                            actor(f"""{NAME} {ACCEPTS} int best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;
+                                void on(const Deposit&, GlobalQuery& q) const {{ std::ignore = q.by<Bank, «"bets"|"best"»>(); }}""")),
     "no_name": ("actor type has no name; add `static constexpr auto name",
                 f"struct Bank {{ «|{NAME}» {ACCEPTS} {HANDLER} }}; constexpr ActorType type = actor_type<Bank>;"),
 }

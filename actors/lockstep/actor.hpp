@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The main SDK header. Includes everything needed to write an actor: messages, Context, Query, addresses and the state
-/// containers.
+/// The main SDK header. Includes everything needed to write an actor: messages, Context, Transaction, Query,
+/// addresses and the state containers.
 ///
 ///     struct Counter {
 ///       static constexpr auto name = "counter";
@@ -11,6 +11,7 @@
 ///       void on(const Add& m, lockstep::Context& cx) { cx.reply<Total>(total += m.amount()); }
 ///     };
 
+#include "lockstep/actor_index.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/array.hpp"
 #include "lockstep/context.hpp"
@@ -30,5 +31,6 @@
 #include "lockstep/stream.hpp"
 #include "lockstep/string.hpp"
 #include "lockstep/table.hpp"
+#include "lockstep/transaction.hpp"
 #include "lockstep/trap.hpp"
 #include "lockstep/vector.hpp"

@@ -71,6 +71,8 @@ class Application {
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
   /// Returns true if any actor can send actor-to-actor messages. If not, executor threads need not wait for each other.
   [[nodiscard]] bool has_sends() const { return has_sends_; }
+  /// Returns true if any handler takes a Transaction. The application then needs a single executor.
+  [[nodiscard]] bool has_transactions() const { return has_transactions_; }
   [[nodiscard]] bool has_global_queries() const { return has_global_queries_; }
   [[nodiscard]] bool has_prefetch_hints() const { return has_prefetch_hints_; }
   [[nodiscard]] const Manifest& manifest() const { return manifest_; }
@@ -91,6 +93,7 @@ class Application {
   std::vector<Dispatch> table_;
   std::size_t mask_ = 0;
   bool has_sends_ = false;
+  bool has_transactions_ = false;
   bool has_global_queries_ = false;
   bool has_prefetch_hints_ = false;
   bool has_only_simple_messages_ = true;  // See fbs::Object::is_simple.

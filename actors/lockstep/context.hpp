@@ -45,6 +45,7 @@ class Application;
 
 namespace detail {
 
+struct HandlerEnd;
 struct ReplyCheck;
 
 template <class Actor, class M>
@@ -61,7 +62,7 @@ consteval bool check_received() {
 class Context {
  public:
   Context(const Application& application, Arena& arena, EffectStage& stage, std::uint64_t cluster_seed)
-      : application_(application), arena_(arena), stage_(stage), cluster_seed_(cluster_seed) {}
+      : application_(application), arena_(&arena), stage_(stage), cluster_seed_(cluster_seed) {}
   Context(const Context&) = delete;
   Context& operator=(const Context&) = delete;
 
@@ -73,11 +74,15 @@ class Context {
   /// Returns this actor's address. Its `key` is the integer key, and its `string_key` is the string or UUID.
   [[nodiscard]] const Address& self() const { return delivery_->target; }
   /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
-  /// In answered() and failed(), it is the callee.
+  /// In answered() and failed(), it is the callee. In an invoked handler, it is the actor that invoked it.
   [[nodiscard]] const Address& sender() const { return delivery_->sender; }
   /// Returns the client whose request caused this handler to run, directly or through sends and calls. Returns
   /// `anonymous` if that client presented no credential, or if the cause was a timer.
   [[nodiscard]] Principal principal() const { return delivery_->principal; }
+  /// Returns the session of the client whose request caused this handler to run, directly or through other actors. A
+  /// session lasts across reconnects, and its number is never reused. Returns 0 if the request came over HTTP or the
+  /// Redis protocol, or if the cause was a timer.
+  [[nodiscard]] std::uint64_t session() const { return is_client_session(delivery_->session) ? delivery_->session : 0; }
 
   /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, the batch that
   /// created it, its invocation count and the number of earlier draws in this call. Other actors cannot affect them.
@@ -105,8 +110,9 @@ class Context {
 
   /// Replies to the client whose request caused this handler to run, directly or through other actors. Pass one
   /// argument per field of M in schema order, or named fields. If several handlers reply to one request, the client
-  /// gets only the first reply. The reply is discarded if the cause was a timer. A field that runs code while it is
-  /// encoded, such as a lazy range, must not reply, send, publish or set a timer; that traps with TrapKind::misuse.
+  /// gets only the first reply. The reply is discarded if the cause was a timer. In a handler that a Transaction
+  /// invoked, the reply goes to the invoker instead. A field that runs code while it is encoded, such as a lazy range,
+  /// must not reply, send, publish or set a timer; that traps with TrapKind::misuse.
   template <Message M, class... Args>
   void reply(const Args&... fields) {
     stage_.add<M>(fields...);
@@ -116,7 +122,7 @@ class Context {
   /// write `return cx.refuse<M>(...)`. The client gets the M, over HTTP with status 409. If the message came from
   /// call(), the caller's failed() gets TrapKind::refused instead. Unlike a trap, a refusal is neither logged nor
   /// counted. After send() or a timer it is an ordinary trap, and in answered() or failed() it traps with
-  /// TrapKind::misuse.
+  /// TrapKind::misuse. The refusal of an invoked handler counts as that of the whole Transaction.
   template <Message M, class... Args>
   void refuse(const Args&... fields) {
     if (delivery_->is_outcome())
@@ -153,12 +159,13 @@ class Context {
 
   /// Answers the Context::call() that invoked this handler. The handler must answer exactly once, with the type and
   /// within the size that the caller's Call<> declares. Otherwise it fails with TrapKind::bad_answer. If a client sent
-  /// the message, answer() acts as reply(). If the message came from send() or a timer, the answer is discarded.
+  /// the message, or a Transaction invoked it, answer() acts as reply(). If the message came from send() or a timer,
+  /// the answer is discarded.
   template <Message M, class... Args>
   void answer(const Args&... fields) {
     if (delivery_->role == MessageRole::call) {
       answer_call(stage_.add<M>(fields...));
-    } else if (sender().type == 0) {
+    } else if (sender().type == 0 || delivery_->is_invoked) {
       reply<M>(fields...);
     }
   }
@@ -210,6 +217,16 @@ class Context {
   TimerId every(Duration period, const Args&... fields) {
     if (period <= Duration::zero()) detail::trap(TrapKind::misuse, "every() requires a positive period");
     return set_timer(deadline_after(period), period, message_id<M>, stage_.encode<M>(fields...));
+  }
+  /// Sets a timer that delivers one M to this actor after session() has ended, because its client closed it or it
+  /// expired (docs/guides/actors.md, "When a client has gone"). Aborts this handler if session() is 0.
+  template <Message M, class... Args>
+  TimerId at_session_end(const Args&... fields) {
+    if (session() == 0)
+      detail::trap(TrapKind::misuse,
+                   "at_session_end() requires a request with a session; check that session() is not 0");
+    return set_timer(now(), Duration(TimerSlot::period_of_session(session())), message_id<M>,
+                     stage_.encode<M>(fields...));
   }
   /// Cancels a timer of this actor. Returns false if the timer is not pending. A periodic timer is pending during its
   /// own handler.
@@ -281,9 +298,15 @@ class Context {
   TimerId every(Duration period, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return every<M>(period, fields...); });
   }
+  template <Message M>
+  TimerId at_session_end(const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return at_session_end<M>(fields...); });
+  }
 
  private:
   friend class ActorHost;
+  friend class Transaction;
+  friend struct detail::HandlerEnd;
   friend struct detail::ReplyCheck;
 
   /// Prepares for a handler of the actor that owns `header`.
@@ -320,7 +343,7 @@ class Context {
   std::uint64_t draws_ = 0;
   bool owes_answer_ = false;  // The message is a call, and the handler has not answered it.
   const Application& application_;
-  Arena& arena_;
+  Arena* arena_;
   EffectStage& stage_;
   std::uint64_t cluster_seed_;
   LogSink* log_ = nullptr;  // Null discards the lines.

@@ -11,6 +11,8 @@
 ///     static void invariants(lockstep::GlobalInvariants& check);       // All actors, after every handler.
 ///     static void idle_invariants(lockstep::GlobalInvariants& check);  // All actors, when no message is in flight.
 ///
+/// A Transaction counts as one handler.
+///
 /// No message is in flight at the end of a batch that leaves no actor message undelivered and no call stuck. Timers
 /// may be pending. The functions must not change any state. For temporary data, they use the containers of the standard
 /// library. An exception, a null dereference or a failed assert() counts as a broken invariant.
@@ -21,15 +23,34 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "lockstep/query.hpp"
 
 namespace lockstep {
 
+/// A timer that has been set, and has neither fired for the last time nor been cancelled.
+struct PendingTimer {
+  TimerId id = TimerId::none;
+  Time deadline = {};         ///< Time::max() for a timer that awaits the end of a session.
+  Duration period = {};       ///< Zero if the timer fires once.
+  std::uint64_t session = 0;  ///< See Context::at_session_end(). Otherwise 0.
+  std::uint32_t message_type = 0;
+  const std::byte* payload = nullptr;
+
+  /// Returns the timer's message, or null if it is not an M.
+  template <Message M>
+  [[nodiscard]] const M* as() const {
+    return message_type == message_id<M> ? &decode<M>(payload) : nullptr;
+  }
+};
+
 namespace detail {
 
 class InvariantSink {
  public:
+  [[nodiscard]] virtual Time now() = 0;
+  [[nodiscard]] virtual std::vector<PendingTimer> pending_timers() const = 0;
   virtual void passed(std::string_view name) = 0;
   virtual void failed(std::string_view name, std::string detail) = 0;
 
@@ -51,6 +72,13 @@ class Conditions {
   void operator()(std::string_view name, bool holds, fmt::format_string<Args...> format, Args&&... args) const {
     holds ? sink_.passed(name) : sink_.failed(name, fmt::format(format, std::forward<Args>(args)...));
   }
+
+  /// Returns the time of the journal. It stops just before the deadline of a pending timer of the checked actors, so an
+  /// invariant never sees an overdue timer. It can thus be earlier than a time that a handler has seen. An invariant
+  /// that calls this function is also checked as time passes, about once per second of the journal.
+  [[nodiscard]] Time now() const { return sink_.now(); }
+  /// Returns the timers of the actor that is being checked or visited, in no particular order.
+  [[nodiscard]] std::vector<PendingTimer> pending_timers() const { return sink_.pending_timers(); }
 
  private:
   InvariantSink& sink_;

@@ -11,8 +11,10 @@
 #include <ranges>
 #include <type_traits>
 
+#include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/elements.hpp"
+#include "lockstep/migrate.hpp"
 
 namespace lockstep {
 
@@ -68,6 +70,12 @@ class ActorSource {
 
  protected:
   ~ActorSource() = default;
+};
+
+/// What a GlobalQuery reads.
+class QuerySource : public ActorSource, public IndexSource {
+ protected:
+  ~QuerySource() = default;
 };
 
 template <class Actor>
@@ -148,7 +156,7 @@ class KeyList : public std::ranges::view_base {
 /// after the same batch. No handler runs on the node meanwhile, so keep it short. `query_timeout_ms` bounds each query.
 class GlobalQuery : public Query {
  public:
-  GlobalQuery(const Delivery& delivery, EffectStage& stage, detail::ActorSource* source)
+  GlobalQuery(const Delivery& delivery, EffectStage& stage, detail::QuerySource* source)
       : Query(delivery, stage), source_(source) {}
 
   /// Returns `reader(actor's struct, arguments...)`, or nullopt if the actor does not exist. `reader` is a const member
@@ -180,6 +188,22 @@ class GlobalQuery : public Query {
     return {source<Actor>(), {name_id(Actor::name), 0, prefix == from ? 0 : UINT64_MAX, StringKey::of(prefix)}};
   }
 
+  /// Returns the keys of the actors of a type as an IndexRange, in the order of one of the type's Indexes:
+  ///
+  ///     q.by<Player, "score">() | std::views::take(10)
+  ///     q.by<Offer, "price">().from(low).through(high)
+  template <class Actor, detail::NameLiteral name>
+  [[nodiscard]] auto by() const {
+    static_assert(detail::HasIndexes<Actor>,
+                  "lockstep: by() needs an index; add `using Indexes = lockstep::Indexes<...>;` to the actor type");
+    using Table = detail::IndexTable<Actor>;
+    constexpr auto index =
+        static_cast<std::uint32_t>(std::ranges::find(Table::names, std::string_view(name.text)) - Table::names.begin());
+    static_assert(index != Table::names.size(), "lockstep: the actor type's Indexes have no index with this name");
+    using Key = std::conditional_t<detail::key_rule<Actor>().is_integer(), std::uint64_t, std::string_view>;
+    return IndexRange<Key, typename Table::template Columns<index>>(*source_, name_id(Actor::name), index);
+  }
+
  private:
   template <class Actor>
   [[nodiscard]] const detail::ActorSource& source() const {
@@ -189,7 +213,7 @@ class GlobalQuery : public Query {
     return *source_;
   }
 
-  detail::ActorSource* source_;
+  detail::QuerySource* source_;
 };
 
 }  // namespace lockstep

@@ -9,6 +9,7 @@
 ///     using Sends = lockstep::Sends<Audit>;                  // Every message passed to Context::send().
 ///     using Calls = lockstep::Calls<lockstep::Call<Credit, Credited>>;
 ///     using Creates = lockstep::Creates<Deposit, Credit>;
+///     using Indexes = lockstep::Indexes<...>;                // See actor_index.hpp.
 ///     using Keys = lockstep::Keys<0, 15>;                    // Or StringKeys<> or UuidKeys; see address.hpp.
 ///     using Replies = lockstep::Replies<lockstep::ReplyTo<Withdraw, Balance, lockstep::Refusal<Overdrawn>>>;
 ///

@@ -9,8 +9,9 @@
 ///     kit.expect<Balance>([](const Balance& b) { CHECK(b.amount() == 100); });
 ///     kit.advance(48h);
 ///
-/// Every test also checks determinism. The destructor replays all input on three executors, with the actors at
-/// different memory addresses, and checks that the state and output hashes match the first run.
+/// Every test also checks determinism. The destructor replays all input on three executors (one, with
+/// transactions), with the actors at different memory addresses, and checks that the state and output hashes match the
+/// first run.
 ///
 /// Every handler and query runs in checked mode (docs/reference/checked-mode.md). A write to actor state that bypasses
 /// the undo log fails the test, and the failure names the actor, the message and the field. A read of the clock,
@@ -95,6 +96,15 @@ class TestKitCore {
 
   /// Sets the principal of the following requests and queries. The initial principal is `anonymous`.
   void act_as(Principal principal);
+
+  /// Opens a session, as a native client does, and sends the following requests in it. Returns its number. Until then,
+  /// requests have no session, like those over HTTP.
+  std::uint64_t open_session();
+  /// Sends the following requests in an open session, or in none if `session` is 0.
+  void use_session(std::uint64_t session);
+  /// Ends a session, and runs the timers that Context::at_session_end() has set for it. If the session is in use, the
+  /// following requests have none.
+  void end_session(std::uint64_t session);
 
   /// Sends a client request and runs it to completion, including any resulting actor messages.
   template <Message M, class A, class Key, class... Args>

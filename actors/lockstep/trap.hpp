@@ -104,6 +104,10 @@ struct TrapReport {
   /// If the trap was in an answered() or failed() handler, the name of that handler, and otherwise empty. If this field
   /// is set, `message` names the request that was passed to call().
   std::string_view outcome_handler = {};
+  /// If the trap was in a handler that a Transaction invoked, these fields describe the transaction's first handler.
+  const char* transaction_actor = nullptr;
+  Address transaction_address = {};
+  const char* transaction_message = nullptr;
 };
 
 /// Thrown by the SDK to abort a handler. A handler that catches it is still rolled back.

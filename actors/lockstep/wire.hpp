@@ -67,6 +67,8 @@ enum Capability : std::uint32_t {
   capability_sessions = 1U << 1,
   /// Requests `members` frames, which list the client addresses of a cluster.
   capability_members = 1U << 2,
+  /// The client chooses its session's idle time, and may repeat its hello to keep the session alive.
+  capability_heartbeats = 1U << 3,
 };
 
 /// The client's first frame. To resume a session, pass the id and secret from its HelloOk. To open a new session, set
@@ -83,8 +85,11 @@ struct Hello {
   std::uint64_t resume_secret = 0;
   std::uint64_t schema_id = 0;    ///< XXH3-64 of the client's binary FlatBuffers schema, or 0 if unknown.
   std::uint32_t token_bytes = 0;  ///< Length of the token, which occupies the last bytes of the frame.
-  std::uint32_t zero = 0;
+  /// With capability_heartbeats, the idle time after which a new session expires. The node raises it to
+  /// min_session_expiry_ms, and lowers it to its own limit.
+  std::uint32_t session_expiry_ms = 0;
 };
+inline constexpr std::uint32_t min_session_expiry_ms = 300;
 static_assert(sizeof(Hello) == 48 && offsetof(Hello, token_bytes) == 40);
 static_assert(offsetof(Hello, version_min) == 8 && offsetof(Hello, capabilities) == 12);
 static_assert(offsetof(Hello, resume_session) == 16 && offsetof(Hello, schema_id) == 32);

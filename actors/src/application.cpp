@@ -32,6 +32,7 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
   mask_ = table_.size() - 1;
   for (const ActorType& actor : actors) {
     has_sends_ = has_sends_ || !actor.sends.empty() || !actor.calls.empty();
+    has_transactions_ |= actor.starts_transaction;
     const auto add_dispatch = [&](std::uint32_t message_type) -> Dispatch& {
       auto& added = const_cast<Dispatch&>(dispatch(actor.id, message_type));
       added.ids = ids_of(actor.id, message_type);
@@ -42,6 +43,7 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
     };
     for (const Handler& handler : actor.handlers) {
       Dispatch& added = add_dispatch(handler.message_type);
+      has_transactions_ |= handler.is_transaction;
       has_global_queries_ |= handler.is_global;
       has_prefetch_hints_ |= handler.start_probes != nullptr;
       if (const fbs::Object* const type = types_.find(handler.message_type))
@@ -49,7 +51,10 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
       added.handler = &handler;
       added.handles[0] = handler.handle;
     }
-    for (const CallType& call : actor.calls) add_dispatch(call.request_type).handles[1] = call.outcome.handle;
+    for (const CallType& call : actor.calls) {
+      add_dispatch(call.request_type).handles[1] = call.outcome.handle;
+      has_transactions_ |= call.outcome.is_transaction;
+    }
   }
 }
 
@@ -58,12 +63,17 @@ void detail::ReplyCheck::run(const EffectStage& stage, std::span<const DeclaredR
   if (pending_trap() != TrapKind::none && !is_refusal) return;
   Effects effects{stage.staged()};
   while (effects != effects.end() && (*effects).kind != EffectKind::reply) ++effects;
-  if (effects == effects.end() && !stage.staged().empty()) return;  // A later handler may reply.
+  const bool has_sent = !stage.staged().empty() || stage.has_participant_sends();
+  if (effects == effects.end() && has_sent) return;  // A later handler may reply.
   const std::uint32_t type = effects == effects.end() ? 0 : (*effects).message_type;
   for (const DeclaredReply& each : declared)
     if (each.message_type == type && each.is_refusal == is_refusal) return;
-  first_trap = {TrapKind::misuse, type == 0 ? "the handler did not reply, but its ReplyTo does not list void"
-                                            : "the handler's reply or refusal is not listed in its ReplyTo"};
+  first_trap = {
+      TrapKind::misuse,
+      type == 0 ? "the handler did not reply, but its ReplyTo does not list void"
+      : is_refusal && stage.has_invoked()
+          ? "the refusal is not listed in the handler's ReplyTo; also list those of the handlers that it invokes"
+          : "the handler's reply or refusal is not listed in its ReplyTo"};
 }
 
 Application Application::as_release(std::uint32_t number, std::vector<std::string> retired) const {

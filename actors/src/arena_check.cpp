@@ -14,11 +14,11 @@
 #include "actors/src/calls.hpp"
 #include "actors/src/state_reader.hpp"
 #include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/event_log.hpp"
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/map_tree.hpp"
 #include "lockstep/detail/stored_containers.hpp"
-#include "lockstep/detail/timers.hpp"
 
 namespace lockstep::detail {
 namespace {
@@ -137,7 +137,9 @@ class ArenaCheck {
       if (slot.id == TimerId::none) continue;
       ++used;
       const Offset payload = claim(slot.payload, slot.length);
-      require(ActorTimers::find_slot(all, slot.id) == &all[index] && slot.period_ns >= 0, slots, "a timer is invalid");
+      require(ActorTimers::find_slot(all, slot.id) == &all[index] &&
+                  (slot.period_ns >= 0 || is_client_session(slot.session())),
+              slots, "a timer is invalid");
       if (slot.message_type != call_slot_type) continue;
       const auto call = load<CallRecord>(payload);
       require(sizeof call + call.key_units * 16ULL + aligned(call.request_bytes, 16) + call.answer_bytes <= slot.length,

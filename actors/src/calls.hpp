@@ -89,8 +89,8 @@ class ActorCalls {
   /// Calls visit(id, record, retry_deadline_ns) for each stuck call.
   template <class Visit>
   void for_each(Visit&& visit) const {
-    timers().for_each([&](std::int64_t deadline_ns, TimerId id) {
-      if (const CallRecord* const record = find(id)) visit(id, *record, deadline_ns);
+    timers().for_each([&](const TimerSlot& slot) {
+      if (const CallRecord* const record = find(slot.id)) visit(slot.id, *record, slot.deadline_ns);
     });
   }
 

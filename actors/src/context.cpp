@@ -13,13 +13,13 @@ TimerId Context::set_timer(Time deadline, Duration period, std::uint32_t message
   if (application_.dispatch(type_->id, message_type).handles[0] == nullptr)
     detail::trap(TrapKind::no_handler, "a timer's message must be in the actor's Receives or Accepts, and not a query");
   const std::int64_t deadline_ns = deadline.time_since_epoch().count();
-  const TimerId id = ActorTimers(arena_, *header_).set(deadline_ns, period.count(), message_type, payload);
-  stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id)});
+  const TimerId id = ActorTimers(*arena_, *header_).set(deadline_ns, period.count(), message_type, payload);
+  stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id), period.count()});
   return id;
 }
 
 bool Context::cancel(TimerId id) {
-  return ActorCalls(arena_, *header_).find(id) == nullptr && ActorTimers(arena_, *header_).cancel(id);
+  return ActorCalls(*arena_, *header_).find(id) == nullptr && ActorTimers(*arena_, *header_).cancel(id);
 }
 
 bool Context::may_send(std::uint32_t id) const {
@@ -31,9 +31,9 @@ const char* Context::actor_name() const {
 }
 
 Budget Context::budget() const {
-  const UndoLog& log = arena_.undo_log();
+  const UndoLog& log = arena_->undo_log();
   return {stage_.effects_left(), stage_.bytes_left(),
-          log.budget_bytes() - std::min(log.used_bytes(), log.budget_bytes()), arena_.unused_bytes()};
+          log.budget_bytes() - std::min(log.used_bytes(), log.budget_bytes()), arena_->unused_bytes()};
 }
 
 bool Context::has_abandoned_answer(std::uint32_t answer_type) const {
@@ -45,7 +45,7 @@ void Context::open_call(EffectHeader& request) {
   const CallType* const type = type_->find_call(request.message_type);
   if (type == nullptr) detail::trap(TrapKind::undeclared_send, "call() requires a message that is listed in Calls");
   request.answer = {type->answer_type, type->answer_bytes};
-  ActorCalls(arena_, *header_).open(request);
+  ActorCalls(*arena_, *header_).open(request);
 }
 
 void Context::answer_call(EffectHeader& effect) {
@@ -60,7 +60,7 @@ void Context::answer_call(EffectHeader& effect) {
 }
 
 void Context::retry_skipped_calls() {
-  ActorCalls calls(arena_, *header_);
+  ActorCalls calls(*arena_, *header_);
   calls.for_each([&](TimerId id, const CallRecord&, std::int64_t deadline_ns) {
     if (deadline_ns != ActorCalls::never) return;
     calls.retry_at(id, header_->last_now_ns);

@@ -36,7 +36,7 @@ void ActorTimers::reschedule(TimerId id, std::int64_t deadline_ns) {
 
 std::optional<std::int64_t> ActorTimers::fire(TimerId id, std::int64_t now_ns) {
   TimerSlot& slot = slots()[slot_of(id)];
-  if (slot.period_ns == 0) {
+  if (slot.period_ns <= 0) {
     cancel(id);
     return std::nullopt;
   }

@@ -6,14 +6,14 @@
 #include <utility>
 
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/saved_errno.hpp"
 
 namespace lockstep {
 
-UndoLog::UndoLog(std::size_t budget_bytes)
-    : budget_bytes_(budget_bytes),
-      borrowed_bytes_(std::min(budget_bytes / 8, max_borrowed_bytes - sizeof(Entry) - 16 * max_entry_units)) {
+UndoLog::UndoLog(std::size_t budget_bytes, bool is_preallocated)
+    : budget_bytes_(budget_bytes), borrowed_bytes_(std::min(budget_bytes / 8, max_borrowed_bytes - max_entry_bytes)) {
   LOCKSTEP_ASSERT(budget_bytes >= min_budget_bytes, "the undo log must have at least 4 KiB");
-  replace_buffer(budget_bytes);
+  replace_buffer(is_preallocated ? budget_bytes : min_budget_bytes);
 }
 
 bool UndoLog::save(const std::byte* base, std::uint64_t begin, std::uint64_t end) {
@@ -28,7 +28,7 @@ bool UndoLog::save(const std::byte* base, std::uint64_t begin, std::uint64_t end
       const auto skipped = static_cast<std::uint64_t>(std::countr_zero(run));
       const std::uint64_t first = unit / 8 * 8 + skipped;
       const auto bytes = static_cast<std::uint32_t>(16 * (static_cast<std::uint64_t>(std::bit_width(run)) - skipped));
-      if (top_ >= fast_end_) give_back();
+      if (top_ >= fast_end_) reserve(contents().size());
       // Like try_save(), accept an exact entry regardless of charge().
       if (saves_chunks() && !make_room(sizeof(Entry) + (base == nullptr ? 0 : bytes))) return false;
       saved |= run;
@@ -53,14 +53,21 @@ bool UndoLog::charge(std::size_t bytes) {
 }
 
 inline bool UndoLog::make_room(std::size_t bytes) {
-  if (used_bytes() + bytes <= buffer_bytes_) return true;
+  if (used_bytes() + bytes <= std::max(buffer_bytes_, budget_bytes_)) return true;
   if (is_unlimited_) replace_buffer(2 * buffer_bytes_);
   return is_unlimited_;
 }
 
 void UndoLog::set_unlimited(bool is_unlimited) {
   is_unlimited_ = is_unlimited;
-  if (buffer_bytes_ != budget_bytes_) replace_buffer(budget_bytes_);
+  if (buffer_bytes_ > budget_bytes_) replace_buffer(budget_bytes_);
+}
+
+/// Moves the log to its own memory, which then has room for `bytes` and another entry, or for the whole budget.
+void UndoLog::reserve(std::size_t bytes) {
+  if (bytes + max_entry_bytes < buffer_bytes_ || buffer_bytes_ >= budget_bytes_) return give_back();
+  const detail::SavedErrno saved;
+  replace_buffer(std::min(2 * (bytes + max_entry_bytes), budget_bytes_));
 }
 
 void UndoLog::give_back() {
@@ -71,14 +78,14 @@ void UndoLog::give_back() {
   entries_ = buffer + root().size();
   top_ = std::ranges::copy(contents(), buffer).out;
   begin_ = buffer;
-  fast_end_ = buffer + budget_bytes_ / 8;
+  fast_end_ = buffer + std::min(budget_bytes_ / 8, buffer_bytes_ - max_entry_bytes);
 }
 
 [[gnu::noinline]] void UndoLog::replace_buffer(std::size_t bytes) {
   auto buffer = std::make_unique_for_overwrite<std::byte[]>(bytes);
+  buffer_bytes_ = bytes;
   move_to(buffer.get());
   buffer_ = std::move(buffer);
-  buffer_bytes_ = bytes;
 }
 
 void UndoLog::forget_zeros(const Entry& entry) {

@@ -124,6 +124,10 @@ std::size_t AsyncClient::in_flight() const {
   return require_owner() ? requester().in_flight() : 0;
 }
 
+std::uint64_t AsyncClient::session() const {
+  return requester().session().id();
+}
+
 const wire::HelloOk& AsyncClient::node() const {
   return requester().session().node();
 }

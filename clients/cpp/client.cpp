@@ -79,6 +79,15 @@ ClientResult<void> Client::flush() {
   return {};
 }
 
+ClientResult<void> Client::keep_alive(std::chrono::milliseconds duration) {
+  LOCKSTEP_TRY(async_.require_owner());
+  if (!run_until(duration, [&] { return session() == 0; })) return {};
+  return std::unexpected(
+      ClientError{.kind = ClientError::Kind::rejected,
+                  .code = wire::WireError::no_session,
+                  .message = "the client's session has ended, or was never opened; send a request to open a new one"});
+}
+
 ClientResult<Reply> Client::collect(std::uint64_t request) {
   LOCKSTEP_TRY(async_.require_owner());
   const client::PendingRequests& pending = async_.requester().session().pending();

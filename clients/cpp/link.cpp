@@ -45,6 +45,8 @@ Link::Link(Shared& shared, OnResponse on_response)
       session_({shared.nodes.size(), shared.options.connect_timeout, shared.options.silence_timeout},
                shared.options.min_release) {
   session_.set_token(shared.options.security.token);
+  session_.set_expiry_ms(
+      static_cast<std::uint32_t>(std::clamp<std::int64_t>(shared.options.session_timeout.count(), 0, UINT32_MAX)));
   if (shared.options.discover) session_.discover_members();
 }
 

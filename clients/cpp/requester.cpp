@@ -27,6 +27,10 @@ void Requester::abandon(std::uint64_t request) {
 
 void Requester::process(Instant now) {
   link_.process(now, needs_link());
+  if (options_.session_timeout.count() != 0 && now >= session().heartbeat_deadline()) {
+    link_.session().send_heartbeat(now);
+    link_.process(now, needs_link());
+  }
   if (link_.has_failed()) give_up(session().pending().numbers());
   if (now >= silence_deadline()) {
     ++silent_failovers_;
@@ -43,8 +47,8 @@ void Requester::process(Instant now) {
 }
 
 Instant Requester::deadline() const {
-  return std::min(
-      {link_.deadline(needs_link()), silence_deadline(), timeouts_.empty() ? Instant::max() : timeouts_.front().at});
+  return std::min({link_.deadline(needs_link()), silence_deadline(), session().heartbeat_deadline(),
+                   timeouts_.empty() ? Instant::max() : timeouts_.front().at});
 }
 
 Instant Requester::silence_deadline() const {

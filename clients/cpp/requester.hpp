@@ -42,7 +42,9 @@ class Requester {
     Instant at;
   };
 
-  [[nodiscard]] bool needs_link() const { return !session().pending().empty() || link_.is_in_first_round(); }
+  [[nodiscard]] bool needs_link() const {
+    return !session().pending().empty() || link_.is_in_first_round() || session().needs_heartbeats();
+  }
   [[nodiscard]] Instant silence_deadline() const;
   [[nodiscard]] ClientError failure_of(std::uint64_t request) const;
   void on_response(const Response& response);

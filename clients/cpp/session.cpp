@@ -69,6 +69,7 @@ ClientError Response::to_error() const {
 void Session::prepare_request(Instant now) {
   needs_session_ = true;
   last_request_at_ = now;
+  if (id_ == 0) last_heartbeat_at_ = now;
   if (state_ != State::ready || session_requested_) return;
   silent_since_ = now;
   send_hello(State::opening_session);
@@ -128,8 +129,19 @@ std::optional<Response> Session::next_response() {
 }
 
 bool Session::is_idle(Instant now) const {
-  return state_ == State::ready && id_ != 0 && pending_.empty() &&
+  return state_ == State::ready && id_ != 0 && pending_.empty() && !needs_heartbeats() &&
          now - last_request_at_ >= std::chrono::milliseconds(node_.session_expiry_ms / 2);
+}
+
+Instant Session::heartbeat_deadline() const {
+  if (!needs_heartbeats() || state_ != State::ready) return Instant::max();
+  return last_heartbeat_at_ + std::chrono::milliseconds(node_.session_expiry_ms / 3);
+}
+
+void Session::send_heartbeat(Instant now) {
+  last_heartbeat_at_ = now;
+  if (std::exchange(awaits_heartbeat_, true)) return fail_over("timed out waiting for the reply to a heartbeat");
+  send_hello(State::ready);
 }
 
 void Session::close() {
@@ -171,7 +183,7 @@ void Session::on_written(std::size_t bytes, Instant now) {
 void Session::on_read(std::size_t bytes, Instant now) {
   if (bytes == 0) return;
   silent_since_ = now;
-  has_abandoned_ = false;
+  has_abandoned_ = awaits_heartbeat_ = false;
   reader_.added(bytes);
 }
 
@@ -181,6 +193,8 @@ void Session::send_hello(State next) {
                     .resume_secret = id_ == 0 ? 0 : node_.session_secret};
   if (discovers_) hello.capabilities |= wire::capability_members;
   if (needs_session_) hello.capabilities |= wire::capability_sessions;
+  if (expiry_ms_ != 0) hello.capabilities |= wire::capability_heartbeats;
+  hello.session_expiry_ms = expiry_ms_;
   hello.token_bytes = static_cast<std::uint32_t>(token_.size());
   const std::string payload = std::string(reinterpret_cast<const char*>(&hello), sizeof hello) + token_;
   append_frame(output_, {.kind = FrameKind::hello}, std::as_bytes(std::span(payload)));
@@ -205,7 +219,10 @@ void Session::on_control_frame(const Frame& frame) {
 }
 
 void Session::on_hello_ok(std::span<const std::byte> payload) {
-  if (state_ == State::ready) return;
+  if (state_ == State::ready) {  // The reply to a heartbeat.
+    awaiting_reply_ = awaiting_reply_ && !pending_.empty();
+    return;
+  }
   const std::uint64_t previous_schema = node_.schema_id;
   if (payload.size() >= sizeof node_) std::memcpy(&node_, payload.data(), sizeof node_);
   if (payload.size() < sizeof node_ || node_.magic != wire::protocol_magic)

@@ -314,6 +314,17 @@ class Session {
   /// Sets the token that each handshake presents.
   void set_token(const std::string& token) { token_ = token; }
 
+  /// Asks for sessions that expire after this idle time, and that heartbeats keep alive.
+  void set_expiry_ms(std::uint32_t expiry_ms) { expiry_ms_ = expiry_ms; }
+  /// Returns true if there is a session to keep alive. The caller must then stay connected.
+  [[nodiscard]] bool needs_heartbeats() const {
+    return id_ != 0 && (node_.capabilities & wire::capability_heartbeats) != 0;
+  }
+  /// Returns the time at which to call send_heartbeat().
+  [[nodiscard]] Instant heartbeat_deadline() const;
+  /// Queues a heartbeat. Fails over instead if the node has sent nothing since the previous one.
+  void send_heartbeat(Instant now);
+
   // Sending requests and receiving responses.
 
   /// Asks the node for a session if there is none, and restarts the idle timer. Queries need no session.
@@ -398,6 +409,7 @@ class Session {
   LeaderSearch search_;
   std::uint16_t min_release_;
   std::string token_;
+  std::uint32_t expiry_ms_ = 0;
   PendingRequests pending_;
   std::uint64_t first_unsent_ = 1;
   /// Requests that the client itself failed, because they are too large or their session expired. next_response() has
@@ -412,6 +424,7 @@ class Session {
   std::uint64_t first_request_of_release_ = 0;
   bool needs_session_ = false;
   Instant last_request_at_;
+  Instant last_heartbeat_at_;  ///< A request does not count, because it may never reach the journal.
   ClientError error_;
 
   // State of the current connection.
@@ -419,6 +432,7 @@ class Session {
   std::string output_;
   std::size_t written_ = 0;  ///< Bytes of output_ already sent.
   bool session_requested_ = false;
+  bool awaits_heartbeat_ = false;
   bool awaiting_reply_ = false;  ///< True if a frame has been sent and a reply is expected.
   bool has_abandoned_ = false;   ///< True if a request was abandoned since the node last sent data.
   Instant silent_since_;

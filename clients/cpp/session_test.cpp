@@ -243,6 +243,31 @@ TEST_CASE_FIXTURE(Fixture, "a session is idle after half the expiry time with no
   CHECK(written() == "1-0:a goodbye ");
 }
 
+TEST_CASE_FIXTURE(Fixture, "heartbeats keep a session, and one without a reply makes the client reconnect") {
+  session.set_expiry_ms(900);
+  session.prepare_request(now);
+  dial();
+  CHECK(hello.session_expiry_ms == 900);
+  const wire::HelloOk accepted{.capabilities = wire::capability_heartbeats, .session = 7, .session_expiry_ms = 900};
+  for (int beat = 0; beat < 3; ++beat) {
+    receive(FrameKind::hello_ok, 0, accepted);
+    CHECK_FALSE(session.is_idle(now + 1h));
+    session.prepare_request(now + 200ms);  // The request may never reach the journal.
+    CHECK(session.heartbeat_deadline() == now + 300ms);
+    session.send_heartbeat(now += 300ms);
+    CHECK(written() == "hello ");
+  }
+  session.send_heartbeat(now += 300ms);
+  dial();
+  CHECK(hello.resume_session == 7);
+}
+
+TEST_CASE_FIXTURE(Fixture, "a node of 0.2.0 gets no heartbeats") {
+  session.set_expiry_ms(900);
+  open();
+  CHECK(session.heartbeat_deadline() == Instant::max());
+}
+
 TEST_CASE_FIXTURE(Fixture, "protocol errors are not retried") {
   dial();
   SUBCASE("no common version") {

@@ -27,7 +27,9 @@ Problem problem_of(const wire::ErrorBody& error) {
   switch (error.code) {
     case WireError::trapped:
       if (trap != TrapKind::no_actor) return trap_problem(problems::trapped);
-      return {problems::no_actor, "the actor does not exist: no message has created it, or it has stopped"};
+      return {problems::no_actor,
+              "the actor does not exist: no message has created it, or it has stopped; if the cause is an actor that "
+              "its transaction invoked, the node's log names that actor"};
     case WireError::incomplete:
       return trap_problem(problems::incomplete);
     case WireError::pending:

@@ -190,8 +190,7 @@ class Restorer {
     cluster_id.high = std::bit_cast<ClusterId>(generate_hash_secret()).high;
     position_.index += 1;
     position_.chain = cluster_id;
-    for (const auto& [session, last_activity_ns] : execution.sessions())
-      execution.executor(0).sessions().close(session);
+    for (const auto& [session, saved] : execution.sessions()) execution.executor(0).sessions().close(session);
     execution.host(0).renew_streams(position_.index);
     PosixDisk disk;
     LOCKSTEP_TRY(save(execution, disk, options_.to, cluster_id));

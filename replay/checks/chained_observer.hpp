@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
+#include <vector>
+
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/observers.hpp"
 
@@ -19,25 +21,31 @@ class ChainedObserver : public InvocationObserver {
  protected:
   ~ChainedObserver() { host_.observe_invocations(next_); }
 
-  /// Hooks for the derived class: enter() runs just before the actor's handler, and leave() just after it. The
-  /// previously installed observer is called before enter() and after leave(), so this one does not see its activity.
+  /// Hooks for the derived class: enter() runs just before a handler starts or continues after an invoke(). leave()
+  /// runs when it ends or invokes another. The previously installed observer is called before enter() and after
+  /// leave(), so this one does not see its activity.
   virtual void enter(const Actor&, const Handler&, const Delivery&) {}
   virtual void leave() {}
 
- private:
-  void before(const Actor& actor, const Handler& handler, const Delivery& delivery) final {
-    if (next_ != nullptr) next_->before(actor, handler, delivery);
-    enter(actor, handler, delivery);
+  void before(const Invocation& invocation) override {
+    if (!running_.empty()) leave();
+    running_.push_back(invocation);
+    if (next_ != nullptr) next_->before(invocation);
+    enter(invocation.actor, invocation.handler, invocation.delivery);
   }
+  void after(TrapKind trap, std::span<const std::byte> effects) override {
+    leave();
+    if (next_ != nullptr) next_->after(trap, effects);
+    running_.pop_back();
+    if (!running_.empty()) enter(running_.back().actor, running_.back().handler, running_.back().delivery);
+  }
+
+ private:
   void started() final {
     if (next_ != nullptr) next_->started();
   }
-  void after(TrapKind trap, std::span<const std::byte> effects) final {
-    leave();
-    if (next_ != nullptr) next_->after(trap, effects);
-  }
-  void settled() final {
-    if (next_ != nullptr) next_->settled();
+  void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) final {
+    if (next_ != nullptr) next_->settled(actor, trap, timers);
   }
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) final {
     if (next_ != nullptr) next_->on_write_event(arena, event, offset, bytes);
@@ -45,6 +53,7 @@ class ChainedObserver : public InvocationObserver {
 
   ActorHost& host_;
   InvocationObserver* next_;
+  std::vector<Invocation> running_;
 };
 
 }  // namespace lockstep

@@ -22,9 +22,9 @@ Result<void> run_checked(Replayer& replayer, std::uint64_t last_batch, CheckedFi
   Execution& execution = replayer.execution();
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     writes.emplace_back(execution.host(i), finding.write);
-    calls.emplace_back(execution.host(i));
+    if (!finding.write) calls.emplace_back(execution.host(i));
   }
-  const CallTraps traps;
+  const auto traps = finding.write ? std::nullopt : std::make_optional<CallTraps>();
   auto run = replayer.run_through(last_batch, [&] {
     return std::ranges::any_of(writes, &WriteChecker::has_finding) ||
            std::ranges::any_of(calls, &CallChecker::has_finding);
@@ -32,11 +32,11 @@ Result<void> run_checked(Replayer& replayer, std::uint64_t last_batch, CheckedFi
   const auto keep_earlier = [](auto& kept, auto found) {
     if (found && (!kept || found->seq <= kept->seq)) kept = std::move(found);
   };
-  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
-    writes[i].finish();
-    keep_earlier(finding.write, writes[i].take_finding());
-    keep_earlier(finding.call, calls[i].take_finding());
+  for (WriteChecker& checker : writes) {
+    checker.finish();
+    keep_earlier(finding.write, checker.take_finding());
   }
+  for (CallChecker& checker : calls) keep_earlier(finding.call, checker.take_finding());
   // Report an untracked write or a forbidden call in preference to a hash mismatch, which it probably caused.
   if (finding.write) return fail(ErrorCode::diverged, finding.write->text);
   if (finding.call) return fail(ErrorCode::diverged, finding.call->text());
@@ -201,7 +201,10 @@ Result<FullReplay> replay_fully(const DataDirectory& directory, const Applicatio
   if (!finding.write) return result;
   options.log_file.clear();
   // The first replay found only the byte that an untracked write changed. Replay again and watch that byte, to identify
-  // the invocation and the field.
+  // the invocation and the field. If that is another invocation, its source line takes a third replay.
+  const std::uint64_t suspected_seq = finding.write->seq;
+  result = replay_once(directory, application, options, finding);
+  if (finding.write->seq == suspected_seq) return result;
   return replay_once(directory, application, options, finding);
 }
 

@@ -8,12 +8,33 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
+#include "actors/src/calls.hpp"
 #include "actors/src/trap_landing.hpp"
 #include "base/child_process.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/core/frames.hpp"
 
 namespace lockstep {
+namespace {
+
+std::vector<PendingTimer> timers_in(std::span<const std::byte> image) {
+  const auto block = [&](Link link) { return image.data() + std::uint64_t{link.units} * 16; };
+  const auto& header = frame_at<ActorHeader>(image.subspan(sizeof(ArenaHeader)));
+  std::vector<PendingTimer> timers;
+  for (const TimerSlot& slot :
+       std::span(reinterpret_cast<const TimerSlot*>(block(header.timer_slots)), header.timer_capacity)) {
+    if (slot.id == TimerId::none || slot.message_type == call_slot_type) continue;
+    timers.push_back({.id = slot.id,
+                      .deadline = slot.session() != 0 ? Time::max() : Time(Duration(slot.deadline_ns)),
+                      .period = Duration(std::max<std::int64_t>(slot.period_ns, 0)),
+                      .session = slot.session(),
+                      .message_type = slot.message_type,
+                      .payload = block(slot.payload)});
+  }
+  return timers;
+}
+
+}  // namespace
 
 std::string Violation::subject() const {
   return fmt::format("invariant \"{}\"{}{}", invariant, actor.empty() ? "" : " of ", actor);
@@ -39,6 +60,23 @@ InvariantChecker::InvariantChecker(const Application& application, ActorHost& ho
   }
 }
 
+void InvariantChecker::note_commit(const Delivery& delivery) {
+  now_ns_ = std::max(now_ns_, delivery.stamp_ns);
+  note_change(delivery.target);
+  for (const Participant* const each : host_.participants()) note_change(each->actor.address());
+}
+
+void InvariantChecker::note_time(std::int64_t now_ns) {
+  constexpr std::int64_t recheck_interval_ns = 1'000'000'000;
+  now_ns_ = std::max(now_ns_, now_ns);
+  if (now_ns_ - rechecked_ns_ < recheck_interval_ns) return;
+  rechecked_ns_ = now_ns_;
+  for (Changes* const changes : {&changed_, &changed_since_idle_}) {
+    changes->actors.merge(std::exchange(changes->timed_actors, {}));
+    changes->any |= changes->is_timed;
+  }
+}
+
 void InvariantChecker::note_change(const Address& actor) {
   const ActorType& type = *application_.actor(actor.type);
   actors_.insert(actor);
@@ -49,7 +87,9 @@ void InvariantChecker::note_change(const Address& actor) {
 
 std::optional<Violation> InvariantChecker::check(InvariantFunctions ActorType::* kind, Changes& changes) {
   if (!std::exchange(changes.any, false)) return std::nullopt;
+  checking_ = &changes;
   for (const Address& actor : std::exchange(changes.actors, {})) {
+    checked_actor_ = &actor;
     const ActorType& type = *application_.actor(actor.type);
     Invariants conditions(*this, actor);
     run(type, [&] {
@@ -59,6 +99,7 @@ std::optional<Violation> InvariantChecker::check(InvariantFunctions ActorType::*
     violation_->actor = detail::actor_name(type.name, actor);
     break;
   }
+  checked_actor_ = nullptr;
   for (const ActorType& type : application_.actors()) {
     if (violation_ || (type.*kind).of_all == nullptr) continue;
     GlobalInvariants conditions(*this, *this);
@@ -74,6 +115,7 @@ std::optional<Violation> InvariantChecker::check(InvariantFunctions ActorType::*
 /// Calls application code, and turns any way in which it fails into a violation.
 void InvariantChecker::run(const ActorType& type, const std::function<void()>& function) {
   std::string failure;
+  checked_time_.reset();
   detail::clear_trap();
   try {
     static_cast<void>(run_with_landing(function));
@@ -123,6 +165,35 @@ const Address* InvariantChecker::next(const Address& from, bool is_inclusive) co
   auto at = is_inclusive ? actors_.lower_bound(from) : actors_.upper_bound(from);
   while (at != actors_.end() && find(*at) == ShardMemory::none) at = actors_.erase(at);
   return at != actors_.end() && at->type == from.type ? &*at : nullptr;
+}
+
+/// Returns the earliest deadline of an actor's timers, or INT64_MAX.
+std::int64_t InvariantChecker::earliest_deadline_ns(const Address& actor) const {
+  const std::uint32_t index = find(actor);
+  std::int64_t earliest_ns = INT64_MAX;
+  if (index == ShardMemory::none) return earliest_ns;
+  for (const PendingTimer& timer : timers_in(host_.shard_of(actor).memory.image(index)))
+    earliest_ns = std::min(earliest_ns, timer.deadline.time_since_epoch().count());
+  return earliest_ns;
+}
+
+Time InvariantChecker::now() {
+  if (checked_time_) return *checked_time_;
+  checking_->is_timed = true;
+  std::int64_t earliest_ns = INT64_MAX;
+  if (checked_actor_ != nullptr) {
+    checking_->timed_actors.insert(*checked_actor_);
+    earliest_ns = earliest_deadline_ns(*checked_actor_);
+  } else {
+    for (const Address& actor : actors_) earliest_ns = std::min(earliest_ns, earliest_deadline_ns(actor));
+  }
+  return checked_time_.emplace(Duration(std::min(now_ns_, std::max(earliest_ns, INT64_MIN + 1) - 1)));
+}
+
+std::vector<PendingTimer> InvariantChecker::pending_timers() const {
+  if (checked_actor_ == nullptr && open_views_ == 1)
+    detail::trap(TrapKind::misuse, "pending_timers() needs an actor; call it inside for_each()");
+  return timers_in(views_[open_views_ - 1].arena.image());
 }
 
 void InvariantChecker::passed(std::string_view name) {
@@ -183,6 +254,7 @@ class CheckedReplay final : DeliveryObserver {
 
  private:
   void check_state() {
+    checker_.note_time(replayer_.execution().executor(0).executed_ns());
     if (!result_.violation) result_.violation = checker_.check();
     if (result_.violation || !is_idle(replayer_.execution())) return;
     result_.violation = checker_.check_idle();
@@ -194,7 +266,7 @@ class CheckedReplay final : DeliveryObserver {
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
     if (result_.violation) return;
     const Delivery& delivery = observed.delivery;
-    if (has_committed(effects)) checker_.note_change(delivery.target);
+    if (has_committed(effects)) checker_.note_commit(delivery);
     if (++result_.handlers % every_ != 0) return;
     is_check_due_ = true;
     result_.violation = checker_.check();
@@ -245,7 +317,9 @@ Result<bool> breaks_idle_invariant(Replayer& replayer, Cut cut) {
     header.first_seq += std::exchange(header.record_count, 0U);
     header.payload_bytes = 0;
   }
-  return is_idle(execution) && InvariantChecker(replayer.application(), execution.host(0)).check_idle().has_value();
+  InvariantChecker checker(replayer.application(), execution.host(0));
+  checker.note_time(header.last_time_ns);
+  return is_idle(execution) && checker.check_idle().has_value();
 }
 
 Result<bool> probe_in_child(Replayer& replayer, Cut cut) {

@@ -41,8 +41,10 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   /// All actors that exist count as changed. `host` must own every shard.
   InvariantChecker(const Application& application, ActorHost& host);
 
-  /// Call after each handler that commits.
-  void note_change(const Address& actor);
+  /// Call after each handler or transaction that commits.
+  void note_commit(const Delivery& delivery);
+  /// Call between batches, with the time of the journal.
+  void note_time(std::int64_t now_ns);
   /// Checks the invariants() of the actors that have changed since the last call, and those across all actors. Returns
   /// the first violation. Call between handlers.
   [[nodiscard]] std::optional<Violation> check() { return check(&ActorType::invariants, changed_); }
@@ -58,6 +60,8 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   struct Changes {
     std::set<Address> actors;
     bool any = true;
+    std::set<Address> timed_actors = {};  ///< Their invariants have read the time.
+    bool is_timed = false;                ///< Some invariant has read the time.
   };
   struct View {
     Arena arena{UndoLog::min_budget_bytes};
@@ -65,6 +69,8 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   };
 
   [[nodiscard]] std::optional<Violation> check(InvariantFunctions ActorType::* kind, Changes& changes);
+  void note_change(const Address& actor);
+  [[nodiscard]] std::int64_t earliest_deadline_ns(const Address& actor) const;
   void run(const ActorType& type, const std::function<void()>& function);
   void open(ShardMemory& memory, std::uint32_t index);
   [[nodiscard]] std::uint32_t find(const Address& actor) const;
@@ -72,6 +78,8 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   const std::byte* open(const Address& actor) override;
   void close() override;
   const Address* next(const Address& from, bool is_inclusive) const override;
+  Time now() override;
+  std::vector<PendingTimer> pending_timers() const override;
   void passed(std::string_view name) override;
   void failed(std::string_view name, std::string detail) override;
 
@@ -80,6 +88,11 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   mutable std::set<Address> actors_;  // Includes stopped actors until next() meets them.
   Changes changed_;
   Changes changed_since_idle_;
+  std::int64_t now_ns_ = 0;
+  std::int64_t rechecked_ns_ = 0;  // When the invariants that read the time last became due.
+  Changes* checking_ = nullptr;
+  const Address* checked_actor_ = nullptr;  // Null during a check across all actors.
+  std::optional<Time> checked_time_;
   // An empty arena, the actor of for_each() and the actor of read(). Not on the stack, which a failed assert()
   // abandons.
   std::array<View, 3> views_;

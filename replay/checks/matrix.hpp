@@ -13,6 +13,7 @@ struct MatrixOptions {
   std::string from = "start";  ///< `from` and `to` are the journal range to replay; see settings_for_range().
   std::string to = "end";
   std::string other_build = {};           ///< Another build to compare with. If empty, that comparison is skipped.
+  bool has_one_executor = false;          ///< The program cannot run the variation "executors".
   std::vector<std::string> skipped = {};  ///< Names of the entries in `variations` that are not run.
   std::uint32_t jobs = 4;  ///< Number of varied replays that run at once. Each holds a copy of the state.
   ComparisonProgress progress = {};

@@ -234,7 +234,9 @@ std::string encode_results(const InvocationRecord& record) {
                        change.after ? change.after->json : ""});
   const auto add_timer = [&](const char* action, const TimerRecord& timer) {
     std::string text = fmt::format("{} at {}", timer.message.text(), time_text(timer.deadline_ns));
-    if (timer.period_ns != 0) text += fmt::format(", every {} ns", timer.period_ns);
+    if (timer.period_ns < 0)
+      text = fmt::format("{} {}", timer.message.text(), timer_text(timer.deadline_ns, timer.period_ns));
+    if (timer.period_ns > 0) text += fmt::format(", every {} ns", timer.period_ns);
     results.push_back({"timer", action, text, text});
   };
   for (const TimerRecord& timer : record.timers_set) add_timer("set", timer);

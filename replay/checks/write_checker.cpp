@@ -171,20 +171,38 @@ WriteChecker::WriteChecker(ActorHost& host, std::optional<UntrackedWrite> watche
   host.observe_invocations(this);
 }
 
-void WriteChecker::before(const Actor& actor, const Handler& handler, const Delivery& delivery) {
+void WriteChecker::before(const Invocation& invocation) {
+  const Actor& actor = invocation.actor;
+  if (running_.empty()) open_.clear();
+  actor_ = &actor;
+  const bool finds_line = is_watched() && watched_->seq == invocation.delivery.cause_seq && invocation.is_first;
+  const auto memory = finds_line ? watchable_memory(*actor.arena) : std::span<const std::byte>();
+  tracked_ = invocation.is_first ? &open(actor)
+                                 : std::ranges::find(open_, &actor, [](auto each) { return each.first; })->second;
+  tracked_->handler = &invocation.handler;
+  tracked_->seq = invocation.delivery.cause_seq;
+  tracked_->starting = actor.is_new();
+  running_.push_back({actor_, tracked_, tracked_->handler});
+  begin_user_code();
+  if (!finds_line || watched_->offset >= memory.size()) return;
+  watch_.emplace().add(memory.subspan(watched_->offset, 1));
+  watch_->start();
+}
+
+/// Brings the copy of an actor up to date, before its first handler in a transaction.
+WriteChecker::Tracked& WriteChecker::open(const Actor& actor) {
   Arena& arena = *actor.arena;
   arena.reserve_guard(sizeof(ArenaHeader) + class_bytes(size_class(actor.type->first_block_bytes())));
-  actor_ = &actor;
-  tracked_ = arena.image().size() <= compared_bytes_per_invocation ? &small_actor_ : &large_actors_[actor.address()];
-  if (tracked_ == &small_actor_ || tracked_->handler == nullptr) {
-    tracked_->shadow.assign(arena);
+  const bool is_small = arena.image().size() <= compared_bytes_per_invocation;
+  if (small_actors_.size() == open_.size()) small_actors_.emplace_back().is_small = true;
+  Tracked& tracked = is_small ? small_actors_[open_.size()] : large_actors_[actor.address()];
+  if (is_small || tracked.handler == nullptr) {
+    tracked.shadow.assign(arena);
   } else {
-    tracked_->shadow.refresh(arena);
+    tracked.shadow.refresh(arena);
   }
-  tracked_->handler = &handler;
-  tracked_->seq = delivery.cause_seq;
-  tracked_->starting = actor.is_new();
-  begin_user_code();
+  open_.emplace_back(&actor, &tracked);
+  return tracked;
 }
 
 /// Checks the writes of a new actor's start(), and then forgets which memory start() was allowed to write. Otherwise
@@ -233,7 +251,7 @@ void WriteChecker::after(TrapKind, std::span<const std::byte>) {
   in_user_code_ = false;
   const Arena& arena = *actor_->arena;
   if (is_watched()) report(tracked_->shadow.revert(arena, watched_->offset, 1));
-  const auto nearby = tracked_ == &small_actor_ ? std::nullopt : tracked_->shadow.revert_nearby(arena);
+  const auto nearby = tracked_->is_small ? std::nullopt : tracked_->shadow.revert_nearby(arena);
   report(nearby);
   if (nearby || is_comparison_due()) {
     compare_image();
@@ -241,10 +259,20 @@ void WriteChecker::after(TrapKind, std::span<const std::byte>) {
     tracked_->uncompared += 1;
   }
   compare_guards();
+  running_.pop_back();
+  if (running_.empty()) {
+    if (watch_) watch_->stop();
+    watch_.reset();
+    return;
+  }
+  actor_ = running_.back().actor;
+  tracked_ = running_.back().tracked;
+  tracked_->handler = running_.back().handler;
+  in_user_code_ = true;
 }
 
-void WriteChecker::settled() {
-  if (tracked_ != &small_actor_ && actor_->header().stopped != 0) large_actors_.erase(actor_->address());
+void WriteChecker::settled(const Actor& actor, TrapKind, std::span<const StagedTimer>) {
+  if (actor.header().stopped != 0) large_actors_.erase(actor.address());
 }
 
 void WriteChecker::finish() {
@@ -264,7 +292,7 @@ std::optional<UntrackedWrite> WriteChecker::take_finding() {
 }
 
 bool WriteChecker::is_comparison_due() {
-  if (tracked_ == &small_actor_ || actor_->header().stopped != 0) return true;
+  if (tracked_->is_small || actor_->header().stopped != 0) return true;
   const std::uint64_t bytes = actor_->arena->header().high_water_bytes;
   if ((tracked_->uncompared + 1) * compared_bytes_per_invocation >= bytes) return true;
   std::uint64_t& early_bytes = early_bytes_[tracked_->handler];
@@ -321,6 +349,13 @@ void WriteChecker::report(std::optional<std::uint64_t> offset) {
               target.field,
               fmt::format("untracked write in {}: {} {}", actor, writer, target.text)};
   has_finding_.store(true, std::memory_order_relaxed);
+  if (!watch_) return;
+  watch_->stop();
+  Symbolizer symbolizer;
+  const std::vector<SourceFrame> stores = watch_->stores(0, symbolizer);
+  if (stores.empty() || stores.back().file.empty()) return;
+  finding_->store = stores.back();
+  finding_->text += "; written by " + stores.back().text();
 }
 
 }  // namespace lockstep

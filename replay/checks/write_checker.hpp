@@ -11,18 +11,20 @@
 ///
 /// The first run therefore finds a changed byte, but not always the invocation that wrote it. The caller then runs the
 /// same input with a second checker, which watches that byte to identify the invocation and the field that owned the
-/// byte.
+/// byte. If the first run named the right request, the second also finds the source line.
 ///
 /// has_finding() is thread-safe. Call the other public functions only while the executor is idle.
 
 #include <atomic>
 #include <cstdint>
+#include <deque>
 #include <map>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "lockstep/detail/arena.hpp"
+#include "replay/debugger/store_watch.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/observers.hpp"
 
@@ -85,12 +87,14 @@ struct UntrackedWrite {
   std::string message = {};
   std::string field = {};  ///< The changed field, such as `accounts[19]`. Empty if the byte belongs to no field.
   std::string text = {};   ///< The complete report, on one line.
+  std::optional<SourceFrame> store = {};  ///< The code that wrote the byte, if it is known.
 };
 
 class WriteChecker final : private InvocationObserver {
  public:
   /// Observes `host`, which must outlive this object. To identify the invocation that made an untracked write, run the
-  /// same input again with a new checker, and pass that write as `watched`.
+  /// same input again with a new checker, and pass that write as `watched`. That checker uses a StoreWatch, so it
+  /// must not run while a CallTraps object exists.
   explicit WriteChecker(ActorHost& host, std::optional<UntrackedWrite> watched = {});
   ~WriteChecker() { host_.observe_invocations(nullptr); }
   WriteChecker(const WriteChecker&) = delete;
@@ -110,16 +114,24 @@ class WriteChecker final : private InvocationObserver {
     const Handler* handler = nullptr;  ///< This and the following fields describe the latest invocation.
     std::uint64_t seq = 0;
     bool starting = false;
+    bool is_small = false;
   };
 
-  void before(const Actor& actor, const Handler& handler, const Delivery& delivery) override;
+  struct Running {
+    const Actor* actor;
+    Tracked* tracked;
+    const Handler* handler;
+  };
+
+  void before(const Invocation& invocation) override;
   void started() override;
   void after(TrapKind trap, std::span<const std::byte> effects) override;
-  void settled() override;
+  void settled(const Actor& actor, TrapKind, std::span<const StagedTimer>) override;
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
 
   [[nodiscard]] bool is_watched() const { return watched_ && watched_->address == actor_->address(); }
   [[nodiscard]] bool is_comparison_due();
+  [[nodiscard]] Tracked& open(const Actor& actor);
   void begin_user_code();
   void compare_image();
   void compare_guards();
@@ -131,10 +143,15 @@ class WriteChecker final : private InvocationObserver {
   std::optional<UntrackedWrite> finding_;
   std::atomic<bool> has_finding_ = false;  // Relaxed, because finding_ is read only after the executor is joined.
   std::map<Address, Tracked> large_actors_;
-  Tracked small_actor_;  // Reused for each invocation of a small actor.
+  std::deque<Tracked> small_actors_;  // Reused by each transaction.
   // A large actor is normally compared in full only periodically. For the first invocations of each handler it is
   // compared every time, until early_bytes_per_handler bytes have been compared. This map counts those bytes.
   std::map<const Handler*, std::uint64_t> early_bytes_;
+
+  // The current transaction.
+  std::vector<std::pair<const Actor*, Tracked*>> open_;
+  std::vector<Running> running_;
+  std::optional<StoreWatch> watch_;
 
   // The current invocation.
   const Actor* actor_ = nullptr;

@@ -33,6 +33,7 @@ bool is_well_formed(const EvidencePart& part) {
     case EvidencePart::Kind::omitted_writes:
     case EvidencePart::Kind::page_hash:
     case EvidencePart::Kind::actor_hash:
+    case EvidencePart::Kind::input_hash:
       return bytes == sizeof(std::uint64_t);
     case EvidencePart::Kind::corrupt_page:
       return bytes == 0;

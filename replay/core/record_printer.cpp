@@ -14,6 +14,7 @@
 #include "base/text.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/message.hpp"
+#include "lockstep/detail/timers.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/upgrade_record.hpp"
 
@@ -34,6 +35,13 @@ std::string period_text(std::int64_t period_ns) {
     if (period_ns % unit_ns == 0) return fmt::format("{}{}", period_ns / unit_ns, name);
   }
   return fmt::format("{}ns", period_ns);
+}
+
+std::string timer_text(std::int64_t deadline_ns, std::int64_t period_ns, std::string_view preposition) {
+  if (const std::uint64_t session = TimerSlot::session_of_period(period_ns))
+    return fmt::format("{} the end of session {}", preposition, session);
+  return fmt::format("{} {}{}", preposition, time_text(deadline_ns),
+                     period_ns == 0 ? "" : ", every " + period_text(period_ns));
 }
 
 namespace {

@@ -22,6 +22,9 @@ namespace lockstep {
 [[nodiscard]] std::string time_text(std::int64_t time_ns);
 /// Formats a duration in the largest unit that divides it, as in "24h" or "1500ms".
 [[nodiscard]] std::string period_text(std::int64_t period_ns);
+/// Says when a timer fires, as in "at TIME, every 5s" or "at the end of session 7". The arguments are as in TimerSlot.
+[[nodiscard]] std::string timer_text(std::int64_t deadline_ns, std::int64_t period_ns,
+                                     std::string_view preposition = "at");
 
 /// A record passes if it meets all conditions.
 struct RecordFilter {

@@ -149,7 +149,8 @@ auto changed_units(const EvidenceRecord& record) {
 std::uint64_t hash_other_parts(const EvidenceRecord& record) {
   std::uint64_t hash = 0;
   for (const EvidencePart& part : record.parts())
-    if (part.kind() > EvidencePart::Kind::effect) hash = xxh3_64(part.data(), hash);
+    if (part.kind() > EvidencePart::Kind::effect && part.kind() != EvidencePart::Kind::input_hash)
+      hash = xxh3_64(part.data(), hash);
   for (const auto effect : recorded_effects(record)) hash = xxh3_64(effect, hash);
   return hash;
 }
@@ -228,82 +229,61 @@ void NodeImage::store(std::uint64_t offset, std::span<const std::byte> data) {
   std::memcpy(&image_[begin], &data[begin - offset], end - begin);
 }
 
-// Watches one invocation of a replay, to find the code that writes the values in which two nodes differ.
-
 /// Callback that picks the handler call to examine. Returns the values whose writes should be traced during that call,
 /// or null to be asked again before the next handler.
 using ChooseValues = std::function<ValueDifferences*(const InvocationId&, const Actor&, const Delivery&)>;
-
-class StoreFinder final : InvocationObserver {
- public:
-  StoreFinder(Replayer& replayer, const ChooseValues& choose)
-      : host_(replayer.execution().host(0)),
-        output_(host_.stage().staged().data(), replayer.genesis().handler_effect_bytes),
-        choose_(choose) {
-    host_.observe_invocations(this);
-  }
-  ~StoreFinder() { host_.observe_invocations(nullptr); }
-
-  void resolve_stores() {
-    if (values_ == nullptr) return;
-    Symbolizer symbolizer;
-    for (std::size_t i = 0; i < values_->size(); ++i) (*values_)[i].stores = watch_.stores(i, symbolizer);
-  }
-
- private:
-  void before(const Actor& actor, const Handler&, const Delivery& delivery) override {
-    if (values_ != nullptr) return;
-    values_ = choose_(host_.invocation().id, actor, delivery);
-    if (values_ == nullptr) return;
-    // Map the arena's whole capacity now. The arena then shares no page with other data, and blocks that the handler
-    // has yet to allocate already have an address that can be watched.
-    actor.arena->reserve_guard(std::max(actor.arena->capacity_bytes(), GrowingBuffer::mapped_bytes));
-    const std::span<const std::byte> arena(actor.arena->image().data(), actor.arena->capacity_bytes());
-    for (const ValueDifference& value : *values_) {
-      const auto memory = value.kind == ValueDifference::Kind::effect ? output_ : arena;
-      watch_.add(value.offset + value.size <= memory.size() ? memory.subspan(value.offset, value.size)
-                                                            : memory.first(0));
-    }
-    watch_.start();
-  }
-  void after(TrapKind, std::span<const std::byte>) override { watch_.stop(); }
-  void started() override {}
-  void settled() override {}
-  void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
-
-  ActorHost& host_;
-  std::span<const std::byte> output_;
-  const ChooseValues& choose_;
-  ValueDifferences* values_ = nullptr;
-  StoreWatch watch_;
-};
 
 /// Finds the source lines that write selected values. Replays through `batch`, and calls `choose` before the handlers
 /// of that batch. For each value that `choose` returns, stores those lines in its `stores` field. The replayer must
 /// have one executor. See store_watch.hpp for the side effects on the process.
 Result<void> find_stores(Replayer& replayer, std::uint64_t batch, const ChooseValues& choose) {
   LOCKSTEP_TRY(replayer.run_through(batch - 1));
-  StoreFinder finder(replayer, choose);
-  LOCKSTEP_TRY(replayer.run_through(batch));
-  finder.resolve_stores();
-  return {};
+  ValueDifferences* values = nullptr;
+  const StoreFinder finder(replayer.execution().host(0), [&](const Invocation& invocation) {
+    std::vector<StoreFinder::Range> ranges;
+    if (values != nullptr) return ranges;
+    values = choose(invocation.info.id, invocation.actor, invocation.delivery);
+    if (values == nullptr) return ranges;
+    for (ValueDifference& value : *values)
+      ranges.push_back({value.offset, value.size, value.kind == ValueDifference::Kind::effect, &value.stores});
+    return ranges;
+  });
+  return replayer.run_through(batch);
 }
 
 using RecordPair = std::array<const EvidenceRecord*, 2>;
 
+/// Returns false if an invoked actor got different requests or answers on the two nodes.
+bool have_same_input(const RecordPair& records) {
+  std::array<std::uint64_t, 2> hashes{};
+  for (std::size_t side = 0; side < 2; ++side)
+    for (const EvidencePart& part : records[side]->parts())
+      if (part.kind() == EvidencePart::Kind::input_hash) hashes[side] = part.hash();
+  return hashes[0] == hashes[1];
+}
+
 /// Finds the first batch in `range` in which the two nodes recorded different handler results, and returns the
-/// invocations of that batch that differ.
+/// invocations of that batch that differ. An invoked actor that differs although its input is equal is a cause. It then
+/// replaces the earlier handlers of its transaction, which may only have used its answer.
 std::map<InvocationId, RecordPair> differing_invocations(const Evidence& one, const Evidence& other, BatchRange range) {
   std::map<InvocationId, const EvidenceRecord*> of_one;
   for (const EvidenceRecord& record : one.records())
     if (record.is_invocation() && range.contains(record.batch())) of_one[record.info.id] = &record;
   std::map<InvocationId, RecordPair> found;
+  std::vector<InvocationId> suspects;  // The records of the current transaction that are not known to be causes.
   for (const EvidenceRecord& record : other.records()) {
+    const bool is_invoked = record.info.kind == InvocationKind::invoked;
+    if (!is_invoked) suspects.clear();
     const auto twin = range.contains(record.batch()) ? of_one.find(record.info.id) : of_one.end();
     if (twin == of_one.end() || twin->second->actor() != record.actor() || have_same_result(*twin->second, record))
       continue;
     if (std::exchange(range.last, record.batch()) != record.batch()) found.clear();
-    found[record.info.id] = {twin->second, &record};
+    const RecordPair& records = found[record.info.id] = {twin->second, &record};
+    if (is_invoked && have_same_input(records)) {
+      for (const InvocationId& id : suspects) found.erase(id);
+    } else {
+      suspects.push_back(record.info.id);
+    }
   }
   return found;
 }
@@ -455,6 +435,11 @@ class Bisector {
     if (names_a_field(found_.differences)) return;
 
     found_.cause = Bisection::Cause::handler;
+    if (!have_same_input(records))
+      undetermined(
+          "could not determine which handler of the transaction diverged first: this actor got different messages on "
+          "the two nodes; `replay trace {}` shows who invoked it",
+          info.cause_seq);
     auto nodes = node_images(actor, image, info.id);
     for (std::size_t side = 0; side < 2; ++side) nodes[side].load_new_bytes(*records[side]);
     found_.differences = compare_images(directory_, actor, {nodes[0].bytes(), nodes[1].bytes()});

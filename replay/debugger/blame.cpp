@@ -5,10 +5,12 @@
 
 #include <algorithm>
 #include <nlohmann/json.hpp>
+#include <ranges>
 
 #include "replay/debugger/change_tracker.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "replay/debugger/record_finder.hpp"
+#include "replay/debugger/store_watch.hpp"
 #include "replay/debugger/verified_queue.hpp"
 #include "runtime/core/frames.hpp"
 
@@ -88,31 +90,36 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   void begin_delivery(const ObservedDelivery& observed) override {
     const bool is_blamed = observed.delivery.target == address_;
     if (observed.delivery.is_timer()) timers_.note_firing(observed, is_blamed);
-    if (!is_blamed) return;
+    if (!is_blamed && !replayer_.application().has_transactions()) return;
     writes_.clear();
-    committed_ = nullptr;
+    invoked_.reset();
+    actor_ = nullptr;
+    has_committed_ = false;
+    id_ = observed.id;
     observed.host.observe_invocations(this);
   }
-  void before(const Actor& actor, const Handler&, const Delivery&) override { committed_ = &actor; }
+  void before(const Invocation& invocation) override {
+    if (!invocation.is_first || invocation.delivery.target != address_) return;
+    actor_ = &invocation.actor;
+    id_ = invocation.info.id;
+    if (invocation.delivery.is_invoked) invoked_ = invocation.delivery;
+  }
   void started() override {}
-  void on_write_event(const Arena&, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override {
-    if (event != WriteEvent::inspect) writes_.emplace_back(offset, bytes, event);
+  void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override {
+    if (actor_ != nullptr && &arena == actor_->arena && event != WriteEvent::inspect)
+      writes_.emplace_back(offset, bytes, event);
   }
-  void after(TrapKind trap, std::span<const std::byte>) override {
-    if (trap != TrapKind::none) committed_ = nullptr;
-  }
-  void settled() override {
-    if (committed_ != nullptr)
-      image_ = committed_->header().stopped == 0 ? committed_->arena->image() : std::span<const std::byte>{};
+  void after(TrapKind, std::span<const std::byte>) override {}
+  void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) override {
+    if (&actor != actor_ || trap != TrapKind::none) return;
+    has_committed_ = true;
+    image_ = actor.header().stopped == 0 ? actor.arena->image() : std::span<const std::byte>{};
+    for (const StagedTimer& timer : timers) timers_.note_set(actor, timer.id, id_);
   }
 
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
-    if (observed.delivery.target != address_) return;
     observed.host.observe_invocations(nullptr);
-    if (committed_ == nullptr) return;
-    for (const StagedTimer& timer : observed.host.new_timers()) {
-      if (!image_.empty()) timers_.note_set(*observed.host.find(address_), timer.id, observed.id);
-    }
+    if (!std::exchange(has_committed_, false)) return;
     const WrittenImage image{image_, writes_};
     if (locator_.may_have_moved(image) || tracker_.may_have_changed(image)) compare_value(observed, effects);
     exists_ = !image_.empty();
@@ -120,10 +127,14 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   }
 
   [[gnu::noinline]] void compare_value(const ObservedDelivery& observed, std::span<const std::byte> effects) {
-    std::vector<FieldChange> changes = tracker_.update(locator_.find(image_), {image_, writes_});
+    std::vector<WrittenRange> places;
+    std::vector<FieldChange> changes = tracker_.update(locator_.find(image_), {image_, writes_}, &places);
     if (changes.empty()) return;
-    BlameEntry entry{begin_record(observed), cause_of(observed)};
-    decode_delivery(replayer_, observed.delivery, effects, entry.invocation);
+    const ObservedDelivery own =
+        invoked_ ? ObservedDelivery{id_, InvocationKind::invoked, observed.round, *invoked_, observed.host} : observed;
+    BlameEntry entry{begin_record(own), cause_of(observed), std::move(places)};
+    entry.invocation.request = request_of(observed.delivery);
+    decode_delivery(replayer_, own.delivery, invoked_ ? std::span<const std::byte>() : effects, entry.invocation);
     entry.invocation.changes = std::move(changes);
     entry.invocation.created = !exists_;
     entry.invocation.stopped = image_.empty();
@@ -135,7 +146,7 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
     const Delivery& delivery = observed.delivery;
     if (!request_of(delivery)) return timers_.cause_of(delivery, directory);
     if (observed.kind == InvocationKind::request)
-      return {directory.name_of(address_), decode_message(directory, delivery.message_type, delivery.payload)};
+      return {directory.name_of(delivery.target), decode_message(directory, delivery.message_type, delivery.payload)};
     const auto record = records_.find(delivery.cause_seq, replayer_.execution().pool().view(observed.id.batch));
     if (!record) return {};
     const RecordHeader& header = *record->header;
@@ -153,8 +164,11 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   bool exists_ = false;
   bool existed_ = false;
 
-  // The current invocation.
-  const Actor* committed_ = nullptr;  // Null if no handler ran or the handler trapped.
+  // The current transaction.
+  const Actor* actor_ = nullptr;     // Null unless the blamed actor takes part.
+  InvocationId id_;                  // Of its first handler.
+  std::optional<Delivery> invoked_;  // The message of that handler, if another actor invoked it.
+  bool has_committed_ = false;
   std::span<const std::byte> image_;  // Empty if the actor has stopped.
   std::vector<WrittenRange> writes_;
 };
@@ -204,16 +218,46 @@ Result<BlameSummary> blame(const DataDirectory& directory, const Application& ap
   return summary;
 }
 
+Result<void> find_source_lines(const DataDirectory& directory, const Application& application,
+                               const BlameOptions& options, std::deque<BlameEntry>& entries) {
+  if (entries.empty()) return {};
+  const std::uint64_t start_batch = entries.front().invocation.id.batch - 1;
+  const auto replayer = LOCKSTEP_TRY(
+      Replayer::open(directory, application, start_batch, {.uses_cache = true, .on_progress = options.on_progress}));
+  LOCKSTEP_TRY(replayer->run_through(start_batch));
+  std::deque<std::pair<BlameEntry*, std::vector<SourceFrame>>> found;
+  auto next = entries.begin();
+  const StoreFinder finder(replayer->execution().host(0), [&](const Invocation& invocation) {
+    std::vector<StoreFinder::Range> ranges;
+    if (next == entries.end() || next->invocation.id != invocation.info.id) return ranges;
+    for (const WrittenRange& place : std::views::take(next->places, StoreWatch::max_ranges))
+      ranges.push_back(
+          {place.offset, place.bytes, false, &found.emplace_back(&*next, std::vector<SourceFrame>()).second});
+    ++next;
+    return ranges;
+  });
+  // A later handler of the last batch may have crashed the node.
+  const Position last = LOCKSTEP_TRY(directory.resolve(entries.back().invocation.id.text()));
+  LOCKSTEP_TRY(replayer->run_to(last));
+  for (const auto& [entry, stores] : found)
+    for (const SourceFrame& store : stores)
+      if (std::ranges::count(entry->stores, store.text(), &SourceFrame::text) == 0) entry->stores.push_back(store);
+  return {};
+}
+
 std::string BlameEntry::text(std::size_t max_changes) const {
   std::string result = invocation.cause_text() + '\n';
   const InvocationRecord changes_only{
       .created = invocation.created, .stopped = invocation.stopped, .changes = invocation.changes};
   for (const std::string& line : changes_only.lines(max_changes)) result += "  " + line + '\n';
+  for (const SourceFrame& store : stores) result += "  written by " + store.text() + '\n';
   return fmt::format("{}  in {}\n{}", result, invocation.heading(), cause_line(*this));
 }
 
 void to_json(nlohmann::json& out, const BlameEntry& entry) {
   out = entry.invocation;
+  for (const SourceFrame& store : entry.stores)
+    out["stores"].push_back({{"function", store.function}, {"file", store.file}, {"line", store.line}});
   if (entry.cause.actor.empty()) return;
   out["cause"] = {{"actor", entry.cause.actor}, {"message", entry.cause.message}};
   if (entry.cause.firing) out["cause"]["firing"] = entry.cause.firing->text();

@@ -4,12 +4,15 @@
 /// Finds the invocations that changed one value. Checking an invocation that does not change the value takes only a few
 /// comparisons.
 
+#include <deque>
 #include <functional>
 
 #include "lockstep/application.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replayer.hpp"
+#include "replay/debugger/change_tracker.hpp"
 #include "replay/debugger/invocation_record.hpp"
+#include "runtime/crash/symbolizer.hpp"
 
 namespace lockstep {
 
@@ -37,6 +40,8 @@ struct BlameEntry {
   /// omits the parent, timers, log lines and digest.
   InvocationRecord invocation;
   BlameCause cause;
+  std::vector<WrittenRange> places = {};  ///< Where the changed values are in the actor's arena.
+  std::vector<SourceFrame> stores = {};   ///< The code that wrote them. Set by find_source_lines().
 
   /// Returns the entry as lines of text, with at most `max_changes` field changes.
   [[nodiscard]] std::string text(std::size_t max_changes) const;
@@ -58,6 +63,11 @@ struct BlameSummary {
 [[nodiscard]] Result<BlameSummary> blame(const DataDirectory& directory, const Application& application,
                                          const BlameOptions& options,
                                          const std::function<void(const BlameEntry&)>& receive);
+
+/// Replays the batches of `entries` again, to set their `stores`. The entries must come from blame(), oldest first. See
+/// store_watch.hpp for the side effects on the process.
+[[nodiscard]] Result<void> find_source_lines(const DataDirectory& directory, const Application& application,
+                                             const BlameOptions& options, std::deque<BlameEntry>& entries);
 
 void to_json(nlohmann::json& out, const BlameEntry& entry);
 void to_json(nlohmann::json& out, const BlameSummary& summary);

@@ -201,11 +201,14 @@ bool ChangeTracker::may_have_changed(const WrittenImage& image) const {
   });
 }
 
-std::vector<FieldChange> ChangeTracker::update(const std::optional<StateView>& value, const WrittenImage& image) {
+std::vector<FieldChange> ChangeTracker::update(const std::optional<StateView>& value, const WrittenImage& image,
+                                               std::vector<WrittenRange>* places) {
   std::vector<FieldChange> changes;
   const std::string fault = apply(value, image, [&](const StateDifference& difference) {
     changes.push_back(
         {difference.path, difference.left.transform(field_value), difference.right.transform(field_value)});
+    const StateView& changed = difference.right ? *difference.right : *difference.left;
+    if (places != nullptr) places->push_back({changed.offset(), changed.type().bytes});
   });
   if (!fault.empty()) changes = {{path_, std::nullopt, FieldValue{"(" + fault + ")", "null"}}};
   return changes;

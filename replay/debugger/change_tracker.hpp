@@ -89,7 +89,9 @@ class ChangeTracker {
   [[nodiscard]] bool may_have_changed(const WrittenImage& image) const;
   /// Returns the changes since the last update. `value` views the tracked value in `image`, the actor's memory, and is
   /// nullopt if the value does not exist. For a corrupt image, returns one change that describes the corruption.
-  [[nodiscard]] std::vector<FieldChange> update(const std::optional<StateView>& value, const WrittenImage& image);
+  /// `places`, unless it is null, receives the place of each changed value in the arena.
+  [[nodiscard]] std::vector<FieldChange> update(const std::optional<StateView>& value, const WrittenImage& image,
+                                                std::vector<WrittenRange>* places = nullptr);
   /// Like update(), but does not describe the changes.
   void follow(const std::optional<StateView>& value, const WrittenImage& image) { apply(value, image, {}); }
 

@@ -14,8 +14,8 @@ namespace lockstep {
 namespace {
 
 std::string timer_record_text(const char* verb, const TimerRecord& timer) {
-  return fmt::format("{} timer {} for {}{}", verb, timer.message.text(), time_text(timer.deadline_ns),
-                     timer.period_ns == 0 ? "" : ", every " + period_text(timer.period_ns));
+  return fmt::format("{} timer {} {}", verb, timer.message.text(),
+                     timer_text(timer.deadline_ns, timer.period_ns, "for"));
 }
 
 /// Decodes the answer to a call between actors. A failed call has no answer, so only the request's type name is
@@ -45,7 +45,7 @@ EffectRecord decode_effect(const Replayer& replayer, const EffectHeader& effect)
 }  // namespace
 
 const char* invocation_kind_name(InvocationKind kind) {
-  constexpr const char* names[] = {"request", "message", "timer", "answered", "failed", "query"};
+  constexpr const char* names[] = {"request", "message", "timer", "answered", "failed", "query", "invoked"};
   return names[std::to_underlying(kind)];
 }
 
@@ -86,6 +86,7 @@ std::vector<std::string> InvocationRecord::lines(std::size_t max_changes) const 
     result.push_back(fmt::format("TRAP {}: {}", trap_name(trap), trap_what.empty() ? trap_text(trap) : trap_what));
   for (const EffectRecord& effect : effects) result.push_back(effect.text());
   if (stopped) result.emplace_back("stop the actor");
+  if (is_undone) result.emplace_back("rolled back with its transaction");
   return result;
 }
 
@@ -108,6 +109,10 @@ void to_json(nlohmann::json& out, const EffectRecord& effect) {
 }
 
 void to_json(nlohmann::json& out, const TimerRecord& timer) {
+  if (const std::uint64_t session = TimerSlot::session_of_period(timer.period_ns)) {
+    out = {{"id", timer.id}, {"session", session}, {"message", timer.message}};
+    return;
+  }
   out = {{"id", timer.id},
          {"deadline", time_text(timer.deadline_ns)},
          {"period_ns", timer.period_ns},
@@ -131,6 +136,7 @@ void to_json(nlohmann::json& out, const InvocationRecord& record) {
   if (record.trap != TrapKind::none) out["trap"] = {{"kind", trap_name(record.trap)}, {"what", record.trap_what}};
   if (record.created) out["created"] = true;
   if (record.stopped) out["stopped"] = true;
+  if (record.is_undone) out["rolled_back"] = true;
 }
 
 DecodedMessage decode_message(const DataDirectory& directory, std::uint32_t type, std::span<const std::byte> payload) {
@@ -163,6 +169,7 @@ void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::sp
   for (const EffectHeader& effect : Effects{effects}) {
     const bool has_recipient = effect.kind == EffectKind::send || record.request;
     if (has_recipient || effect.trap == TrapKind::none) record.effects.push_back(decode_effect(replayer, effect));
+    if (delivery.is_invoked && effect.kind == EffectKind::reply) record.effects.back().kind = "answer";
   }
 }
 

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An InvocationRecord describes the delivery of one message to one actor. It owns its data.
+/// An InvocationRecord describes the delivery of one message to one actor. It owns its data. In a transaction, the
+/// first record of an actor has all of that actor's field changes, events and timers.
 
 #include <nlohmann/json_fwd.hpp>
 #include <optional>
@@ -41,7 +42,7 @@ struct FieldChange {
 
 struct EffectRecord {
   std::string kind;    ///< "reply", "send", "call", "answer", "publish", or "failure" for the report of a trap.
-  std::string target;  ///< An actor, an event such as `feed[17]`, or empty for the client.
+  std::string target;  ///< An actor, an event such as `feed[17]`, or empty for the client or the invoker.
   DecodedMessage message;
 
   [[nodiscard]] std::string text() const;
@@ -51,7 +52,7 @@ struct EffectRecord {
 struct TimerRecord {
   std::uint64_t id = 0;
   std::int64_t deadline_ns = 0;
-  std::int64_t period_ns = 0;  ///< 0 if the timer fires once.
+  std::int64_t period_ns = 0;  ///< As in TimerSlot.
   DecodedMessage message;
   friend bool operator==(const TimerRecord&, const TimerRecord&) = default;
 };
@@ -83,10 +84,12 @@ struct InvocationRecord {
   TrapKind trap = TrapKind::none;
   bool created = false;
   bool stopped = false;
+  bool is_undone = false;  ///< An invoked handler succeeded, but its transaction did not.
   InvocationDigest digest = {};
 
   // The remaining fields require RecordDetail::full.
-  /// The invocation that sent the message or set the timer, if that invocation was recorded in full.
+  /// The invocation that sent the message, set the timer or invoked the handler, if that invocation was recorded in
+  /// full.
   std::optional<InvocationId> parent = {};
   std::string actor = {};  ///< Such as `bank.Branch/3`.
   std::string sender = {};

@@ -80,135 +80,192 @@ InvocationRecorder::~InvocationRecorder() {
 }
 
 void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
-  record_ = begin_record(observed);
-  record_.parent = links_.take_parent(observed);
-  detail_ = select_(record_);
+  entries_.clear();
+  open_count_ = settled_count_ = 0;
+  Entry& entry = entries_.emplace_back(begin_record(observed));
+  entry.record.parent = links_.take_parent(observed);
+  entry.detail = select_(entry.record);
   host_ = &observed.host;
   host_->traps().report_to(this);
-  if (detail_ == RecordDetail::full) host_->log_to(this);
+  if (entry.detail == RecordDetail::full) host_->log_to(this);
 }
 
-void InvocationRecorder::before(const Actor& actor, const Handler&, const Delivery&) {
-  actor_ = &actor;
-  writes_.clear();
-  record_.created = actor.is_new();
-  last_events_.clear();
+void InvocationRecorder::before(const Invocation& invocation) {
+  if (invocation.delivery.is_invoked) add_invoked(invocation);
+  running_.push_back(entries_.size() - 1);
+  if (!invocation.is_first) return;
+  const Actor& actor = invocation.actor;
+  Entry& entry = entries_.back();
+  if (open_.size() == open_count_) open_.emplace_back();
+  OpenActor& open = open_[open_count_++];
+  open.actor = &actor;
+  open.entry = entries_.size() - 1;
+  open.writes.clear();
+  open.last_events.clear();
+  entry.record.created = actor.is_new();
   for (const StreamType& stream : actor.type->streams)
-    last_events_.push_back(record_.created ? 0 : stream.log_in(actor.root()).stored().last);
-  if (detail_ != RecordDetail::full || record_.created || tracked_.contains(actor.address())) return;
-  tracked_[actor.address()].tracker.follow(current_state(), {actor.arena->image()});
+    open.last_events.push_back(actor.is_new() ? 0 : stream.log_in(actor.root()).stored().last);
+  if (entry.detail != RecordDetail::full || actor.is_new() || tracked_.contains(actor.address())) return;
+  tracked_[actor.address()].tracker.follow(state_of(actor), {actor.arena->image()});
+}
+
+void InvocationRecorder::add_invoked(const Invocation& invocation) {
+  const Entry& invoker = entries_[running_.back()];
+  Entry entry{
+      begin_record({invocation.info.id, invocation.info.kind, invoker.record.round, invocation.delivery, *host_})};
+  entry.record.request = invoker.record.request;
+  entry.record.parent = invoker.record.id;
+  entry.detail = std::max(invoker.detail, select_(entry.record));
+  entry.delivery = invocation.delivery;
+  entries_.push_back(std::move(entry));
 }
 
 void InvocationRecorder::on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset,
                                         std::uint64_t bytes) {
-  if (actor_ == nullptr || event == WriteEvent::inspect) return;
-  writes_.push_back({offset, bytes, event});
+  if (event == WriteEvent::inspect) return;
+  const std::span unsettled = std::span(open_).first(open_count_).subspan(settled_count_);
+  const auto open = std::ranges::find(unsettled, &arena, [](const OpenActor& each) { return each.actor->arena; });
+  if (open == unsettled.end()) return;
+  open->writes.push_back({offset, bytes, event});
   if (event != WriteEvent::declare || bytes != sizeof(TimerSlot)) return;
-  const ActorHeader& header = actor_->header();
+  const ActorHeader& header = open->actor->header();
   if (offset - (std::uint64_t{header.timer_slots.units} << 4U) >= header.timer_capacity * sizeof(TimerSlot)) return;
   // The write is to an entry of the timer table. A handler writes to a pending timer's entry only to cancel the timer.
   // Entries with message type 0 are unused or belong to calls.
   const auto& slot = *reinterpret_cast<const TimerSlot*>(arena.at_offset(offset));
-  if (slot.message_type != 0) record_.timers_cancelled.push_back(describe_timer(slot));
+  if (slot.message_type != 0) entries_[open->entry].record.timers_cancelled.push_back(describe_timer(*open, slot));
 }
 
-void InvocationRecorder::after(TrapKind trap, std::span<const std::byte>) {
-  record_.trap = trap;
-}
-
-void InvocationRecorder::settled() {
-  if (record_.trap == TrapKind::none) {
-    record_.stopped = actor_->header().stopped != 0;
-    if (detail_ != RecordDetail::none) record_.digest.state = digest_writes(*actor_, writes_);
-    track_timers();
-  } else {
-    record_.created = false;
-    record_.timers_cancelled.clear();
+void InvocationRecorder::after(TrapKind trap, std::span<const std::byte> effects) {
+  Entry& entry = entries_[running_.back()];
+  running_.pop_back();
+  entry.record.trap = trap;
+  if (running_.empty() || entry.detail == RecordDetail::none) return;
+  // If an actor invokes itself, the messages count as the invoker's.
+  const bool is_self = entry.delivery.sender == entry.delivery.target;
+  for (const EffectHeader& effect : Effects{effects}) {
+    const std::span bytes(reinterpret_cast<const std::byte*>(&effect), effect.size());
+    if (!is_self || effect.kind != EffectKind::send)
+      entry.effects.insert(entry.effects.end(), bytes.begin(), bytes.end());
   }
-  track_changes();
-  if (record_.trap == TrapKind::none && detail_ == RecordDetail::full) track_events();
-  actor_ = nullptr;
 }
 
-void InvocationRecorder::track_changes() {
-  const bool is_full = detail_ == RecordDetail::full;
-  if (!is_full && !tracked_.contains(record_.address)) return;
-  Tracked& tracked = tracked_[record_.address];
-  const WrittenImage image{actor_->arena->image(), writes_};
-  if (record_.trap == TrapKind::none && is_full) record_.changes = tracked.tracker.update(current_state(), image);
-  if (record_.trap == TrapKind::none && !is_full) tracked.tracker.follow(current_state(), image);
+void InvocationRecorder::settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) {
+  OpenActor& open = open_[settled_count_++];
+  Entry& entry = entries_[open.entry];
+  if (trap == TrapKind::none) {
+    entry.record.stopped = actor.header().stopped != 0;
+    if (entry.detail != RecordDetail::none) entry.record.digest.state = digest_writes(actor, open.writes);
+    track_timers(open, timers);
+  } else {
+    entry.record.created = false;
+    entry.record.timers_cancelled.clear();
+  }
+  track_changes(open, trap == TrapKind::none);
+  if (trap == TrapKind::none && entry.detail == RecordDetail::full) track_events(open);
+}
+
+void InvocationRecorder::track_changes(const OpenActor& open, bool has_committed) {
+  InvocationRecord& record = entries_[open.entry].record;
+  const bool is_full = entries_[open.entry].detail == RecordDetail::full;
+  if (!is_full && !tracked_.contains(record.address)) return;
+  Tracked& tracked = tracked_[record.address];
+  const WrittenImage image{open.actor->arena->image(), open.writes};
+  if (has_committed && is_full) record.changes = tracked.tracker.update(state_of(*open.actor), image);
+  if (has_committed && !is_full) tracked.tracker.follow(state_of(*open.actor), image);
   tracked.unrecorded = is_full ? 0 : tracked.unrecorded + 1;
   // The tracker finds changed fields by comparing the actor with a copy. Keeping that copy current costs time even for
   // invocations that are not recorded, so drop it once that cost is about that of making a new copy.
-  if (record_.stopped || (tracked.unrecorded + 1) * small_image_bytes >= image.bytes.size())
-    tracked_.erase(record_.address);
+  if (record.stopped || (tracked.unrecorded + 1) * small_image_bytes >= image.bytes.size())
+    tracked_.erase(record.address);
 }
 
 /// Lists each stream event that the handler published among the record's effects. A stream is part of the actor's
 /// state, so the events would also appear as field changes. Those duplicates are removed.
-void InvocationRecorder::track_events() {
-  const CurrentArena current(*actor_->arena);
-  auto last = last_events_.begin();
-  for (const StreamType& stream : actor_->type->streams) {
-    std::erase_if(record_.changes, [&](const FieldChange& change) {
+void InvocationRecorder::track_events(const OpenActor& open) {
+  const Actor& actor = *open.actor;
+  InvocationRecord& record = entries_[open.entry].record;
+  const CurrentArena current(*actor.arena);
+  auto last = open.last_events.begin();
+  for (const StreamType& stream : actor.type->streams) {
+    std::erase_if(record.changes, [&](const FieldChange& change) {
       const std::string field = change.path.substr(0, change.path.find('['));
-      return change.after && field.ends_with(stream.name) && current_state()[field].type().kind.contains("stream");
+      return change.after && field.ends_with(stream.name) && state_of(actor)[field].type().kind.contains("stream");
     });
-    stream.log_in(actor_->root()).for_each(*last++, [&](std::uint64_t number, const detail::StoredEvent& event) {
-      record_.effects.push_back({"publish", fmt::format("{}[{}]", stream.name, number),
-                                 decode_message(replayer_.directory(), event.message_type, event.message())});
+    stream.log_in(actor.root()).for_each(*last++, [&](std::uint64_t number, const detail::StoredEvent& event) {
+      record.effects.push_back({"publish", fmt::format("{}[{}]", stream.name, number),
+                                decode_message(replayer_.directory(), event.message_type, event.message())});
       return true;
     });
   }
 }
 
-void InvocationRecorder::track_timers() {
-  for (const StagedTimer& timer : host_->new_timers()) {
-    const TimerSlot* const slot = find_timer_slot(*actor_, timer.id);
-    if (slot == nullptr || detail_ != RecordDetail::full) continue;
-    links_.add_timer(record_.address, timer.id, record_.id);
-    if (slot->message_type != 0) record_.timers_set.push_back(describe_timer(*slot));
+void InvocationRecorder::track_timers(const OpenActor& open, std::span<const StagedTimer> timers) {
+  InvocationRecord& record = entries_[open.entry].record;
+  for (const StagedTimer& timer : timers) {
+    const TimerSlot* const slot = find_timer_slot(*open.actor, timer.id);
+    if (slot == nullptr || entries_[open.entry].detail != RecordDetail::full) continue;
+    links_.add_timer(record.address, timer.id, record.id);
+    if (slot->message_type != 0) record.timers_set.push_back(describe_timer(open, *slot));
   }
-  for (const TimerRecord& timer : record_.timers_cancelled) links_.remove_timer(record_.address, timer.id);
-  if (record_.stopped) links_.remove_timers(record_.address);
+  for (const TimerRecord& timer : record.timers_cancelled) links_.remove_timer(record.address, timer.id);
+  if (record.stopped) links_.remove_timers(record.address);
 }
 
 void InvocationRecorder::write(std::string_view line) {
-  const std::string prefix = replayer_.directory().name_of(record_.address) + ' ';
+  // A line after the handler reports its trap, which on_trap() has already stored in the record.
+  if (running_.empty()) return;
+  InvocationRecord& record = entries_[running_.back()].record;
+  const std::string prefix = replayer_.directory().name_of(record.address) + ' ';
   line.remove_suffix(1);
-  // Omit the log line that reports a trap, because on_trap() already stores the trap in the record.
-  if (record_.trap == TrapKind::none) record_.log.emplace_back(line.substr(line.find(prefix) + prefix.size()));
+  record.log.emplace_back(line.substr(line.find(prefix) + prefix.size()));
 }
 
 void InvocationRecorder::on_trap(const TrapReport& report) {
-  record_.trap = report.kind;
-  record_.trap_what = report.limit == 0 ? report.what : fmt::format("{} (limit {})", report.what, report.limit);
+  const std::string what = report.limit == 0 ? report.what : fmt::format("{} (limit {})", report.what, report.limit);
+  InvocationRecord& first = entries_.front().record;
+  first.trap = report.kind;
+  for (Entry& entry : entries_)
+    if (entry.record.trap == report.kind) entry.record.trap_what = what;
+  if (report.transaction_actor == nullptr) return;
+  first.trap_what = fmt::format("{}, in {} {}", what.empty() ? trap_text(report.kind) : what,
+                                replayer_.directory().name_of(report.address), report.message);
 }
 
 void InvocationRecorder::end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) {
   host_->traps().report_to(nullptr);
   host_->log_to(nullptr);
-  if (detail_ == RecordDetail::none) return;
-  record_.digest.effects = xxh3_64(effects);
-  if (detail_ == RecordDetail::full) {
-    decode_delivery(replayer_, observed.delivery, effects, record_);
-    for (const EffectHeader& effect : Effects{effects})
-      if (effect.kind == EffectKind::send) links_.add_message(observed.delivery, effect, record_.id);
-    if (observed.delivery.is_outcome() && record_.trap != TrapKind::none)
-      links_.add_timer(record_.address, host_->new_timers()[0].id, record_.id);
+  const bool has_failed = entries_.front().record.trap != TrapKind::none;
+  finish(entries_.front(), observed.delivery, effects);
+  for (Entry& entry : std::span(entries_).subspan(1)) {
+    entry.record.is_undone = has_failed && entry.record.trap == TrapKind::none;
+    finish(entry, entry.delivery, has_failed ? std::span<const std::byte>() : entry.effects);
   }
-  receive_(std::move(record_));
 }
 
-StateView InvocationRecorder::current_state() const {
-  return {*replayer_.directory().descriptor_of(record_.address.type), actor_->arena->image()};
+void InvocationRecorder::finish(Entry& entry, const Delivery& delivery, std::span<const std::byte> effects) {
+  InvocationRecord& record = entry.record;
+  if (entry.detail == RecordDetail::none) return;
+  record.digest.effects = xxh3_64(effects);
+  if (entry.detail == RecordDetail::full) {
+    decode_delivery(replayer_, delivery, effects, record);
+    for (const EffectHeader& effect : Effects{effects})
+      if (effect.kind == EffectKind::send) links_.add_message(delivery, effect, record.id);
+    if (delivery.is_outcome() && record.trap != TrapKind::none)
+      links_.add_timer(record.address, host_->new_timers()[0].id, record.id);
+  }
+  receive_(std::move(record));
 }
 
-TimerRecord InvocationRecorder::describe_timer(const TimerSlot& slot) const {
+StateView InvocationRecorder::state_of(const Actor& actor) const {
+  return {*replayer_.directory().descriptor_of(actor.type->id), actor.arena->image()};
+}
+
+TimerRecord InvocationRecorder::describe_timer(const OpenActor& open, const TimerSlot& slot) const {
   TimerRecord timer{static_cast<std::uint64_t>(slot.id), slot.deadline_ns, slot.period_ns, {}};
-  if (detail_ == RecordDetail::full)
+  if (entries_[open.entry].detail == RecordDetail::full)
     timer.message =
-        decode_message(replayer_.directory(), slot.message_type, {actor_->arena->at(slot.payload), slot.length});
+        decode_message(replayer_.directory(), slot.message_type, {open.actor->arena->at(slot.payload), slot.length});
   return timer;
 }
 

@@ -62,10 +62,10 @@ enum class RecordDetail {
 class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, TrapSink {
  public:
   /// Called before an invocation to choose how much to record. In the record that it receives, only `parent` and the
-  /// fields from `id` to `principal` are set.
+  /// fields from `id` to `principal` are set. An invoked handler gets at least the detail of its invoker.
   using Select = std::function<RecordDetail(const InvocationRecord&)>;
-  /// Called after each selected invocation. Both callbacks may read the Replayer's state, but must not advance the
-  /// replay.
+  /// Called for each selected invocation once its transaction has ended, in the order in which they began. Both
+  /// callbacks may read the Replayer's state, but must not advance the replay.
   using Receive = std::function<void(InvocationRecord&&)>;
 
   InvocationRecorder(Replayer& replayer, Select select, Receive receive);
@@ -84,21 +84,38 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
     std::uint64_t unrecorded = 0;
   };
 
+  /// One invocation of the current transaction.
+  struct Entry {
+    InvocationRecord record;
+    RecordDetail detail = RecordDetail::none;
+    Delivery delivery = {};  ///< Set for an invoked handler, like the next field.
+    std::vector<std::byte> effects = {};
+  };
+  /// One actor of the current transaction.
+  struct OpenActor {
+    const Actor* actor = nullptr;
+    std::size_t entry = 0;                   ///< Its first invocation.
+    std::vector<std::uint64_t> last_events;  ///< The last event number of each stream, before the transaction.
+    std::vector<WrittenRange> writes;
+  };
+
   void begin_delivery(const ObservedDelivery& observed) override;
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override;
-  void before(const Actor& actor, const Handler& handler, const Delivery& delivery) override;
+  void before(const Invocation& invocation) override;
   void started() override {}
   void after(TrapKind trap, std::span<const std::byte> effects) override;
-  void settled() override;
+  void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) override;
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
   void write(std::string_view line) override;
   void on_trap(const TrapReport& report) override;
 
-  [[nodiscard]] StateView current_state() const;
-  [[nodiscard]] TimerRecord describe_timer(const TimerSlot& slot) const;
-  void track_changes();
-  void track_timers();
-  void track_events();
+  [[nodiscard]] StateView state_of(const Actor& actor) const;
+  [[nodiscard]] TimerRecord describe_timer(const OpenActor& open, const TimerSlot& slot) const;
+  void add_invoked(const Invocation& invocation);
+  void track_changes(const OpenActor& open, bool has_committed);
+  void track_timers(const OpenActor& open, std::span<const StagedTimer> timers);
+  void track_events(const OpenActor& open);
+  void finish(Entry& entry, const Delivery& delivery, std::span<const std::byte> effects);
 
   Replayer& replayer_;
   Select select_;
@@ -106,13 +123,13 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   CausalLinks links_;
   std::map<Address, Tracked> tracked_;
 
-  // The current invocation.
-  InvocationRecord record_;
-  RecordDetail detail_ = RecordDetail::none;
+  // The current transaction.
   ActorHost* host_ = nullptr;
-  const Actor* actor_ = nullptr;
-  std::vector<std::uint64_t> last_events_;  // The last event number of each stream, before the invocation.
-  std::vector<WrittenRange> writes_;
+  std::vector<Entry> entries_;
+  std::vector<std::size_t> running_;  // Indexes of entries_.
+  std::vector<OpenActor> open_;       // Only the first open_count_ are in use. The others keep their memory.
+  std::size_t open_count_ = 0;
+  std::size_t settled_count_ = 0;
 };
 
 }  // namespace lockstep

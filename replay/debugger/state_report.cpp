@@ -73,9 +73,11 @@ StateValue describe_stored_timer(const StoredTimer& timer, const MessageDecoder&
   const TimerSlot& slot = timer.slot;
   const std::string message = decoder.name(slot.message_type);
   const std::string body = decoder.json(slot.message_type, timer.payload).value_or("null");
-  return {"timer",
-          fmt::format("{} {} at {}{}", message, body, time_text(slot.deadline_ns),
-                      slot.period_ns == 0 ? "" : ", every " + period_text(slot.period_ns)),
+  const std::string text = fmt::format("{} {} {}", message, body, timer_text(slot.deadline_ns, slot.period_ns));
+  if (slot.session() != 0)
+    return {"timer", text,
+            exact_json_text({{"message", message}, {"body", verbatim_json(body)}, {"session", slot.session()}})};
+  return {"timer", text,
           exact_json_text({{"message", message},
                            {"body", verbatim_json(body)},
                            {"deadline_ns", slot.deadline_ns},

@@ -4,6 +4,7 @@
 #include <sys/mman.h>
 
 #include <algorithm>
+#include <atomic>
 #include <optional>
 
 #include "lockstep/detail/digest.hpp"
@@ -11,7 +12,7 @@
 namespace lockstep {
 namespace {
 
-StoreWatch* active_store_watch = nullptr;
+std::atomic<StoreWatch*> active_store_watch = nullptr;  // Sequentially consistent.
 
 void set_single_step([[maybe_unused]] void* context, [[maybe_unused]] bool enabled) {
 #ifdef __x86_64__
@@ -31,7 +32,9 @@ void replace_handler(int signal, void (*handler)(int, siginfo_t*, void*), struct
 std::optional<SourceFrame> innermost_user_frame(const Backtrace& stack, Symbolizer& symbolizer) {
   for (const std::uintptr_t address : stack.program_addresses()) {
     for (const SourceFrame& frame : symbolizer.frames(address)) {
-      if (frame.function.contains("lockstep::ActorHost::")) return std::nullopt;
+      // A WriteChecker writes when it reverts a store.
+      if (frame.function.contains("lockstep::ActorHost::") || frame.function.contains("lockstep::WriteChecker::"))
+        return std::nullopt;
       if (!frame.is_library() && !frame.file.ends_with("_generated.h")) return frame;
     }
   }
@@ -41,9 +44,8 @@ std::optional<SourceFrame> innermost_user_frame(const Backtrace& stack, Symboliz
 }  // namespace
 
 void StoreWatch::start() {
-  if (!is_supported) return;
+  if (StoreWatch* none = nullptr; !is_supported || !active_store_watch.compare_exchange_strong(none, this)) return;
   Backtrace::prepare();
-  active_store_watch = this;
   replace_handler(SIGSEGV, on_fault, previous_fault_);
   replace_handler(SIGTRAP, on_step, previous_step_);
   protect(PROT_READ);
@@ -102,6 +104,42 @@ std::vector<SourceFrame> StoreWatch::stores(std::size_t index, Symbolizer& symbo
     found.push_back(*frame);
   }
   return found;
+}
+
+std::span<const std::byte> watchable_memory(Arena& arena) {
+  arena.reserve_guard(std::max(arena.capacity_bytes(), GrowingBuffer::mapped_bytes));
+  return {arena.image().data(), arena.capacity_bytes()};
+}
+
+StoreFinder::StoreFinder(ActorHost& host, Choose choose) : host_(host), choose_(std::move(choose)) {
+  host.observe_invocations(this);
+}
+
+void StoreFinder::before(const Invocation& invocation) {
+  ++depth_;
+  if (watch_ || !invocation.is_first) return;
+  ranges_ = choose_(invocation);
+  if (ranges_.empty()) return;
+  ranges_.resize(std::min(ranges_.size(), StoreWatch::max_ranges));
+  const std::span<const std::byte> arena = watchable_memory(*invocation.actor.arena);
+  // The effects of an invoked handler have no fixed place.
+  const std::span output(host_.stage().staged().data(),
+                         invocation.delivery.is_invoked ? 0 : host_.stage().bytes_left());
+  watch_.emplace();
+  for (const Range& range : ranges_) {
+    const auto memory = range.is_output ? output : arena;
+    watch_->add(range.offset + range.bytes <= memory.size() ? memory.subspan(range.offset, range.bytes)
+                                                            : memory.first(0));
+  }
+  watch_->start();
+}
+
+void StoreFinder::after(TrapKind, std::span<const std::byte>) {
+  if (--depth_ != 0 || !watch_) return;
+  watch_->stop();
+  if (!symbolizer_) symbolizer_.emplace();
+  for (std::size_t i = 0; i < ranges_.size(); ++i) *ranges_[i].stores = watch_->stores(i, *symbolizer_);
+  watch_.reset();
 }
 
 }  // namespace lockstep

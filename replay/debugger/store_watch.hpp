@@ -10,11 +10,14 @@
 #include <array>
 #include <csignal>
 #include <cstddef>
+#include <functional>
+#include <optional>
 #include <span>
 #include <vector>
 
 #include "runtime/crash/backtrace.hpp"
 #include "runtime/crash/symbolizer.hpp"
+#include "runtime/executor/actor_host.hpp"
 
 namespace lockstep {
 
@@ -29,6 +32,7 @@ class StoreWatch {
 
   /// Adds a range of writable memory, which may be empty. Call before start().
   void add(std::span<const std::byte> range) { ranges_.at(count_++).bytes = range; }
+  /// Does nothing while another thread's watch is active.
   void start();
   void stop();
 
@@ -54,6 +58,43 @@ class StoreWatch {
   Backtrace stack_;
   struct sigaction previous_fault_ = {};
   struct sigaction previous_step_ = {};
+};
+
+/// Maps an arena's whole capacity, and returns that memory. The arena then shares no page with other data, and blocks
+/// that a handler has yet to allocate have an address that can be watched. Call only between the arena's steps.
+[[nodiscard]] std::span<const std::byte> watchable_memory(Arena& arena);
+
+/// While a StoreFinder observes a host, it finds the source lines at which chosen invocations write chosen bytes.
+class StoreFinder final : InvocationObserver {
+ public:
+  struct Range {
+    std::uint64_t offset = 0;
+    std::uint64_t bytes = 0;
+    bool is_output = false;                      ///< The offset is in the handler's effects, and not in its arena.
+    std::vector<SourceFrame>* stores = nullptr;  ///< Receives the result of StoreWatch::stores().
+  };
+  /// Called before the first handler of each actor in a transaction, unless one is being watched already. Returns the
+  /// ranges to watch until the transaction ends. All after the first StoreWatch::max_ranges are ignored.
+  using Choose = std::function<std::vector<Range>(const Invocation&)>;
+
+  StoreFinder(ActorHost& host, Choose choose);
+  ~StoreFinder() { host_.observe_invocations(nullptr); }
+  StoreFinder(const StoreFinder&) = delete;
+  StoreFinder& operator=(const StoreFinder&) = delete;
+
+ private:
+  void before(const Invocation& invocation) override;
+  void after(TrapKind, std::span<const std::byte>) override;
+  void started() override {}
+  void settled(const Actor&, TrapKind, std::span<const StagedTimer>) override {}
+  void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
+
+  ActorHost& host_;
+  Choose choose_;
+  std::uint32_t depth_ = 0;
+  std::vector<Range> ranges_;
+  std::optional<StoreWatch> watch_;
+  std::optional<Symbolizer> symbolizer_;
 };
 
 }  // namespace lockstep

@@ -98,6 +98,7 @@ class TreeBuilder {
       parent_ = {&open_.emplace_back(), 0};
       return RecordDetail::full;
     }
+    if (record.kind == InvocationKind::invoked) return RecordDetail::none;  // It is recorded if its invoker is.
     const auto parent = record.parent ? places_.find(*record.parent) : places_.end();
     const bool is_timer = record.kind == InvocationKind::timer;
     if (parent == places_.end() || (is_timer && firings_left_ == 0)) return RecordDetail::none;
@@ -111,6 +112,7 @@ class TreeBuilder {
   }
 
   void add(InvocationRecord&& record) {
+    if (record.kind == InvocationKind::invoked && places_.contains(*record.parent)) parent_ = places_[*record.parent];
     CausalTree& tree = *parent_.tree;
     for (const EffectRecord& effect : record.effects)
       tree.pending += effect.target.empty() || effect.kind == "publish" ? 0U : 1U;
@@ -143,7 +145,7 @@ const char* why_no_handler(RecordKind kind) {
     case RecordKind::session_open:
       return "opens or resumes a client session";
     case RecordKind::session_close:
-      return "closes a client session";
+      return "closes a client session; the timers of at_session_end() fire after it, so trace a range to see them";
     case RecordKind::skip:
       return "is an instruction to skip a handler call";
     case RecordKind::lookup:
@@ -195,7 +197,9 @@ std::string CausalTree::text(std::size_t max_changes) const {
   };
   std::vector<std::vector<std::size_t>> children(invocations.size());
   for (std::size_t i = 1; i < invocations.size(); ++i) children[invocations[i].parent].push_back(i);
-  std::string result = root().cause_text() + (root().parent ? ", set by " + root().parent->text() : "") + '\n';
+  const char* const verb = root().kind == InvocationKind::invoked ? ", invoked by " : ", set by ";
+  const std::string origin = root().parent ? verb + root().parent->text() : "";
+  std::string result = root().cause_text() + origin + '\n';
   for (std::vector<Node> stack{{0, 0, "", ""}}; !stack.empty();) {
     const Node node = std::move(stack.back());
     stack.pop_back();

@@ -281,20 +281,22 @@ class EventExporter final : InvocationObserver {
   Result<void> status;
 
  private:
-  void before(const Actor& actor, const Handler&, const Delivery& delivery) override {
-    actor_ = actor.type->id == type_.id && only_.value_or(delivery.target) == delivery.target ? &actor : nullptr;
-    if (actor_ != nullptr) last_ = actor.is_new() ? 0 : stream_.log_in(actor.root()).stored().last;
-    cause_ = request_of(delivery);
+  void before(const Invocation& invocation) override {
+    const Actor& actor = invocation.actor;
+    const Delivery& delivery = invocation.delivery;
+    if (!delivery.is_invoked) cause_ = request_of(delivery);
+    if (!invocation.is_first || actor.type->id != type_.id || only_.value_or(delivery.target) != delivery.target)
+      return;
+    last_events_[&actor] = actor.is_new() ? 0 : stream_.log_in(actor.root()).stored().last;
   }
-  void after(TrapKind trap, std::span<const std::byte>) override {
-    if (trap != TrapKind::none) actor_ = nullptr;
-  }
-  void settled() override {
-    if (actor_ == nullptr || !status) return;
-    const CurrentArena current(*actor_->arena);
-    stream_.log_in(actor_->root()).for_each(last_, [&](std::uint64_t number, const detail::StoredEvent& event) {
+  void after(TrapKind, std::span<const std::byte>) override {}
+  void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer>) override {
+    const auto last = last_events_.extract(&actor);
+    if (last.empty() || trap != TrapKind::none || !status) return;
+    const CurrentArena current(*actor.arena);
+    stream_.log_in(actor.root()).for_each(last.mapped(), [&](std::uint64_t number, const detail::StoredEvent& event) {
       DecodedMessage message = decode_message(directory_, event.message_type, event.message());
-      const TableCell row[] = {key_cell(actor_->address()),
+      const TableCell row[] = {key_cell(actor.address()),
                                number_cell(number),
                                cause_ ? number_cell(cause_->seq) : TableCell(),
                                {CellKind::string, time_text(event.time_ns)},
@@ -312,8 +314,7 @@ class EventExporter final : InvocationObserver {
   const ActorType& type_;
   std::optional<Address> only_;
   const StreamType& stream_;
-  const Actor* actor_ = nullptr;
-  std::uint64_t last_ = 0;
+  std::map<const Actor*, std::uint64_t> last_events_;  // Of the selected actors, before the running transaction.
   std::optional<RequestId> cause_;
 };
 

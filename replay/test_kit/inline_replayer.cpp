@@ -43,6 +43,34 @@ Result<void> InlineReplayer::restore(SnapshotReader& snapshot) {
   return load_snapshot(snapshot, executors_);
 }
 
+InlineReplayer::SavedState InlineReplayer::save(const JournalPosition& position) {
+  SavedState saved{position, executors_.front()->save_tables(), {}, {}};
+  for (std::uint32_t number = 0; number < shards_; ++number) {
+    const Shard& shard = host(0).shard(number);
+    saved.effects.push_back(shard.effects);
+    for (std::uint32_t index = 0; index < shard.memory.arena_count(); ++index) {
+      const std::span<const std::byte> image = shard.memory.image(index);
+      saved.actors.push_back({number, shard.memory.short_owner_of(index), {image.begin(), image.end()}});
+    }
+  }
+  return saved;
+}
+
+Result<void> InlineReplayer::restore(const SavedState& saved) {
+  Executor& executor = *executors_.front();
+  for (std::uint32_t shard = 0; shard < shards_; ++shard)
+    LOCKSTEP_TRY(
+        executor.restore_tables(shard, TablesView::of(saved.tables[shard].image).value(), saved.effects[shard]));
+  for (const auto& [shard, address, image] : saved.actors) {
+    GrowingBuffer buffer(image.size());
+    std::ranges::copy(image, buffer.data());
+    LOCKSTEP_TRY(executor.host().restore_actor(shard, address, image.size(), std::move(buffer)));
+  }
+  last_ = batch_at(saved.position);
+  executor.resume(saved.position);
+  return {};
+}
+
 bool InlineReplayer::poll_once(const BatchView& batch) {
   last_ = *batch.header;
   bool all_done = true;

@@ -35,6 +35,22 @@ class InlineReplayer {
   /// Loads a verified snapshot that has the same genesis. Call before the first batch.
   [[nodiscard]] Result<void> restore(SnapshotReader& snapshot);
 
+  /// A copy of the state of a single executor, between two batches. It is much cheaper than a snapshot of a small
+  /// state.
+  struct SavedState {
+    struct SavedActor {
+      std::uint32_t shard;
+      ShortAddress address;
+      std::vector<std::byte> image;
+    };
+    JournalPosition position;
+    std::vector<SavedTables> tables;
+    std::vector<Digest> effects;  ///< By shard, like `tables`.
+    std::vector<SavedActor> actors;
+  };
+  [[nodiscard]] SavedState save(const JournalPosition& position);
+  [[nodiscard]] Result<void> restore(const SavedState& saved);
+
   /// Runs one batch to completion. Calls `drain` between steps; it must free space in the reply ring.
   template <class Drain>
   void run(const BatchView& batch, Drain&& drain) {

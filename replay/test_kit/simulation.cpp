@@ -19,7 +19,10 @@ namespace lockstep {
 namespace {
 
 constexpr int max_deferred_batches = 10'000;
-constexpr std::uint32_t replay_executors = 3;
+
+std::uint32_t replay_executors(const Application& application) {
+  return application.has_transactions() ? 1 : 3;
+}
 
 template <class T>
 T or_fail_test(Result<T> result) {
@@ -39,7 +42,7 @@ Genesis genesis_of(const Application& application, const TestKitOptions& options
 /// the first run.
 std::deque<StackFiller> fill_stacks(InlineReplayer& replayer) {
   std::deque<StackFiller> fillers;
-  for (std::uint32_t i = 0; i < replay_executors; ++i) fillers.emplace_back(replayer.host(i), garbage_byte);
+  for (const auto& executor : replayer.all_executors()) fillers.emplace_back(executor->host(), garbage_byte);
   return fillers;
 }
 
@@ -57,6 +60,14 @@ Simulation::Simulation(const Application& application, const TestKitOptions& opt
   }
   now_ns_ = journal_->end().time_ns;
   node_ = start({.replies = io.replies, .queries = io.queries, .log = io.log});
+  if (has_invariants(application)) invariants_.emplace(application, node_->host(0));
+}
+
+Simulation::Simulation(const Application& application, const SavedState& saved)
+    : application_(application), failing_calls_(saved.failing_calls), now_ns_(saved.now_ns), session_(saved.session) {
+  journal_.emplace(saved.genesis, application.schema_id(), saved.node.position);
+  node_ = start({});
+  or_fail_test(node_->restore(saved.node));
   if (has_invariants(application)) invariants_.emplace(application, node_->host(0));
 }
 
@@ -120,10 +131,27 @@ void Simulation::add_request(const Address& to, std::uint32_t message_type, std:
                              Principal principal, std::uint64_t request) {
   journal_->add({.target = to,
                  .message_type = message_type,
-                 .session = ephemeral_session(client),
+                 .session = session_ != 0 ? session_ : ephemeral_session(client),
                  .request = request,
+                 .ack_distance = session_ != 0 ? static_cast<std::uint32_t>(request - oldest_request(request)) : 0,
                  .prefix = {principal}},
                 payload, now_ns_);
+}
+
+/// Returns the number of the oldest request that may have no reply yet, as far as the reply window reaches.
+std::uint64_t Simulation::oldest_request(std::uint64_t request) {
+  if (!has_open_batch() && node_->next_due_ns() != NextDue::messages_deferred) oldest_request_ = request;
+  return std::max(oldest_request_,
+                  request - std::min<std::uint64_t>(request - 1, journal_->genesis().reply_window - 1));
+}
+
+std::uint64_t Simulation::open_session() {
+  return session_ = journal_->add_session_open(0, client, now_ns_);
+}
+
+void Simulation::end_session(std::uint64_t session) {
+  journal_->add_session_close(session, RouteId::none, now_ns_);
+  if (session_ == session) session_ = 0;
 }
 
 void Simulation::run_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
@@ -136,7 +164,7 @@ void Simulation::run_query(const Address& to, std::uint32_t message_type, std::s
 }
 
 void Simulation::run_checked(const std::function<void()>& code) {
-  catch_faults();
+  if (write_checker_) catch_faults();  // A test framework may have installed its own signal handlers.
   {
     const auto scope = call_checker_ ? std::make_optional<CallTraps>() : std::nullopt;
     code();
@@ -160,6 +188,7 @@ void Simulation::run(const BatchView& batch) {
 
 void Simulation::check_invariants() {
   if (!invariants_ || has_violated_) return;
+  invariants_->note_time(now_ns_);
   if (!violation_) violation_ = invariants_->check();
   const bool is_idle = node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).stuck_calls().size() == 0;
   if (!violation_ && is_idle) violation_ = invariants_->check_idle();
@@ -187,7 +216,7 @@ void Simulation::end_delivery(const ObservedDelivery& observed, std::span<const 
   listener_->end_delivery(observed, effects);
   if (!invariants_ || violation_ || !has_committed(effects)) return;
   const Delivery& delivery = observed.delivery;
-  invariants_->note_change(delivery.target);
+  invariants_->note_commit(delivery);
   violation_ = invariants_->check();
   if (!violation_) return;
   violating_handler_ = observed.host.invocation();
@@ -215,6 +244,7 @@ void Simulation::advance(std::int64_t by_ns, std::uint64_t max_deadlines) {
     if (!run_until_delivered()) break;
   }
   now_ns_ = until_ns;
+  if (journal_->end().index > 1) check_invariants();
 }
 
 std::vector<InvariantCount> Simulation::invariant_counts() const {
@@ -282,7 +312,7 @@ std::string Simulation::find_untracked_write() {
 std::string Simulation::compare_with_rerun() {
   // The second run has no checkers, so an untracked write would not be reverted and could crash it.
   if (has_unsafe_handler_) return "";
-  const auto again = start({.executors = replay_executors});
+  const auto again = start({.executors = replay_executors(application_)});
   const auto fillers = fill_stacks(*again);
   for (std::size_t i = 0; i < journal_->size(); ++i) again->run(journal_->batch(i));
   if (again->end() == node_->end() && again->checkpoints() == node_->checkpoints()) return "";
@@ -295,7 +325,7 @@ std::string Simulation::compare_with_rerun() {
 /// Replays the journal twice, batch by batch, and describes the first difference.
 std::string Simulation::first_difference() {
   const auto one = start({});
-  const auto other = start({.executors = replay_executors});
+  const auto other = start({.executors = replay_executors(application_)});
   const StackFiller zeros(one->host(0), 0);
   const auto garbage = fill_stacks(*other);
   for (std::size_t i = 0; i < journal_->size(); ++i) {
@@ -320,6 +350,12 @@ std::string Simulation::first_difference() {
 
 /// Runs the input again to find which handler made `write` and which field it changed, and adds these details.
 UntrackedWrite Simulation::trace_write(UntrackedWrite write) {
+  const std::uint64_t suspected_seq = write.seq;
+  write = watch_write(std::move(write));
+  return write.seq == suspected_seq ? write : watch_write(std::move(write));  // The source line needs the right seq.
+}
+
+UntrackedWrite Simulation::watch_write(UntrackedWrite write) {
   const auto again = start({});
   WriteChecker checker(again->host(0), write);
   auto next = queries_.begin();

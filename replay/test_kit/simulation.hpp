@@ -48,6 +48,16 @@ class Simulation final : private DeliveryObserver {
 
   /// Loads the initial state, and runs nothing. Uses only the members `replies`, `queries` and `log` of `io`.
   Simulation(const Application& application, const TestKitOptions& options, const InlineReplayer::Options& io = {});
+  /// The state between two batches, without the input that led to it.
+  struct SavedState {
+    Genesis genesis;
+    InlineReplayer::SavedState node;
+    std::multiset<std::uint32_t> failing_calls;
+    std::int64_t now_ns;
+    std::uint64_t session;
+  };
+  /// Continues from save(). The result cannot record a journal or run its input again.
+  Simulation(const Application& application, const SavedState& saved);
   Simulation(const Simulation&) = delete;
   Simulation& operator=(const Simulation&) = delete;
 
@@ -61,6 +71,12 @@ class Simulation final : private DeliveryObserver {
   /// Adds a request to the open batch.
   void add_request(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
                    Principal principal, std::uint64_t request);
+  /// These two functions add a record to the open batch. The following requests belong to the new session.
+  std::uint64_t open_session();
+  void end_session(std::uint64_t session);
+  /// Selects the session of the following requests, which may be 0.
+  void use_session(std::uint64_t session) { session_ = session; }
+  [[nodiscard]] std::uint64_t session() const { return session_; }
   /// Runs a query, by calling `serve` with it.
   void run_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload, Principal principal,
                  const std::function<void(const Delivery&)>& serve);
@@ -88,6 +104,10 @@ class Simulation final : private DeliveryObserver {
   /// Returns the handler after which an invariant was broken. Its ID is zero for an idle invariant.
   [[nodiscard]] const InvocationInfo& violating_handler() const { return violating_handler_; }
 
+  /// No batch may be open.
+  [[nodiscard]] SavedState save() {
+    return {journal_->genesis(), node_->save(journal_->end()), failing_calls_, now_ns_, session_};
+  }
   /// Writes the state as a snapshot in `directory`, and returns the path of the file.
   [[nodiscard]] std::string save_snapshot(const std::string& directory);
   /// Resolves a position in the recorded journal, like DataDirectory::resolve().
@@ -97,7 +117,7 @@ class Simulation final : private DeliveryObserver {
 
   /// Compares the hashes with the recorded hash log.
   [[nodiscard]] std::string compare_with_recorded();
-  /// Runs all batches again on several executors, and compares the hashes.
+  /// Runs all batches again, on several executors if the application allows that, and compares the hashes.
   [[nodiscard]] std::string compare_with_rerun();
   /// Searches all memory for an untracked write, because the checks after each handler cover only a part.
   [[nodiscard]] std::string find_untracked_write();
@@ -115,9 +135,11 @@ class Simulation final : private DeliveryObserver {
   [[nodiscard]] std::unique_ptr<InlineReplayer> start(InlineReplayer::Options options);
   void run(const BatchView& batch);
   void check_invariants();
+  [[nodiscard]] std::uint64_t oldest_request(std::uint64_t request);
   void require_only_recorded() const;
   [[nodiscard]] std::string first_difference();
   [[nodiscard]] UntrackedWrite trace_write(UntrackedWrite write);
+  [[nodiscard]] UntrackedWrite watch_write(UntrackedWrite write);
 
   void begin_delivery(const ObservedDelivery& observed) override;
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override;
@@ -129,6 +151,8 @@ class Simulation final : private DeliveryObserver {
   std::vector<Skip> skips_;
   std::multiset<std::uint32_t> failing_calls_;
   std::int64_t now_ns_ = 0;
+  std::uint64_t session_ = 0;
+  std::uint64_t oldest_request_ = 0;
 
   PosixDisk disk_;
   std::optional<DataDirectory> directory_;

@@ -196,6 +196,23 @@ void TestKitCore::act_as(Principal principal) {
   core_->principal = principal;
 }
 
+std::uint64_t TestKitCore::open_session() {
+  const std::uint64_t session = core_->simulation.open_session();
+  if (!core_->together) core_->run_requests();
+  return session;
+}
+
+void TestKitCore::use_session(std::uint64_t session) {
+  core_->simulation.use_session(session);
+}
+
+void TestKitCore::end_session(std::uint64_t session) {
+  core_->simulation.end_session(session);
+  if (core_->together) return;
+  core_->run_requests();
+  core_->simulation.advance(0);  // The timers fire in the next batch.
+}
+
 void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
   if (!core_->verified(to, message_type, payload)) return;
   core_->simulation.add_request(to, message_type, payload, core_->principal, core_->open_request());

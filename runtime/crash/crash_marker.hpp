@@ -26,6 +26,7 @@ enum class InvocationKind : std::uint32_t {
   answered,  ///< The caller's answered() handler, which receives the result of a Context::call().
   failed,    ///< The caller's failed() handler, which runs if the called actor's handler failed.
   query,
+  invoked,  ///< A handler that a Transaction runs. A crash marker names only the first handler of a transaction.
 };
 
 struct InvocationInfo {

@@ -4,7 +4,9 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cstring>
 #include <new>
+#include <ranges>
 
 #include "actors/src/calls.hpp"
 #include "lockstep/context.hpp"
@@ -12,6 +14,7 @@
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/query.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 
 namespace lockstep {
@@ -19,6 +22,14 @@ namespace {
 
 ActorCalls calls_of(const Actor& actor) {
   return {*actor.arena, actor.header()};
+}
+
+/// A faster assignment for integer keys.
+void assign_address(Address& to, const Address& from) {
+  to.type = from.type;
+  to.key = from.key;
+  if ((to.string_key.bytes[0] | from.string_key.bytes[0]) != 0) [[unlikely]]
+    to.string_key = from.string_key;
 }
 
 /// The delay starts at 10 ms and doubles with each attempt, up to one minute.
@@ -55,16 +66,28 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
       environment_(genesis.hash_secret),
       arena_(genesis.handler_write_bytes),
       stage_(genesis),
-      context_(application, arena_, stage_, genesis.cluster_seed),
+      context_(application, arena_, stage_, genesis.cluster_seed, *this),
       monitor_(application, std::move(monitor), &context_.delivery_),
       shards_(genesis.shards),
-      scratch_(UINT64_MAX, genesis.hash_secret) {
+      empty_actor_(UINT64_MAX, genesis.hash_secret) {
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
     if (executor_of(number, executors) != index) continue;
     shards_[number] = std::make_unique<Shard>(number, genesis);
     owned_.push_back(number);
   }
-  static_cast<void>(scratch_.create({}, Arena::max_capacity_bytes, sizeof(ActorHeader)));
+  static_cast<void>(empty_actor_.create({}, Arena::max_capacity_bytes, sizeof(ActorHeader)));
+  if (!application.has_transactions()) return;
+  LOCKSTEP_ASSERT(executors == 1, "an application with transactions must run on one executor");
+  while (frames_.size() < Transaction::max_depth)
+    frames_.emplace_back(new Frame{{application, arena_, stage_, genesis.cluster_seed, *this},
+                                   frames_.empty() ? &context_ : &frames_.back()->context});
+  scratch_memory_ = std::make_unique_for_overwrite<std::byte[]>(genesis.handler_effect_bytes);
+  scratch_ = {scratch_memory_.get(), genesis.handler_effect_bytes};
+}
+
+void ActorHost::log_to(LogSink* sink) {
+  context_.log_ = sink;
+  for (const auto& frame : frames_) frame->context.log_ = sink;
 }
 
 // Handlers.
@@ -90,6 +113,9 @@ template <Path path>
   if (index == ShardMemory::none) [[unlikely]] {
     if (const TrapKind trap = create(delivery, shard, dispatch); trap != TrapKind::none) return trap;
     index = shard.memory.arena_count() - 1;
+    shard.memory.attach(arena_, index);
+    actor_.type = dispatch.type;
+    add_actor(actor_, delivery.target);
   }
   const std::uint32_t root_bytes = dispatch.first_block_bytes;
   shard.memory.open(index, root_bytes);
@@ -102,8 +128,9 @@ template <Path path>
 
   const bool is_observed = path == Path::general && observer_ != nullptr;
   if (is_observed)
-    observer_->before(actor_, is_outcome ? dispatch.type->find_call(delivery.message_type)->outcome : *dispatch.handler,
-                      delivery);
+    observer_->before({actor_,
+                       is_outcome ? dispatch.type->find_call(delivery.message_type)->outcome : *dispatch.handler,
+                       delivery, monitor_.current()});
   const TrapKind trap = traps_.guard([&] {
     if (!arena_.begin_step(root_bytes)) [[unlikely]]
       detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
@@ -117,11 +144,11 @@ template <Path path>
   }
   const bool has_used_allocator = arena_.has_used_allocator();
   recorder_ == nullptr ? arena_.commit() : recorder_->commit(monitor_.current(), arena_, stage_);
-  if (is_observed) observer_->settled();
+  if (is_observed) observer_->settled(actor_, TrapKind::none, stage_.timers());
   ActorTypeMetrics& metrics = metrics_.at(dispatch.type_index);
   metrics.messages_total.add();
   if (has_used_allocator) metrics.update(actor_, arena_.old_header(), arena_.header());
-  if (stage_.has_stopped() || !stage_.timers().empty() || publishers_.is_used() ||
+  if (stage_.has_notes() || !stage_.timers().empty() || publishers_.is_used() ||
       (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
     note_changes(delivery);
   return TrapKind::none;
@@ -130,6 +157,10 @@ template <Path path>
 [[gnu::noinline]] std::span<const std::byte> ActorHost::finish_after_jump() {
   const TrapKind trap = detail::pending_trap();
   Shard& shard = shard_of(delivery().target);
+  if (depth_ != 0) note_failure(*frames_[depth_ - 1]);
+  for (; depth_ != 0; --depth_)
+    if (observer_ != nullptr) observer_->after(trap, {});
+  arena_.make_current();
   if (observer_ != nullptr) observer_->after(trap, stage_.staged());
   roll_back(trap, shard);
   monitor_.leave();
@@ -140,14 +171,12 @@ template <Path path>
 [[gnu::noinline]] void ActorHost::roll_back(TrapKind trap, Shard& shard) {
   if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
   arena_.undo();
-  if (observer_ != nullptr) observer_->settled();
-  if (!actor_.is_new()) return;
-  metrics_.remove(actor_);
-  if (actor_.type->is_listable) listed_.erase(actor_.address());
-  shard.memory.remove(shard.memory.arena_count() - 1);
-  --actor_count_;
+  if (observer_ != nullptr) observer_->settled(actor_, trap, {});
+  if (stage_.has_invoked()) roll_back_participants(trap);
+  if (actor_.is_new()) remove_new_actor(actor_, shard);
 }
 
+/// Appends the arena of a new actor to its shard. Call add_actor() next.
 [[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard,
                                              const Application::Dispatch& dispatch) {
   const ActorType& type = *dispatch.type;
@@ -163,14 +192,25 @@ template <Path path>
     detail::note_trap(TrapKind::shard_full, "shard_memory_bytes", genesis_.shard_memory_bytes);
     return TrapKind::shard_full;
   }
-  shard.memory.attach(arena_, index);
-  actor_.type = &type;
-  ::new (static_cast<void*>(&header())) ActorHeader{.born = monitor_.current().id.batch};
-  header().set_address(delivery.target, type.first_block_bytes());
-  if (type.is_listable) listed_.insert(delivery.target);
-  metrics_.add(actor_);
-  ++actor_count_;
   return TrapKind::none;
+}
+
+[[gnu::noinline]] void ActorHost::add_actor(const Actor& actor, const Address& address) {
+  ::new (static_cast<void*>(&actor.header())) ActorHeader{.born = monitor_.current().id.batch};
+  actor.header().set_address(address, actor.type->first_block_bytes());
+  if (actor.type->is_listable) listed_.insert(address);
+  metrics_.add(actor);
+  ++actor_count_;
+}
+
+/// Undoes create() and add_actor(). The shard hashes its arenas, so no step may be open.
+void ActorHost::remove_new_actor(const Actor& actor, Shard& shard) {
+  LOCKSTEP_ASSERT(actor.arena->index() == shard.memory.arena_count() - 1,
+                  "new actors must be removed in reverse order");
+  metrics_.remove(actor);
+  if (actor.type->is_listable) listed_.erase(actor.address());
+  shard.memory.remove(actor.arena->index());
+  --actor_count_;
 }
 
 template <Path path>
@@ -183,7 +223,7 @@ template <Path path>
   context_.begin(delivery, *dispatch.type, header);
   context_.owes_answer_ = !is_request && delivery.role == MessageRole::call;
   if (header.invocations++ == 0) [[unlikely]]
-    start_actor();
+    start_actor(actor_, context_);
   const std::byte* message = delivery.payload.data();
   auto handle = dispatch.handles[0];
   if (!is_request && delivery.is_outcome()) {
@@ -200,53 +240,102 @@ template <Path path>
   environment_.reset();
   handle(reinterpret_cast<std::byte*>(&header + 1), message, context_);
   arena_.finish_handler();
-  if (stage_.has_stopped() || (!is_request && (context_.owes_answer_ || delivery.is_runaway))) [[unlikely]]
-    check_limits(delivery);
+  if (stage_.has_stopped_or_indexed() || (!is_request && (context_.owes_answer_ || delivery.is_runaway))) [[unlikely]]
+    prepare_commit(delivery);
 }
 
 /// Runs the constructor and start() of a new actor.
-[[gnu::noinline]] void ActorHost::start_actor() {
-  monitor_.set_starting(true);
+[[gnu::noinline]] void ActorHost::start_actor(const Actor& actor, Transaction& context) {
+  if (depth_ == 0) monitor_.set_starting(true);
   environment_.reset();
-  actor_.type->construct(actor_.root());
+  actor.type->construct(actor.root());
   if (observer_ != nullptr) observer_->prepare_stack();
   environment_.reset();
-  if (actor_.type->start != nullptr) actor_.type->start(actor_.root(), context_);
-  monitor_.set_starting(false);
+  if (actor.type->start != nullptr) actor.type->start(actor.root(), context);
+  if (depth_ == 0) monitor_.set_starting(false);
   if (observer_ != nullptr) observer_->started();
 }
 
-[[gnu::noinline]] void ActorHost::check_limits(const Delivery& delivery) {
+/// Makes the last checks of a handler. If it passes them, its commit is certain.
+[[gnu::noinline]] void ActorHost::prepare_commit(const Delivery& delivery) {
+  if (detail::pending_trap() != TrapKind::none) return;
   if (context_.owes_answer_) detail::trap(TrapKind::bad_answer, "the handler of a call returned without answer()");
   if (stage_.has_stopped()) check_stop(actor_, delivery.is_outcome());
-  if (!delivery.is_runaway) return;
-  // Once the messages caused by one request exceed cascade_bytes, stop them from multiplying: a handler may send at
-  // most one message, plus its answer if it is handling a call.
+  if (delivery.is_runaway) check_runaway(delivery);
+  if (!actor_.type->indexes.empty()) update_indexes(actor_);
+}
+
+/// Once the messages caused by one request exceed cascade_bytes, stops them from multiplying: a handler or transaction
+/// may send at most one message, plus its answer if it is handling a call.
+[[gnu::noinline]] void ActorHost::check_runaway(const Delivery& delivery) {
   std::uint32_t sends = 0;
-  for (const EffectHeader& effect : Effects{stage_.staged()}) sends += effect.kind == EffectKind::send ? 1 : 0;
+  const auto count = [&](std::span<const std::byte> effects) {
+    for (const EffectHeader& effect : Effects{effects}) sends += effect.kind == EffectKind::send ? 1 : 0;
+  };
+  count(stage_.staged());
+  for (const Participant* const each : participants_.all()) count(each->sends);
   if (sends > (delivery.role == MessageRole::call ? 2U : 1U))
     detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
 }
 
-/// Updates what is derived from the state of the actor whose handler has just committed.
+/// Finishes a handler whose own actor has just committed.
 [[gnu::noinline]] void ActorHost::note_changes(const Delivery& delivery) {
-  const ActorHeader& header = this->header();
   if (delivery.role == MessageRole::retry) stuck_calls_.erase(delivery.target, delivery.timer);
-  if (stage_.has_events()) publishers_.note_change(address_hash(delivery.target));
+  if (stage_.has_invoked()) commit_participants(delivery);
+  note_changes(actor_, stage_.has_events(), stage_.timers());
+}
+
+/// Updates what is derived from the state of an actor that has committed.
+[[gnu::always_inline]] inline void ActorHost::note_changes(const Actor& actor, bool has_events,
+                                                           std::span<const StagedTimer> timers) {
+  const ActorHeader& header = actor.header();
+  const ShortAddress address{header.type, 0, header.key};
+  if (has_events && publishers_.is_used()) publishers_.note_change(address_hash(address));
   if (header.stopped != 0) [[unlikely]] {
-    note_stop();
-  } else if (!stage_.timers().empty()) {
-    for (const StagedTimer& timer : stage_.timers())
-      timers_.add({timer.deadline_ns, delivery.target, TimerId{timer.id}, header.born});
+    note_stop(actor);
+  } else if (!timers.empty()) {
+    for (const StagedTimer& timer : timers)
+      schedule({timer.deadline_ns, address, TimerId{timer.id}, header.born}, timer.period_ns);
     timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });
   }
 }
 
-void ActorHost::note_stop() {
-  publishers_.note_change(address_hash(actor_.address()));
-  metrics_.remove(actor_);
-  stopped_.push_back(actor_.address());
-  if (actor_.type->is_listable) listed_.erase(stopped_.back());
+inline void ActorHost::schedule(const TimerIndex::Entry& timer, std::int64_t period_ns) {
+  const std::uint64_t session = TimerSlot::session_of_period(period_ns);
+  if (session != 0 && services_.sessions->find(session) != nullptr) [[unlikely]]
+    return timers_.add_at_session_end(session, timer);
+  timers_.add(timer);
+}
+
+void ActorHost::note_stop(const Actor& actor) {
+  publishers_.note_change(address_hash(actor.address()));
+  metrics_.remove(actor);
+  stopped_.push_back(actor.address());
+  if (actor.type->is_listable) listed_.erase(stopped_.back());
+  for_each_index_entry(actor, [&](const detail::IndexEntry& entry) { index_entries_.erase(entry); });
+}
+
+void ActorHost::for_each_index_entry(const Actor& actor, auto&& visit) {
+  for (std::uint32_t index = 0; index < actor.type->indexes.size(); ++index)
+    visit(detail::IndexEntry{actor.type->id, index, actor.type->indexes[index](actor.root(), actor.root()),
+                             actor.address()});
+}
+
+/// Moves an actor's index entries from the values in its undo log to the current ones. Call just before its commit.
+[[gnu::noinline]] void ActorHost::update_indexes(const Actor& actor) {
+  const std::span<const std::byte> old = actor.arena->undo_log().root();
+  ActorHeader old_header;
+  std::memcpy(&old_header, old.data(), sizeof old_header);
+  for_each_index_entry(actor, [&](detail::IndexEntry entry) {
+    if (old_header.invocations == 0) return static_cast<void>(index_entries_.insert(entry));
+    const detail::SortKey values = entry.values;
+    entry.values = actor.type->indexes[entry.index](actor.root(), old.data() + sizeof old_header);
+    if (entry.values == values) return;
+    auto node = index_entries_.extract(entry);
+    LOCKSTEP_ASSERT(!node.empty(), "an index must hold the committed values of each actor");
+    node.value().values = values;
+    index_entries_.insert(std::move(node));
+  });
 }
 
 void ActorHost::remove_stopped() {
@@ -265,7 +354,19 @@ void ActorHost::remove_stopped() {
   TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
   if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
   source.payload = delivery.is_outcome() ? delivery.call_request : delivery.payload;
-  is_refusal ? detail::clear_trap() : traps_.report(source, trap, context_.log_);
+  // The first handler may have replaced the trap of an invoked one.
+  const Frame* const frame = trap == frame_trap_ ? failed_frame_ : nullptr;
+  failed_frame_ = nullptr;
+  if (is_refusal) {
+    detail::clear_trap();
+  } else if (frame == nullptr) {
+    traps_.report(source, trap, context_.log_);
+  } else {
+    const Delivery& invoked = frame->delivery;
+    traps_.report(
+        {invoked.target, invoked.message_type, source.seq, request, source.outcome_handler, invoked.payload, &source},
+        trap, context_.log_);
+  }
   if (const ActorType* const type = application_.actor(delivery.target.type)) {
     metrics_.of(*type).messages_total.add();
     if (!is_refusal) metrics_.of(*type).traps_total.add();
@@ -347,12 +448,280 @@ void ActorHost::resolve(const Address& actor, TimerId id, control::Resolution re
     calls.retry_at(id, now_ns);
     timers_.add({now_ns, actor, id, actor_.header().born});
   });
-  if (actor_.header().stopped != 0) note_stop();
+  if (actor_.header().stopped != 0) note_stop(actor_);
 }
 
 template std::span<const std::byte> ActorHost::deliver<Path::request>(const InvocationInfo&, const Delivery&, Shard&);
 template std::span<const std::byte> ActorHost::deliver<Path::message>(const InvocationInfo&, const Delivery&, Shard&);
 template std::span<const std::byte> ActorHost::deliver<Path::general>(const InvocationInfo&, const Delivery&, Shard&);
+
+// Transactions.
+
+[[gnu::flatten]] const std::byte* ActorHost::invoke(const Address& target, std::uint32_t message_type,
+                                                    std::span<const std::byte> request, std::uint32_t answer_type) {
+  if (depth_ == Transaction::max_depth) [[unlikely]]
+    detail::note_trap(TrapKind::misuse, "invoke() is nested too deeply", Transaction::max_depth);
+  // The encoding of the request may also have trapped.
+  if (detail::pending_trap() != TrapKind::none) [[unlikely]]
+    return nullptr;
+  Frame& frame = *frames_[depth_];
+  const Delivery& cause = *frame.invoker->delivery_;
+  Delivery& delivery = frame.delivery;
+  assign_address(delivery.target, target);
+  assign_address(delivery.sender, cause.target);
+  delivery.message_type = message_type;
+  delivery.payload = request;
+  delivery.answer.type = answer_type;
+  copy_cause(delivery, cause);
+  Shard& shard = shard_of(target);
+  ++services_.invocations[shard.number];
+  ++invoked_handlers_;
+
+  const Application::Dispatch& dispatch = application_.dispatch(target.type, message_type);
+  if (dispatch.handles[0] == nullptr) [[unlikely]]
+    return reject(frame, TrapKind::no_handler);
+  const std::uint32_t index = shard.memory.find(target);
+  if (index == ShardMemory::none) [[unlikely]]
+    return invoke_new_actor(frame, shard, dispatch);
+  const auto& header = frame_at<ActorHeader>(shard.memory.image(index).subspan(sizeof(ArenaHeader)));
+  if ((header.stopped | header.stopping) != 0 && target != cause.target) [[unlikely]]
+    return reject(frame, TrapKind::no_actor);
+  frame.participant = participants_.find(shard, index);
+  if (frame.participant != nullptr || &header == &this->header()) [[unlikely]]
+    return invoke_again(frame, shard, dispatch);
+  add_participant(frame, shard, index, dispatch);
+  return run_invoked<Visit::first>(frame, shard, dispatch);
+}
+
+inline void ActorHost::add_participant(Frame& frame, Shard& shard, std::uint32_t index,
+                                       const Application::Dispatch& dispatch) {
+  frame.participant = &participants_.add(shard, index);
+  frame.participant->actor.type = dispatch.type;
+  frame.participant->arena.observe_writes(observer_);
+  shard.memory.open(index, dispatch.first_block_bytes);
+}
+
+[[gnu::noinline]] const std::byte* ActorHost::invoke_new_actor(Frame& frame, Shard& shard,
+                                                               const Application::Dispatch& dispatch) {
+  if (const TrapKind trap = create(frame.delivery, shard, dispatch); trap != TrapKind::none) return reject(frame, trap);
+  // The new arena may have moved the hashes of the others.
+  shard_of(delivery().target).memory.reattach(arena_);
+  has_created_ = true;
+  add_participant(frame, shard, shard.memory.arena_count() - 1, dispatch);
+  frame.participant->is_new = true;
+  add_actor(frame.participant->actor, frame.delivery.target);
+  return run_invoked<Visit::first>(frame, shard, dispatch);
+}
+
+[[gnu::noinline]] const std::byte* ActorHost::invoke_again(Frame& frame, Shard& shard,
+                                                           const Application::Dispatch& dispatch) {
+  const Participant* const participant = frame.participant;
+  if (frame.invoker->arena_ == (participant != nullptr ? &participant->arena : &arena_))
+    return run_invoked<Visit::self>(frame, shard, dispatch);
+  if (participant != nullptr && !participant->is_running) return run_invoked<Visit::later>(frame, shard, dispatch);
+  detail::note_trap(TrapKind::misuse,
+                    "invoke() cannot enter an actor whose handler is running, unless it is the invoker");
+  return reject(frame, TrapKind::misuse);
+}
+
+/// Fails the transaction because the handler of `frame` cannot run. Returns null.
+[[gnu::noinline]] const std::byte* ActorHost::reject(Frame& frame, TrapKind trap) {
+  detail::note_trap(trap, "");
+  frame.participant = nullptr;
+  note_failure(frame);
+  environment_.reset_errno();
+  return nullptr;
+}
+
+/// Sets errno to 0 before and after the handler, because lockstep's own use of it differs between nodes.
+template <ActorHost::Visit visit>
+const std::byte* ActorHost::run_invoked(Frame& frame, Shard& shard, const Application::Dispatch& dispatch) {
+  Participant* const participant = frame.participant;
+  const Actor& actor = visit == Visit::self && participant == nullptr ? actor_ : participant->actor;
+  Arena& arena = visit == Visit::self ? *actor.arena : participant->arena;
+  metrics_.at(dispatch.type_index).messages_total.add();
+  if (observer_ != nullptr || recorder_ != nullptr) [[unlikely]]
+    announce(frame, shard, actor, *dispatch.handler, visit == Visit::first);
+  frame.mark = stage_.mark();
+  if (visit != Visit::self) stage_.clear_notes();
+  ++depth_;
+  arena.make_current();
+  // The invoker could catch an exception, so it must not get one.
+  const TrapKind trap = traps_.guard([&] { call_invoked<visit>(frame, actor, arena, dispatch); });
+  if (observer_ != nullptr) [[unlikely]]
+    observer_->after(trap, trap == TrapKind::none ? stage_.staged_since(frame.mark) : std::span<std::byte>());
+  --depth_;
+  frame.invoker->arena_->make_current();
+  const std::byte* answer = scratch_.data();
+  if (trap == TrapKind::none && frame.delivery.answer.type == 0 && stage_.has_at_most_a_reply_since(frame.mark)) {
+    stage_.rewind(frame.mark);
+  } else {
+    answer = finish_invoked(frame, visit == Visit::self);
+  }
+  environment_.reset_errno();
+  return answer;
+}
+
+/// Tells the observer and the evidence recorder about a handler that is about to run.
+[[gnu::noinline]] void ActorHost::announce(Frame& frame, const Shard& shard, const Actor& actor, const Handler& handler,
+                                           bool is_first) {
+  const Delivery& delivery = frame.delivery;
+  frame.info = {{monitor_.current().id.batch, shard.number, services_.invocations[shard.number]},
+                delivery.target.key,
+                delivery.cause_seq,
+                delivery.target.type,
+                delivery.message_type,
+                InvocationKind::invoked};
+  if (Participant* const participant = frame.participant) {
+    if (is_first) participant->info = frame.info;
+    const std::uint64_t earlier = is_first ? 0 : participant->input_hash;
+    participant->input_hash = xxh3_64(delivery.payload, earlier + delivery.message_type);
+  }
+  if (observer_ != nullptr) observer_->before({actor, handler, delivery, frame.info, is_first});
+}
+
+template <ActorHost::Visit visit>
+[[gnu::always_inline]] inline void ActorHost::call_invoked(Frame& frame, const Actor& actor, Arena& arena,
+                                                           const Application::Dispatch& dispatch) {
+  if (visit == Visit::first && !arena.begin_step(dispatch.first_block_bytes)) [[unlikely]]
+    detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
+  auto& header = *reinterpret_cast<ActorHeader*>(arena.first_block_data());
+  Transaction& context = frame.context;
+  context.arena_ = &arena;
+  context.begin(frame.delivery, *dispatch.type, header);
+  if constexpr (visit == Visit::self) {
+    context.draws_ =
+        frame.invoker->draws_;  // The handler is a part of the invoker's, and continues its random numbers.
+  } else {
+    frame.participant->is_running = true;
+    header.last_now_ns = std::max(header.last_now_ns, frame.delivery.stamp_ns);
+    arena.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
+    if (header.invocations++ == 0) [[unlikely]]
+      start_actor(actor, context);
+  }
+  if (observer_ != nullptr) [[unlikely]]
+    observer_->prepare_stack();
+  environment_.reset_errno();
+  dispatch.handles[0](reinterpret_cast<std::byte*>(&header + 1), frame.delivery.payload.data(), context);
+  if constexpr (visit == Visit::self) {
+    frame.invoker->draws_ = context.draws_;
+  } else {
+    frame.participant->is_running = false;
+    arena.finish_handler();
+    if (stage_.has_stopped() && detail::pending_trap() == TrapKind::none) [[unlikely]]
+      check_stop(actor, /*is_outcome=*/false);
+  }
+}
+
+/// Returns the answer of an invoked handler that has ended, or null after a trap.
+[[gnu::noinline]] const std::byte* ActorHost::finish_invoked(Frame& frame, bool is_self) {
+  const std::byte* answer = nullptr;
+  if (detail::pending_trap() == TrapKind::none)
+    static_cast<void>(traps_.guard([&] { answer = take_output(frame, is_self); }));
+  if (answer == nullptr) note_failure(frame);
+  if (answer == nullptr || !is_self) stage_.restore_notes(frame.mark);
+  return answer;
+}
+
+/// Removes the output of an invoked handler from the stage, and returns its answer. Its messages and timers go to its
+/// Participant. If the invoker is the same actor, they stay in the stage, which keeps them in order.
+inline const std::byte* ActorHost::take_output(const Frame& frame, bool is_self) {
+  const std::uint32_t answer_type = frame.delivery.answer.type;
+  const std::span<std::byte> effects = stage_.staged_since(frame.mark);
+  const EffectHeader* answer = nullptr;
+  std::uint32_t replies = 0;
+  std::size_t kept_bytes = 0;
+  for (std::size_t at = 0, bytes = 0; at != effects.size(); at += bytes) {
+    const auto& effect = frame_at<EffectHeader>(effects.subspan(at));
+    bytes = effect.size();
+    if (effect.kind == EffectKind::reply) {
+      if (replies++ != 0 || answer_type == 0) continue;
+      std::byte* const copy = allocate(bytes);
+      std::memcpy(copy, &effects[at], bytes);
+      answer = reinterpret_cast<const EffectHeader*>(copy);
+    } else if (is_self) {
+      std::memmove(&effects[std::exchange(kept_bytes, kept_bytes + bytes)], &effects[at], bytes);
+    } else {
+      static_cast<void>(allocate(bytes));  // Counts the message against handler_effect_bytes.
+      frame.participant->sends.insert(frame.participant->sends.end(), &effects[at], &effects[at] + bytes);
+      stage_.note_participant_send();
+      has_participant_output_ = true;
+    }
+  }
+  stage_.drop_effects_since(frame.mark, kept_bytes, replies);
+  if (answer_type != 0 && (answer == nullptr || answer->message_type != answer_type))
+    detail::trap(TrapKind::bad_answer, answer == nullptr ? "the invoked handler returned without answer()"
+                                                         : "the answer's type differs from the type in invoke()");
+  if (!is_self) {
+    const std::span<const StagedTimer> timers = stage_.timers().subspan(frame.mark.timers);
+    frame.participant->has_events |= stage_.has_events();
+    for (const StagedTimer& timer : timers) frame.participant->timers.push_back(timer);
+    has_participant_output_ |= stage_.has_events() || stage_.has_stopped() || !timers.empty();
+    stage_.drop_timers_since(frame.mark);
+  }
+  if (answer == nullptr) return scratch_.data();
+  if (Participant* const invoker = depth_ != 0 ? frames_[depth_ - 1]->participant : nullptr;
+      invoker != nullptr && recorder_ != nullptr)
+    invoker->input_hash = xxh3_64(answer->body(), invoker->input_hash);
+  return answer->body().data();
+}
+
+[[gnu::noinline]] void ActorHost::note_failure(const Frame& frame) {
+  if (failed_frame_ != nullptr) return;
+  failed_frame_ = &frame;
+  frame_trap_ = detail::pending_trap();
+}
+
+/// The actor of the first handler must have committed, because its undo log may be in the evidence recorder's memory.
+[[gnu::always_inline]] inline void ActorHost::commit_participants(const Delivery& cause) {
+  committed_ = participants_.all();
+  for (Participant* const each : committed_) {
+    Arena& arena = each->arena;
+    const Actor& actor = each->actor;
+    if (has_created_) each->shard->memory.reattach(arena);
+    if (!actor.type->indexes.empty()) update_indexes(actor);
+    const bool has_used_allocator = arena.has_used_allocator();
+    recorder_ == nullptr ? arena.commit() : recorder_->commit(*each);
+    if (observer_ != nullptr) observer_->settled(actor, TrapKind::none, each->timers);
+    if (has_used_allocator) metrics_.of(*actor.type).update(actor, arena.old_header(), arena.header());
+  }
+  if (has_participant_output_) apply_participant_output(cause);
+  end_transaction();
+}
+
+/// All actors must have committed, because this function can look at the timers of any.
+[[gnu::noinline]] void ActorHost::apply_participant_output(const Delivery& cause) {
+  for (const Participant* const each : participants_.all()) {
+    if (!each->sends.empty())
+      services_.router->route_for_participant(each->sends, each->actor.address(), *each->shard, cause);
+    note_changes(each->actor, each->has_events, each->timers);
+  }
+  if (stage_.has_participant_sends() && stage_.staged().empty() && cause.sender.type == 0)
+    services_.router->delay_empty_reply();
+}
+
+/// The actor of the first handler must have been rolled back.
+void ActorHost::roll_back_participants(TrapKind trap) {
+  for (Participant* const each : participants_.all()) {
+    if (recorder_ != nullptr && failed_frame_ != nullptr && failed_frame_->participant == each)
+      recorder_->record_trap(*each, trap);
+    each->arena.undo();
+    if (observer_ != nullptr) observer_->settled(each->actor, trap, {});
+  }
+  if (has_created_) {
+    for (const Participant* const each : std::views::reverse(participants_.all()))
+      if (each->is_new) remove_new_actor(each->actor, *each->shard);
+  }
+  committed_ = {};
+  has_participant_output_ = true;  // A trap can leave any field of a participant set.
+  end_transaction();
+}
+
+inline void ActorHost::end_transaction() {
+  participants_.clear(/*has_output=*/has_participant_output_ || has_created_);
+  scratch_used_bytes_ = 0;
+  has_created_ = has_participant_output_ = false;
+}
 
 // Timers.
 
@@ -457,7 +826,7 @@ TrapKind ActorHost::inspect(const Actor& actor, const Handler& handler, const De
 
 TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const Delivery& query) {
   if (observer_ != nullptr) [[unlikely]]
-    observer_->before(actor, handler, query);
+    observer_->before({actor, handler, query, InvocationInfo{.kind = InvocationKind::query}});
   const auto user_code = [&] {
     const QueryStep step(arena_);
     arena_.preserve(actor.root(), actor.type->root_bytes);
@@ -470,7 +839,7 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   // Undo writes to `mutable` members. Queries are not replicated, so such a write would make this replica diverge.
   arena_.undo();
   if (observer_ != nullptr) [[unlikely]]
-    observer_->settled();
+    observer_->settled(actor, trap, {});
   return trap;
 }
 
@@ -484,7 +853,7 @@ inline void ActorHost::call_query(const Handler& handler, const std::byte* root,
 
 /// Answers a query for an actor that does not exist yet, by running it on a temporary actor in its initial state.
 TrapKind ActorHost::query_initial_state(const ActorType& type, const Handler& handler, const Delivery& query) {
-  scratch_.attach(arena_, 0);
+  empty_actor_.attach(arena_, 0);
   const auto user_code = [&] {
     const QueryStep step(arena_);
     std::byte* const root = arena_.at(arena_.allocate(type.root_bytes));
@@ -523,9 +892,10 @@ Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& 
   LOCKSTEP_TRY(memory.restore(address, type->arena_bytes, image_bytes, std::move(buffer)));
   const Actor* const actor = find(address);
   if (actor == nullptr || actor->is_new()) return reject("has an invalid header");
-  ActorTimers(arena_, actor->header()).for_each([&](std::int64_t deadline_ns, TimerId id) {
-    timers_.add({deadline_ns, address, id, actor->header().born});
+  ActorTimers(arena_, actor->header()).for_each([&](const TimerSlot& slot) {
+    schedule({slot.deadline_ns, address, slot.id, actor->header().born}, slot.period_ns);
   });
+  for_each_index_entry(*actor, [&](const detail::IndexEntry& entry) { index_entries_.insert(entry); });
   calls_of(*actor).for_each(
       [&](TimerId id, const CallRecord& call, std::int64_t) { stuck_calls_.put({address, id, call}); });
   if (type->is_listable) listed_.insert(address);

@@ -9,6 +9,9 @@
 /// message was a call, that report is the call's outcome. If the handler was answered() or failed(), the outcome is
 /// stored and retried by a timer (actors/src/calls.hpp).
 ///
+/// A handler and those that it invokes (lockstep/transaction.hpp) are one transaction. The step of each actor stays
+/// open until the first handler returns. All steps are then committed, which cannot fail, or all are rolled back.
+///
 /// Executor thread only.
 
 #include <bitset>
@@ -31,6 +34,7 @@
 #include "runtime/executor/global_queries.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/observers.hpp"
+#include "runtime/executor/participants.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/stuck_calls.hpp"
 #include "runtime/executor/timer_index.hpp"
@@ -76,7 +80,9 @@ class PublisherWatch {
   std::vector<Bucket> changed_;
 };
 
+class EffectRouter;
 class EvidenceRecorder;
+class SessionTable;
 
 /// Selects an instance of the code that runs a handler. The first two leave out the checks that they cannot need.
 enum class Path : std::uint8_t {
@@ -85,11 +91,21 @@ enum class Path : std::uint8_t {
   general,
 };
 
-class ActorHost {
+class ActorHost final : private detail::Invoker {
  public:
+  /// The other parts of the executor that a handler needs.
+  struct Services {
+    SessionTable* sessions = nullptr;
+    EffectRouter* router = nullptr;             ///< Takes the messages of the actors that a transaction invokes.
+    std::span<std::uint32_t> invocations = {};  ///< The number of invocations in the batch so far, by shard.
+  };
+
   /// Creates the shards assigned to executor `index` by executor_of(). `application` must outlive this object.
   ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, std::uint32_t executors,
             InvocationMonitor::Options monitor);
+
+  /// Call before any other function.
+  void connect(const Services& services) { services_ = services; }
 
   /// Prepares the calling thread for deliver() and take_timer(), until the result is destroyed.
   [[nodiscard]] CurrentArena enter_thread(bool is_prepared = false) {
@@ -103,9 +119,17 @@ class ActorHost {
   }
 
   /// Runs the handler for `delivery` in `shard`, unless it is skipped. Returns the handler's output in
-  /// order, or one failure report. The result is valid until the next handler or query.
+  /// order, or one failure report. The messages of other actors in a transaction have been routed already. The result
+  /// is valid until the next handler or query.
   template <Path path>
   [[nodiscard]] std::span<const std::byte> deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard);
+
+  /// Returns the other actors of the latest handler's transaction, if it has committed. Valid as long as its output.
+  [[nodiscard]] std::span<Participant* const> participants() const {
+    return stage_.has_invoked() ? committed_ : std::span<Participant* const>();
+  }
+  /// Returns the number of handlers that transactions have invoked.
+  [[nodiscard]] std::uint64_t invoked_handlers() const { return invoked_handlers_; }
 
   /// A null dereference or a failed assert() in a handler jumps here. Call sigsetjmp() on it before deliver(), and
   /// finish_after_jump() after a jump.
@@ -132,6 +156,8 @@ class ActorHost {
   void read_others_through(ActorDirectory* directory) { directory_ = directory; }
   /// Returns this executor's actors of the types that are `listable`.
   [[nodiscard]] const std::set<Address>& listed_actors() const { return listed_; }
+  /// Returns the entries of this executor's actors in the Indexes of their types.
+  [[nodiscard]] const std::set<detail::IndexEntry>& index_entries() const { return index_entries_; }
   [[nodiscard]] PublisherWatch& publishers() { return publishers_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
@@ -161,13 +187,14 @@ class ActorHost {
   void record_to(EvidenceRecorder* evidence) { recorder_ = evidence; }
   [[nodiscard]] EvidenceRecorder* recorder() const { return recorder_; }
   [[nodiscard]] UndoLog& undo_log() { return arena_.undo_log(); }
-  /// Returns the invocation that is running.
+  /// Returns the invocation that is running. In a transaction, that is the first.
   [[nodiscard]] const InvocationInfo& invocation() const { return monitor_.current(); }
 
   /// Sets the sink for Context::log(). Null disables logging.
-  void log_to(LogSink* sink) { context_.log_ = sink; }
+  void log_to(LogSink* sink);
 
-  /// Adds an actor from a snapshot to a new host; call in snapshot order. The host is unusable after an error.
+  /// Adds an actor from a snapshot to a new host; call in snapshot order, once the sessions have been restored. The
+  /// host is unusable after an error.
   [[nodiscard]] Result<void> restore_actor(std::uint32_t number, const ShortAddress& expected,
                                            std::uint64_t image_bytes, GrowingBuffer buffer);
 
@@ -189,6 +216,19 @@ class ActorHost {
   [[nodiscard]] ActorMetrics& metrics() { return metrics_; }
 
  private:
+  /// A running handler that a transaction has invoked.
+  struct Frame {
+    Transaction context;
+    Transaction* invoker;
+    Delivery delivery = {.is_invoked = true};  ///< Its `answer` has the type that the invoker expects, or 0.
+    EffectStage::Mark mark = {};
+    InvocationInfo info = {};            ///< Set only for an observer or for evidence.
+    Participant* participant = nullptr;  ///< Null for the actor of the transaction's first handler.
+  };
+
+  /// Tells whether an invoked actor is new to the transaction, has run in it before, or is the invoker.
+  enum class Visit : std::uint8_t { first, later, self };
+
   /// Returns the header of the actor that arena_ is attached to.
   [[nodiscard]] ActorHeader& header() const { return *reinterpret_cast<ActorHeader*>(arena_.first_block_data()); }
   template <Path path>
@@ -196,15 +236,41 @@ class ActorHost {
   template <Path path>
   void call_handler(const Application::Dispatch& dispatch, const Delivery& delivery);
   [[nodiscard]] TrapKind create(const Delivery& delivery, Shard& shard, const Application::Dispatch& dispatch);
-  void start_actor();
-  void check_limits(const Delivery& delivery);
+  void add_actor(const Actor& actor, const Address& address);
+  void remove_new_actor(const Actor& actor, Shard& shard);
+  void start_actor(const Actor& actor, Transaction& context);
+  void prepare_commit(const Delivery& delivery);
+  void check_runaway(const Delivery& delivery);
   void note_changes(const Delivery& delivery);
-  void note_stop();
+  void note_changes(const Actor& actor, bool has_events, std::span<const StagedTimer> timers);
+  void note_stop(const Actor& actor);
+  void schedule(const TimerIndex::Entry& timer, std::int64_t period_ns);
+  void update_indexes(const Actor& actor);
+  static void for_each_index_entry(const Actor& actor, auto&& visit);
   void roll_back(TrapKind trap, Shard& shard);
   void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
   void postpone(const Delivery& outcome, Shard& shard, TrapKind trap);
   template <class Change>
   void change_actor(Shard& shard, std::uint32_t index, Change&& change);
+
+  const std::byte* invoke(const Address& target, std::uint32_t message_type, std::span<const std::byte> request,
+                          std::uint32_t answer_type) override;
+  void add_participant(Frame& frame, Shard& shard, std::uint32_t index, const Application::Dispatch& dispatch);
+  [[nodiscard]] const std::byte* invoke_new_actor(Frame& frame, Shard& shard, const Application::Dispatch& dispatch);
+  [[nodiscard]] const std::byte* invoke_again(Frame& frame, Shard& shard, const Application::Dispatch& dispatch);
+  [[nodiscard]] const std::byte* reject(Frame& frame, TrapKind trap);
+  template <Visit visit>
+  [[nodiscard]] const std::byte* run_invoked(Frame& frame, Shard& shard, const Application::Dispatch& dispatch);
+  void announce(Frame& frame, const Shard& shard, const Actor& actor, const Handler& handler, bool is_first);
+  template <Visit visit>
+  void call_invoked(Frame& frame, const Actor& actor, Arena& arena, const Application::Dispatch& dispatch);
+  [[nodiscard]] const std::byte* finish_invoked(Frame& frame, bool is_self);
+  [[nodiscard]] const std::byte* take_output(const Frame& frame, bool is_self);
+  void note_failure(const Frame& frame);
+  void commit_participants(const Delivery& cause);
+  void apply_participant_output(const Delivery& cause);
+  void roll_back_participants(TrapKind trap);
+  void end_transaction();
 
   [[nodiscard]] TrapKind run_query(const Actor& actor, const Handler& handler, const Delivery& query);
   void call_query(const Handler& handler, const std::byte* root, const Delivery& query);
@@ -219,7 +285,7 @@ class ActorHost {
   Arena arena_;
   Actor actor_{.arena = &arena_};
   EffectStage stage_;
-  Context context_;
+  Transaction context_;
   InvocationMonitor monitor_;
   TimerIndex timers_;
   std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
@@ -228,16 +294,30 @@ class ActorHost {
   std::vector<std::byte> timer_payload_;
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
   std::set<Address> listed_;
+  std::set<detail::IndexEntry> index_entries_;
+  Services services_;
   ActorDirectory* directory_ = nullptr;
   TrapReporter traps_{application_};
   StuckCalls stuck_calls_;
   sigjmp_buf landing_;
   ActorMetrics metrics_{application_.actors()};
   PublisherWatch publishers_;
-  ShardMemory scratch_;  // Holds one empty arena, for queries on actors that do not exist.
+  ShardMemory empty_actor_;  // Holds one empty arena, for queries on actors that do not exist.
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};
   Actor bystander_{.arena = &bystander_arena_};
+
+  // The running transaction.
+  Participants participants_{genesis_.handler_write_bytes};
+  std::vector<std::unique_ptr<Frame>> frames_;  // Empty if the application has no transactions.
+  std::uint32_t depth_ = 0;                     // The number of frames in use.
+  bool has_created_ = false;
+  bool has_participant_output_ = false;  // A participant has sent a message, set a timer, published or stopped.
+  const Frame* failed_frame_ = nullptr;  // Where the pending trap began, if that was an invoked handler.
+  TrapKind frame_trap_ = TrapKind::none;
+  std::span<Participant* const> committed_;
+  std::unique_ptr<std::byte[]> scratch_memory_;
+  std::uint64_t invoked_handlers_ = 0;
 };
 
 }  // namespace lockstep

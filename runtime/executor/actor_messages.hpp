@@ -73,6 +73,11 @@ inline void copy_cause(Delivery& to, const Envelope& from) {
   std::memcpy(reinterpret_cast<std::byte*>(&to) + offsetof(Delivery, cause_seq), &from, cause_bytes);
 }
 
+inline void copy_cause(Delivery& to, const Delivery& from) {
+  std::memcpy(reinterpret_cast<std::byte*>(&to) + offsetof(Delivery, cause_seq),
+              reinterpret_cast<const std::byte*>(&from) + offsetof(Delivery, cause_seq), cause_bytes);
+}
+
 /// Identifies the request or timer that caused a message, directly or through other messages.
 struct CascadeId {
   std::uint64_t cause_seq = 0;

@@ -69,6 +69,7 @@ EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, Sessi
 void EffectRouter::route_request(std::span<const std::byte> effects, const Delivery& request, Shard& shard,
                                  StoredReply* stored) {
   if (effects.empty()) [[unlikely]] {
+    if (std::exchange(delays_empty_reply_, false)) return await_reply(request);
     effects = object_bytes(empty_reply);
   } else if (frame_at<EffectHeader>(effects).kind == EffectKind::send && !has_reply(effects)) {
     await_reply(request);
@@ -93,6 +94,17 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
     if (effect.kind != EffectKind::nothing || is_durable(cause.session)) shard.add_effect(hash);
     at = next;
   }
+}
+
+[[gnu::noinline]] void EffectRouter::route_for_participant(std::span<const std::byte> sends, const Address& sender,
+                                                           Shard& shard, const Delivery& cause) {
+  Delivery own = cause;
+  own.target = sender;
+  route(sends, own, shard);
+  LOCKSTEP_ASSERT(!is_blocked_, "a single executor must have room for every actor message");
+  // Pausing only the sender's shard would not slow the transactions that invoke it.
+  if (const std::uint32_t first = shard_of(cause.target, shards_); first != shard.number)
+    backlog_.note_sent(first, cause.cause_seq, sends.size(), /*is_failure=*/false);
 }
 
 [[gnu::noinline]] void EffectRouter::block(std::span<const std::byte> effects, const Delivery& cause, Shard& shard) {

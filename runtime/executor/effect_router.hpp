@@ -57,6 +57,13 @@ class EffectRouter {
   void route_request(std::span<const std::byte> effects, const Delivery& request, Shard& shard,
                      StoredReply* stored = nullptr);
 
+  /// Routes the messages of `sender`, which a transaction has invoked. `cause` is the message of the transaction's
+  /// first handler. Requires a single executor, for which this cannot block.
+  void route_for_participant(std::span<const std::byte> sends, const Address& sender, Shard& shard,
+                             const Delivery& cause);
+  /// Tells the next route_request(), which must have no effects, that a later handler may still reply.
+  void delay_empty_reply() { delays_empty_reply_ = true; }
+
   /// Sends a reply that is neither stored nor hashed, such as that of a query.
   void send_reply(const Recipient& to, std::uint64_t request, const EffectHeader& reply);
   /// Sends a frame that is not a handler's reply.
@@ -160,6 +167,7 @@ class EffectRouter {
   std::uint64_t lead_mask_;
   std::vector<std::uint64_t> starts_;
 
+  bool delays_empty_reply_ = false;
   bool is_blocked_ = false;
   std::vector<UnsentFrame> unsent_;  // Precede unrouted_.
   UnroutedEffects unrouted_;

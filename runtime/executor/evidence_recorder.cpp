@@ -224,16 +224,19 @@ EvidenceRecord& EvidenceRecorder::open_record(const InvocationInfo& info) {
   return *new (std::exchange(top_, top_ + sizeof(EvidenceRecord))) EvidenceRecord{.info = info};
 }
 
-/// The undo log is usually in place already, because each call lends it the space of the next record. The headers of
-/// the record then replace the log's copy of the ActorHeader.
-void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage) {
+inline bool EvidenceRecorder::fits_step(const Arena& arena, std::span<const std::byte> effects) {
+  return effects.size() <= max_copied_bytes &&
+         arena.undo_log().root().size() - sizeof(ActorHeader) <= max_copied_struct_bytes && arena.is_logged_in_full();
+}
+
+/// Turns the undo log at top_ into a record, whose headers replace the log's copy of the ActorHeader.
+template <class GetEffects>
+[[gnu::always_inline]] inline void EvidenceRecorder::commit_as_step(const InvocationInfo& info, Arena& arena,
+                                                                    const GetEffects& get_effects) {
   static_assert(sizeof(EvidenceRecord) + sizeof(EvidencePart) + unused_step_bytes == sizeof(ActorHeader));
-  UndoLog& log = arena.undo_log();
+  const UndoLog& log = arena.undo_log();
   const std::byte* const root = arena.first_block_data();
   const std::size_t struct_bytes = log.root().size() - sizeof(ActorHeader);
-  if (stage.staged().size() > max_copied_bytes || struct_bytes > max_copied_struct_bytes || stage.has_stopped() ||
-      !arena.is_logged_in_full() || (log.contents().data() != top_ && !copy_log(log))) [[unlikely]]
-    return commit_in_parts(info, arena, stage.staged());
   const auto step = [this] { return reinterpret_cast<EvidencePart*>(top_ + sizeof(EvidenceRecord)); };
   new (top_) EvidenceRecord{.info = info};
   step()->at = static_cast<std::uint32_t>(struct_bytes / 16);
@@ -242,13 +245,46 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
   end = arena.commit_and_copy(end);
   step()->bytes_and_kind =
       part_header(PartKind::step, 0, static_cast<std::size_t>(end - step()->data().data())).bytes_and_kind;
-  const std::span<const std::byte> effects = stage.staged();
+  const std::span<const std::byte> effects = get_effects();
   new (std::exchange(end, end + sizeof(EvidencePart))) EvidencePart(part_header(PartKind::effect, 0, effects.size()));
   reinterpret_cast<EvidenceRecord*>(top_)->bytes = static_cast<std::uint32_t>(end + effects.size() - top_);
   top_ = end + effects.size();
   std::memcpy(end, effects.data(), effects.size());
+}
+
+/// The undo log is usually in place already, because each call lends it the space of the next record.
+void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage) {
+  UndoLog& log = arena.undo_log();
+  if (!fits_step(arena, stage.staged()) || stage.has_stopped() || (log.contents().data() != top_ && !copy_log(log)))
+      [[unlikely]]
+    return static_cast<void>(commit_in_parts(info, arena, stage.staged()));
+  commit_as_step(info, arena, [&] { return stage.staged(); });
   make_room();
   log.borrow(top_);
+}
+
+[[gnu::noinline]] void EvidenceRecorder::commit(Participant& participant) {
+  Arena& arena = participant.arena;
+  const std::span<const std::byte> sends = participant.sends;
+  if (!fits_step(arena, sends) || participant.actor.header().stopped != 0 || !copy_log(arena.undo_log()))
+    return add_input_hash(commit_in_parts(participant.info, arena, sends), participant);
+  auto& record = *reinterpret_cast<EvidenceRecord*>(top_);
+  commit_as_step(participant.info, arena, [&] { return std::span(sends.empty() ? top_ : sends.data(), sends.size()); });
+  add_input_hash(record, participant);
+  make_room();
+  host_.undo_log().borrow(top_);
+}
+
+[[gnu::noinline]] void EvidenceRecorder::record_trap(const Participant& participant, TrapKind trap) {
+  EvidenceRecord& record = open_record(participant.info);
+  record.trap = trap;
+  add_input_hash(record, participant);
+}
+
+void EvidenceRecorder::add_input_hash(EvidenceRecord& record, const Participant& participant) {
+  PartWriter parts(top_);
+  parts.add_hash(PartKind::input_hash, 0, participant.input_hash);
+  top_ = parts.finish(record);
 }
 
 /// Copies a log that is in its own memory to the place of the next record. Returns false if it is too large.
@@ -265,8 +301,8 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
   record.bytes = sizeof record;
 }
 
-[[gnu::noinline]] void EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,
-                                                         std::span<const std::byte> effects) {
+[[gnu::noinline]] EvidenceRecord& EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,
+                                                                    std::span<const std::byte> effects) {
   EvidenceRecord& record = open_record(info);
   PartWriter parts(top_);
   parts.add_effects(effects);
@@ -279,6 +315,7 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
     record.flags |= EvidenceRecord::stopped_actor;
   top_ = parts.finish(record);
   arena.commit();
+  return record;
 }
 
 void EvidenceRecorder::record_corrupt_page(const ShortAddress& actor, std::uint64_t page) {

@@ -33,7 +33,9 @@ namespace lockstep {
 //     record   EvidenceRecord | parts
 //     part     EvidencePart | data
 //
-// All sizes are multiples of 8 bytes. The records of an executor are in the order of execution.
+// All sizes are multiples of 8 bytes. The records of an executor are in the order of execution. A transaction has one
+// record for each actor, with the ID of its first handler. After a trap, it has only those of the outermost actor and
+// of the actor that failed.
 
 /// Size of the region at the start of an actor's arena whose changes are left out of the evidence. The region holds
 /// lockstep's own bookkeeping, such as counters and the time of the actor's last handler call.
@@ -68,6 +70,7 @@ struct EvidencePart {
     page,             ///< Contents of a page when the evidence file was saved.
     corrupt_page,     ///< Marks a page that did not match its checksum. This kind carries no data.
     string_key,       ///< The stored StringKey of the actor. It accompanies the actor's hash.
+    input_hash,       ///< Participant::input_hash. It ends the record of an actor that a transaction invoked.
   };
   std::uint32_t at = 0;              ///< Offset in the actor's arena, in 16-byte units.
   std::uint32_t bytes_and_kind = 0;  ///< The size of the data times 256, plus the kind.
@@ -104,6 +107,7 @@ struct EvidenceRecord {
 static_assert(sizeof(EvidenceRecord) == 56 && offsetof(EvidenceRecord, info) == 8);
 
 class ActorHost;
+struct Participant;
 
 /// The records taken from an EvidenceRecorder's ring buffer.
 struct RecordedEvidence {
@@ -128,6 +132,9 @@ class EvidenceRecorder final : private HashObserver {
   /// Records an invocation that succeeded, and commits its step in `arena`.
   void commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage);
   void record_trap(const InvocationInfo& info, TrapKind trap);
+  /// The same two functions, for the other actors of a transaction. Call them after those for its first handler.
+  void commit(Participant& participant);
+  void record_trap(const Participant& participant, TrapKind trap);
   /// Records that a page of an actor did not match its checksum. Call before ShardMemory::rehash().
   void record_corrupt_page(const ShortAddress& actor, std::uint64_t page);
 
@@ -149,7 +156,11 @@ class EvidenceRecorder final : private HashObserver {
   static constexpr std::size_t chunk_bytes = 1U << 20U;
 
   void on_hashed(const ShardMemory& memory, std::uint32_t index, std::uint64_t head_bytes) override;
-  void commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects);
+  [[nodiscard]] static bool fits_step(const Arena& arena, std::span<const std::byte> effects);
+  template <class GetEffects>
+  void commit_as_step(const InvocationInfo& info, Arena& arena, const GetEffects& get_effects);
+  EvidenceRecord& commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects);
+  void add_input_hash(EvidenceRecord& record, const Participant& participant);
 
   void attach(EvidenceRecorder* recorder);
   RecordedEvidence start_ring(std::uint64_t last_batch);

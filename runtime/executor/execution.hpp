@@ -32,9 +32,15 @@ namespace lockstep {
 /// batch so that its buffer can be reused. Single-threaded.
 class ExecutorAgent final : public Agent {
  public:
-  /// `barrier` is null unless several executors run global queries.
-  ExecutorAgent(Executor& executor, BatchPool& pool, std::uint32_t index, QueryBarrier* barrier = nullptr)
-      : executor_(executor), pool_(pool), barrier_(barrier), index_(index), executed_(pool.executed(index).read()) {}
+  /// `directory` is null unless the application has global queries, and `barrier` unless several executors run them.
+  ExecutorAgent(Executor& executor, BatchPool& pool, std::uint32_t index, ActorDirectory* directory = nullptr,
+                QueryBarrier* barrier = nullptr)
+      : executor_(executor),
+        pool_(pool),
+        directory_(directory),
+        barrier_(barrier),
+        index_(index),
+        executed_(pool.executed(index).read()) {}
 
   [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
@@ -49,9 +55,10 @@ class ExecutorAgent final : public Agent {
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
-  int serve(const Now& now);
+  int serve(const Now& now, bool may_run_global);
+  int share_time(const Now& now);
   int execute(const Now& now, std::uint64_t last_batch);
-  int follow_barrier(const Now& now);
+  int follow_barrier(const Now& now, bool may_run_global);
   /// Returns the time of the next check for memory corruption. The checks pause while queries are stopped, because
   /// another thread may then be hashing the state.
   [[nodiscard]] std::int64_t next_scrub_ns() const {
@@ -60,10 +67,13 @@ class ExecutorAgent final : public Agent {
 
   Executor& executor_;
   BatchPool& pool_;
+  ActorDirectory* directory_;
   QueryBarrier* barrier_;
   std::uint32_t index_;
   std::uint64_t executed_;
-  bool is_stopped_ = false;  // If set, only the barrier's mutex makes it safe to continue.
+  bool is_stopped_ = false;                    // If set, only the barrier's mutex makes it safe to continue.
+  std::optional<std::int64_t> turn_began_ns_;  // Set if the previous poll has run global queries.
+  std::uint64_t turn_batch_ = 0;               // The last batch before that poll.
   // Value of executed_ when a batch last waited for a snapshot. Used to count each delayed batch only once.
   std::uint64_t delayed_ = 0;
   Counter delayed_batches_;
@@ -71,6 +81,10 @@ class ExecutorAgent final : public Agent {
   std::atomic<bool> is_blocked_ = false;
   std::atomic<std::uint64_t> awaited_batch_ = UINT64_MAX;
 };
+
+/// Returns `executors`, where 0 leaves the choice to the node, or 1 for an application with transactions. Fails if such
+/// an application is given several.
+[[nodiscard]] Result<std::uint32_t> resolve_executors(const Application& application, std::uint32_t executors);
 
 class Execution {
  public:
@@ -148,8 +162,8 @@ class Execution {
   /// Discards the replies queued for one client I/O thread. Used during replay, when no client is waiting.
   void discard_replies(std::uint32_t perimeter);
 
-  /// Returns the last activity timestamp of each resumable client session, by session id. All executors must be idle.
-  [[nodiscard]] std::map<std::uint64_t, std::int64_t> sessions();
+  /// Returns the resumable client sessions by their IDs. All executors must be idle.
+  [[nodiscard]] std::map<std::uint64_t, SavedSession> sessions();
 
   /// Computes the state hash after batch `last`, even if no checkpoint is due. All executors must be idle.
   [[nodiscard]] Checkpoint end(const BatchHeader& last);

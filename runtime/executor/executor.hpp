@@ -102,9 +102,9 @@ class Executor {
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] bool has_backlog() const { return !backlog_.empty(); }
 
-  /// Runs pending queries and returns their count. Does nothing during a batch. Unless `have_all_stopped`, stops at a
-  /// global query, after which has_global_query() is true.
-  int serve_queries(bool have_all_stopped = true);
+  /// Runs pending queries and returns their count. Does nothing during a batch. Runs global queries for one
+  /// turn (see ActorDirectory), and only if `may_run_global`. If it stops at one, has_global_query() is true.
+  int serve_queries(bool may_run_global = true);
   [[nodiscard]] bool has_global_query() const { return has_global_query_; }
   [[nodiscard]] bool is_in_batch() const { return phase_ != Phase::idle; }
   /// Serves some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
@@ -131,7 +131,9 @@ class Executor {
   /// Writes the digests of the owned shards into `shards`, indexed by shard number. Call between batches.
   void digest_shards(std::span<ShardDigests> shards);
 
-  [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_; }
+  /// Returns the time of the latest finished batch.
+  [[nodiscard]] std::int64_t executed_ns() const { return executed_ns_; }
+  [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_ + host_.invoked_handlers(); }
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
   [[nodiscard]] std::uint64_t progress() const { return progress_ + handlers_run_ + router_.progress(); }
@@ -210,6 +212,7 @@ class Executor {
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
   [[nodiscard]] std::span<const std::byte> deliver_observed(const Delivery& delivery, Shard& shard,
                                                             InvocationKind kind);
+  [[nodiscard]] bool has_reached_breakpoint() const;
   void report_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects);
   [[nodiscard]] InvocationInfo next_invocation(const Delivery& delivery, Shard& shard, InvocationKind kind);
   template <Path path = Path::general>
@@ -256,6 +259,7 @@ class Executor {
   std::vector<const Envelope*> unannounced_;
   std::vector<EffectRouter::Waiting> unanswered_;
 
+  std::vector<ByteRing*> query_order_ = options_.queries;
   std::unordered_map<RouteId, LargeReplies> large_replies_;
   bool has_new_large_replies_ = false;
   bool has_global_query_ = false;

@@ -8,8 +8,19 @@
 
 namespace lockstep {
 
+void ActorDirectory::delay_next_turn(std::int64_t began_ns, std::int64_t ended_ns, std::uint64_t batch) {
+  constexpr std::int64_t slow_turn_ns = 1'000'000;
+  constexpr std::int64_t max_wait_ns = 1'000'000'000;
+  if (ended_ns - began_ns <= slow_turn_ns) return;
+  // The turn of another executor can be queued before a wait begins. That wait is then still owed.
+  const std::int64_t rest_ns = std::max<std::int64_t>(0, next_turn_ns_.load(std::memory_order_relaxed) - began_ns);
+  const std::int64_t owed_ns = batch > turn_batch_.exchange(batch, std::memory_order_relaxed) ? rest_ns : 0;
+  next_turn_ns_.store(ended_ns + std::min(ended_ns - began_ns + owed_ns, max_wait_ns), std::memory_order_relaxed);
+}
+
 const std::byte* ActorDirectory::open(const Address& actor) {
   if (step_) detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
+  ++turn_reads_;
   const std::uint32_t shard = shard_of(actor, shards_);
   ShardMemory& memory = hosts_[executor_of(shard, static_cast<std::uint32_t>(hosts_.size()))]->shard(shard).memory;
   const std::uint32_t index = memory.find(actor);
@@ -28,11 +39,24 @@ void ActorDirectory::close() {
 }
 
 const Address* ActorDirectory::next(const Address& from, bool is_inclusive) const {
+  ++turn_reads_;
   const Address* least = nullptr;
   for (const ActorHost* host : hosts_) {
     const std::set<Address>& actors = host->listed_actors();
     const auto found = is_inclusive ? actors.lower_bound(from) : actors.upper_bound(from);
     if (found != actors.end() && found->type == from.type && (least == nullptr || *found < *least)) least = &*found;
+  }
+  return least;
+}
+
+const detail::IndexEntry* ActorDirectory::next(const detail::IndexEntry& from, bool is_inclusive) const {
+  ++turn_reads_;
+  const detail::IndexEntry* least = nullptr;
+  for (const ActorHost* host : hosts_) {
+    const std::set<detail::IndexEntry>& entries = host->index_entries();
+    const auto found = is_inclusive ? entries.lower_bound(from) : entries.upper_bound(from);
+    if (found == entries.end() || found->actor_type != from.actor_type || found->index != from.index) continue;
+    if (least == nullptr || *found < *least) least = &*found;
   }
   return least;
 }

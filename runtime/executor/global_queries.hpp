@@ -21,21 +21,48 @@ namespace lockstep {
 class ActorHost;
 
 /// Finds the actors of all executors. One query at a time may use it, while no executor changes its actors.
-class ActorDirectory final : public detail::ActorSource {
+///
+/// No handler runs during a global query. Queries therefore run in short turns, between which batches execute.
+class ActorDirectory final : public detail::QuerySource {
  public:
   ActorDirectory(const Genesis& genesis, std::uint32_t executors)
       : shards_(genesis.shards), hosts_(executors), arena_(genesis.handler_write_bytes) {}
   void add(std::uint32_t executor, ActorHost& host) { hosts_[executor] = &host; }
 
+  void begin_turn() { turn_queries_ = turn_reads_ = 0; }
+  /// Counts a query. Returns false if the turn is over.
+  [[nodiscard]] bool admit_query() {
+    constexpr std::uint64_t max_queries = 8;
+    constexpr std::uint64_t max_reads = 1000;
+    return turn_reads_ < max_reads && ++turn_queries_ <= max_queries;
+  }
+  [[nodiscard]] bool is_turn_used() const { return turn_queries_ != 0; }
+
+  // After a slow turn, the next one waits for as long, unless there is no new batch. Writes thus keep half of the time.
+  // Any executor may call these two functions at any time.
+
+  /// Reports a turn that ran after `batch`.
+  void delay_next_turn(std::int64_t began_ns, std::int64_t ended_ns, std::uint64_t batch);
+  [[nodiscard]] bool is_turn_due(std::int64_t now_ns, std::uint64_t last_sealed_batch) const {
+    return now_ns >= next_turn_ns_.load(std::memory_order_relaxed) ||
+           last_sealed_batch <= turn_batch_.load(std::memory_order_relaxed);
+  }
+
   const std::byte* open(const Address& actor) override;
   void close() override;
   const Address* next(const Address& from, bool is_inclusive) const override;
+  const detail::IndexEntry* next(const detail::IndexEntry& from, bool is_inclusive) const override;
   /// Returns a time that is no later than the deadline of any timer.
   [[nodiscard]] std::int64_t earliest_deadline_ns() const;
 
  private:
   std::uint32_t shards_;
   std::vector<ActorHost*> hosts_;
+  std::uint64_t turn_queries_ = 0;
+  mutable std::uint64_t turn_reads_ = 0;  // Actors that the queries of this turn have opened or listed.
+  // Relaxed, because a stale value or a lost update only moves one turn.
+  std::atomic<std::int64_t> next_turn_ns_ = 0;
+  std::atomic<std::uint64_t> turn_batch_ = 0;
   Arena arena_;
   std::optional<QueryStep> step_;  // Not on the query's stack, which a timeout abandons.
 };

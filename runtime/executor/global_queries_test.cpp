@@ -132,4 +132,37 @@ TEST_CASE_TEMPLATE("a global query sees one batch boundary on several threads", 
   node.run(std::this_thread::yield);
 }
 
+/// The simulated time that all queries of SlowCell have taken.
+std::int64_t query_time_ns = 0;
+
+struct SlowCell {
+  static constexpr auto name = "cell";
+  static constexpr bool queries_initial_state = true;
+  using Accepts = lockstep::Accepts<Bump, Look>;
+
+  std::uint64_t bumps = 0;
+
+  void on(const Bump&, Context&) { ++bumps; }
+  void on(const Look&, GlobalQuery& q) const {
+    for (int read = 0; read < 2000; ++read)
+      static_cast<void>(q.read(ref<SlowCell>(0), [](const SlowCell&) { return 0; }));
+    query_time_ns += 100'000'000;
+    q.reply<Done>(0U, cells * bumps, bumps);
+  }
+};
+
+TEST_CASE("slow global queries leave the batches half of the time") {
+  for (const std::uint32_t executors : {1U, 2U}) {
+    Node node(application<SlowCell>(), executors);
+    std::int64_t other_time_ns = query_time_ns = 0;
+    std::int64_t delay_ns = 0;
+    node.run([&] {
+      for (std::uint32_t i = 0; i < executors; ++i)
+        node.execution.agent(i).do_work({.steady_ns = query_time_ns + (other_time_ns += 500'000)});
+      if (node.execution.pool().executed_by_all() <= batches) delay_ns = query_time_ns;
+    });
+    CHECK(delay_ns <= 800'000'000);
+  }
+}
+
 }  // namespace lockstep::global_queries_test

@@ -49,6 +49,7 @@ class HandlerEnvironment {
     reset();
   }
 
+  void reset_errno() const { *errno_ = 0; }
   /// Clears the state that the runtime or an earlier handler left in the thread. Call directly before application code,
   /// on the thread of the last enter_thread().
   void reset() const {

@@ -13,14 +13,26 @@
 
 namespace lockstep {
 
+/// A handler or query that is about to run. The objects are valid until the actor's settled() call.
+struct Invocation {
+  const Actor& actor;  ///< The same object for all handlers of one actor in a transaction.
+  const Handler& handler;
+  const Delivery& delivery;    ///< Valid only until after() if it `is_invoked`. Its payload stays valid.
+  const InvocationInfo& info;  ///< Valid as long as `delivery`, or only during before() for a query.
+  /// False if the actor has run earlier in this transaction. Its arena then has uncommitted writes, and must not move.
+  bool is_first = true;
+};
+
 /// An InvocationObserver is called around each handler and query that an ActorHost runs, and for each write to an
 /// arena. The constructor and start() of an actor are part of its first invocation. Only offline tools and TestKit set
 /// an observer. All calls are made on the executor thread, and must not throw.
+///
+/// In a transaction, the calls to before() and after() are nested like the handlers. After the outermost after(),
+/// settled() is called once for each actor, in the order of their first handlers.
 class InvocationObserver : public WriteObserver {
  public:
-  /// Called before user code runs. The arguments stay valid until settled() returns. The arena of a new actor holds
-  /// only an ArenaHeader at this point.
-  virtual void before(const Actor& actor, const Handler& handler, const Delivery& delivery) = 0;
+  /// Called before user code runs. The arena of a new actor holds only an ArenaHeader at this point.
+  virtual void before(const Invocation& invocation) = 0;
   /// Called for a new actor, after its constructor and start() and before the handler.
   virtual void started() = 0;
   /// Called directly before an actor's start() and before a handler. An observer can fill the unused stack with garbage
@@ -28,8 +40,9 @@ class InvocationObserver : public WriteObserver {
   virtual void prepare_stack() {}
   /// Called when user code has returned or trapped, before its writes and `effects` are committed or discarded.
   virtual void after(TrapKind trap, std::span<const std::byte> effects) = 0;
-  /// Called after the commit or rollback. An actor that called Context::stop() still exists at this point.
-  virtual void settled() = 0;
+  /// Called after the commit, or after the rollback if there is a `trap`. `timers` are those that the actor has set. An
+  /// actor that called Context::stop() still exists at this point.
+  virtual void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) = 0;
 
  protected:
   ~InvocationObserver() = default;
@@ -47,8 +60,8 @@ struct ObservedDelivery {
 };
 
 /// A DeliveryObserver is called before and after an Executor delivers each message, even if no handler runs because the
-/// message is skipped or its actor does not exist. Only offline tools set one. All calls are made on the executor
-/// thread.
+/// message is skipped or its actor does not exist. A whole transaction is one delivery. Only offline tools set
+/// one. All calls are made on the executor thread.
 class DeliveryObserver {
  public:
   virtual void begin_delivery(const ObservedDelivery& observed) = 0;

@@ -123,9 +123,10 @@ void SessionTable::end_batch() {
 
 // Sessions.
 
-bool SessionTable::open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns) {
+bool SessionTable::open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns,
+                        std::uint32_t expiry_ms) {
   if (size() >= genesis_.max_sessions) return false;
-  hash_session(sessions_[number] = {{number, secret, route, stamp_ns}, {}}, 1);
+  hash_session(sessions_[number] = {{number, secret, route, stamp_ns, 0, expiry_ms}, {}}, 1);
   return true;
 }
 

@@ -15,8 +15,8 @@
 /// always stored.
 ///
 /// Results depend only on genesis and the journal. Each shard has a digest, which is the sum of the hashes of its
-/// replies, keys and sessions, and is part of the state hash. A session's acknowledgement and time of last activity are
-/// copied from the journal, and are not hashed. Executor thread only, between handlers.
+/// replies, keys and sessions, and is part of the state hash. A session's acknowledgement, idle limit and time of last
+/// activity are copied from the journal, and are not hashed. Executor thread only, between handlers.
 
 #include <array>
 #include <cstddef>
@@ -122,7 +122,8 @@ class SessionTable {
   void end_batch();
 
   /// Opens a session. Returns false if max_sessions are already open.
-  [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns);
+  [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns,
+                          std::uint32_t expiry_ms = 0);
   /// Redirects the session's replies to the connection `route`. Returns the previous connection, or nullopt if the
   /// session is unknown or the secret is wrong.
   std::optional<RouteId> resume(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns);
@@ -131,10 +132,10 @@ class SessionTable {
   /// Returns null if the session is unknown.
   [[nodiscard]] Session* find(std::uint64_t number) { return number == last_->number ? last_ : look_up(number); }
   [[nodiscard]] std::size_t size() const { return sessions_.size(); }
-  /// Calls visit(number, last_activity_ns) for each session, in no particular order.
+  /// Calls visit(const SavedSession&) for each session, in no particular order.
   template <class Visit>
   void for_each(Visit&& visit) const {
-    for (const auto& [number, session] : sessions_) visit(number, session.last_activity_ns);
+    for (const auto& [number, session] : sessions_) visit(session);
   }
 
   /// Drops the replies that a request of `session` acknowledges. Every executor calls this for every such request.

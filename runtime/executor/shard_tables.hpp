@@ -37,7 +37,8 @@ struct SavedSession {
   RouteId route = RouteId::none;
   std::int64_t last_activity_ns = 0;  ///< Timestamp of the session's last record.
   std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
-  std::uint64_t zero = 0;
+  std::uint32_t expiry_ms = 0;        ///< The idle time that the client chose, or 0.
+  std::uint32_t zero = 0;
 };
 static_assert(sizeof(SavedSession) == 48 && offsetof(SavedSession, ack_below) == 32);
 

@@ -2,13 +2,15 @@
 #pragma once
 
 /// Min-heap of an executor's timers, ordered by (deadline, actor, id). It is derived from actor state and is never
-/// hashed or rolled back. Entries for cancelled timers are removed lazily. Single-threaded.
+/// hashed or rolled back. Entries for cancelled timers are removed lazily. A timer that awaits the end of a session
+/// joins the heap when that session ends. Single-threaded.
 
 #include <algorithm>
 #include <compare>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <vector>
 
 #include "lockstep/address.hpp"
@@ -33,6 +35,13 @@ class TimerIndex {
     heap_.push_back(entry);
     std::ranges::push_heap(heap_, std::greater{});
   }
+  void add_at_session_end(std::uint64_t session, const Entry& entry) { by_session_.emplace(session, entry); }
+  /// Makes the timers of a session due.
+  void end_session(std::uint64_t session) {
+    const auto [first, end] = by_session_.equal_range(session);
+    for (auto at = first; at != end; ++at) add(at->second);
+    by_session_.erase(first, end);
+  }
   [[nodiscard]] bool empty() const { return heap_.empty(); }
   [[nodiscard]] const Entry& earliest() const { return heap_.front(); }
   Entry pop() {
@@ -42,20 +51,22 @@ class TimerIndex {
     return entry;
   }
 
-  /// Removes the entries for which `alive` returns false, but only if the heap has doubled since the last cleanup. This
-  /// keeps memory proportional to the number of live timers.
+  /// Removes the entries for which `alive` returns false, but only if their number has doubled since the last cleanup.
+  /// This keeps memory proportional to the number of live timers.
   template <class Alive>
   void remove_dead(Alive&& alive) {
-    if (heap_.size() < next_cleanup_size_) return;
+    if (heap_.size() + by_session_.size() < next_cleanup_size_) return;
+    std::erase_if(by_session_, [&](const auto& each) { return !alive(each.second); });
     std::erase_if(heap_, [&](const Entry& entry) { return !alive(entry); });
     std::ranges::make_heap(heap_, std::greater{});
-    next_cleanup_size_ = std::max(first_capacity, 2 * heap_.size());
+    next_cleanup_size_ = std::max(first_capacity, 2 * (heap_.size() + by_session_.size()));
   }
 
  private:
   static constexpr std::size_t first_capacity = 1024;
 
   std::vector<Entry> heap_;
+  std::multimap<std::uint64_t, Entry> by_session_;
   std::size_t next_cleanup_size_ = first_capacity;
 };
 

@@ -56,8 +56,12 @@ LogLine trap_line(const TrapReport& report) {
   LogLine line(report.seq, report.actor, report.address);
   const bool is_outcome = !report.outcome_handler.empty();
   line.add("trap {} in ", trap_name(report.kind));
+  if (report.transaction_actor != nullptr)
+    line.add("{}, in the transaction of {}/{} ", report.message, report.transaction_actor,
+             detail::PrintedKey(report.transaction_address).view());
   if (is_outcome) line.add("{}() for ", report.outcome_handler);
-  line.add("{}: {}", report.message, trap_text(report.kind));
+  line.add("{}: {}", report.transaction_actor != nullptr ? report.transaction_message : report.message,
+           trap_text(report.kind));
   if (!report.what.empty()) line.add(": {}", report.what);
   if (report.limit != 0) line.add(" (limit {})", report.limit);
   if (report.kind != TrapKind::exception) add_remedy(line, report.what);
@@ -98,6 +102,7 @@ void TrapReporter::note_exception(Code code) {
 }
 
 void TrapReporter::note_text(const char* what) {
+  if (detail::pending_trap() != TrapKind::none) return;
   const auto end = std::ranges::copy(bounded_what(what), exception_text_.begin()).out;
   *end = '\0';
   blank_controls({exception_text_.begin(), end});  // The text may quote a client, and many tools print it.
@@ -134,6 +139,12 @@ void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_lo
   if (kind == TrapKind::null_pointer) name_absent_fields(source);
   report_.outcome_handler = source.outcome_handler;
   report_.limit = error.limit;
+  report_.transaction_actor = nullptr;
+  if (const Source* const first = source.transaction) {
+    report_.transaction_actor = application_.actor(first->actor.type)->name;
+    report_.transaction_address = first->actor;
+    report_.transaction_message = application_.message_name(first->message_type);
+  }
   if (sink_ != nullptr) sink_->on_trap(report_);
   if (actor_log != nullptr) actor_log->write(trap_line(report_).text());
 }
@@ -173,7 +184,8 @@ bool TrapLog::Group::count_if_in_use() {
 }
 
 void TrapLog::Sink::on_trap(const TrapReport& report) {
-  if (report.kind == TrapKind::no_actor) return;  // A message to a nonexistent actor is routine; do not log it.
+  // A message to a nonexistent actor is routine. Only the log can say which participant of a transaction is missing.
+  if (report.kind == TrapKind::no_actor && report.transaction_actor == nullptr) return;
   const std::uint64_t site = site_hash(report);
   const std::uint64_t text = hash_without_digits(report.what);
   Group* unused = nullptr;

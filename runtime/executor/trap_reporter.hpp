@@ -44,6 +44,7 @@ class TrapReporter {
     std::uint64_t request = 0;
     std::string_view outcome_handler = {};    ///< See TrapReport.
     std::span<const std::byte> payload = {};  ///< The message, if it is known.
+    const Source* transaction = nullptr;      ///< The first handler of the transaction, if that is another one.
   };
   enum class Code : bool { handler, query };
 

@@ -143,6 +143,8 @@ class ShardMemory final : private ArenaOwner {
 
   /// Points `handle` at an arena. The handle is valid until an arena is added or removed.
   void attach(Arena& handle, std::uint32_t index) { handle.attach(*this, memory_of(index)); }
+  /// Makes a handle valid again after arenas have been added. May be called during its step.
+  void reattach(Arena& handle) { handle.move_sum(slot(handle.index()).sum); }
   /// Call before a step that may change an arena. `root_bytes` is as for Arena::begin_step().
   void open(std::uint32_t index, std::uint32_t root_bytes) {
     if (!slot(index).is_open) take_out_head(index, root_bytes);

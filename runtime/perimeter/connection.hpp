@@ -114,12 +114,13 @@ struct ConnectionUsage {
 struct Connection {
   io::ConnectionId id = io::ConnectionId::none;  ///< Id in the network layer, or `none` if this slot is free.
   RouteId route = RouteId::none;
-  std::uint64_t session = 0;        ///< Id of the client's resumable session, or 0 if it has none.
-  std::uint64_t secret = 0;         ///< Token that the client must present to resume its session.
-  std::uint32_t capabilities = 0;   ///< Feature flags agreed in the native protocol's handshake.
-  std::uint32_t in_flight = 0;      ///< Unanswered requests, queries, and session opens or closes.
-  std::uint32_t allowance = 0;      ///< The current limit on `in_flight`.
-  std::uint32_t subscriptions = 0;  ///< Stream subscriptions, which `in_flight` does not count.
+  std::uint64_t session = 0;            ///< Id of the client's resumable session, or 0 if it has none.
+  std::uint64_t secret = 0;             ///< Token that the client must present to resume its session.
+  std::uint32_t capabilities = 0;       ///< Feature flags agreed in the native protocol's handshake.
+  std::uint32_t session_expiry_ms = 0;  ///< What the client chose, or 0.
+  std::uint32_t in_flight = 0;          ///< Unanswered requests, queries, and session opens or closes.
+  std::uint32_t allowance = 0;          ///< The current limit on `in_flight`.
+  std::uint32_t subscriptions = 0;      ///< Stream subscriptions, which `in_flight` does not count.
   Codec* codec = nullptr;
   Hold hold = Hold::none;
   bool awaits_output = false;    ///< `input` holds commands that wait until the client reads its replies.

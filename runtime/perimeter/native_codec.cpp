@@ -63,8 +63,9 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
 bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& header) const {
   switch (header.kind) {
     case FrameKind::hello:
-      return connection.session == 0 && !connection.opening && header.flags == 0 && header.ack_distance == 0 &&
-             header.request == 0;
+      return ((connection.session == 0 && !connection.opening) ||
+              (connection.capabilities & wire::capability_heartbeats) != 0) &&
+             header.flags == 0 && header.ack_distance == 0 && header.request == 0;
     case FrameKind::request:
       return connection.handshake_done && (header.flags & ~wire::flag_string_key) == 0 && header.request != 0 &&
              header.ack_distance < header.request;
@@ -109,6 +110,7 @@ Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& head
 /// Submits a record that opens or resumes the session. hello_ok is sent after that record executes.
 Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const std::byte> payload,
                                        std::int64_t arrival_ns) {
+  if (connection.opening) return Then::wait_replies;
   wire::Hello hello;
   if (payload.size() < offsetof(wire::Hello, capabilities)) return end(connection, 0, WireError::malformed);
   std::memcpy(&hello, payload.data(), std::min(payload.size(), sizeof hello));
@@ -116,12 +118,18 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   if (hello.version_min > wire::protocol_version || hello.version_max < wire::protocol_version)
     return end(connection, 0, WireError::version, wire::protocol_version);
   if (payload.size() < sizeof hello + hello.token_bytes) return end(connection, 0, WireError::malformed);
+  if (connection.session != 0 && hello.resume_session != connection.session)
+    return end(connection, 0, WireError::malformed);
   const auto token = payload.last(hello.token_bytes);
   if (!authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()}))
     return end(connection, 0, WireError::unauthenticated);
   connection.capabilities = hello.capabilities & wire::capability_queries;
   if (!intake_.takes_queries()) connection.capabilities = 0;
-  connection.capabilities |= hello.capabilities & wire::capability_members;
+  connection.capabilities |= hello.capabilities & (wire::capability_members | wire::capability_heartbeats);
+  connection.session_expiry_ms = 0;
+  if ((hello.capabilities & wire::capability_heartbeats) != 0)
+    connection.session_expiry_ms =
+        std::min(std::max(hello.session_expiry_ms, wire::min_session_expiry_ms), limits_.session_expiry_ms);
   if (hello.resume_session == 0 && (hello.capabilities & wire::capability_sessions) == 0) {
     connection.handshake_done = true;
     send_handshake(connection);
@@ -129,7 +137,8 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   }
   connection.secret = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
   flatbuffers::FlatBufferBuilder fbb;
-  fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(connection.principal, connection.secret)));
+  fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(connection.principal, connection.secret),
+                                        connection.session_expiry_ms));
   const Admission admission = intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.route,
                                                      std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
                                                      arrival_ns, connection.principal);
@@ -176,7 +185,7 @@ void NativeCodec::send_handshake(Connection& connection) {
   ok.max_payload_bytes = static_cast<std::uint32_t>(intake_.max_payload_bytes());
   ok.max_in_flight = limits_.native_in_flight();
   ok.reply_window = limits_.reply_window;
-  ok.session_expiry_ms = limits_.session_expiry_ms;
+  ok.session_expiry_ms = connection.session_expiry_ms != 0 ? connection.session_expiry_ms : limits_.session_expiry_ms;
   FrameHeader header;
   header.kind = FrameKind::hello_ok;
   header.length = sizeof ok;

@@ -80,6 +80,27 @@ TEST_CASE("a session can be resumed on another connection") {
   CHECK(ok.session_secret == 55);
 }
 
+TEST_CASE("a client with heartbeats chooses its idle time, and may repeat the hello of its own session only") {
+  PerimeterFixture fixture;
+  const auto client = fixture.network.connect();
+  wire::Hello hello{.capabilities = wire::capability_sessions | wire::capability_heartbeats, .session_expiry_ms = 1};
+  for (int beat = 0; beat < 3; ++beat) {
+    fixture.send_and_poll(client, hello_frame(hello), 2);
+    fixture.execute();
+    fixture.poll_times(3);
+    wire::HelloOk ok;
+    std::memcpy(&ok, fixture.read(client).at(0).payload.data(), sizeof ok);
+    CHECK(ok.session == 1);
+    CHECK(ok.session_expiry_ms == wire::min_session_expiry_ms);
+    hello.resume_session = ok.session;
+    hello.resume_secret = ok.session_secret;
+  }
+  CHECK(fixture.sequencer.last_seq() == 3);
+  hello.resume_session = 2;
+  fixture.send_and_poll(client, hello_frame(hello), 3);
+  CHECK(fixture.read(client).at(0).error().code == WireError::malformed);
+}
+
 TEST_CASE("a connection gets an error and closes when its session expires or is resumed on another connection") {
   for (const auto& [event, error] : {std::pair{SessionEvent::moved, WireError::session_moved},
                                      std::pair{SessionEvent::expired, WireError::no_session}}) {

@@ -87,7 +87,9 @@ class Sequencer final : public Agent {
   /// publish(), so the caller then sees that checkpoint in the pool.
   [[nodiscard]] bool is_hashed() const { return is_hashed_.load(std::memory_order_acquire); }
   /// Registers a recovered session. Call before do_work().
-  void add_session(std::uint64_t session, std::int64_t last_activity_ns) { sessions_.touch(session, last_activity_ns); }
+  void add_session(std::uint64_t session, std::int64_t last_activity_ns, std::uint32_t expiry_ms = 0) {
+    sessions_.touch(session, last_activity_ns, expiry_ms);
+  }
 
   /// If the record `next` would open a session beyond the session limit, closes idle sessions first. Call before
   /// claiming space for a session record. Returns false if the batch pool is full; retry on a later poll.
@@ -161,7 +163,9 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool is_idle(const Now& now) const;
   int work(const Now& now);
   void note_activation();
+  void note_open(const RecordHeader& record);
   void note_close(std::uint64_t session);
+  [[nodiscard]] bool has_grace_ended(std::int64_t due_ns, const Now& now);
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
   void pad_slab(std::uint64_t index, std::size_t payload_bytes);
@@ -209,9 +213,18 @@ class Sequencer final : public Agent {
     std::uint64_t session = 0;
     std::int64_t last_activity_ns = 0;
     std::uint64_t batch = 0;
+    std::uint32_t expiry_ms = 0;
   };
   /// Sessions whose close record may not be committed yet. If that record is truncated, the session is restored.
   std::vector<Closed> closed_;
+  /// See has_grace_ended().
+  struct Grace {
+    std::int64_t covers_ns = INT64_MIN;  ///< It is for the sessions that were due at this real time.
+    std::uint64_t batch = 0;             ///< The last sealed batch at that time.
+    std::int64_t began_ns = 0;           ///< This and the next field are steady times.
+    std::int64_t polled_ns = 0;
+  };
+  Grace grace_;
   std::atomic<bool> is_hashed_;
   std::uint64_t idle_seq_ = 0;  ///< The last sequence number when checkpoint_due_ns_ was set.
   std::int64_t checkpoint_due_ns_ = 0;

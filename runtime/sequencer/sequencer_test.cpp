@@ -337,6 +337,27 @@ TEST_CASE("an idle session is expired again if log truncation removes the record
   CHECK(closes_at(1001));
 }
 
+TEST_CASE("a session with heartbeats does not expire while the node stalls, or just after that") {
+  BatchPool pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = 0});
+  Sequencer sequencer(pool, {}, {.session_expiry_ns = 60'000'000'000});
+  sequencer.add_session(7, 0, 300);
+  sequencer.add_session(8, 0, 3000);
+  std::int64_t now_ms = 0;
+  const auto run_until = [&](std::int64_t end_ms) {
+    for (; now_ms < end_ms; now_ms += 10)
+      sequencer.do_work({.real_ns = now_ms * 1'000'000, .steady_ns = now_ms * 1'000'000});
+    return sequencer.last_seq();
+  };
+  CHECK(run_until(320) == 0);
+  now_ms = 1000;  // The sequencer's thread has stalled.
+  CHECK(run_until(1050) == 0);
+  CHECK(run_until(1070) == 1);
+  CHECK(run_until(5000) == 1);  // The executor has stalled.
+  for (SharedCursor* const cursor : {&pool.durable(), &pool.committed(), &pool.executed(0)}) cursor->publish(1);
+  CHECK(run_until(5040) == 1);
+  CHECK(run_until(5060) == 2);
+}
+
 TEST_CASE("sessions that expire together are closed over several batches") {
   BatchPool pool({.slabs = 4, .max_batch_bytes = 1 << 20, .executors = 1, .last_index = 0});
   Sequencer sequencer(pool, {}, {.session_expiry_ns = 60});

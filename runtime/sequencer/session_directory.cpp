@@ -30,16 +30,16 @@ std::size_t SessionDirectory::find(std::uint64_t session) const {
   return at;
 }
 
-void SessionDirectory::touch_slowly(std::uint64_t session, std::int64_t stamp_ns) {
+void SessionDirectory::touch_slowly(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms) {
   std::size_t at = find(session);
   if (slots_[at].session == 0) {
     if (2 * (size_ + 1) > slots_.size()) {
       grow();
       at = find(session);
     }
-    slots_[at].session = session;
+    slots_[at] = {.session = session, .last_activity_ns = stamp_ns, .expiry_ms = expiry_ms};
     ++size_;
-    push({due_ns(stamp_ns), session});
+    push({due_ns(slots_[at]), session});
   }
   slots_[at].last_activity_ns = stamp_ns;
   ++slots_[at].uses;
@@ -64,9 +64,11 @@ std::optional<std::int64_t> SessionDirectory::remove(std::uint64_t session) {
   return last_activity_ns;
 }
 
-std::int64_t SessionDirectory::due_ns(std::int64_t last_activity_ns) const {
-  const std::int64_t from_ns = std::max(last_activity_ns, start_ns_);
-  return from_ns > INT64_MAX - expiry_ns_ ? INT64_MAX : from_ns + expiry_ns_;
+std::int64_t SessionDirectory::due_ns(const Slot& slot) const {
+  const std::int64_t from_ns = std::max(slot.last_activity_ns, start_ns_);
+  const std::int64_t idle_ns =
+      slot.expiry_ms == 0 ? expiry_ns_ : std::min(std::int64_t{slot.expiry_ms} * 1'000'000, expiry_ns_);
+  return from_ns > INT64_MAX - idle_ns ? INT64_MAX : from_ns + idle_ns;
 }
 
 std::optional<SessionDirectory::Expired> SessionDirectory::find_expired(std::int64_t now_ns) {
@@ -77,8 +79,8 @@ std::optional<SessionDirectory::Expired> SessionDirectory::find_expired(std::int
       pop();
       continue;
     }
-    const std::int64_t due = due_ns(slot.last_activity_ns);
-    if (due <= now_ns) return Expired{session, slot.last_activity_ns};
+    const std::int64_t due = due_ns(slot);
+    if (due <= now_ns) return Expired{session, slot.last_activity_ns, due};
     pop();
     push({due, session});
   }

@@ -21,20 +21,21 @@ class SessionDirectory {
   /// stay open.
   explicit SessionDirectory(std::int64_t expiry_ns, const HashSecret& hash_secret = test_hash_secret);
 
-  /// Records activity, adding the session if it is new.
-  void touch(std::uint64_t session, std::int64_t stamp_ns) {
+  /// Records activity, adding the session if it is new. A nonzero `expiry_ms` shortens a new session's idle time.
+  void touch(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms = 0) {
     if (session == last_session_) {
       slots_[last_slot_].last_activity_ns = stamp_ns;
       ++slots_[last_slot_].uses;
       return;
     }
-    if (expiry_ns_ != 0) touch_slowly(session, stamp_ns);
+    if (expiry_ns_ != 0) touch_slowly(session, stamp_ns, expiry_ms);
   }
   /// Records which client uses a session, which helps to choose the sessions to evict. Call directly after touch().
   void set_principal(std::uint64_t session, std::uint64_t principal) {
     if (session == last_session_) slots_[last_slot_].principal = principal;
   }
   [[nodiscard]] bool contains(std::uint64_t session) const { return slots_[find(session)].session != 0; }
+  [[nodiscard]] std::uint32_t expiry_ms_of(std::uint64_t session) const { return slots_[find(session)].expiry_ms; }
   /// Removes the session. Returns its last activity time, or nullopt if it is unknown.
   std::optional<std::int64_t> remove(std::uint64_t session);
 
@@ -44,6 +45,7 @@ class SessionDirectory {
   struct Expired {
     std::uint64_t session = 0;
     std::int64_t last_activity_ns = 0;
+    std::int64_t due_ns = 0;
   };
   /// Returns the next session that has expired at `now_ns`, without removing it.
   [[nodiscard]] std::optional<Expired> find_expired(std::int64_t now_ns);
@@ -59,6 +61,7 @@ class SessionDirectory {
     std::int64_t last_activity_ns = 0;
     std::uint64_t uses = 0;  ///< Number of records, including the one that opened the session.
     std::uint64_t principal = 0;
+    std::uint32_t expiry_ms = 0;
   };
   /// An entry of the expiry heap, one per session. Activity does not update the entry. Instead, its deadline is
   /// recomputed when it reaches the top of the heap.
@@ -68,10 +71,10 @@ class SessionDirectory {
     friend auto operator<=>(const Due&, const Due&) = default;
   };
 
-  void touch_slowly(std::uint64_t session, std::int64_t stamp_ns);
+  void touch_slowly(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms);
   [[nodiscard]] std::size_t find(std::uint64_t session) const;
   [[nodiscard]] std::size_t home_of(std::uint64_t session) const;
-  [[nodiscard]] std::int64_t due_ns(std::int64_t last_activity_ns) const;
+  [[nodiscard]] std::int64_t due_ns(const Slot& slot) const;
   void push(const Due& due);
   void pop();
   void grow();

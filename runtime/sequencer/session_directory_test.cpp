@@ -25,6 +25,17 @@ TEST_CASE("only idle sessions expire") {
   CHECK(directory.find_expired(150)->session == 1);
 }
 
+TEST_CASE("a session can shorten its idle time, but not lengthen it") {
+  SessionDirectory directory(5'000'000);
+  directory.touch(1, 0, 9);
+  directory.touch(2, 0, 2);
+  directory.touch(2, 10);
+  CHECK_FALSE(directory.find_expired(2'000'009));
+  CHECK(directory.find_expired(2'000'010).value().session == 2);
+  directory.remove(2);
+  CHECK(directory.find_expired(5'000'000).value().session == 1);
+}
+
 TEST_CASE("start() restarts all session timeouts") {
   SessionDirectory directory(100);
   directory.touch(1, 10);

@@ -79,6 +79,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
                                          const NodeConfig& config, Clock& clock, const ReactorFactory& make_reactor,
                                          const StartProgress& progress, ReleaseHandover* handover) {
   NodeConfig resolved = config;
+  resolved.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
   resolved.perimeters = perimeter_count(config, host_limits());
   std::vector<std::unique_ptr<io::Reactor>> reactors(resolved.perimeters);
   const ThreadLayout layout(resolved);

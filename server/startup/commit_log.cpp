@@ -33,8 +33,8 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .batches_share_blocks = env.config.durability == Durability::none};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
-  for (const auto& [session, last_activity_ns] : execution.sessions())
-    sequencer->add_session(session, last_activity_ns);
+  for (const auto& [number, session] : execution.sessions())
+    sequencer->add_session(number, session.last_activity_ns, session.expiry_ms);
   for (std::uint32_t i = 0; i < execution.executors(); ++i) sequencer->add_due(execution.due(i));
   return sequencer;
 }

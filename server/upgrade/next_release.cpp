@@ -61,6 +61,7 @@ Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConf
                                         const MigrationTask& task) {
   const std::string& path = task.snapshot_path;
   auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
+  config.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
   UpgradeRecord record = LOCKSTEP_TRY(describe_upgrade(application, config, old, 0));
   const auto manifest = Manifest::decode(old.manifest());
   if (!manifest) return fail(ErrorCode::corrupt, fmt::format("{}: {}", path, manifest.error()));

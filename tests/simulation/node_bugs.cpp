@@ -57,7 +57,8 @@ LOCKSTEP_WRAP(int, work, cluster::ReadIndex* self, std::int64_t now_ns, const co
 
 LOCKSTEP_WRAP(bool, step, Executor* self, const BatchView& batch, bool take_snapshot) {
   // Forget the stored replies before each batch, so that a retry runs again.
-  self->sessions().for_each([&](std::uint64_t number, std::int64_t) {
+  self->sessions().for_each([&](const lockstep::SavedSession& saved) {
+    const std::uint64_t number = saved.number;
     SessionTable::Session& session = *self->sessions().find(number);
     if (self->sessions().running() == 0 && injects(NodeBug::skip_deduplication))
       session.oldest = session.replies.size();

@@ -136,7 +136,9 @@ Error ClientFlags::error_of(const ClientError& error, const std::string& actor, 
     return {ErrorCode::incomplete, fmt::format("{}: {}", actor, error.message)};
   if (error.trap == TrapKind::no_actor)
     return {ErrorCode::incomplete,
-            fmt::format("{} does not exist: no message has created it, or it has stopped", actor)};
+            fmt::format("{} does not exist: no message has created it, or it has stopped; if the cause is an actor "
+                        "that its transaction invoked, the node's log names that actor",
+                        actor)};
   if (error.trap != TrapKind::none)
     return {ErrorCode::incomplete, fmt::format("{}: the {} failed (trap {}: {}); see the node's log", actor, operation,
                                                trap_name(error.trap), trap_text(error.trap))};

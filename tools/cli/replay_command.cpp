@@ -176,6 +176,7 @@ struct ReplayDiffCommand {
 };
 
 ExitCode matrix_command(const Application& application, const std::string& data, MatrixOptions options, bool json) {
+  options.has_one_executor = application.has_transactions();
   const auto matrix = run_comparison(verify_matrix, application, data, std::move(options), json);
   if (!matrix) return report(matrix.error());
   if (!json) print_matrix(*matrix, data);
@@ -326,6 +327,7 @@ struct BlameCommand {
   std::string to = "end";
   std::uint64_t max_changes = 20;
   std::uint64_t last = 0;  ///< Number of newest invocations to list; 0 lists all.
+  bool finds_lines = false;
   bool ignore_mismatch = false;
   ReleaseOptions releases = {};
   bool json = false;
@@ -341,15 +343,17 @@ struct BlameCommand {
     Progress progress("replaying", "messages", options.to->seq);
     options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
     install_crash_handler();
+    const std::uint64_t kept = last == 0 && finds_lines ? 1000 : last;
     std::deque<BlameEntry> newest;
     auto summary = blame(directory, application, options, [&](const BlameEntry& entry) {
-      if (last == 0) {
+      if (kept == 0) {
         progress.finish();
         return receive(entry);
       }
-      if (newest.size() == last) newest.pop_front();
+      if (newest.size() == kept) newest.pop_front();
       newest.push_back(entry);
     });
+    if (summary && finds_lines) LOCKSTEP_TRY(find_source_lines(directory, application, options, newest));
     progress.finish();
     for (const BlameEntry& entry : newest) receive(entry);
     return summary;
@@ -413,6 +417,8 @@ void add_blame(cli::Command replay, const Application& application) {
   command.text("--from", &own->from, "First sequence number or timestamp to include").show_default();
   command.text("--to", &own->to, "Last sequence number or timestamp to include").show_default();
   command.integer("--last", &own->last, "List only the newest N invocations", 1, 100'000);
+  command.flag("--lines", &own->finds_lines,
+               "Replay again to name the source line of each change; --last defaults to 1000");
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results even if the replay fails the hash check");
   own->releases.add_to(command);
@@ -710,6 +716,7 @@ void print_json_failure(const ReplayCommandOptions& options, const Error& error,
   if (const auto& write = finding.write)
     out["untracked_write"] = {
         {"actor", write->actor}, {"message", write->message}, {"seq", write->seq}, {"field", write->field}};
+  if (finding.write && finding.write->store) out["untracked_write"]["store"] = finding.write->store->text();
   print_json_line(out);
 }
 
@@ -733,7 +740,7 @@ Result<ExitCode> replay_and_print(const Application& application, ReplayCommandO
     fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n", directory.corruption()->message);
   Progress progress("replaying", "messages", last.seq);
   if (std::uint32_t& executors = options.replay.replayer.executors; executors == 0)
-    executors = default_replay_executors(options, last);
+    executors = application.has_transactions() ? 1 : default_replay_executors(options, last);
   FullReplayOptions settings = options.replay;
   if (!options.from.empty()) {
     const Position first = LOCKSTEP_TRY(directory.resolve(options.from));

@@ -13,6 +13,7 @@
 #include <span>
 #include <type_traits>
 
+#include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/padding.hpp"
@@ -22,6 +23,7 @@
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
 #include "lockstep/state_descriptor.hpp"
+#include "lockstep/transaction.hpp"
 
 namespace lockstep {
 
@@ -38,11 +40,12 @@ struct Handler {
   std::uint32_t message_type = 0;
   const char* message_name = nullptr;
   bool (*verify)(std::span<const std::byte> payload) = nullptr;
-  void (*handle)(std::byte* root, const std::byte* payload, Context&) = nullptr;
+  void (*handle)(std::byte* root, const std::byte* payload, Transaction&) = nullptr;
   void (*reply)(const std::byte* root, const std::byte* payload, GlobalQuery&) = nullptr;
   bool from_clients = false;                    ///< The message is listed in Accepts.
   bool creates = false;                         ///< The message creates the actor if it does not exist.
   bool is_global = false;                       ///< The query takes a GlobalQuery.
+  bool is_transaction = false;                  ///< The handler takes a Transaction.
   KeyRule keys = {};                            ///< The valid keys of the actor type.
   std::span<const DeclaredReply> replies = {};  ///< Empty if the actor declares none for this message.
   /// Starts a probe at `next` for each Prefetch of the message, and returns their end. Null if there is none.
@@ -72,13 +75,15 @@ struct ActorType {
   std::uint32_t id = 0;
   std::uint32_t root_bytes = 0;
   const char* name = nullptr;
-  const detail::StateTable& (*table)() = nullptr;      ///< Returns a description of the types in the actor's state.
-  std::uint64_t arena_bytes = 0;                       ///< Maximum size of one actor's state.
-  void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor in the zeroed memory at `root`.
-  void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
-  bool queries_initial_state = false;                  ///< A query of a missing actor reads a newly constructed one.
-  bool is_listable = false;                            ///< GlobalQuery::list() can list the actors.
+  const detail::StateTable& (*table)() = nullptr;          ///< Returns a description of the types in the actor's state.
+  std::uint64_t arena_bytes = 0;                           ///< Maximum size of one actor's state.
+  void (*construct)(std::byte* root) = nullptr;            ///< Constructs the actor in the zeroed memory at `root`.
+  void (*start)(std::byte* root, Transaction&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
+  bool queries_initial_state = false;  ///< A query of a missing actor reads a newly constructed one.
+  bool is_listable = false;            ///< GlobalQuery::list() can list the actors.
+  bool starts_transaction = false;     ///< start() takes a Transaction.
   KeyRule keys = {};
+  std::span<const detail::SortKeyFunction> indexes;
   std::span<const Handler> handlers;
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
   std::span<const CallType> calls;
@@ -111,16 +116,18 @@ inline constexpr std::uint64_t default_arena_bytes = 16U << 20U;
 
 namespace detail {
 
-template <class A, class M>
-concept Handles = requires(A& actor, const M& message, Context& cx) {
+// Every handler gets a Transaction. One that does not accept a mere Context needs it.
+
+template <class A, class M, class Cx = Transaction>
+concept Handles = requires(A& actor, const M& message, Cx& cx) {
   { actor.on(message, cx) } -> std::same_as<void>;
 };
 template <class A, class M>
 concept HandlesQuery = requires(const A& actor, const M& message, GlobalQuery& query) {
   { actor.on(message, query) } -> std::same_as<void>;
 };
-template <class A>
-concept Starts = requires(A& actor, Context& cx) {
+template <class A, class Cx = Transaction>
+concept Starts = requires(A& actor, Cx& cx) {
   { actor.start(cx) } -> std::same_as<void>;
 };
 template <class A>
@@ -188,6 +195,22 @@ struct ReplyCheck {
   static void run(const EffectStage& stage, std::span<const DeclaredReply> declared);
 };
 
+struct HandlerEnd {
+  /// Runs after each handler of an A.
+  template <class A>
+  static void run(std::byte* root, [[maybe_unused]] Context& cx) {
+    clear_padding<A>(root, 1);
+    if constexpr (HasIndexes<A>) cx.stage_.note_indexed();
+  }
+};
+
+/// Returns `tx` as a Context if the handler accepts that. A handler that takes `auto&` thus cannot invoke, which would
+/// go unnoticed by Handler::is_transaction.
+template <bool accepts_context>
+[[gnu::always_inline]] inline std::conditional_t<accepts_context, Context&, Transaction&> context_in(Transaction& tx) {
+  return tx;
+}
+
 template <class A>
 void construct(std::byte* root) {
   ::new (static_cast<void*>(root)) A{};
@@ -195,16 +218,16 @@ void construct(std::byte* root) {
 }
 
 template <class A>
-void start(std::byte* root, Context& cx) {
-  std::launder(reinterpret_cast<A*>(root))->start(cx);
+void start(std::byte* root, Transaction& tx) {
+  std::launder(reinterpret_cast<A*>(root))->start(context_in<Starts<A, Context>>(tx));
   clear_padding<A>(root, 1);
 }
 
 template <class A, class M>
-void handle(std::byte* root, const std::byte* payload, Context& cx) {
-  std::launder(reinterpret_cast<A*>(root))->on(decode<M>(payload), cx);
-  if constexpr (!replies_of<A, M>.empty()) ReplyCheck::run(cx, replies_of<A, M>);
-  clear_padding<A>(root, 1);
+void handle(std::byte* root, const std::byte* payload, Transaction& tx) {
+  std::launder(reinterpret_cast<A*>(root))->on(decode<M>(payload), context_in<Handles<A, M, Context>>(tx));
+  if constexpr (!replies_of<A, M>.empty()) ReplyCheck::run(tx, replies_of<A, M>);
+  HandlerEnd::run<A>(root, tx);
 }
 
 template <class A, class M>
@@ -235,6 +258,7 @@ consteval Handler handler() {
   if constexpr (check_handler<A, M>()) {
     if constexpr (Handles<A, M>) {
       result.handle = handle<A, M>;
+      result.is_transaction = !Handles<A, M, Context>;
       result.creates = true;
       if constexpr (HasCreates<A>) result.creates = A::Creates::template contains<M>;
     } else {
@@ -256,30 +280,37 @@ struct HandlerTable<A, Accepts<As...>, Receives<Rs...>> {
                                                                                handler<A, Rs>()...};
 };
 
+template <class A, class Request, class Answer, class Cx = Transaction>
+concept HandlesAnswer = requires(A& actor, const Request& request, const Answer& answer, Cx& cx) {
+  { actor.answered(request, answer, cx) } -> std::same_as<void>;
+};
+template <class A, class Request, class Cx = Transaction>
+concept HandlesFailure = requires(A& actor, const Request& request, Cx& cx) {
+  { actor.failed(request, TrapKind::none, cx) } -> std::same_as<void>;
+};
+template <class A, class Request, class Answer, class Cx = Transaction>
+concept HandlesOutcomes = HandlesAnswer<A, Request, Answer, Cx> && HandlesFailure<A, Request, Cx>;
+
 /// Not inlined, because the compiler could merge the code of failed() and answered(), and a debugger would then name
 /// the wrong one.
 template <class A, class Request>
-[[gnu::noinline]] void handle_failure(A& actor, const Delivery& outcome, Context& cx) {
-  actor.failed(decode<Request>(outcome.call_request.data()), outcome.failure, cx);
+[[gnu::noinline]] void handle_failure(A& actor, const Delivery& outcome, Transaction& tx) {
+  actor.failed(decode<Request>(outcome.call_request.data()), outcome.failure,
+               context_in<HandlesFailure<A, Request, Context>>(tx));
 }
 
 template <class A, class Request, class Answer>
-void handle_outcome(std::byte* root, const std::byte* payload, Context& cx) {
+void handle_outcome(std::byte* root, const std::byte* payload, Transaction& tx) {
   A& actor = *std::launder(reinterpret_cast<A*>(root));
   const auto& outcome = *reinterpret_cast<const Delivery*>(payload);
   if (outcome.failure == TrapKind::none) {
-    actor.answered(decode<Request>(outcome.call_request.data()), decode<Answer>(outcome.payload.data()), cx);
+    actor.answered(decode<Request>(outcome.call_request.data()), decode<Answer>(outcome.payload.data()),
+                   context_in<HandlesAnswer<A, Request, Answer, Context>>(tx));
   } else {
-    handle_failure<A, Request>(actor, outcome, cx);
+    handle_failure<A, Request>(actor, outcome, tx);
   }
-  clear_padding<A>(root, 1);
+  HandlerEnd::run<A>(root, tx);
 }
-
-template <class A, class Request, class Answer>
-concept HandlesOutcomes = requires(A& actor, const Request& request, const Answer& answer, Context& cx) {
-  { actor.answered(request, answer, cx) } -> std::same_as<void>;
-  { actor.failed(request, TrapKind::none, cx) } -> std::same_as<void>;
-};
 
 template <class A, class Request, class Answer, std::uint32_t answer_bytes>
 consteval CallType call_type(Call<Request, Answer, answer_bytes>) {
@@ -288,6 +319,7 @@ consteval CallType call_type(Call<Request, Answer, answer_bytes>) {
                 "lockstep::Context&)` and `void failed(const Request&, lockstep::TrapKind, lockstep::Context&)`");
   Handler outcome{.message_type = message_id<Request>, .message_name = Request::GetFullyQualifiedName()};
   if constexpr (HandlesOutcomes<A, Request, Answer>) outcome.handle = handle_outcome<A, Request, Answer>;
+  outcome.is_transaction = !HandlesOutcomes<A, Request, Answer, Context>;
   return {outcome.message_type, outcome.message_name,
           message_id<Answer>,   Answer::GetFullyQualifiedName(),
           answer_bytes,         outcome};
@@ -389,6 +421,8 @@ consteval ActorType make_actor_type() {
     }
     result.construct = construct<A>;
     if constexpr (Starts<A>) result.start = start<A>;
+    result.starts_transaction = Starts<A> && !Starts<A, Context>;
+    if constexpr (HasIndexes<A>) result.indexes = IndexTable<A>::functions;
     if constexpr (requires { A::queries_initial_state; }) {
       static_assert(!A::queries_initial_state || !Starts<A>,
                     "lockstep: queries_initial_state cannot be combined with start(), which a query cannot run");

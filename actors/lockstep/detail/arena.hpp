@@ -19,8 +19,9 @@
 /// temporary storage (Overflow) until the handler ends. The arena then moves to larger memory, so a pointer into an
 /// arena is invalid after commit().
 ///
-/// An Arena object is a handle with an undo log. Each executor has one, and attaches it to one actor at a time. It is
-/// not thread-safe. Capacity is 4 KiB to 64 GiB, in whole pages. A block is at most 4 GiB.
+/// An Arena object is a handle with an undo log. Each executor has one, and attaches it to one actor at a time. A
+/// transaction uses another for each further actor. It is not thread-safe. Capacity is 4 KiB to 64 GiB, in whole pages.
+/// A block is at most 4 GiB.
 
 #include <algorithm>
 #include <atomic>
@@ -157,8 +158,9 @@ class Arena {
   /// The block that holds the ActorHeader and the actor struct.
   static constexpr Link first_block{sizeof(ArenaHeader) / 16};
 
-  /// Creates a handle that is usable after attach(). One step may save `undo_budget_bytes`.
-  explicit Arena(std::size_t undo_budget_bytes) : log_(undo_budget_bytes) {}
+  /// Creates a handle that is usable after attach(). The arguments are those of its UndoLog.
+  explicit Arena(std::size_t undo_budget_bytes, bool is_preallocated = true)
+      : log_(undo_budget_bytes, is_preallocated) {}
   Arena(const Arena&) = delete;
   Arena& operator=(const Arena&) = delete;
 
@@ -183,6 +185,11 @@ class Arena {
     publish(/*is_contiguous=*/true);
   }
 
+  /// Returns ArenaMemory::index.
+  [[nodiscard]] std::uint32_t index() const { return index_; }
+  /// Tells this handle that ArenaMemory::sum has moved. May be called during a step.
+  void move_sum(HashSum& sum) { sum_ = &sum; }
+
   /// Returns the arena of the handler running on this thread.
   [[nodiscard]] static Arena& current() {
     LOCKSTEP_ASSERT(current_.arena != nullptr, "lockstep containers must be used inside a handler");
@@ -192,6 +199,8 @@ class Arena {
   [[nodiscard]] static Arena& current_unchecked() { return *current_.arena; }
   /// Sets this thread's current arena, which may be null, and returns the previous one.
   static Arena* set_current(Arena* arena);
+  /// A faster set_current(this).
+  void make_current() { current_ = {this, base_, contiguous_bytes_, overflow_.empty()}; }
   /// Makes containers read the contiguous arena at `base`, until the next set_current(). They must not write.
   static void read_at(const std::byte* base) {
     current_.base = const_cast<std::byte*>(base);

@@ -10,6 +10,12 @@
 
 namespace lockstep {
 
+/// Returns true if `session` is the number of a native client's session. The two highest bits mark the other kinds of
+/// sender (runtime/core/frames.hpp).
+[[nodiscard]] constexpr bool is_client_session(std::uint64_t session) {
+  return session != 0 && session >> 62U == 0;
+}
+
 /// A message to pass to a handler, and its cause. The handler's effects inherit the cause.
 struct Delivery {
   Address target = {};
@@ -29,6 +35,7 @@ struct Delivery {
   /// stop that growth, the handler may send only one new message.
   bool is_runaway = false;
   TrapKind failure = TrapKind::none;  ///< Why the called actor failed, if this message reports a failed call.
+  bool is_invoked = false;            ///< `sender` runs this handler with Transaction::invoke().
   ExpectedAnswer answer = {};         ///< Set for a call and for its outcome.
   std::span<const std::byte> call_request = {};  ///< In an outcome, the message that the caller sent.
 

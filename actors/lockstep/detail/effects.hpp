@@ -104,6 +104,7 @@ using Effects = PackedItems<EffectHeader>;
 struct StagedTimer {
   std::int64_t deadline_ns = 0;
   std::uint64_t id = 0;
+  std::int64_t period_ns = 0;  ///< As in TimerSlot.
 };
 
 class EffectStage {
@@ -199,8 +200,62 @@ class EffectStage {
   [[nodiscard]] bool has_events() const { return use_.has_events; }
 
   /// Records that the handler called Context::stop().
-  void note_stop() { use_.has_stopped = true; }
-  [[nodiscard]] bool has_stopped() const { return use_.has_stopped; }
+  void note_stop() { use_.notes |= stopped; }
+  [[nodiscard]] bool has_stopped() const { return (use_.notes & stopped) != 0; }
+  /// Records that the handler may have changed the fields in its actor's Indexes.
+  void note_indexed() { use_.notes |= indexed; }
+  /// Counts a Transaction::invoke() like an effect.
+  void note_invocation() {
+    use_.notes |= invoked;
+    count_one();
+  }
+  [[nodiscard]] bool has_invoked() const { return (use_.notes & invoked) != 0; }
+  /// Records that another actor of the transaction has sent a message. That message is no longer in this buffer.
+  void note_participant_send() { use_.notes |= participant_sent; }
+  [[nodiscard]] bool has_participant_sends() const { return (use_.notes & participant_sent) != 0; }
+  /// Returns true if any of the four note functions above has been called.
+  [[nodiscard]] bool has_notes() const { return use_.notes != 0; }
+  [[nodiscard]] bool has_stopped_or_indexed() const { return (use_.notes & (stopped | indexed)) != 0; }
+
+  struct alignas(16) Use {
+    std::uint32_t bytes = 0;
+    std::uint32_t effects = 0;
+    std::uint32_t timers = 0;
+    bool has_events = false;
+    bool is_encoding = false;
+    std::uint8_t notes = 0;
+    std::uint8_t zero = 0;
+  };
+  /// The state of the buffer before an invoked handler.
+  using Mark = Use;
+  [[nodiscard]] Mark mark() const { return use_; }
+  /// Returns true if a handler since `mark` has left nothing that rewind() would lose, except a reply.
+  [[nodiscard]] bool has_at_most_a_reply_since(const Mark& mark) const {
+    if (use_.has_events || (use_.notes & (stopped | participant_sent)) != 0 || use_.timers != mark.timers) return false;
+    return use_.effects == mark.effects ||
+           (use_.effects == mark.effects + 1 && use_.bytes != mark.bytes &&
+            reinterpret_cast<const EffectHeader*>(block_.get() + mark.bytes)->kind == EffectKind::reply);
+  }
+  void rewind(const Mark& mark) { use_ = mark; }
+  /// Returns the effects that follow `mark`. A refusal invalidates all marks.
+  [[nodiscard]] std::span<std::byte> staged_since(const Mark& mark) const {
+    return {block_.get() + mark.bytes, use_.bytes - mark.bytes};
+  }
+  /// Removes all but `kept_bytes` of those effects. The `answers` among them no longer count towards handler_effects.
+  void drop_effects_since(const Mark& mark, std::size_t kept_bytes, std::uint32_t answers) {
+    use_.bytes = mark.bytes + static_cast<std::uint32_t>(kept_bytes);
+    use_.effects -= answers;
+  }
+  void drop_timers_since(const Mark& mark) { use_.timers = mark.timers; }
+  /// These two functions enclose the handler of another actor, whose events and stop are its own.
+  void clear_notes() {
+    use_.has_events = false;
+    use_.notes &= invoked | participant_sent;
+  }
+  void restore_notes(const Mark& mark) {
+    use_.has_events = mark.has_events;
+    use_.notes = mark.notes | (use_.notes & participant_sent);
+  }
 
   /// Discards the buffered output, and buffers an effect of the executor instead. Returns the space for its payload,
   /// which is at most message_bytes. The caller must fill that space and its padding.
@@ -224,15 +279,7 @@ class EffectStage {
   struct EndEncoding {
     void operator()(bool* is_encoding) const { *is_encoding = false; }
   };
-  struct alignas(16) Use {
-    std::uint32_t bytes = 0;
-    std::uint32_t effects = 0;
-    std::uint32_t timers = 0;
-    bool has_events = false;
-    bool is_encoding = false;
-    bool has_stopped = false;
-    std::uint8_t zero = 0;
-  };
+  enum Note : std::uint8_t { stopped = 1, indexed = 2, invoked = 4, participant_sent = 8 };
 
   /// Adds the header of a reply, and returns the space for its payload.
   [[gnu::always_inline]] std::byte* open(std::uint32_t message_type, std::size_t payload_bytes) {

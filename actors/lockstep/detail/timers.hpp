@@ -22,13 +22,24 @@ enum class TimerId : std::uint64_t { none = 0 };
 struct TimerSlot {
   TimerId id = TimerId::none;  ///< Id of the timer in this slot, or `none` if the slot is free.
   std::int64_t deadline_ns = 0;
-  std::int64_t period_ns = 0;  ///< Interval between deadlines, or 0 if the timer fires once.
+  /// Interval between deadlines, or 0 if the timer fires once. If negative, the timer fires once, when session() has
+  /// ended. Its deadline is then the time at which it was set.
+  std::int64_t period_ns = 0;
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;  ///< Payload size in bytes.
   Link payload;
   /// In a free slot, the index + 1 of the next free slot. A periodic timer reuses this field to detect that an operator
   /// skipped two of its firings in a row (see ActorTimers::note_skip()).
   std::uint32_t next_free = 0;
+
+  [[nodiscard]] static constexpr std::int64_t period_of_session(std::uint64_t session) {
+    return -static_cast<std::int64_t>(session);
+  }
+  /// Returns the session whose end a timer with this period awaits, or 0.
+  [[nodiscard]] static constexpr std::uint64_t session_of_period(std::int64_t period_ns) {
+    return period_ns < 0 ? -static_cast<std::uint64_t>(period_ns) : 0;
+  }
+  [[nodiscard]] std::uint64_t session() const { return session_of_period(period_ns); }
 };
 static_assert(sizeof(TimerSlot) == 40);
 
@@ -42,7 +53,7 @@ class ActorTimers {
  public:
   ActorTimers(Arena& arena, ActorHeader& header) : arena_(arena), header_(header) {}
 
-  /// Creates a timer, which is periodic unless `period_ns` is 0. Throws TrapError if the arena or the undo log is full.
+  /// Creates a timer. `period_ns` is as in TimerSlot. Throws TrapError if the arena or the undo log is full.
   /// Reserves `spare_bytes` of zeroed space after the stored payload, for the caller to fill later.
   TimerId set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
               std::span<const std::byte> payload, std::uint32_t spare_bytes = 0);
@@ -73,11 +84,11 @@ class ActorTimers {
   /// Returns the timer's message, or nullopt if the timer is not pending.
   [[nodiscard]] std::optional<DueTimer> find(TimerId id) const;
 
-  /// Calls visit(deadline_ns, id) for each timer in slot order. Used to reschedule the timers after loading a snapshot.
+  /// Calls visit(slot) for each timer, in slot order.
   template <class Visit>
   void for_each(Visit&& visit) const {
     for (std::uint32_t i = 0; i < header_.timer_capacity; ++i) {
-      if (slots()[i].id != TimerId::none) visit(slots()[i].deadline_ns, slots()[i].id);
+      if (slots()[i].id != TimerId::none) visit(slots()[i]);
     }
   }
 

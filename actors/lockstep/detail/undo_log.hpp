@@ -49,8 +49,9 @@ class UndoLog {
   };
   static_assert(sizeof(Entry) == 8);
 
-  /// `budget_bytes` must be at least min_budget_bytes. Only the used part of the log takes physical memory.
-  explicit UndoLog(std::size_t budget_bytes);
+  /// `budget_bytes` must be at least min_budget_bytes. Only the used part of the log takes physical memory. Unless
+  /// `is_preallocated`, the log also takes address space only as it grows.
+  explicit UndoLog(std::size_t budget_bytes, bool is_preallocated = true);
 
   /// Prepares the log for an arena of `bytes`.
   void cover(std::uint64_t bytes) {
@@ -61,7 +62,7 @@ class UndoLog {
   [[nodiscard]] bool save_root(std::span<const std::byte> root) {
     if (root.size() >= static_cast<std::size_t>(fast_end_ - begin_)) [[unlikely]] {
       if (root.size() > budget_bytes_) return false;
-      give_back();
+      reserve(root.size());
     }
     entries_ = top_ = begin_ + root.size();
     std::memcpy(begin_, root.data(), root.size());
@@ -99,6 +100,11 @@ class UndoLog {
     fast_end_ = space + borrowed_bytes_;
   }
   void give_back();
+  /// Frees the memory of an empty log that has grown beyond `bytes`.
+  void shrink_if_above(std::size_t bytes) {
+    if (buffer_bytes_ > bytes) [[unlikely]]
+      replace_buffer(min_budget_bytes);
+  }
   static constexpr std::size_t max_borrowed_bytes = 32U << 10U;
 
   [[nodiscard]] std::size_t used_bytes() const { return contents().size() + charged_bytes_; }
@@ -124,6 +130,7 @@ class UndoLog {
 
  private:
   static constexpr std::uint64_t page_units = page_bytes / 16;
+  static constexpr std::size_t max_entry_bytes = sizeof(Entry) + 16 * max_entry_units;
   using Bits [[gnu::aligned(1)]] = std::uint64_t;
 
   /// Element i has its lowest i + 1 bits set.
@@ -146,6 +153,7 @@ class UndoLog {
     std::atomic_signal_fence(std::memory_order_seq_cst);
   }
   [[nodiscard]] bool make_room(std::size_t bytes);
+  void reserve(std::size_t bytes);
   void move_to(std::byte* buffer);
   void replace_buffer(std::size_t bytes);
   void grow_bitmap(std::uint64_t bytes);

@@ -121,7 +121,7 @@ struct Control {
   // Written by the replay.
   Event event;
   InvocationId id;
-  InvocationId previous;  ///< The most recent invocation that has finished.
+  InvocationId previous;  ///< The invocation that began before `id`. Between handlers, the latest one.
   std::uint64_t seq, actor_type, actor_key, message_type, kind;
   StringKey string_key;
   std::uintptr_t handler, payload;
@@ -157,54 +157,83 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
     control_.id = observed.id;
     control_.kind = static_cast<std::uint64_t>(observed.kind);
     control_.seq = observed.delivery.cause_seq;
-    at_goal_ = is_goal(observed);
+    at_goal_ = is_goal(observed.id, observed.kind);
+    has_run_ = false;
     if (is_exact() && observed.id.batch > control_.goal_id.batch) pause_for(Event::missed);
   }
   void end_delivery(const ObservedDelivery&, std::span<const std::byte>) override {
-    if (at_goal_ && is_exact() && control_.previous != control_.id) pause_for(Event::no_handler);
+    if (at_goal_ && is_exact() && !has_run_) pause_for(Event::no_handler);
   }
 
-  void before(const Actor& actor, const Handler& handler, const Delivery& delivery) override {
+  void before(const Invocation& invocation) override {
+    if (invocation.delivery.is_invoked) {
+      control_.previous = latest_;
+      at_goal_ = is_goal(invocation.info.id, invocation.info.kind);
+    }
+    has_run_ = true;
+    latest_ = invocation.info.id;
+    running_.push_back({invocation, control_.previous, at_goal_});
+    describe(invocation);
+    if (at_goal_) pause_for(Event::before_handler);
+  }
+  void started() override {}
+  void after(TrapKind, std::span<const std::byte>) override {
+    if (at_goal_) pause_for(Event::after_handler);
+    running_.pop_back();
+    if (!running_.empty()) {
+      control_.previous = running_.back().previous;
+      at_goal_ = running_.back().is_goal;
+      return describe(running_.back().invocation);
+    }
+    control_.previous = latest_;
+    control_.piece_count = 0;
+    arena_ = nullptr;
+  }
+  void settled(const Actor&, TrapKind, std::span<const StagedTimer>) override {}
+
+  void on_write_event(const Arena& arena, WriteEvent, std::uint64_t, std::uint64_t) override {
+    if (&arena != arena_ || arena.header().high_water_bytes == published_bytes_) return;
+    publish_pieces();
+    if (control_.awaited_offset != 0 && control_.awaited_offset < published_bytes_ && at_goal_)
+      pause_for(Event::arena_grew);
+  }
+
+ private:
+  struct Running {
+    Invocation invocation;
+    InvocationId previous;
+    bool is_goal;
+  };
+
+  void describe(const Invocation& invocation) {
+    const Actor& actor = invocation.actor;
+    const Delivery& delivery = invocation.delivery;
+    control_.id = invocation.info.id;
+    control_.kind = static_cast<std::uint64_t>(invocation.info.kind);
     control_.actor_type = delivery.target.type;
     control_.actor_key = delivery.target.key;
     control_.string_key = delivery.target.string_key;
     control_.message_type = delivery.message_type;
     if (delivery.is_outcome() && delivery.failure == TrapKind::none)
       control_.message_type = actor.type->find_call(delivery.message_type)->answer_type;
-    control_.handler = reinterpret_cast<std::uintptr_t>(handler.handle);
+    control_.handler = reinterpret_cast<std::uintptr_t>(invocation.handler.handle);
     control_.payload = reinterpret_cast<std::uintptr_t>(delivery.payload.data());
     control_.payload_bytes = delivery.payload.size();
     arena_ = actor.arena;
     publish_pieces();
-    if (at_goal_) pause_for(Event::before_handler);
-  }
-  void started() override {}
-  void after(TrapKind, std::span<const std::byte>) override {
-    if (at_goal_) pause_for(Event::after_handler);
-    control_.previous = control_.id;
-    control_.piece_count = 0;
-    arena_ = nullptr;
-  }
-  void settled() override {}
-
-  void on_write_event(const Arena& arena, WriteEvent, std::uint64_t, std::uint64_t) override {
-    if (&arena != arena_ || arena.header().high_water_bytes == published_bytes_) return;
-    publish_pieces();
-    if (control_.awaited_offset != 0 && control_.awaited_offset < published_bytes_) pause_for(Event::arena_grew);
   }
 
- private:
   [[nodiscard]] bool is_exact() const { return control_.goal == Goal::invocation || control_.goal == Goal::request; }
 
-  [[nodiscard]] bool is_goal(const ObservedDelivery& observed) const {
+  [[nodiscard]] bool is_goal(const InvocationId& id, InvocationKind kind) const {
     switch (control_.goal) {
       case Goal::invocation:
-        return observed.id == control_.goal_id;
+        return id == control_.goal_id;
       case Goal::request:
-        return observed.kind == InvocationKind::request && control_.seq == control_.goal_seq;
+        return kind == InvocationKind::request && control_.seq == control_.goal_seq;
       case Goal::record:
-        return observed.id.batch >= control_.goal_id.batch &&
-               (observed.kind != InvocationKind::request || control_.seq >= control_.goal_seq);
+        return id.batch >= control_.goal_id.batch && kind != InvocationKind::invoked &&
+               (kind != InvocationKind::request || control_.seq >= control_.goal_seq);
       case Goal::next:
         break;
     }
@@ -225,6 +254,9 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
   const Arena* arena_ = nullptr;
   std::uint64_t published_bytes_ = 0;
   bool at_goal_ = false;
+  bool has_run_ = false;  // The current delivery has run a handler.
+  InvocationId latest_;
+  std::vector<Running> running_;
 };
 
 }  // namespace
@@ -389,7 +421,7 @@ Result<Inspector::Json> Inspector::next_change(const Json& request) {
     const auto change = std::ranges::find_if(record.changes, [&](const FieldChange& each) {
       return path_contains(path.field, each.path) || path_contains(each.path, path.field);
     });
-    if (change == record.changes.end()) return;
+    if (record.address != path.actor || change == record.changes.end()) return;
     found = true;
     const auto after = replayer->state(path.actor);
     const std::string& innermost = path_contains(path.field, change->path) ? change->path : path.field;

@@ -107,6 +107,9 @@ class AsyncClient {
 
   /// Returns the number of requests that next_completion() has yet to return.
   [[nodiscard]] std::size_t in_flight() const;
+  /// Returns the number that handlers see as Context::session(). It is 0 until a request has opened a session, and
+  /// after the node has reported that session's end. The next request then opens a session with another number.
+  [[nodiscard]] std::uint64_t session() const;
   /// Returns the node's latest handshake reply. Its limits are 0 before the first handshake.
   [[nodiscard]] const wire::HelloOk& node() const;
 

@@ -15,7 +15,8 @@
 /// flight: collect() it later or abandon() it.
 ///
 /// A session expires after HelloOk::session_expiry_ms without requests. Pending requests then fail as `unknown`. An
-/// idle session is replaced transparently. Queries do not need a session.
+/// idle session is replaced transparently, unless ClientOptions::session_timeout keeps it alive. Queries do not need a
+/// session.
 ///
 /// Queries are linearizable and are served by the leader. query_stale() reads possibly stale state from the connected
 /// member and needs no quorum:
@@ -80,6 +81,9 @@ class Client {
 
   /// Writes all queued requests to the socket.
   [[nodiscard]] ClientResult<void> flush();
+  /// Waits for `duration`, and meanwhile sends the heartbeats that ClientOptions::session_timeout needs. With a zero
+  /// duration, it only sends a heartbeat that is due. Fails with the code `no_session` as soon as session() is 0.
+  [[nodiscard]] ClientResult<void> keep_alive(std::chrono::milliseconds duration = {});
   /// Waits for the reply to `request`. Each reply can be collected once. Returns an error if the request was rejected
   /// or its handler failed. The call can be retried after a `timeout` or `closed` error.
   [[nodiscard]] ClientResult<Reply> collect(std::uint64_t request);
@@ -107,6 +111,8 @@ class Client {
 
   /// Returns the number of requests queued or sent but not yet collected.
   [[nodiscard]] std::size_t in_flight() const { return async_.in_flight() + arrived_.size(); }
+  /// See AsyncClient::session().
+  [[nodiscard]] std::uint64_t session() const { return async_.session(); }
   /// Returns the node's handshake reply, which includes its limits.
   [[nodiscard]] const wire::HelloOk& node() const { return async_.node(); }
 

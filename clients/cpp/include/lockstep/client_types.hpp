@@ -62,6 +62,11 @@ struct ClientOptions {
   /// Polls for replies instead of sleeping, which takes a whole CPU. AsyncClient::timeout_ms() is then 0 while the
   /// client is connected. Over shared memory, a request then needs no system call.
   bool spin = false;
+  /// If not zero, the session stays open while this client is alive, and ends once the node has not heard from it for
+  /// this long. An actor can learn of that with Context::at_session_end(). The node may change the value; see
+  /// wire::Hello. The client sends a heartbeat after each third of this time. AsyncClient::process() does that. With a
+  /// Client, call keep_alive() or wait for a reply or an item at least that often.
+  std::chrono::milliseconds session_timeout{0};
 };
 
 struct ClientError {

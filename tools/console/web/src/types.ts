@@ -67,7 +67,7 @@ export interface JournalRecord {
 
 export interface Message { type: string; fields?: Exact }
 export interface Change { path: string; before_text?: string; after_text?: string }
-export interface Timer { deadline: string; message: Message }
+export interface Timer { deadline?: string; session?: number; message: Message }
 export interface Invocation {
   id: string;
   kind: string;
@@ -84,6 +84,7 @@ export interface Invocation {
   timers_cancelled?: Timer[];
   log?: string[];
   trap?: { kind: string; what: string };
+  rolled_back?: boolean;
   created?: boolean;
   stopped?: boolean;
 }

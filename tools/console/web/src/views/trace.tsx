@@ -11,7 +11,7 @@ const maxIndent = 8;
 function InvocationCard({ invocation }: { invocation: Invocation }) {
   const { id, actor, kind, message, changes, effects, trap, call_failure } = invocation;
   const row = (label: string, content: ComponentChildren) => <div class={`row ${label}`}><dt>{label}</dt><dd>{content}</dd></div>;
-  const timer = (label: string) => (each: Timer) => row(label, <><MessageText message={each.message} /> at {timeText(each.deadline)}</>);
+  const timer = (label: string) => (each: Timer) => row(label, <><MessageText message={each.message} /> {each.deadline ? `at ${timeText(each.deadline)}` : `at the end of session ${each.session}`}</>);
   return (
     <article class="card">
       <header>
@@ -28,6 +28,7 @@ function InvocationCard({ invocation }: { invocation: Invocation }) {
         {invocation.timers_cancelled?.map(timer("cancel timer"))}
         {invocation.timers_set?.map(timer("set timer"))}
         {trap && row("trap", <><b>{trap.kind}</b> <Code text={trap.what} /></>)}
+        {invocation.rolled_back && row("undo", "The handler was rolled back with its transaction.")}
         {effects.map(({ kind, message, target }) => row(kind, kind === "failure" ? `The failure is reported to ${target ?? "the client"}.`
           : <><MessageText message={message} />{target && <> to <code>{target}</code></>}</>))}
         {invocation.stopped && row("stop", "The actor is deleted.")}

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The actors that the running transaction has invoked, other than that of its first handler. Each has its own Arena
+/// handle, whose step stays open until the transaction ends. Memory is kept for later transactions, so only the largest
+/// transaction so far, or one that overwrites a large part of an actor, allocates. Executor thread only.
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <span>
+#include <vector>
+
+#include "runtime/crash/crash_marker.hpp"
+#include "runtime/executor/shard.hpp"
+
+namespace lockstep {
+
+struct Participant {
+  explicit Participant(std::size_t undo_budget_bytes) : arena(undo_budget_bytes, /*is_preallocated=*/false) {}
+
+  Arena arena;
+  Actor actor{.arena = &arena};
+  Shard* shard = nullptr;
+  InvocationInfo info;  ///< Its first invocation in the transaction.
+  bool is_new = false;  ///< The transaction has created the actor.
+  bool is_running = false;
+  bool has_events = false;
+  std::uint64_t input_hash = 0;  ///< Covers the requests and answers that it got. Set only for evidence, like `info`.
+  std::vector<std::byte> sends;  ///< Its effects.
+  std::vector<StagedTimer> timers;
+
+ private:
+  friend class Participants;
+
+  Participant* next_ = nullptr;  // In its bucket, or in its list of unused objects.
+  Participant** bucket_ = nullptr;
+  bool is_large_ = false;
+};
+
+class Participants {
+ public:
+  explicit Participants(std::size_t undo_budget_bytes) : undo_budget_bytes_(undo_budget_bytes) {}
+
+  /// Returns the participant that has arena `index` of `shard`, or null.
+  [[nodiscard]] Participant* find(const Shard& shard, std::uint32_t index) {
+    Participant* found = bucket_of(shard, index);
+    while (found != nullptr && (found->shard != &shard || found->arena.index() != index)) found = found->next_;
+    return found;
+  }
+
+  /// Adds a participant, and attaches its handle to arena `index` of `shard`.
+  [[nodiscard]] Participant& add(Shard& shard, std::uint32_t index) {
+    const bool is_large = shard.memory.image(index).size() > large_arena_bytes;
+    Participant*& unused = unused_[is_large ? 1 : 0];
+    if (unused == nullptr) [[unlikely]]
+      unused = allocate(is_large);
+    Participant& added = *std::exchange(unused, unused->next_);
+    added.bucket_ = &bucket_of(shard, index);
+    added.next_ = std::exchange(*added.bucket_, &added);
+    added.shard = &shard;
+    shard.memory.attach(added.arena, index);
+    in_order_[count_++] = &added;
+    return added;
+  }
+
+  /// Returns the participants in the order in which they were added.
+  [[nodiscard]] std::span<Participant* const> all() const { return {in_order_.data(), count_}; }
+
+  /// Removes all participants. Their `actor` is valid until the next add(). Unless `has_output`, the caller guarantees
+  /// that their flags are false and their lists are empty.
+  void clear(bool has_output) {
+    for (Participant* const each : all()) {
+      if (has_output) [[unlikely]] {
+        each->is_new = each->is_running = each->has_events = false;
+        each->sends.clear();
+        each->timers.clear();
+      }
+      each->arena.undo_log().shrink_if_above(kept_undo_bytes);
+      *each->bucket_ = nullptr;
+      each->next_ = std::exchange(unused_[each->is_large_ ? 1 : 0], each);
+    }
+    count_ = 0;
+  }
+
+ private:
+  /// The bitmap of an undo log grows to 1/128 of the largest arena that it has covered. Large arenas therefore have
+  /// their own handles, of which a transaction rarely needs many.
+  static constexpr std::size_t large_arena_bytes = 1U << 20U;
+  static constexpr std::size_t kept_undo_bytes = 256U << 10U;
+
+  [[nodiscard]] Participant*& bucket_of(const Shard& shard, std::uint32_t index) {
+    return buckets_[(index + 17 * shard.number) % buckets_.size()];
+  }
+  [[gnu::noinline]] Participant* allocate(bool is_large) {
+    Participant& added = *owned_.emplace_back(std::make_unique<Participant>(undo_budget_bytes_));
+    added.is_large_ = is_large;
+    in_order_.resize(owned_.size());
+    return &added;
+  }
+
+  std::size_t undo_budget_bytes_;
+  std::size_t count_ = 0;
+  std::vector<Participant*> in_order_;
+  std::array<Participant*, 2> unused_ = {};  // For small and for large arenas.
+  std::array<Participant*, 256> buckets_ = {};
+  std::vector<std::unique_ptr<Participant>> owned_;
+};
+
+}  // namespace lockstep

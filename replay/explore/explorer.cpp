@@ -251,13 +251,21 @@ class Corpus {
   /// Returns true if the run has a new feature.
   bool add(const RunResult& result, Random& random) {
     const std::size_t known = entries_.size();
-    const auto scenario = std::make_shared<const Scenario>(result.scenario);
+    std::shared_ptr<const Scenario> scenario;
     // Now and then a longer scenario takes over, because the shortest may be a dead end.
     const std::size_t tolerance = random.percent(15) ? 20 : 0;
     for (const Feature& feature : result.features) {
-      Entry& entry = entries_[feature.id];
-      if (entry.runs++ == 0 || feature.steps < entry.feature.steps + tolerance)
-        entry = {scenario, feature, result.shard_bytes, entry.runs};
+      if (feature.id >= places_.size()) places_.resize(std::bit_ceil(feature.id + 1U));
+      std::uint16_t& place = places_[feature.id];
+      if (place == 0 && entries_.size() == UINT16_MAX) continue;
+      if (place == 0) {
+        entries_.emplace_back();
+        place = static_cast<std::uint16_t>(entries_.size());
+      }
+      Entry& entry = entries_[place - 1U];
+      if (entry.runs++ != 0 && feature.steps >= entry.feature.steps + tolerance) continue;
+      if (scenario == nullptr) scenario = std::make_shared<const Scenario>(result.scenario);
+      entry = {scenario, feature, result.shard_bytes, entry.runs};
     }
     return entries_.size() != known;
   }
@@ -266,7 +274,7 @@ class Corpus {
   const Entry* choose(Feature::Kind kind, Random& random) const {
     const Entry* chosen = nullptr;
     std::uint64_t total = 0;
-    for (const auto& [id, entry] : entries_) {
+    for (const Entry& entry : entries_) {
       const std::uint64_t weight = entry.feature.kind == kind ? (1U << 30U) / entry.runs : 0;
       if (weight != 0 && random.below(total += weight) < weight) chosen = &entry;
     }
@@ -274,7 +282,8 @@ class Corpus {
   }
 
  private:
-  std::map<std::uint32_t, Entry> entries_;
+  std::vector<Entry> entries_;
+  std::vector<std::uint16_t> places_;  // By Feature::id: the index in entries_ plus 1, or 0.
 };
 
 /// Removes the queries and the unsuccessful requests, except the last few, which may have caused the feature.
@@ -299,16 +308,13 @@ class Search {
 
   /// Returns the first run that fails, if any.
   Result<std::optional<RunResult>> run() {
-    constexpr std::size_t generation_size = 64;
     const auto has_failed = [](const RunResult& result) { return result.failure.has_value(); };
-    while (report_.runs < options_.max_runs && !environment_.is_cancelled()) {
+    for (std::uint64_t generation = 0; report_.runs < options_.max_runs && !environment_.is_cancelled(); ++generation) {
       // A corpus can settle on scenarios from which the bug is out of reach. Some generations therefore use a second
       // corpus, which often starts afresh.
-      const std::uint64_t generation = report_.runs / generation_size;
       uses_young_corpus_ = generation >= 8 && generation % 3 != 0;
-      if (generation % 9 == 7) young_corpus_ = {};
-      std::vector<Job> jobs(generation_size);
-      std::ranges::generate(jobs, [this] { return next_job(); });
+      if (generation % 15 == 7) young_corpus_ = {};
+      std::vector<Job> jobs = next_generation();
       jobs.resize(std::min<std::uint64_t>(jobs.size(), options_.max_runs - report_.runs));
       auto results = LOCKSTEP_TRY(runner_.run(std::move(jobs), has_failed));
       std::vector<Job> checks;
@@ -330,13 +336,35 @@ class Search {
   }
 
  private:
-  [[nodiscard]] std::size_t max_checks() const { return environment_.snapshot != nullptr ? 1 : 4; }
+  /// A check costs as much as 30 runs.
+  [[nodiscard]] std::size_t max_checks() const {
+    return environment_.snapshot != nullptr ? 1 : report_.runs <= 256 ? 4 : 2;
+  }
+
+  /// Returns families of jobs that start from the same scenario.
+  std::vector<Job> next_generation() {
+    const bool shares_processes = environment_.snapshot == nullptr;  // Only a fork copies a large state cheaply.
+    const std::size_t size = shares_processes ? std::clamp<std::uint64_t>(report_.runs, 64, 512) : 64;
+    std::vector<Job> jobs;
+    while (jobs.size() < size) {
+      const Job first = next_job();
+      const std::size_t relatives = !shares_processes || first.scenario.steps.empty() ? 0 : first.is_focused ? 7 : 3;
+      for (std::size_t i = 0; i <= relatives && jobs.size() < size; ++i) {
+        Job& job = jobs.emplace_back(first);
+        job.seed = random_.next();
+        if (!shares_processes) continue;
+        const bool continues = first.mutation_rate == 0 ? i != 0 : i % 2 == 1;  // Two jobs share each mutation.
+        job.start = continues ? Job::Start::continues : Job::Start::any_process;
+      }
+    }
+    return jobs;
+  }
 
   /// Faults start only after some runs, so that a failure that needs none is found first.
   Job next_job() {
     constexpr std::uint64_t runs_before_failed_calls = 256;
-    constexpr std::uint64_t runs_before_full_memory = 768;
-    Job job{.seed = random_.next(), .fails_calls = options_.fails_calls && report_.runs >= runs_before_failed_calls};
+    constexpr std::uint64_t runs_before_full_memory = 512;
+    Job job{.fails_calls = options_.fails_calls && report_.runs >= runs_before_failed_calls};
     job.added_requests = 2 + random_.below(random_.one_of<std::uint64_t>({10, 30, 100, 100, 300}));
     if (random_.percent(40)) job.favoured_message = rarely_successful_request();
     Scenario& scenario = job.scenario;
@@ -344,9 +372,11 @@ class Search {
     using enum Feature::Kind;
     const Corpus& corpus = uses_young_corpus_ ? young_corpus_ : corpus_;
     const Corpus::Entry* const entry =
-        random_.percent(report_.runs < 256 ? 40 : 12)
+        random_.percent(report_.runs < 256 ? 70 : 35)
             ? nullptr
-            : corpus.choose(random_.one_of({result, result, edge, edge, edge, order, order, repetition}), random_);
+            : corpus.choose(
+                  random_.one_of({success, success, result, result, edge, edge, edge, order, order, repetition}),
+                  random_);
     if (entry == nullptr) {
       scenario.seed = 1 + random_.below(1000);
     } else {
@@ -361,6 +391,13 @@ class Search {
       // Leaving the last batch open lets further requests race with it.
       if (!scenario.steps.empty() && random_.percent(20)) scenario.steps.pop_back();
       job.renumbering = Job::Renumbering::related_fields;
+      // A long run would soon undo a deep state. Short ones try the requests that it may have enabled.
+      if (entry->feature.kind == success ? random_.percent(80) : random_.percent(10)) {
+        job.is_focused = true;
+        job.favoured_message = rarely_successful_request();
+        job.added_requests = 4 + random_.below(20);
+        return job;
+      }
       job.mutation_rate =
           std::min<std::uint64_t>(30, random_.one_of<std::uint64_t>({0, 0, 150, 400}) / (scenario.steps.size() + 1));
       job.added_requests = 5 + random_.below(80);
@@ -385,9 +422,11 @@ class Search {
     std::uint64_t total = 0;
     for (const ActorType& actor : environment_.application.actors()) {
       for (const Handler& handler : actor.handlers) {
-        const auto successes = report_.tallies.find({actor.id, handler.message_type});
+        const auto successes =
+            report_.tallies.find({actor.id, handler.message_type, Tally::Role::on, Tally::Result::success});
         const std::uint64_t weight = (1U << 30U) / (10 + (successes != report_.tallies.end() ? successes->second : 0));
-        if (handler.from_clients && random_.below(total += weight) < weight) chosen = handler.message_type;
+        if (handler.from_clients && !handler.is_query() && random_.below(total += weight) < weight)
+          chosen = handler.message_type;
       }
     }
     return chosen;
@@ -410,7 +449,7 @@ class Search {
     const Scenario& scenario = result.scenario;
     const bool is_short_of_memory = scenario.limits.shard_memory_bytes != Limits{}.shard_memory_bytes;
     report_.runs += 1;
-    report_.requests += scenario.requests();
+    report_.requests += scenario.requests() - result.saved_requests;
     report_.abandoned_runs += result.is_abandoned ? 1 : 0;
     report_.is_instrumented |= result.is_instrumented;
     for (const Tally& tally : result.tallies) report_.tallies[tally.key] += tally.count;
@@ -419,6 +458,7 @@ class Search {
                                         {"late timers", has_step(scenario, Kind::skip_time)},
                                         {"deferred messages", scenario.limits.max_rounds != Limits{}.max_rounds},
                                         {"failed calls", has_step(scenario, Kind::fail_call)},
+                                        {"ended sessions", has_step(scenario, Kind::end_session)},
                                         {"full memory", is_short_of_memory}})
       if (is_used) ++report_.variations[name];
     for (const auto& [field, value] : result.hints) {
@@ -456,7 +496,10 @@ Result<Report> explore(const Application& application, const Options& options) {
   ::mallopt(M_PERTURB, 0);  // `meson test` makes malloc fill each block, which makes a run ten times slower.
   Report report;
   bool is_shrinking = false;
-  RunEnvironment environment{.application = application, .generate = options.generate, .processes = options.processes};
+  RunEnvironment environment{.application = application,
+                             .generate = options.generate,
+                             .processes = options.processes,
+                             .reports_lost_messages = options.reports_lost_messages};
   environment.is_cancelled = [&] { return options.should_stop && options.should_stop(report.runs, is_shrinking); };
   // Journals are synced batch by batch, which is much faster in memory.
   const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create(

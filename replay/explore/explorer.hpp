@@ -3,8 +3,9 @@
 
 /// Searches for a scenario in which an application fails, and shrinks it (docs/guides/exploring.md). For each Feature,
 /// the search keeps a short scenario that has it. Later runs change or extend the scenarios of the rare features.
+/// Several runs continue from each such state. The states in which a handler has only rarely succeeded are preferred.
 ///
-/// The runs come in generations of a fixed size, and each generation depends only on the results of the earlier ones. A
+/// The runs come in generations of fixed sizes, and each generation depends only on the results of the earlier ones. A
 /// seed therefore finds the same failure with any number of processes. The calling process must have only one thread.
 
 #include <chrono>
@@ -26,6 +27,7 @@ struct Options {
   bool varies_limits = true;   ///< Varies `shards` and `max_rounds`.
   bool fails_calls = true;
   bool fills_memory = true;
+  bool reports_lost_messages = true;  ///< A trap in the handler of a send() or of a timer that fires once is a failure.
   void (*generate)(Generator&) = nullptr;
   /// Called often, with the number of runs so far. The search ends when it returns true. While `is_shrinking`, the
   /// smallest scenario so far then becomes the result.

@@ -3,15 +3,18 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <malloc.h>
 #include <poll.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <atomic>
 #include <bit>
+#include <climits>
 #include <csignal>
 #include <cstring>
 #include <list>
@@ -20,6 +23,7 @@
 #include "base/descriptor.hpp"
 #include "base/json_text.hpp"
 #include "protocols/json/message_json.hpp"
+#include "replay/checks/chained_observer.hpp"
 #include "replay/debugger/invocation_record.hpp"
 
 namespace lockstep::explore {
@@ -39,7 +43,7 @@ struct SharedList {
 };
 
 /// What a child tells its parent. It lives in a new shared mapping, so it starts as zeros and is never constructed. The
-/// parent reads `steps_taken` at any time, and the rest after the child has ended.
+/// parent reads `steps_taken` at any time, and the rest while the child waits or after it has ended.
 struct Transcript {
   struct Text {
     std::uint32_t offset, bytes;
@@ -62,7 +66,7 @@ struct Transcript {
   StringKey handler_key;
   bool is_finished, is_instrumented, has_failure, has_error;
   Text failure_kind, failure_title, failure_text, failure_invocation;
-  std::uint64_t failure_seq, shard_bytes;
+  std::uint64_t failure_seq, shard_bytes, saved_requests;
   TrapKind failure_trap;
   std::uint8_t hits[1U << 15U];  // By the hash of a feature.
   Hint hints[256];
@@ -71,6 +75,25 @@ struct Transcript {
   SharedList<StoredCount, 256> invariants;
   SharedList<StoredStep, 8192> steps;
   SharedList<char, 64U << 20U> text;
+
+  /// The sizes of the lists that describe a scenario.
+  struct Sizes {
+    std::size_t features = 0, steps = 0, text = 0;
+  };
+  [[nodiscard]] Sizes sizes() const { return {features.size, steps.size, text.size}; }
+  /// Prepares for the next run, which keeps the start of this one.
+  void rewind(const Sizes& kept) {
+    for (const Feature& feature : features.all()) hits[feature.id >> 4U] = 0;
+    features.size = kept.features;
+    for (const Feature& feature : features.all()) hits[feature.id >> 4U] = feature.id & 15U;
+    steps.size = kept.steps;
+    text.size = kept.text;
+    tallies.size = invariants.size = 0;
+    std::ranges::fill(hints, Hint{});
+    handler = {};
+    is_finished = has_failure = has_error = false;
+    shard_bytes = saved_requests = 0;
+  }
 
   Text store(std::string_view value) {
     value = value.substr(0, std::size(text.items) - text.size);
@@ -144,27 +167,67 @@ Failure handler_failure(const Application& application, const Transcript& transc
           handler.id.is_valid() ? handler.id.text() : "", handler.cause_seq};
 }
 
+/// What a run has learned about its handlers.
+struct RunHistory {
+  std::uint64_t request_number = 0;
+  std::map<ShortAddress, std::pair<std::uint64_t, std::uint64_t>> previous_handlers = {};
+};
+
+/// The state of a run after its job's scenario, from which other jobs continue.
+struct SavedRun {
+  Simulation::SavedState simulation;
+  Transcript::Sizes transcript;
+  RunHistory history;
+  std::unique_ptr<StepGenerator> generator;
+};
+
 /// Runs one job, in the child.
 class Run final : Simulation::Listener {
  public:
-  Run(const RunEnvironment& environment, const Job& job, Transcript& transcript)
-      : application_(environment.application),
+  /// `from` is null unless the job continues from a saved state.
+  Run(const RunEnvironment& environment, const Job& job, Transcript& transcript, const SavedRun* from)
+      : environment_(environment),
+        application_(environment.application),
         job_(job),
         transcript_(transcript),
+        from_(from),
         generator_(application_, environment.hints,
-                   {job.seed, job.fails_calls, environment.generate, job.favoured_message}),
-        simulation_(
-            environment.snapshot != nullptr
-                ? *environment.snapshot
-                : own_.emplace(application_, TestKitOptions{.seed = job.scenario.seed, .limits = job.scenario.limits})),
+                   {job.seed, job.fails_calls, environment.generate, job.favoured_message, job.is_focused}),
+        simulation_(environment.snapshot != nullptr ? *environment.snapshot
+                    : from != nullptr               ? own_.emplace(application_, from->simulation)
+                                      : own_.emplace(application_, TestKitOptions{.seed = job.scenario.seed,
+                                                                                  .limits = job.scenario.limits})),
         initial_stuck_calls_(host().stuck_calls().size()) {}
 
-  void run() {
+  /// Runs the job's scenario, unless the run has started after it.
+  void run_scenario() {
     if (!job_.directory.empty()) simulation_.record_to(job_.directory, max_batch_bytes());
     simulation_.begin(*this, job_.checks_determinism, job_.checks_determinism);
+    if (application_.has_transactions()) invoked_.emplace(host(), *this);
     if (!own_)
       for (int i = 0; i < 4; ++i) sample_state();
-    for (const Step& step : job_.scenario.steps) take_with_mutation(step);
+    if (from_ == nullptr) {
+      for (const Step& step : job_.scenario.steps) take_with_mutation(step);
+      return;
+    }
+    history_ = from_->history;
+    generator_.learn_from(*from_->generator);
+    transcript_.saved_requests = static_cast<std::uint64_t>(std::ranges::count(
+        transcript_.steps.all(), Action::Kind::request, [](const auto& step) { return step.action.kind; }));
+  }
+
+  /// Returns nullopt if some work is unfinished, which a saved state could not report.
+  [[nodiscard]] std::optional<SavedRun> save() {
+    if (simulation_.has_open_batch() || moment().due_ns == NextDue::messages_deferred ||
+        host().stuck_calls().size() != 0 || is_over())
+      return std::nullopt;
+    auto generator = std::make_unique<StepGenerator>(application_, environment_.hints, StepGenerator::Options{});
+    generator->learn_from(generator_);
+    return SavedRun{simulation_.save(), transcript_.sizes(), history_, std::move(generator)};
+  }
+
+  /// Adds the job's requests, and makes the last checks.
+  void finish() {
     // A stuck call ends the run, so that no later request can free it.
     for (std::uint64_t added = 0; added < job_.added_requests && !is_over() && !has_stuck_call(); ++added) {
       if (generator_.random().percent(10)) sample_state();
@@ -199,6 +262,28 @@ class Run final : Simulation::Listener {
     std::vector<Transcript::Hint> numbers = {};
     bool is_answered = false;
   };
+  /// Tells the run about the handlers that transactions invoke.
+  class InvokedHandlers final : ChainedObserver {
+   public:
+    InvokedHandlers(ActorHost& host, Run& run) : ChainedObserver(host), run_(run) {}
+
+   private:
+    void before(const Invocation& invocation) override {
+      ChainedObserver::before(invocation);
+      if (invocation.delivery.is_invoked)
+        running_.push_back({invocation.info.actor_type, invocation.info.message_type});
+    }
+    void after(TrapKind trap, std::span<const std::byte> effects) override {
+      if (!running_.empty()) {
+        run_.invoked_results_.emplace_back(running_.back(), trap);
+        running_.pop_back();
+      }
+      ChainedObserver::after(trap, effects);
+    }
+
+    Run& run_;
+    std::vector<Tally::Key> running_;
+  };
   struct Renumbered {
     std::string name;
     nlohmann::json from, to;
@@ -212,7 +297,8 @@ class Run final : Simulation::Listener {
     return transcript_.has_failure || transcript_.steps.size + 2 >= std::size(transcript_.steps.items);
   }
   [[nodiscard]] StepGenerator::Moment moment() {
-    return {simulation_.now_ns(), simulation_.node().next_due_ns(), simulation_.has_open_batch()};
+    return {simulation_.now_ns(), simulation_.node().next_due_ns(), simulation_.has_open_batch(),
+            simulation_.session() != 0};
   }
   [[nodiscard]] std::uint32_t max_batch_bytes() const {
     std::size_t bytes = (64U << 10U) + application_.schema().size();
@@ -221,8 +307,10 @@ class Run final : Simulation::Listener {
   }
   /// Where memory is short, a handler that allocates is expected to wait for it.
   [[nodiscard]] bool has_stuck_call() {
-    return job_.scenario.limits.shard_memory_bytes == Limits{}.shard_memory_bytes &&
-           host().stuck_calls().size() > initial_stuck_calls_;
+    return !is_short_of_memory() && host().stuck_calls().size() > initial_stuck_calls_;
+  }
+  [[nodiscard]] bool is_short_of_memory() const {
+    return job_.scenario.limits.shard_memory_bytes != Limits{}.shard_memory_bytes;
   }
 
   // Steps.
@@ -242,7 +330,7 @@ class Run final : Simulation::Listener {
   void take(Step step) {
     constexpr std::uint64_t max_deadlines = 100;
     constexpr std::int64_t last_time_ns = INT64_MAX / 2;
-    if (step.kind == Action::Kind::advance || step.kind == Action::Kind::restart) end_open_batch();
+    if (step.kind == Action::Kind::advance || step.kind >= Action::Kind::restart) end_open_batch();
     if (is_over() || step.duration_ns > last_time_ns - simulation_.now_ns()) return;
     const std::int64_t before_ns = simulation_.now_ns();
     const bool is_due = simulation_.node().next_due_ns() <= before_ns;
@@ -266,6 +354,16 @@ class Run final : Simulation::Listener {
       case Action::Kind::fail_call:
         note(step);
         return simulation_.fail_next_call(step.message_type);
+      case Action::Kind::open_session:
+        note(step);
+        simulation_.open_session();
+        return simulation_.run_batch();
+      case Action::Kind::end_session:
+        if (simulation_.session() == 0) return;
+        note(step);
+        simulation_.end_session(simulation_.session());
+        simulation_.run_batch();
+        return simulation_.advance(0);
       case Action::Kind::restart:
         note(step);
         if (simulation_.recorder() != nullptr) require(simulation_.recorder()->add_snapshot());
@@ -303,10 +401,10 @@ class Run final : Simulation::Listener {
         request.numbers.push_back({name_id(name), static_cast<std::int64_t>(*number)});
     });
     request.precedent = generator_.learn_request(step, std::move(fields));
-    ++request_number_;
+    ++history_.request_number;
     if (!handler.is_query()) {
       requests_.emplace(step.seq, std::move(request));
-      return simulation_.add_request(step.target, step.message_type, *payload, step.principal, request_number_);
+      return simulation_.add_request(step.target, step.message_type, *payload, step.principal, history_.request_number);
     }
     simulation_.run_query(step.target, step.message_type, *payload, step.principal, [&](const Delivery& query) {
       enter({.kind = InvocationKind::query}, query, &request);
@@ -385,12 +483,26 @@ class Run final : Simulation::Listener {
                          std::to_underlying(trap)};
     const std::uint64_t feature = tally(key);
     if (handler.kind == InvocationKind::query) return;
+    if (trap == TrapKind::none && handler.kind != InvocationKind::request) count_success(key);
+    for (auto [invoked, own_trap] : invoked_results_) {
+      if (own_trap == TrapKind::none && trap != TrapKind::none) continue;  // It was rolled back.
+      invoked.result = own_trap == TrapKind::none ? Tally::Result::committed : Tally::Result::trapped;
+      invoked.detail = std::to_underlying(own_trap);
+      tally(invoked);
+      if (own_trap == TrapKind::none) count_success(invoked);
+    }
+    invoked_results_.clear();
     // Which handler ran before this one on the same actor, and whether in the same batch, tells interleavings apart.
-    auto& [previous, batch] = previous_handlers_[{handler.actor_type, 0, handler.key}];
+    auto& [previous, batch] = history_.previous_handlers[{handler.actor_type, 0, handler.key}];
     count_feature(transcript_, Feature::Kind::order,
                   Random(feature + 2 * previous + (batch == handler.id.batch ? 1 : 0)).next());
     previous = feature;
     batch = handler.id.batch;
+  }
+
+  void count_success(Tally::Key handler) {
+    handler.result = Tally::Result::success;
+    tally(handler);
   }
 
   /// Counts a result, and returns its hash.
@@ -401,7 +513,8 @@ class Run final : Simulation::Listener {
                                std::to_underlying(key.result);
     const std::uint64_t feature =
         Random(Random(kind).next() + (std::uint64_t{key.actor_type} << 32U | key.message_type)).next();
-    count_feature(transcript_, Feature::Kind::result, feature);
+    count_feature(transcript_, key.result == Tally::Result::success ? Feature::Kind::success : Feature::Kind::result,
+                  feature);
     return feature;
   }
 
@@ -422,13 +535,14 @@ class Run final : Simulation::Listener {
       outcome =
           fmt::format("trap {}{}", trap_name(reply.trap), reply.kind == EffectKind::trap ? "" : " in a later handler");
     }
+    const bool is_success = !is_unsuccessful(outcome);
+    if (is_success && action.seq != 0) count_success({action.target.type, action.message_type});
     const std::string text = type != nullptr ? fbs::message_to_json(*type, reply.payload()) : "";
     request.stored->outcome = transcript_.store(outcome);
     request.stored->reply = transcript_.store(text);
-    nlohmann::json fields = text.empty() ? nlohmann::json() : parse_json(text);
-    if (job_.renumbering != Job::Renumbering::none && text != request.old_reply)
-      note_renumbering(parse_json(request.old_reply), fields, "");
-    generator_.learn_reply(request.precedent, std::move(fields), is_unsuccessful(outcome));
+    if (job_.renumbering != Job::Renumbering::none && !request.old_reply.empty() && text != request.old_reply)
+      note_renumbering(parse_json(request.old_reply), parse_json(text), "");
+    generator_.learn_reply(request.precedent, text, !is_success);
   }
 
   void note_renumbering(const nlohmann::json& old, const nlohmann::json& now, const std::string& name) {
@@ -445,12 +559,17 @@ class Run final : Simulation::Listener {
     if (Transcript::Text& timers = transcript_.steps.all().back().outcome;
         observed.kind == InvocationKind::timer && timers.bytes == 0)
       timers = transcript_.store(application_.message_name(observed.delivery.message_type));
+    const Delivery& delivery = observed.delivery;
+    is_unrepeated_ = observed.kind == InvocationKind::timer
+                         ? find_timer_slot(*host().find(delivery.target), std::to_underlying(delivery.timer)) == nullptr
+                         : observed.kind == InvocationKind::message && delivery.role == MessageRole::plain;
     const auto cause = observed.delivery.session != 0 ? requests_.find(observed.delivery.cause_seq) : requests_.end();
     enter({.id = observed.id, .kind = observed.kind}, observed.delivery,
           cause != requests_.end() ? &cause->second : nullptr);
   }
   void end_delivery(const ObservedDelivery&, std::span<const std::byte> effects) override {
     leave(effects.empty() ? TrapKind::none : (*Effects{effects}).trap);
+    is_unrepeated_ = false;
   }
   void replied(std::uint64_t seq, const EffectHeader& reply) override {
     if (const auto found = requests_.find(seq); found != requests_.end()) answer(found->second, reply);
@@ -459,12 +578,22 @@ class Run final : Simulation::Listener {
   void on_trap(const TrapReport& trap) override {
     probes.transcript = nullptr;
     const bool is_crash = trap.kind == TrapKind::null_pointer || trap.kind == TrapKind::assertion;
-    if (!is_crash && trap.outcome_handler.empty()) return;
-    Failure failure = handler_failure(
-        application_, transcript_, is_crash ? "trap" : "stuck_call", is_crash ? trap_text(trap.kind) : "stuck call",
-        fmt::format("{}{}{}", trap_text(trap.kind), trap.what.empty() ? "" : ": ", trap.what));
+    const bool is_lost = is_unrepeated_ && environment_.reports_lost_messages && !is_short_of_memory();
+    if (!is_crash && !is_lost && trap.outcome_handler.empty()) return;
+    const char* const lost = transcript_.handler.kind == InvocationKind::timer ? "lost timer" : "lost message";
+    std::string details = fmt::format("{}{}{}", trap_text(trap.kind), trap.what.empty() ? "" : ": ", trap.what);
+    if (trap.transaction_actor != nullptr)
+      details += fmt::format(", in the invoked {} of {}", trap.message, detail::actor_name(trap.actor, trap.address));
+    Failure failure = handler_failure(application_, transcript_,
+                                      is_crash  ? "trap"
+                                      : is_lost ? "lost_message"
+                                                : "stuck_call",
+                                      is_crash  ? trap_text(trap.kind)
+                                      : is_lost ? lost
+                                                : "stuck call",
+                                      details);
     failure.trap = trap.kind;
-    if (is_crash) return report(transcript_, failure);
+    if (is_crash || is_lost) return report(transcript_, failure);
     if (failure.seq != 0 || !stuck_call_) stuck_call_ = std::move(failure);  // Prefer a first attempt to a retry.
   }
 
@@ -482,17 +611,21 @@ class Run final : Simulation::Listener {
                          handler.id.is_valid() ? handler.id.text() : "", handler.cause_seq});
   }
 
+  const RunEnvironment& environment_;
   const Application& application_;
   const Job& job_;
   Transcript& transcript_;
+  const SavedRun* from_;
   StepGenerator generator_;
   std::optional<Simulation> own_;
   Simulation& simulation_;
+  std::optional<InvokedHandlers> invoked_;
   std::size_t initial_stuck_calls_;
-  std::uint64_t request_number_ = 0;
+  RunHistory history_;
   std::map<std::uint64_t, Request> requests_;  // By sequence number.
   std::vector<Renumbered> renumbered_;
-  std::map<ShortAddress, std::pair<std::uint64_t, std::uint64_t>> previous_handlers_;
+  std::vector<std::pair<Tally::Key, TrapKind>> invoked_results_;  // Of the running transaction.
+  bool is_unrepeated_ = false;  // The running handler got a send() or a timer that fires once.
   std::optional<Failure> stuck_call_;
 };
 
@@ -505,18 +638,20 @@ Result<void> replay_from_snapshot(const Application& application, const std::str
   return {};
 }
 
-[[noreturn]] void run_in_child(const RunEnvironment& environment, const Job& job, Transcript& transcript) {
-  become_expendable_child();
-  ::prctl(PR_SET_DUMPABLE, 0);  // Prevents core dumps.
-  const int null_device = ::open("/dev/null", O_WRONLY | O_CLOEXEC);
-  for (const int output : {STDOUT_FILENO, STDERR_FILENO}) ::dup2(null_device, output);
+/// Runs one job in the child. Replaces `saved` unless the job continues from it.
+void run_job(const RunEnvironment& environment, const Job& job, bool is_continued, std::optional<SavedRun>& saved,
+             Transcript& transcript) {
+  static std::optional<Run> run;  // The process ends without destructors.
+  run.reset();
+  if (job.start != Job::Start::continues) saved.reset();
   Result<void> done;
   try {
     if (job.only_replays) {
       done = replay_from_snapshot(environment.application, job.directory);
     } else {
-      static std::optional<Run> run;  // The process ends without destructors.
-      run.emplace(environment, job, transcript).run();
+      run.emplace(environment, job, transcript, saved ? &*saved : nullptr).run_scenario();
+      if (is_continued && !saved) saved = run->save();
+      run->finish();
     }
   } catch (const std::exception& error) {
     done = fail(ErrorCode::io, error.what());
@@ -530,38 +665,70 @@ Result<void> replay_from_snapshot(const Application& application, const std::str
     transcript.failure_text = transcript.store(done.error().message);
   }
   transcript.is_finished = true;
-  std::_Exit(0);
 }
 
-/// The parent's side of a run.
+/// After each job but the last, sends a byte to `parent`, and waits for a byte that allows it to reuse the transcript.
+[[noreturn]] void run_in_child(const RunEnvironment& environment, std::span<const Job> jobs, Transcript& transcript,
+                               int parent) {
+  become_expendable_child();
+  ::prctl(PR_SET_DUMPABLE, 0);  // Prevents core dumps.
+  const int null_device = ::open("/dev/null", O_WRONLY | O_CLOEXEC);
+  for (const int output : {STDOUT_FILENO, STDERR_FILENO}) ::dup2(null_device, output);
+  // Each run then reuses the pages of the one before.
+  ::mallopt(M_MMAP_MAX, 0);
+  ::mallopt(M_TRIM_THRESHOLD, INT_MAX);
+  std::optional<SavedRun> saved;
+  for (auto job = jobs.begin();;) {
+    const auto next = job + 1;
+    const bool is_continued = next != jobs.end() && next->start == Job::Start::continues;
+    run_job(environment, *job, is_continued, saved, transcript);
+    if (char byte = 0; next == jobs.end() || ::write(parent, &byte, 1) != 1 || ::read(parent, &byte, 1) != 1)
+      std::_Exit(0);
+    transcript.rewind(is_continued && saved ? saved->transcript : Transcript::Sizes{});
+    job = next;
+  }
+}
+
+/// The parent's side of a process that runs the jobs from `first` to `end`.
 class Child {
  public:
-  Child(const RunEnvironment& environment, const Job& job, std::size_t index)
-      : environment_(environment), job_(job), index_(index) {}
+  Child(const RunEnvironment& environment, std::span<const Job> jobs, std::size_t first, std::size_t end)
+      : environment_(environment), jobs_(jobs.first(end)), index_(first) {}
   Child(const Child&) = delete;
   Child& operator=(const Child&) = delete;
-  ~Child() {
-    if (pid_ > 0) static_cast<void>(end());
-    if (transcript_ != nullptr) ::munmap(transcript_, sizeof(Transcript));
-  }
+  ~Child() { stop(); }
 
   Result<void> start() {
     void* const memory =
         ::mmap(nullptr, sizeof(Transcript), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
     int ends[2];
-    if (memory == MAP_FAILED || ::pipe2(ends, O_CLOEXEC) != 0) return system_failure("prepare", "a run", errno);
+    if (memory == MAP_FAILED || ::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0)
+      return system_failure("prepare", "a run", errno);
     transcript_ = static_cast<Transcript*>(memory);
-    pipe_.reset(ends[0]);
-    const Descriptor write_end(ends[1]);
+    socket_.reset(ends[0]);
+    const Descriptor other_end(ends[1]);
     pid_ = ::fork();
-    if (pid_ == 0) run_in_child(environment_, job_, *transcript_);
+    if (pid_ == 0) run_in_child(environment_, jobs_.subspan(index_), *transcript_, ends[1]);
     if (pid_ < 0 || ::clock_getcpuclockid(pid_, &cpu_clock_) != 0) return system_failure("fork", "a run", errno);
+    steps_ = UINT64_MAX;
+    job_cpu_.reset();
     return {};
   }
 
+  /// Returns the number of the current job.
   [[nodiscard]] std::size_t index() const { return index_; }
-  /// Returns a descriptor that becomes readable when the child ends.
-  [[nodiscard]] int descriptor() const { return pipe_.get(); }
+  /// Returns a descriptor that becomes readable when that job ends.
+  [[nodiscard]] int descriptor() const { return socket_.get(); }
+
+  /// Starts the next job after finish(), in a new process if the child has ended. Returns false if there is none.
+  Result<bool> advance() {
+    if (++index_ == jobs_.size()) return false;
+    job_cpu_.reset();
+    if (const char byte = 0; pid_ > 0 && ::send(socket_.get(), &byte, 1, MSG_NOSIGNAL) == 1) return true;
+    stop();
+    LOCKSTEP_TRY(start());
+    return true;
+  }
 
   /// Returns true if the child has exceeded a time limit. CPU time does not depend on the load of the machine.
   bool is_overdue() {
@@ -572,20 +739,25 @@ class Child {
     const auto now = std::chrono::steady_clock::now();
     const std::uint64_t steps = transcript_->steps_taken.load(std::memory_order_relaxed);
     if (std::exchange(steps_, steps) != steps) step_cpu_ = cpu, step_time_ = now;
-    hangs_ = steps % 2 == 1 && (cpu - step_cpu_ >= job_.handler_limit || now - step_time_ >= blocked_limit);
-    return hangs_ || cpu >= environment_.run_limit;
+    hangs_ = steps % 2 == 1 && (cpu - step_cpu_ >= jobs_[index_].handler_limit || now - step_time_ >= blocked_limit);
+    if (!job_cpu_) job_cpu_ = cpu;
+    return hangs_ || cpu - *job_cpu_ >= environment_.run_limit;
   }
 
-  /// Ends the child unless `has_exited`, and returns its result.
-  RunResult finish(bool has_exited) {
-    const int status = end();
+  /// Returns the result of the current job. Ends the child, unless the job `has_ended` and the child waits.
+  RunResult finish(bool has_ended) {
+    char byte = 0;
+    const bool is_waiting = has_ended && ::read(socket_.get(), &byte, 1) == 1;
+    const int status = is_waiting ? 0 : end();
+    const Job& job = jobs_[index_];
     Transcript& from = *transcript_;
-    RunResult result{{job_.scenario.limits, job_.scenario.seed}};
+    RunResult result{{job.scenario.limits, job.scenario.seed}, from.saved_requests};
+    result.scenario.steps.reserve(from.steps.size);
     for (const Transcript::StoredStep& step : from.steps.all())
       result.scenario.steps.push_back(
           {step.action, from.load(step.fields), from.load(step.outcome), from.load(step.reply)});
-    if (job_.only_replays) result.scenario = job_.scenario;
-    result.is_abandoned = !has_exited && !hangs_;
+    if (job.only_replays) result.scenario = job.scenario;
+    result.is_abandoned = !has_ended && !hangs_;
     if (from.has_error) {
       result.error = {ErrorCode::io, from.load(from.failure_text)};
     } else if (from.has_failure) {
@@ -610,6 +782,10 @@ class Child {
   }
 
  private:
+  void stop() {
+    if (pid_ > 0) static_cast<void>(end());
+    if (transcript_ != nullptr) ::munmap(std::exchange(transcript_, nullptr), sizeof(Transcript));
+  }
   int end() {
     int status = 0;
     ::kill(pid_, SIGKILL);  // This does not change the status of a process that is already exiting.
@@ -632,15 +808,16 @@ class Child {
   }
 
   const RunEnvironment& environment_;
-  const Job& job_;
+  std::span<const Job> jobs_;
   std::size_t index_;
   Transcript* transcript_ = nullptr;
-  Descriptor pipe_;
+  Descriptor socket_;
   pid_t pid_ = 0;
   clockid_t cpu_clock_ = 0;
   std::uint64_t steps_ = 0;
   std::chrono::nanoseconds step_cpu_{};  // This and the next member tell when steps_ was first seen.
   std::chrono::steady_clock::time_point step_time_;
+  std::optional<std::chrono::nanoseconds> job_cpu_;  // At the first check of the current job.
   bool hangs_ = false;
 };
 
@@ -656,27 +833,36 @@ std::string handler_name(const Application& application, const Tally::Key& handl
 Result<std::vector<RunResult>> run_jobs(const RunEnvironment& environment, std::span<const Job> jobs,
                                         const std::function<bool(const RunResult&)>& is_last) {
   constexpr int check_interval_ms = 10;
+  const std::size_t jobs_per_process = (jobs.size() + environment.processes - 1) / environment.processes;
   std::vector<RunResult> results(jobs.size());
   std::list<Child> children;
   for (std::size_t next = 0; next < results.size() || !children.empty();) {
     if (environment.is_cancelled && environment.is_cancelled()) {
-      results.resize(children.empty() ? next : children.front().index());
+      results.resize(std::min(results.size(), children.empty() ? next : children.front().index()));
       break;
     }
-    for (; next < results.size() && children.size() < environment.processes; ++next)
-      LOCKSTEP_TRY(children.emplace_back(environment, jobs[next], next).start());
+    while (next < results.size() && children.size() < environment.processes) {
+      const std::size_t first = next++;
+      const auto joins = [&](Job::Start start) {
+        return start == Job::Start::continues || (start == Job::Start::any_process && next - first < jobs_per_process);
+      };
+      while (next < results.size() && joins(jobs[next].start)) ++next;
+      LOCKSTEP_TRY(children.emplace_back(environment, jobs, first, next).start());
+    }
     std::vector<pollfd> ends;
     for (const Child& child : children) ends.push_back({child.descriptor(), POLLIN, 0});
     ::poll(ends.data(), ends.size(), check_interval_ms);
     auto end = ends.begin();
-    children.remove_if([&](Child& child) {
-      const bool has_exited = (end++)->revents != 0;
-      if (child.index() >= results.size()) return true;
-      if (!has_exited && !child.is_overdue()) return false;
-      const RunResult& result = results[child.index()] = child.finish(has_exited);
-      if (result.error || is_last(result)) results.resize(child.index() + 1);
-      return true;
-    });
+    for (auto child = children.begin(); child != children.end();) {
+      const bool has_ended = (end++)->revents != 0;
+      bool is_needed = child->index() < results.size();
+      if (is_needed && (has_ended || child->is_overdue())) {
+        const RunResult& result = results[child->index()] = child->finish(has_ended);
+        if (result.error || is_last(result)) results.resize(child->index() + 1);
+        is_needed = child->index() + 1 < results.size() && LOCKSTEP_TRY(child->advance());
+      }
+      child = is_needed ? std::next(child) : children.erase(child);
+    }
   }
   if (!results.empty() && results.back().error) return std::unexpected(*results.back().error);
   return results;

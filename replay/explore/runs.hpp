@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runs scenarios, each in a forked process. The fork contains crashes and endless loops, resets global variables, and
-/// makes a copy of a large initial state cheap. The child writes each step to shared memory before it runs the step, so
-/// the parent knows the scenario even if the child dies. The calling process must have only one thread.
+/// Runs scenarios in forked processes. The fork contains crashes and endless loops, resets global variables, and makes
+/// a copy of a large initial state cheap. It also costs more than a run, so the jobs of a search share their processes.
+/// The child writes each step to shared memory before it runs the step, so the parent knows the scenario even if the
+/// child dies. The calling process must have only one thread.
 
 #include <chrono>
 #include <functional>
@@ -18,11 +19,15 @@ namespace lockstep::explore {
 
 struct Job {
   Scenario scenario = {};
-  std::uint64_t seed = 0;            ///< For the next four fields.
+  std::uint64_t seed = 0;            ///< For the next five fields.
   std::uint64_t mutation_rate = 0;   ///< Percentage of the scenario's steps to drop or change.
   std::uint64_t added_requests = 0;  ///< Number of requests to generate after the scenario.
   bool fails_calls = false;
   std::uint32_t favoured_message = 0;
+  bool is_focused = false;  ///< See StepGenerator::Options.
+  /// Where the job starts. A job that `continues` has the scenario of the job before it. It starts from a copy of that
+  /// job's state after the scenario, if there is one.
+  enum class Start { new_process, any_process, continues } start = Start::new_process;
   /// If a reply differs from Step::reply, later requests get the new value in place of the old one. An ID from a
   /// counter then stays valid when an earlier request is removed.
   enum class Renumbering { none, related_fields, all_fields } renumbering = Renumbering::none;
@@ -36,12 +41,13 @@ struct Job {
 /// Counts one kind of result of one handler.
 struct Tally {
   enum class Role : std::uint8_t { on, answered, failed };
-  enum class Result : std::uint8_t { committed, trapped, reply, refusal, no_reply };
+  enum class Result : std::uint8_t { committed, trapped, reply, refusal, no_reply, success };
   struct Key {
     std::uint32_t actor_type = 0;
     std::uint32_t message_type = 0;
     Role role = Role::on;
-    /// The first two count the runs of the handler. The others count what the client of such a request got.
+    /// The first two count the runs of the handler. The next three count what the client of such a request got.
+    /// The last counts those of them that are not is_unsuccessful().
     Result result = Result::committed;
     std::uint32_t detail = 0;  ///< The TrapKind, or the type of the reply.
     friend auto operator<=>(const Key&, const Key&) = default;
@@ -57,6 +63,7 @@ struct Tally {
 /// Something that happened in a run, and from which later runs may want to continue.
 struct Feature {
   enum class Kind : std::uint8_t {
+    success,     ///< A type of request, or the handler of another message, succeeded for the first time in the run.
     result,      ///< A handler had a certain reply or trap.
     edge,        ///< An instrumented handler took a certain branch.
     order,       ///< One result followed another in the same actor.
@@ -70,6 +77,8 @@ struct Feature {
 
 struct RunResult {
   Scenario scenario = {};  ///< What ran, without steps that did nothing.
+  std::size_t saved_requests =
+      0;  ///< Those of its requests that had run before, because it started from a saved state.
   std::optional<Failure> failure = {};
   std::optional<Error> error = {};  ///< The run could not be performed, for example because the disk is full.
   bool is_abandoned = false;        ///< The run was too slow, or was cancelled.
@@ -86,13 +95,14 @@ struct RunEnvironment {
   void (*generate)(Generator&) = nullptr;
   Simulation* snapshot = nullptr;  ///< If set, each run continues this simulation, and Scenario::limits has no effect.
   std::uint32_t processes = 1;
+  bool reports_lost_messages = true;
   std::chrono::milliseconds run_limit{10'000};  ///< CPU time after which a run is abandoned.
   Hints hints = {};
   std::function<bool()> is_cancelled = {};
 };
 
 /// Runs `jobs` in parallel. Returns their results in order, up to the first for which `is_last` is true. The results do
-/// not depend on the number of processes.
+/// not depend on the number of processes, unless the application keeps state outside its actors.
 [[nodiscard]] Result<std::vector<RunResult>> run_jobs(const RunEnvironment& environment, std::span<const Job> jobs,
                                                       const std::function<bool(const RunResult&)>& is_last);
 

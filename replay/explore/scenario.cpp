@@ -124,6 +124,10 @@ std::vector<std::string> describe(const Scenario& scenario, const Application& a
         return period_text(step.duration_ns) + " pass before the node runs another batch";
       case Action::Kind::fail_call:
         return fmt::format("the next call with {} fails", application.message_name(step.message_type));
+      case Action::Kind::open_session:
+        return "a client opens a session for the following requests";
+      case Action::Kind::end_session:
+        return "that session ends";
       case Action::Kind::restart:
         break;
     }
@@ -160,6 +164,7 @@ std::string test_code(const Scenario& scenario, const Failure& failure, const Ap
   add(false, "options.run_deferred = false;");
   add(false, fmt::format("lockstep::TestKit<{}> kit(options);", join(application.actors(), ", ", cpp_actor)));
   Principal principal = anonymous;
+  bool has_session = false;
   const auto add_step = [&](const Step& step, bool is_inside) {
     const std::string message = replaced(application.message_name(step.message_type), ".", "::");
     switch (step.kind) {
@@ -179,12 +184,17 @@ std::string test_code(const Scenario& scenario, const Failure& failure, const Ap
         return add(is_inside, fmt::format("kit.skip_time({});", cpp_duration(step.duration_ns)));
       case Action::Kind::fail_call:
         return add(is_inside, fmt::format("kit.fail_next_call<{}>();", message));
+      case Action::Kind::open_session:
+        return add(is_inside, std::exchange(has_session, true) ? "session = kit.open_session();"
+                                                               : "[[maybe_unused]] auto session = kit.open_session();");
+      case Action::Kind::end_session:
+        return add(is_inside, "kit.end_session(session);");
       case Action::Kind::restart:
         return add(is_inside, "// The fault needs a new process here. TestKit has none, so it may miss the fault.");
     }
   };
   lay_out(scenario.steps, [&] { add(false, "kit.together([&] {"); }, add_step, [&] { add(false, "});"); });
-  if (failure.kind == "trap")
+  if (failure.kind == "trap" || failure.kind == "lost_message")
     add(false, fmt::format("kit.expect_no_traps(lockstep::TrapKind::{});", trap_name(failure.trap)));
   if (failure.kind == "stuck_call") add(false, "kit.expect_no_stuck_calls();");
   return code + "}\n";

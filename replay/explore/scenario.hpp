@@ -17,12 +17,15 @@ namespace lockstep::explore {
 
 struct Action {
   enum class Kind : std::uint8_t {
-    request,    ///< Joins the open batch. A query ends that batch first, as do `advance` and `restart`.
-    end_batch,  ///< Runs the open batch. Without one, runs an empty batch if a timer or a deferred message is due.
-    advance,    ///< See TestKit::advance().
-    skip_time,  ///< See TestKit::skip_time().
-    fail_call,  ///< See TestKit::fail_next_call().
-    restart,    ///< A new process continues from a snapshot.
+    request,       ///< Joins the open batch. A query ends that batch first, as do `advance` and `restart`.
+    end_batch,     ///< Runs the open batch. Without one, runs an empty batch if a timer or a deferred message is due.
+    advance,       ///< See TestKit::advance().
+    skip_time,     ///< See TestKit::skip_time().
+    fail_call,     ///< See TestKit::fail_next_call().
+    restart,       ///< A new process continues from a snapshot.
+    open_session,  ///< Ends the open batch, and has a batch of its own, like the next kind. See
+                   ///< TestKit::open_session().
+    end_session,   ///< Ends the session that is in use.
   };
 
   Kind kind = Kind::request;
@@ -50,7 +53,8 @@ struct Scenario {
 };
 
 struct Failure {
-  /// "invariant", "trap" (a null dereference or a failed assertion), "crash", "hang", "stuck_call" or "nondeterminism".
+  /// "invariant", "trap" (a null dereference or a failed assertion), "crash", "hang", "stuck_call",
+  /// "lost_message" or "nondeterminism".
   std::string kind;
   std::string title;            ///< Equal for two failures that probably have the same cause.
   std::string text = {};        ///< The details.

@@ -88,7 +88,7 @@ StepGenerator::StepGenerator(const Application& application, const Hints& hints,
         const bool is_favoured = handler.message_type == options.favoured_message;
         if (!handler.from_clients || (!is_favoured && random_.percent(omission_rate))) continue;
         targets_.insert(targets_.end(),
-                        is_favoured          ? 16
+                        is_favoured          ? (options.is_focused ? 64 : 16)
                         : handler.is_query() ? 1
                                              : rate({2, 4, 4, 8}),
                         {&actor, &handler});
@@ -109,6 +109,12 @@ StepGenerator::StepGenerator(const Application& application, const Hints& hints,
   drain_rate_ = rate({10, 50, 90});
   failure_rate_ = options.fails_calls && !calls_.empty() ? rate({0, 0, 5, 20}) : 0;
   custom_rate_ = options.generate != nullptr ? rate({20, 50, 100}) : 0;
+  session_rate_ = rate({0, 0, 0, 5});
+  if (!options.is_focused) return;
+  follow_rate_ = 95;
+  retry_rate_ = 50;
+  edge_rate_ = absence_rate_ = failure_rate_ = 0;
+  delay_rate_ = rate({0, 0, 10});
 }
 
 // Schedules.
@@ -121,6 +127,8 @@ std::vector<Step> StepGenerator::next(const Moment& moment) {
     steps.push_back({{.kind = random_.one_of({Action::Kind::end_batch, Action::Kind::advance})}});
   if (random_.percent(failure_rate_))
     steps.push_back({{.kind = Action::Kind::fail_call, .message_type = random_.pick(calls_)}});
+  if (session_rate_ != 0 && random_.percent(moment.has_session ? session_rate_ : 50))
+    steps.push_back({{.kind = moment.has_session ? Action::Kind::end_session : Action::Kind::open_session}});
   custom_.clear();
   custom_principal_ = anonymous;
   if (random_.percent(custom_rate_)) options_.generate(*this);
@@ -399,13 +407,20 @@ std::size_t StepGenerator::learn_request(const Step& request, nlohmann::json fie
   return precedents_.size() - 1;
 }
 
-void StepGenerator::learn_reply(std::size_t request, nlohmann::json fields, bool has_failed) {
-  Precedent& precedent = precedents_[request];
-  for_each_scalar(fields, "",
-                  [&](const std::string& name, nlohmann::json& value) { remember(precedent, name, std::move(value)); });
+void StepGenerator::learn_reply(std::size_t request, const std::string& reply, bool has_failed) {
   if (has_failed) failed_ = request;
   if (has_failed && random_.percent(95)) return static_cast<void>(std::erase(promising_, request));
+  Precedent& precedent = precedents_[request];
+  nlohmann::json fields = reply.empty() ? nlohmann::json() : parse_json(reply);
+  for_each_scalar(fields, "",
+                  [&](const std::string& name, nlohmann::json& value) { remember(precedent, name, std::move(value)); });
   values_.insert(values_.end(), precedent.values.begin(), precedent.values.end());
+}
+
+void StepGenerator::learn_from(const StepGenerator& other) {
+  precedents_ = other.precedents_;
+  promising_ = other.promising_;
+  values_ = other.values_;
 }
 
 void StepGenerator::learn_state(const Address& actor, const StateView& state) {

@@ -61,11 +61,13 @@ class StepGenerator final : private Generator {
     bool fails_calls = false;
     void (*generate)(Generator&) = nullptr;
     std::uint32_t favoured_message = 0;  ///< A type of request to send more often.
+    bool is_focused = false;             ///< Sends mostly that request, and builds on the latest ones.
   };
   struct Moment {
     std::int64_t now_ns = 0;
     std::int64_t due_ns = 0;  ///< See NextDue.
     bool has_open_batch = false;
+    bool has_session = false;
   };
 
   /// `application` must accept a message from clients. All references must outlive this object.
@@ -80,9 +82,12 @@ class StepGenerator final : private Generator {
 
   /// Remembers a request, and returns its number for learn_reply().
   std::size_t learn_request(const Step& request, nlohmann::json fields);
-  void learn_reply(std::size_t request, nlohmann::json fields, bool has_failed);
+  void learn_reply(std::size_t request, const std::string& reply, bool has_failed);
   /// Remembers a few related values of an actor.
   void learn_state(const Address& actor, const StateView& state);
+
+  /// Takes over what another generator has learned.
+  void learn_from(const StepGenerator& other);
 
   [[nodiscard]] Random& random() { return random_; }
 
@@ -151,6 +156,7 @@ class StepGenerator final : private Generator {
   std::uint64_t drain_rate_ = 0;
   std::uint64_t failure_rate_ = 0;
   std::uint64_t custom_rate_ = 0;
+  std::uint64_t session_rate_ = 0;
 
   std::vector<Precedent> precedents_;
   std::vector<std::size_t> promising_;    // The precedents that have not failed, oldest first.

@@ -28,6 +28,7 @@ bugs = {
     "host_chosen_before_erase": ("arena", "the host is in the lobby"),
     "kick_during_equip": ("arena", ""),
     "trade_with_self": ("arena", "items are conserved"),
+    "paid_twice": ("courier", "money is conserved"),
 }
 
 
@@ -62,7 +63,8 @@ def test_a_planted_bug_is_found_shrunk_and_saved(bug, rounds):
 def test_a_fixed_application_passes(name):
     report = explore(planted(name), runs=900)
     assert report["verdict"] == "passed" and report["coverage_guided"] and report["invariants"], report
-    assert {"failed calls", "full memory", "restarts", "shared batches", "deferred messages"} <= report["variations"].keys()
+    assert {"full memory", "restarts", "shared batches", "ended sessions"} <= report["variations"].keys()
+    assert {"failed calls", "deferred messages"} <= report["variations"].keys() or name == "courier"  # It has only transactions.
     assert not os.path.exists("explore")
 
 
@@ -78,11 +80,17 @@ def test_a_seed_gives_the_same_failure_with_any_number_of_jobs():
 
 
 @pytest.mark.parametrize("bug, kind", [("crash", "crash"), ("loop", "hang"), ("echo", "hang"), ("stuck", "stuck_call"),
-                                       ("clock", "nondeterminism"), ("global", "nondeterminism"), ("checksum", "trap")])
+                                       ("clock", "nondeterminism"), ("global", "nondeterminism"), ("checksum", "trap"),
+                                       ("lost_timer", "lost_message"), ("lost_send", "lost_message")])
 def test_failures_that_need_no_invariant(bug, kind):
     os.environ["BUG"] = bug
     failure = explore(faulty, status=1)["failure"]
     assert failure["kind"] == kind and failure["requests"] <= 2 and Path(failure["test"]).exists(), failure
+
+
+def test_lost_messages_can_be_allowed():
+    os.environ["BUG"] = "lost_timer"
+    explore(faulty, "--skip", "lost-messages", runs=300)
 
 
 def test_a_vacuous_search_does_not_pass():
@@ -91,6 +99,8 @@ def test_a_vacuous_search_does_not_pass():
           faulty, "explore", "--runs", "64")
     del os.environ["BUG"]
     assert explore(faulty, "--skip", "failed-calls", runs=300)["not_reached"] == ["Faulty::failed(faulty.Ask) never ran"]
+    last_line = run(faulty, "explore", "--skip", "failed-calls", "--runs", "300").splitlines()[-1]
+    assert last_line.endswith("but it did not reach Faulty::failed(faulty.Ask)"), last_line
     explore(faulty, "--skip", "failed-calls", "--strict", runs=300, status=5)
     explore(faulty, "--strict", runs=600)
 

@@ -24,8 +24,8 @@ constexpr std::uint64_t checksum_of(std::uint64_t value) {
 struct Faulty {
   static constexpr auto name = "Faulty";
   using Accepts = lockstep::Accepts<Poke, Signed>;
-  using Receives = lockstep::Receives<Echo, Ask>;
-  using Sends = lockstep::Sends<Echo>;
+  using Receives = lockstep::Receives<Echo, Ask, Lapse>;
+  using Sends = lockstep::Sends<Echo, Lapse>;
   using Calls = lockstep::Calls<lockstep::Call<Ask, Answer>>;
   using Schema = PokeBinarySchema;
 
@@ -39,6 +39,11 @@ struct Faulty {
     const auto self = lockstep::ref<Faulty>(cx.self().key);
     cx.call<Ask>(self, m.value());
     cx.send<Echo>(self);
+    if (has_bug("lost_send")) {
+      cx.send<Lapse>(self, m.value());
+    } else {
+      cx.after<Lapse>(std::chrono::seconds(1), m.value());
+    }
     if (m.value() != 2) return;
     if (has_bug("crash")) std::raise(SIGBUS);
     if (has_bug("clock")) value = static_cast<std::uint64_t>(std::time(nullptr));
@@ -53,6 +58,10 @@ struct Faulty {
 
   void on(const Echo&, lockstep::Context& cx) {
     if (has_bug("echo")) cx.send<Echo>(lockstep::ref<Faulty>(cx.self().key));
+  }
+
+  void on(const Lapse& m, lockstep::Context&) {
+    if (m.value() == 2 && (has_bug("lost_timer") || has_bug("lost_send"))) throw std::runtime_error("too late");
   }
 
   void on(const Ask&, lockstep::Context& cx) { cx.answer<Answer>(); }

@@ -40,6 +40,7 @@ ExploredHandler explored_handler(const Application& application, const explore::
   ExploredHandler explored{explore::handler_name(application, {actor.id, handler.message_type, role})};
   for (const auto& [key, count] : report.tallies) {
     if (key.actor_type != actor.id || key.message_type != handler.message_type || key.role != role) continue;
+    if (key.result == Tally::Result::success) continue;
     const fbs::Object* const type = application.message_types().find(key.detail);
     const auto trap = static_cast<TrapKind>(key.detail);
     if (key.result == Tally::Result::committed) {
@@ -89,12 +90,13 @@ class ExploreCommand {
                     "Number of processes (default: one per core); does not affect the result", 1, 64);
     command.text("--snapshot", &options_.snapshot,
                  "Start each run from this snapshot file, of this or the previous release");
-    command.list("--skip", &skipped_, "Variations to omit: limits, failed-calls or full-memory")
+    command
+        .list("--skip", &skipped_, "Variations or checks to omit: limits, failed-calls, full-memory or lost-messages")
         .comma_separated()
         .check([](const std::string& name) {
-          return name == "limits" || name == "failed-calls" || name == "full-memory"
+          return name == "limits" || name == "failed-calls" || name == "full-memory" || name == "lost-messages"
                      ? std::string()
-                     : "use limits, failed-calls or full-memory";
+                     : "use limits, failed-calls, full-memory or lost-messages";
         });
     command.text("--out", &out_, "Directory in which a failure is saved").show_default();
     command.flag("--strict", &is_strict_, "Exit with 5 if a handler or a declared reply was not reached");
@@ -111,6 +113,7 @@ class ExploreCommand {
     options_.varies_limits = std::ranges::count(skipped_, "limits") == 0;
     options_.fails_calls = std::ranges::count(skipped_, "failed-calls") == 0;
     options_.fills_memory = std::ranges::count(skipped_, "full-memory") == 0;
+    options_.reports_lost_messages = std::ranges::count(skipped_, "lost-messages") == 0;
     LOCKSTEP_TRY(prepare_directory());
     const auto searched = search();
     if (std::error_code ignored; !searched || !searched->failure)
@@ -231,6 +234,9 @@ class ExploreCommand {
     fmt::print("{}\n", report.failure->text);
     if (!explore::changed_limits(report.scenario.limits).empty())
       fmt::print("note: this run has other limits than the defaults; `--skip limits,full-memory` keeps the defaults\n");
+    if (report.failure->kind == "lost_message")
+      fmt::print(
+          "note: nothing repeats this handler after its trap; if that is intended, pass `--skip lost-messages`\n");
     if (!report.is_reproduced)
       fmt::print("note: the failure did not recur when the run was saved, so it depends on more than the input\n");
     fmt::print("a TestKit test to paste: {}\nnext: {}\n", test_path(), next_of(report));
@@ -264,10 +270,18 @@ class ExploreCommand {
     fmt::print("{}no failure in {} with {} in {:.1f} s (seed {}){}\n",
                incomplete_reason.empty() ? "" : fmt::format("INCOMPLETE: {}; ", incomplete_reason),
                pluralize(report.runs, "run"), pluralize(report.requests, "request"), elapsed_s_, options_.seed,
-               gaps.empty()
-                   ? ""
-                   : fmt::format(", but {} not reached",
-                                 gaps.size() == 1 ? "1 thing was" : fmt::format("{} things were", gaps.size())));
+               summary_of_gaps(handlers, gaps));
+  }
+
+  /// Returns the end of the last line.
+  [[nodiscard]] static std::string summary_of_gaps(const std::vector<ExploredHandler>& handlers,
+                                                   const std::vector<std::string>& gaps) {
+    std::vector<std::string> unreached;
+    for (const ExploredHandler& handler : handlers)
+      if (handler.successes == 0) unreached.push_back(handler.name);
+    if (gaps.size() > unreached.size())
+      unreached.push_back(pluralize(gaps.size() - unreached.size(), unreached.empty() ? "outcome" : "other outcome"));
+    return unreached.empty() ? "" : ", but it did not reach " + join(unreached, ", ");
   }
 
   void print_json(const explore::Report& report, const std::vector<ExploredHandler>& handlers,

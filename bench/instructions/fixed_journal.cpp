@@ -119,6 +119,20 @@ class CountingWindow {
   std::uint64_t counted_ = 0;
 };
 
+std::uint64_t count_queries(const CountedWorkload& workload, ActorHost& host) {
+  MessageBuilder builder(4096);
+  LoadCommand command(builder);
+  workload.query(command);
+  const Delivery query{.target = command.to(), .message_type = command.message_type(), .payload = command.payload()};
+  CALLGRIND_START_INSTRUMENTATION;
+  CALLGRIND_ZERO_STATS;
+  for (std::uint64_t i = 0; i < workload.counted_requests; ++i)
+    if (host.reply(query).kind != EffectKind::reply) fatal("the query did not reply");
+  CALLGRIND_DUMP_STATS;
+  CALLGRIND_STOP_INSTRUMENTATION;
+  return workload.counted_requests;
+}
+
 /// Replays the journal with one executor on this thread, and returns the number of counted requests.
 std::uint64_t replay_counted(const CountedWorkload& workload, const std::string& directory, bool with_evidence) {
   PosixDisk disk;
@@ -133,11 +147,13 @@ std::uint64_t replay_counted(const CountedWorkload& workload, const std::string&
   ReplaySettings settings;
   settings.own_threads = false;
   settings.is_done = [&] {  // Unlike the other callbacks, this one runs between any two batches.
-    if (execution.pool().executed_by_all() == reader.position().index) window.advance_to(reader.position().seq);
+    if (workload.query == nullptr && execution.pool().executed_by_all() == reader.position().index)
+      window.advance_to(reader.position().seq);
     return false;
   };
   SystemClock clock;
   const ReplayResult run = or_exit(replay_journal(reader, execution, clock, settings));
+  if (workload.query != nullptr) return count_queries(workload, execution.host(0));
   if (run.traps != 0 || run.handlers < total_requests(workload) || run.checkpoints == 0 || window.counted() == 0)
     fatal(fmt::format("{}: the replay is not valid: {} requests, {} counted, {} handlers, {} traps, {} checkpoints",
                       directory, total_requests(workload), window.counted(), run.handlers, run.traps, run.checkpoints));
@@ -165,7 +181,11 @@ CountedWorkload workload_named(std::string_view name) {
   if (name == "bank") return bank_workload();
   if (name == "kv") return kv_workload();
   if (name == "exchange") return exchange_workload();
-  fatal(fmt::format("unknown workload {}; choose bank, kv or exchange", name));
+  if (name == "transaction" || name == "call") return transfer_workload(name == "transaction", false);
+  if (name == "refused-transaction" || name == "refused-call")
+    return transfer_workload(name == "refused-transaction", true);
+  if (name == "top-ten") return top_ten_workload();
+  fatal(fmt::format("unknown workload {}; instructions.py lists the names", name));
 }
 
 }  // namespace

@@ -24,6 +24,12 @@ WORKLOADS = {
     "bank-evidence": ("bank", "replay-with-evidence", "the same, with a cluster member's divergence evidence"),
     "kv": ("kv", "replay", "SET of 64 bytes over a million keys"),
     "exchange": ("exchange", "replay", "orders and cancellations for 20,000 accounts and 16 order books"),
+    "transaction": ("transaction", "replay", "a transfer between two of 2,000 actors, by transaction"),
+    "transaction-evidence": ("transaction", "replay-with-evidence", "the same, with divergence evidence"),
+    "refused-transaction": ("refused-transaction", "replay", "the same transfer, refused by the payee"),
+    "call": ("call", "replay", "the same transfer, by call"),
+    "refused-call": ("refused-call", "replay", "the same call, refused by the payee"),
+    "top-ten": ("top-ten", "replay", "a query that reads the first ten of a million actors in an index"),
     "leader": (None, "leader 1024", "a leader that serves the bank's requests, with 1,024 in flight"),
     "follower": (None, "follower 1024", "its follower"),
     "leader-lone": (None, "leader 1", "a leader with one request in flight"),
@@ -47,7 +53,7 @@ COMPONENTS = {
     "timers and calls": r"timers\.|calls\.|Timer|_timer|Call|_call$|Context::cancel",
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
-    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange)::|detail::handle",
+    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|wallets)::|detail::handle",
     "dispatch": r"Executor|ActorHost|ActorMetrics|Mailbox|Backlog|InvocationMonitor",
 }
 OTHER = "other"
@@ -55,6 +61,9 @@ REPORTED = [*list(COMPONENTS)[1:], OTHER]
 
 RECORDED = pathlib.Path(__file__).with_name("recorded.json")
 TOLERANCE = 0.03
+# (workload, limit, other workload): the count may be at most the limit, times that of the other workload if there is one.
+LIMITS = [("transaction", 0.7, "call"), ("refused-transaction", 1.3, "transaction"), ("refused-call", 1.3, "call"),
+          ("top-ten", 50_000, None)]
 SKIPPED = 77  # The exit status of a check that had nothing to compare with.
 
 
@@ -155,7 +164,7 @@ def print_tables(platform, results):
         return f"{cost['instructions']:12,.0f}{cost['misses']:7.2f}"
 
     print(f"Instructions and cache misses per request ({platform})\n")
-    print(" " * 24 + "".join(f"{name:>19}" for name in results))
+    print(" " * 24 + "".join(f"{name[:18]:>19}" for name in results))
     for component in REPORTED:
         print(f"{component:24}" + "".join(cell(result["components"][component]) for result in results.values()))
     print(f"{'total':24}" + "".join(map(cell, results.values())))
@@ -180,13 +189,20 @@ def check(results, recorded):
             statuses.add(1)
             line += "; lower the count, or run `./dev bench instructions --record` and give the reason in the commit"
         print(line, file=sys.stderr)
+    for name, limit, other in LIMITS:
+        if name not in results or (other and other not in results):
+            continue
+        value = results[name]["instructions"] / (results[other]["instructions"] if other else 1)
+        if value > limit:
+            statuses.add(1)
+            print(f"{name}: {value:,.2f}{f' times {other}' if other else ''} is over the limit of {limit:,}", file=sys.stderr)
     return min(statuses, default=0)
 
 
 def parse_options():
     parser = argparse.ArgumentParser(
         prog="./dev bench instructions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog="workloads:\n" + "\n".join(f"  {name:16}{row[2]}" for name, row in WORKLOADS.items()))
+        epilog="workloads:\n" + "\n".join(f"  {name:22}{row[2]}" for name, row in WORKLOADS.items()))
     parser.add_argument("--program", type=pathlib.Path, default="build/main/bench/instructions/fixed_journal",
                         metavar="FILE", help="the build of fixed_journal to measure, with served_cluster beside it (default: %(default)s)")
     parser.add_argument("--out", type=pathlib.Path, default="build/bench-results/instructions", metavar="DIR",

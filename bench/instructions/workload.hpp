@@ -16,6 +16,8 @@ namespace lockstep::bench {
 struct CountedWorkload {
   const Application& application;
   void (*request)(std::uint64_t index, LoadCommand& command);  ///< Must depend only on `index`.
+  void (*query)(LoadCommand& command) =
+      nullptr;  ///< If set, this query is counted after all requests, instead of them.
   std::uint64_t fill_requests;
   std::uint64_t counted_requests;
   std::chrono::nanoseconds request_interval;  ///< Journal time per request.
@@ -32,6 +34,8 @@ inline constexpr std::uint64_t trailing_requests = 8'000;
 [[nodiscard]] CountedWorkload bank_workload();
 [[nodiscard]] CountedWorkload kv_workload();
 [[nodiscard]] CountedWorkload exchange_workload();
+[[nodiscard]] CountedWorkload transfer_workload(bool is_transaction, bool is_refused);
+[[nodiscard]] CountedWorkload top_ten_workload();
 
 /// Returns output number `index` of the SplitMix64 generator.
 [[nodiscard]] constexpr std::uint64_t random_at(std::uint64_t index) {

@@ -10,6 +10,7 @@ namespace {
 using lockstep::Context;
 using lockstep::Int128;
 using lockstep::ref;
+using lockstep::Transaction;
 
 Int128 value_of(Price price, std::uint32_t quantity) {
   return Int128{price.units()} * quantity;
@@ -20,25 +21,28 @@ Price as_price(Int128 units) {
   return Price::of_units(static_cast<std::int64_t>(std::min<Int128>(units, INT64_MAX)));
 }
 
+/// Returns the price of a trade, or 0 for any other report.
+Price trade_price_of(const ExecutionReport& report) {
+  return report.event() == Event::Traded ? Price(report.price()) : Price();
+}
+
 }  // namespace
 
-void OrderBook::settle(const ExecutionReport& report, bool is_funded, Context& cx) {
-  const bool is_trade = report.event() == Event::Traded;
-  const auto send = [&](const OrderKey& key, std::uint64_t remaining) {
-    cx.send<Settle>(ref<Account>(key.account), {.order = key.order,
-                                                .quantity = static_cast<std::uint32_t>(report.quantity()),
-                                                .price = is_trade ? Price(report.price()) : Price()});
+void OrderBook::settle(const ExecutionReport& report, Transaction& tx) {
+  const bool is_from_account = tx.sender().type != 0;
+  const auto settle_order = [&](const OrderKey& key, std::uint64_t remaining) {
+    if (!funded.contains(key)) return;
     if (remaining == 0) funded.erase(key);
+    if (is_from_account && key.account == tx.sender().key) return;  // It is running, and settles from the reports.
+    tx.invoke<Settle>(ref<Account>(key.account), {.order = key.order,
+                                                  .quantity = static_cast<std::uint32_t>(report.quantity()),
+                                                  .price = trade_price_of(report)});
   };
   const OrderKey own{report.account(), report.order()};
-  const OrderKey resting{report.resting_account(), report.resting_order()};
-  const bool reduces = report.event() == Event::Reduced || report.event() == Event::Cancelled;
-  if (is_funded && report.event() == Event::Entered) {
-    funded.insert(own);
-  } else if (is_funded || (reduces && funded.contains(own))) {
-    send(own, report.remaining());
-  }
-  if (is_trade && funded.contains(resting)) send(resting, report.resting_remaining());
+  if (report.event() == Event::Entered && is_from_account) funded.insert(own);
+  if (report.event() == Event::Reduced || report.event() == Event::Cancelled) settle_order(own, report.remaining());
+  if (report.event() == Event::Traded)
+    settle_order({report.resting_account(), report.resting_order()}, report.resting_remaining());
 }
 
 void Account::reply_holdings(auto& context) const {
@@ -74,45 +78,65 @@ void Account::on(const DepositShares& m, Context& cx) {
 }
 
 /// A refusal discards the handler's writes, so the checks can follow the changes.
-void Account::on(const PlaceOrder& m, Context& cx) {
+void Account::on(const PlaceOrder& m, Transaction& tx) {
   const auto book = ref<OrderBook>(m.symbol());
   const Price price = m.price();
-  if (!book.is_valid()) return cx.refuse<Rejected>(Reason::BadSymbol);
-  if (m.kind() == OrderKind::Market) return cx.refuse<Rejected>(Reason::BadKind);  // Its cost has no bound.
-  if (price <= Price()) return cx.refuse<Rejected>(Reason::BadPrice);
-  if (!reservations.insert(
-          {.order = m.order(), .symbol = book.key.view(), .side = m.side(), .price = price, .remaining = m.quantity()}))
-    return cx.refuse<Rejected>(Reason::DuplicateOrder);
+  if (!book.is_valid()) return tx.refuse<Rejected>(Reason::BadSymbol);
+  if (m.kind() == OrderKind::Market) return tx.refuse<Rejected>(Reason::BadKind);  // Its cost has no bound.
+  if (price <= Price()) return tx.refuse<Rejected>(Reason::BadPrice);
+  Reservation reservation{
+      .order = m.order(), .symbol = book.key.view(), .side = m.side(), .price = price, .remaining = m.quantity()};
+  if (m.cancel_on_disconnect()) {
+    if (tx.session() == 0) return tx.refuse<Rejected>(Reason::NoSession);
+    reservation.on_disconnect = tx.at_session_end<CancelOrder>({.order = m.order()});
+  }
+  if (!reservations.insert(std::move(reservation))) return tx.refuse<Rejected>(Reason::DuplicateOrder);
 
   std::uint64_t& available = shares[book.key];
   if (m.side() == Side::Buy) {
     cash -= value_of(price, m.quantity());
-    if (cash < 0) return cx.refuse<Rejected>(Reason::NotFunded);
+    if (cash < 0) return tx.refuse<Rejected>(Reason::NotFunded);
   } else {
-    if (available < m.quantity()) return cx.refuse<Rejected>(Reason::NotFunded);
+    if (available < m.quantity()) return tx.refuse<Rejected>(Reason::NotFunded);
     available -= m.quantity();
   }
-  cx.call<NewOrder>(book, {.account = cx.self().key,
-                           .order = m.order(),
-                           .side = m.side(),
-                           .kind = m.kind(),
-                           .price = price,
-                           .quantity = m.quantity()});
+  const Reports* const reports = tx.invoke<NewOrder, Reports>(book, {.account = tx.self().key,
+                                                                     .order = m.order(),
+                                                                     .side = m.side(),
+                                                                     .kind = m.kind(),
+                                                                     .price = price,
+                                                                     .quantity = m.quantity()});
+  if (reports != nullptr) settle_and_reply(*reports, tx);
 }
 
-/// The reservation stays until the book settles it, because the order may trade before the book sees the cancel.
-void Account::on(const CancelOrder& m, Context& cx) {
+void Account::on(const CancelOrder& m, Transaction& tx) {
   const Reservation* const open = reservations.get_if(m.order());
-  if (open == nullptr) return cx.refuse<Rejected>(Reason::UnknownOrder);
-  cx.call<Cancel>(ref<OrderBook>(open->symbol), {.account = cx.self().key, .order = m.order()});
+  if (open == nullptr) return tx.refuse<Rejected>(Reason::UnknownOrder);
+  const Reports* const reports =
+      tx.invoke<Cancel, Reports>(ref<OrderBook>(open->symbol), {.account = tx.self().key, .order = m.order()});
+  if (reports != nullptr) settle_and_reply(*reports, tx);
 }
 
-void Account::on(const Settle& m, Context&) {
-  settle(m.order(), m.quantity(), m.price());
+void Account::on(const Settle& m, Context& cx) {
+  settle(m.order(), m.quantity(), m.price(), cx);
+}
+
+/// Settles the order that the reports are about, and any of this account's resting orders that it traded with.
+void Account::settle_and_reply(const Reports& reports, Context& cx) {
+  for (const ExecutionReport* report : *reports.reports()) {
+    const auto quantity = static_cast<std::uint32_t>(report->quantity());
+    if (report->event() != Event::Entered) settle(report->order(), quantity, trade_price_of(*report), cx);
+    if (report->event() != Event::Traded || report->resting_account() != cx.self().key) continue;
+    // A client may have sent that order directly to the book.
+    const Reservation* const resting = reservations.get_if(report->resting_order());
+    if (resting != nullptr && resting->symbol == reports.symbol()->string_view())
+      settle(resting->order, quantity, report->price(), cx);
+  }
+  cx.reply<Reports>({.reports = reports.reports(), .symbol = reports.symbol()});
 }
 
 /// Releases `quantity` of a reservation. Then makes the trade, unless `trade_price` is 0.
-void Account::settle(std::uint64_t order, std::uint32_t quantity, Price trade_price) {
+void Account::settle(std::uint64_t order, std::uint32_t quantity, Price trade_price, Context& cx) {
   const Reservation& open = reservations.at(order);
   const bool is_trade = trade_price != Price();
   if (open.side == Side::Buy) {
@@ -124,21 +148,9 @@ void Account::settle(std::uint64_t order, std::uint32_t quantity, Price trade_pr
     shares[open.symbol] += quantity;
   }
   reservations.modify(order, [&](Reservation& each) { each.remaining -= quantity; });
-  if (open.remaining == 0) reservations.erase(order);
-}
-
-void Account::failed(const NewOrder& m, lockstep::TrapKind trap, Context& cx) {
-  // After `abandoned`, the book has executed the order and settles it.
-  if (trap != lockstep::TrapKind::abandoned) settle(m.order(), m.quantity(), Price());
-  cx.reply<Rejected>(Reason::BookFailed);
-}
-
-void Account::failed(const Cancel&, lockstep::TrapKind, Context& cx) {
-  cx.reply<Rejected>(Reason::BookFailed);
-}
-
-void Account::pass_on(const Reports& reports, Context& cx) {
-  cx.reply<Reports>({.reports = reports.reports(), .symbol = reports.symbol()});
+  if (open.remaining != 0) return;
+  cx.cancel(open.on_disconnect);
+  reservations.erase(order);
 }
 
 void Exchange::on(const ListTickers& m, lockstep::GlobalQuery& q) const {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The actors around the order books. An Account reserves the cash or shares that an order may spend, and then calls
-/// the book. The book sends a Settle for each part of the order that trades or leaves the book. Messages between two
-/// actors keep their order, so the account has settled before it passes the book's answer to the client.
+/// The actors around the order books. An order is one transaction: an Account reserves the cash or shares that it may
+/// spend, and invokes the book. The book invokes Settle in the other accounts that traded. The account then settles its
+/// own orders from the book's reports.
 ///
 /// Trades between accounts conserve cash and shares. An order that a client sends directly to a book has no account, so
 /// a trade with it changes the totals. The example has no access control. A real exchange would check cx.principal() in
@@ -24,22 +24,18 @@ struct Reservation {
   Side side = Side::Buy;
   Price price;
   std::uint32_t remaining = 0;
+  lockstep::TimerId on_disconnect = lockstep::TimerId::none;
 };
 
 struct Account {
   static constexpr auto name = "matching.Account";
-  static constexpr std::uint64_t arena_bytes = std::uint64_t{256}
-                                               << 20;  // Each open call reserves room for its answer.
   static constexpr bool queries_initial_state = true;
-  static constexpr std::uint32_t answer_bytes = 256 + ReportList::capacity * sizeof(ExecutionReport);
   using Accepts = lockstep::Accepts<DepositCash, DepositShares, PlaceOrder, CancelOrder, GetHoldings>;
   using Receives = lockstep::Receives<Settle>;
-  using Calls =
-      lockstep::Calls<lockstep::Call<NewOrder, Reports, answer_bytes>, lockstep::Call<Cancel, Reports, answer_bytes>>;
   using Replies = lockstep::Replies<lockstep::ReplyTo<DepositCash, Holdings, lockstep::Refusal<Rejected>>,
                                     lockstep::ReplyTo<DepositShares, Holdings, lockstep::Refusal<Rejected>>,
-                                    lockstep::ReplyTo<PlaceOrder, Reports, Rejected, lockstep::Refusal<Rejected>>,
-                                    lockstep::ReplyTo<CancelOrder, Reports, Rejected, lockstep::Refusal<Rejected>>,
+                                    lockstep::ReplyTo<PlaceOrder, Reports, lockstep::Refusal<Rejected>>,
+                                    lockstep::ReplyTo<CancelOrder, Reports, lockstep::Refusal<Rejected>>,
                                     lockstep::ReplyTo<GetHoldings, Holdings>>;
   using Schema = NewOrderBinarySchema;
 
@@ -53,20 +49,15 @@ struct Account {
 
   void on(const DepositCash& m, lockstep::Context& cx);
   void on(const DepositShares& m, lockstep::Context& cx);
-  void on(const PlaceOrder& m, lockstep::Context& cx);
-  void on(const CancelOrder& m, lockstep::Context& cx);
+  void on(const PlaceOrder& m, lockstep::Transaction& tx);
+  void on(const CancelOrder& m, lockstep::Transaction& tx);
   void on(const Settle& m, lockstep::Context& cx);
   void on(const GetHoldings& m, lockstep::Query& q) const;
 
-  void answered(const NewOrder&, const Reports& reports, lockstep::Context& cx) { pass_on(reports, cx); }
-  void answered(const Cancel&, const Reports& reports, lockstep::Context& cx) { pass_on(reports, cx); }
-  void failed(const NewOrder& m, lockstep::TrapKind trap, lockstep::Context& cx);
-  void failed(const Cancel& m, lockstep::TrapKind trap, lockstep::Context& cx);
-
  private:
-  void settle(std::uint64_t order, std::uint32_t quantity, Price trade_price);
+  void settle_and_reply(const Reports& reports, lockstep::Context& cx);
+  void settle(std::uint64_t order, std::uint32_t quantity, Price trade_price, lockstep::Context& cx);
   void reply_holdings(auto& context) const;
-  static void pass_on(const Reports& reports, lockstep::Context& cx);
 };
 
 /// Answers queries about all books. It has no state.

@@ -107,6 +107,31 @@ TEST_CASE("random orders and cancels in shared batches conserve cash and shares"
   CHECK(kit.expect_no_traps());
 }
 
+TEST_CASE("an order is cancelled when its session ends, unless it has traded") {
+  Kit kit;
+  kit.fund(1, "AAPL");
+  const auto place = [&](std::uint64_t order, const char* price) {
+    kit.send<PlaceOrder>(ref<Account>(1), {.symbol = "AAPL",
+                                           .order = order,
+                                           .side = Side::Sell,
+                                           .price = *Price::parse(price),
+                                           .quantity = 10,
+                                           .cancel_on_disconnect = true});
+  };
+  place(1, "5");
+  kit.expect_reason(Reason::NoSession);
+  const std::uint64_t session = kit.open_session();
+  place(1, "5");
+  place(2, "6");
+  kit.place(1, 3, Side::Sell, "7", 10);
+  kit.place(1, 4, Side::Buy, "5", 10);  // Trades with the account's own order.
+  for (int reply = 0; reply < 4; ++reply) kit.expect<Reports>();
+  CHECK(kit.holdings(1) == "1000.0000+0.0000 80+20");
+  kit.end_session(session);
+  CHECK(kit.holdings(1) == "1000.0000+0.0000 90+10");
+  CHECK(kit.expect_no_traps());
+}
+
 TEST_CASE("the ticker list is in the order of the symbols, in pages") {
   Kit kit;
   kit.fund(1, "AAPL");

@@ -31,7 +31,6 @@ struct OrderBook {
   static constexpr bool listable = true;
   using Accepts = lockstep::Accepts<NewOrder, Cancel, Reduce, Execute, SetTrading, GetOrder, GetDepth>;
   using Keys = lockstep::StringKeys<12>;
-  using Sends = lockstep::Sends<Settle>;
   using PublicStreams = lockstep::PublicStreams<"feed">;
   using Schema = NewOrderBinarySchema;
 
@@ -48,35 +47,35 @@ struct OrderBook {
   using Ask = lockstep::Prefetch<&OrderBook::book, &Book::asks, &decltype(Book::asks)::orders, &M::account, &M::order>;
   using Prefetches = lockstep::Prefetches<Bid<NewOrder>, Ask<NewOrder>, Bid<Cancel>, Ask<Cancel>>;
 
-  void on(const NewOrder& m, lockstep::Context& cx) {
+  void on(const NewOrder& m, lockstep::Transaction& tx) {
     const Entry entry{{m.account(), m.order()}, m.side(), m.kind(), m.price(), m.quantity()};
     ReportList reports;
-    book.enter(entry, context(cx), reports);
-    announce(reports.view(), cx, /*is_funded=*/cx.sender().type != 0);
+    book.enter(entry, context(tx), reports);
+    announce(reports.view(), tx);
   }
 
-  void on(const Cancel& m, lockstep::Context& cx) {
+  void on(const Cancel& m, lockstep::Transaction& tx) {
     ReportList reports;
-    book.cancel({m.account(), m.order()}, context(cx), reports);
-    announce(reports.view(), cx);
+    book.cancel({m.account(), m.order()}, context(tx), reports);
+    announce(reports.view(), tx);
   }
 
-  void on(const Reduce& m, lockstep::Context& cx) {
+  void on(const Reduce& m, lockstep::Transaction& tx) {
     ReportList reports;
-    book.reduce({m.account(), m.order()}, m.by(), context(cx), reports);
-    announce(reports.view(), cx);
+    book.reduce({m.account(), m.order()}, m.by(), context(tx), reports);
+    announce(reports.view(), tx);
   }
 
-  void on(const Execute& m, lockstep::Context& cx) {
+  void on(const Execute& m, lockstep::Transaction& tx) {
     ReportList reports;
-    book.execute({m.account(), m.order()}, m.quantity(), context(cx), reports);
-    announce(reports.view(), cx);
+    book.execute({m.account(), m.order()}, m.quantity(), context(tx), reports);
+    announce(reports.view(), tx);
   }
 
-  void on(const SetTrading& m, lockstep::Context& cx) {
+  void on(const SetTrading& m, lockstep::Transaction& tx) {
     ReportList reports;
-    book.set_halted(m.halted(), context(cx), reports);
-    announce(reports.view(), cx);
+    book.set_halted(m.halted(), context(tx), reports);
+    announce(reports.view(), tx);
   }
 
   [[nodiscard]] Quote quote() const {
@@ -104,28 +103,27 @@ struct OrderBook {
  private:
   static MessageContext context(const lockstep::Context& cx) { return {cx.seq(), cx.now().time_since_epoch().count()}; }
 
-  /// Tells the accounts what a report changes for their orders. `is_funded` is true for the reports of an account's new
-  /// order.
-  void settle(const ExecutionReport& report, bool is_funded, lockstep::Context& cx);
+  /// Tells the accounts what a report changes for their resting orders.
+  void settle(const ExecutionReport& report, lockstep::Transaction& tx);
 
   /// Settles and answers. Publishes each trade and one update for each level that changed.
-  void announce(std::span<const ExecutionReport> reports, lockstep::Context& cx, bool is_funded = false) {
-    for (const ExecutionReport& report : reports) settle(report, is_funded, cx);
-    cx.answer<Reports>({.reports = reports, .symbol = cx.self().string_key.view()});
+  void announce(std::span<const ExecutionReport> reports, lockstep::Transaction& tx) {
+    for (const ExecutionReport& report : reports) settle(report, tx);
+    tx.answer<Reports>({.reports = reports, .symbol = tx.self().string_key.view()});
     for (auto report = reports.begin(); report != reports.end(); ++report) {
       if (report->event() == Event::Traded) {
         last_price = report->price();
         volume += report->quantity();
-        cx.publish<Trade>(feed, {.price = last_price,
+        tx.publish<Trade>(feed, {.price = last_price,
                                  .quantity = static_cast<std::uint32_t>(report->quantity()),
                                  .aggressor = report->side()});
         const auto next = report + 1;
         if (next == reports.end() || next->event() != Event::Traded || next->price() != report->price())
-          publish_level(opposite(report->side()), report->price(), cx);
+          publish_level(opposite(report->side()), report->price(), tx);
       } else if (report->event() == Event::Halted || report->event() == Event::Resumed) {
-        cx.publish<TradingStatus>(feed, book.halted);
+        tx.publish<TradingStatus>(feed, book.halted);
       } else if (report->reason() == Reason::None) {  // A resting order was entered, reduced or cancelled.
-        publish_level(report->side(), report->price(), cx);
+        publish_level(report->side(), report->price(), tx);
       }
     }
   }

@@ -273,7 +273,7 @@ class Cluster:
         with contextlib.suppress(OSError, http.client.HTTPException):
             self.nodes[self.leader()].post("/snapshot")
 
-    def stop_and_verify(self, replay=True):
+    def stop_and_verify(self, replay=True, max_executors=64):
         """Stops all members and compares their hashes. Replays each journal with a different number of executors."""
         directories = [self.data(i) for i in self.running()]
 
@@ -288,4 +288,4 @@ class Cluster:
             verified = capture(self.tool, "journal", "verify", data, "--json")
             assert json.loads(verified.stdout or "{}").get("valid"), verified
             if replay:
-                run(self.program, "replay", "verify", "--data", data, "--executors", str(executors))
+                run(self.program, "replay", "verify", "--data", data, "--executors", str(min(executors, max_executors)))

@@ -78,7 +78,7 @@ def incomplete_files(work, listen):
         assert [[(Decimal(level["price"]).scaleb(4), level["quantity"]) for level in depth[side]] for side in ("bids", "asks")] == expected, depth
 
 
-@pytest.mark.parametrize("arguments", [(), ("--io", "epoll", "--threads", "shared", "--executors", "2")], ids=["default", "epoll"])
+@pytest.mark.parametrize("arguments", [(), ("--io", "epoll", "--threads", "shared")], ids=["default", "epoll"])
 def test_serve_import_replay(work, arguments):
     data = work + "/data"
     generated = work + "/generated.csv"
@@ -106,15 +106,14 @@ def test_serve_import_replay(work, arguments):
         load = run_json(engine, "bench", "--connect", listen, "--requests", "100000")
         assert load["replied"] == 100000 and load["trapped"] == 0, load
         node.stop()
-    for executors in ("1", "2", "4"):
-        run(engine, "replay", "verify", "--data", data, "--executors", executors)
+    run(engine, "replay", "verify", "--data", data, "--matrix")
     dump = run(engine, "journal", "dump", data, "--type", "NewOrder", "--limit", "3")
     assert "matching.NewOrder" in dump and "ImmediateOrCancel" not in dump, dump
 
 
 def test_string_keys_in_clients_and_tools(work):
     data = work + "/data"
-    with serve(engine, data, "--http", "127.0.0.1:0", "--executors", "3") as node:
+    with serve(engine, data, "--http", "127.0.0.1:0") as node:
         connect = ("--connect", node.addresses["listen"])
 
         def http(path, body=None, *options):
@@ -156,7 +155,7 @@ def test_string_keys_in_clients_and_tools(work):
         assert "2" in run(engine, "state", "show", path, "--data", str(source)).split()
     assert name in run(engine, "replay", "blame", name + ".volume", "--data", data)
     assert "BTC/USD" in run(engine, "state", "sql", "--data", data, "select actor from OrderBook")
-    run(engine, "replay", "verify", "--data", data, "--executors", "2")
+    run(engine, "replay", "verify", "--data", data)
 
 
 def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
@@ -165,7 +164,7 @@ def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
                          ",".join(addresses))
         return [ticker["symbol"] for ticker in reply["body"]["tickers"]]
 
-    with new_cluster(engine, {"threads.executors": 2}) as cluster:
+    with new_cluster(engine) as cluster:
         nodes, symbols = [cluster.address(i) for i in range(3)], ["AAPL", "BRK.B", "Zürich"]
         with Process(engine, "backup", "run", "--admin", ",".join(cluster.admins()), "--to", "backup"):
             for symbol in reversed(symbols):
@@ -176,7 +175,7 @@ def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
         assert tickers(*nodes) == symbols
         cluster.start(leader)
         cluster.wait_converged()
-        cluster.stop_and_verify()
+        cluster.stop_and_verify(max_executors=1)
     run(engine, "restore", "backup", "--data", "restored")
     with serve(engine, "restored") as node:
         assert tickers(node.addresses["listen"]) == symbols

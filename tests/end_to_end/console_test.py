@@ -16,7 +16,7 @@ from browser import Browser
 from cluster import Cluster
 from divergence_demo import send_event, start, wait_bundle
 from node import Process, Redis, capture, run, wait_until
-from programs import bank, build, cards, kv, lockstep
+from programs import bank, build, cards, kv, lockstep, market
 from support import cluster_settings, fails, flip_bit, load, run_json, serve, with_resp
 
 attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"
@@ -382,3 +382,18 @@ def test_a_paused_replay_gives_the_results_of_the_command(work):
     batch_magic = b"LKSTBLK1\x02\x00\x01"  # With the version and the type. A corrupt MARK block would lose no record.
     flip_bit(file, file.read_bytes().index(batch_magic, segment["used_bytes"] // 2) + 256)
     fails(3, ["cannot be read"], lockstep, "journal", "dump", data, "--last", "5")
+
+
+def test_a_trace_shows_the_participants_of_a_transaction(browser):
+    with serve(market, "data") as node:
+        for message, fields in ("Pay", '{"to": "bob", "cents": 7}'), ("Enter", "{}"):
+            run(market, "send", "market.Player/ann", f"market.{message}", fields, "--connect", node.addresses["listen"])
+        open_console(browser, node)
+        browser.click(".top a", "Journal")
+        browser.click(".records .type", "Pay")
+        browser.see(".tree .tree .badge", "invoked")
+        browser.see(".tree .tree .change", "1007")
+        browser.click(".top a", "Journal")
+        browser.click(".records .type", "Enter")
+        browser.see(".card .timer", "at the end of session")
+        check_page(browser)

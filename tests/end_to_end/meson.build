@@ -5,6 +5,7 @@ subdir('canvas')
 subdir('cards')
 subdir('echo')
 subdir('inspected')
+subdir('market')
 subdir('poison')
 executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directories: 'poison',
   dependencies: [kv_dep, tools_dep, actor_code_dep], build_by_default: false)
@@ -74,7 +75,7 @@ end_to_end += {
   'cluster': [bank, lockstep, bank_client],
   'deploy': [bank, lockstep],
   'durability': [kv, lockstep, poison],
-  'console': [cards, bank, kv, lockstep, planted_programs],
+  'console': [cards, bank, kv, lockstep, market, planted_programs],
   'health': [poison, bank, lockstep],
   'membership': [bank, lockstep, bank_client],
   'perimeters': [bank, lockstep, bank_client],
@@ -84,6 +85,7 @@ end_to_end += {
   'far_follower': [kv, lockstep],
   'force_reconfigure': [bank, lockstep, bank_client],
   'log_only_member': [poison, lockstep],
+  'transactions': [market, bank, wallets, lockstep],
   'tutorial': [sdk],
   'two_builds': [bank, lockstep, bank_client],
 }

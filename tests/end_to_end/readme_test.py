@@ -97,8 +97,8 @@ def test_a_backup_restores_the_state_before_a_bad_request():
 def compile_actor(further_fields="", status=0):
     """Compiles the README's actor, and returns the compiler's messages."""
     (code,) = re.findall(r"```cpp\n(.*?)```", (root / "README.md").read_text(), re.DOTALL)
-    Path("bank.cpp").write_text(code.replace("struct Branch {", "struct Branch {" + further_fields))
-    run(f"{root}/schemas/lockstep-flatc", f"{root}/examples/bank/bank.fbs")
+    Path("bank.cpp").write_text(code.replace("struct Wallet {", "struct Wallet {" + further_fields))
+    run(f"{root}/schemas/lockstep-flatc", f"{root}/examples/bank/wallets.fbs")
     return capture(*compiler.split(), "-std=c++23", "-fsigned-char", "-Wall", "-Wextra", "-Werror", "-fsyntax-only",
                    f"-I{root}/actors", f"-I{root}/base/include", "bank.cpp", status=status).stderr
 

@@ -116,5 +116,5 @@ def test_readme_example_with_plain_flatc(work, pkg_config_path):
     (work / "bank.cpp").write_text(code)
     options, flags = (run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
                       for query in ("--variable=flatc_options", "--cflags"))
-    run("flatc", *options, "-o", work, source / "examples/bank/bank.fbs")
+    run("flatc", *options, "-o", work, source / "examples/bank/wallets.fbs")
     run(*compiler.split(), *STRICT.split(), "-fsyntax-only", *flags, work / "bank.cpp")

@@ -28,6 +28,7 @@ def test_untracked_write_is_found(work):
     fails(1, report, poison, "replay", "verify", *checked, "--threads", "shared")
     write = run_json(poison, "replay", "verify", *checked, "--executors", "3", status=1)["untracked_write"]
     seq = write.pop("seq")
+    assert "poison.cpp:" in write.pop("store"), write
     assert write == {"actor": "adder/1", "message": "poison.Add", "field": "scratch[0]"}, write
     run_json(poison, "replay", "verify", "--to", str(seq - 1), *checked)
     fails(1, report, poison, "replay", "verify", "--to", str(seq), *checked)

@@ -68,7 +68,7 @@ def test_requests_queries_and_streams():
             bench(500, "--connections", "1", "--depth", "1")
             bench(50_000, "--connections", "2", "--depth", "4096")  # This fills the rings.
             bench(5000, "--spin", "--workload", "deposits")
-            fails(2, ["available workloads: deposits"], bank, "bench", *connect, "--workload", "none")
+            fails(2, ["available workloads: transactions, deposits"], bank, "bench", *connect, "--workload", "none")
             fails(7, ["bank.sock", "another path"], bank, "serve", "--data", "second", *any_ports, *ipc)
             other.stop()
         assert not os.path.exists("bank.sock")

@@ -42,6 +42,7 @@ class LoadCommand {
   void ask(Ref<Actor, Key> to, const Args&... fields) {
     static_assert(detail::check_accepted<Actor, M>());
     to_ = to.address();
+    actor_name_ = Actor::name;
     message_type_ = message_id<M>;
     is_query_ = requires(const Actor& actor, const M& message, GlobalQuery& query) { actor.on(message, query); };
     payload_ = builder_.encode<M>(fields...);
@@ -52,6 +53,7 @@ class LoadCommand {
   }
 
   [[nodiscard]] const Address& to() const { return to_; }
+  [[nodiscard]] std::string_view actor_name() const { return actor_name_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
   [[nodiscard]] bool is_query() const { return is_query_; }
   [[nodiscard]] std::span<const std::byte> payload() const { return payload_; }
@@ -61,6 +63,7 @@ class LoadCommand {
   std::string_view workload_;
   std::vector<std::string>* offered_;
   Address to_;
+  std::string_view actor_name_;
   std::uint32_t message_type_ = 0;
   bool is_query_ = false;
   std::span<const std::byte> payload_;

@@ -163,6 +163,8 @@ def test_an_actor_learns_once_that_its_client_has_gone(new_cluster):
 
 
 def test_the_bank_benchmarks_transactions():
+    with serve(bank, "branches") as node:
+        fails(5, ["wallets.Wallet"], bank, "bench", "--workload", "transactions", "--requests", "9", "--connect", node.addresses["listen"])
     with serve(wallets, "data") as node:
         report = run_json(bank, "bench", "--workload", "transactions", "--requests", "40000", "--connect", node.addresses["listen"])
         assert (report["replied"], report["trapped"]) == (40000, 0), report

@@ -366,6 +366,12 @@ class ProgramWorkload final : public Workload {
                 fmt::format("unknown workload '{}'; available workloads: {}", name_, choices_text(offered)));
   }
 
+  [[nodiscard]] std::string_view first_actor_name() {
+    LoadCommand command(builder_, name_);
+    load_(0, command);
+    return command.actor_name();
+  }
+
   LoadRequest make(std::uint64_t index) override {
     LoadCommand command(builder_, name_);
     load_(index, command);
@@ -406,6 +412,9 @@ ExitCode bench_command(const BenchOptions& options) {
   progress.finish();
   if (!result) return report(result.error());
   fmt::print("{}", options.json ? load_json(load, *result) + "\n" : load_text(load, *result));
+  if (result->replied == 0 && result->rejected != 0)
+    fmt::print(stderr, "note: this workload needs a node whose program has the actor type {}\n",
+               ProgramWorkload(options).first_actor_name());
   if (!options.hgrm_file.empty())
     if (const auto written = write_hgrm(options.hgrm_file, *result); !written) return report(written.error());
   if (result->disconnected) return ExitCode::system_error;

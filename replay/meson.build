@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Three libraries, of which a node needs only the first.
+# Two libraries, of which a node needs only the first.
 replay_core_sources = files(
   'core/actor_hashes.cpp',
   'core/actor_names.cpp',
@@ -59,17 +59,6 @@ replay_tools_sources = files(
   'export/table_writers.cpp',
   'export/tables.cpp',
 )
-test_kit_sources = files(
-  'explore/explorer.cpp',
-  'explore/runs.cpp',
-  'explore/scenario.cpp',
-  'explore/step_generator.cpp',
-  'test_kit/inline_replayer.cpp',
-  'test_kit/journal_recorder.cpp',
-  'test_kit/memory_journal.cpp',
-  'test_kit/simulation.cpp',
-  'test_kit/test_kit.cpp',
-)
 
 # The gdb extension is embedded, so that an application needs no installed files to debug a journal.
 gdb_modules = ''
@@ -83,10 +72,8 @@ replay_deps = [protocols_dep, json_dep, openssl_dep, sqlite_dep, zstd_dep]
 replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
 replay_core_lib = static_library('lockstep_replay_core', replay_core_sources, kwargs: replay_options)
 replay_tools_lib = static_library('lockstep_replay_tools', replay_tools_sources, kwargs: replay_options)
-test_kit_lib = static_library('lockstep_test_kit', test_kit_sources, kwargs: replay_options)
 replay_core_dep = declare_dependency(link_with: replay_core_lib, dependencies: replay_deps)
 replay_tools_dep = declare_dependency(link_with: replay_tools_lib, dependencies: replay_core_dep)
-replay_dep = declare_dependency(link_with: test_kit_lib, dependencies: replay_tools_dep)
 
 replay_tests = files(
   'backup/backup_test.cpp',
@@ -107,16 +94,5 @@ replay_tests = files(
   'debugger/state_report_test.cpp',
   'debugger/trace_test.cpp',
   'export/tables_test.cpp',
-  'test_kit/actor_lifecycle_test.cpp',
-  'test_kit/backpressure_test.cpp',
-  'test_kit/handler_environment_test.cpp',
-  'test_kit/invariants_test.cpp',
-  'test_kit/lazy_field_test.cpp',
-  'test_kit/migration_test.cpp',
-  'test_kit/periodic_timer_test.cpp',
-  'test_kit/stream_test.cpp',
-  'test_kit/test_input_test.cpp',
-  'test_kit/test_kit_test.cpp',
-  'test_kit/transaction_test.cpp',
 )
 allocation_tests += files('core/replay_memory_test.cpp')

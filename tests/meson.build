@@ -31,17 +31,18 @@ unit_tests = {
   'actors': [[actors_tests, test_messages], actors_dep],
   'clients': [clients_tests, clients_dep],
   'journal': [journal_tests, [journal_dep, fakes_dep]],
-  'runtime': [[runtime_tests, io_test_support], [server_dep, replay_dep, fakes_dep]],
-  'replay': [replay_tests, [replay_dep, drawing_dep, fakes_dep]],
-  'protocols': [protocols_tests, [replay_dep, drawing_dep, fakes_dep]],
-  'server': [server_tests, [server_dep, replay_dep, fakes_dep]],
+  'runtime': [[runtime_tests, io_test_support], [server_dep, test_kit_dep, fakes_dep]],
+  'replay': [replay_tests, [test_kit_dep, drawing_dep, fakes_dep]],
+  'test_kit': [test_kit_tests, [test_kit_dep, drawing_dep, fakes_dep]],
+  'protocols': [protocols_tests, [test_kit_dep, drawing_dep, fakes_dep]],
+  'server': [server_tests, [server_dep, test_kit_dep, fakes_dep]],
   'tools': [tools_tests, [tools_dep, fakes_dep, drawing_dep, kv_dep]],
-  'bank': [bank_tests, [bank_dep, replay_dep]],
-  'matching_engine': [matching_engine_tests, [matching_dep, replay_dep, fakes_dep]],
+  'bank': [bank_tests, [bank_dep, test_kit_dep]],
+  'matching_engine': [matching_engine_tests, [matching_dep, test_kit_dep, fakes_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
-  'threads': [[threads_tests, io_test_support], [server_dep, replay_dep, load_dep, fakes_dep, bank_dep, kv_dep]],
+  'threads': [[threads_tests, io_test_support], [server_dep, test_kit_dep, load_dep, fakes_dep, bank_dep, kv_dep]],
   # These tests replace operator new.
-  'allocation': [allocation_tests, [replay_dep, fakes_dep]],
+  'allocation': [allocation_tests, [test_kit_dep, fakes_dep]],
   # These tests fork, so their process must have no other threads.
   'seccomp': [[seccomp_tests, io_test_support], [runtime_dep, fakes_dep]],
 }
@@ -58,7 +59,7 @@ endforeach
 # The sanitizers report a null dereference themselves.
 foreach level : get_option('b_sanitize') == 'none' ? ['0', '2'] : []
   test('null_trap_O' + level, executable('null_trap_O' + level, '../runtime/crash/null_trap_test.cpp', test_messages,
-    dependencies: [replay_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit')
+    dependencies: [test_kit_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit')
 endforeach
 
 subdir('determinism')

@@ -19,9 +19,9 @@
 #include "journal/format/block.hpp"
 #include "journal/write/writer.hpp"
 #include "replay/core/replay.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
+#include "test_kit/memory_journal.hpp"
 
 namespace lockstep::bench {
 namespace {

@@ -8,7 +8,7 @@
 
 #include "actors/testing/sample_state.hpp"
 #include "lockstep/test_kit.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
+#include "test_kit/inline_replayer.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::write_checker_test {

@@ -6,10 +6,10 @@
 #include <set>
 
 #include "replay/core/replayer.hpp"
-#include "replay/test_kit/journal_recorder.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
+#include "test_kit/journal_recorder.hpp"
+#include "test_kit/memory_journal.hpp"
 
 namespace lockstep::testing {
 

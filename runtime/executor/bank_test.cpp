@@ -7,9 +7,9 @@
 
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"
+#include "test_kit/inline_replayer.hpp"
+#include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::bank_test {

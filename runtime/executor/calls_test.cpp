@@ -9,10 +9,10 @@
 #include <utility>
 
 #include "lockstep/test_kit.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 #include "runtime/testing/purse.hpp"
 #include "runtime/testing/snapshot_fixture.hpp"
+#include "test_kit/inline_replayer.hpp"
 
 namespace lockstep::calls_test {
 

@@ -6,10 +6,10 @@
 #include "journal/testing/heap_count.hpp"
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/testing/replier.hpp"
+#include "test_kit/inline_replayer.hpp"
+#include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::executor_allocation_test {

@@ -8,9 +8,9 @@
 #include <tuple>
 #include <vector>
 
-#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/testing/workload.hpp"
+#include "test_kit/inline_replayer.hpp"
 
 namespace lockstep::executor_test {
 

@@ -8,11 +8,11 @@
 #include <thread>
 #include <vector>
 
-#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/executor.hpp"
 #include "runtime/testing/replier.hpp"
 #include "runtime/testing/session_workload.hpp"
+#include "test_kit/inline_replayer.hpp"
 
 namespace lockstep::executor_threads_test {
 

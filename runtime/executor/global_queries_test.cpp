@@ -10,8 +10,8 @@
 
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/executor/execution.hpp"
+#include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::global_queries_test {

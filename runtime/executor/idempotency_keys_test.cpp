@@ -4,9 +4,9 @@
 #include <map>
 #include <string>
 
-#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/testing/session_table_fixture.hpp"
 #include "runtime/testing/workload.hpp"
+#include "test_kit/inline_replayer.hpp"
 
 namespace lockstep::idempotency_keys_test {
 

@@ -6,8 +6,8 @@
 
 #include "base/temporary_directory.hpp"
 #include "lockstep/test_kit.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
-#include "replay/test_kit/memory_journal.hpp"
+#include "test_kit/inline_replayer.hpp"
+#include "test_kit/memory_journal.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 

@@ -5,8 +5,8 @@
 #include <string>
 
 #include "lockstep/detail/encode.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
-#include "replay/test_kit/memory_journal.hpp"
+#include "test_kit/inline_replayer.hpp"
+#include "test_kit/memory_journal.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 

@@ -8,8 +8,8 @@
 #include <vector>
 
 #include "lockstep/wire.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/testing/session_workload.hpp"
+#include "test_kit/inline_replayer.hpp"
 
 namespace lockstep::sessions_test {
 

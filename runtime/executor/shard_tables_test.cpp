@@ -8,8 +8,8 @@
 #include <vector>
 
 #include "journal/testing/golden.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
 #include "runtime/testing/replier.hpp"
+#include "test_kit/inline_replayer.hpp"
 
 namespace lockstep::shard_tables_test {
 

@@ -16,9 +16,9 @@
 #include <string_view>
 #include <vector>
 
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/placement.hpp"
 #include "runtime/executor/executor.hpp"
+#include "test_kit/memory_journal.hpp"
 
 namespace lockstep::testing {
 

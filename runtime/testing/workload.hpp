@@ -11,8 +11,8 @@
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/detail/encode.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"
+#include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::testing {

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Complete nodes on one thread, with simulated disks, networks and clocks.
-sim_deps = [server_dep, replay_dep, fakes_dep]
+sim_deps = [server_dep, test_kit_dep, fakes_dep]
 sim_lib = static_library('lockstep_sim', sim_sources, dependencies: [sim_deps, pch_dep])
 sim_dep = declare_dependency(link_with: sim_lib, dependencies: sim_deps)
 

@@ -11,8 +11,8 @@
 #include "base/host_limits.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
-#include "replay/explore/explorer.hpp"
 #include "server/host/signals.hpp"
+#include "test_kit/explore/explorer.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 

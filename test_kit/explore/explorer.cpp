@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/explore/explorer.hpp"
+#include "test_kit/explore/explorer.hpp"
 
 #include <fmt/format.h>
 #include <malloc.h>

@@ -12,7 +12,7 @@
 
 #include "base/temporary_directory.hpp"
 #include "lockstep/test_kit.hpp"
-#include "replay/test_kit/simulation.hpp"
+#include "test_kit/simulation.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::transaction_test {

@@ -8,7 +8,7 @@
 
 #include "journal/format/hash_log.hpp"
 #include "journal/write/writer.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
+#include "test_kit/inline_replayer.hpp"
 
 namespace lockstep {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/explore/step_generator.hpp"
+#include "test_kit/explore/step_generator.hpp"
 
 #include <fmt/format.h>
 

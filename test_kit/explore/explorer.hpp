@@ -14,7 +14,7 @@
 #include <optional>
 #include <string>
 
-#include "replay/explore/runs.hpp"
+#include "test_kit/explore/runs.hpp"
 
 namespace lockstep::explore {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/explore/runs.hpp"
+#include "test_kit/explore/runs.hpp"
 
 #include <fcntl.h>
 #include <fmt/format.h>

@@ -5,9 +5,9 @@
 #include <stdexcept>
 
 #include "lockstep/test_kit.hpp"
-#include "replay/test_kit/inline_replayer.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/executor/actor_host.hpp"
+#include "test_kit/inline_replayer.hpp"
+#include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::periodic_timer_test {

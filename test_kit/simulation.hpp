@@ -20,9 +20,9 @@
 #include "replay/checks/invariant_checker.hpp"
 #include "replay/checks/write_checker.hpp"
 #include "replay/core/replay_start.hpp"
-#include "replay/test_kit/journal_recorder.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/core/frames.hpp"
+#include "test_kit/journal_recorder.hpp"
+#include "test_kit/memory_journal.hpp"
 
 namespace lockstep {
 

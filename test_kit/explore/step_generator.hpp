@@ -15,7 +15,7 @@
 
 #include "lockstep/generator.hpp"
 #include "lockstep/state_view.hpp"
-#include "replay/explore/scenario.hpp"
+#include "test_kit/explore/scenario.hpp"
 
 namespace lockstep::explore {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/test_kit/inline_replayer.hpp"
+#include "test_kit/inline_replayer.hpp"
 
 #include <algorithm>
 

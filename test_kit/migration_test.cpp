@@ -9,9 +9,9 @@
 #include "lockstep/test_kit.hpp"
 #include "replay/core/replay_start.hpp"
 #include "replay/core/replayer.hpp"
-#include "replay/test_kit/memory_journal.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
+#include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::migration_test {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/test_kit/memory_journal.hpp"
+#include "test_kit/memory_journal.hpp"
 
 #include <algorithm>
 #include <cstring>

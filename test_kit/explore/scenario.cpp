@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/explore/scenario.hpp"
+#include "test_kit/explore/scenario.hpp"
 
 #include <fmt/format.h>
 

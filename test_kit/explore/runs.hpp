@@ -12,8 +12,8 @@
 #include <optional>
 #include <span>
 
-#include "replay/explore/step_generator.hpp"
-#include "replay/test_kit/simulation.hpp"
+#include "test_kit/explore/step_generator.hpp"
+#include "test_kit/simulation.hpp"
 
 namespace lockstep::explore {
 

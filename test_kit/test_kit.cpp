@@ -15,8 +15,8 @@
 #include "lockstep/test_kit.hpp"
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"
-#include "replay/test_kit/simulation.hpp"
 #include "runtime/executor/stream_server.hpp"
+#include "test_kit/simulation.hpp"
 
 namespace lockstep {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/test_kit/journal_recorder.hpp"
+#include "test_kit/journal_recorder.hpp"
 
 #include <algorithm>
 #include <bit>

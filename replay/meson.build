@@ -3,7 +3,6 @@
 replay_core_sources = files(
   'core/actor_hashes.cpp',
   'core/actor_names.cpp',
-  'core/backup_chunk.cpp',
   'core/bundle.cpp',
   'core/data_directory.cpp',
   'core/evidence.cpp',
@@ -24,9 +23,6 @@ replay_core_sources = files(
   'core/stored_manifest.cpp',
 )
 replay_tools_sources = files(
-  'backup/backup.cpp',
-  'backup/backup_store.cpp',
-  'backup/restore.cpp',
   'checks/call_checker.cpp',
   'checks/call_log.cpp',
   'checks/call_traps.cpp',
@@ -68,7 +64,7 @@ endforeach
 configure_file(input: 'debugger/gdb/gdb_modules.hpp.in', output: 'gdb_modules.hpp',
   configuration: {'modules': gdb_modules})
 
-replay_deps = [protocols_dep, json_dep, openssl_dep, sqlite_dep, zstd_dep]
+replay_deps = [protocols_dep, json_dep, openssl_dep, sqlite_dep]
 replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
 replay_core_lib = static_library('lockstep_replay_core', replay_core_sources, kwargs: replay_options)
 replay_tools_lib = static_library('lockstep_replay_tools', replay_tools_sources, kwargs: replay_options)
@@ -76,7 +72,6 @@ replay_core_dep = declare_dependency(link_with: replay_core_lib, dependencies: r
 replay_tools_dep = declare_dependency(link_with: replay_tools_lib, dependencies: replay_core_dep)
 
 replay_tests = files(
-  'backup/backup_test.cpp',
   'checks/call_checker_test.cpp',
   'checks/comparison_test.cpp',
   'checks/lint/source_file_test.cpp',

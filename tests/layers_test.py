@@ -13,10 +13,10 @@ INCLUDE_PATH = [ROOT, ROOT / "actors", ROOT / "base/include", ROOT / "clients/cp
 
 # For each parent folder: the layers of its subfolders, lowest first.
 LAYERS = {
-    "": ["base schemas", "actors journal consensus", "clients runtime", "protocols", "replay", "test_kit", "server",
+    "": ["base schemas", "actors journal consensus", "clients runtime", "protocols", "replay", "backup test_kit", "server",
          "tools", "examples", "tests bench"],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
-    "replay": ["core", "debugger", "backup checks export"],
+    "replay": ["core", "debugger", "checks export"],
     "protocols": ["json", "http redis"],
     "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "crash", "perimeter", "executor", "storage", "upgrade",
                 "cluster"],

@@ -33,6 +33,7 @@ unit_tests = {
   'journal': [journal_tests, [journal_dep, fakes_dep]],
   'runtime': [[runtime_tests, io_test_support], [server_dep, test_kit_dep, fakes_dep]],
   'replay': [replay_tests, [test_kit_dep, drawing_dep, fakes_dep]],
+  'backup': [backup_tests, [backup_dep, fakes_dep]],
   'test_kit': [test_kit_tests, [test_kit_dep, drawing_dep, fakes_dep]],
   'protocols': [protocols_tests, [test_kit_dep, drawing_dep, fakes_dep]],
   'server': [server_tests, [server_dep, test_kit_dep, fakes_dep]],

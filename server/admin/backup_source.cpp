@@ -6,9 +6,9 @@
 #include <algorithm>
 #include <chrono>
 
+#include "backup/chunk.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
-#include "replay/core/backup_chunk.hpp"
 
 namespace lockstep {
 

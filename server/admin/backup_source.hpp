@@ -4,7 +4,7 @@
 /// threads, so a commit never waits for them. Thread-safe.
 ///
 ///     GET /backup?client=ID&stored=BATCH&time=NS&restorable=0|1    reports a backup's progress; returns a BackupOffer
-///     GET /backup/log?from=BATCH                                   returns a chunk (replay/core/backup_chunk.hpp)
+///     GET /backup/log?from=BATCH                                   returns a chunk (backup/chunk.hpp)
 ///     GET /backup/snapshot?batch=BATCH&offset=BYTES                returns a part of a snapshot file
 ///
 /// A batch is served once this node has executed and stored it. A checkpoint also waits until a majority has the same

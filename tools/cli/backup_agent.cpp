@@ -13,12 +13,12 @@
 #include <set>
 #include <thread>
 
+#include "backup/backup.hpp"
 #include "base/log.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
-#include "replay/backup/backup.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/backup_source.hpp"
 #include "server/host/signals.hpp"

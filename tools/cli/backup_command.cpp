@@ -6,6 +6,8 @@
 #include <fstream>
 #include <memory>
 
+#include "backup/backup.hpp"
+#include "backup/restore.hpp"
 #include "base/clock.hpp"
 #include "base/json_text.hpp"
 #include "base/temporary_directory.hpp"
@@ -13,8 +15,6 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
-#include "replay/backup/backup.hpp"
-#include "replay/backup/restore.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/core/release_executable.hpp"
 #include "runtime/crash/crash_handler.hpp"

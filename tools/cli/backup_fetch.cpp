@@ -5,9 +5,9 @@
 #include <list>
 #include <sstream>
 
+#include "backup/backup.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
-#include "replay/backup/backup.hpp"
 #include "tools/cli/progress.hpp"
 
 namespace lockstep {

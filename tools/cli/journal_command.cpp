@@ -8,6 +8,7 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 
+#include "backup/backup.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
@@ -19,7 +20,6 @@
 #include "journal/repair/slice.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "protocols/http/http_codec.hpp"
-#include "replay/backup/backup.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/journal_range.hpp"
 #include "replay/core/record_printer.hpp"

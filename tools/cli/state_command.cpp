@@ -8,9 +8,9 @@
 #include <filesystem>
 #include <memory>
 
+#include "backup/backup.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/backup/backup.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/state_report.hpp"
 #include "replay/export/table_writers.hpp"

@@ -16,7 +16,7 @@ if meson.is_subproject()
 endif
 
 archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, consensus_lib, clients_lib, runtime_lib, protocols_lib,
-  replay_core_lib, replay_tools_lib, test_kit_lib, server_lib, parser_lib, load_lib, tools_lib]
+  replay_core_lib, replay_tools_lib, backup_lib, test_kit_lib, server_lib, parser_lib, load_lib, tools_lib]
 if is_variable('raft')
   archives += raft.get_variable('raft_lib')
 endif

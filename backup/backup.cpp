@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/backup/backup.hpp"
+#include "backup/backup.hpp"
 
 #include <fcntl.h>
 #include <fmt/format.h>

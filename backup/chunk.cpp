@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/core/backup_chunk.hpp"
+#include "backup/chunk.hpp"
 
 #include <fmt/format.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/backup/backup.hpp"
+#include "backup/backup.hpp"
 
 #include <doctest/doctest.h>
 
@@ -32,7 +32,7 @@ std::string sample_chunk() {
 
 TEST_CASE("a backup chunk has the golden layout") {
   const std::string bytes = sample_chunk();
-  CHECK(dump(bytes_in(bytes)) == golden("replay/golden/backup_chunk.hex", bytes_in(bytes)));
+  CHECK(dump(bytes_in(bytes)) == golden("backup/golden/chunk.hex", bytes_in(bytes)));
   const Chunk chunk = must(Chunk::decode(bytes_in(bytes)));
   REQUIRE(chunk.batches.size() == 2);
   CHECK(chunk.batches[1].header.first_seq == 3);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/backup/backup_store.hpp"
+#include "backup/store.hpp"
 
 #include <fcntl.h>
 #include <fmt/format.h>

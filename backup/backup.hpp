@@ -5,7 +5,7 @@
 ///
 ///     KIND-FIRST_BATCH-LAST_BATCH-LAST_SEQ-LAST_TIME_NS-HISTORY-BYTES-HASH-WRITER.zst
 ///
-/// A `log` holds consecutive chunks (replay/core/backup_chunk.hpp). A `snapshot` holds a snapshot file. A `gap` is
+/// A `log` holds consecutive chunks (backup/chunk.hpp). A `snapshot` holds a snapshot file. A `gap` is
 /// empty, and records that the backup does not cover its batches and continues with a snapshot. A gap from batch 1
 /// marks where the backup begins. Logs may overlap, because small ones are merged and because two processes may write
 /// at once. Blocking; not thread-safe.
@@ -17,9 +17,9 @@
 #include <string>
 #include <vector>
 
+#include "backup/chunk.hpp"
+#include "backup/store.hpp"
 #include "base/descriptor.hpp"
-#include "replay/backup/backup_store.hpp"
-#include "replay/core/backup_chunk.hpp"
 #include "replay/core/position.hpp"
 
 struct ZSTD_CCtx_s;

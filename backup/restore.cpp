@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/backup/restore.hpp"
+#include "backup/restore.hpp"
 
 #include <fmt/format.h>
 

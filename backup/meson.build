@@ -1,0 +1,12 @@
+# SPDX-License-Identifier: Apache-2.0
+backup_sources = files(
+  'backup.cpp',
+  'chunk.cpp',
+  'restore.cpp',
+  'store.cpp',
+)
+backup_lib = static_library('lockstep_backup', backup_sources, dependencies: [replay_deps, zstd_dep, cold_pch_dep],
+  override_options: cold_code)
+backup_dep = declare_dependency(link_with: backup_lib, dependencies: [replay_tools_dep, zstd_dep])
+
+backup_tests = files('backup_test.cpp')

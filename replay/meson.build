@@ -54,6 +54,7 @@ replay_tools_sources = files(
   'debugger/trace.cpp',
   'export/table_writers.cpp',
   'export/tables.cpp',
+  'releases/release_replay.cpp',
 )
 
 # The gdb extension is embedded, so that an application needs no installed files to debug a journal.

@@ -16,7 +16,7 @@ LAYERS = {
     "": ["base schemas", "actors journal consensus", "clients runtime", "protocols", "replay", "backup test_kit", "server",
          "tools", "examples", "tests bench"],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
-    "replay": ["core", "debugger", "checks export"],
+    "replay": ["core", "debugger", "checks export releases"],
     "protocols": ["json", "http redis"],
     "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "crash", "perimeter", "executor", "storage", "upgrade",
                 "cluster"],

@@ -22,7 +22,7 @@ tools_sources = files(
   'cli/new_command.cpp',
   'cli/output.cpp',
   'cli/progress.cpp',
-  'cli/release_replay.cpp',
+  'cli/release_options.cpp',
   'cli/replay_command.cpp',
   'cli/serve_command.cpp',
   'cli/snapshot_command.cpp',

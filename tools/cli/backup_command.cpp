@@ -24,7 +24,7 @@
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/release_replay.hpp"
+#include "tools/cli/release_options.hpp"
 
 namespace lockstep {
 namespace {
@@ -409,7 +409,7 @@ void add_restore(cli::Command parent, const Application& application) {
         return parse_decimal<std::uint64_t>(text) > 0U ? std::string()
                                                        : fmt::format("'{}' is not a sequence number", text);
       });
-  own->releases.add_to(command);
+  add_release_options(command, own->releases);
   command.json_flag(&own->json);
 }
 

@@ -10,9 +10,9 @@
 #include <string>
 #include <vector>
 
+#include "base/exit_code.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/node_status.hpp"
-#include "tools/cli/exit_code.hpp"
 
 namespace lockstep {
 

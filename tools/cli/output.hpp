@@ -11,8 +11,8 @@
 #include <string_view>
 
 #include "base/error.hpp"
+#include "base/exit_code.hpp"
 #include "replay/core/replayer.hpp"
-#include "tools/cli/exit_code.hpp"
 
 namespace lockstep {
 

@@ -17,7 +17,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "tools/cli/exit_code.hpp"
+#include "base/exit_code.hpp"
 
 namespace CLI {
 class App;

@@ -42,7 +42,7 @@
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/release_replay.hpp"
+#include "tools/cli/release_options.hpp"
 
 namespace lockstep {
 namespace {
@@ -315,7 +315,7 @@ void add_trace(cli::Command replay, const Application& application) {
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->options.ignore_mismatch,
                "Show results even if the replay fails the hash check");
-  own->releases.add_to(command);
+  add_release_options(command, own->releases);
   command.json_flag(&own->json);
 }
 
@@ -377,7 +377,7 @@ struct BlameCommand {
                std::min(summary.from.seq + 1, summary.to.seq), summary.to.seq,
                summary.value ? "the last value is " + *summary.value : absent);
     if (next.empty()) next = fmt::format("state show --at {}", summary.to.seq);
-    fmt::print("next: {}\n", next_command(next + releases.argument(), data));
+    fmt::print("next: {}\n", next_command(next + releases_argument(releases), data));
     return summary;
   }
 
@@ -421,7 +421,7 @@ void add_blame(cli::Command replay, const Application& application) {
                "Replay again to name the source line of each change; --last defaults to 1000");
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results even if the replay fails the hash check");
-  own->releases.add_to(command);
+  add_release_options(command, own->releases);
   command.json_flag(&own->json);
 }
 
@@ -678,8 +678,9 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
     fmt::print("INCOMPLETE: equal up to batch {}, later batches not compared: {}\n",
                with_separators(verification.equal_up_to_batch), run.not_compared);
   if (!options.to.empty())
-    fmt::print("next: {}\n",
-               next_command("state show --at " + shell_word(options.to) + options.releases.argument(), options.data));
+    fmt::print(
+        "next: {}\n",
+        next_command("state show --at " + shell_word(options.to) + releases_argument(options.releases), options.data));
 }
 
 void print_json(const ReplayCommandOptions& options, const FullReplay& run, double seconds) {
@@ -817,7 +818,7 @@ void add_replay_verify(cli::Command group, const Application& application) {
   command.text("--log", &options->replay.log_file, "Append cx.log() output to this file");
   command.flag("--checked", &options->replay.checked,
                "Detect untracked writes and forbidden calls, such as a clock read");
-  options->releases.add_to(command);
+  add_release_options(command, options->releases);
   command.json_flag(&options->json);
 }
 

@@ -18,7 +18,7 @@
 #include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "tools/cli/release_replay.hpp"
+#include "tools/cli/release_options.hpp"
 
 namespace lockstep {
 namespace {
@@ -83,9 +83,9 @@ void print_state_page(const StateOptions& options, const StatePage& page) {
     const std::string next = fmt::format("state show{}{} --offset {} --limit {}", path,
                                          same_state(options, page.origin), end, options.paging.limit);
     fmt::print("{} more: {}\n", with_separators(page.total - end),
-               next_command(next + options.installed.argument(), options.data));
+               next_command(next + releases_argument(options.installed), options.data));
   } else if (page.value && page.total == 0 && page.origin.is_replayed) {
-    fmt::print("next: {}\n", next_command("replay blame" + path + options.installed.argument(), options.data));
+    fmt::print("next: {}\n", next_command("replay blame" + path + releases_argument(options.installed), options.data));
   }
 }
 

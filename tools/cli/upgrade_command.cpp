@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "base/exit_code.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -25,7 +26,6 @@
 #include "server/upgrade/release_process.hpp"
 #include "server/upgrade/upgrade_coordinator.hpp"
 #include "tools/cli/commands.hpp"
-#include "tools/cli/exit_code.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/cli/progress.hpp"

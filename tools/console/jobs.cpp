@@ -8,8 +8,8 @@
 #include <new>
 #include <utility>
 
+#include "base/exit_code.hpp"
 #include "base/host_limits.hpp"
-#include "tools/cli/exit_code.hpp"
 
 namespace lockstep::console {
 namespace {

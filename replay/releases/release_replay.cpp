@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/release_replay.hpp"
+#include "replay/releases/release_replay.hpp"
 
 #include <fmt/format.h>
 
@@ -15,7 +15,6 @@
 #include "replay/core/releases.hpp"
 #include "replay/core/replayer.hpp"
 #include "replay/core/stored_manifest.hpp"
-#include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
@@ -31,41 +30,6 @@ Result<Release> numbered_release(const DataDirectory& directory, std::uint32_t n
   for (const Release& release : directory.releases())
     if (release.genesis.release == number) return release;
   return fail(ErrorCode::usage, fmt::format("{} has no release {}", directory.path(), number));
-}
-
-Result<void> save_first_state(const Application& application, const ReleaseOptions& options, const std::string& data) {
-  PosixDisk disk;
-  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data));
-  const Release release = LOCKSTEP_TRY(numbered_release(directory, options.part));
-  LOCKSTEP_TRY(check_application(application, release.genesis, disk, data));
-  for (const std::string& place : {options.states, data}) {
-    if (auto frozen = release.start ? find_frozen_state(disk, place, *release.start) : std::nullopt)
-      return write_activation_snapshot(disk, options.states, *frozen, application, *release.start);
-  }
-  return fail(ErrorCode::incomplete,
-              fmt::format("{}: the state before release {} is not available", data, options.part));
-}
-
-Result<void> save_last_state(const Application& application, const ReleaseOptions& options, const std::string& data) {
-  PosixDisk disk;
-  const auto directory = LOCKSTEP_TRY(options.open(disk, data));
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, UINT64_MAX, {.stop_at_mismatch = true}));
-  LOCKSTEP_TRY(replayer->run_to(directory.last()));
-  LOCKSTEP_TRY(replayer->verify_here());
-  return save_snapshot(*replayer, options.states);
-}
-
-Result<void> save_state_at(const Application& application, const ReleaseOptions& options, const std::string& data,
-                           const std::string& at) {
-  PosixDisk disk;
-  const auto directory = LOCKSTEP_TRY(options.open(disk, data));
-  const Position position = LOCKSTEP_TRY(directory.resolve(at));
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, position.batch, {}));
-  LOCKSTEP_TRY(replayer->run_to(position));
-  LOCKSTEP_TRY(save_snapshot(*replayer, options.states));
-  const Verification verification = LOCKSTEP_TRY(replayer->verify());
-  if (verification.verdict == Verification::Verdict::equal) return {};
-  return fail(ErrorCode::incomplete, verification.reason);
 }
 
 /// Returns the executable in the directory `releases` for the release that was active at `position`. Returns nullopt if
@@ -101,10 +65,10 @@ void merge_release_result(nlohmann::json& whole, const nlohmann::json& next) {
 class ReleaseRunner {
  public:
   ReleaseRunner(const Application& application, const ReleaseOptions& options, const ReleaseReplay& replay,
-                const DataDirectory& directory)
-      : application_(application), options_(options), replay_(replay), directory_(directory) {}
+                const ReleaseReport& report, const DataDirectory& directory)
+      : application_(application), options_(options), replay_(replay), report_(report), directory_(directory) {}
 
-  Result<ExitCode> run() {
+  Result<ReleaseResult> run() {
     batches_ = LOCKSTEP_TRY(replay_.batches(directory_));
     batches_.first = std::min(batches_.first, batches_.last);
     const auto states = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-releases"));
@@ -113,25 +77,25 @@ class ReleaseRunner {
     for (const Release& release : selected) {
       if (code_ == ExitCode::success || code_ == ExitCode::incomplete) LOCKSTEP_TRY(run_release(release));
     }
-    if (replay_.json_schema != nullptr) print_json();
-    return code_;
+    if (replay_.json_schema != nullptr) finish_json();
+    return ReleaseResult{code_, json_};
   }
 
  private:
   Result<std::vector<Release>> select_releases() const {
     std::vector<Release> selected;
     Result<void> applies;
-    std::string notes;
+    std::vector<std::string> notes;
     for (const Release& release : directory_.releases()) {
       if (release.last_batch() < batches_.first || release.first_batch() > batches_.last) continue;
       if (replay_.applies_to)
         applies = replay_.applies_to(LOCKSTEP_TRY(read_manifest(directory_.disk(), replay_.data, release.genesis)));
       if (applies) selected.push_back(release);
       if (!applies)
-        notes += fmt::format("note: omitting release {}: {}\n", release.genesis.release, applies.error().message);
+        notes.push_back(fmt::format("omitting release {}: {}", release.genesis.release, applies.error().message));
     }
     if (selected.empty()) LOCKSTEP_TRY(applies);
-    fmt::print(stderr, "{}", notes);
+    std::ranges::for_each(notes, report_.note);
     return selected;
   }
 
@@ -203,9 +167,10 @@ class ReleaseRunner {
     }
     const bool is_json = replay_.json_schema != nullptr;
     if (!is_json)
-      fmt::print("== release {} ({}){}{}\n", number, executable->path(),
-                 release.start ? fmt::format(", activated at seq {}", release.start->position.seq) : "",
-                 is_migrated ? "; the migrated state has the recorded hash" : "");
+      report_.heading(
+          fmt::format("== release {} ({}){}{}", number, executable->path(),
+                      release.start ? fmt::format(", activated at seq {}", release.start->position.seq) : "",
+                      is_migrated ? "; the migrated state has the recorded hash" : ""));
     const std::string output_file = is_json ? states_ + "/result.json" : "";
     const ExitCode code = LOCKSTEP_TRY(run_child(*executable, release, own_arguments(), output_file));
     if (is_json) add_json(output_file, {{"release", number}, {"migration_verified", is_migrated}});
@@ -219,7 +184,7 @@ class ReleaseRunner {
     const std::uint64_t first_seq = std::min(LOCKSTEP_TRY(directory_.after_batch(before)).seq + 1, last_seq);
     const std::string text = fmt::format("seq {} to {} of release {} did not run, because {}", first_seq, last_seq,
                                          release.genesis.release, reason);
-    if (replay_.json_schema == nullptr) fmt::print("INCOMPLETE: {}\n", text);
+    if (replay_.json_schema == nullptr) report_.heading("INCOMPLETE: " + text);
     json_["not_run"].push_back(
         {{"release", release.genesis.release}, {"first_seq", first_seq}, {"last_seq", last_seq}});
     if (first_gap_.is_null()) first_gap_ = {{"verdict", "incomplete"}, {"equal_up_to_batch", before}, {"reason", text}};
@@ -241,16 +206,16 @@ class ReleaseRunner {
     for (const char* key : {"verdict", "equal_up_to_batch", "reason"}) first_gap_[key] = verdict()[key];
   }
 
-  void print_json() {
+  void finish_json() {
     json_["schema"] = replay_.json_schema;
     if (!first_gap_.is_null() && (code_ == ExitCode::success || code_ == ExitCode::incomplete))
       verdict().update(first_gap_);
-    print_json_line(json_);
   }
 
   const Application& application_;
   const ReleaseOptions& options_;
   const ReleaseReplay& replay_;
+  const ReleaseReport& report_;
   const DataDirectory& directory_;
   ReleaseReplay::Batches batches_;
   std::string states_;
@@ -263,16 +228,6 @@ class ReleaseRunner {
 
 }  // namespace
 
-void ReleaseOptions::add_to(cli::Command command) {
-  command.text("--releases", &releases, "Directory with an executable NAME-N for each release N in the journal");
-  command.integer("--part", &part, "The release that a child process runs", 1, UINT32_MAX).hidden();
-  command.text("--part-states", &states, "The temporary directory of a child process").hidden();
-}
-
-std::string ReleaseOptions::argument() const {
-  return releases.empty() ? "" : " --releases " + shell_word(releases);
-}
-
 Result<DataDirectory> ReleaseOptions::open(Disk& disk, const std::string& data) const {
   auto directory = DataDirectory::open(disk, data);
   if (!directory || part == 0) return directory;
@@ -280,8 +235,8 @@ Result<DataDirectory> ReleaseOptions::open(Disk& disk, const std::string& data) 
   return directory->part(release, activation_file(states, release));
 }
 
-std::optional<ExitCode> replay_releases(const Application& application, const ReleaseOptions& options,
-                                        const ReleaseReplay& replay) {
+Result<std::optional<ReleaseResult>> run_releases(const Application& application, const ReleaseOptions& options,
+                                                  const ReleaseReplay& replay, const ReleaseReport& report) {
   PosixDisk disk;
   const std::optional<Genesis> newest = options.part == 0 ? newest_genesis(disk, replay.data) : std::nullopt;
   if (!newest) return std::nullopt;
@@ -289,13 +244,7 @@ std::optional<ExitCode> replay_releases(const Application& application, const Re
     return std::nullopt;
   const auto directory = DataDirectory::open(disk, replay.data);
   if (!directory || (directory->releases().size() == 1 && options.releases.empty())) return std::nullopt;
-  const auto code = ReleaseRunner(application, options, replay, *directory).run();
-  if (code) return *code;
-  if (replay.json_schema != nullptr)
-    print_json_line({{"schema", replay.json_schema},
-                     {"verdict", code.error().code == ErrorCode::diverged ? "diverged" : "failed"},
-                     {"error", code.error().message}});
-  return report(code.error());
+  return LOCKSTEP_TRY(ReleaseRunner(application, options, replay, report, *directory).run());
 }
 
 Result<void> exec_release_at(const std::string& releases, const std::string& data, const std::string& at) {
@@ -330,25 +279,39 @@ Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& acces
   return fail(ErrorCode::incomplete, fmt::format("{} could not reproduce the state at {}", executable->path(), at));
 }
 
-void add_replay_boundary(cli::Command replay, const Application& application) {
-  struct Options : ReleaseOptions {
-    std::string which;
-    std::string to;
-    std::string data;
-  };
-  auto own = std::make_shared<Options>();
-  cli::Command command =
-      replay.hidden().add("boundary", "Save the first or last state of a release", [own, &application] {
-        if (own->states.empty()) return report({ErrorCode::usage, "--part-states is required"});
-        const auto save_boundary = own->which == "first" ? save_first_state : save_last_state;
-        const auto saved = own->to.empty() ? save_boundary(application, *own, own->data)
-                                           : save_state_at(application, *own, own->data, own->to);
-        return saved ? ExitCode::success : report(saved.error());
-      });
-  command.choice("STATE", &own->which, "The state to save", {"first", "last"}).required();
-  command.text("--data", &own->data, "Data directory").required();
-  command.text("--to", &own->to, "Save the state at this journal position instead of the first or last state");
-  own->add_to(command);
+Result<void> save_first_state(const Application& application, const ReleaseOptions& options, const std::string& data) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data));
+  const Release release = LOCKSTEP_TRY(numbered_release(directory, options.part));
+  LOCKSTEP_TRY(check_application(application, release.genesis, disk, data));
+  for (const std::string& place : {options.states, data}) {
+    if (auto frozen = release.start ? find_frozen_state(disk, place, *release.start) : std::nullopt)
+      return write_activation_snapshot(disk, options.states, *frozen, application, *release.start);
+  }
+  return fail(ErrorCode::incomplete,
+              fmt::format("{}: the state before release {} is not available", data, options.part));
+}
+
+Result<void> save_last_state(const Application& application, const ReleaseOptions& options, const std::string& data) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(options.open(disk, data));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, UINT64_MAX, {.stop_at_mismatch = true}));
+  LOCKSTEP_TRY(replayer->run_to(directory.last()));
+  LOCKSTEP_TRY(replayer->verify_here());
+  return save_snapshot(*replayer, options.states);
+}
+
+Result<void> save_state_at(const Application& application, const ReleaseOptions& options, const std::string& data,
+                           const std::string& at) {
+  PosixDisk disk;
+  const auto directory = LOCKSTEP_TRY(options.open(disk, data));
+  const Position position = LOCKSTEP_TRY(directory.resolve(at));
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, position.batch, {}));
+  LOCKSTEP_TRY(replayer->run_to(position));
+  LOCKSTEP_TRY(save_snapshot(*replayer, options.states));
+  const Verification verification = LOCKSTEP_TRY(replayer->verify());
+  if (verification.verdict == Verification::Verdict::equal) return {};
+  return fail(ErrorCode::incomplete, verification.reason);
 }
 
 }  // namespace lockstep

@@ -8,9 +8,10 @@
 #include <functional>
 #include <optional>
 
+#include "base/exit_code.hpp"
+#include "base/json_text.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/debugger/state_source.hpp"
-#include "tools/cli/parser.hpp"
 
 namespace lockstep {
 
@@ -19,9 +20,6 @@ struct ReleaseOptions {
   std::uint32_t part = 0;     ///< In a child process: the release whose batches it replays.
   std::string states = {};    ///< In a child process: the directory in which children pass state to each other.
 
-  void add_to(cli::Command command);
-  /// Returns " --releases DIR", to append to a command that is suggested to the user. Returns "" without that option.
-  [[nodiscard]] std::string argument() const;
   /// Opens the data directory. A child process that replays a single release (`part`) sees only that release's batches.
   [[nodiscard]] Result<DataDirectory> open(Disk& disk, const std::string& data) const;
 };
@@ -39,10 +37,22 @@ struct ReleaseReplay {
   std::function<Result<void>(const Manifest&)> applies_to = {};
 };
 
+struct ReleaseReport {
+  std::function<void(const std::string& line)> heading;  ///< Receives the lines between the children's text output.
+  std::function<void(const std::string& text)> note;
+};
+
+struct ReleaseResult {
+  ExitCode code = ExitCode::success;
+  nlohmann::json json;  ///< The merged output of the children, if ReleaseReplay::json_schema is set.
+};
+
 /// Runs the command for each release, and reports the journal ranges that could not be replayed. Returns nullopt if the
 /// caller must run the command itself, because the journal has one release or this is a child process.
-[[nodiscard]] std::optional<ExitCode> replay_releases(const Application& application, const ReleaseOptions& options,
-                                                      const ReleaseReplay& replay);
+[[nodiscard]] Result<std::optional<ReleaseResult>> run_releases(const Application& application,
+                                                                const ReleaseOptions& options,
+                                                                const ReleaseReplay& replay,
+                                                                const ReleaseReport& report);
 
 /// If another release of the application wrote position `at` of the journal in `data`, replaces this process with that
 /// release's executable from the directory `releases`. Otherwise does nothing.
@@ -54,8 +64,14 @@ struct ReleaseReplay {
                                                                       const std::string& releases,
                                                                       const std::string& data, const std::string& at);
 
-/// Adds the internal command `replay boundary`, which saves the state at the start or end of one release's part of the
-/// journal. A replay across an upgrade uses it to pass the state from one release's executable to the next.
-void add_replay_boundary(cli::Command replay, const Application& application);
+// These functions save a state of the release `options.part` as a snapshot in `options.states`. The internal command
+// `replay boundary` calls them, so that one release's executable can pass its state to the next.
+
+[[nodiscard]] Result<void> save_first_state(const Application& application, const ReleaseOptions& options,
+                                            const std::string& data);
+[[nodiscard]] Result<void> save_last_state(const Application& application, const ReleaseOptions& options,
+                                           const std::string& data);
+[[nodiscard]] Result<void> save_state_at(const Application& application, const ReleaseOptions& options,
+                                         const std::string& data, const std::string& at);
 
 }  // namespace lockstep

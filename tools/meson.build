@@ -29,6 +29,8 @@ tools_sources = files(
   'cli/state_command.cpp',
   'cli/ui_command.cpp',
   'cli/upgrade_command.cpp',
+  'dev/dev_cluster.cpp',
+  'dev/dev_directory.cpp',
 )
 
 subdir('console')

@@ -12,8 +12,8 @@
 
 #include "base/error.hpp"
 #include "base/text.hpp"
+#include "base/text_file.hpp"
 #include "tools/cli/output.hpp"
-#include "tools/cli/text_file.hpp"
 #include "tools/new/template_files.hpp"
 
 namespace lockstep {

@@ -2,7 +2,9 @@
 backup_sources = files(
   'backup.cpp',
   'chunk.cpp',
+  'fetch.cpp',
   'restore.cpp',
+  'source.cpp',
   'store.cpp',
 )
 backup_lib = static_library('lockstep_backup', backup_sources, dependencies: [replay_deps, zstd_dep, cold_pch_dep],

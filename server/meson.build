@@ -4,7 +4,6 @@ server_sources = files(
   'admin/admin_api.cpp',
   'admin/admin_client.cpp',
   'admin/admin_server.cpp',
-  'admin/backup_source.cpp',
   'admin/bundle_transfer.cpp',
   'admin/health_monitor.cpp',
   'admin/traffic_history.cpp',

@@ -3,7 +3,6 @@ subdir('new')
 tools_sources = files(
   'cli/backup_agent.cpp',
   'cli/backup_command.cpp',
-  'cli/backup_fetch.cpp',
   'cli/client_commands.cpp',
   'cli/cluster_command.cpp',
   'cli/cluster_status.cpp',

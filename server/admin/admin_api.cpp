@@ -371,6 +371,12 @@ std::string snapshot_page(const NodeView& node, bool request) {
   return json_text(page);
 }
 
+HttpResponse answer_backup_request(BackupSource& source, const HttpRequest& request) {
+  Result<std::string> body = source.answer(request.path, {request.query.begin(), request.query.end()});
+  if (!body) return {body.error().code == ErrorCode::usage ? 400U : 503U, body.error().message + '\n'};
+  return {200, std::move(*body), request.path == "/backup" ? "application/json" : "application/octet-stream"};
+}
+
 }  // namespace
 
 std::uint64_t NodeView::executed_batch() const {
@@ -410,7 +416,7 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
                                            member.leadership().sequencing.load(std::memory_order_relaxed));
               },
           .upgrade = std::bind_front(handle_upgrade_request, std::ref(node.upgrades), std::cref(node.log.clock())),
-          .backup = std::bind_front(&BackupSource::answer, &node.backup),
+          .backup = std::bind_front(answer_backup_request, std::ref(node.backup)),
           .traffic = [node] { return node.health.traffic().json(); }};
 }
 

@@ -18,10 +18,10 @@
 #include <span>
 #include <string>
 
+#include "backup/source.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_server.hpp"
-#include "server/admin/backup_source.hpp"
 #include "server/admin/health_monitor.hpp"
 #include "server/startup/commit_log.hpp"
 #include "server/startup/state_machine.hpp"

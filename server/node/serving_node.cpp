@@ -302,7 +302,15 @@ class ServingNode final : public Node {
   std::unique_ptr<UpgradeAgent> upgrades_;
   std::vector<std::unique_ptr<Runner>> runners_;
   mutable HealthMonitor health_{env_, *state_, *log_, runners_, perimeters_};
-  mutable BackupSource backup_{env_, *state_};
+  mutable BackupSource backup_{{.clock = env_.clock,
+                                .disk = config_.is_simulated ? &env_.reactor().blocking_disk() : nullptr,
+                                .directory = config_.data,
+                                .keeps_batches = config_.backup_kept_bytes != 0,
+                                .identity = state_->identity(),
+                                .genesis = state_->genesis(),
+                                .skips = state_->skips(),
+                                .execution = state_->execution(),
+                                .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints()}};
   std::optional<FileSaver> files_;  // Set while the threads run.
   std::optional<BundleSaver> bundles_;
   // Expiry time of the admin server's TLS certificate, for the metrics. Relaxed: it publishes no other data.

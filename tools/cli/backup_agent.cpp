@@ -14,13 +14,13 @@
 #include <thread>
 
 #include "backup/backup.hpp"
+#include "backup/source.hpp"
 #include "base/log.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "server/admin/admin_client.hpp"
-#include "server/admin/backup_source.hpp"
 #include "server/host/signals.hpp"
 
 namespace lockstep {

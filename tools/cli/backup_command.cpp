@@ -7,6 +7,7 @@
 #include <memory>
 
 #include "backup/backup.hpp"
+#include "backup/fetch.hpp"
 #include "backup/restore.hpp"
 #include "base/clock.hpp"
 #include "base/json_text.hpp"
@@ -20,7 +21,6 @@
 #include "runtime/crash/crash_handler.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/backup_agent.hpp"
-#include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -251,7 +251,8 @@ struct RestoreCommand {
   Result<void> fetch() {
     const auto before_seq = parse_decimal<std::uint64_t>(before);
     const std::string last = before_seq > 1U ? std::to_string(*before_seq - 1) : before;
-    return fetch_if_backup(source, {without.empty() ? last : std::to_string(std::ranges::min(without_seqs())), last});
+    return fetch_with_progress(source,
+                               {without.empty() ? last : std::to_string(std::ranges::min(without_seqs())), last});
   }
 
   /// Creates the target, and locks it for as long as the result exists.

@@ -9,6 +9,7 @@
 #include <optional>
 
 #include "backup/backup.hpp"
+#include "backup/fetch.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
@@ -28,7 +29,6 @@
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "server/host/signals.hpp"
-#include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -322,7 +322,7 @@ Result<ExitCode> journal_dump_command(JournalDumpOptions options) {
     part.from = fmt::format("-{}", *options.last);
   // Without a snapshot, only the filters on sequence numbers and types work.
   part.needs_state = options.last || !options.since.empty() || !options.until.empty();
-  LOCKSTEP_TRY(fetch_if_backup(options.data, part));
+  LOCKSTEP_TRY(fetch_with_progress(options.data, part));
   return dump(options);
 }
 
@@ -395,7 +395,7 @@ void suggest_verifiable_range(Disk& disk, const SliceRequest& request, const Sli
 }
 
 Result<Slice> cut(const Application* application, JournalCutOptions options) {
-  LOCKSTEP_TRY(fetch_if_backup(options.from, BackupPart::of(options.range, options.since, options.until)));
+  LOCKSTEP_TRY(fetch_with_progress(options.from, BackupPart::of(options.range, options.since, options.until)));
   PosixDisk disk;
   const SeqRange range = LOCKSTEP_TRY(range_to_cut(disk, options));
   SliceRequest request{.from = options.from, .to = options.to, .first_seq = range.first, .last_seq = range.last};

@@ -11,10 +11,10 @@
 #include <cstdio>
 #include <nlohmann/json.hpp>
 
+#include "backup/fetch.hpp"
 #include "base/error.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
-#include "tools/cli/backup_fetch.hpp"
 
 namespace lockstep {
 

@@ -67,4 +67,9 @@ void Progress::finish() {
   std::fflush(stderr);
 }
 
+Result<void> fetch_with_progress(std::string& data, const BackupPart& part) {
+  Progress progress("fetching", "bytes", 0);
+  return fetch_if_backup(data, part, [&](std::uint64_t bytes) { progress.update(bytes); });
+}
+
 }  // namespace lockstep

@@ -7,6 +7,8 @@
 #include <cstdint>
 #include <string>
 
+#include "backup/fetch.hpp"
+
 namespace lockstep {
 
 class Progress {
@@ -33,5 +35,8 @@ class Progress {
   std::int64_t started_ns_;
   std::int64_t next_draw_ns_;
 };
+
+/// Calls fetch_if_backup() with a progress bar.
+[[nodiscard]] Result<void> fetch_with_progress(std::string& data, const BackupPart& part);
 
 }  // namespace lockstep

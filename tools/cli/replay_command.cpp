@@ -15,6 +15,7 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "backup/fetch.hpp"
 #include "base/child_process.hpp"
 #include "base/clock.hpp"
 #include "base/error.hpp"
@@ -38,7 +39,6 @@
 #include "runtime/crash/crash_handler.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/admin/bundle_transfer.hpp"
-#include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -164,7 +164,7 @@ struct ReplayDiffCommand {
   bool json = false;
 
   [[nodiscard]] ExitCode run(const Application& application) {
-    if (const auto fetched = fetch_if_backup(data, BackupPart::of("", options.from, options.to)); !fetched)
+    if (const auto fetched = fetch_with_progress(data, BackupPart::of("", options.from, options.to)); !fetched)
       return report(fetched.error());
     const auto diff = run_comparison(diff_builds, application, data, options, json);
     if (!diff) return report(diff.error());
@@ -284,7 +284,7 @@ struct TraceCommand {
   ExitCode run() {
     BackupPart part = BackupPart::of(options.target);
     if (options.timer_firings != 0) part.to.clear();
-    if (const auto fetched = fetch_if_backup(data, part); !fetched) return report(fetched.error());
+    if (const auto fetched = fetch_with_progress(data, part); !fetched) return report(fetched.error());
     const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
       const auto [first, last] = LOCKSTEP_TRY(traced_batches(directory, options));
       if (perfetto.empty() || directory.release_at(first).last_batch() >= last)
@@ -402,7 +402,7 @@ struct BlameCommand {
   }
 
   [[nodiscard]] ExitCode run() {
-    if (const auto fetched = fetch_if_backup(data, {from, to}); !fetched) return report(fetched.error());
+    if (const auto fetched = fetch_with_progress(data, {from, to}); !fetched) return report(fetched.error());
     if (const auto done = replay_releases(application, releases, across_releases())) return *done;
     const auto summary = json ? print_json_entries() : print_entries();
     return summary ? report_withheld(summary->verification, data, ignore_mismatch) : report(summary.error());
@@ -438,7 +438,7 @@ struct CheckCommand {
     if (!has_invariants(application))
       return fail(ErrorCode::usage,
                   "the actors declare no invariants; add `void invariants(lockstep::Invariants&) const` to one");
-    LOCKSTEP_TRY(fetch_if_backup(data, {from, to}));
+    LOCKSTEP_TRY(fetch_with_progress(data, {from, to}));
     PosixDisk disk;
     const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, data, application));
     HistoryCheckOptions options{LOCKSTEP_TRY(directory.resolve_before(from)), 0, every};
@@ -605,7 +605,7 @@ Result<void> check_gdb_options(const GdbOptions& options, const DataDirectory& d
 }
 
 Result<void> gdb_command(GdbOptions options, const Application& application) {
-  LOCKSTEP_TRY(fetch_if_backup(options.data, {options.position, options.watch.empty() ? options.position : ""}));
+  LOCKSTEP_TRY(fetch_with_progress(options.data, {options.position, options.watch.empty() ? options.position : ""}));
   PosixDisk disk;
   const DataDirectory directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data, application));
   if (options.role.empty()) {
@@ -778,7 +778,7 @@ ExitCode verify_with_matrix(const Application& application, const ReplayCommandO
 }
 
 ExitCode replay_command(const Application& application, ReplayCommandOptions options) {
-  if (const auto fetched = fetch_if_backup(options.data, BackupPart::of("", options.from, options.to)); !fetched)
+  if (const auto fetched = fetch_with_progress(options.data, BackupPart::of("", options.from, options.to)); !fetched)
     return report(fetched.error());
   if (options.use_matrix) return verify_with_matrix(application, options);
   if (!options.matrix.other_build.empty() || !options.matrix.skipped.empty())

@@ -9,13 +9,13 @@
 #include <memory>
 
 #include "backup/backup.hpp"
+#include "backup/fetch.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/state_report.hpp"
 #include "replay/export/table_writers.hpp"
 #include "runtime/crash/crash_handler.hpp"
-#include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/release_options.hpp"
@@ -90,7 +90,7 @@ void print_state_page(const StateOptions& options, const StatePage& page) {
 }
 
 Result<ExitCode> state_show(const StateAccess& access, StateOptions& options, Progress& progress) {
-  LOCKSTEP_TRY(fetch_if_backup(options.data, BackupPart::state_at(options.at)));
+  LOCKSTEP_TRY(fetch_with_progress(options.data, BackupPart::state_at(options.at)));
   LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.at));
   const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
   const StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging));
@@ -130,7 +130,7 @@ Result<void> fetch_compared_backups(Disk& disk, StateOptions& options) {
   if (!options.data.empty()) {
     const bool is_reversed =
         parse_decimal<std::uint64_t>(options.left) > parse_decimal<std::uint64_t>(options.right).value_or(UINT64_MAX);
-    return fetch_if_backup(
+    return fetch_with_progress(
         options.data, is_reversed ? BackupPart{options.right, options.left} : BackupPart{options.left, options.right});
   }
   const bool is_position =
@@ -141,7 +141,7 @@ Result<void> fetch_compared_backups(Disk& disk, StateOptions& options) {
     const auto directory =
         Backup::is_at(*own) && options.at.empty() ? DataDirectory::open(disk, *other) : fail(ErrorCode::usage, "");
     const std::string at = directory ? fmt::format("{}.0.1", directory->last_hashed_batch()) : options.at;
-    LOCKSTEP_TRY(fetch_if_backup(*own, {at, at}));
+    LOCKSTEP_TRY(fetch_with_progress(*own, {at, at}));
   }
   return {};
 }
@@ -189,7 +189,7 @@ Result<void> prepare_tables(const StateAccess& access, StateOptions& options) {
   if (is_history && access.application == nullptr)
     return fail(ErrorCode::usage,
                 "--requests and --events need actor code; run this command with your application's executable");
-  LOCKSTEP_TRY(fetch_if_backup(
+  LOCKSTEP_TRY(fetch_with_progress(
       options.data, is_history ? BackupPart::of("", options.from, options.to) : BackupPart::state_at(options.at)));
   return exec_release_at(options.installed.releases, options.data, is_history ? options.to : options.at);
 }

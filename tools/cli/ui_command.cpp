@@ -5,15 +5,16 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
+#include "backup/fetch.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/data_directory.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
-#include "tools/cli/backup_fetch.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
+#include "tools/cli/progress.hpp"
 #include "tools/console/console.hpp"
 
 namespace lockstep {
@@ -40,7 +41,7 @@ struct UiCommand {
     LOCKSTEP_TRY(require_distinct_sources(directories));
     PosixDisk disk;
     for (std::string& directory : directories) {
-      LOCKSTEP_TRY(fetch_if_backup(directory, {"start", "end"}));
+      LOCKSTEP_TRY(fetch_with_progress(directory, {"start", "end"}));
       LOCKSTEP_TRY(DataDirectory::open(disk, directory));
     }
     const auto at = LOCKSTEP_TRY(parse_endpoint(listen));

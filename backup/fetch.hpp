@@ -7,6 +7,7 @@
 
 #include <string>
 
+#include "backup/backup.hpp"
 #include "base/error.hpp"
 
 namespace lockstep {
@@ -23,7 +24,7 @@ struct BackupPart {
 };
 
 /// If `data` is the location of a backup, fetches `part` and sets `data` to the copy.
-[[nodiscard]] Result<void> fetch_if_backup(std::string& data, const BackupPart& part);
+[[nodiscard]] Result<void> fetch_if_backup(std::string& data, const BackupPart& part, Backup::OnProgress on_progress);
 
 /// Makes fetch_if_backup() and with_backup_locations() treat the directory `copy` as a copy of the backup at
 /// `location`.

@@ -16,10 +16,12 @@
 #include <optional>
 #include <string>
 
+#include "base/clock.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
-#include "server/admin/http.hpp"
-#include "server/startup/state_machine.hpp"
+#include "journal/repair/skips.hpp"
+#include "runtime/executor/execution.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep {
 
@@ -43,9 +45,23 @@ struct BackupOffer {
 
 class BackupSource {
  public:
-  BackupSource(const NodeEnvironment& env, StateMachine& state);
+  /// The parts of a node. They must outlive the source.
+  struct Node {
+    Clock& clock;
+    Disk* disk;  ///< Null for the host's file system.
+    std::string directory;
+    bool keeps_batches;  ///< The node may keep batches beyond its usual history.
+    const HardState& identity;
+    const Genesis& genesis;
+    const Skips& skips;
+    Execution& execution;
+    CheckpointAgent* checkpoints;  ///< Null if the node executes no more batches.
+  };
 
-  [[nodiscard]] HttpResponse answer(const HttpRequest& request);
+  explicit BackupSource(Node node);
+
+  /// Returns the body of the reply. Fails with ErrorCode::usage if the request is invalid.
+  [[nodiscard]] Result<std::string> answer(std::string_view path, std::map<std::string, std::string> parameters);
 
   /// Returns for how long the slowest backup has been missing a batch. Returns nullopt if this node has no backup.
   [[nodiscard]] std::optional<std::int64_t> lag_ns();
@@ -78,10 +94,10 @@ class BackupSource {
   [[nodiscard]] Result<std::string> read_chunk(LogCursor& cursor, std::uint64_t last, const HardState& hard_state);
   [[nodiscard]] Result<std::string> read_snapshot(std::uint64_t batch, std::uint64_t offset);
 
-  const NodeEnvironment& env_;
-  StateMachine& state_;
+  const Node node_;
   const std::uint64_t history_;
-  UncachedDisk disk_;
+  UncachedDisk host_disk_;
+  Disk& disk_ = node_.disk != nullptr ? *node_.disk : host_disk_;
 
   std::mutex mutex_;  // Guards the fields below. It is never held during I/O.
   std::map<std::uint64_t, Progress> backups_;

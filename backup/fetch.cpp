@@ -1,14 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/cli/backup_fetch.hpp"
+#include "backup/fetch.hpp"
 
 #include <cstdlib>
 #include <list>
 #include <sstream>
 
-#include "backup/backup.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
-#include "tools/cli/progress.hpp"
 
 namespace lockstep {
 namespace {
@@ -43,7 +41,7 @@ BackupPart BackupPart::state_at(const std::string& position) {
   return {seq && *seq < UINT64_MAX ? std::to_string(*seq + 1) : position, position};
 }
 
-Result<void> fetch_if_backup(std::string& data, const BackupPart& part) {
+Result<void> fetch_if_backup(std::string& data, const BackupPart& part, Backup::OnProgress on_progress) {
   static std::list<TemporaryDirectory> directories;
   for (const auto& [location, copy] : backup_copies())
     if (data == location) data = copy;
@@ -51,9 +49,7 @@ Result<void> fetch_if_backup(std::string& data, const BackupPart& part) {
   const std::string& scratch =
       directories.emplace_back(LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"))).path();
   BackupStore store(data);
-  Progress progress("fetching", "bytes", 0);
-  auto backup =
-      LOCKSTEP_TRY(Backup::open(store, scratch + "/objects", [&](std::uint64_t bytes) { progress.update(bytes); }));
+  auto backup = LOCKSTEP_TRY(Backup::open(store, scratch + "/objects", std::move(on_progress)));
   const auto point = [&](const std::string& text) { return HistoryPoint::parse(text, backup.end().seq); };
   LOCKSTEP_TRY(backup.extract({point(part.from), point(part.to), part.needs_state}, scratch + "/data"));
   register_backup_copy(data, scratch + "/data");

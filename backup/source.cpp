@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/admin/backup_source.hpp"
+#include "backup/source.hpp"
 
 #include <fmt/format.h>
 
@@ -23,35 +23,26 @@ Result<BackupOffer> BackupOffer::decode(std::string_view text) {
   }
 }
 
-BackupSource::BackupSource(const NodeEnvironment& env, StateMachine& state)
-    : env_(env),
-      state_(state),
-      history_(siphash13(state.genesis().hash_secret, object_bytes(state.identity().cluster_id))) {
-  const std::uint64_t needed = state.identity().backup_index;
-  if (needed != 0) note_progress(0, {.stored = needed - 1, .time_ns = env.clock.real_ns()});
+BackupSource::BackupSource(Node node)
+    : node_(std::move(node)), history_(siphash13(node_.genesis.hash_secret, object_bytes(node_.identity.cluster_id))) {
+  const std::uint64_t needed = node_.identity.backup_index;
+  if (needed != 0) note_progress(0, {.stored = needed - 1, .time_ns = node_.clock.real_ns()});
 }
 
-HttpResponse BackupSource::answer(const HttpRequest& request) {
-  std::map<std::string, std::string> parameters(request.query.begin(), request.query.end());
+Result<std::string> BackupSource::answer(std::string_view path, std::map<std::string, std::string> parameters) {
   const auto number = [&](const char* name) { return parse_decimal<std::uint64_t>(parameters[name]); };
-  if (state_.is_log_only() || state_.genesis().hash_secret == unknown_hash_secret || last_batch() == 0)
-    return {503, "the node has not executed any batch; see `lockstep cluster status`\n"};
-
-  Result<std::string> body;
-  if (request.path == "/backup") {
+  if (node_.checkpoints == nullptr || node_.genesis.hash_secret == unknown_hash_secret || last_batch() == 0)
+    return fail(ErrorCode::incomplete, "the node has not executed any batch; see `lockstep cluster status`");
+  if (path == "/backup") {
     if (const auto client = number("client"), stored = number("stored"); client && stored)
       note_progress(*client, {*stored, parse_decimal<std::int64_t>(parameters["time"]).value_or(0),
-                              number("restorable") != 0U, env_.clock.steady_ns()});
-    body = offer();
-  } else if (request.path == "/backup/log" && number("from") > 0U) {
-    body = read_log(*number("from"));
-  } else if (request.path == "/backup/snapshot" && number("batch") && number("offset")) {
-    body = read_snapshot(*number("batch"), *number("offset"));
-  } else {
-    return {400, "use `lockstep backup run` to read these endpoints\n"};
+                              number("restorable") != 0U, node_.clock.steady_ns()});
+    return offer();
   }
-  if (!body) return {503, body.error().message + '\n'};
-  return {200, std::move(*body), request.path == "/backup" ? "application/json" : "application/octet-stream"};
+  if (path == "/backup/log" && number("from") > 0U) return read_log(*number("from"));
+  if (path == "/backup/snapshot" && number("batch") && number("offset"))
+    return read_snapshot(*number("batch"), *number("offset"));
+  return fail(ErrorCode::usage, "use `lockstep backup run` to read these endpoints");
 }
 
 /// Records a backup's progress, and tells the node which batches to keep. A backup that has been silent for an
@@ -59,9 +50,9 @@ HttpResponse BackupSource::answer(const HttpRequest& request) {
 void BackupSource::note_progress(std::uint64_t client, Progress progress) {
   constexpr std::int64_t silence_ns = std::chrono::nanoseconds(std::chrono::hours(1)).count();
   constexpr std::size_t max_backups = 16;
-  SnapshotControl* const control = state_.execution().snapshots();
-  if (control == nullptr || env_.config.backup_kept_bytes == 0) return;
-  if (progress.is_restorable && progress.stored == last_batch()) progress.time_ns = env_.clock.real_ns();
+  SnapshotControl* const control = node_.execution.snapshots();
+  if (control == nullptr || !node_.keeps_batches) return;
+  if (progress.is_restorable && progress.stored == last_batch()) progress.time_ns = node_.clock.real_ns();
 
   const std::lock_guard lock(mutex_);
   std::erase_if(backups_, [&](const auto& each) {
@@ -69,7 +60,7 @@ void BackupSource::note_progress(std::uint64_t client, Progress progress) {
   });
   if (backups_.size() == max_backups && !backups_.contains(client)) return;
   Progress& known = backups_[client];
-  if (!progress.is_restorable) progress.time_ns = known.time_ns != 0 ? known.time_ns : env_.clock.real_ns();
+  if (!progress.is_restorable) progress.time_ns = known.time_ns != 0 ? known.time_ns : node_.clock.real_ns();
   progress.time_ns = std::max(progress.time_ns, known.time_ns);
   known = progress;
   for (const auto& [id, each] : backups_) progress.stored = std::min(progress.stored, each.stored);
@@ -79,7 +70,7 @@ void BackupSource::note_progress(std::uint64_t client, Progress progress) {
 std::optional<std::int64_t> BackupSource::lag_ns() {
   const std::lock_guard lock(mutex_);
   std::optional<std::int64_t> lag_ns;
-  const std::int64_t now_ns = env_.clock.real_ns();
+  const std::int64_t now_ns = node_.clock.real_ns();
   for (auto& [id, backup] : backups_) {
     if (backup.time_ns == 0 || (backup.is_restorable && backup.stored == last_batch())) backup.time_ns = now_ns;
     lag_ns = std::max(lag_ns.value_or(0), now_ns - backup.time_ns);
@@ -89,12 +80,12 @@ std::optional<std::int64_t> BackupSource::lag_ns() {
 
 std::uint64_t BackupSource::last_batch() {
   // Read in this order. Once a batch has been executed, no uncommitted batch of the same index counts as written.
-  const std::uint64_t executed = state_.execution().pool().executed_by_all();
-  return std::min(executed, state_.execution().pool().durable().read());
+  const std::uint64_t executed = node_.execution.pool().executed_by_all();
+  return std::min(executed, node_.execution.pool().durable().read());
 }
 
 Result<std::string> BackupSource::offer() {
-  const std::string& data = env_.config.data;
+  const std::string& data = node_.directory;
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, data));
   std::unique_lock lock(mutex_);
   BackupOffer offer = offer_;
@@ -113,7 +104,7 @@ Result<std::string> BackupSource::offer() {
   }
   offer.history = history_;
   offer.last_batch = last_batch();
-  offer.frozen_batch = state_.genesis().frozen_batch;
+  offer.frozen_batch = node_.genesis.frozen_batch;
   lock.lock();
   offer_ = offer;
   offered_segment_ = state.oldest_segment_id;
@@ -125,7 +116,7 @@ Result<std::string> BackupSource::read_log(std::uint64_t from) {
   const std::uint64_t last = last_batch();
   if (from > last) return "";
   // Read after `last`, so that the flag covers every truncation up to that batch.
-  const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, env_.config.data));
+  const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, node_.directory));
 
   std::list<LogCursor> own;
   std::unique_lock lock(mutex_);
@@ -134,14 +125,14 @@ Result<std::string> BackupSource::read_log(std::uint64_t from) {
     own.splice(own.begin(), cursors_, found);
   lock.unlock();
   if (own.empty()) {
-    own.push_back({LOCKSTEP_TRY(JournalReader::begin(disk_, env_.config.data, from))});
+    own.push_back({LOCKSTEP_TRY(JournalReader::begin(disk_, node_.directory, from))});
     own.front().reader.expect_live_tail();
   }
 
   // The server closes a connection after two seconds. If the seek takes longer, the next request continues it.
-  const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(1);
+  const std::int64_t deadline_ns = node_.clock.steady_ns() + 1'000'000'000;
   bool has_arrived = false;
-  while (!has_arrived && std::chrono::steady_clock::now() < deadline)
+  while (!has_arrived && node_.clock.steady_ns() < deadline_ns)
     has_arrived = LOCKSTEP_TRY(own.front().reader.pass(full_chunk_bytes));
   std::string chunk = has_arrived ? LOCKSTEP_TRY(read_chunk(own.front(), last, state)) : "";
 
@@ -153,10 +144,10 @@ Result<std::string> BackupSource::read_log(std::uint64_t from) {
 
 Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t last, const HardState& hard_state) {
   const std::uint64_t from = cursor.next_index();
-  const Genesis& genesis = state_.genesis();
-  const std::uint64_t agreed = std::max({state_.execution().snapshots()->agreed_index.load(std::memory_order_relaxed),
+  const Genesis& genesis = node_.genesis;
+  const std::uint64_t agreed = std::max({node_.execution.snapshots()->agreed_index.load(std::memory_order_relaxed),
                                          hard_state.snapshot_index, genesis.frozen_batch});
-  const std::vector<Checkpoint> recent = state_.checkpoints().recent();
+  const std::vector<Checkpoint> recent = node_.checkpoints->recent();
   const std::uint64_t confirmed = std::min(agreed, recent.empty() ? 0 : recent.back().batch);
 
   std::map<std::uint64_t, Checkpoint> hashes;
@@ -165,7 +156,7 @@ Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t la
     constexpr std::uint64_t max_entries = 8192;
     // The batches are still worth copying if the hash log is unreadable.
     const auto entries =
-        read_hash_entries_from(disk_, env_.config.data, from, max_entries).value_or(std::vector<HashEntry>());
+        read_hash_entries_from(disk_, node_.directory, from, max_entries).value_or(std::vector<HashEntry>());
     for (const HashEntry& entry : entries)
       if (entry.kind != HashKind::closing) hashes[entry.index] = checkpoint_of(entry);
     if (entries.size() == max_entries) last = std::min(last, entries.back().index);
@@ -174,9 +165,9 @@ Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t la
     if (each.batch >= from) hashes[each.batch] = each;
 
   std::optional<ChunkWriter> chunk;
-  const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(400);
+  const std::int64_t deadline_ns = node_.clock.steady_ns() + 400'000'000;
   for (; cursor.next_index() <= last; cursor.unsent.reset()) {
-    if (chunk && (chunk->bytes() >= full_chunk_bytes || std::chrono::steady_clock::now() > deadline)) break;
+    if (chunk && (chunk->bytes() >= full_chunk_bytes || node_.clock.steady_ns() > deadline_ns)) break;
     if (!cursor.unsent) {
       cursor.before = cursor.reader.position();
       cursor.unsent = LOCKSTEP_TRY(cursor.reader.next());
@@ -190,7 +181,7 @@ Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t la
     if (is_first) chunk.emplace(history_, hard_state.cluster_id, cursor.before);
     chunk->add(*cursor.unsent, cursor.reader.schema(header.schema_id));
     if (const auto found = hashes.find(header.index); found != hashes.end()) chunk->add_hashes(found->second);
-    for (const Skip& skip : state_.skips().all)
+    for (const Skip& skip : node_.skips.all)
       if (is_first ? skip.overlaps(header.index, header.index) : skip.invocation.batch == header.index)
         chunk->add_skip(skip);
   }
@@ -198,7 +189,7 @@ Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t la
 }
 
 Result<std::string> BackupSource::read_snapshot(std::uint64_t batch, std::uint64_t offset) {
-  const std::string path = env_.config.data + "/" + snapshot_name(batch);
+  const std::string path = node_.directory + "/" + snapshot_name(batch);
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, path, OpenMode::read));
   std::string part(full_chunk_bytes, '\0');
   part.resize(LOCKSTEP_TRY(disk_.read(file.id(), offset, std::as_writable_bytes(std::span(part)))));

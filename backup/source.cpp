@@ -129,7 +129,7 @@ Result<std::string> BackupSource::read_log(std::uint64_t from) {
     own.front().reader.expect_live_tail();
   }
 
-  // The server closes a connection after two seconds. If the seek takes longer, the next request continues it.
+  // The server gives a handler two seconds. If the seek takes longer, the next request continues it.
   const std::int64_t deadline_ns = node_.clock.steady_ns() + 1'000'000'000;
   bool has_arrived = false;
   while (!has_arrived && node_.clock.steady_ns() < deadline_ns)

@@ -26,7 +26,7 @@ struct AdminCredentials {
 /// Returns how long a command waits for a node unless a flag says otherwise: LOCKSTEP_TIMEOUT_MS, or else `usual_ms`.
 [[nodiscard]] int default_timeout_ms(int usual_ms);
 
-/// Sends a GET and returns the response body. `timeout_ms` applies separately to connecting and to each exchange. Fails
+/// Sends a GET and returns the response body. `timeout_ms` applies as in HttpCall. Fails
 /// with ErrorCode::usage if access is denied. Any other failure is ErrorCode::incomplete.
 [[nodiscard]] Result<std::string> admin_get(const AdminAddress& at, const std::string& path, int timeout_ms);
 

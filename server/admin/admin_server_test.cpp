@@ -28,7 +28,7 @@ using namespace std::chrono_literals;
 
 /// A client's wait only detects a hang. The server's timeouts are longer, so they cannot end that wait.
 constexpr int patience_ms = 100'000;
-constexpr HttpTimeouts no_timeouts{.connection = 1h, .crowded = 1h};
+constexpr HttpTimeouts no_timeouts{.connection = 1h, .crowded = 1h, .response = 1h};
 
 const std::string& token_directory() {
   static const struct Directory {
@@ -228,6 +228,23 @@ TEST_CASE("the admin client escapes its request and receives a large response") 
   const auto server =
       must(start_server({}, {.metrics = [&] { return large; }, .status = {}, .hash = {}, .snapshot = {}}));
   CHECK((admin_get(server->endpoint(), "/metrics", patience_ms).value_or("") == large));
+}
+
+TEST_CASE("a response outlasts the timeout of its connection while the client reads it") {
+  const std::string large(64 << 20, 'a');  // More than the sockets can buffer.
+  const AdminHandlers handlers{.metrics = [&] { return large; }, .status = {}, .hash = {}, .snapshot = {}};
+  const auto server = must(start_server({}, handlers, {.connection = 1s, .crowded = 1h, .response = 1h}));
+  std::size_t received = 0;
+  // A busy host may not even start the response in time.
+  while (received == 0) {
+    const Descriptor reader(idle_client(server->endpoint(), "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n"));
+    const Descriptor silent(idle_client(server->endpoint(), ""));
+    REQUIRE(becomes_readable(silent, patience_ms));  // The later connection has timed out.
+    std::vector<char> part(1 << 20);
+    for (ssize_t bytes = 0; (bytes = ::recv(reader.get(), part.data(), part.size(), 0)) > 0;)
+      received += static_cast<std::size_t>(bytes);
+  }
+  CHECK(received > large.size());
 }
 
 TEST_CASE("the admin client gives up on a server that does not answer") {

@@ -20,8 +20,8 @@
 namespace lockstep {
 namespace {
 
-// The evidence file (a record of recent handler calls) is sent in parts of this size, because HttpServer closes each
-// connection after two seconds.
+// The evidence file (a record of recent handler calls) is sent in parts of this size, which bounds the memory of a
+// request.
 constexpr std::uint64_t evidence_part_bytes = 1 << 20;
 constexpr std::size_t max_bundle_checkpoints = 4096;
 

@@ -98,13 +98,19 @@ struct HttpFailure {
 using HttpOutcome = std::expected<void, HttpFailure>;
 
 /// Writes to a socket and reads one message from it, a request if `reads_request` and otherwise a response. All
-/// operations fail at the deadline.
+/// operations fail at the deadline, which only extend_by_progress() can move.
 template <bool reads_request>
 class HttpStream {
  public:
   HttpStream(client::ClientSocket& socket, client::Deadline deadline) : socket_(socket), deadline_(deadline) {
     parser_.header_limit(max_header_bytes);
     parser_.body_limit(max_body_bytes);
+  }
+
+  /// From now on, allows `timeout` for each step_bytes. A transfer of any size then fails only if it stalls.
+  void extend_by_progress(std::chrono::milliseconds timeout) {
+    step_timeout_ = timeout;
+    begin_step();
   }
 
   HttpOutcome write(std::string_view text) {
@@ -136,6 +142,12 @@ class HttpStream {
 
  private:
   static constexpr std::size_t max_body_bytes = reads_request ? max_request_body_bytes : max_response_body_bytes;
+  static constexpr std::size_t step_bytes = 4096;
+
+  void begin_step() {
+    deadline_ = SteadyClock::now() + *step_timeout_;
+    transferred_bytes_ = 0;
+  }
 
   HttpOutcome parse_some() {
     using beast::http::error;
@@ -169,6 +181,8 @@ class HttpStream {
   /// Checks the result of a read or write. If no bytes were transferred, waits until the socket is ready.
   HttpOutcome await_progress(const client::Transport::Transferred& bytes, bool is_write) {
     if (!bytes) return std::unexpected(HttpFailure{bytes.error()});
+    transferred_bytes_ += *bytes;
+    if (step_timeout_ && transferred_bytes_ >= step_bytes) begin_step();
     if (SteadyClock::now() >= deadline_) return std::unexpected(HttpFailure{"timed out"});
     pollfd polled{socket_.descriptor(), static_cast<short>(socket_.wants_write(is_write) ? POLLOUT : POLLIN), 0};
     if (*bytes == 0) ::poll(&polled, 1, client::poll_timeout_ms(deadline_));
@@ -177,7 +191,9 @@ class HttpStream {
 
   client::ClientSocket& socket_;
   client::Deadline deadline_;
-  std::string input_;  // Received, but not yet parsed.
+  std::optional<std::chrono::milliseconds> step_timeout_;
+  std::size_t transferred_bytes_ = 0;  // In the current step.
+  std::string input_;                  // Received, but not yet parsed.
   std::size_t header_bytes_ = 0;
   beast::http::parser<reads_request, beast::http::string_body> parser_;
 };
@@ -258,7 +274,10 @@ class HttpServer::Connection {
 
   void shut_down(int directions) const { ::shutdown(descriptor(), directions); }
   int descriptor() const { return socket_.descriptor(); }
-  client::Deadline deadline() const { return deadline_; }
+  /// Returns when the acceptor must end the connection. The thread itself limits the time of a response.
+  client::Deadline deadline() const {
+    return is_responding_.load(std::memory_order_relaxed) ? client::Deadline::max() : deadline_;
+  }
   const std::string& remote_host() const { return remote_host_; }
   bool has_started() const { return thread_.has_value(); }
   bool is_finished() const { return !thread_ || is_done_.load(std::memory_order_relaxed); }
@@ -283,6 +302,8 @@ class HttpServer::Connection {
     if (received) received = stream.read();
     if (received) {
       const HttpResponse response = answer(decode_request(stream.message()));
+      is_responding_.store(true, std::memory_order_relaxed);
+      stream.extend_by_progress(server_.timeouts_.response);
       LOCKSTEP_TRY(stream.write(response_header(response)));
       return stream.message().method() == beast::http::verb::head ? HttpOutcome{} : stream.write(response.body);
     }
@@ -308,8 +329,9 @@ class HttpServer::Connection {
   const client::Deadline deadline_ = SteadyClock::now() + server_.timeouts_.connection;
   bool is_encrypted_ = false;
   bool is_reading_ = true;
-  std::optional<pthread_t> thread_;   // Empty until the first byte arrives.
-  std::atomic<bool> is_done_{false};  // Relaxed: it only says that joining the thread will not block.
+  std::optional<pthread_t> thread_;         // Empty until the first byte arrives.
+  std::atomic<bool> is_responding_{false};  // Relaxed: it publishes no other data.
+  std::atomic<bool> is_done_{false};        // Relaxed: it only says that joining the thread will not block.
 };
 
 /// Accepts connections and limits their number and lifetime. A connection ends at its deadline even if its handler is
@@ -358,7 +380,10 @@ class HttpServer::Acceptor {
 
   int timeout_ms() const {
     if (is_full() || !closed_.empty()) return 10;
-    return open_.empty() ? -1 : client::poll_timeout_ms(open_.front().deadline());
+    for (const Connection& connection : open_)
+      if (const client::Deadline at = connection.deadline(); at != client::Deadline::max())
+        return client::poll_timeout_ms(at);
+    return -1;
   }
 
   bool exceeds_share(const std::string& remote_host) const {
@@ -431,6 +456,7 @@ Result<HttpResponse> send_http_call(const HttpCall& call) {
   if (call.method == "POST") request += "Content-Length: 0\r\n";
   if (!call.token.empty()) request += fmt::format("Authorization: Bearer {}\r\n", call.token);
   HttpStream<false> stream(*socket, deadline());
+  stream.extend_by_progress(std::chrono::milliseconds(call.timeout_ms));
   HttpOutcome exchanged = stream.write(request + "\r\n");
   if (exchanged) exchanged = stream.read();
   if (exchanged) return HttpResponse{stream.message().result_int(), std::move(stream.message().body())};

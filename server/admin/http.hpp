@@ -44,10 +44,11 @@ struct HttpResponse {
 };
 
 struct HttpTimeouts {
-  std::chrono::milliseconds connection{2000};  ///< The total time of one connection.
+  std::chrono::milliseconds connection{2000};  ///< The time for the request and its handler.
   /// While all connections are in use, a client has only this long to send its request. Time spent in the listen queue
   /// counts.
   std::chrono::milliseconds crowded{500};
+  std::chrono::milliseconds response{10'000};  ///< The time for each 4 KiB of the response.
 };
 
 /// Tolerates slow and idle clients. Each connection gets its own thread and a limited time. Up to 64 connections
@@ -94,7 +95,7 @@ struct HttpCall {
   std::string_view method = "GET";
   std::string target = {};  ///< The path and the query.
   std::string token = {};   ///< The bearer token, or empty.
-  int timeout_ms = 0;       ///< Applies once to connecting, and once to the whole exchange.
+  int timeout_ms = 0;       ///< Applies to connecting, to the first 4 KiB of the exchange, and to each later 4 KiB.
 };
 
 /// Returns the status and the body of the response, which may have up to 256 MiB. Fails with ErrorCode::usage unless

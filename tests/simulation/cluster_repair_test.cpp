@@ -441,4 +441,23 @@ TEST_CASE("repair succeeds when the snapshot fetched from a peer is the same as 
   FAIL("no seed gave all members the same snapshot");
 }
 
+TEST_CASE("a repair over slow links takes about as long as its data needs") {
+  constexpr std::uint64_t bytes_per_second = 30'000;
+  RepairFixture fixture(1);
+  fixture.work(5000);
+  fixture.check_all();
+  fixture.kill(0);
+  std::uint64_t lost_bytes = 0;
+  fixture.corrupt_disk(0, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
+    lost_bytes = used_bytes(disk.bytes(segments[1]));
+    return remove_segment(disk, segments[1]);
+  });
+  for (const std::uint32_t peer : {1U, 2U})
+    fixture.members.fabric().set_link(0, peer, {.bytes_per_second = bytes_per_second});
+  fixture.members.start(0);
+  REQUIRE(fixture.is_repairing(0));
+  const auto allowed_ns = static_cast<std::int64_t>(2 + lost_bytes / bytes_per_second) * 1'000'000'000;
+  CHECK(fixture.members.wait([&] { return fixture.members.wants_reopening(0); }, allowed_ns));
+}
+
 }  // namespace lockstep::cluster_repair_test

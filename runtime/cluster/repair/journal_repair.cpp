@@ -299,6 +299,9 @@ bool JournalRepair::note_end() {
 }
 
 int JournalRepair::fetch_snapshot() {
+  if (const auto fetching = fetch_.progress();
+      fetching && peers_.is_receiving(fetching->peer, PeerFrameKind::snapshot_piece))
+    fetch_.note_progress(now_ns_);
   const int done = fetch_.work(now_ns_, [this](consensus::NodeId peer, const SnapshotPiece& wanted) {
     peers_.send(peer, PeerFrameKind::snapshot_fetch, object_bytes(wanted));
   });
@@ -359,8 +362,10 @@ void JournalRepair::send_request() {
   const auto fetching = fetch_.progress();
   if (strategy_ == Strategy::install && leader_status_ && fetching && peers_.is_connected(fetching->peer)) return;
   if (asked_ != 0) {
+    if (peers_.is_receiving(asked_, PeerFrameKind::batch_piece)) asked_ns_ = now_ns_;
     if (peers_.is_connected(asked_) && now_ns_ < asked_ns_ + retry_ns) return;
-    tried_peers_.insert(std::exchange(asked_, 0));
+    tried_peers_.insert(asked_);
+    asked_ = 0;
   }
   if (now_ns_ < backoff_until_ns_) return;
   const std::vector<consensus::NodeId> connected = peers_.connected();

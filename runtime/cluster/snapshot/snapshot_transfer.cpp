@@ -227,6 +227,9 @@ bool SnapshotTransfer::take_offer(consensus::Message& message) {
 
 int SnapshotTransfer::download() {
   fetch_.drop_through(context_.engine.status().commit_index);
+  if (const auto fetching = fetch_.progress();
+      fetching && context_.peers.is_receiving(fetching->peer, PeerFrameKind::snapshot_piece))
+    fetch_.note_progress(context_.state.now().steady_ns);
   return fetch_.work(context_.state.now().steady_ns, [this](consensus::NodeId peer, const SnapshotPiece& wanted) {
     context_.peers.send(peer, PeerFrameKind::snapshot_fetch, object_bytes(wanted));
   });

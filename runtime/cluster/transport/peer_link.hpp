@@ -80,6 +80,8 @@ class PeerLink {
   };
   /// Returns the frame completed by the last take(), if any.
   [[nodiscard]] const std::optional<Frame>& frame() const { return frame_; }
+  /// Returns true if a part of a frame of this kind has arrived.
+  [[nodiscard]] bool is_receiving(PeerFrameKind kind) const { return got_ >= sizeof header_ && header_.kind == kind; }
 
   /// Returns true once the handshake is complete.
   [[nodiscard]] bool is_open() const { return stage_ == Stage::open; }

@@ -139,6 +139,10 @@ bool PeerMesh::is_connected(consensus::NodeId node) const {
   return peer != nullptr && peer->connection != nullptr && peer->connection->link->is_open();
 }
 
+bool PeerMesh::is_receiving(consensus::NodeId node, PeerFrameKind kind) const {
+  return is_connected(node) && find_node(node)->connection->link->is_receiving(kind);
+}
+
 std::optional<io::ConnectionId> PeerMesh::connection_to(consensus::NodeId node) const {
   return is_connected(node) ? std::optional(find_node(node)->connection->id) : std::nullopt;
 }

@@ -163,6 +163,8 @@ class PeerMesh {
   int flush();
 
   [[nodiscard]] bool is_connected(consensus::NodeId node) const;
+  /// Returns true while a frame of this kind is arriving from `node`. If it stalls, the connection closes.
+  [[nodiscard]] bool is_receiving(consensus::NodeId node, PeerFrameKind kind) const;
   /// Returns nullopt unless is_connected(). A later connection to the node has another ID.
   [[nodiscard]] std::optional<io::ConnectionId> connection_to(consensus::NodeId node) const;
   /// Returns true if `node` is connected and had no hash secret at its handshake.

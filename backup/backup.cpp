@@ -479,8 +479,7 @@ class Backup::Extractor {
     if (is_exhausted_) return true;
     if (wanted_.exactly_from) return wanted_.to.is_reached_at(position_);
     if (position_.batch >= end_batch_) return true;
-    // The manifest of a new release is stored with the batch after its activation.
-    if (!activations_.empty() && activations_.back() == position_.batch) return false;
+    if (lacks_manifest_) return false;
     return wanted_.to.is_passed_at(position_) && (is_hashed_ || !wanted_.needs_state);
   }
 
@@ -506,6 +505,7 @@ class Backup::Extractor {
       LOCKSTEP_TRY(journal_->add(batch.view(), batch.manifest));
       position_ = Position::after(before);
       if (is_activation) activations_.push_back(position_.batch);
+      if (is_activation || !is_quiet(batch.view())) lacks_manifest_ = is_activation;
       for (const Skip& skip : chunk.skips) {
         if (!skip.overlaps(position_.batch, position_.batch) || std::ranges::count(stored_skips_, skip) != 0) continue;
         LOCKSTEP_TRY(store_skip(disk_, directory_, skip));
@@ -538,8 +538,9 @@ class Backup::Extractor {
   ScratchDisk disk_;
   Range range_;
   Position position_;
-  bool is_hashed_ = false;     // The batches have recorded hashes at or after wanted_.to.
-  bool is_exhausted_ = false;  // Only an activation is left, and the backup lacks the manifest of its release.
+  bool is_hashed_ = false;       // The batches have recorded hashes at or after wanted_.to.
+  bool is_exhausted_ = false;    // Only an activation is left, and the backup lacks the manifest of its release.
+  bool lacks_manifest_ = false;  // No batch since the last activation names the manifest of the new release.
   std::vector<std::uint64_t> activations_;
   std::vector<Skip> stored_skips_;
   std::optional<SnapshotReader> snapshot_;

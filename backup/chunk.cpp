@@ -23,8 +23,9 @@ void ChunkWriter::add_item(ChunkItem item, std::span<const std::byte> payload) {
 void ChunkWriter::add(const BatchView& batch, std::span<const std::byte> manifest) {
   const BatchHeader& header = *batch.header;
   // A quiet batch has no schema ID, but a reader that starts at it needs a manifest.
-  const std::uint64_t id = header.schema_id != 0 ? header.schema_id : schema_id_ != 0 ? schema_id_ : xxh3_64(manifest);
-  if (std::exchange(schema_id_, id) != id) add_item({.kind = ChunkItem::Kind::manifest}, manifest);
+  const std::uint64_t id = header.schema_id != 0 ? header.schema_id : xxh3_64(manifest);
+  if (id != schema_id_) add_item({.kind = ChunkItem::Kind::manifest}, manifest);
+  schema_id_ = id;
   add_item({.first_time_ns = header.first_time_ns, .last_time_ns = header.last_time_ns, .schema_id = header.schema_id},
            batch.payload);
   header_.after = position_after(header);

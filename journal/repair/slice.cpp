@@ -188,7 +188,10 @@ Result<void> JournalBuilder::begin_segment(std::span<const std::byte> manifest) 
 Result<void> JournalBuilder::add(const BatchView& batch, std::span<const std::byte> manifest) {
   constexpr std::uint64_t term = 1;
   const BatchHeader& header = *batch.header;
-  const bool has_other_manifest = header.schema_id != schema_id_ && !manifest.empty() && !is_quiet(batch);
+  // The first batches of a new release are quiet, and may be the only ones that come with its manifest.
+  const bool may_change_manifest = !manifest.empty() && (!is_quiet(batch) || state_.activation_index != 0);
+  const bool has_other_manifest =
+      may_change_manifest && schema_id_ != (is_quiet(batch) ? xxh3_64(manifest) : header.schema_id);
   if (!segment_ || has_other_manifest || !segment_->has_room_for(batch, term)) LOCKSTEP_TRY(begin_segment(manifest));
   if (is_skip(batch)) state_.flags |= hard_state_has_skips;
   if (is_only(batch, RecordKind::activate)) state_.activation_index = header.index;

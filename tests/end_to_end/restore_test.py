@@ -4,6 +4,7 @@
 import json
 import os
 import re
+import shutil
 import socket
 import sqlite3
 import struct
@@ -190,6 +191,25 @@ def test_restore_across_two_upgrades(work, monkeypatch):
         run(lockstep, "snapshot", "take", restored.admin(restored.leader()))
         restored.wait_converged()
         restored.stop_and_verify()
+
+
+def test_restore_before_an_upgrade_that_ends_the_backup(work):
+    """The backup has only the quiet batches with which the new release starts, and none of its snapshots."""
+    with serve(ledgers[0], "data", "--resp", "127.0.0.1:0") as node:
+        assert Redis(node.port("resp")).ask("DEPOSIT", 1, 7000) == 7000
+        back_up(node)
+        node.stop()
+    run(ledgers[1], "upgrade", "--data", "data")
+    with serve(ledgers[1], "data") as node:
+        back_up(node)
+    for snapshot in Path("backup").glob("snapshot-*"):
+        snapshot.unlink()
+    os.mkdir("releases")
+    for number in 1, 2:
+        shutil.copy(ledgers[number - 1], f"releases/ledger-{number}")
+    (deposit,) = (json.loads(line)["seq"] for line in run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--json").splitlines())
+    run(ledgers[1], "restore", "backup", "--before", str(deposit + 1), "--data", "restored", "--releases", "releases")
+    assert sql("select * from Branch_accounts", "--data", "restored", program=ledgers[0])[0][-1] == 7000
 
 
 def test_formats_have_the_same_rows():

@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <cinttypes>
 #include <cstdio>
+#include <cstring>
 #include <filesystem>
 #include <map>
 #include <ranges>
@@ -157,6 +158,7 @@ Result<void> Backup::refresh() {
       unfinished_.push_back(file);
       continue;
     }
+    object->stored_ns = file.stored_ns;
     if (const auto known = known_damage.find(file.name); known != known_damage.end()) object->damage = known->second;
     if (file.bytes != object->bytes)
       object->damage = fmt::format("it is {}: it has {} bytes instead of {}",
@@ -180,7 +182,18 @@ Position Backup::end() const {
   return objects_.empty() ? Position{} : std::ranges::max(objects_, {}, last_batch).last;
 }
 
-/// Returns the fewest intact logs that hold the batches after `batch`, as far as none is missing.
+Position Backup::intact_end() const {
+  Position end;
+  for (const BackupObject& each : objects_)
+    if (each.damage.empty() && each.last.batch > end.batch) end = each.last;
+  return end;
+}
+
+void Backup::note_replaced(const BackupObject& object) {
+  const auto found = std::ranges::find(objects_, object.name(), &BackupObject::name);
+  if (found != objects_.end()) found->damage.clear();
+}
+
 std::vector<BackupObject> Backup::logs_after(std::uint64_t batch) const {
   std::vector<BackupObject> logs;
   for (auto next = objects_.begin();;) {
@@ -355,19 +368,12 @@ Result<void> Backup::read_chunks(const BackupObject& log, const std::string& pat
   return {};
 }
 
-Result<std::optional<JournalPosition>> Backup::check(std::vector<BackupObject> objects) {
-  std::optional<JournalPosition> end;
+Result<void> Backup::check(std::vector<BackupObject> objects) {
   std::size_t next = 0;
   const auto read = [&](const BackupObject& object, const std::string& path) -> Result<void> {
     ++next;
     if (object.kind != ObjectKind::log) return decompress(object, path, [](auto) { return Result<void>{}; });
-    JournalPosition reached;
-    LOCKSTEP_TRY(read_chunks(object, path, [&](const Chunk& chunk) -> Result<void> {
-      reached = chunk.header.after;
-      return {};
-    }));
-    end = reached;
-    return {};
+    return read_chunks(object, path, [](const Chunk&) { return Result<void>{}; });
   };
   std::erase_if(objects, [](const BackupObject& each) { return !each.damage.empty(); });
   while (!LOCKSTEP_TRY(read_each(std::span(objects).subspan(next), read))) {
@@ -375,10 +381,45 @@ Result<std::optional<JournalPosition>> Backup::check(std::vector<BackupObject> o
       const auto listed = std::ranges::equal_range(objects_, each.first_batch, {}, &BackupObject::first_batch);
       return std::ranges::count(listed, each.name(), &BackupObject::name) == 0;
     };
-    objects.erase(objects.begin(), objects.begin() + static_cast<std::ptrdiff_t>(std::exchange(next, 0)));
+    objects.erase(objects.begin(), objects.begin() + static_cast<std::ptrdiff_t>(next));
+    next = 0;
     std::erase_if(objects, was_removed);
   }
-  return end;
+  return {};
+}
+
+Result<std::optional<JournalPosition>> Backup::read_position(std::uint64_t batch) {
+  std::optional<JournalPosition> found;
+  const auto search_chunk = [&](const Chunk& chunk) -> Result<void> {
+    if (chunk.header.before.index == batch) found = chunk.header.before;
+    for (const Chunk::Batch& each : chunk.batches)
+      if (each.header.index == batch) found = position_after(each.header);
+    return {};
+  };
+  const auto search_snapshot = [&](std::span<const std::byte> part) -> Result<void> {
+    if (found || part.empty()) return {};
+    SnapshotHeader header;
+    if (part.size() < sizeof header) return damaged("it does not hold the state in its name");
+    std::memcpy(static_cast<void*>(&header), part.data(), sizeof header);
+    found = position_of(header);
+    return {};
+  };
+  const auto search = [&](const BackupObject& object, const std::string& path) {
+    return object.kind == ObjectKind::log ? read_chunks(object, path, search_chunk)
+                                          : decompress(object, path, search_snapshot);
+  };
+  for (;;) {
+    std::optional<BackupObject> smallest;
+    for (const BackupObject& each : objects_) {
+      const bool is_in_log =
+          each.is_intact(ObjectKind::log) && each.first_batch <= batch + 1 && batch <= each.last.batch;
+      const bool is_snapshot = each.is_intact(ObjectKind::snapshot) && each.last.batch == batch;
+      if ((is_in_log || is_snapshot) && (!smallest || each.bytes < smallest->bytes)) smallest = each;
+    }
+    if (!smallest) return std::nullopt;
+    found.reset();
+    if (LOCKSTEP_TRY(read_each({&*smallest, 1}, search))) return found;
+  }
 }
 
 class Backup::Extractor {

@@ -36,7 +36,9 @@ struct BackupObject {
   std::uint64_t bytes = 0;
   std::uint64_t hash = 0;    ///< XXH3-64 of each MiB of the file, seeded with that of the previous one.
   std::uint16_t writer = 0;  ///< Random, so that two processes do not write the same file.
-  std::string damage = {};   ///< Why the object cannot be used, as far as that is known. Not part of the name.
+  // The other fields are not part of the name.
+  std::string damage = {};     ///< Why the object cannot be used, as far as that is known.
+  std::int64_t stored_ns = 0;  ///< See BackupStore::File.
 
   [[nodiscard]] std::string name() const;
   [[nodiscard]] static std::optional<BackupObject> parse(const std::string& name);
@@ -114,7 +116,10 @@ class Backup {
   };
   using OnProgress = std::function<void(std::uint64_t read_bytes)>;
 
-  /// Lists the store, which may be empty. Downloads go to the directory `scratch`. `store` must outlive the result.
+  /// Has no objects until refresh(). Downloads go to the directory `scratch`. `store` must outlive the backup.
+  Backup(BackupStore& store, std::string scratch, OnProgress on_progress = {})
+      : store_(&store), scratch_(std::move(scratch)), on_progress_(std::move(on_progress)) {}
+  /// Also lists the store, which may be empty.
   [[nodiscard]] static Result<Backup> open(BackupStore& store, std::string scratch = {}, OnProgress on_progress = {});
   /// Returns true if `location` is a remote, or a directory that has an object of a backup.
   [[nodiscard]] static bool is_at(const std::string& location);
@@ -126,6 +131,9 @@ class Backup {
   [[nodiscard]] const std::vector<BackupStore::File>& unfinished() const { return unfinished_; }
   /// Returns the latest position of any object, intact or not.
   [[nodiscard]] Position end() const;
+  [[nodiscard]] Position intact_end() const;
+  /// Returns the fewest intact logs that hold the batches after `batch`, as far as none is missing.
+  [[nodiscard]] std::vector<BackupObject> logs_after(std::uint64_t batch) const;
   /// Oldest first.
   [[nodiscard]] std::vector<Range> ranges() const;
   [[nodiscard]] bool can_restore(const Position& at) const;
@@ -133,9 +141,13 @@ class Backup {
   /// Returns text such as "seq 17 (batch 4, TIME) to seq 99 (batch 9, TIME)".
   [[nodiscard]] std::string ranges_text() const;
 
-  /// Reads the objects completely, and sets BackupObject::damage where necessary. Returns the end of the last log that
-  /// was read, if any.
-  [[nodiscard]] Result<std::optional<JournalPosition>> check(std::vector<BackupObject> objects);
+  /// Reads the objects completely, and sets BackupObject::damage where necessary.
+  [[nodiscard]] Result<void> check(std::vector<BackupObject> objects);
+  /// Reads the position after `batch`, with its chain hash, from a log or a snapshot. Returns nullopt if no intact
+  /// object has it. Sets BackupObject::damage where necessary.
+  [[nodiscard]] Result<std::optional<JournalPosition>> read_position(std::uint64_t batch);
+  /// Forgets what is known of an object's damage, because it has been stored again.
+  void note_replaced(const BackupObject& object);
 
   /// Creates the data directory `directory` with the latest snapshot before `from` and the batches up to the first
   /// recorded hashes after `to`. Uses another object in place of a damaged one if possible. Otherwise fails with
@@ -147,10 +159,6 @@ class Backup {
   using Receive = std::function<Result<void>(std::span<const std::byte>)>;
   using ReceiveChunk = std::function<Result<void>(const Chunk&)>;
 
-  Backup(BackupStore& store, std::string scratch, OnProgress on_progress)
-      : store_(&store), scratch_(std::move(scratch)), on_progress_(std::move(on_progress)) {}
-
-  [[nodiscard]] std::vector<BackupObject> logs_after(std::uint64_t batch) const;
   [[nodiscard]] Result<bool> read_each(
       std::span<const BackupObject> objects,
       const std::function<Result<void>(const BackupObject&, const std::string&)>& read);

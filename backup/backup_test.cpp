@@ -90,7 +90,8 @@ struct TwentyBatches {
 
   const std::string manifest = "a manifest";
   const std::string directory = must(make_temporary_directory("lockstep-test"));
-  BackupStore store{directory + "/backup"};
+  const std::unique_ptr<BackupStore> owned_store = BackupStore::at(directory + "/backup");
+  BackupStore& store = *owned_store;
   std::vector<OwnedBatch> batches;
 };
 

@@ -48,8 +48,8 @@ Result<void> fetch_if_backup(std::string& data, const BackupPart& part, Backup::
   if (!Backup::is_at(data)) return {};
   const std::string& scratch =
       directories.emplace_back(LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"))).path();
-  BackupStore store(data);
-  auto backup = LOCKSTEP_TRY(Backup::open(store, scratch + "/objects", std::move(on_progress)));
+  const auto store = BackupStore::at(data);
+  auto backup = LOCKSTEP_TRY(Backup::open(*store, scratch + "/objects", std::move(on_progress)));
   const auto point = [&](const std::string& text) { return HistoryPoint::parse(text, backup.end().seq); };
   LOCKSTEP_TRY(backup.extract({point(part.from), point(part.to), part.needs_state}, scratch + "/data"));
   register_backup_copy(data, scratch + "/data");

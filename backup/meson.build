@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 backup_sources = files(
+  'agent.cpp',
   'backup.cpp',
   'chunk.cpp',
   'fetch.cpp',

@@ -37,9 +37,11 @@ Result<std::string> BackupSource::answer(std::string_view path, std::map<std::st
     if (const auto client = number("client"), stored = number("stored"); client && stored)
       note_progress(*client, {*stored, parse_decimal<std::int64_t>(parameters["time"]).value_or(0),
                               number("restorable") != 0U, node_.clock.steady_ns()});
-    return offer();
+    const BackupOffer offered = LOCKSTEP_TRY(offer());
+    if (number("keep_snapshot") == 1U) LOCKSTEP_TRY(keep_snapshot(offered.snapshot_batch));
+    return json_text(offered);
   }
-  if (path == "/backup/log" && number("from") > 0U) return read_log(*number("from"));
+  if (path == "/backup/log" && number("from") > 0U) return read_log(*number("from"), number("to").value_or(UINT64_MAX));
   if (path == "/backup/snapshot" && number("batch") && number("offset"))
     return read_snapshot(*number("batch"), *number("offset"));
   return fail(ErrorCode::usage, "use `lockstep backup run` to read these endpoints");
@@ -84,7 +86,7 @@ std::uint64_t BackupSource::last_batch() {
   return std::min(executed, node_.execution.pool().durable().read());
 }
 
-Result<std::string> BackupSource::offer() {
+Result<BackupOffer> BackupSource::offer() {
   const std::string& data = node_.directory;
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, data));
   std::unique_lock lock(mutex_);
@@ -108,12 +110,12 @@ Result<std::string> BackupSource::offer() {
   lock.lock();
   offer_ = offer;
   offered_segment_ = state.oldest_segment_id;
-  return json_text(offer);
+  return offer;
 }
 
-Result<std::string> BackupSource::read_log(std::uint64_t from) {
+Result<std::string> BackupSource::read_log(std::uint64_t from, std::uint64_t to) {
   constexpr std::size_t max_cursors = 4;
-  const std::uint64_t last = last_batch();
+  const std::uint64_t last = std::min(last_batch(), to);
   if (from > last) return "";
   // Read after `last`, so that the flag covers every truncation up to that batch.
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, node_.directory));
@@ -188,11 +190,38 @@ Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t la
   return chunk ? std::move(*chunk).finish() : "";
 }
 
+Result<std::shared_ptr<OwnedFile>> BackupSource::keep_snapshot(std::uint64_t batch) {
+  constexpr std::size_t max_snapshots = 4;
+  auto opened = OwnedFile::open(disk_, node_.directory + "/" + snapshot_name(batch), OpenMode::read);
+  KeptSnapshot replaced;  // Closed after the lock is released.
+  const std::lock_guard lock(mutex_);
+  const bool is_kept = snapshots_.contains(batch);
+  if (!opened && !is_kept) return std::unexpected(opened.error());
+  if (!is_kept && snapshots_.size() == max_snapshots) {
+    const auto oldest =
+        std::ranges::min_element(snapshots_, {}, [](const auto& each) { return each.second.used_at_ns; });
+    replaced = std::move(snapshots_.extract(oldest).mapped());
+  }
+  KeptSnapshot& kept = snapshots_[batch];
+  if (!is_kept) kept.file = std::make_shared<OwnedFile>(std::move(*opened));
+  kept.used_at_ns = node_.clock.steady_ns();
+  return kept.file;
+}
+
+void BackupSource::release_snapshots() {
+  constexpr std::int64_t unused_ns = std::chrono::nanoseconds(std::chrono::minutes(1)).count();
+  std::map<std::uint64_t, KeptSnapshot> before;  // Closed after the lock is released.
+  const std::lock_guard lock(mutex_);
+  before = snapshots_;
+  std::erase_if(snapshots_,
+                [&](const auto& each) { return node_.clock.steady_ns() - each.second.used_at_ns > unused_ns; });
+}
+
 Result<std::string> BackupSource::read_snapshot(std::uint64_t batch, std::uint64_t offset) {
-  const std::string path = node_.directory + "/" + snapshot_name(batch);
-  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, path, OpenMode::read));
-  std::string part(full_chunk_bytes, '\0');
-  part.resize(LOCKSTEP_TRY(disk_.read(file.id(), offset, std::as_writable_bytes(std::span(part)))));
+  const auto file = LOCKSTEP_TRY(keep_snapshot(batch));
+  const std::uint64_t size = LOCKSTEP_TRY(disk_.size(file->id()));
+  std::string part(std::min<std::uint64_t>(size - std::min(offset, size), snapshot_part_bytes), '\0');
+  part.resize(LOCKSTEP_TRY(disk_.read(file->id(), offset, std::as_writable_bytes(std::span(part)))));
   return part;
 }
 

@@ -4,14 +4,17 @@
 /// threads, so a commit never waits for them. Thread-safe.
 ///
 ///     GET /backup?client=ID&stored=BATCH&time=NS&restorable=0|1    reports a backup's progress; returns a BackupOffer
-///     GET /backup/log?from=BATCH                                   returns a chunk (backup/chunk.hpp)
+///     GET /backup?keep_snapshot=1                                  returns a BackupOffer, and keeps its snapshot
+///     GET /backup/log?from=BATCH[&to=BATCH]                        returns a chunk (backup/chunk.hpp)
 ///     GET /backup/snapshot?batch=BATCH&offset=BYTES                returns a part of a snapshot file
 ///
 /// A batch is served once this node has executed and stored it. A checkpoint also waits until a majority has the same
-/// hashes. The node keeps the batches after `stored`, up to [backup] keep_bytes.
+/// hashes. The node keeps the batches after `stored`, up to [backup] keep_bytes. A snapshot that is being copied
+/// stays readable after the node has pruned it, because its file is kept open.
 
 #include <list>
 #include <map>
+#include <memory>
 #include <mutex>
 #include <optional>
 #include <string>
@@ -27,6 +30,9 @@ namespace lockstep {
 
 /// A reply of /backup/log ends once it has this size. A smaller one holds all batches that were available.
 inline constexpr std::size_t full_chunk_bytes = 4U << 20U;
+
+/// A reply of /backup/snapshot has at most this size. Even a slow link carries it before the snapshot is released.
+inline constexpr std::size_t snapshot_part_bytes = 1U << 20U;
 
 /// What a node can give to a backup.
 struct BackupOffer {
@@ -65,6 +71,8 @@ class BackupSource {
 
   /// Returns for how long the slowest backup has been missing a batch. Returns nullopt if this node has no backup.
   [[nodiscard]] std::optional<std::int64_t> lag_ns();
+  /// Closes the snapshots that no backup has read for a minute. Call periodically. May block.
+  void release_snapshots();
 
  private:
   /// Reads segments with O_DIRECT, because cached pages would slow down the journal's direct writes.
@@ -87,10 +95,16 @@ class BackupSource {
     std::int64_t reported_at_ns = 0;
   };
 
+  struct KeptSnapshot {
+    std::shared_ptr<OwnedFile> file;
+    std::int64_t used_at_ns = 0;
+  };
+
   void note_progress(std::uint64_t client, Progress progress);
   [[nodiscard]] std::uint64_t last_batch();
-  [[nodiscard]] Result<std::string> offer();
-  [[nodiscard]] Result<std::string> read_log(std::uint64_t from);
+  [[nodiscard]] Result<BackupOffer> offer();
+  [[nodiscard]] Result<std::shared_ptr<OwnedFile>> keep_snapshot(std::uint64_t batch);
+  [[nodiscard]] Result<std::string> read_log(std::uint64_t from, std::uint64_t to);
   [[nodiscard]] Result<std::string> read_chunk(LogCursor& cursor, std::uint64_t last, const HardState& hard_state);
   [[nodiscard]] Result<std::string> read_snapshot(std::uint64_t batch, std::uint64_t offset);
 
@@ -102,6 +116,7 @@ class BackupSource {
   std::mutex mutex_;  // Guards the fields below. It is never held during I/O.
   std::map<std::uint64_t, Progress> backups_;
   std::list<LogCursor> cursors_;
+  std::map<std::uint64_t, KeptSnapshot> snapshots_;  // By batch.
   BackupOffer offer_;
   std::uint64_t offered_segment_ = 0;  // The oldest segment when offer_ was read.
 };

@@ -35,6 +35,8 @@ attempt "cluster simulation with membership changes and clean shutdowns, seeds 1
   "$here"/simulation/torture.sh "$build" 0 1 $campaigns
 attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
   -tc='an upgrade survives*'
+attempt "backup simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
+  -tc='a backup survives*'
 attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds
 attempt "power cuts of a majority with durability write, $seeds seeds" env LOCKSTEP_SEEDS=$seeds \
   "$build"/tests/simulation/simulation_test --minimal -tc='after a power cut of a majority*'

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 subdir('new')
 tools_sources = files(
-  'cli/backup_agent.cpp',
   'cli/backup_command.cpp',
   'cli/client_commands.cpp',
   'cli/cluster_command.cpp',

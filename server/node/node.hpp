@@ -28,6 +28,7 @@
 
 namespace lockstep {
 
+class BackupSource;
 struct ClientSockets;
 class LockedDirectory;
 struct PendingSwitch;
@@ -99,6 +100,8 @@ class Node {
   [[nodiscard]] virtual Descriptor copy_admin_listener() const { return {}; }
   /// Returns the functions behind the admin endpoints. They are valid until the node is destroyed.
   [[nodiscard]] virtual AdminHandlers admin_handlers() const = 0;
+  /// Returns null during journal repair.
+  [[nodiscard]] virtual BackupSource* backup_source() { return nullptr; }
   /// Reloads the certificates and the admin token, and reopens the actor log. Returns the result of each reload.
   [[nodiscard]] virtual std::vector<Result<void>> reload() = 0;
 

@@ -234,6 +234,7 @@ class ServingNode final : public Node {
     }
     trap_log_.start();
     files_.emplace(env_, *state_);
+    snapshot_closer_.emplace("backup-source", std::chrono::seconds(10), [this] { backup_.release_snapshots(); });
     if (state_->records_evidence()) start_bundle_saver();
     const bool elects_itself = !env_.is_member() && !state_->is_log_only();
     const bool is_overdue = elects_itself && has_overdue_work();
@@ -257,6 +258,7 @@ class ServingNode final : public Node {
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
   Descriptor copy_admin_listener() const override { return admin_ ? admin_->copy_listener() : Descriptor(); }
   AdminHandlers admin_handlers() const override;
+  BackupSource* backup_source() override { return &backup_; }
   std::vector<Result<void>> reload() override;
   bool is_fenced() const override { return state_->fence().has_value(); }
   std::optional<consensus::Status> consensus_status() const override { return log_->replicator().status(); }
@@ -311,7 +313,8 @@ class ServingNode final : public Node {
                                 .skips = state_->skips(),
                                 .execution = state_->execution(),
                                 .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints()}};
-  std::optional<FileSaver> files_;  // Set while the threads run.
+  std::optional<FileSaver> files_;                 // Set while the threads run.
+  std::optional<PeriodicThread> snapshot_closer_;  // Closing a deleted snapshot can block for long.
   std::optional<BundleSaver> bundles_;
   // Expiry time of the admin server's TLS certificate, for the metrics. Relaxed: it publishes no other data.
   std::atomic<std::int64_t> admin_expiry_s_ = 0;

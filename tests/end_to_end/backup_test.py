@@ -4,10 +4,13 @@ WebDAV server on loopback."""
 
 import contextlib
 import glob
+import hashlib
+import http.server
 import os
 import re
 import shutil
 import signal
+import threading
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -102,7 +105,7 @@ def test_kill_at_each_step_of_a_directory(call):
             if "PTRACE" in doomed.log_text():
                 pytest.skip("ptrace is not permitted")
             assert doomed.process.returncode == -signal.SIGKILL
-        load(node, 2000)  # The next process handles SIGTERM only once it runs. Storing these requests shows that it does.
+        load(node, 2000)
         check_restores_all(start_backup(node, "store/bank"), "data")
 
 
@@ -120,8 +123,60 @@ def test_kill_at_each_step_of_a_remote(work, verb):
             doomed = start_backup(node, "dav:bank", "--keep-days", "1e-9", env={"WHEN": when, "PATH": f"{work}:{os.environ['PATH']}"})
             doomed.wait("the process is killed", lambda: not doomed.running() or (load(node, 2000) and snapshot(node)))
             assert doomed.process.returncode == -signal.SIGKILL
-        load(node, 2000)  # The next process handles SIGTERM only once it runs. Storing these requests shows that it does.
+        load(node, 2000)
         check_restores_all(start_backup(node, "dav:bank"), "data")
+
+
+def test_signal_during_the_first_listing(work):
+    Path("rclone").write_text("#!/bin/sh\ntouch listing\nexec sleep 1000")
+    os.chmod("rclone", 0o700)
+    backup = BackupRun(lockstep, ["127.0.0.1:1"], "dav:bank", env={"PATH": f"{work}:{os.environ['PATH']}"})
+    backup.wait("the listing has begun", lambda: os.path.exists("listing"))
+    backup.process.terminate()
+    backup.finish(0)
+
+
+@pytest.mark.parametrize("has_bucket", [True, False])
+def test_bucket_is_created_only_if_it_is_missing(has_bucket):
+    """The S3 server denies the creation of a bucket that exists, as it does for a credential without that right."""
+    stored = {"/bucket": b""} if has_bucket else {}
+
+    class S3(http.server.BaseHTTPRequestHandler):
+        def log_message(self, *_):
+            pass
+
+        def answer(self, status, body=b"", content=b""):
+            self.send_response(status)
+            self.send_header("Content-Length", len(body or content if self.command == "HEAD" else body))
+            self.send_header("Last-Modified", self.date_time_string())
+            self.send_header("ETag", f'"{hashlib.md5(content).hexdigest()}"')
+            self.end_headers()
+            self.wfile.write(b"" if self.command == "HEAD" else body)
+
+        def do_PUT(self):
+            path, content = self.path.split("?")[0].rstrip("/"), self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if (path == "/bucket") == ("/bucket" in stored):
+                return self.answer(403, b"<Error><Code>AccessDenied</Code></Error>")
+            stored[path] = content
+            self.answer(200, content=content)
+
+        def do_GET(self):
+            path = self.path.split("?")[0].rstrip("/")
+            if path not in stored:
+                return self.answer(404, b"<Error><Code>NoSuchBucket</Code></Error>")
+            self.answer(200, b"<ListBucketResult/>" if path == "/bucket" else stored[path], stored[path])
+
+        do_HEAD = do_GET
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), S3) as server, serve(bank, "data") as node:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        os.environ.pop("AWS_CA_BUNDLE", None)
+        settings = {"RCLONE_CONFIG": os.devnull, "RCLONE_CONFIG_S3_TYPE": "s3", "RCLONE_CONFIG_S3_PROVIDER": "Other",
+                    "RCLONE_CONFIG_S3_ENDPOINT": f"http://127.0.0.1:{server.server_port}", "NO_PROXY": "127.0.0.1"}
+        backup = start_backup(node, "s3:bucket/bank", env=settings)
+        backup.wait("an upload has ended", lambda: len(stored) > 1 or "cannot store" in backup.log_text())
+        assert any(path.startswith("/bucket/bank/log-") for path in stored)
+        server.shutdown()
 
 
 def test_stalled_remote_delays_no_commit():

@@ -10,8 +10,8 @@ sanitized = get_option('b_sanitize') != 'none'
 simulations = ['kv_simulation', 'session_simulation']
 simulation_sources = sim_tests + files('crash_campaign.cpp')
 wraps = []
-simulations += ['cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'crash_simulation', 'fenced_members',
-  'member_health', 'membership_simulation', 'redis_reads', 'stream_simulation', 'upgrade_simulation']
+simulations += ['backup_simulation', 'cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'crash_simulation',
+  'fenced_members', 'member_health', 'membership_simulation', 'redis_reads', 'stream_simulation', 'upgrade_simulation']
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if not sanitized
   simulations += 'cluster_mutants'
@@ -43,7 +43,7 @@ test('sim', simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation'
 foreach name : simulations
   env = name in ['cluster_mutants', 'crash_simulation'] ? [] : fill_heap
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
-  if sanitized and name in ['cluster_simulation', 'crash_simulation', 'upgrade_simulation']
+  if sanitized and name in ['backup_simulation', 'cluster_simulation', 'crash_simulation', 'upgrade_simulation']
     env += 'LOCKSTEP_SEEDS=5'
   endif
   test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), timeout: 600, env: env,

@@ -94,7 +94,7 @@ void ClusterOracle::committed(consensus::NodeId node, consensus::Index index, co
     return report_violation(invariant::same_journal,
                             fmt::format("node {} committed a conflicting entry at index {}: term {}, expected {}", node,
                                         index, entry.term, known->second.term));
-  if (!first || entry.kind != consensus::EntryKind::batch) return;
+  if (!first || index != committed_index() || entry.kind != consensus::EntryKind::batch) return;
   const consensus::Descriptor& batch = entry.descriptor;
   if (batch.first_stamp_ns < last_stamp_ns_ || batch.last_stamp_ns < batch.first_stamp_ns)
     report_violation(invariant::time_monotonic,

@@ -31,6 +31,10 @@ inline constexpr std::string_view linearizable = "registers are linearizable";
 inline constexpr std::string_view results_are_final = "every result that a client saw is in the final history";
 inline constexpr std::string_view true_loss_reports = "a loss is reported only after a majority has lost power";
 inline constexpr std::string_view convergence = "the cluster converges after faults stop";
+inline constexpr std::string_view backup_completes = "the backup reaches the cluster's end after faults stop";
+inline constexpr std::string_view backup_restores = "every range of the backup restores to the recorded hashes";
+inline constexpr std::string_view backup_keeps = "the backup keeps the history of its retention period";
+inline constexpr std::string_view backup_names_cause = "a backup stops only with an error that names the real cause";
 }  // namespace invariant
 
 class ClusterOracle {

@@ -4,6 +4,7 @@ sim_sources = files(
   'cluster_oracle.cpp',
   'fault_injector.cpp',
   'register_history.cpp',
+  'simulated_backup.cpp',
   'simulated_members.cpp',
   'simulated_node.cpp',
   'simulated_operator.cpp',

@@ -403,6 +403,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
       return run_migration_task(*releases_.at(task.release), at(member).config(), at(member).disk(), clock_, task);
     });
   };
+  if (before_start_) before_start_(config);
   it.release = handover_.state ? std::exchange(handover_.needed_release, 0) : releases_.rbegin()->first;
   for (;;) {
     running_ = member;

@@ -168,6 +168,9 @@ class SimulatedMembers {
   /// Sets a hook that runs before each member starts or polls. Used to inject nondeterminism.
   void before_polls(std::function<void(std::uint32_t)> call) { before_poll_ = std::move(call); }
 
+  /// Sets a hook that changes the configuration of a member whenever it starts.
+  void before_starts(std::function<void(NodeConfig&)> call) { before_start_ = std::move(call); }
+
   /// Makes another release of the application available to all members. A member starts with the newest release, unless
   /// its data requires a different one.
   void install_release(const Application& application) { releases_[application.release()] = &application; }
@@ -331,6 +334,7 @@ class SimulatedMembers {
   ClusterOracle oracle_;
   std::vector<Member> members_;
   std::vector<std::string> trace_;
+  std::function<void(NodeConfig&)> before_start_;
   std::function<void(std::uint32_t)> before_poll_;
   std::function<void(std::uint32_t)> before_end_;
   std::optional<std::uint32_t> running_;  // The member that is being opened, polled or stopped.

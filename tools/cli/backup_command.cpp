@@ -5,12 +5,15 @@
 #include <filesystem>
 #include <fstream>
 #include <memory>
+#include <random>
 
+#include "backup/agent.hpp"
 #include "backup/backup.hpp"
 #include "backup/fetch.hpp"
 #include "backup/restore.hpp"
 #include "base/clock.hpp"
 #include "base/json_text.hpp"
+#include "base/log.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -18,9 +21,10 @@
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/core/release_executable.hpp"
+#include "runtime/core/periodic_thread.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "server/admin/admin_client.hpp"
-#include "tools/cli/backup_agent.hpp"
+#include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -31,15 +35,41 @@ namespace {
 
 constexpr const char* location_help = "Directory or rclone remote of the backup, such as s3:bucket/bank";
 
-void add_backup_run(cli::Command group) {
-  struct Options : BackupSettings {
-    std::vector<std::string> admins;
+struct BackupRunOptions : BackupPolicy {
+  std::vector<std::string> admins;
+  std::string location;
+};
+
+Result<ExitCode> run_backup(const BackupRunOptions& options) {
+  const StopSignals signals;
+  const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"));
+  const auto store = BackupStore::at(options.location);
+  SystemClock clock;
+  const auto get = [&](std::size_t member, const std::string& path, int timeout_ms) {
+    return admin_get(*parse_admin_address(options.admins[member]), path, timeout_ms);
   };
-  auto own = std::make_shared<Options>();
-  cli::Command command = group.add("run", "Copy a cluster's history continuously", [own] {
-    for (const std::string& each : own->admins) own->members.push_back(*parse_admin_address(each));
-    return conclude(run_backup(*own));
-  });
+  BackupAgent agent({.clock = clock,
+                     .store = *store,
+                     .members = options.admins,
+                     .get = get,
+                     .scratch = scratch.path() + "/objects",
+                     .writer = static_cast<std::uint16_t>(std::random_device()())},
+                    options);
+  while (!agent.outcome()) {
+    const bool has_moved = agent.poll();
+    if (signals.wait(has_moved ? 0 : 3)) agent.stop();
+  }
+  // The agent's destructor waits for its jobs, but a transfer may take minutes. Ending it loses nothing.
+  static std::optional<PeriodicThread> deadline;
+  const ExitCode code = agent.outcome()->has_value() ? ExitCode::success : report(agent.outcome()->error());
+  deadline.emplace("exit", std::chrono::seconds(1), [code] { std::_Exit(std::to_underlying(code)); });
+  return code;
+}
+
+void add_backup_run(cli::Command group) {
+  auto own = std::make_shared<BackupRunOptions>();
+  cli::Command command =
+      group.add("run", "Copy a cluster's history continuously", [own] { return conclude(run_backup(*own)); });
   add_admin_list(command, &own->admins, "Admin addresses of all members").required();
   command.text("--to", &own->location, location_help).required();
   command.rate("--keep-days", &own->keep_days,
@@ -59,16 +89,16 @@ class BackupCheck {
   bool json = false;
 
   Result<ExitCode> status() {
-    BackupStore store(location);
-    Backup backup = LOCKSTEP_TRY(open(store));
+    const auto store = BackupStore::at(location);
+    Backup backup = LOCKSTEP_TRY(open(*store));
     return finish("lockstep.backup.status/1", describe(backup));
   }
 
   Result<ExitCode> verify() {
     const auto scratch = LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-backup"));
-    BackupStore store(location);
+    const auto store = BackupStore::at(location);
     std::optional<Progress> progress;
-    Backup backup = LOCKSTEP_TRY(open(store, scratch.path() + "/objects", [&](std::uint64_t bytes) {
+    Backup backup = LOCKSTEP_TRY(open(*store, scratch.path() + "/objects", [&](std::uint64_t bytes) {
       if (progress) progress->update(bytes);
     }));
     progress.emplace("checking", "bytes", total_bytes(backup));
@@ -139,6 +169,7 @@ class BackupCheck {
     say("backup     {}   {}, including {}   {} bytes", location, pluralize(backup.objects().size(), "object"),
         pluralize(out_["snapshots"].size(), "snapshot"), with_separators(total_bytes(backup)));
     say("end        seq {}, {:.1f} s ago", backup.end().seq, age_s);
+    if (age_s < -60) say("note       the end is in the future; check the clocks of this host and of the members");
     const std::vector<Backup::Range> ranges = backup.ranges();
     for (const Backup::Range& range : ranges) {
       out_["ranges"].push_back({{"first", range.first}, {"last", range.last}});

@@ -23,6 +23,7 @@
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
+#include <algorithm>
 #include <array>
 #include <cstddef>
 #include <optional>
@@ -119,7 +120,7 @@ struct HardState {
   std::uint64_t recovery_target_index = 0;  ///< Highest batch index that this member might have acknowledged and lost.
   std::uint64_t config_index = 0;
   std::uint32_t config_bytes = 0;
-  std::uint32_t zero1 = 0;
+  std::uint32_t founder_id = 0;  ///< If `replica_id` is 0: the ID with which the node has founded a cluster, or 0.
   std::uint8_t config[2048] = {};
   LastBuild last_build;
   /// Index of the latest batch at which this node switched to a new application release, or 0 if it never has.
@@ -132,8 +133,8 @@ struct HardState {
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
-  /// Returns the node's Raft ID. A node that began standalone is node 1.
-  [[nodiscard]] std::uint64_t node_id() const { return replica_id != 0 ? replica_id : 1; }
+  /// Returns the node's Raft ID. A standalone node is node 1.
+  [[nodiscard]] std::uint64_t node_id() const { return replica_id != 0 ? replica_id : std::max(founder_id, 1U); }
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
 static_assert(offsetof(HardState, acknowledged) == 3584);

@@ -33,7 +33,7 @@ std::string bundle_name(std::uint64_t batch, std::uint64_t node) {
 Result<std::multimap<std::uint64_t, std::string>> list_bundles(Disk& disk, const std::string& data) {
   const auto names = LOCKSTEP_TRY(disk.list(data));
   std::multimap<std::uint64_t, std::string> bundles;
-  const auto node = LOCKSTEP_TRY(load_hard_state(disk, data)).replica_id;
+  const auto node = LOCKSTEP_TRY(load_hard_state(disk, data)).node_id();
   for (const std::string& name : names) {
     if (!name.starts_with(bundle_prefix)) continue;
     const std::string rest = name.substr(bundle_prefix.size());

@@ -32,7 +32,7 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       changer_(changer),
       stored_(std::move(stored)),
       publisher_(context_),
-      losses_(context_),
+      losses_(context_, stored_),
       progress_(context_, losses_, options.progress),
       transfer_(context_),
       divergence_(context_, transfer_),

@@ -126,7 +126,7 @@ std::vector<Sample> RepairNode::samples() const {
 std::string RepairNode::status() const {
   const cluster::RepairProgress progress = repair_.progress();
   NodeStatus status{.data = config_.data,
-                    .replica = identity_.replica_id,
+                    .replica = identity_.node_id(),
                     .incarnation = identity_.incarnation,
                     .durability = std::string(durability_name(config_.durability)),
                     .io = std::string(env_.reactor().backend()),

@@ -96,14 +96,25 @@ Result<void> require_only_member(const NodeEnvironment& env, const HardState& st
                   data, state.node_id()));
 }
 
+/// Returns true if the newest snapshot is the one that `restore` wrote, whose chain hash is the new cluster ID.
+bool is_restored(const HardState& state) {
+  return state.snapshot_index != 0 && state.snapshot_chain == state.cluster_id;
+}
+
 /// Returns true if `config` gives a standalone node a [cluster] section. Fails if it cannot found a cluster with that.
 /// The checks keep a restored copy from becoming a second cluster when the operator meant to replace a member.
 Result<bool> check_founder(Disk& disk, const NodeConfig& config, const consensus::Membership& members) {
   const auto state = load_hard_state(disk, config.data);
   if (!state || state->is_member()) return false;  // Recovery reports any error.
-  if (members.size() == 1 && config.cluster_node == state->node_id() &&
-      cluster::cluster_id_of(config.cluster_name) == state->cluster_id)
+  const bool has_name = cluster::cluster_id_of(config.cluster_name) == state->cluster_id;
+  if (has_name && (is_restored(*state) || (members.size() == 1 && config.cluster_node == state->node_id())))
     return true;
+  if (is_restored(*state))
+    return fail(ErrorCode::incompatible,
+                fmt::format("{}: was restored, and its cluster ID differs from [cluster] name; if no member of the "
+                            "former cluster is running, give all members copies of one restored directory, and its ID "
+                            "as their name; this one has the ID \"{}\"; to join a cluster, use an empty directory",
+                            config.data, state->cluster_id.hex()));
   return fail(ErrorCode::incompatible,
               fmt::format("{0}: belongs to a standalone node; if no member of its former cluster is running, you can "
                           "found a new one with its data: use a new key, and set [cluster] name = "
@@ -112,10 +123,14 @@ Result<bool> check_founder(Disk& disk, const NodeConfig& config, const consensus
                           config.data, state->cluster_id.hex(), state->node_id()));
 }
 
-/// Turns the journal of a standalone node into the Raft log of a cluster whose only member is that node. Recovery has
-/// synced the journal. The log begins after the newest listed snapshot, and ends with the new membership.
-Result<void> found_cluster(const NodeEnvironment& env, const consensus::Membership& members, const ReplayStart& start,
+/// Turns the journal of a standalone node into the Raft log of a new cluster. Recovery has synced the journal. The log
+/// begins after the newest listed snapshot, and ends with the new membership.
+///
+/// Several members can found a cluster together if each has a copy of one restored directory. Their logs are then equal
+/// and in term 1, as those of any new cluster are.
+Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership members, const ReplayStart& start,
                            Recovered journal) {
+  std::ranges::sort(members, {}, &consensus::Member::id);  // Each founder must write the same record.
   const std::string directory = journal.directory;
   HardState state = journal.hard_state.value();
   if (state.activation_index > state.snapshot_index || start.position.index != state.snapshot_index ||
@@ -124,9 +139,20 @@ Result<void> found_cluster(const NodeEnvironment& env, const consensus::Membersh
                 directory +
                     ": cannot found a cluster without a current snapshot; start the node without [cluster], run "
                     "`lockstep snapshot take`, and try again");
+  const std::vector<std::byte> membership = cluster::encode(members);
+  const RecordHeader record{.kind = RecordKind::membership};
+  // An earlier attempt may have stopped after it had appended the membership.
+  const bool has_membership =
+      journal.position == position_after_record(start.position, record, membership, 0, env.application.schema());
+  if (members.size() > 1 && journal.position != start.position && !has_membership)
+    return fail(ErrorCode::incompatible,
+                directory +
+                    ": has served since it was restored, so its copies may differ; restore it again, or list only this "
+                    "node in [cluster] members and add the others with `lockstep cluster add`");
+  state.founder_id = env.config.cluster_node;
   state.config_bytes = 0;
   if (start.snapshot) put_log_base(cluster::base_of({start.position.index, 1, 1, members}), state);
-  state.term = std::max<std::uint64_t>(state.term, 1) + 1;
+  state.term = members.size() > 1 ? 1 : std::max<std::uint64_t>(state.term, 1) + 1;
   state.voted_for = 0;
   LOCKSTEP_TRY(journal.hard_state.store(state));
   const DirectoryLock lock = std::move(journal.lock);
@@ -134,13 +160,15 @@ Result<void> found_cluster(const NodeEnvironment& env, const consensus::Membersh
                                .max_batch_bytes = env.config.max_batch_bytes,
                                .max_record_bytes = env.config.max_frame_bytes,
                                .preallocated_segments = 1};
-  LOCKSTEP_TRY(append_record(env.reactor().blocking_disk(), std::move(journal), {.kind = RecordKind::membership},
-                             cluster::encode(members), 0, env.application.schema(), options, state.term));
+  if (!has_membership || members.size() == 1)
+    LOCKSTEP_TRY(append_record(env.reactor().blocking_disk(), std::move(journal), record, membership, 0,
+                               env.application.schema(), options, state.term));
   auto file = LOCKSTEP_TRY(HardStateFile::open(env.disk(), directory));
   state = file.value();
   state.flags |= hard_state_is_member;
-  log(LogLevel::info, "cluster",
-      "{}: this node now is the only member of a cluster; add others with `lockstep cluster add`", directory);
+  log(LogLevel::info, "cluster", "{}: this node now is {}", directory,
+      members.size() > 1 ? "a member of the restored cluster"
+                         : "the only member of a cluster; add others with `lockstep cluster add`");
   return file.store(state);
 }
 
@@ -333,6 +361,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   if (env.is_member()) {
     // A founder has no peer from which to fetch what recovery drops, so it recovers as a standalone node.
     options.cluster = !LOCKSTEP_TRY(check_founder(env.disk(), config, member->initial_members()));
+    if (!options.cluster) options.replica_id.reset();
     const bool installed = LOCKSTEP_TRY(apply_pending_install(env.disk(), config.data));
     if (installed)
       log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);

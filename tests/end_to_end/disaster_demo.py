@@ -35,14 +35,13 @@ class BackupRun(Process):
         self.wait(f"the backup has seq {seq}", has_seq)
 
 
-def grow_restored_node(cluster, cluster_id):
-    """Starts host 0 of `cluster`, which has a restored data directory, and adds two empty members."""
-    cluster.initial_members = {1: cluster.peers[0]}
+def start_restored_cluster(cluster, cluster_id):
+    """Copies the restored data directory of host 0 to the other hosts, and starts all three under the new name."""
     for i in range(3):
         cluster.overrides[i] = {"cluster.name": cluster_id, "cluster.bootstrap": False}
-    cluster.start(0)
     for i in 1, 2:
-        cluster.add_voter(i, i + 1)
+        shutil.copytree(cluster.data(0), cluster.data(i))
+    cluster.start(0, 1, 2)
     cluster.wait_healthy()
     cluster.wait("the members are ready", lambda: all(node.try_status().get("ready") for node in cluster.nodes))
 
@@ -84,10 +83,10 @@ def drill(bank, work, location):
     with Cluster(bank, f"{work}/new", cluster_settings, tool=bank, start=False) as cluster:
         show(bank, "restore", location, "--data", cluster.data(0))
 
-        heading("4. Start the restored node, and add two members")
-        grow_restored_node(cluster, run_json(bank, "journal", "info", cluster.data(0))["cluster"])
+        heading("4. Copy the directory to each member, and start them with the new cluster ID as their name")
+        start_restored_cluster(cluster, run_json(bank, "journal", "info", cluster.data(0))["cluster"])
         show(bank, "cluster", "status", "--admin", ",".join(cluster.admins()))
-        show(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account":3,"amount":50}', "--connect", cluster.address(0))
+        show(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account":3,"amount":50}', "--connect", cluster.address(cluster.leader()))
         run(bank, "snapshot", "take", cluster.admin(cluster.leader()))
         cluster.wait_converged()
         cluster.stop_and_verify()

@@ -13,7 +13,7 @@ from pathlib import Path
 from client_packages import lockstep as client_package
 from cluster import Cluster
 from debugging_guide_test import BLOCK
-from disaster_demo import BackupRun, end_of, grow_restored_node
+from disaster_demo import BackupRun, end_of, start_restored_cluster
 from node import Redis, capture, run
 from poison_test import crash_twice, serve as serve_poison
 from programs import bank, ledgers, lockstep, poison, root
@@ -186,7 +186,7 @@ def test_restore_across_two_upgrades(work, monkeypatch):
     with Cluster(newest, f"{work}/new", cluster_settings, tool=lockstep, resp=True, start=False) as restored:
         result = run_json(newest, "restore", "backup", "--without", first, "--data", restored.data(0), *releases)
         assert [each["seq"] for each in result["differences"]][:2] == [int(first), int(second)] and len(result["differences"]) == 3
-        grow_restored_node(restored, result["cluster"])
+        start_restored_cluster(restored, result["cluster"])
         assert Redis(restored.nodes[restored.leader()].port("resp")).ask("DEPOSIT", 1, 1) == 502
         run(lockstep, "snapshot", "take", restored.admin(restored.leader()))
         restored.wait_converged()

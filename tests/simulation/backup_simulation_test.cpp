@@ -478,4 +478,51 @@ TEST_CASE("a backup waits for a new token, and stops if it gets none") {
   CHECK(test.cluster.run_until([&] { return test.stats.denials == 1; }, 11 * agent_minute_ns, /*has_load=*/false));
 }
 
+TEST_CASE("copies of a restored directory form a cluster, which an old member cannot join") {
+  Directed test;
+  BackedUpCluster& cluster = test.cluster;
+  cluster.run_for(agent_minute_ns);
+  test.check_outcome();
+  cluster.backup.kill(0);
+  const auto balance = balance_at(cluster.members, 0, 100);
+  std::vector<MemoryDisk> old_disks = cluster.copy_disks();
+  ClusterId cluster_id;
+  const MemoryDisk restored = cluster.restore(cluster_id);
+  cluster.members.before_starts([&](NodeConfig& config) {
+    config.cluster_name = cluster_id.hex();
+    config.cluster_bootstrap = false;
+  });
+  std::vector<MemoryDisk> copies;
+  for (int i = 0; i != 3; ++i) copies.push_back(restored.copy());
+  cluster.replace_disks(std::move(copies));
+  REQUIRE_MESSAGE(cluster.members.wait([&] { return cluster.members.all_caught_up(); }), cluster.members.describe());
+  CHECK(balance_at(cluster.members, 2, 100) == balance);
+  const auto serves = [&] {
+    const std::uint64_t replied = cluster.clients->replied();
+    return cluster.run_until([&] { return cluster.clients->replied() > replied + 100; });
+  };
+  for (std::uint32_t member = 0; member != 3; ++member) {
+    cluster.clients->on_member_crash(member);
+    cluster.members.kill(member);
+    REQUIRE_MESSAGE(serves(), cluster.members.describe());
+    cluster.members.start(member);
+    REQUIRE_MESSAGE(serves(), cluster.members.describe());
+  }
+
+  SUBCASE("an old member") {
+    cluster.members.kill(2);
+    cluster.members.replace_disk(2, std::move(old_disks[2]));
+    CHECK_FALSE(cluster.members.start(2, /*may_reject=*/true));
+  }
+  SUBCASE("two later copies elect no leader without the member that has the newer batches") {
+    for (std::uint32_t member = 0; member != 3; ++member) cluster.members.kill(member);
+    for (const std::uint32_t member : {0U, 1U}) {
+      cluster.members.replace_disk(member, restored.copy());
+      cluster.members.start(member);
+    }
+    CHECK_FALSE(cluster.members.wait([&] { return cluster.members.leader().has_value(); }, 3 * second_ns));
+    CHECK_MESSAGE(cluster.members.violation().empty(), cluster.members.describe());
+  }
+}
+
 }  // namespace lockstep::backup_simulation_test

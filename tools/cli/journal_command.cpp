@@ -633,7 +633,7 @@ nlohmann::json finding_json(const Finding& finding) {
 
 nlohmann::json info_json(const JournalInfo& info) {
   nlohmann::json out{{"cluster", info.hard_state.cluster_id.hex()},
-                     {"replica", info.hard_state.replica_id},
+                     {"replica", info.hard_state.is_member() ? info.hard_state.node_id() : info.hard_state.replica_id},
                      {"incarnation", info.hard_state.incarnation},
                      {"first_batch", info.first_index},
                      {"first_seq", info.first_seq},
@@ -691,7 +691,8 @@ void print_journal_summary(const JournalInfo& info, const std::string& data) {
              pluralize(info.segments.size() - preallocated_count, "segment"), preallocated_count,
              static_cast<double>(bytes) / (1 << 20));
   fmt::print("cluster    {}   replica {}   incarnation {}\n", info.hard_state.cluster_id.hex(),
-             info.hard_state.replica_id, info.hard_state.incarnation);
+             info.hard_state.is_member() ? info.hard_state.node_id() : info.hard_state.replica_id,
+             info.hard_state.incarnation);
   fmt::print("range      batches {}..{}   seq {}..{}   last timestamp {}\n", with_separators(info.first_index),
              with_separators(info.last.index), with_separators(info.first_seq), with_separators(info.last.seq),
              info.last.index == 0 ? "none" : time_text(info.last.time_ns));

@@ -8,6 +8,12 @@
 
 namespace lockstep::cluster {
 
+/// No leader has term 1, so a log that ends in it is the initial one. That of a restored cluster follows a snapshot.
+consensus::Index LossDetector::founding_index_of(const consensus::StoredState& stored) {
+  const bool is_initial = !stored.entries.empty() && stored.entries.back().term == 1;
+  return is_initial ? stored.first_index + stored.entries.size() - 1 : 1;
+}
+
 void LossDetector::merge(consensus::NodeId peer, const AcknowledgedIndexes& reported) {
   reporters_.insert(peer);
   std::ranges::transform(acknowledged_, reported, acknowledged_.begin(), std::ranges::max);
@@ -57,8 +63,8 @@ void LossDetector::report_possible_loss() {
 }
 
 bool LossDetector::may_be_erased() const {
-  return context_.engine.status().last_index == 1 && !context_.is_standalone &&
-         (awaited_member() != 0 || std::ranges::max(acknowledged_) > 1);
+  return context_.engine.status().last_index == founding_index_ && !context_.is_standalone &&
+         (awaited_member() != 0 || std::ranges::max(acknowledged_) > founding_index_);
 }
 
 /// Returns a member whose report of acknowledged log indexes is still missing, or 0. A new cluster delays its first
@@ -106,9 +112,9 @@ void LossDetector::store() {
   bool is_urgent = has_lost_batches_ && stored[context_.self] <= context_.engine.status().last_index && lacks_batches();
   for (consensus::NodeId node = 1; node < stored.size(); ++node) {
     if (node == context_.self || stored[node] == acknowledged_[node]) continue;
-    // An index of 0 or 1 on disk is useless for detecting data loss, because a member with an erased directory
-    // recreates batch 1 itself. Replace such an index at once.
-    is_urgent = is_urgent || stored[node] <= 1 || !context_.peers.is_connected(node) ||
+    // An index within the initial log is useless for detecting data loss, because a member with an erased directory
+    // recreates that log itself. Replace such an index at once.
+    is_urgent = is_urgent || stored[node] <= founding_index_ || !context_.peers.is_connected(node) ||
                 context_.state.now_ms() >= next_store_ms_;
   }
   if (is_urgent) next_store_ms_ = context_.state.now_ms() + interval_ms;

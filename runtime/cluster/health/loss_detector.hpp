@@ -26,8 +26,10 @@ namespace lockstep::cluster {
 
 class LossDetector {
  public:
-  explicit LossDetector(Context& context)
-      : context_(context), acknowledged_(context.writer.hard_state().acknowledged) {}
+  LossDetector(Context& context, const consensus::StoredState& stored)
+      : context_(context),
+        founding_index_(founding_index_of(stored)),
+        acknowledged_(context.writer.hard_state().acknowledged) {}
 
   /// Merges a peer's report of how far each member has stored the log. Keeps the higher index for each member.
   void merge(consensus::NodeId peer, const AcknowledgedIndexes& reported);
@@ -55,12 +57,14 @@ class LossDetector {
   void report_possible_loss();
 
  private:
+  [[nodiscard]] static consensus::Index founding_index_of(const consensus::StoredState& stored);
   [[nodiscard]] consensus::Index synced_index_of(consensus::NodeId node) const;
   [[nodiscard]] consensus::NodeId awaited_member() const;
   void log_awaited_member();
   void check_own_log();
 
   Context& context_;
+  const consensus::Index founding_index_;  ///< The end of the log with which each initial member starts.
   consensus::Index reported_resumption_ = 0;
   AcknowledgedIndexes acknowledged_;
   std::set<consensus::NodeId> reporters_;

@@ -171,7 +171,7 @@ bool JournalRepair::note_term(consensus::Term newest) {
   if (newest <= state().term) return true;
   HardState next = state();
   next.term = newest;
-  next.voted_for = stored_vote(static_cast<consensus::NodeId>(next.replica_id));
+  next.voted_for = stored_vote(next.node_id());
   auto stored = recovered_.hard_state.store(next);
   if (!stored) fail_with(stored.error());
   return stored.has_value();
@@ -431,7 +431,7 @@ void JournalRepair::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wan
 
 void JournalRepair::on_removed(consensus::NodeId peer, consensus::Index index) {
   if (has_ended() || index < log_.members_index) return;
-  fail_with(note_removal(disk_, recovered_.directory, state().replica_id, index, peer));
+  fail_with(note_removal(disk_, recovered_.directory, state().node_id(), index, peer));
 }
 
 RepairProgress JournalRepair::progress() const {

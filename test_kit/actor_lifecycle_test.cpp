@@ -144,4 +144,40 @@ TEST_CASE("a query can use temporary containers, which do not change the state")
   CHECK(kit.ask(1, append, 10'000) == 20'001);
 }
 
+struct Dice {
+  static constexpr auto name = "dice";
+  using Accepts = lockstep::Accepts<Do>;
+  using Receives = lockstep::Receives<Pass, Alarm>;
+  using Sends = lockstep::Sends<Pass>;
+
+  Vector<std::uint64_t> rolls;
+
+  /// Draws in the request, in two equal messages and in two equal timers.
+  void on(const Do& m, Context& cx) {
+    if (m.op() == set_timer) cx.after<Alarm>(seconds(100), cx.random());
+    if (m.op() != draw) return;
+    rolls.push_back(cx.random());
+    for (int i = 0; i != 2; ++i) {
+      cx.send<Pass>(ref<Dice>(cx.self().key), 0U, 0U, 0U);
+      cx.after<Alarm>(seconds(1), 0U);
+    }
+  }
+  void on(const Pass&, Context& cx) { rolls.push_back(cx.random()); }
+  void on(const Alarm&, Context& cx) { rolls.push_back(cx.random()); }
+};
+
+TEST_CASE("random numbers never repeat, and do not depend on the actor's earlier requests") {
+  const auto rolls_after_request_to = [](std::uint64_t key) {
+    TestKit<Dice> kit;
+    kit.send<Do>(ref<Dice>(key), std::uint32_t{set_timer}, 0U, 0U, "");
+    for (int i = 0; i != 2; ++i) kit.send<Do>(ref<Dice>(1), std::uint32_t{draw}, 0U, 0U, "");
+    kit.advance(seconds(2));
+    std::set<std::string> rolls;
+    for (const StateEntry& entry : kit.state(ref<Dice>(1))["rolls"].entries()) rolls.insert(entry.value.text());
+    return rolls;
+  };
+  CHECK(rolls_after_request_to(1).size() == 10);
+  CHECK(rolls_after_request_to(1) == rolls_after_request_to(2));
+}
+
 }  // namespace lockstep::actor_lifecycle_test

@@ -48,6 +48,15 @@ namespace detail {
 struct HandlerEnd;
 struct ReplyCheck;
 
+/// Generates the values of Context::random().
+class RandomSource {
+ public:
+  [[nodiscard]] virtual std::uint64_t draw() = 0;
+
+ protected:
+  ~RandomSource() = default;
+};
+
 template <class Actor, class M>
 consteval bool check_received() {
   constexpr bool received = Lists<Actor, M>;
@@ -61,8 +70,8 @@ consteval bool check_received() {
 
 class Context {
  public:
-  Context(const Application& application, Arena& arena, EffectStage& stage, std::uint64_t cluster_seed)
-      : application_(application), arena_(&arena), stage_(stage), cluster_seed_(cluster_seed) {}
+  Context(const Application& application, Arena& arena, EffectStage& stage, detail::RandomSource& random)
+      : application_(application), arena_(&arena), stage_(stage), random_(random) {}
   Context(const Context&) = delete;
   Context& operator=(const Context&) = delete;
 
@@ -84,17 +93,10 @@ class Context {
   /// Redis protocol, or if the cause was a timer.
   [[nodiscard]] std::uint64_t session() const { return is_client_session(delivery_->session) ? delivery_->session : 0; }
 
-  /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, the batch that
-  /// created it, its invocation count and the number of earlier draws in this call. Other actors cannot affect them.
-  [[nodiscard]] std::uint64_t random() {
-    struct Key {
-      ShortAddress actor;
-      std::uint64_t born;
-      std::uint64_t invocation;
-      std::uint64_t draw;
-    };
-    return xxh3_64(object_bytes(Key{self(), header_->born, header_->invocations, draws_++}), cluster_seed_);
-  }
+  /// Returns 64 deterministic random bits. They depend on the cluster seed, the position in the journal of the request
+  /// or timer that caused this handler to run, the message's sender, target and type, and the number of earlier draws.
+  /// They stay the same if `restore --without` leaves out another request.
+  [[nodiscard]] std::uint64_t random() { return random_.draw(); }
   /// Returns a uniform random number in [0, bound). Traps with TrapKind::misuse if `bound` is 0.
   [[nodiscard]] std::uint64_t random_below(std::uint64_t bound) {
     if (bound == 0) detail::trap(TrapKind::misuse, "random_below() requires a nonzero bound");
@@ -314,7 +316,6 @@ class Context {
     delivery_ = &delivery;
     type_ = &type;
     header_ = &header;
-    draws_ = 0;
   }
   [[nodiscard]] bool may_send(std::uint32_t id) const;
   [[nodiscard]] const char* actor_name() const;
@@ -340,12 +341,11 @@ class Context {
   const Delivery* delivery_ = nullptr;
   const ActorType* type_ = nullptr;
   ActorHeader* header_ = nullptr;
-  std::uint64_t draws_ = 0;
   bool owes_answer_ = false;  // The message is a call, and the handler has not answered it.
   const Application& application_;
   Arena* arena_;
   EffectStage& stage_;
-  std::uint64_t cluster_seed_;
+  detail::RandomSource& random_;
   LogSink* log_ = nullptr;  // Null discards the lines.
 };
 

@@ -68,9 +68,9 @@ class Transaction : public Context {
   template <class Answer>
   using Result = std::conditional_t<std::is_void_v<Answer>, bool, const Answer*>;
 
-  Transaction(const Application& application, Arena& arena, EffectStage& stage, std::uint64_t cluster_seed,
+  Transaction(const Application& application, Arena& arena, EffectStage& stage, detail::RandomSource& random,
               detail::Invoker& invoker)
-      : Context(application, arena, stage, cluster_seed), invoker_(invoker) {}
+      : Context(application, arena, stage, random), invoker_(invoker) {}
 
   /// Runs an actor's handler for an M now, as a part of this transaction. Creates the actor if the message does so.
   /// Pass one argument per field of M, or named fields.

@@ -66,8 +66,9 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
       environment_(genesis.hash_secret),
       arena_(genesis.handler_write_bytes),
       stage_(genesis),
-      context_(application, arena_, stage_, genesis.cluster_seed, *this),
+      context_(application, arena_, stage_, random_, *this),
       monitor_(application, std::move(monitor), &context_.delivery_),
+      random_(genesis.cluster_seed, context_.delivery_, monitor_.current(), stage_),
       shards_(genesis.shards),
       empty_actor_(UINT64_MAX, genesis.hash_secret) {
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
@@ -79,7 +80,7 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
   if (!application.has_transactions()) return;
   LOCKSTEP_ASSERT(executors == 1, "an application with transactions must run on one executor");
   while (frames_.size() < Transaction::max_depth)
-    frames_.emplace_back(new Frame{{application, arena_, stage_, genesis.cluster_seed, *this},
+    frames_.emplace_back(new Frame{{application, arena_, stage_, random_, *this},
                                    frames_.empty() ? &context_ : &frames_.back()->context});
   scratch_memory_ = std::make_unique_for_overwrite<std::byte[]>(genesis.handler_effect_bytes);
   scratch_ = {scratch_memory_.get(), genesis.handler_effect_bytes};
@@ -170,6 +171,7 @@ template <Path path>
 
 [[gnu::noinline]] void ActorHost::roll_back(TrapKind trap, Shard& shard) {
   if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
+  random_.end_transaction();
   arena_.undo();
   if (observer_ != nullptr) observer_->settled(actor_, trap, {});
   if (stage_.has_invoked()) roll_back_participants(trap);
@@ -281,6 +283,7 @@ template <Path path>
 /// Finishes a handler whose own actor has just committed.
 [[gnu::noinline]] void ActorHost::note_changes(const Delivery& delivery) {
   if (delivery.role == MessageRole::retry) stuck_calls_.erase(delivery.target, delivery.timer);
+  random_.end_transaction();
   if (stage_.has_invoked()) commit_participants(delivery);
   note_changes(actor_, stage_.has_events(), stage_.timers());
 }
@@ -589,10 +592,7 @@ template <ActorHost::Visit visit>
   Transaction& context = frame.context;
   context.arena_ = &arena;
   context.begin(frame.delivery, *dispatch.type, header);
-  if constexpr (visit == Visit::self) {
-    context.draws_ =
-        frame.invoker->draws_;  // The handler is a part of the invoker's, and continues its random numbers.
-  } else {
+  if constexpr (visit != Visit::self) {
     frame.participant->is_running = true;
     header.last_now_ns = std::max(header.last_now_ns, frame.delivery.stamp_ns);
     arena.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
@@ -603,9 +603,7 @@ template <ActorHost::Visit visit>
     observer_->prepare_stack();
   environment_.reset_errno();
   dispatch.handles[0](reinterpret_cast<std::byte*>(&header + 1), frame.delivery.payload.data(), context);
-  if constexpr (visit == Visit::self) {
-    frame.invoker->draws_ = context.draws_;
-  } else {
+  if constexpr (visit != Visit::self) {
     frame.participant->is_running = false;
     arena.finish_handler();
     if (stage_.has_stopped() && detail::pending_trap() == TrapKind::none) [[unlikely]]

@@ -35,6 +35,7 @@
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/participants.hpp"
+#include "runtime/executor/random_numbers.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/stuck_calls.hpp"
 #include "runtime/executor/timer_index.hpp"
@@ -287,6 +288,7 @@ class ActorHost final : private detail::Invoker {
   EffectStage stage_;
   Transaction context_;
   InvocationMonitor monitor_;
+  RandomNumbers random_;
   TimerIndex timers_;
   std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
   std::vector<std::uint32_t> owned_;

@@ -140,11 +140,11 @@ TEST_CASE("requests that have the same number but go to different shards get the
 
 TEST_CASE("a key that is reused in the batch in which its overdue request ends gets one empty reply") {
   Chains load;
-  load.add({.request = 1, .actor = load.actor_in(0), .reply_bytes = 1, .hops = 1});
+  load.add({.request = 1, .actor = load.actor_in(1), .reply_bytes = 1, .hops = 1});
   load.seal();
   // The reply reaches its shard at the start of batch 2, before the second request. By then the key has expired.
   load.advance(2'000'000);
-  load.add({.request = 1, .actor = load.actor_in(0), .hops = 7});
+  load.add({.request = 1, .actor = load.actor_in(1), .hops = 7});
   const std::vector<Frame> frames = load.run();
   REQUIRE(frames.size() == 2);
   CHECK(frames[0].batch == 2);

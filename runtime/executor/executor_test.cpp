@@ -373,7 +373,7 @@ TEST_CASE("an actor's random numbers are independent of other actors") {
     Run run(1);
     Workload load(1);
     run.run(load.history().batch(0));
-    if (others) load.add(Op::draw, 2, 5, 0);
+    load.add(others ? Op::draw : Op::reply, 2, 5, 0);
     load.add(Op::draw, 1, 1000, 0);
     run.run(load.seal());
     return std::tuple{run.last<Done>().a(), run.last<Done>().b()};

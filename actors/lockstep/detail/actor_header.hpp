@@ -24,7 +24,7 @@ struct ActorHeader {
   std::uint32_t key_offset = 0;  ///< Distance from this header to the actor's StringKey, or 0 if its key is an integer.
   std::uint64_t key = 0;         ///< As in Address.
   std::int64_t last_now_ns = 0;  ///< Timestamp of the actor's last successful handler call.
-  std::uint64_t invocations = 0;     ///< Number of successful handler calls; an input to Context::random().
+  std::uint64_t invocations = 0;     ///< Number of successful handler calls.
   std::uint32_t call_units = 0;      ///< Room needed to store the open calls, in 16-byte units (see calls.hpp).
   std::uint32_t reserved_units = 0;  ///< Arena capacity kept for calls. At least `call_units`, and not given back.
   std::uint64_t timers_created = 0;  ///< Number of timers ever set; used to make timer ids unique.

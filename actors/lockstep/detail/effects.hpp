@@ -213,7 +213,9 @@ class EffectStage {
   /// Records that another actor of the transaction has sent a message. That message is no longer in this buffer.
   void note_participant_send() { use_.notes |= participant_sent; }
   [[nodiscard]] bool has_participant_sends() const { return (use_.notes & participant_sent) != 0; }
-  /// Returns true if any of the four note functions above has been called.
+  /// Records that the handler called Context::random().
+  void note_draw() { use_.notes |= drawn; }
+  /// Returns true if any of the five note functions above has been called.
   [[nodiscard]] bool has_notes() const { return use_.notes != 0; }
   [[nodiscard]] bool has_stopped_or_indexed() const { return (use_.notes & (stopped | indexed)) != 0; }
 
@@ -279,7 +281,7 @@ class EffectStage {
   struct EndEncoding {
     void operator()(bool* is_encoding) const { *is_encoding = false; }
   };
-  enum Note : std::uint8_t { stopped = 1, indexed = 2, invoked = 4, participant_sent = 8 };
+  enum Note : std::uint8_t { stopped = 1, indexed = 2, invoked = 4, participant_sent = 8, drawn = 16 };
 
   /// Adds the header of a reply, and returns the space for its payload.
   [[gnu::always_inline]] std::byte* open(std::uint32_t message_type, std::size_t payload_bytes) {

@@ -52,6 +52,7 @@ replay_tools_sources = files(
   'debugger/state_source.cpp',
   'debugger/store_watch.cpp',
   'debugger/trace.cpp',
+  'export/exact_sql.cpp',
   'export/table_writers.cpp',
   'export/tables.cpp',
   'releases/release_replay.cpp',

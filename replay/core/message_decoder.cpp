@@ -48,4 +48,13 @@ Result<std::shared_ptr<const MessageDecoder>> attach_decoder(Manifest& manifest)
   return decoder;
 }
 
+std::set<std::pair<std::string, std::size_t>> MessageDecoder::decimal_fields() const {
+  std::set<std::pair<std::string, std::size_t>> fields;
+  for (const std::vector<fbs::Object>& schema : types_.objects())
+    for (const fbs::Object& object : schema)
+      for (const fbs::Field& field : object.fields)
+        if (field.type.decimals != 0) fields.emplace(field.name, field.type.decimals);
+  return fields;
+}
+
 }  // namespace lockstep

@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <set>
 #include <span>
 #include <string>
 #include <vector>
@@ -27,6 +28,9 @@ class MessageDecoder {
 
   /// Returns all type names, sorted.
   [[nodiscard]] std::vector<std::string> names() const { return types_.names(); }
+
+  /// Returns the names of the decimal fields of all types, each with its number of decimal places.
+  [[nodiscard]] std::set<std::pair<std::string, std::size_t>> decimal_fields() const;
 
   /// Returns the message as single-line JSON. Fails with `incompatible` for an unknown type and `corrupt` for an
   /// invalid payload.

@@ -17,6 +17,7 @@
 #include "actors/src/state_text.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
+#include "replay/export/exact_sql.hpp"
 
 namespace lockstep {
 namespace {
@@ -160,7 +161,7 @@ class SqliteWriter : public TableWriter {
   Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) override {
     const std::vector<bool> is_wanted = LOCKSTEP_TRY(select(tables));
     LOCKSTEP_TRY(open());
-    LOCKSTEP_TRY(create(tables, is_wanted, ""));
+    LOCKSTEP_TRY(create(tables, is_wanted));
     return is_wanted;
   }
 
@@ -191,14 +192,15 @@ class SqliteWriter : public TableWriter {
     return execute("pragma journal_mode = off; pragma cache_size = -32768; begin");
   }
 
-  /// `collation` ends the definition of each column that may have a number as text. SQLite would round such a number
-  /// in a column of a numeric type.
-  Result<void> create(std::span<const ExportedTable> tables, const std::vector<bool>& is_wanted,
-                      const std::string& collation) {
-    const std::string types[] = {" INTEGER", collation, " TEXT" + collation, " REAL", " TEXT"};
-    const auto define = [&](const TableColumn& each) {
-      return double_quoted(each.name) + types[std::to_underlying(each.type)];
-    };
+  /// Returns what follows the name in the definition of a column. SQLite would round a decimal or a large integer in a
+  /// column of a numeric type.
+  [[nodiscard]] virtual const char* declaration(TableColumn::Type type) const {
+    constexpr const char* types[] = {" INTEGER", "", " TEXT", " REAL", " TEXT"};
+    return types[std::to_underlying(type)];
+  }
+
+  Result<void> create(std::span<const ExportedTable> tables, const std::vector<bool>& is_wanted) {
+    const auto define = [&](const TableColumn& each) { return double_quoted(each.name) + declaration(each.type); };
     tables_ = tables;
     for (const ExportedTable& table : tables) {
       inserts_.emplace_back(nullptr, sqlite3_finalize);
@@ -230,8 +232,7 @@ class SqliteWriter : public TableWriter {
     return fail(ErrorCode::io, fmt::format("cannot write {}: {}", file, sqlite3_errmsg(database())));
   }
 
- private:
-  static int bind(sqlite3_stmt* insert, int index, TableColumn::Type type, const TableCell& cell) {
+  virtual int bind(sqlite3_stmt* insert, int index, TableColumn::Type type, const TableCell& cell) const {
     using enum TableCell::Kind;
     const std::string& text = cell.text;
     if (cell.kind == null) return sqlite3_bind_null(insert, index);
@@ -246,85 +247,11 @@ class SqliteWriter : public TableWriter {
     return sqlite3_bind_text64(insert, index, text.data(), text.size(), SQLITE_STATIC, SQLITE_UTF8);
   }
 
+ private:
   std::unique_ptr<sqlite3, int (*)(sqlite3*)> database_{nullptr, sqlite3_close_v2};
   std::span<const ExportedTable> tables_;
   std::vector<SqlStatement> inserts_;
 };
-
-// Exact decimals. The collation and the function have the names of those in the sqlite3 shell.
-
-struct DecimalDigits {
-  bool is_negative = false;
-  std::string_view whole;     // Without leading zeros.
-  std::string_view fraction;  // As written.
-
-  static std::optional<DecimalDigits> parse(std::string_view text) {
-    const bool is_negative = text.starts_with('-');
-    text.remove_prefix(is_negative ? 1 : 0);
-    const std::size_t point = std::min(text.find('.'), text.size());
-    std::string_view whole = text.substr(0, point), fraction = text.substr(std::min(point + 1, text.size()));
-    const auto is_digits = [](std::string_view part) { return part.find_first_not_of("0123456789") == part.npos; };
-    if (whole.empty() || !is_digits(whole) || !is_digits(fraction)) return std::nullopt;
-    whole.remove_prefix(std::min(whole.find_first_not_of('0'), whole.size()));
-    return DecimalDigits{is_negative && text.find_first_not_of("0.") != text.npos, whole, fraction};
-  }
-  [[nodiscard]] auto magnitude() const {
-    return std::tuple(whole.size(), whole, fraction.substr(0, fraction.find_last_not_of('0') + 1));
-  }
-};
-
-/// Orders decimals by value, and before any other text.
-int compare_decimals(void*, int left_bytes, const void* left_data, int right_bytes, const void* right_data) {
-  const std::string_view left_text(static_cast<const char*>(left_data), static_cast<std::size_t>(left_bytes));
-  const std::string_view right_text(static_cast<const char*>(right_data), static_cast<std::size_t>(right_bytes));
-  const auto left = DecimalDigits::parse(left_text), right = DecimalDigits::parse(right_text);
-  if (!left || !right) return left ? -1 : right ? 1 : left_text.compare(right_text);
-  const int sign = left->is_negative ? -1 : 1;
-  if (left->is_negative != right->is_negative) return sign;
-  return left->magnitude() == right->magnitude() ? 0 : left->magnitude() < right->magnitude() ? -sign : sign;
-}
-
-struct DecimalSum {
-  Int128 units;
-  std::size_t decimals;
-
-  /// Returns false on overflow.
-  bool add(const DecimalDigits& term) {
-    bool overflows = false;
-    for (; decimals < term.fraction.size(); ++decimals) overflows |= __builtin_mul_overflow(units, 10, &units);
-    std::string digits = std::string(term.whole).append(term.fraction).append(decimals - term.fraction.size(), '0');
-    Int128 value = 0;
-    for (const char digit : digits) {
-      overflows |= __builtin_mul_overflow(value, 10, &value);
-      overflows |= __builtin_add_overflow(value, term.is_negative ? '0' - digit : digit - '0', &value);
-    }
-    return !__builtin_add_overflow(units, value, &units) && !overflows;
-  }
-};
-
-void add_to_decimal_sum(sqlite3_context* context, int, sqlite3_value** arguments) {
-  const auto* const text = reinterpret_cast<const char*>(sqlite3_value_text(arguments[0]));
-  if (text == nullptr) return;
-  // SQLite aligns its memory to 8 bytes only.
-  void* const stored = sqlite3_aggregate_context(context, sizeof(DecimalSum));
-  if (stored == nullptr) return sqlite3_result_error_nomem(context);
-  DecimalSum sum;
-  std::memcpy(&sum, stored, sizeof sum);
-  const auto term = DecimalDigits::parse(text);
-  if (!term) return sqlite3_result_error(context, "an argument of decimal_sum() is not a decimal", -1);
-  if (!sum.add(*term)) return sqlite3_result_error(context, "decimal_sum() overflowed 128 bits", -1);
-  std::memcpy(stored, &sum, sizeof sum);
-}
-
-void finish_decimal_sum(sqlite3_context* context) {
-  const void* const stored = sqlite3_aggregate_context(context, 0);
-  if (stored == nullptr) return;
-  DecimalSum sum;
-  std::memcpy(&sum, stored, sizeof sum);
-  const std::string text = detail::scalar_text({"fixed", sizeof sum.units, sizeof sum.units, sum.decimals},
-                                               {reinterpret_cast<const char*>(&sum.units), sizeof sum.units});
-  sqlite3_result_text(context, text.c_str(), -1, SQLITE_TRANSIENT);
-}
 
 /// Returns the size of the process's open temporary files, which SQLite deletes as soon as it has opened them.
 std::uint64_t temporary_file_bytes() {
@@ -374,10 +301,8 @@ class TableQuery final : public SqliteWriter {
 
   Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) override {
     LOCKSTEP_TRY(open());
-    sqlite3_create_collation(database(), "decimal", SQLITE_UTF8, nullptr, compare_decimals);
-    sqlite3_create_function(database(), "decimal_sum", 1, SQLITE_UTF8 | SQLITE_DETERMINISTIC, nullptr, nullptr,
-                            add_to_decimal_sum, finish_decimal_sum);
-    LOCKSTEP_TRY(create(tables, std::vector(tables.size(), true), " COLLATE decimal"));
+    exact_sql::install(database(), decimals_, problem_);
+    LOCKSTEP_TRY(create(tables, std::vector(tables.size(), true)));
     sqlite3_limit(database(), SQLITE_LIMIT_ATTACHED, 0);
     const char* rest = "";
     statement_ = prepare(query_.c_str(), &rest);
@@ -390,20 +315,29 @@ class TableQuery final : public SqliteWriter {
         sqlite3_column_count(statement_.get()) == 0 || prepare(rest) != nullptr ||
         sqlite3_errcode(database()) != SQLITE_OK)
       return fail(ErrorCode::usage, "the query must be one statement that only reads, such as SELECT");
+    for (int i = 0; i != sqlite3_column_count(statement_.get()); ++i)
+      result_table_.columns.push_back({sqlite3_column_name(statement_.get(), i)});
+    const std::string rewritten = LOCKSTEP_TRY(exact_sql::rewrite(query_));
+    statement_ = prepare(rewritten.c_str());
+    if (statement_ == nullptr)
+      return fail(ErrorCode::usage, fmt::format("the query cannot be run exactly: {}", sqlite3_errmsg(database())));
     std::vector<bool> is_wanted;
-    for (const ExportedTable& table : tables) is_wanted.push_back(mentions(table.name));
+    for (const ExportedTable& table : tables) {
+      is_wanted.push_back(mentions(table.name));
+      if (table.messages != nullptr) decimals_.merge(table.messages->decimal_fields());
+    }
     return is_wanted;
   }
 
   Result<void> finish() override {
     sqlite3_stmt* const statement = statement_.get();
-    ExportedTable table{"result"};
-    for (int i = 0; i != sqlite3_column_count(statement); ++i)
-      table.columns.push_back({sqlite3_column_name(statement, i)});
-    LOCKSTEP_TRY(result_.begin({&table, 1}));
-    std::vector<TableCell> row(table.columns.size());
+    LOCKSTEP_TRY(result_.begin({&result_table_, 1}));
+    std::vector<TableCell> row(result_table_.columns.size());
     const SpillLimit limit(database());
-    for (int code = 0; (code = sqlite3_step(statement)) != SQLITE_DONE;) {
+    while (true) {
+      const int code = sqlite3_step(statement);
+      if (!problem_.empty()) return fail(ErrorCode::usage, "the query failed: " + problem_);
+      if (code == SQLITE_DONE) return result_.finish();
       if (code == SQLITE_INTERRUPT)
         return fail(ErrorCode::usage, fmt::format("the query needs more than {} MiB of temporary files; narrow it, or "
                                                   "export the tables and query them elsewhere",
@@ -411,10 +345,9 @@ class TableQuery final : public SqliteWriter {
       if (code != SQLITE_ROW)
         return fail(code == SQLITE_ERROR ? ErrorCode::usage : ErrorCode::io,
                     fmt::format("the query failed: {}", sqlite3_errmsg(database())));
-      for (int i = 0; TableCell & cell : row) cell = result_cell(i++);
+      for (int i = 0; TableCell & cell : row) cell = exact_sql::result_cell(sqlite3_column_value(statement, i++));
       LOCKSTEP_TRY(result_.add(0, row));
     }
-    return result_.finish();
   }
 
  private:
@@ -426,20 +359,28 @@ class TableQuery final : public SqliteWriter {
     return false;
   }
 
-  [[nodiscard]] TableCell result_cell(int column) const {
+  [[nodiscard]] const char* declaration(TableColumn::Type) const override { return " COLLATE decimal"; }
+
+  int bind(sqlite3_stmt* insert, int index, TableColumn::Type type, const TableCell& cell) const override {
     using enum TableCell::Kind;
-    const int type = sqlite3_column_type(statement_.get(), column);
-    if (type == SQLITE_NULL) return {};
-    if (type == SQLITE_FLOAT) {
-      const double value = sqlite3_column_double(statement_.get(), column);
-      return {std::isfinite(value) ? number : string, fmt::format("{}", value)};
-    }
-    const auto* const text = reinterpret_cast<const char*>(sqlite3_column_text(statement_.get(), column));
-    return {type == SQLITE_INTEGER ? number : string, {text, text + sqlite3_column_bytes(statement_.get(), column)}};
+    const auto bind_text = [&](const std::string& text) {
+      return sqlite3_bind_text64(insert, index, text.data(), text.size(), SQLITE_TRANSIENT, SQLITE_UTF8);
+    };
+    const bool is_real = type == TableColumn::Type::real;
+    if (cell.kind == boolean) return bind_text(exact_sql::stored_number(cell.text == "false" ? "0" : "1", false));
+    if (cell.kind == number || (is_real && cell.text.ends_with("inf")))
+      return bind_text(exact_sql::stored_number(cell.text, is_real));
+    if (cell.kind == json) return bind_text(exact_sql::stored_json(cell.text));
+    if (exact_sql::is_stored_number(cell.text))
+      return sqlite3_bind_blob64(insert, index, cell.text.data(), cell.text.size(), SQLITE_STATIC);
+    return SqliteWriter::bind(insert, index, type, cell);
   }
 
   std::string query_;
   TableSink& result_;
+  ExportedTable result_table_{"result"};
+  exact_sql::DecimalFields decimals_;
+  std::string problem_;
   SqlStatement statement_{nullptr, sqlite3_finalize};
 };
 

@@ -70,6 +70,7 @@ class StateExporter {
     std::string subject = "the manifest";
     try {
       plan_tables();
+      for (ExportedTable& table : tables_) table.messages = &source_.decoder();
       is_wanted_ = LOCKSTEP_TRY(sink_.begin(tables_));
       for (const ExportedTable& table : tables_) rows_.emplace_back(table.columns.size());
       for (const Address& actor : source_.actors()) {
@@ -353,19 +354,20 @@ Result<StateOrigin> export_state(StateSource& source, TableSink& sink) {
 
 Result<Verification> export_requests(const HistoryRange& range, TableSink& sink) {
   using enum TableColumn::Type;
-  static const ExportedTable table{"requests",
-                                   {{"seq", integer},
-                                    {"time"},
-                                    {"session", unsigned64},
-                                    {"request", unsigned64},
-                                    {"principal", unsigned64},
-                                    {"actor_type"},
-                                    {"actor", key_column_type(range.directory.manifest())},
-                                    {"type"},
-                                    {"fields"},
-                                    {"outcome"},
-                                    {"reply_type"},
-                                    {"reply"}}};
+  const ExportedTable table{"requests",
+                            {{"seq", integer},
+                             {"time"},
+                             {"session", unsigned64},
+                             {"request", unsigned64},
+                             {"principal", unsigned64},
+                             {"actor_type"},
+                             {"actor", key_column_type(range.directory.manifest())},
+                             {"type"},
+                             {"fields"},
+                             {"outcome"},
+                             {"reply_type"},
+                             {"reply"}},
+                            &range.directory.decoder()};
   LOCKSTEP_TRY(sink.begin({&table, 1}));
   const Position start = LOCKSTEP_TRY(range.directory.after_batch(range.after.completed_batch()));
   const auto replayer = LOCKSTEP_TRY(replay_to(range, start));
@@ -387,13 +389,14 @@ Result<Verification> export_requests(const HistoryRange& range, TableSink& sink)
 
 Result<Verification> export_events(const HistoryRange& range, const std::string& stream, TableSink& sink) {
   using enum TableColumn::Type;
-  static const ExportedTable table{"events",
-                                   {{"actor", key_column_type(range.directory.manifest())},
-                                    {"number", integer},
-                                    {"seq", integer},
-                                    {"time"},
-                                    {"type"},
-                                    {"fields"}}};
+  const ExportedTable table{"events",
+                            {{"actor", key_column_type(range.directory.manifest())},
+                             {"number", integer},
+                             {"seq", integer},
+                             {"time"},
+                             {"type"},
+                             {"fields"}},
+                            &range.directory.decoder()};
   std::vector<std::string> names;
   for (const ActorType& type : range.application.actors()) {
     for (const StreamType& each : type.streams) {

@@ -27,6 +27,7 @@ struct TableColumn {
 struct ExportedTable {
   std::string name;
   std::vector<TableColumn> columns = {};
+  const MessageDecoder* messages = nullptr;  ///< Describes the messages in the cells of the kind `json`.
 };
 
 struct TableCell {

@@ -87,7 +87,7 @@ struct ExportedMarket {
   Result<std::string> query(const std::string& text) {
     RowTexts result;
     LOCKSTEP_TRY(export_to(*make_table_query(text, result)));
-    return join(result.rows, "; ", [](const std::string& row) { return row.substr(row.find('=') + 1); });
+    return join(result.rows, "; ", [](const std::string& row) { return row.substr(row.rfind('=') + 1); });
   }
 
   const Application& program = application<Market>();
@@ -117,6 +117,65 @@ TEST_CASE_FIXTURE(ExportedMarket, "a query keeps integers and decimals exact") {
   CHECK(query("select typeof(title) from Market") == "blob");
   CHECK(query("select count(*) from Market join Market_levels using (actor)") == "3");
   check_error(query("select decimal_sum(key_side) from Market_levels"), ErrorCode::usage, "not a decimal");
+}
+
+TEST_CASE_FIXTURE(ExportedMarket, "every part of a query computes with exact numbers") {
+  const std::pair<const char*, const char*> cases[] = {
+      {"count(*) from L where price > 0.00005", "2"},
+      {"count(*) from L where price = 92233720368547758.06 or price = '9.5' or price < -5e-2", "1"},
+      {"count(*) from L where price in (9.5, '-0.050') and price is not distinct from price + 0", "2"},
+      {"count(*) from L where price not between -1 and 10 and not price * 0", "1"},
+      {"key_side from L group by 1 having sum(price) > 10 and max(price) > 10 and decimal_sum(price) > 10", "sell"},
+      {"key_side from L group by key_side order by sum(price) desc, 1 limit 1 offset 0", "sell"},
+      {"avg(price) from L where price < 10", "4.725"},
+      {"sum(price) over (order by price rows 1 preceding) from L", "-0.05; 9.45; 92233720368547767.57"},
+      {"lag(price, 1, 0.0) over w from L window w as (order by -price)", "0.0; 92233720368547758.07; 9.50"},
+      {"count(*) filter (where price > 1) + (max(price) > 1) from L", "3"},
+      {"count(*) from L a join (select 9.5 p union select 9.500) b on a.price = b.p", "1"},
+      {"count(*) from L join (select 9.5 price) using (price)", "1"},
+      {"\"count(*)\" from (select count(*) from L)", "3"},
+      {"x from (select price x from L union select 10 union select count(*) from L) where x < 11 order by x",
+       "-0.05; 3; 9.50; 10"},
+      {"case price when 9.5 then 'a' else coalesce(null, price > 0) end from L order by price", "0; a; 1"},
+      {"(select max(price) from L) > (select 100) and exists (select 1 from L where (price, 1) = (9.5, true))", "1"},
+      {"value - 1 from Market_levels_sizes where value = 0xffffffffffffffff", "18446744073709551614"},
+      {"count(*) from Market_levels_sizes where value = 18446744073709551614", "0"},
+      {"value >> 63 & ~0 from Market_levels_sizes", "1; 0"},
+      {"0.1 + 0.2 = 0.3", "1"},
+      {"trim('[922337203685477.5807]') ->> 0", "922337203685477.5807"},
+      {"max(json_set(json_object('p', price), '$.x', 1) ->> 'p') from L", "92233720368547758.07"},
+      {"json_group_array(json_array(value)) from Market_levels_sizes", "[[18446744073709551615],[3]]"},
+      {"count(*) from Market_levels_sizes where value in (select value from json_each('[18446744073709551615]'))", "1"},
+      {"total(key_tier) / count(*) > 1 and round(7) / 2 = 3.5 from L", "1"},
+      {"floor(-10 / 3.0) || ceil(max(price)) || printf(' %.2f %s', 10 / 3.0, 1) from L",
+       "-4.092233720368547759 3.33 1"},
+      {"max(value -> 'n') from json_each('[{\"n\": 9}, {\"n\": 80}]')", "80"},
+      {"price from L where (price, 1) < (10, 0) and key_side > 'a' order by (1)", "-0.05; 9.50"},
+      {"7 / 2 || ''", "3"},
+      {"cast(7 as real) / 2 + 7.5 % 2 + mod(0.3, 0.1)", "5.0"},
+      {"1 / 0", "NULL"},
+      {"round(abs(price), 1) from L order by cast(price as integer)", "0.1; 9.5; 92233720368547758.1"},
+      {"group_concat(price) || length(max(price)) from L where price like '%.5_' or price < 0", "9.50,-0.054"},
+      {"sum(value) from json_each('[1, 2.5]') where key >= 0", "3.5"},
+      {"sum(i) from (with recursive n(i) as (values (1) union all select i + 1 from n where i < 10) select * from n)",
+       "55"},
+  };
+  for (const auto& [text, rows] : cases) {
+    CAPTURE(std::string(text));
+    CHECK(must(query(fmt::format("with L as (select * from Market_levels) select {}", text))) == rows);
+  }
+  const std::pair<const char*, const char*> refusals[] = {
+      {"* from Market_levels where key_side > 100", "'buy' is not a decimal"},
+      {"* from Market_levels where price || '' = 9.5", "compares the number 9.5 with the text"},
+      {"* from Market_levels where key_side > (select avg(price) from Market_levels)", "'buy' is not a decimal"},
+      {"printf('%d', 10000000000000000000)", "too many digits"},
+      {"* from json_each('[5]') natural join (select 5 value)", "NATURAL"},
+      {"printf('%.2f', price) from Market_levels", "too many digits"},
+      {"sum(price) over (order by price range 1 preceding) from Market_levels", "RANGE"},
+      {"price from Market_levels order by price collate nocase", "COLLATE"},
+  };
+  for (const auto& [text, error] : refusals)
+    check_error(query(fmt::format("select {}", text)), ErrorCode::usage, error);
 }
 
 TEST_CASE_FIXTURE(ExportedMarket, "a query can only read") {

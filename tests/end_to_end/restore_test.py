@@ -16,7 +16,7 @@ from debugging_guide_test import BLOCK
 from disaster_demo import BackupRun, end_of, start_restored_cluster
 from node import Redis, capture, run
 from poison_test import crash_twice, serve as serve_poison
-from programs import bank, ledgers, lockstep, poison, root
+from programs import bank, ledgers, lockstep, matching_engine, poison, root
 from support import cluster_settings, contents, fails, load, poison_total, run_json, serve
 from transcript import COMMAND, check_output, shell_output
 from upgrade_demo import Ledger, OldClient
@@ -210,6 +210,24 @@ def test_restore_before_an_upgrade_that_ends_the_backup(work):
     (deposit,) = (json.loads(line)["seq"] for line in run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--json").splitlines())
     run(ledgers[1], "restore", "backup", "--before", str(deposit + 1), "--data", "restored", "--releases", "releases")
     assert sql("select * from Branch_accounts", "--data", "restored", program=ledgers[0])[0][-1] == 7000
+
+
+def test_sql_compares_the_fields_of_messages_by_value():
+    with serve(matching_engine, "data") as node:
+        for order, price in enumerate(["9.99", "27.27", "1000.00"]):
+            fields = json.dumps({"account": 1, "order": 2**64 - 1 - order, "price": price, "quantity": 1})
+            capture(matching_engine, "send", "matching.OrderBook/A", "matching.NewOrder", fields, "--connect", node.addresses["listen"], status=0)
+
+    def column(query):
+        return [value for value, in sql(query, "--requests", "--data", "data", program=matching_engine)]
+
+    assert column("select fields ->> 'price' from requests where fields ->> 'price' > 100") == ["1000.0000"]
+    assert column("select max(json_extract(fields, '$.price')) from requests") == ["1000.0000"]
+    assert column("select max(json(trim(fields)) ->> 'price') from requests") == ["1000.0000"]
+    assert column("select sum(fields ->> 'price' * (fields ->> 'quantity')) from requests") == ["1037.2600"]
+    assert column(f"select fields ->> 'price' from requests where fields ->> 'order' = {2**64 - 2}") == ["27.2700"]
+    assert column(f"select count(*) from requests where fields like '%\"27.2700\"%' and fields like '%: {2**64 - 2},%'") == [1]
+    assert [json.loads(fields)["order"] for fields in column("select fields from requests")] == [2**64 - 1, 2**64 - 2, 2**64 - 3]
 
 
 def test_formats_have_the_same_rows():

@@ -99,6 +99,8 @@ class MessageTypes {
   [[nodiscard]] const Object* find(std::uint32_t message_type) const;
   /// Returns all type names, sorted.
   [[nodiscard]] std::vector<std::string> names() const;
+  /// Returns the tables and structs of each schema.
+  [[nodiscard]] const std::vector<std::vector<Object>>& objects() const { return objects_; }
 
  private:
   // One inner vector per schema. Types point to the elements, so inner vectors are never resized or copied.

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Makes SQLite compute with exact numbers. SQLite itself has only int64 and double, so it would round a decimal or a
+/// large integer, or compare it as text.
+///
+/// Every number is instead a text value with a special prefix. The collation `decimal` orders such values by number. A
+/// query is rewritten, so that each of its expressions yields such a value and has that collation. Comparisons, joins,
+/// sorting and grouping then remain SQLite's own. An operation that cannot be exact fails the query.
+///
+/// Not thread-safe.
+
+#include <cstdint>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "replay/export/tables.hpp"
+
+struct sqlite3;
+struct sqlite3_value;
+
+namespace lockstep::exact_sql {
+
+/// The names of the decimal fields of all messages, each with its number of decimal places.
+using DecimalFields = std::set<std::pair<std::string, std::size_t>>;
+
+/// Adds the collation and the functions that a rewritten query needs. They keep the references. A collation cannot fail
+/// a query, so it writes its error to `problem`. The caller must check that before it uses each row.
+void install(sqlite3* database, DecimalFields& decimals, std::string& problem);
+
+/// Rewrites one statement that SQLite has accepted. The names of its result columns may change.
+[[nodiscard]] Result<std::string> rewrite(std::string_view query);
+
+/// Returns the value to store for a number, which is given as in JSON, or as "inf" or "-inf".
+[[nodiscard]] std::string stored_number(std::string_view digits, bool is_real);
+
+/// Returns the value to store for a JSON document. Alters a string in it that would be mistaken for a stored number.
+[[nodiscard]] std::string stored_json(std::string_view json);
+
+/// Returns true if `text` would be mistaken for a stored number.
+[[nodiscard]] bool is_stored_number(std::string_view text);
+
+/// Converts a value in the result of a rewritten query.
+[[nodiscard]] TableCell result_cell(sqlite3_value* value);
+
+}  // namespace lockstep::exact_sql

@@ -76,7 +76,7 @@ find_program('flatc')
 lockstep_flatc = find_program('schemas/lockstep-flatc')
 meson.override_find_program('lockstep-flatc', lockstep_flatc)
 compile_schema = {
-  'output': ['@BASENAME@_generated.h', '@BASENAME@_bfbs_generated.h'],
+  'output': ['@BASENAME@_generated.h', '@BASENAME@_bfbs_generated.h', '@BASENAME@_fields_generated.h'],
   'command': [lockstep_flatc, '-o', '@OUTDIR@', '@INPUT@'],
 }
 

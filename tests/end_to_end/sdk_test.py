@@ -111,6 +111,20 @@ def test_the_options_keep_an_unused_null_dereference(work, pkg_config_path):
     assert subprocess.run(work / "null").returncode < 0
 
 
+def test_named_fields_have_the_defaults_of_a_linked_schema(work, pkg_config_path):
+    (work / "real.fbs").write_text("""include "lockstep.fbs";
+        table M { big:ulong = 18446744073709551614; low:byte = -3; half:float = 0.5; class:lockstep.Decimal2; }""")
+    (work / "linked.fbs").symlink_to("real.fbs")
+    (work / "defaults.cpp").write_text("""#include <lockstep/actor.hpp>
+        #include "linked_generated.h"
+        constexpr lockstep::Fields<M> m{};
+        static_assert(m.big == UINT64_MAX - 1 && m.low == -3 && m.half == 0.5F);
+        static_assert(std::same_as<decltype(std::declval<M>().class_()), lockstep::Fixed<2>>);""")
+    flatc, flags = (run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split() for query in ("--variable=flatc", "--cflags"))
+    run(*flatc, "-o", work, work / "linked.fbs")
+    run(*compiler.split(), *STRICT.split(), "-fsyntax-only", *flags, work / "defaults.cpp")
+
+
 def test_readme_example_with_plain_flatc(work, pkg_config_path):
     (code,) = re.findall(r"```cpp\n(.*?)```", (source / "README.md").read_text(), re.DOTALL)
     (work / "bank.cpp").write_text(code)

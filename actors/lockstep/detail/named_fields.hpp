@@ -14,6 +14,11 @@
 namespace lockstep {
 namespace detail {
 
+/// lockstep-flatc specialises this for each message. A specialisation has the template `Fields`, with one member per
+/// field, and tie(), which lists those members.
+template <class M>
+struct FieldList {};
+
 /// True if table() may keep a reference to the argument: as in its other overload, a variable that it cannot copy.
 template <class Arg>
 inline constexpr bool may_be_referenced = std::is_reference_v<StoredArgument<Arg>>;
@@ -166,7 +171,7 @@ template <class M, class Named, class Use>
     }
     return use(argument_of(fields)...);
   };
-  return std::apply(pass, M::Traits::tie(named));
+  return std::apply(pass, FieldList<M>::tie(named));
 }
 
 }  // namespace detail
@@ -174,16 +179,16 @@ template <class M, class Named, class Use>
 /// An aggregate with one member for each field of M, in schema order. An omitted scalar has its default, and any other
 /// omitted field is absent. It refers to its strings and ranges, so use it in the expression that builds it.
 template <class M>
-using Fields = typename M::Traits::template Fields<detail::Field>;
+using Fields = typename detail::FieldList<M>::template Fields<detail::Field>;
 
 /// Like the other table(), with named fields.
 template <TableMessage T>
-[[nodiscard]] auto table(const typename T::Traits::template Fields<detail::KeptField>& fields) {
+[[nodiscard]] auto table(const typename detail::FieldList<T>::template Fields<detail::KeptField>& fields) {
   const auto keep = []<class... Ts>(const Ts&... each) {
     return detail::TableArguments<T, std::remove_cvref_t<decltype(detail::argument_of(each))>...>{
         {detail::argument_of(each)...}};
   };
-  return std::apply(keep, T::Traits::tie(fields));
+  return std::apply(keep, detail::FieldList<T>::tie(fields));
 }
 
 }  // namespace lockstep

@@ -154,7 +154,7 @@ class Restorer {
       if (is_named && is_retry)
         return fail(ErrorCode::usage,
                     fmt::format("seq {} is a retry and did not run; name the first attempt", record.seq));
-      if (is_named || (is_retry && plan_.attempts.contains({record.session, record.request})))
+      if (is_named || (is_retry && plan_.attempts.contains({record.requester, record.request})))
         record.kind = RecordKind::lookup;
     }
     return {};
@@ -242,7 +242,7 @@ Result<RestorePlan> RestorePlan::make(const DataDirectory& directory, const std:
       return fail(ErrorCode::usage,
                   fmt::format("--without {0}: that record is not a request; `journal dump` shows it", seq));
     plan.first_changed = std::min(plan.first_changed, position.batch);
-    plan.attempts.insert({record.session, record.request});
+    plan.attempts.insert({record.requester, record.request});
   }
   plan.without = std::move(without);
   return plan;

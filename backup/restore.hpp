@@ -21,8 +21,8 @@ namespace lockstep {
 struct RestorePlan {
   Position end;
   std::vector<std::uint64_t> without = {};  ///< Sequence numbers of the requests to leave out, ascending.
-  std::set<std::pair<std::uint64_t, std::uint64_t>> attempts = {};  ///< Their sessions and request numbers.
-  std::uint64_t first_changed = UINT64_MAX;                         ///< The first batch that differs from the journal.
+  std::set<std::pair<Requester, std::uint64_t>> attempts = {};  ///< Their requesters and request numbers.
+  std::uint64_t first_changed = UINT64_MAX;                     ///< The first batch that differs from the journal.
 
   /// `before` is the text of a position, or empty for the end. `directory` must cover all releases.
   [[nodiscard]] static Result<RestorePlan> make(const DataDirectory& directory, const std::string& before,

@@ -27,7 +27,7 @@ MemoryJournal::MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, co
 
 void MemoryJournal::add(const Message& message, std::span<const std::byte> payload, std::int64_t time_ns) {
   append({.message_type = message.message_type,
-          .session = message.session,
+          .requester = message.requester,
           .request = message.request,
           .ack_distance = message.ack_distance},
          message.prefix, message.target, payload, time_ns);
@@ -37,7 +37,7 @@ std::uint64_t MemoryJournal::add_session_open(std::uint64_t secret, RouteId rout
                                               std::uint64_t resume) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionOpen(fbb, secret));
-  append({.kind = RecordKind::session_open, .session = resume}, {.route = route}, {},
+  append({.kind = RecordKind::session_open, .requester = Requester::of_session(resume)}, {.route = route}, {},
          std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
   return resume != 0 ? resume : seq_;
 }
@@ -46,7 +46,7 @@ void MemoryJournal::add_session_close(std::uint64_t session, RouteId route, std:
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionClose(
       fbb, route != RouteId::none ? control::CloseReason::goodbye : control::CloseReason::expired, time_ns));
-  append({.kind = RecordKind::session_close, .session = session}, {.route = route}, {},
+  append({.kind = RecordKind::session_close, .requester = Requester::of_session(session)}, {.route = route}, {},
          std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
 }
 

@@ -28,7 +28,7 @@ class MemoryJournal {
   struct Message {
     Address target = {};
     std::uint32_t message_type = 0;
-    std::uint64_t session = 0;
+    Requester requester = {};
     std::uint64_t request = 0;
     std::uint32_t ack_distance = 0;
     RecordPrefix prefix = {};

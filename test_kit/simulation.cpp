@@ -131,7 +131,7 @@ void Simulation::add_request(const Address& to, std::uint32_t message_type, std:
                              Principal principal, std::uint64_t request) {
   journal_->add({.target = to,
                  .message_type = message_type,
-                 .session = session_ != 0 ? session_ : ephemeral_session(client),
+                 .requester = session_ != 0 ? Requester::of_session(session_) : Requester::of_connection(client),
                  .request = request,
                  .ack_distance = session_ != 0 ? static_cast<std::uint32_t>(request - oldest_request(request)) : 0,
                  .prefix = {principal}},
@@ -221,7 +221,7 @@ void Simulation::end_delivery(const ObservedDelivery& observed, std::span<const 
   if (!violation_) return;
   violating_handler_ = observed.host.invocation();
   violating_key_ = delivery.target.string_key;
-  if (delivery.session == 0) violating_handler_.cause_seq = 0;
+  if (delivery.requester.is_none()) violating_handler_.cause_seq = 0;
 }
 
 bool Simulation::run_until_delivered() {

@@ -46,7 +46,7 @@ struct Incident {
     for (const auto& amounts : std::vector<std::vector<int>>{{100}, {4, 6}, {5, -500}, {1}}) {
       const auto time_ns = static_cast<std::int64_t>(++request);
       for (std::size_t i = 0; i < amounts.size(); ++i)
-        journal.add({account.address(), message_id<Deposit>, sessions[i], request},
+        journal.add({account.address(), message_id<Deposit>, Requester::of_session(sessions[i]), request},
                     builder.encode<Deposit>(0U, amounts[i]), time_ns);
       journal.seal(time_ns);
     }

@@ -106,9 +106,9 @@ struct TestKitCore::Core final : Simulation::Listener {
   }
   void await_reply(const RecordHeader& record) {
     if (record.kind != RecordKind::message) return;
-    if (!is_durable(record.session)) {
-      unanswered.emplace(route_of(record.session), record.request);
-    } else if (const auto* const session = live->all_executors()[0]->sessions().find(record.session)) {
+    if (!record.requester.is_deduplicated()) {
+      unanswered.emplace(record.requester.connection(), record.request);
+    } else if (const auto* const session = live->all_executors()[0]->sessions().find(record.requester.session())) {
       unanswered.emplace(session->route, record.request);
     }
   }

@@ -91,7 +91,9 @@ class Context {
   /// Returns the session of the client whose request caused this handler to run, directly or through other actors. A
   /// session lasts across reconnects, and its number is never reused. Returns 0 if the request came over HTTP or the
   /// Redis protocol, or if the cause was a timer.
-  [[nodiscard]] std::uint64_t session() const { return is_client_session(delivery_->session) ? delivery_->session : 0; }
+  [[nodiscard]] std::uint64_t session() const {
+    return delivery_->requester.is_session() ? delivery_->requester.session() : 0;
+  }
 
   /// Returns 64 deterministic random bits. They depend on the cluster seed, the position in the journal of the request
   /// or timer that caused this handler to run, the message's sender, target and type, and the number of earlier draws.

@@ -138,7 +138,7 @@ class ArenaCheck {
       ++used;
       const Offset payload = claim(slot.payload, slot.length);
       require(ActorTimers::find_slot(all, slot.id) == &all[index] &&
-                  (slot.period_ns >= 0 || is_client_session(slot.session())),
+                  (slot.period_ns >= 0 || Requester::of_session(slot.session()).is_session()),
               slots, "a timer is invalid");
       if (slot.message_type != call_slot_type) continue;
       const auto call = load<CallRecord>(payload);

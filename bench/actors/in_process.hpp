@@ -81,7 +81,7 @@ class InProcess {
     header.actor_type = name_id(bank::Branch::name);
     header.message_type = message_id<bank::Deposit>;
     header.key = account % bank::branches;
-    header.session = ephemeral_session(route_id(1, 0, 1));
+    header.requester = Requester::of_connection(route_id(1, 0, 1));
     header.request = 1;
     message.header = header;
   }
@@ -104,7 +104,7 @@ class InProcess {
     RecordHeader header = message.header;
     if (!sessions_.empty()) {
       Session& session = sessions_[sent_ % sessions_.size()];
-      header.session = session.number;
+      header.requester = Requester::of_session(session.number);
       header.request = ++session.requests;
       header.ack_distance = static_cast<std::uint32_t>(std::min(session.requests, depth) - 1);
     }

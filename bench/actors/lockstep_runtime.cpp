@@ -84,7 +84,7 @@ class LockstepRuntime final : public ActorRuntime {
     header.actor_type = name_id(Teller::name);
     header.message_type = message_id<bank::Transfer>;
     header.key = transaction.number % shape_.actors;
-    header.session = session;
+    header.requester = requester;
     header.request = transaction.number;
     sequencer_.commit(header, now_.real_ns);
     return true;
@@ -111,7 +111,7 @@ class LockstepRuntime final : public ActorRuntime {
 
  private:
   static constexpr std::int64_t never_sleep_ns = 3'600'000'000'000;
-  static constexpr std::uint64_t session = ephemeral_session(route_id(1, 0, 1));
+  static constexpr Requester requester = Requester::of_connection(route_id(1, 0, 1));
 
   void take_replies(unsigned executor) {
     ByteRing& replies = execution_.replies(executor, 0);
@@ -127,7 +127,7 @@ class LockstepRuntime final : public ActorRuntime {
   std::int64_t query_balance(std::uint64_t actor, std::uint64_t account) {
     const std::uint32_t owner = execution_.owner(ref<Teller>(actor).address());
     const auto payload = builder_.encode<bank::GetBalance>(account);
-    const QueryFrame query{.route = route_of(session),
+    const QueryFrame query{.route = requester.connection(),
                            .request = account,
                            .key = actor,
                            .actor_type = name_id(Teller::name),

@@ -36,11 +36,12 @@ MemoryJournal generate(const CountedWorkload& workload) {
   constexpr std::uint64_t mean_batch_records = 214;
   std::int64_t time_ns = 1'800'000'000'000'000'000;
   MemoryJournal journal({Limits{}, workload.application.digest()}, workload.application.schema_id(), time_ns);
-  std::vector<std::uint64_t> sessions;
+  std::vector<Requester> requesters;
   for (std::uint32_t i = 1; i <= workload.sessions; ++i) {
     const RouteId connection = route_id(1, 0, i);
-    sessions.push_back(workload.durable_sessions ? journal.add_session_open(i, connection, time_ns)
-                                                 : ephemeral_session(connection));
+    requesters.push_back(workload.durable_sessions
+                             ? Requester::of_session(journal.add_session_open(i, connection, time_ns))
+                             : Requester::of_connection(connection));
   }
   MessageBuilder builder(4096);
   for (std::uint64_t index = 0; index < total_requests(workload);) {
@@ -53,7 +54,7 @@ MemoryJournal generate(const CountedWorkload& workload) {
       workload.request(index, command);
       journal.add({.target = command.to(),
                    .message_type = command.message_type(),
-                   .session = sessions[turn % workload.sessions],
+                   .requester = requesters[turn % workload.sessions],
                    .request = turn / workload.sessions * workload.in_flight + unacknowledged + 1,
                    .ack_distance = unacknowledged},
                   command.payload(), time_ns);

@@ -14,7 +14,6 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
-#include "server/node/node.hpp"
 
 namespace lockstep::bench {
 
@@ -84,18 +83,6 @@ void drop_from_cache(const std::string& directory) {
     ::posix_fadvise(file, 0, 0, POSIX_FADV_DONTNEED);
     ::close(file);
   }
-}
-
-void start_node(const std::string& directory) {
-  SystemClock clock;
-  NodeConfig config;
-  config.data = directory;
-  config.listen = "127.0.0.1:0";
-  config.admin = "";
-  config.executors = 1;
-  config.threads = "dedicated";
-  const auto node = or_exit(Node::open(LedgerNode::application(), nullptr, config, clock,
-                                       std::bind_front(io::make_reactor, io::Backend::automatic)));
 }
 
 }  // namespace lockstep::bench

@@ -24,7 +24,4 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes);
 /// Evicts the segments and snapshots from the page cache.
 void drop_from_cache(const std::string& directory);
 
-/// Starts a node that recovers its state from `directory`, then shuts the node down.
-void start_node(const std::string& directory);
-
 }  // namespace lockstep::bench

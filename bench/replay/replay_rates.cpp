@@ -284,7 +284,7 @@ std::vector<Prepared> prepare_messages(Handlers handlers) {
     header.actor_type = name_id(is_slow ? SlowAccount::name : bank::Branch::name);
     header.message_type = transfer ? message_id<bank::Transfer> : message_id<bank::Deposit>;
     header.key = is_slow ? account : account % bank::branches;
-    header.session = ephemeral_session(route_id(1, 0, 1));
+    header.requester = Requester::of_connection(route_id(1, 0, 1));
     header.request = 1;
   }
   return messages;

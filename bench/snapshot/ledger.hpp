@@ -83,7 +83,7 @@ class DepositNode {
     header.actor_type = name_id(A::name);
     header.message_type = message_id<bank::Deposit>;
     header.key = key;
-    header.session = ephemeral_session(route_id(1, 0, 1));
+    header.requester = Requester::of_connection(route_id(1, 0, 1));
     header.request = request;
     sequencer_.commit(header, first_time_ns + time_ns);
     ++sent_;

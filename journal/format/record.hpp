@@ -6,7 +6,7 @@
 /// Layout, with byte offsets:
 ///      0        4      5       6           7      8            12             16    24        32        40
 ///     +--------+------+-------+-----------+------+------------+--------------+-----+---------+---------+
-///     | length | kind | flags | key units | zero | actor type | message type | key | session | request |
+///     | length | kind | flags | key units | zero | actor type | message type | key |requester| request |
 ///     +--------+------+-------+-----------+------+------------+--------------+-----+---------+---------+
 ///     | ack distance | zero | seq | timestamp | RecordPrefix (optional) | string key (optional) | payload ...
 ///     +--------------+------+-----+-----------+-------------------------+-----------------------+
@@ -19,6 +19,7 @@
 #include <span>
 
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/detail/requester.hpp"
 
 namespace lockstep {
 
@@ -45,13 +46,10 @@ enum class RecordKind : std::uint8_t {
 /// Set if the body starts with a RecordPrefix. The record's `length` then includes the prefix.
 inline constexpr std::uint8_t record_flag_prefix = 1U << 0U;
 
-/// Identifies the client connection that receives a reply. It is unique across members and restarts.
-enum class RouteId : std::uint64_t { none = 0 };
-
 /// Describes the client that sent a record. The prefix is not stored if both fields are 0.
 struct RecordPrefix {
   std::uint64_t principal = 0;    ///< The authenticated client, or 0 if the client is anonymous.
-  RouteId route = RouteId::none;  ///< The client's connection, if the record's session does not determine it.
+  RouteId route = RouteId::none;  ///< The client's connection, if the record's requester does not determine it.
 
   /// Returns the number of bytes that this prefix adds to a record.
   [[nodiscard]] std::size_t stored_bytes() const {
@@ -69,7 +67,7 @@ struct RecordHeader {
   std::uint32_t actor_type = 0;    ///< Hash of the actor type's name.
   std::uint32_t message_type = 0;  ///< Hash of the message's fully qualified name.
   std::uint64_t key = 0;           ///< As in Address.
-  std::uint64_t session = 0;       ///< The sending client's session id; 0 if the node generated the record.
+  Requester requester = {};        ///< None if the node generated the record.
   std::uint64_t request = 0;       ///< Request number within the session.
   std::uint32_t ack_distance = 0;  ///< The client no longer needs replies to requests below request - ack_distance.
   std::uint32_t zero1 = 0;
@@ -79,7 +77,7 @@ struct RecordHeader {
 static_assert(sizeof(RecordHeader) == 64 && alignof(RecordHeader) == 8);
 static_assert(offsetof(RecordHeader, kind) == 4 && offsetof(RecordHeader, actor_type) == 8);
 static_assert(offsetof(RecordHeader, message_type) == 12 && offsetof(RecordHeader, key) == 16);
-static_assert(offsetof(RecordHeader, session) == 24 && offsetof(RecordHeader, request) == 32);
+static_assert(offsetof(RecordHeader, requester) == 24 && offsetof(RecordHeader, request) == 32);
 static_assert(offsetof(RecordHeader, ack_distance) == 40 && offsetof(RecordHeader, zero1) == 44);
 static_assert(offsetof(RecordHeader, seq) == 48 && offsetof(RecordHeader, timestamp_ns) == 56);
 

@@ -178,7 +178,7 @@ void identify_by_key(std::string_view key, InboundMessage& message) {
   if (message.string_key != nullptr) bytes += message.string_key->view().copy(scope.key + bytes, max_key_bytes);
   const std::string_view used(reinterpret_cast<const char*>(&scope), offsetof(decltype(scope), key) + bytes);
   const auto hash = std::bit_cast<std::array<std::uint64_t, 4>>(sha256(used));
-  message.session = keyed_bit | hash[0] >> 2U;
+  message.requester = Requester::of_key(hash[0]);
   message.request = hash[1];
 }
 

@@ -228,10 +228,10 @@ TEST_CASE("a reply to a connection that sent no commands is dropped") {
   RespFixture fixture;
   const auto first = fixture.client();
   fixture.send_and_poll(first, "DEPOSIT 1 5\r\n", 2);
-  const std::uint64_t session = fixture.waiting().at(0).session;
+  const RouteId route = fixture.waiting().at(0).requester.connection();
   const auto second = fixture.client();
   fixture.poll();
-  fixture.push_reply({.route = route_of(session + 1), .request = 1}, {});
+  fixture.push_reply({.route = RouteId{std::to_underlying(route) + 1}, .request = 1}, {});
   fixture.poll_times(2);
   CHECK(fixture.network.client_reads(second).empty());
   CHECK(fixture.talk(second, "DEPOSIT 1 6\r\n") == ":6\r\n");

@@ -272,7 +272,7 @@ class CheckedReplay final : DeliveryObserver {
     result_.violation = checker_.check();
     if (!result_.violation) return;
     result_.invocation = observed.id;
-    result_.seq = delivery.session != 0 ? delivery.cause_seq : 0;
+    result_.seq = !delivery.requester.is_none() ? delivery.cause_seq : 0;
     result_.cause = fmt::format("{} {}", invocation_kind_name(observed.kind),
                                 describe_message(replayer_.directory(), delivery.target, delivery.message_type,
                                                  delivery.is_outcome() ? delivery.call_request : delivery.payload));

@@ -115,12 +115,12 @@ nlohmann::json control_fields(const RecordView& record) {
     if (genesis) return genesis_fields(*genesis);
   }
   if (kind == RecordKind::session_open && verify<control::SessionOpen>(payload)) {  // Never print the session secret.
-    const bool resumes = record.header->session != 0;
-    return {{"session", resumes ? record.header->session : record.header->seq}, {"resumes", resumes}};
+    const bool resumes = !record.header->requester.is_none();
+    return {{"session", resumes ? record.header->requester.session() : record.header->seq}, {"resumes", resumes}};
   }
   if (kind == RecordKind::session_close && verify<control::SessionClose>(payload)) {
     const auto& close = decode<control::SessionClose>(payload.data());
-    return {{"session", record.header->session},
+    return {{"session", record.header->requester.session()},
             {"reason", control::EnumNameCloseReason(close.reason())},
             {"last_activity_ns", close.last_activity_ns()}};
   }
@@ -291,7 +291,7 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
         header.seq, batch, header.timestamp_ns,
         has_actor ? json_text(actor_type_name(manifest_, header.actor_type)) : "null",
         header.key_units != 0 ? json_text(record_target(*record.header).string_key.view()) : std::to_string(header.key),
-        header.session, header.request, principal, json_text(type_of(header)), body);
+        header.requester.bits(), header.request, principal, json_text(type_of(header)), body);
   } else {
     fmt::print("{:>10}  {}  {:<16}  {:<16}  {}{}\n", header.seq, time_text(header.timestamp_ns),
                has_actor ? actor_name(manifest_, record_target(*record.header)) : "-", type_of(header), body,

@@ -62,8 +62,8 @@ std::string InvocationRecord::cause_text() const {
   const std::string client = principal == anonymous ? "" : fmt::format(", principal {}", principal);
   if (!request) return "timer at " + time_text(time_ns) + client;
   const std::string text = fmt::format("seq {} at {}{}", request->seq, time_text(time_ns), client);
-  return is_durable(request->session) && !is_keyed(request->session)
-             ? fmt::format("{}, session {}, request {}", text, request->session, request->number)
+  return request->requester.is_session()
+             ? fmt::format("{}, session {}, request {}", text, request->requester.session(), request->number)
              : text;
 }
 
@@ -126,7 +126,7 @@ void to_json(nlohmann::json& out, const InvocationRecord& record) {
          {"changes", record.changes}, {"effects", record.effects}};
   if (record.parent) out["parent"] = record.parent->text();
   if (const auto& request = record.request)
-    out["request"] = {{"seq", request->seq}, {"session", request->session}, {"number", request->number}};
+    out["request"] = {{"seq", request->seq}, {"session", request->requester.bits()}, {"number", request->number}};
   if (record.principal != anonymous) out["principal"] = record.principal;
   if (!record.sender.empty()) out["sender"] = record.sender;
   if (record.call_failure != TrapKind::none) out["call_failure"] = trap_name(record.call_failure);
@@ -147,8 +147,8 @@ DecodedMessage decode_message(const DataDirectory& directory, std::uint32_t type
 std::optional<RequestId> request_of(const Delivery& delivery) {
   // A message that a timer caused has no client request. Executor::run_timer() marks such messages with a nonzero
   // request number and no session.
-  if (delivery.sender.type != 0 && delivery.session == 0 && delivery.request != 0) return std::nullopt;
-  return RequestId{delivery.cause_seq, delivery.session, delivery.request};
+  if (delivery.sender.type != 0 && delivery.requester.is_none() && delivery.request != 0) return std::nullopt;
+  return RequestId{delivery.cause_seq, delivery.requester, delivery.request};
 }
 
 InvocationRecord begin_record(const ObservedDelivery& observed) {

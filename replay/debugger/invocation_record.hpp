@@ -60,7 +60,7 @@ struct TimerRecord {
 /// The client request that caused an invocation, directly or through actor messages.
 struct RequestId {
   std::uint64_t seq = 0;
-  std::uint64_t session = 0;
+  Requester requester = {};
   std::uint64_t number = 0;  ///< The client's number for the request.
 };
 

@@ -20,7 +20,7 @@ void RequestLog::expect(const BatchView& batch, std::uint64_t first_seq, std::ui
                                          record_target(*record->header),
                                          record->prefix().principal,
                                          {record->payload.begin(), record->payload.end()}});
-    if (header.session == 0) requests_.rbegin()->second.outcome.kind = "no_reply";  // No client is waiting.
+    if (header.requester.is_none()) requests_.rbegin()->second.outcome.kind = "no_reply";  // No client is waiting.
   }
 }
 

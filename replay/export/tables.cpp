@@ -332,7 +332,7 @@ Result<void> add_request(const DataDirectory& directory, const LoggedRequest& re
   DecodedMessage reply = request.outcome.decode(directory);
   const TableCell row[] = {number_cell(header.seq),
                            {CellKind::string, time_text(header.timestamp_ns)},
-                           number_cell(header.session),
+                           number_cell(header.requester.bits()),
                            number_cell(header.request),
                            number_cell(request.principal),
                            {CellKind::string, actor_type_name(directory.manifest(), header.actor_type)},

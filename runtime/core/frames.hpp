@@ -4,10 +4,6 @@
 /// Frames exchanged over ByteRings: executors send ReplyFrames to client I/O threads, which send QueryFrames to
 /// executors. A frame is a header followed by `length` message bytes. Ring payloads and header sizes are multiples of
 /// 16, so messages are aligned. Frames never leave the process and have no version or checksum.
-///
-/// A *durable* session is opened by a journal record, whose sequence number becomes the session id. It survives
-/// reconnects and restarts, and its requests are deduplicated. An *ephemeral* session (queries, and protocols without
-/// sessions) has the top id bit set and ends with its connection.
 
 #include <algorithm>
 #include <cstddef>
@@ -115,40 +111,16 @@ struct QueryFrame {
 };
 static_assert(sizeof(QueryFrame) == 80 && offsetof(QueryFrame, length) == 32 && offsetof(QueryFrame, round) == 40);
 
-inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
-
-/// Returns true if the session survives reconnects and deduplicates requests. Id 0 marks the node's own records.
-[[nodiscard]] constexpr bool is_durable(std::uint64_t session) {
-  return session != 0 && (session & ephemeral_bit) == 0;
-}
-
-inline constexpr std::uint64_t keyed_bit = std::uint64_t{1} << 62;
-
-/// Returns true for a request that has an idempotency key. A hash of the key fills the request number and the low 62
-/// bits of the session id. is_durable() is true for such an id, although no journal record opens or closes a session
-/// for it.
-[[nodiscard]] constexpr bool is_keyed(std::uint64_t session) {
-  return static_cast<std::int64_t>(session) >= static_cast<std::int64_t>(keyed_bit);
-}
-
 /// Builds a connection's id. Bit 63 is set, bits 40-62 hold the node's start count, bits 32-39 the index of the client
 /// I/O thread and bits 0-31 a counter.
 [[nodiscard]] constexpr RouteId route_id(std::uint64_t incarnation, std::uint8_t perimeter, std::uint32_t counter) {
-  return RouteId{ephemeral_bit | incarnation << 40 | std::uint64_t{perimeter} << 32 | counter};
+  return RouteId{std::uint64_t{1} << 63 | incarnation << 40 | std::uint64_t{perimeter} << 32 | counter};
 }
 [[nodiscard]] constexpr std::uint8_t perimeter_of(RouteId route) {
   return static_cast<std::uint8_t>(std::to_underlying(route) >> 32);
 }
 [[nodiscard]] constexpr std::uint32_t counter_of(RouteId route) {
   return static_cast<std::uint32_t>(route);
-}
-
-/// Converts between a connection and its ephemeral session.
-[[nodiscard]] constexpr std::uint64_t ephemeral_session(RouteId route) {
-  return std::to_underlying(route);
-}
-[[nodiscard]] constexpr RouteId route_of(std::uint64_t ephemeral) {
-  return RouteId{ephemeral};
 }
 
 /// Selects the connections that an executor sends replies to. The default selects all.

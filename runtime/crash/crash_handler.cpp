@@ -316,7 +316,7 @@ Crash record_crash(CrashContext& context) {
   Crash crash{.invocation = context.marker->invocation};
   const Delivery* const delivery = context.delivery != nullptr ? *context.delivery : nullptr;
   if (delivery != nullptr) {
-    if (delivery->session == 0) crash.invocation.cause_seq = 0;
+    if (delivery->requester.is_none()) crash.invocation.cause_seq = 0;
     if (delivery->target.key == crash.invocation.key) crash.string_key = delivery->target.string_key;
     crash.notifies_sender = notifies_sender(*delivery) ? 1 : 0;
   }

@@ -353,7 +353,7 @@ void ActorHost::remove_stopped() {
 [[gnu::noinline]] void ActorHost::stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap) {
   const bool is_call = delivery.role == MessageRole::call;
   const bool is_refusal = trap == TrapKind::refused && (delivery.sender.type == 0 || is_call);
-  const std::uint64_t request = delivery.session != 0 ? delivery.request : 0;
+  const std::uint64_t request = !delivery.requester.is_none() ? delivery.request : 0;
   TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
   if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
   source.payload = delivery.is_outcome() ? delivery.call_request : delivery.payload;
@@ -846,7 +846,7 @@ inline void ActorHost::call_query(const Handler& handler, const std::byte* root,
   // A query that crashes or times out inside GlobalQuery::read() has not closed the actor that it was reading.
   const auto close = [](ActorDirectory* directory) { directory->close(); };
   const std::unique_ptr<ActorDirectory, decltype(close)> visit(handler.is_global ? directory_ : nullptr);
-  monitor_.run_query({handler, root, query.payload.data(), context}, query.session);
+  monitor_.run_query({handler, root, query.payload.data(), context}, query.requester.bits());
 }
 
 /// Answers a query for an actor that does not exist yet, by running it on a temporary actor in its initial state.

@@ -32,7 +32,7 @@ namespace lockstep {
 struct Envelope {
   std::uint64_t cause_seq = 0;
   std::int64_t cause_time_ns = 0;
-  std::uint64_t session = 0;
+  Requester requester = {};
   std::uint64_t request = 0;
   Principal principal = anonymous;
   std::uint64_t sender_key = 0;

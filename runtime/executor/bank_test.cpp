@@ -63,7 +63,7 @@ class BankTest {
   void send(const Args&... args) {
     history_.add({.target = bank.address(),
                   .message_type = message_id<M>,
-                  .session = ephemeral_session(route_id(0, 0, 1)),
+                  .requester = Requester::of_connection(route_id(0, 0, 1)),
                   .request = ++request_},
                  builder_.encode<M>(args...), now_ns);
     replica_.run(history_.seal(now_ns));

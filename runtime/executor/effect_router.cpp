@@ -82,16 +82,17 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
   for (const std::byte* at = effects.data(); at != end;) {
     const auto& effect = *reinterpret_cast<const EffectHeader*>(at);
     const std::byte* const next = at + effect.size();
-    const std::uint64_t hash = effect_hash(effect, cause.session, cause.request);
+    const std::uint64_t hash = effect_hash(effect, cause.requester, cause.request);
     // Several actors may reply to one request. Its origin chooses the first reply, which makes the choice
     // deterministic.
-    const bool is_routed = effect.kind == EffectKind::send || (cause.origin != shard.number && cause.session != 0)
-                               ? put_message(effect, cause, shard.number)
-                               : put_reply(effect, cause, hash, std::exchange(stored, nullptr));
+    const bool is_routed =
+        effect.kind == EffectKind::send || (cause.origin != shard.number && !cause.requester.is_none())
+            ? put_message(effect, cause, shard.number)
+            : put_reply(effect, cause, hash, std::exchange(stored, nullptr));
     if (!is_routed) [[unlikely]]
       return block({at, end}, cause, shard);
-    // Only the node that has the connection knows when a request without a durable session needs an empty reply.
-    if (effect.kind != EffectKind::nothing || is_durable(cause.session)) shard.add_effect(hash);
+    // Only the node that has the connection knows when the request of a connection needs an empty reply.
+    if (effect.kind != EffectKind::nothing || cause.requester.is_deduplicated()) shard.add_effect(hash);
     at = next;
   }
 }
@@ -128,13 +129,13 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
 
 inline bool EffectRouter::put_reply(const EffectHeader& reply, const Delivery& cause, std::uint64_t hash,
                                     StoredReply* stored) {
-  if (stored == nullptr && !is_durable(cause.session)) {
-    if (cause.session == 0) return true;  // No client is waiting, as when a timer caused the reply.
+  if (stored == nullptr && !cause.requester.is_deduplicated()) {
+    if (cause.requester.is_none()) return true;  // No client is waiting, as when a timer caused the reply.
     if (!sessionless_.empty()) mark_answered(cause);
-    send_reply({route_of(cause.session)}, cause.request, reply);
+    send_reply({cause.requester.connection()}, cause.request, reply);
     return true;
   }
-  if (stored == nullptr) stored = sessions_.find_running(cause.session, cause.request, cause.origin);
+  if (stored == nullptr) stored = sessions_.find_running(cause.requester, cause.request, cause.origin);
   if (stored == nullptr) return true;
   if (!sessions_.store(*stored, reply, hash)) return false;
   sessions_.for_each_recipient(*stored, [&](const Recipient& to) { send_reply(to, cause.request, reply); });
@@ -257,10 +258,10 @@ void EffectRouter::release_overflow() {
 // Requests that wait for a reply from another actor.
 
 inline void EffectRouter::await_reply(const Delivery& request) {
-  const Waiting waiting{request.session, request.request, request.origin, request.cause_seq};
-  if (is_durable(request.session)) {
+  const Waiting waiting{request.requester, request.request, request.origin, request.cause_seq};
+  if (request.requester.is_deduplicated()) {
     waiting_.push_back(waiting);
-  } else if (request.session != 0) {
+  } else if (!request.requester.is_none()) {
     await_sessionless(waiting);
   }
 }
@@ -272,14 +273,14 @@ inline void EffectRouter::await_reply(const Delivery& request) {
 
 [[gnu::noinline]] void EffectRouter::mark_answered(const Delivery& cause) {
   const auto found = std::ranges::lower_bound(sessionless_, cause.cause_seq, {}, &Waiting::seq);
-  if (found != sessionless_.end() && found->session == cause.session && found->request == cause.request)
+  if (found != sessionless_.end() && found->requester == cause.requester && found->request == cause.request)
     found->is_answered = true;
 }
 
 bool EffectRouter::announce(const Envelope& deferred) {
   std::byte* const space = claim_message(deferred.origin, 0, sizeof(Envelope));
   if (space == nullptr) return false;
-  ::new (static_cast<void*>(space)) Envelope{.session = deferred.session,
+  ::new (static_cast<void*>(space)) Envelope{.requester = deferred.requester,
                                              .request = deferred.request,
                                              .shard = static_cast<std::uint16_t>(deferred.origin),
                                              .effect = {.kind = EffectKind::pending}};
@@ -295,19 +296,19 @@ void EffectRouter::take_unanswered(std::vector<Waiting>& unanswered) {
 [[gnu::noinline]] void EffectRouter::find_unanswered(std::vector<Waiting>& unanswered) {
   announced_.clear();
   for (const Mailbox::Entry& entry : received())
-    announced_.emplace_back(entry.message->session, entry.message->request, entry.message->shard);
+    announced_.emplace_back(entry.message->requester, entry.message->request, entry.message->shard);
   std::ranges::sort(announced_);
   const auto take = [&](const Waiting& each) {
-    if (std::ranges::binary_search(announced_, std::tuple(each.session, each.request, each.shard))) return false;
+    if (std::ranges::binary_search(announced_, std::tuple(each.requester, each.request, each.shard))) return false;
     unanswered.push_back(each);
     return true;
   };
   std::erase_if(waiting_, [&](const Waiting& each) {
-    return sessions_.find_running(each.session, each.request, each.shard) == nullptr || take(each);
+    return sessions_.find_running(each.requester, each.request, each.shard) == nullptr || take(each);
   });
   std::ranges::sort(unanswered);  // The order must not depend on whether the requests came from a snapshot.
   // A key that expired and was used again can be listed twice, but a snapshot lists it once.
-  const auto request_of = [](const Waiting& each) { return std::tuple(each.session, each.request, each.shard); };
+  const auto request_of = [](const Waiting& each) { return std::tuple(each.requester, each.request, each.shard); };
   unanswered.erase(std::ranges::unique(unanswered, {}, request_of).begin(), unanswered.end());
   std::erase_if(sessionless_, [&](const Waiting& each) { return each.is_answered || take(each); });
 }

@@ -99,11 +99,11 @@ class EffectRouter {
   [[nodiscard]] bool announce(const Envelope& deferred);
   /// A client's request whose handler sent messages and no reply.
   struct Waiting {
-    std::uint64_t session = 0;
+    Requester requester = {};
     std::uint64_t request = 0;
     std::uint32_t shard = 0;
     std::uint64_t seq = 0;
-    bool is_answered = false;  ///< Used only for a request without a durable session.
+    bool is_answered = false;  ///< Used only for the request of a connection.
     friend auto operator<=>(const Waiting&, const Waiting&) = default;
   };
   /// Adds a running request from a snapshot.
@@ -172,11 +172,11 @@ class EffectRouter {
   std::vector<UnsentFrame> unsent_;  // Precede unrouted_.
   UnroutedEffects unrouted_;
 
-  std::vector<Waiting> waiting_;  // Requests of durable sessions. Most have got their reply by the end of the batch.
+  std::vector<Waiting> waiting_;  // Deduplicated requests. Most have got their reply by the end of the batch.
   // The other requests, sorted by seq. They are not replicated, because their connections do not survive a restart.
   std::vector<Waiting> sessionless_;
-  // Scratch space: the session, number and shard of each request that has a deferred message.
-  std::vector<std::tuple<std::uint64_t, std::uint64_t, std::uint32_t>> announced_;
+  // Scratch space: the requester, number and shard of each request that has a deferred message.
+  std::vector<std::tuple<Requester, std::uint64_t, std::uint32_t>> announced_;
 
   // Messages sent in pass n are buffered in mailbox n mod 2 and delivered in pass n + 1.
   std::uint64_t pass_ = 0;

@@ -84,14 +84,17 @@ TEST_CASE("a long chain of messages does not delay the empty replies of other re
   for (const int kind : {0, 1, 2}) {
     CAPTURE(kind);
     Chains load;
-    const std::uint64_t session = kind == 0   ? load.open_session()
-                                  : kind == 1 ? keyed_bit
-                                              : ephemeral_session(Chains::default_route);
-    load.add({.session = session, .request = 100, .ack_distance = 100, .hops = 17});
+    const Requester requester = kind == 0   ? Requester::of_session(load.open_session())
+                                : kind == 1 ? Requester::of_key(0)
+                                            : Requester::of_connection(Chains::default_route);
+    load.add({.requester = requester, .request = 100, .ack_distance = 100, .hops = 17});
     // Request N has its last message delivered in batch N.
     for (std::uint32_t request = 1; request <= 6; ++request)
-      load.add(
-          {.session = session, .request = request, .ack_distance = request, .actor = request, .hops = 2 * request - 1});
+      load.add({.requester = requester,
+                .request = request,
+                .ack_distance = request,
+                .actor = request,
+                .hops = 2 * request - 1});
     const std::vector<Frame> frames = load.run();
     REQUIRE(frames.size() == 7);
     for (const Frame& frame : frames) {
@@ -105,10 +108,10 @@ TEST_CASE("a request that is running in a snapshot gets its empty reply when its
   for (const bool has_key : {false, true}) {
     CAPTURE(has_key);
     Chains load;
-    const std::uint64_t session = has_key ? keyed_bit : load.open_session();
-    load.add({.session = session, .request = 1, .ack_distance = 1, .actor = 1, .hops = 17});
+    const Requester requester = has_key ? Requester::of_key(0) : Requester::of_session(load.open_session());
+    load.add({.requester = requester, .request = 1, .ack_distance = 1, .actor = 1, .hops = 17});
     for (int attempt = 0; attempt < 2; ++attempt) {
-      load.add({.session = session, .request = 2, .ack_distance = 2, .actor = 2, .hops = 5});
+      load.add({.requester = requester, .request = 2, .ack_distance = 2, .actor = 2, .hops = 5});
       load.seal();
     }
     load.seal();
@@ -128,9 +131,9 @@ TEST_CASE("requests that have the same number but go to different shards get the
   for (const bool has_key : {false, true}) {
     CAPTURE(has_key);
     Chains load;
-    const std::uint64_t session = has_key ? keyed_bit : load.open_session();
-    load.add({.session = session, .request = 1, .actor = load.actor_in(0), .hops = 9});
-    load.add({.session = session, .request = 1, .actor = load.actor_in(1), .hops = 1});
+    const Requester requester = has_key ? Requester::of_key(0) : Requester::of_session(load.open_session());
+    load.add({.requester = requester, .request = 1, .actor = load.actor_in(0), .hops = 9});
+    load.add({.requester = requester, .request = 1, .actor = load.actor_in(1), .hops = 1});
     const std::vector<Frame> frames = load.run();
     REQUIRE(frames.size() == 2);
     CHECK(frames[0].batch == 1);
@@ -158,7 +161,8 @@ TEST_CASE("a member builds frames only for its own connections, and its hashes d
     const RouteId route = route_id(incarnation, 0, 7);
     const std::uint64_t session = load.open_session(route);
     for (int attempt = 0; attempt < 2; ++attempt) {
-      for (const std::uint64_t sender : {session, keyed_bit + incarnation, ephemeral_session(route)}) {
+      for (const Requester sender :
+           {Requester::of_session(session), Requester::of_key(4 * incarnation), Requester::of_connection(route)}) {
         for (std::uint32_t i = 0; i < 4; ++i) load.add({sender, 1 + i, 4, i, i / 2 * 10, i % 2, 0, anonymous, route});
       }
       load.seal();

@@ -56,7 +56,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
   for (std::uint64_t i = 0; i < batches * per_batch; ++i) {
     history.add({.target = ref<Busy>(i % 100).address(),
                  .message_type = message_id<Deposit>,
-                 .session = ephemeral_session(route_id(0, 0, 1))},
+                 .requester = Requester::of_connection(route_id(0, 0, 1))},
                 builder.encode<Deposit>(i, 1), 0);
     if (i % per_batch == per_batch - 1) history.seal(0);
   }
@@ -110,7 +110,7 @@ TEST_CASE("an executor allocates nothing while it handles durable session reques
     const std::uint64_t request = 1 + n / sessions;
     history.add({.target = ref<Busy>(n % 100).address(),
                  .message_type = message_id<Deposit>,
-                 .session = numbers[n % sessions],
+                 .requester = Requester::of_session(numbers[n % sessions]),
                  .request = request,
                  .ack_distance = static_cast<std::uint32_t>(std::min<std::uint64_t>(request, 40))},
                 builder.encode<Deposit>(n % 1000, 1), 0);
@@ -150,14 +150,17 @@ TEST_CASE("the memory for stored replies stays within reply_bytes while their si
         {.shards = 4, .message_bytes = 200'000, .idempotency_window_ms = 1000, .reply_bytes = reply_bytes});
     std::uint64_t actor = 0;
     for (const std::uint64_t bytes : {4000U, 100'000U, 1000U, 5000U, 3000U, 190'000U}) {
-      const std::uint64_t session = has_keys ? keyed_bit : load.open_session();
+      const Requester requester = has_keys ? Requester::of_key(0) : Requester::of_session(load.open_session());
       for (std::uint32_t request = 1; request <= reply_bytes / (bytes + 500); ++request) {
-        load.add(
-            {.session = session, .request = request, .ack_distance = request, .actor = actor, .reply_bytes = bytes});
+        load.add({.requester = requester,
+                  .request = request,
+                  .ack_distance = request,
+                  .actor = actor,
+                  .reply_bytes = bytes});
         if (request % 256 == 0) load.seal();
       }
       load.seal();
-      if (!has_keys) load.close_session(session);
+      if (!has_keys) load.close_session(requester.session());
       load.advance(2'000'000'000);
       for (int i = 0; i < 200; ++i) load.seal();
       ++actor;

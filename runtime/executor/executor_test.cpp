@@ -206,21 +206,21 @@ TEST_CASE("a message without a matching handler fails with no_handler") {
   MessageBuilder builder(1024);
   history.add({.target = {name_id("nobody"), 0, 1},
                .message_type = message_id<Do>,
-               .session = ephemeral_session(route_id(0, 0, 1)),
+               .requester = Requester::of_connection(route_id(0, 0, 1)),
                .request = 1},
               builder.encode<Do>(0U, 0U, 0U, ""), 2000);
   run.run(history.seal(2000));
   CHECK(run.last_trap() == TrapKind::no_handler);
   history.add({.target = ref<Worker>(1).address(),
                .message_type = message_id<Deposit>,
-               .session = ephemeral_session(route_id(0, 0, 1)),
+               .requester = Requester::of_connection(route_id(0, 0, 1)),
                .request = 2},
               builder.encode<Deposit>(0U, 0), 2000);
   run.run(history.seal(2000));
   CHECK(run.last_trap() == TrapKind::no_handler);
   history.add({.target = ref<Worker>(1).address(),
                .message_type = message_id<Look>,
-               .session = ephemeral_session(route_id(0, 0, 1)),
+               .requester = Requester::of_connection(route_id(0, 0, 1)),
                .request = 3},
               builder.encode<Look>(0U), 2000);
   run.run(history.seal(2000));

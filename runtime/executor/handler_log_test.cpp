@@ -81,9 +81,10 @@ class History {
 
   template <class M, class A, class... Args>
   void add(Ref<A> to, const Args&... fields) {
-    history_.add(
-        {.target = to.address(), .message_type = message_id<M>, .session = ephemeral_session(route_id(0, 0, 1))},
-        builder_.encode<M>(fields...), 0);
+    history_.add({.target = to.address(),
+                  .message_type = message_id<M>,
+                  .requester = Requester::of_connection(route_id(0, 0, 1))},
+                 builder_.encode<M>(fields...), 0);
   }
   /// Replays the journal and returns the final checkpoint.
   Checkpoint run(LogSink* sink) {

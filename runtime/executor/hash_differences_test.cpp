@@ -103,7 +103,7 @@ Word hash_of_reply(std::span<const Word> body, Word request) {
     Words words = {};
   } reply{{.length = static_cast<std::uint32_t>(body.size_bytes()), .message_type = 7}};
   std::ranges::copy(body, reply.words.begin());
-  return effect_hash(reply.header, 5, request);
+  return effect_hash(reply.header, Requester::of_session(5), request);
 }
 
 std::span<const Word> half(const Words& words, std::size_t which) {
@@ -127,7 +127,7 @@ TEST_CASE("the hash of a message misses no structured difference of its target o
     } message{{.length = 32, .kind = EffectKind::send, .target_key = words[0]},
               {words[4], words[5], words[6], words[7]}};
     message.header.answer = std::bit_cast<ExpectedAnswer>(words[1]);
-    return effect_hash(message.header, words[2], words[3]);
+    return effect_hash(message.header, std::bit_cast<Requester>(words[2]), words[3]);
   };
   CHECK(count_misses(hash) == 0);
 }

@@ -26,7 +26,7 @@ struct Keys : testing::SessionTableFixture {
   Verdict run_in_batch(std::uint64_t key, Principal principal, std::size_t reply_bytes) {
     const Verdict verdict = admit_key(key, principal).verdict;
     if (verdict == Verdict::fresh)
-      REQUIRE(reply(keyed_bit, key, std::string(reply_bytes, 'x')).value().route == key_route);
+      REQUIRE(reply(key_requester, key, std::string(reply_bytes, 'x')).value().route == key_route);
     return verdict;
   }
 };
@@ -49,7 +49,7 @@ TEST_CASE("a lookup does not return the reply to a different message") {
   Keys keys;
   REQUIRE(keys.run(1) == Verdict::fresh);
   const auto look_up = [&](std::string_view message) {
-    const RecordHeader header{.kind = RecordKind::lookup, .session = keyed_bit, .request = 1};
+    const RecordHeader header{.kind = RecordKind::lookup, .requester = Keys::key_requester, .request = 1};
     return keys.table().look_up_request({&header, std::as_bytes(std::span(message))}, 0).verdict;
   };
   CHECK(look_up("message") == Verdict::replied);
@@ -92,8 +92,8 @@ TEST_CASE("a restored table still completes its running requests") {
   keys.admit_key(2);
   testing::SessionTableFixture restored(limits, keys.save());
   CHECK(restored.table().running() == 1);
-  CHECK_FALSE(restored.reply(keyed_bit, 1, "second"));
-  CHECK(restored.reply(keyed_bit, 2, "first"));
+  CHECK_FALSE(restored.reply(Keys::key_requester, 1, "second"));
+  CHECK(restored.reply(Keys::key_requester, 2, "first"));
   CHECK(restored.table().running() == 0);
   CHECK(restored.text_of(restored.admit_key(2)) == "first");
 }
@@ -127,7 +127,7 @@ TEST_CASE("every attempt gets the first outcome, including those that arrive whi
       const Op op = ops[i % count];
       journal.add({.target = ref<testing::Worker>(1).address(),
                    .message_type = message_id<testing::Do>,
-                   .session = keyed_bit,
+                   .requester = Keys::key_requester,
                    .request = i % count,
                    .prefix = {.route = route_id(1, 0, attempts++)}},
                   builder.encode<testing::Do>(static_cast<std::uint32_t>(op), op == Op::pass ? 15U : 2U, 9U, ""), 1000);

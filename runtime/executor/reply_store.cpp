@@ -86,7 +86,7 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
   is_active_.assign(shares_.size(), false);
   for (RecordCursor records(batch_.payload); const std::optional<RecordView> record = records.next();) {
     const RecordHeader& header = *record->header;
-    if (header.kind != RecordKind::message || !is_durable(header.session)) continue;
+    if (header.kind != RecordKind::message || !header.requester.is_deduplicated()) continue;
     const std::uint32_t shard =
         shard_of({header.actor_type, 0, header.key}, static_cast<std::uint32_t>(shares_.size()));
     active += is_active_[shard] ? 0U : 1U;

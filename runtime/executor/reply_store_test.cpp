@@ -94,7 +94,7 @@ class RandomClients {
                     .principal = below(3),
                     .route = new_route()};
     if (below(3) == 0) return request;
-    request.session = client.session;
+    request.requester = Requester::of_session(client.session);
     request.request = client.next++;
     request.ack_distance = static_cast<std::uint32_t>(request.request - client.ack_below);
     request.label = 1 + sent_.size();
@@ -195,7 +195,8 @@ TEST_CASE("stored replies of any size stay within reply_bytes, and the request o
         const std::uint64_t requests = 2 * limits.reply_bytes / (bytes + 200);
         for (std::uint64_t i = 0; i < 2 * requests; ++i) {
           const auto request = static_cast<std::uint32_t>(1 + i % requests);
-          load.add({has_keys ? keyed_bit : session, request, request, request % 64, bytes, 0, request});
+          load.add({has_keys ? Requester::of_key(0) : Requester::of_session(session), request, request, request % 64,
+                    bytes, 0, request});
           if (i % (requests / 4) == 0) load.seal();
         }
         load.seal();
@@ -224,7 +225,7 @@ TEST_CASE("a principal or a session that floods the shards leaves room for other
         Limits limits = small_limits;
         limits.reply_bytes = 512U << 10U;
         ReplierJournal<Replier> load(limits);
-        const std::uint64_t flooder = has_keys ? keyed_bit : load.open_session();
+        const Requester flooder = has_keys ? Requester::of_key(0) : Requester::of_session(load.open_session());
         const std::uint64_t other = load.open_session();
         for (std::uint32_t request = 1; request < limits.reply_bytes / (bytes + 130); ++request) {
           load.add({flooder, request, request, request % 64, bytes});
@@ -233,13 +234,17 @@ TEST_CASE("a principal or a session that floods the shards leaves room for other
         load.seal();
         for (std::uint32_t shard = 0; shard < limits.shards; ++shard) {
           const std::uint64_t actor = load.actor_in(shard);
-          load.add({.session = keyed_bit + 1,
+          load.add({.requester = Requester::of_key(4),
                     .request = shard,
                     .actor = actor,
                     .reply_bytes = 1,
                     .label = 1,
                     .principal = 2});
-          load.add({.session = other, .request = 1 + shard, .actor = actor, .reply_bytes = 1, .label = 2});
+          load.add({.requester = Requester::of_session(other),
+                    .request = 1 + shard,
+                    .actor = actor,
+                    .reply_bytes = 1,
+                    .label = 2});
           load.seal();
         }
         DriftingReplica replica(application<Replier>(), load.journal(), {});

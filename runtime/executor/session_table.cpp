@@ -32,8 +32,8 @@ constexpr std::uint64_t chunk_bytes_for(std::uint32_t length) {
 /// A running request with an idempotency key holds this much, so that any small reply fits.
 constexpr std::uint64_t assured_bytes = chunk_bytes_for(ReplyStore::max_small_reply_bytes);
 
-std::uint64_t hash_of_lost(std::uint64_t session, std::uint64_t request) {
-  return xxh3_64_of(session, request);
+std::uint64_t hash_of_lost(Requester requester, std::uint64_t request) {
+  return xxh3_64_of(requester.bits(), request);
 }
 
 std::uint64_t hash_of_key(std::uint64_t request, const KeyUse& use) {
@@ -50,8 +50,8 @@ std::uint64_t hash_of_session(const SavedSession& session) {
 
 /// `saved` must have its reply, or have lost it.
 std::uint64_t hash_of_saved(const SavedReply& saved) {
-  return saved.state == RequestState::lost ? hash_of_lost(saved.session, saved.request)
-                                           : effect_hash(saved.reply, saved.session, saved.request);
+  return saved.state == RequestState::lost ? hash_of_lost(saved.requester, saved.request)
+                                           : effect_hash(saved.reply, saved.requester, saved.request);
 }
 
 EffectHeader header_of(const StoredReply& stored) {
@@ -197,7 +197,7 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
   if (room != Room::yes) [[unlikely]]
     return {room == Room::no ? Verdict::no_capacity : Verdict::undecided};
   session.highest_request = record.request;
-  StoredReply* const stored = &create(session.number, record.request, session.route, shard);
+  StoredReply* const stored = &create(Requester::of_session(session.number), record.request, session.route, shard);
   if (session.replies.size() == session.replies.capacity()) [[unlikely]]
     make_queue_room(session);
   if (session.replies.size() == session.replies.capacity()) std::unreachable();
@@ -229,7 +229,7 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
   const RecordHeader& header = *record.header;
   const RecordPrefix prefix = record.prefix();
   const KeyUse use{header.timestamp_ns, prefix.principal, fingerprint_of(record, genesis_.hash_secret)};
-  if (StoredReply* const known = find_key(header.session, header.request, shard, header.timestamp_ns)) {
+  if (StoredReply* const known = find_key(header.requester, header.request, shard, header.timestamp_ns)) {
     if (known->keyed.use.fingerprint != use.fingerprint) return {Verdict::mismatch};
     if (known->state == RequestState::running && prefix.route != RouteId::none)
       key_waiters_.emplace(known, prefix.route);
@@ -238,22 +238,22 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
   const Room room = store_.room(ReplyStore::small, shard, request_bytes + assured_bytes,
                                 held_by(ReplyStore::small, shard, use.principal));
   if (room != Room::yes) return {room == Room::no ? Verdict::keys_full : Verdict::undecided};
-  StoredReply& stored = create(header.session, header.request, prefix.route, shard);
+  StoredReply& stored = create(header.requester, header.request, prefix.route, shard);
   add_key(stored, use);
   return {Verdict::fresh, &stored};
 }
 
 [[gnu::noinline]] RequestAdmission SessionTable::look_up_request(const RecordView& lookup, std::uint32_t shard) {
   const RecordHeader& record = *lookup.header;
-  if (is_keyed(record.session)) {
-    StoredReply* const known = find_key(record.session, record.request, shard, record.timestamp_ns);
+  if (record.requester.is_key()) {
+    StoredReply* const known = find_key(record.requester, record.request, shard, record.timestamp_ns);
     if (known == nullptr) return {Verdict::unknown};
     if (!lookup.payload.empty() && known->keyed.use.fingerprint != fingerprint_of(lookup, genesis_.hash_secret))
       return {Verdict::mismatch};
     if (known->state == RequestState::running) key_waiters_.emplace(known, record_prefix(record).route);
     return duplicate_of(*known);
   }
-  Session* const session = find(record.session);
+  Session* const session = find(record.requester.session());
   if (session == nullptr) return {Verdict::no_session};
   if (record.request >= session->ack_below && find_request(*session, record.request, shard) == nullptr)
     return {Verdict::unknown};
@@ -266,7 +266,7 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
   return waiter ? std::optional(waiter.mapped()) : std::nullopt;
 }
 
-StoredReply*& SessionTable::bucket_of(std::uint64_t session, std::uint64_t request) {
+StoredReply*& SessionTable::bucket_of(Requester requester, std::uint64_t request) {
   if (keys_.empty()) [[unlikely]] {
     // The limit bounds the number of keys, so the index never needs to grow. Only its used pages take memory.
     constexpr std::uint64_t keys_per_bucket = 4;
@@ -274,14 +274,14 @@ StoredReply*& SessionTable::bucket_of(std::uint64_t session, std::uint64_t reque
     bucket_mask_ = std::bit_floor(genesis_.reply_bytes / request_bytes / keys_per_bucket) - 1;
     buckets_.reserve(bucket_mask_ + 1);
   }
-  return buckets_[hash_(request, session) & bucket_mask_];
+  return buckets_[hash_(request, requester.bits()) & bucket_mask_];
 }
 
 /// Ignores a key that has expired at `now_ns` but has not been removed yet.
-[[gnu::noinline]] StoredReply* SessionTable::find_key(std::uint64_t session, std::uint64_t request, std::uint32_t shard,
+[[gnu::noinline]] StoredReply* SessionTable::find_key(Requester requester, std::uint64_t request, std::uint32_t shard,
                                                       std::int64_t now_ns) {
-  StoredReply* stored = bucket_of(session, request);
-  while (stored != nullptr && (stored->request != request || stored->session != session || stored->shard != shard ||
+  StoredReply* stored = bucket_of(requester, request);
+  while (stored != nullptr && (stored->request != request || stored->requester != requester || stored->shard != shard ||
                                has_expired(*stored, now_ns)))
     stored = stored->keyed.next_in_bucket;
   return stored;
@@ -294,7 +294,7 @@ bool SessionTable::has_expired(const StoredReply& stored, std::int64_t now_ns) c
 
 void SessionTable::add_key(StoredReply& stored, const KeyUse& use) {
   stored.keyed.use = use;
-  stored.keyed.next_in_bucket = std::exchange(bucket_of(stored.session, stored.request), &stored);
+  stored.keyed.next_in_bucket = std::exchange(bucket_of(stored.requester, stored.request), &stored);
   keys_[stored.shard].by_expiry.push_back(&stored);
   store_.charge(ReplyStore::small, stored.shard, assured_bytes);
   hold(ReplyStore::small, stored, request_bytes, 1);
@@ -315,7 +315,7 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
         queue.push_back(&stored);
         continue;
       }
-      StoredReply** link = &bucket_of(stored.session, stored.request);
+      StoredReply** link = &bucket_of(stored.requester, stored.request);
       while (*link != &stored) link = &(*link)->keyed.next_in_bucket;
       *link = stored.keyed.next_in_bucket;
       hold(ReplyStore::small, stored, request_bytes, -1);
@@ -334,8 +334,8 @@ std::uint64_t SessionTable::held_by(ReplyStore::Pool pool, std::uint32_t shard, 
 /// Adds `bytes` to what the client of a request holds, or subtracts them.
 void SessionTable::hold(ReplyStore::Pool pool, const StoredReply& stored, std::uint64_t bytes, int sign) {
   bytes *= static_cast<std::uint64_t>(sign);
-  if (!is_keyed(stored.session)) {
-    find(stored.session)->chunked_bytes += bytes;
+  if (!stored.requester.is_key()) {
+    find(stored.requester.session())->chunked_bytes += bytes;
   } else if (auto& held = keys_[stored.shard].held_bytes; (held[{pool, stored.keyed.use.principal}] += bytes) == 0) {
     held.erase({pool, stored.keyed.use.principal});
   }
@@ -343,12 +343,12 @@ void SessionTable::hold(ReplyStore::Pool pool, const StoredReply& stored, std::u
 
 // Replies.
 
-inline StoredReply& SessionTable::create(std::uint64_t session, std::uint64_t request, RouteId route,
+inline StoredReply& SessionTable::create(Requester requester, std::uint64_t request, RouteId route,
                                          std::uint32_t shard) {
   store_.charge(ReplyStore::small, shard, request_bytes);
   ++running_;
   StoredReply& stored = *::new (static_cast<void*>(store_.allocate())) StoredReply;
-  stored.session = session;
+  stored.requester = requester;
   stored.request = request;
   stored.hash = 0;
   stored.route = route;
@@ -361,19 +361,19 @@ inline StoredReply& SessionTable::create(std::uint64_t session, std::uint64_t re
   return stored;
 }
 
-[[gnu::noinline]] StoredReply* SessionTable::find_running(std::uint64_t session, std::uint64_t request,
+[[gnu::noinline]] StoredReply* SessionTable::find_running(Requester requester, std::uint64_t request,
                                                           std::uint32_t shard) {
   StoredReply* stored = nullptr;
-  if (is_keyed(session)) [[unlikely]] {
-    stored = find_key(session, request, shard, INT64_MAX);
-  } else if (const Session* const owner = find(session)) {
+  if (requester.is_key()) [[unlikely]] {
+    stored = find_key(requester, request, shard, INT64_MAX);
+  } else if (const Session* const owner = find(requester.session())) {
     stored = find_request(*owner, request, shard);
   }
   return stored != nullptr && stored->state == RequestState::running ? stored : nullptr;
 }
 
 bool SessionTable::store(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash) {
-  if (reply.length > StoredReply::inline_bytes || is_keyed(stored.session)) [[unlikely]]
+  if (reply.length > StoredReply::inline_bytes || stored.requester.is_key()) [[unlikely]]
     return store_other(stored, reply, hash);
   complete(stored, reply, hash);
   return true;
@@ -382,7 +382,7 @@ bool SessionTable::store(StoredReply& stored, const EffectHeader& reply, std::ui
 [[gnu::noinline]] bool SessionTable::store_other(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash) {
   const Room room = room_for_reply(stored, reply.length);
   if (room == Room::unknown) return false;
-  if (is_keyed(stored.session)) store_.refund(ReplyStore::small, stored.shard, assured_bytes);
+  if (stored.requester.is_key()) store_.refund(ReplyStore::small, stored.shard, assured_bytes);
   if (room == Room::yes) {
     complete(stored, reply, hash);
   } else {
@@ -395,11 +395,11 @@ bool SessionTable::store(StoredReply& stored, const EffectHeader& reply, std::ui
 Room SessionTable::room_for_reply(const StoredReply& stored, std::uint32_t length) {
   const ReplyStore::Pool pool = pool_of(length);
   const std::uint64_t bytes = chunk_bytes_for(length);
-  if (is_keyed(stored.session)) {
+  if (stored.requester.is_key()) {
     if (pool == ReplyStore::small) return Room::yes;
     return store_.room(pool, stored.shard, bytes, held_by(pool, stored.shard, stored.keyed.use.principal));
   }
-  const Session& session = *find(stored.session);
+  const Session& session = *find(stored.requester.session());
   // `chunked_bytes` covers all shards of this executor, so it serves only to skip the exact count.
   if (session.chunked_bytes + length > genesis_.session_reply_bytes &&
       chunked_bytes_in(session, stored.shard, StoredReply::inline_bytes) + length > genesis_.session_reply_bytes)
@@ -428,7 +428,7 @@ void SessionTable::evict_large_replies(const StoredReply& wanting, std::uint64_t
   has_evicted_.resize(genesis_.shards);
   if (has_evicted_[shard]) return;
   has_evicted_[shard] = true;
-  const std::int64_t now_ns = find(wanting.session)->last_activity_ns;
+  const std::int64_t now_ns = find(wanting.requester.session())->last_activity_ns;
   std::vector<MemoryHolder> holders;
   std::uint64_t evictable_bytes = 0;
   for (const auto& [number, session] : sessions_) {
@@ -479,7 +479,7 @@ inline void SessionTable::complete(StoredReply& stored, const EffectHeader& repl
 void SessionTable::mark_lost(StoredReply& stored) {
   if (stored.has_chunks()) free_payload(stored);
   digests_[stored.shard] -= stored.hash;
-  digests_[stored.shard] += stored.hash = hash_of_lost(stored.session, stored.request);
+  digests_[stored.shard] += stored.hash = hash_of_lost(stored.requester, stored.request);
   stored.state = RequestState::lost;
   stored.length = stored.message_type = 0;
   stored.trap = TrapKind::none;
@@ -506,7 +506,7 @@ void SessionTable::copy_out(const StoredReply& stored, std::byte* payload) const
 const EffectHeader* SessionTable::load(StoredReply& stored, EffectStage& stage) {
   copy_out(stored, stage.replace_by(header_of(stored)));
   const auto& reply = frame_at<EffectHeader>(stage.staged());
-  if (effect_hash(reply, stored.session, stored.request) == stored.hash) return &reply;
+  if (effect_hash(reply, stored.requester, stored.request) == stored.hash) return &reply;
   note_corrupt(stored);
   return nullptr;
 }
@@ -517,7 +517,7 @@ void SessionTable::note_corrupt(const StoredReply& stored) {
   if (corrupt_replies() > 10) return;
   log(LogLevel::error, "executor",
       "the stored reply to request {} of session {} does not match its checksum; {}; test the host's memory",
-      stored.request, stored.session,
+      stored.request, stored.requester.bits(),
       exposes_corruption_ ? "this member will diverge at the next checkpoint"
                           : "restart the node to rebuild its state");
 }
@@ -549,8 +549,8 @@ void SessionTable::save(std::span<SavedTables> tables) {
 
 void SessionTable::save_reply(const StoredReply& stored, SavedTables& tables) {
   SavedReply fields{
-      .session = stored.session, .request = stored.request, .state = stored.state, .reply = header_of(stored)};
-  if (is_keyed(stored.session)) {
+      .requester = stored.requester, .request = stored.request, .state = stored.state, .reply = header_of(stored)};
+  if (stored.requester.is_key()) {
     fields.key = stored.keyed.use;
     tables.digest += hash_of_key(stored.request, stored.keyed.use);
   } else if (stored.state == RequestState::running) {
@@ -571,7 +571,7 @@ std::uint64_t digest_of_tables(const TablesView& tables) {
   std::uint64_t digest = digest_of_deferred(tables.deferred.rest);
   for (const SavedSession& session : tables.sessions) digest += hash_of_session(session);
   for (const SavedReply& saved : tables.replies) {
-    if (is_keyed(saved.session)) digest += hash_of_key(saved.request, saved.key);
+    if (saved.requester.is_key()) digest += hash_of_key(saved.request, saved.key);
     if (saved.state != RequestState::running) digest += hash_of_saved(saved);
   }
   return digest;
@@ -579,7 +579,7 @@ std::uint64_t digest_of_tables(const TablesView& tables) {
 
 Result<void> SessionTable::restore_sessions(std::span<const SavedSession> sessions) {
   for (const SavedSession& saved : sessions) {
-    if (!is_durable(saved.number) || is_keyed(saved.number) || sessions_.contains(saved.number))
+    if (!Requester::of_session(saved.number).is_session() || sessions_.contains(saved.number))
       return fail(ErrorCode::corrupt, fmt::format("session {} is invalid or occurs twice", saved.number));
     hash_session(sessions_[saved.number] = {saved, {}}, 1);
   }
@@ -588,13 +588,13 @@ Result<void> SessionTable::restore_sessions(std::span<const SavedSession> sessio
 
 Result<void> SessionTable::restore_replies(std::uint32_t shard, PackedItems<SavedReply> replies) {
   for (const SavedReply& saved : replies) {
-    Session* const session = look_up(saved.session);
+    Session* const session = look_up(saved.requester.session());
     const bool is_new = session != nullptr && find_request(*session, saved.request, shard) == nullptr;
-    if (!(is_new || is_keyed(saved.session)) || saved.state > RequestState::lost ||
+    if (!(is_new || saved.requester.is_key()) || saved.state > RequestState::lost ||
         saved.reply.length > genesis_.message_bytes)
-      return fail(ErrorCode::corrupt,
-                  fmt::format("the stored reply to request {} of session {} is invalid", saved.request, saved.session));
-    StoredReply& stored = create(saved.session, saved.request, saved.route, shard);
+      return fail(ErrorCode::corrupt, fmt::format("the stored reply to request {} of session {} is invalid",
+                                                  saved.request, saved.requester.bits()));
+    StoredReply& stored = create(saved.requester, saved.request, saved.route, shard);
     stored.waiters = saved.waiters;
     if (is_new) {
       queue_capacity_ -= session->replies.capacity();
@@ -607,7 +607,7 @@ Result<void> SessionTable::restore_replies(std::uint32_t shard, PackedItems<Save
     }
     if (saved.state == RequestState::running) continue;
     if (!is_new) store_.refund(ReplyStore::small, shard, assured_bytes);
-    complete(stored, saved.reply, effect_hash(saved.reply, saved.session, saved.request));
+    complete(stored, saved.reply, effect_hash(saved.reply, saved.requester, saved.request));
     if (saved.state == RequestState::lost) mark_lost(stored);
   }
   return {};

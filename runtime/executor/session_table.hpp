@@ -2,7 +2,7 @@
 #pragma once
 
 /// Ensures that a request runs only once, and that its retries get the first reply. A request is identified by its
-/// session and number, or by an idempotency key (see is_keyed()).
+/// session and number, or by an idempotency key (see Requester).
 ///
 /// Every executor knows every session, and applies the acknowledgement in every record. It stores only the replies of
 /// its own shards, in one queue per session. Journal records open and close sessions.
@@ -50,7 +50,7 @@ struct StoredReply {
     StoredReply* next_in_bucket;
   };
 
-  std::uint64_t session;
+  Requester requester;
   std::uint64_t request;
   std::uint64_t hash;  ///< The effect_hash() of the reply, which also serves as its checksum. 0 while running.
   RouteId route;       ///< The connection on which the request last arrived. For a key, the first connection.
@@ -69,7 +69,7 @@ struct StoredReply {
 
   StoredReply() {}  // NOLINT(modernize-use-equals-default): leaves the fields uninitialised.
   [[nodiscard]] bool has_chunks() const {
-    return length > keyed_inline_bytes && (length > inline_bytes || is_keyed(session));
+    return length > keyed_inline_bytes && (length > inline_bytes || requester.is_key());
   }
 };
 static_assert(sizeof(StoredReply) == sizeof(ReplyChunk));
@@ -152,15 +152,15 @@ class SessionTable {
   [[nodiscard]] RequestAdmission look_up_request(const RecordView& lookup, std::uint32_t shard);
 
   /// Returns the record of a request that has no reply yet, or null.
-  [[nodiscard]] StoredReply* find_running(std::uint64_t session, std::uint64_t request, std::uint32_t shard);
+  [[nodiscard]] StoredReply* find_running(Requester requester, std::uint64_t request, std::uint32_t shard);
   /// Stores the reply to a running request. `hash` is its effect_hash(). Returns false, without a change, in the case
   /// of Verdict::undecided.
   [[nodiscard]] bool store(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
   /// Calls send(Recipient) for each connection that waits for a reply. Call once, directly after store().
   template <class Send>
   void for_each_recipient(StoredReply& stored, Send&& send) {
-    if (!is_keyed(stored.session)) [[likely]] {
-      const RouteId route = find(stored.session)->route;
+    if (!stored.requester.is_key()) [[likely]] {
+      const RouteId route = find(stored.requester.session())->route;
       if (stored.route != route) [[unlikely]]
         return send(Recipient{route, 0});
       return send(Recipient{route, stored.waiters});
@@ -203,8 +203,8 @@ class SessionTable {
   void make_queue_room(Session& session);
   void trim_queues();
 
-  [[nodiscard]] StoredReply*& bucket_of(std::uint64_t session, std::uint64_t request);
-  [[nodiscard]] StoredReply* find_key(std::uint64_t session, std::uint64_t request, std::uint32_t shard,
+  [[nodiscard]] StoredReply*& bucket_of(Requester requester, std::uint64_t request);
+  [[nodiscard]] StoredReply* find_key(Requester requester, std::uint64_t request, std::uint32_t shard,
                                       std::int64_t now_ns);
   [[nodiscard]] bool has_expired(const StoredReply& stored, std::int64_t now_ns) const;
   void add_key(StoredReply& stored, const KeyUse& use);
@@ -213,7 +213,7 @@ class SessionTable {
   [[nodiscard]] std::uint64_t held_by(ReplyStore::Pool pool, std::uint32_t shard, Principal principal) const;
   void hold(ReplyStore::Pool pool, const StoredReply& stored, std::uint64_t bytes, int sign);
 
-  [[nodiscard]] StoredReply& create(std::uint64_t session, std::uint64_t request, RouteId route, std::uint32_t shard);
+  [[nodiscard]] StoredReply& create(Requester requester, std::uint64_t request, RouteId route, std::uint32_t shard);
   [[nodiscard]] bool store_other(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
   [[nodiscard]] ReplyStore::Room room_for_reply(const StoredReply& stored, std::uint32_t length);
   [[nodiscard]] static std::uint64_t chunked_bytes_in(const Session& session, std::uint32_t shard,

@@ -78,7 +78,7 @@ struct Fixture {
   }
   void add(std::uint64_t request, Op op, std::uint64_t worker = 1, std::uint64_t a = 0, std::uint64_t b = 0,
            std::uint32_t ack_distance = 0) {
-    load.add_request(session, request, ack_distance, op, worker, a, b);
+    load.add_request(Requester::of_session(session), request, ack_distance, op, worker, a, b);
   }
   /// Runs the request in its own batch and returns the single response.
   Response submit(std::uint64_t request, Op op, std::uint64_t worker = 1, std::uint64_t a = 0, std::uint64_t b = 0,

@@ -34,10 +34,9 @@ struct Actor {
 /// the checksum of a stored reply. It is NH over the header, the request and the body, followed by reduce(). Two
 /// different inputs have the same hash with a probability of 2^-63, or 2^-56 for a body over 2 KiB
 /// (base/state_digest.hpp).
-[[nodiscard]] inline std::uint64_t effect_hash(const EffectHeader& effect, std::uint64_t session,
-                                               std::uint64_t request) {
+[[nodiscard]] inline std::uint64_t effect_hash(const EffectHeader& effect, Requester requester, std::uint64_t request) {
   const auto* const bytes = reinterpret_cast<const std::byte*>(&effect);
-  const std::uint64_t cause[] = {session, request};
+  const std::uint64_t cause[] = {requester.bits(), request};
   HashSum sum = nh_product(bytes, nh_key_bytes()) + nh_product(bytes + 16, nh_key_bytes() + 16) +
                 nh_product(cause, nh_key_bytes() + 32);
   const std::size_t payload_bytes = padded_bytes(effect.length);

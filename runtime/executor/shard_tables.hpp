@@ -56,7 +56,7 @@ struct KeyUse {
 };
 
 struct SavedReply {
-  std::uint64_t session = 0;
+  Requester requester = {};
   std::uint64_t request = 0;
   KeyUse key = {};                ///< Zero for a request of a session.
   RouteId route = RouteId::none;  ///< For a running request of a session, the connection on which it last arrived.

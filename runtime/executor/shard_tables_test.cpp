@@ -30,9 +30,9 @@ std::vector<std::byte> example() {
   const std::uint64_t session = load.open_session();
   load.open_session(route_id(1, 0, 2));
   load.add({.request = 9, .principal = 7});
-  load.add({.session = session, .request = 1, .ack_distance = 0, .reply_bytes = 100});
-  load.add({.session = session, .request = 2, .ack_distance = 1, .reply_bytes = 100});
-  load.add({.session = session, .request = 3, .ack_distance = 2, .hops = 1});
+  load.add({.requester = Requester::of_session(session), .request = 1, .ack_distance = 0, .reply_bytes = 100});
+  load.add({.requester = Requester::of_session(session), .request = 2, .ack_distance = 1, .reply_bytes = 100});
+  load.add({.requester = Requester::of_session(session), .request = 3, .ack_distance = 2, .hops = 1});
   load.seal();
   InlineReplayer replica(application<Forwarder>(), load.journal().genesis(), {});
   for (std::size_t i = 0; i < load.journal().size(); ++i) replica.run(load.journal().batch(i));
@@ -90,9 +90,9 @@ TEST_CASE("malformed tables are rejected") {
       [](Parts parts) { parts.message.origin = 1; },
       [](Parts parts) { parts.sessions[1].number = parts.sessions[0].number; },
       [](Parts parts) { parts.sessions[1].number = 0; },
-      [](Parts parts) { parts.sessions[1].number = keyed_bit; },
-      [](Parts parts) { parts.sessions[1].number = ephemeral_bit; },
-      [](Parts parts) { parts.reply.session = 99; },
+      [](Parts parts) { parts.sessions[1].number = Requester::of_key(0).bits(); },
+      [](Parts parts) { parts.sessions[1].number = std::to_underlying(route_id(0, 0, 0)); },
+      [](Parts parts) { parts.reply.requester = Requester::of_session(99); },
       [](Parts parts) { parts.reply.request = 2; },
       [](Parts parts) { parts.reply.state = RequestState{3}; },
       [](Parts parts) { parts.reply.reply.length = UINT32_MAX; },

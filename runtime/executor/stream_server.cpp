@@ -34,7 +34,7 @@ const StreamReader::Page& StreamReader::read(const Address& address, const Strea
                               .payload = std::as_bytes(std::span(&self, 1)),
                               .cause_seq = executed.seq,
                               .stamp_ns = executed.time_ns,
-                              .session = ephemeral_session(route),
+                              .requester = Requester::of_connection(route),
                               .principal = request.principal});
   if (page_.trap != TrapKind::none) page_.header.error = wire::WireError::trapped;
   return page_;

@@ -74,7 +74,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
     if (destinations_.quarantine->rejects({message.actor_type, message.message_type, message.principal}, arrival_ns))
       return Admission::quarantined;
   }
-  const RecordPrefix prefix{message.principal, is_keyed(message.session) ? message.route : RouteId::none};
+  const RecordPrefix prefix{message.principal, message.requester.is_key() ? message.route : RouteId::none};
   RecordHeader header;
   header.length = static_cast<std::uint32_t>(prefix.stored_bytes() + key.size() + message.payload.size());
   if (prefix.stored_bytes() != 0) header.flags = record_flag_prefix;
@@ -82,7 +82,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   header.actor_type = message.actor_type;
   header.message_type = message.message_type;
   header.key = message.key;
-  header.session = message.session != 0 ? message.session : ephemeral_session(message.route);
+  header.requester = message.requester.is_none() ? Requester::of_connection(message.route) : message.requester;
   header.request = message.request;
   header.ack_distance = message.ack_distance;
   header.timestamp_ns = arrival_ns;
@@ -115,16 +115,17 @@ Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix&
 
 Admission Intake::submit_session(RecordKind kind, std::uint64_t session, RouteId route,
                                  std::span<const std::byte> payload, std::int64_t arrival_ns, Principal principal) {
-  return submit_control({.kind = kind, .session = session}, {principal, route}, {}, payload, arrival_ns);
+  return submit_control({.kind = kind, .requester = Requester::of_session(session)}, {principal, route}, {}, payload,
+                        arrival_ns);
 }
 
 Admission Intake::look_up(const InboundMessage& message, std::int64_t arrival_ns) {
   return submit_control({.kind = RecordKind::lookup,
                          .message_type = message.message_type,
-                         .session = message.session,
+                         .requester = message.requester,
                          .request = message.request},
                         {message.principal, message.route}, message.target(),
-                        is_keyed(message.session) ? message.payload : std::span<const std::byte>(), arrival_ns);
+                        message.requester.is_key() ? message.payload : std::span<const std::byte>(), arrival_ns);
 }
 
 Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix, const Address& actor,

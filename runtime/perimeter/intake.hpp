@@ -34,7 +34,7 @@ struct InboundMessage {
   std::uint32_t message_type = 0;
   std::uint64_t key = 0;
   RouteId route = RouteId::none;
-  std::uint64_t session = 0;  ///< A durable session, or 0 for the connection's ephemeral session. Queries ignore it.
+  Requester requester = {};  ///< A session or a key. None stands for `route`. Queries ignore it.
   std::uint64_t request = 0;
   std::uint32_t ack_distance = 0;
   std::span<const std::byte> payload;

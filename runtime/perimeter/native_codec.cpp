@@ -226,7 +226,7 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
                          .message_type = header.message_type,
                          .key = header.key,
                          .route = connection.route,
-                         .session = connection.session,
+                         .requester = Requester::of_session(connection.session),
                          .request = header.request,
                          .ack_distance = header.ack_distance,
                          .payload = payload,

@@ -27,7 +27,7 @@ TEST_CASE("the handshake reply and pipelined requests wait until the record that
   RecordCursor records(fixture.pool.view(2).payload);
   const auto record = records.next();
   REQUIRE(record);
-  CHECK(record->header->session == 1);
+  CHECK(record->header->requester == Requester::of_session(1));
 }
 
 TEST_CASE("a client can query without opening a session or writing to the journal, and can open a session later") {

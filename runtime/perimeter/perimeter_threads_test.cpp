@@ -102,7 +102,7 @@ class EchoNode {
     while (const auto record = cursor.next()) {
       const RecordHeader& header = *record->header;
       if (header.kind == RecordKind::message) {
-        push({.route = routes_.at(header.session),
+        push({.route = routes_.at(header.requester.session()),
               .request = header.request,
               .message_type = header.message_type,
               .length = header.length},
@@ -111,7 +111,7 @@ class EchoNode {
         continue;
       }
       const bool opens = header.kind == RecordKind::session_open;
-      routes_[opens ? header.seq : header.session] = record_prefix(header).route;
+      routes_[opens ? header.seq : header.requester.session()] = record_prefix(header).route;
       push({.route = record_prefix(header).route,
             .request = header.seq,
             .outcome = Outcome::session,

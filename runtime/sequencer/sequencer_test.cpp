@@ -20,7 +20,7 @@ RecordHeader header_for(std::string_view payload, std::uint64_t request) {
   RecordHeader header;
   header.length = static_cast<std::uint32_t>(payload.size());
   header.actor_type = 7;
-  header.session = 1;
+  header.requester = Requester::of_session(1);
   header.request = request;
   return header;
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Tracks the last activity of each durable session so that the sequencer can expire idle ones. This is soft state,
+/// Tracks the last activity of each session so that the sequencer can expire idle ones. This is soft state,
 /// rebuilt from the session tables at startup. Only the resulting close records are journaled.
 ///
 /// All timeouts restart at startup, because clients could not reach the node while it was down. Sequencer thread only.

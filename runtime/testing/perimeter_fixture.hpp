@@ -157,9 +157,9 @@ struct NodeFixture {
   }
   void send_reply(const RecordHeader& record, std::span<const std::byte> payload, Outcome outcome = Outcome::reply,
                   std::uint32_t detail = 0) {
-    push_reply({.route = is_keyed(record.session)     ? record_prefix(record).route
-                         : is_durable(record.session) ? routes.at(record.session)
-                                                      : route_of(record.session),
+    push_reply({.route = record.requester.is_key()            ? record_prefix(record).route
+                         : record.requester.is_deduplicated() ? routes.at(record.requester.session())
+                                                              : record.requester.connection(),
                 .request = record.request,
                 .message_type = record.message_type,
                 .length = static_cast<std::uint32_t>(payload.size()),
@@ -169,12 +169,12 @@ struct NodeFixture {
   }
   /// Opens, resumes or closes a session without checking its secret.
   void reply_to_session(const RecordHeader& record) {
-    const std::uint64_t session = record.session != 0 ? record.session : record.seq;
+    const std::uint64_t session = record.requester.is_none() ? record.seq : record.requester.session();
     SessionEvent event = SessionEvent::closed;
     if (record.kind == RecordKind::session_close) {
       routes.erase(session);
-    } else if (record.session == 0 || routes.contains(session)) {
-      event = record.session == 0 ? SessionEvent::opened : SessionEvent::resumed;
+    } else if (record.requester.is_none() || routes.contains(session)) {
+      event = record.requester.is_none() ? SessionEvent::opened : SessionEvent::resumed;
       routes[session] = record_prefix(record).route;
     } else {
       event = SessionEvent::unknown;

@@ -51,7 +51,7 @@ class ReplierJournal {
   static constexpr RouteId default_route = route_id(1, 0, 1);
 
   struct Request {
-    std::uint64_t session = keyed_bit;
+    Requester requester = Requester::of_key(0);
     std::uint64_t request = 0;
     std::uint32_t ack_distance = 0;
     std::uint64_t actor = 0;
@@ -79,10 +79,10 @@ class ReplierJournal {
   void add(const Request& each) {
     journal_.add({.target = ref<A>(each.actor).address(),
                   .message_type = message_id<Pass>,
-                  .session = each.session,
+                  .requester = each.requester,
                   .request = each.request,
                   .ack_distance = each.ack_distance,
-                  .prefix = {each.principal, is_keyed(each.session) ? each.route : RouteId::none}},
+                  .prefix = {each.principal, each.requester.is_key() ? each.route : RouteId::none}},
                  builder_.encode<Pass>(each.hops, each.reply_bytes, each.label), now_ns_);
   }
   void advance(std::int64_t by_ns) { now_ns_ += by_ns; }

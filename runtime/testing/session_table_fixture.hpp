@@ -20,6 +20,7 @@ class SessionTableFixture {
  public:
   static constexpr std::uint32_t reply_type = 7;
   static constexpr RouteId key_route{0xC};
+  static constexpr Requester key_requester = Requester::of_key(0);
 
   explicit SessionTableFixture(const Limits& limits = {}) : genesis_(with_one_shard(limits)) { begin_batch(); }
   /// Restores the result of save().
@@ -40,8 +41,10 @@ class SessionTableFixture {
   }
 
   RequestAdmission admit(std::uint64_t number, std::uint64_t request, std::uint32_t ack_distance) {
-    const RecordHeader record{
-        .session = number, .request = request, .ack_distance = ack_distance, .timestamp_ns = now_ns()};
+    const RecordHeader record{.requester = Requester::of_session(number),
+                              .request = request,
+                              .ack_distance = ack_distance,
+                              .timestamp_ns = now_ns()};
     SessionTable::Session* const session = table_.find(number);
     if (session == nullptr) return {Verdict::no_session};
     table_.acknowledge(*session, record);
@@ -51,19 +54,22 @@ class SessionTableFixture {
     struct {
       RecordHeader header;
       RecordPrefix prefix;
-    } const record{{.flags = record_flag_prefix, .session = keyed_bit, .request = key, .timestamp_ns = now_ns()},
+    } const record{{.flags = record_flag_prefix, .requester = key_requester, .request = key, .timestamp_ns = now_ns()},
                    {principal, key_route}};
     return table_.admit_keyed({&record.header, std::as_bytes(std::span(message))}, 0);
   }
 
   /// Stores a reply and returns its first recipient. Returns nullopt if the request is not running.
   std::optional<Recipient> reply(std::uint64_t session, std::uint64_t request, std::string_view text) {
-    StoredReply* const stored = table_.find_running(session, request, 0);
+    return reply(Requester::of_session(session), request, text);
+  }
+  std::optional<Recipient> reply(Requester requester, std::uint64_t request, std::string_view text) {
+    StoredReply* const stored = table_.find_running(requester, request, 0);
     if (stored == nullptr) return std::nullopt;
     copy_padded(stage_.replace_by({.length = static_cast<std::uint32_t>(text.size()), .message_type = reply_type}),
                 std::as_bytes(std::span(text)));
     const auto& effect = frame_at<EffectHeader>(stage_.staged());
-    REQUIRE(table_.store(*stored, effect, effect_hash(effect, session, request)));
+    REQUIRE(table_.store(*stored, effect, effect_hash(effect, requester, request)));
     std::vector<Recipient> recipients;
     table_.for_each_recipient(*stored, [&](const Recipient& to) { recipients.push_back(to); });
     return recipients.at(0);

@@ -98,8 +98,9 @@ class SessionWorkload {
       request.b = load_.below(Workload::workers);
     }
     ++request.copies;
-    load_.add_request(client.session, number, static_cast<std::uint32_t>(number - client.ack_below), request.op,
-                      request.worker, request.a, request.b);
+    load_.add_request(Requester::of_session(client.session), number,
+                      static_cast<std::uint32_t>(number - client.ack_below), request.op, request.worker, request.a,
+                      request.b);
     if (load_.below(4) == 0) client.ack_below += load_.below(4);
   }
 

@@ -206,14 +206,14 @@ class Workload {
 
   /// Adds a request from one of three clients whose requests are not deduplicated.
   void add(Op op, std::uint64_t worker, std::uint64_t a, std::uint64_t b, std::string_view text = "text") {
-    const std::uint64_t session = ephemeral_session(route_id(0, 0, 1 + static_cast<std::uint32_t>(request_ % 3)));
-    add_request(session, ++request_, 0, op, worker, a, b, text);
+    const RouteId route = route_id(0, 0, 1 + static_cast<std::uint32_t>(request_ % 3));
+    add_request(Requester::of_connection(route), ++request_, 0, op, worker, a, b, text);
   }
-  void add_request(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance, Op op,
-                   std::uint64_t worker, std::uint64_t a, std::uint64_t b, std::string_view text = "text") {
+  void add_request(Requester requester, std::uint64_t request, std::uint32_t ack_distance, Op op, std::uint64_t worker,
+                   std::uint64_t a, std::uint64_t b, std::string_view text = "text") {
     history_.add({.target = ref<Worker>(worker).address(),
                   .message_type = message_id<Do>,
-                  .session = session,
+                  .requester = requester,
                   .request = request,
                   .ack_distance = ack_distance},
                  builder_.encode<Do>(static_cast<std::uint32_t>(op), a, b, text), time_ns_);

@@ -463,7 +463,7 @@ class Run final : Simulation::Listener {
 
   void enter(InvocationInfo handler, const Delivery& delivery, const Request* cause) {
     handler.key = delivery.target.key;
-    handler.cause_seq = delivery.session != 0 ? delivery.cause_seq : 0;
+    handler.cause_seq = !delivery.requester.is_none() ? delivery.cause_seq : 0;
     handler.actor_type = delivery.target.type;
     handler.message_type = delivery.message_type;
     transcript_.handler = handler;
@@ -563,7 +563,8 @@ class Run final : Simulation::Listener {
     is_unrepeated_ = observed.kind == InvocationKind::timer
                          ? find_timer_slot(*host().find(delivery.target), std::to_underlying(delivery.timer)) == nullptr
                          : observed.kind == InvocationKind::message && delivery.role == MessageRole::plain;
-    const auto cause = observed.delivery.session != 0 ? requests_.find(observed.delivery.cause_seq) : requests_.end();
+    const auto cause =
+        !observed.delivery.requester.is_none() ? requests_.find(observed.delivery.cause_seq) : requests_.end();
     enter({.id = observed.id, .kind = observed.kind}, observed.delivery,
           cause != requests_.end() ? &cause->second : nullptr);
   }

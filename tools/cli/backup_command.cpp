@@ -364,7 +364,7 @@ struct RestoreCommand {
     const RecordHeader& header = request.header;
     return {{"seq", header.seq},
             {"time", time_text(header.timestamp_ns)},
-            {"session", header.session},
+            {"session", header.requester.bits()},
             {"request", header.request},
             {"principal", request.principal},
             {"actor", directory.name_of(request.actor)},
@@ -382,7 +382,7 @@ struct RestoreCommand {
     const RecordHeader& header = request.header;
     fmt::print("seq {} {} {}, session {}, request {}\n  told  {}\n  now   {}\n", header.seq,
                directory.name_of(request.actor), decode_message(directory, header.message_type, request.payload).text(),
-               header.session, header.request, text(request.outcome), text(now));
+               header.requester.bits(), header.request, text(request.outcome), text(now));
   }
 
   [[nodiscard]] nlohmann::json summary_json(const RestorePlan& plan, const Result<Restored>& restored) const {

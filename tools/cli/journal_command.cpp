@@ -197,12 +197,12 @@ Result<RecordFilter> filter_of(Disk& disk, const JournalDumpOptions& options) {
   }
   if (options.idempotency_key.empty()) return filter;
   filter.predicate = [key = options.idempotency_key](const RecordView& record) {
-    if (!is_keyed(record.header->session)) return false;
+    if (!record.header->requester.is_key()) return false;
     const Address actor = record_target(*record.header);
     InboundMessage message{.payload = {}, .principal = record.prefix().principal};
     message.address_to(actor);
     http::identify_by_key(key, message);
-    return message.session == record.header->session && message.request == record.header->request;
+    return message.requester == record.header->requester && message.request == record.header->request;
   };
   return filter;
 }

@@ -6,15 +6,10 @@
 #include <span>
 
 #include "lockstep/detail/effects.hpp"
+#include "lockstep/detail/requester.hpp"
 #include "lockstep/detail/timers.hpp"
 
 namespace lockstep {
-
-/// Returns true if `session` is the number of a native client's session. The two highest bits mark the other kinds of
-/// sender (runtime/core/frames.hpp).
-[[nodiscard]] constexpr bool is_client_session(std::uint64_t session) {
-  return session != 0 && session >> 62U == 0;
-}
 
 /// A message to pass to a handler, and its cause. The handler's effects inherit the cause.
 struct Delivery {
@@ -25,7 +20,7 @@ struct Delivery {
   /// Sequence number of the record that caused the message. If a timer caused it, that of the batch's first record.
   std::uint64_t cause_seq = 0;
   std::int64_t stamp_ns = 0;  ///< Time that the handler sees as now(), unless the actor already saw a later time.
-  std::uint64_t session = 0;  ///< Session of the client's request, or 0 if a timer caused the message.
+  Requester requester = {};   ///< None if a timer caused the message.
   std::uint64_t request = 0;  ///< With `cause_seq`, identifies the cause: the request's number, or a hash of the timer.
   Principal principal = anonymous;
   Address sender = {};

@@ -24,7 +24,8 @@ struct SampleJournal {
   template <class M, class... Fields>
   void request(std::uint64_t account, Fields... fields) {
     now_ns += second_ns;
-    journal.add({ref<bank::Branch>(account % bank::branches).address(), message_id<M>, session, ++requests},
+    journal.add({ref<bank::Branch>(account % bank::branches).address(), message_id<M>, Requester::of_session(session),
+                 ++requests},
                 builder.encode<M>(account, fields...), now_ns);
   }
   void seal() { journal.seal(now_ns); }

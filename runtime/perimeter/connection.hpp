@@ -22,6 +22,7 @@
 #include "base/metrics.hpp"
 #include "journal/format/record.hpp"
 #include "lockstep/address.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/io/network.hpp"
 
 namespace lockstep {
@@ -91,6 +92,18 @@ enum class Hold : std::uint8_t {
   ended,     ///< The connection is closing; input is ignored.
 };
 
+/// The life cycle of a connection. Connection::advance_to() makes every transition.
+///
+///     open ──▶ draining ──▶ flushing ──▶ closed        Any stage can skip those that follow it.
+///       └────▶ lingering ─────────────────▲
+enum class ConnectionStage : std::uint8_t {
+  open,
+  draining,   ///< Waits for the replies to the requests in flight.
+  flushing,   ///< Waits until its output is sent, or until close_deadline_ns.
+  lingering,  ///< Discards input until the client closes, or until close_deadline_ns.
+  closed,     ///< Waits for the network to confirm the close.
+};
+
 enum class TlsState : std::uint8_t { off, handshaking, established };
 
 /// A connection's entry in a DeadlineList.
@@ -122,16 +135,13 @@ struct Connection {
   std::uint32_t allowance = 0;          ///< The current limit on `in_flight`.
   std::uint32_t subscriptions = 0;      ///< Stream subscriptions, which `in_flight` does not count.
   Codec* codec = nullptr;
+  ConnectionStage stage = ConnectionStage::open;
   Hold hold = Hold::none;
-  bool awaits_output = false;    ///< `input` holds commands that wait until the client reads its replies.
-  bool handshake_done = false;   ///< The client has sent the native protocol's hello frame.
-  bool opening = false;          ///< Waiting for the record that opens or resumes the session to execute.
-  bool sending = false;          ///< A send is in flight; `outgoing` must not change.
-  bool dirty = false;            ///< Queued for the next Outbox::flush().
-  bool close_when_idle = false;  ///< Close once no requests are in flight.
-  bool close_when_flushed = false;
-  bool lingers = false;                ///< Input is discarded until the client closes or close_deadline_ns passes.
-  bool closing = false;                ///< close() was called.
+  bool awaits_output = false;          ///< `input` holds commands that wait until the client reads its replies.
+  bool handshake_done = false;         ///< The client has sent the native protocol's hello frame.
+  bool opening = false;                ///< Waiting for the record that opens or resumes the session to execute.
+  bool sending = false;                ///< A send is in flight; `outgoing` must not change.
+  bool dirty = false;                  ///< Queued for the next Outbox::flush().
   std::int64_t close_deadline_ns = 0;  ///< Monotonic time at which a closing connection stops waiting to flush.
   DeadlineLink frame_deadline;         ///< Deadline for receiving the rest of a frame or handshake.
   DeadlineLink send_deadline;          ///< Deadline for completing the send in flight.
@@ -170,6 +180,16 @@ struct Connection {
 
   /// Above this amount of unsent output, a client's further commands and queries wait.
   static constexpr std::size_t min_output_bytes = 256U << 10U;
+
+  void advance_to(ConnectionStage next) {
+    const bool may_advance = next == ConnectionStage::lingering ? stage == ConnectionStage::open : next > stage;
+    LOCKSTEP_ASSERT(may_advance, "a connection must not return to an earlier stage, or linger after it has ended");
+    LOCKSTEP_ASSERT(hold == Hold::ended, "only an open connection may have its input processed");
+    stage = next;
+  }
+  /// Returns true if the connection waits for no more replies.
+  [[nodiscard]] bool has_ended() const { return stage >= ConnectionStage::flushing; }
+  [[nodiscard]] bool is_closed() const { return stage == ConnectionStage::closed; }
 
   [[nodiscard]] std::span<const std::byte> pending_input() const {
     return std::as_bytes(std::span(input)).subspan(decoded_bytes);

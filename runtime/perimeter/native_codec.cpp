@@ -381,7 +381,7 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
       write_error(connection, 0, WireError::unauthenticated, 0, "the token or client certificate has been revoked");
       break;
     case Interruption::shutdown:
-      if (!connection.close_when_flushed) append(outbox_.open(connection), FrameHeader{.kind = FrameKind::goodbye});
+      if (!connection.has_ended()) append(outbox_.open(connection), FrameHeader{.kind = FrameKind::goodbye});
       break;
   }
   return {.closes = true};

@@ -44,7 +44,7 @@ std::string Outbox::take_buffer() {
   for (Connection* const connection : dirty_) {
     connection->dirty = false;
     if (connection->output.empty()) release_buffer(connection->output);
-    if (connection->closing || connection->sending) continue;
+    if (connection->is_closed() || connection->sending) continue;
     if (connection->outgoing.empty()) connection->outgoing = std::exchange(connection->output, std::string());
     if (!connection->outgoing.empty()) send_piece(*connection, now_ns);
   }

@@ -192,7 +192,7 @@ inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
   Connection* const connection = connections_.find(reply.route);
   if (reply.outcome >= Outcome::stream_page) [[unlikely]] {
     deliver_other(connection, reply, frame.subspan(sizeof reply));
-  } else if (connection == nullptr || connection->closing) {
+  } else if (connection == nullptr || connection->is_closed()) {
     metrics_.orphans_total.add();
     shares_.note_orphan(now_.steady_ns);
   } else {
@@ -207,7 +207,7 @@ inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
                                                 std::span<const std::byte> payload) {
   if (reply.outcome == Outcome::stream_page) {
     if (subscriptions_.deliver(reply, payload)) end(*connection);
-  } else if (connection == nullptr || connection->closing) {
+  } else if (connection == nullptr || connection->is_closed()) {
     shares_.note_orphan(now_.steady_ns);
   } else {
     connection->postponed.append(reinterpret_cast<const char*>(payload.data()), reply.length);
@@ -218,7 +218,7 @@ inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
 
 /// Submits the oldest postponed queries again once all have come back, and the client has read its replies.
 [[gnu::noinline]] void Perimeter::resume_postponed(Connection& connection) {
-  if (connection.closing || connection.postponed_count < connection.in_flight ||
+  if (connection.is_closed() || connection.postponed_count < connection.in_flight ||
       connection.unsent_bytes() > Connection::min_output_bytes)
     return;
   // An executor returns what it does not answer, so submitting all of them each time would take quadratic time.
@@ -250,7 +250,7 @@ inline void Perimeter::settle(Connection& connection, Codec::Answered answered) 
     hold(connection, Hold::capacity);
   if (connection.postponed_count != 0) [[unlikely]]
     resume_postponed(connection);
-  if (answered.closes || (connection.close_when_idle && connection.in_flight == 0)) end(connection);
+  if (answered.closes || (connection.stage == ConnectionStage::draining && connection.in_flight == 0)) end(connection);
 }
 
 int Perimeter::retry_held() {
@@ -286,7 +286,7 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
         outbox_.sent(*connection);
         // The end of a reply needs no further poll.
         if (!connection->dirty && connection->subscriptions == 0 && connection->postponed_count == 0 &&
-            !connection->awaits_output && !connection->close_when_flushed)
+            !connection->awaits_output && !connection->has_ended())
           --done;
         if (connection->subscriptions != 0) subscriptions_.resume(*connection);
         if (connection->postponed_count != 0) resume_postponed(*connection);
@@ -329,7 +329,7 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
   metrics_.connections_total.add();
   update_frame_deadline(*connection, true);
   limit_memory(*connection);
-  return connection->closing ? nullptr : connection;
+  return connection->is_closed() ? nullptr : connection;
 }
 
 /// Estimates since when the bytes that have just arrived may have been waiting in the kernel.
@@ -347,7 +347,7 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
 void Perimeter::on_received(Connection& connection, std::span<const std::byte> bytes) {
   metrics_.received_bytes_total.add(bytes.size());
   connection.timer.receive(now_.steady_ns);
-  if (connection.hold == Hold::ended || connection.closing) return;
+  if (connection.hold == Hold::ended) return;
   if (connection.waiting_since_ns != 0 || now_.steady_ns < caught_up_at_ns_) [[unlikely]]
     estimate_wait(connection);
   if (connection.hold == Hold::none && connection.input.empty() && !has_queue()) {
@@ -395,12 +395,11 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
       break;
     case Consumed::Then::drain:
       hold(connection, Hold::ended);
-      connection.close_when_idle = true;
+      connection.advance_to(ConnectionStage::draining);
       if (connection.in_flight == 0) end(connection);
       break;
     case Consumed::Then::linger:
-      connection.lingers = true;
-      end(connection);
+      end(connection, ConnectionStage::lingering);
       network_.resume(connection.id);
       break;
     case Consumed::Then::close:
@@ -490,25 +489,26 @@ void Perimeter::hold(Connection& connection, Hold hold) {
 }
 
 /// Stops reading and closes the connection once its output is flushed.
-[[gnu::noinline]] void Perimeter::end(Connection& connection) {
+[[gnu::noinline]] void Perimeter::end(Connection& connection, ConnectionStage stage) {
   hold(connection, Hold::ended);
-  if (connection.close_when_flushed) return;
-  connection.close_when_flushed = true;
-  const bool is_routine = connection.codec->traits.closes_routinely && !connection.lingers && stop_ == Stop::no;
+  if (connection.has_ended()) return;
+  connection.advance_to(stage);
+  const bool is_routine =
+      connection.codec->traits.closes_routinely && stage == ConnectionStage::flushing && stop_ == Stop::no;
   connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
   ended_.push_back(&connection);
 }
 
 [[gnu::noinline]] void Perimeter::close(Connection& connection) {
-  if (connection.closing) return;
+  if (connection.is_closed()) return;
   retire(connection);
   network_.close(connection.id);
 }
 
 /// Releases the connection's resources, except its entry in the connection table and the buffer of a send in flight.
 void Perimeter::retire(Connection& connection) {
-  connection.closing = true;
   connection.hold = Hold::ended;
+  connection.advance_to(ConnectionStage::closed);
   connection.state.reset();
   frames_.stop(connection);
   outbox_.discard(connection);
@@ -518,16 +518,16 @@ void Perimeter::retire(Connection& connection) {
 }
 
 [[gnu::noinline]] void Perimeter::on_closed(Connection& connection) {
-  if (!connection.closing) retire(connection);
+  if (!connection.is_closed()) retire(connection);
   std::erase(held_, &connection);
-  if (connection.close_when_flushed) std::erase(ended_, &connection);
+  if (connection.close_deadline_ns != 0) std::erase(ended_, &connection);
   outbox_.forget(connection);
   connections_.release(connection);
 }
 
 /// Enforces the memory limits after the connection's buffers have changed. May close any connection.
 void Perimeter::limit_memory(Connection& connection) {
-  if (connection.closing) return;
+  if (connection.is_closed()) return;
   if (connection.unsent_bytes() > options_.max_output_bytes) return cut_off(connection);
   shares_.measure(connection);
   if (shares_.exceeds_memory()) reclaim_memory();
@@ -547,10 +547,11 @@ void Perimeter::limit_memory(Connection& connection) {
 }
 
 void Perimeter::close_ended() {
-  for (Connection* const connection : ended_)
-    if ((connection->unsent_bytes() == 0 && !connection->lingers) || connection->close_deadline_ns <= now_.steady_ns)
-      close(*connection);
-  std::erase_if(ended_, [](const Connection* connection) { return connection->closing; });
+  for (Connection* const connection : ended_) {
+    const bool is_flushed = connection->stage == ConnectionStage::flushing && connection->unsent_bytes() == 0;
+    if (is_flushed || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
+  }
+  std::erase_if(ended_, [](const Connection* connection) { return connection->is_closed(); });
   deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
   deadline_ns_ = std::min(deadline_ns_, authenticator_.deadline_ns(now_.steady_ns));
@@ -569,7 +570,7 @@ void Perimeter::follow_leadership() {
 [[gnu::cold]] void Perimeter::interrupt_all(Interruption why) {
   const bool is_revocation = why == Interruption::credential_revoked;
   for (Connection& connection : connections_.all()) {
-    if (connection.id == io::ConnectionId::none || connection.closing || connection.close_when_flushed) continue;
+    if (connection.id == io::ConnectionId::none || connection.has_ended()) continue;
     if (why == Interruption::disk_full && connection.in_flight == 0) continue;
     if (is_revocation && !authenticator_.is_revoked(connection)) continue;
     const Codec::Answered answered = connection.codec->interrupt(connection, why);
@@ -593,7 +594,7 @@ bool Perimeter::release_sockets() {
     if (connection.subscriptions != 0) continue;
     hold(connection, Hold::handover);
     if (connection.in_flight == 0 && connection.unsent_bytes() == 0) release(connection);
-    is_done = is_done && connection.closing;
+    is_done = is_done && connection.is_closed();
   }
   return is_done;
 }
@@ -632,13 +633,13 @@ void Perimeter::step_stop() {
     stop_ = Stop::draining;
     network_.stop_listening();
     for (Connection& connection : connections_.all())
-      if (connection.id != io::ConnectionId::none && !connection.closing) hold(connection, Hold::ended);
+      if (connection.id != io::ConnectionId::none && !connection.is_closed()) hold(connection, Hold::ended);
   }
   if (stop_ == Stop::draining && (in_flight_ == 0 || hands_over_ || now_.steady_ns >= stop_by_ns)) {
     stop_ = Stop::closing;
     if (!hands_over_) metrics_.outstanding_total.add(in_flight_);
     for (Connection& connection : connections_.all()) {
-      if (connection.id == io::ConnectionId::none || connection.closing) continue;
+      if (connection.id == io::ConnectionId::none || connection.is_closed()) continue;
       connection.codec->interrupt(connection, Interruption::shutdown);
       end(connection);
     }

@@ -117,7 +117,7 @@ class Perimeter final : public Agent {
   void keep_rest(Connection& connection, std::span<const std::byte> rest);
   void hold(Connection& connection, Hold hold);
   void change_hold(Connection& connection, Hold hold);
-  void end(Connection& connection);
+  void end(Connection& connection, ConnectionStage stage = ConnectionStage::flushing);
   void close(Connection& connection);
   void retire(Connection& connection);
   void limit_memory(Connection& connection);

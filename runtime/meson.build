@@ -141,6 +141,7 @@ runtime_tests = files(
   'cluster/replicator_test.cpp',
   'cluster/transport/clock_watch_test.cpp',
   'cluster/transport/dial_list_test.cpp',
+  'core/postponed_queries_test.cpp',
   'cluster/transport/peer_frames_test.cpp',
   'cluster/transport/peer_link_test.cpp',
   'cluster/transport/peer_mesh_test.cpp',

@@ -20,7 +20,6 @@
 #include <cstdint>
 #include <optional>
 #include <span>
-#include <unordered_map>
 #include <vector>
 
 #include "journal/format/batch.hpp"
@@ -28,6 +27,7 @@
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/next_due.hpp"
+#include "runtime/core/postponed_queries.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/actor_messages.hpp"
@@ -157,13 +157,6 @@ class Executor {
     checkpoint
   };
 
-  /// The large query replies that one connection has been sent since its queries were last resumed.
-  struct LargeReplies {
-    std::uint64_t bytes = 0;
-    std::uint32_t resumption = 0;
-    bool has_postponed = false;
-  };
-
   int serve_stream_reads(std::int64_t now_ns);
   void begin(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
@@ -206,7 +199,6 @@ class Executor {
   [[nodiscard]] std::int64_t earliest_deadline_ns();
   void publish_due();
   [[nodiscard]] bool postpone(std::span<const std::byte> frame, ByteRing& ring);
-  void forget_large_replies();
 
   template <Path path>
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
@@ -260,8 +252,7 @@ class Executor {
   std::vector<EffectRouter::Waiting> unanswered_;
 
   std::vector<ByteRing*> query_order_ = options_.queries;
-  std::unordered_map<RouteId, LargeReplies> large_replies_;
-  bool has_new_large_replies_ = false;
+  LargeReplies large_replies_;
   bool has_global_query_ = false;
   std::vector<std::byte> postponed_;  // The frame of the latest postponed query, which blocked output refers to.
 

@@ -51,7 +51,7 @@ class ClientShares {
   /// Updates the memory total after the connection's buffers have changed.
   void measure(Connection& connection) {
     std::size_t bytes = connection.input.capacity() + connection.output.capacity() + connection.outgoing.capacity() +
-                        connection.postponed.size() + connection.unresumed.size();
+                        connection.postponed.bytes();
     if (connection.state != nullptr) bytes += connection.state->memory_bytes();
     if (connection.tls != TlsState::off)
       bytes += io::TlsNetwork::memory_bytes(connection.tls == TlsState::handshaking, connection.unsent_bytes());

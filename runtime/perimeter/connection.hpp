@@ -23,6 +23,7 @@
 #include "journal/format/record.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/core/postponed_queries.hpp"
 #include "runtime/io/network.hpp"
 
 namespace lockstep {
@@ -161,13 +162,7 @@ struct Connection {
   /// If nonzero, the next request may have been waiting in the node or its kernel since this cluster time.
   std::int64_t waiting_since_ns = 0;
 
-  /// The QueryFrames that an executor has returned unanswered. They count as in flight.
-  std::string postponed;
-  /// From `unresumed_at` on, newer frames that were returned earlier and have not been submitted again.
-  std::string unresumed;
-  std::size_t unresumed_at = 0;
-  std::uint32_t postponed_count = 0;  ///< The number of frames in both.
-  std::uint32_t resumptions = 0;
+  PostponedQueries postponed;  ///< They count as in flight.
 
   // Maintained by Authenticator.
   Principal principal = anonymous;

@@ -200,23 +200,15 @@ bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, 
   return true;
 }
 
-void Intake::resume_queries(std::string frames, std::uint32_t resumption) {
-  resumed_.push_back({std::move(frames), resumption});
-}
-
 int Intake::forward_resumed() {
+  const auto claim = [this](const QueryFrame& query, std::size_t bytes) {
+    return ring_to(query.actor_type, query.key).claim(bytes);
+  };
   int forwarded = 0;
-  for (; !resumed_.empty(); resumed_.pop_front()) {
-    for (Resumed& next = resumed_.front(); next.sent_bytes != next.frames.size(); ++forwarded) {
-      QueryFrame header;
-      std::memcpy(&header, &next.frames[next.sent_bytes], sizeof header);
-      const std::span<std::byte> to = ring_to(header.actor_type, header.key).claim(sizeof header + header.length);
-      if (to.empty()) return forwarded;
-      header.resumption = next.resumption;
-      std::memcpy(to.data(), &header, sizeof header);
-      std::memcpy(to.data() + sizeof header, &next.frames[next.sent_bytes + sizeof header], header.length);
-      next.sent_bytes += sizeof header + header.length;
-    }
+  while (!resumed_.empty()) {
+    forwarded += resumed_.front().forward(claim);
+    if (!resumed_.front().queue.empty()) break;
+    resumed_.pop_front();
   }
   return forwarded;
 }

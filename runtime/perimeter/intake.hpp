@@ -22,6 +22,7 @@
 #include "lockstep/application.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/leadership.hpp"
+#include "runtime/core/postponed_queries.hpp"
 #include "runtime/crash/request_quarantine.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/sequencer/sequencer.hpp"
@@ -103,7 +104,7 @@ class Intake {
   /// Asks the actor's executor for the next events of a stream. Returns false if the executor's queue is full.
   [[nodiscard]] bool read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read);
   /// Submits the postponed queries of one connection again.
-  void resume_queries(std::string frames, std::uint32_t resumption);
+  void resume_queries(ResumedQueries queries) { resumed_.push_back(std::move(queries)); }
   /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.
   int release_queries();
   /// Returns true, and drops the waiting queries, if the node has stepped down since the last call. Call once per poll.
@@ -155,12 +156,6 @@ class Intake {
     std::byte bytes[16];
   };
 
-  struct Resumed {
-    std::string frames;
-    std::uint32_t resumption = 0;
-    std::size_t sent_bytes = 0;
-  };
-
   [[nodiscard]] Admission submit_control(RecordHeader header, const RecordPrefix& prefix, const Address& actor,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] Admission submit_to(std::span<const std::byte> key, const InboundMessage& message,
@@ -181,7 +176,7 @@ class Intake {
   bool is_disk_full_ = false;
   std::unique_ptr<Unit[]> scratch_;    ///< Aligned buffer for verifying queries.
   std::unique_ptr<ByteRing> waiting_;  ///< Queries awaiting a ReadIndex round. Used only by this thread.
-  std::list<Resumed> resumed_;         ///< Queries that wait for room in an executor's ring.
+  std::list<ResumedQueries> resumed_;
 };
 
 }  // namespace lockstep

@@ -210,33 +210,17 @@ inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
   } else if (connection == nullptr || connection->is_closed()) {
     shares_.note_orphan(now_.steady_ns);
   } else {
-    connection->postponed.append(reinterpret_cast<const char*>(payload.data()), reply.length);
-    ++connection->postponed_count;
+    connection->postponed.add(payload.first(reply.length));
     resume_postponed(*connection);
   }
 }
 
 /// Submits the oldest postponed queries again once all have come back, and the client has read its replies.
 [[gnu::noinline]] void Perimeter::resume_postponed(Connection& connection) {
-  if (connection.is_closed() || connection.postponed_count < connection.in_flight ||
+  if (connection.is_closed() || connection.postponed.count() < connection.in_flight ||
       connection.unsent_bytes() > Connection::min_output_bytes)
     return;
-  // An executor returns what it does not answer, so submitting all of them each time would take quadratic time.
-  constexpr std::size_t resumed_bytes = 64U << 10U;
-  std::string frames = std::exchange(connection.postponed, {});
-  if (connection.unresumed.empty()) std::swap(frames, connection.unresumed);
-  const auto frame_bytes = [](const char* frame) {
-    QueryFrame header;
-    std::memcpy(&header, frame, sizeof header);
-    return sizeof header + header.length;
-  };
-  for (std::size_t& at = connection.unresumed_at; frames.size() < resumed_bytes && !connection.unresumed.empty();) {
-    const std::size_t bytes = frame_bytes(&connection.unresumed[at]);
-    frames.append(connection.unresumed, at, bytes);
-    if ((at += bytes) == connection.unresumed.size()) std::string().swap(connection.unresumed), at = 0;
-  }
-  for (std::size_t at = 0; at != frames.size(); at += frame_bytes(&frames[at])) --connection.postponed_count;
-  intake_.resume_queries(std::move(frames), ++connection.resumptions);
+  intake_.resume_queries(connection.postponed.resume());
 }
 
 /// Updates a connection after its codec has answered requests.
@@ -248,7 +232,7 @@ inline void Perimeter::settle(Connection& connection, Codec::Answered answered) 
   connection.timer.finish(requests, now_.steady_ns, metrics_.request_latency);
   if (connection.hold == Hold::replies && connection.in_flight <= connection.allowance / 2)
     hold(connection, Hold::capacity);
-  if (connection.postponed_count != 0) [[unlikely]]
+  if (connection.postponed.count() != 0) [[unlikely]]
     resume_postponed(connection);
   if (answered.closes || (connection.stage == ConnectionStage::draining && connection.in_flight == 0)) end(connection);
 }
@@ -285,11 +269,11 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
       case io::NetworkEventKind::sent:
         outbox_.sent(*connection);
         // The end of a reply needs no further poll.
-        if (!connection->dirty && connection->subscriptions == 0 && connection->postponed_count == 0 &&
+        if (!connection->dirty && connection->subscriptions == 0 && connection->postponed.count() == 0 &&
             !connection->awaits_output && !connection->has_ended())
           --done;
         if (connection->subscriptions != 0) subscriptions_.resume(*connection);
-        if (connection->postponed_count != 0) resume_postponed(*connection);
+        if (connection->postponed.count() != 0) resume_postponed(*connection);
         if (connection->awaits_output && connection->hold == Hold::none) hold(*connection, Hold::capacity);
         limit_memory(*connection);
         break;
@@ -373,7 +357,7 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   const bool had_no_input = connection.input.empty() && !connection.state;
   connection.allowance =
       std::min(connection.codec->traits.max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
-  if (connection.postponed_count != 0) connection.allowance = 0;
+  if (connection.postponed.count() != 0) connection.allowance = 0;
   const Consumed consumed = connection.codec->consume(connection, bytes, now_);
   if (connection.waiting_since_ns != 0 && consumed.bytes != 0 && consumed.bytes == bytes.size()) [[unlikely]]
     connection.waiting_since_ns =

@@ -220,9 +220,11 @@ int JournalWriter::submit_waiting() {
   const std::uint64_t before = submitted_;
   if (polled_at_ns_ >= group_due_ns() && begin_block(group_.bytes())) submit_group();
   if (held_ && group_.empty() && joins_group(*held_, held_term_)) {
-    group_.add(*std::exchange(held_, std::nullopt), held_term_);
+    group_.add(*held_, held_term_);
+    held_.reset();
   } else if (held_ && group_.empty() && begin_block(held_->payload.size())) {
-    submit_batch(*std::exchange(held_, std::nullopt), held_term_);
+    submit_batch(*held_, held_term_);
+    held_.reset();
   }
   return static_cast<int>(submitted_ - before);
 }
@@ -364,14 +366,20 @@ void JournalWriter::run_in_background(std::function<void()> work, std::function<
 
 int JournalWriter::advance_tasks() {
   if (closing_ || first_task_ == FirstTask::running) return 0;
-  if (std::exchange(first_task_, FirstTask::waiting) == FirstTask::finished) {
+  if (first_task_ == FirstTask::finished) {
+    first_task_ = FirstTask::waiting;
     tasks_.front().done();
     tasks_.pop_front();
     if (tasks_.empty()) return 1;
   }
   first_task_ = FirstTask::running;
   ++outstanding_;
-  disk_->submit_background([task = &tasks_.front()](Disk&) { return task->work(), Result<void>{}; }, task_token);
+  disk_->submit_background(
+      [task = &tasks_.front()](Disk&) -> Result<void> {
+        task->work();
+        return {};
+      },
+      task_token);
   return 1;
 }
 

@@ -28,7 +28,8 @@ const char* LeaderGate::find_obstacle() const {
 
 void LeaderGate::update_candidacy() {
   const bool may_lead = !is_clock_off_ && !divergence_.is_fenced() && !context_.is_log_only && !losses_.may_be_erased();
-  if (std::exchange(may_lead_, may_lead) != may_lead) context_.engine.may_lead(may_lead);
+  if (may_lead != may_lead_) context_.engine.may_lead(may_lead);
+  may_lead_ = may_lead;
 }
 
 void LeaderGate::update() {

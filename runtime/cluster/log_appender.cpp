@@ -65,7 +65,8 @@ int LogAppender::commit_ahead() {
     if (has_unappended()) append_committed();
     const BatchView batch = pool.view(submitted_ + 1);
     if (!context_.writer.can_append() || batch.header->schema_id == 0 || is_skip(batch)) break;
-    committed_ahead_ = ++submitted_;
+    ++submitted_;
+    committed_ahead_ = submitted_;
     has_unappended_ = true;
     pool.committed().publish(submitted_);
   }
@@ -216,8 +217,8 @@ int LogAppender::send_ahead() {
 }
 
 bool LogAppender::run(VoteAction& action) {
-  if (!std::exchange(action.asked, true))
-    context_.writer.store_vote(action.vote.term, stored_vote(action.vote.voted_for));
+  if (!action.asked) context_.writer.store_vote(action.vote.term, stored_vote(action.vote.voted_for));
+  action.asked = true;
   return vote_of(context_.writer.hard_state()) == action.vote;
 }
 
@@ -265,7 +266,8 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   repair_.note_truncation();
   context_.barriers.truncate_after(target.index);
   if (!context_.barriers.end()) context_.sequencer.rewind_to(target);
-  submitted_ = truncated_to_ = std::min(target.index, submitted_);
+  submitted_ = std::min(target.index, submitted_);
+  truncated_to_ = submitted_;
   while (uncommitted_.back().index > target.index) uncommitted_.pop_back();
   action.conflicts_truncated = true;
   return true;

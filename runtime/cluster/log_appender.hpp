@@ -5,8 +5,7 @@
 ///
 /// * Actions run in the engine's order, except that votes and messages may overtake a blocked append.
 /// * A message is sent only after earlier votes are durable. It does not wait for earlier appends to reach the disk, so
-/// the
-///   leader writes and replicates in parallel.
+///   the leader writes and replicates in parallel.
 /// * Durable appends are reported to the engine in order. Conflicting entries are truncated only after all earlier
 ///   appends have been reported. The journal then records the truncation, followed by the new entries.
 ///

@@ -135,7 +135,9 @@ inline bool Replicator::is_idle(const Now& now) {
 
 bool Replicator::needs_tending(const Now& now) {
   const Standing standing = standing_of(context_.engine.status());
-  return std::exchange(standing_, standing) != standing || now.steady_ns >= next_tend_ns_ || transfer_.is_requested();
+  const bool has_changed = standing != standing_;
+  standing_ = standing;
+  return has_changed || now.steady_ns >= next_tend_ns_ || transfer_.is_requested();
 }
 
 /// Does all the work that a batch does not need: snapshots, membership, clocks, health and repair.
@@ -273,7 +275,10 @@ Result<void> Replicator::on_message(PeerMessage& message) {
     skips_.note_append_request(request->term, request->commit_index);
     upgrades_.drop_other_releases(message.message.peer, *request, message.batches);
     // The queue can be full if it still holds the batches of an earlier connection or term. The leader resends.
-    if (!appender_.has_room()) request->entries.clear(), message.batches.clear();
+    if (!appender_.has_room()) {
+      request->entries.clear();
+      message.batches.clear();
+    }
     first_batch = request->previous_index + 1;
   }
   if (const auto* const reply = std::get_if<consensus::AppendReply>(&message.message.body))
@@ -297,6 +302,11 @@ Result<void> Replicator::on_message(PeerMessage& message) {
 void Replicator::accept(const Result<void>& done) {
   if (!done) return context_.state.fail_with(done.error());
   if (!update_.empty()) appender_.queue(update_);
+}
+
+void Replicator::apply_update() {
+  accept({});
+  run_actions();
 }
 
 int Replicator::run_actions() {
@@ -347,8 +357,7 @@ int Replicator::run_actions() {
   if (now.steady_ns >= hint_due_ns_) {
     hint_due_ns_ = INT64_MAX;
     context_.engine.hint(context_.state.now_ms(), update_);
-    accept({});
-    run_actions();
+    apply_update();
     sender_.flush_commit_index();
   }
   const int done = sender_.poll(context_.engine.status().role == Role::leader ? appender_.sendable_end() : 0);
@@ -457,15 +466,13 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   LOCKSTEP_ASSERT(sealed, "the batch pool must have a free buffer for the membership batch");
   sequencer.set_sequencing(context_.leadership.sequencing.load(std::memory_order_relaxed));
   appender_.adopt_last_batch();
-  accept({});
-  run_actions();
+  apply_update();
   return index;
 }
 
 Result<void> Replicator::start_catch_up(consensus::NodeId learner) {
   LOCKSTEP_TRY(context_.engine.catch_up(context_.state.now_ms(), learner, update_));
-  accept({});
-  run_actions();
+  apply_update();
   return {};
 }
 
@@ -477,8 +484,7 @@ Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
             "cannot transfer leadership: the clock of node {} differs from the majority; check its time service",
             node));
   LOCKSTEP_TRY(transfer_.start(context_.state.now_ms(), node, update_));
-  accept({});
-  run_actions();
+  apply_update();
   return {};
 }
 
@@ -491,8 +497,7 @@ void Replicator::step_down() {
   const auto started = transfer_.start(context_.state.now_ms(), 0, update_);
   if (!started && consensus::voter_count(context_.engine.membership()) > 1)
     log(LogLevel::info, "cluster", "{}; peers will elect a leader after this node stops", started.error().message);
-  accept({});
-  run_actions();
+  apply_update();
   publish_status();
   transfer_.clear_request();
 }

@@ -144,6 +144,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   void publish_status();
   /// Takes the result of a Raft engine call. Queues the actions that the call produced, or stops the node on an error.
   void accept(const Result<void>& done);
+  /// Queues and runs the actions of an engine call that has succeeded.
+  void apply_update();
   int run_actions();
 
   Context context_;

@@ -99,6 +99,11 @@ std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const 
   monitor_.enter(info);
   const bool is_skipped = path == Path::general && monitor_.is_skipped(info.id, delivery);
   const TrapKind trap = is_skipped ? TrapKind::skipped : run<path>(delivery, shard);
+  return end_delivery(delivery, shard, trap);
+}
+
+[[gnu::always_inline]] inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delivery, Shard& shard,
+                                                                                 TrapKind trap) {
   monitor_.leave();
   if (trap != TrapKind::none) [[unlikely]]
     stage_failure(delivery, shard, trap);
@@ -138,13 +143,17 @@ template <Path path>
     const TrapLanding landing(landing_);
     call_handler<path>(dispatch, delivery);
   });
-  if (is_observed) observer_->after(trap, stage_.staged());
   if (trap != TrapKind::none) [[unlikely]] {
     roll_back(trap, shard);
     return trap;
   }
+  if (is_observed) observer_->after(TrapKind::none, stage_.staged());
   const bool has_used_allocator = arena_.has_used_allocator();
-  recorder_ == nullptr ? arena_.commit() : recorder_->commit(monitor_.current(), arena_, stage_);
+  if (recorder_ == nullptr) {
+    arena_.commit();
+  } else {
+    recorder_->commit(monitor_.current(), arena_, stage_);
+  }
   if (is_observed) observer_->settled(actor_, TrapKind::none, stage_.timers());
   ActorTypeMetrics& metrics = metrics_.at(dispatch.type_index);
   metrics.messages_total.add();
@@ -162,14 +171,12 @@ template <Path path>
   for (; depth_ != 0; --depth_)
     if (observer_ != nullptr) observer_->after(trap, {});
   arena_.make_current();
-  if (observer_ != nullptr) observer_->after(trap, stage_.staged());
   roll_back(trap, shard);
-  monitor_.leave();
-  stage_failure(delivery(), shard, trap);
-  return stage_.staged();
+  return end_delivery(delivery(), shard, trap);
 }
 
 [[gnu::noinline]] void ActorHost::roll_back(TrapKind trap, Shard& shard) {
+  if (observer_ != nullptr) observer_->after(trap, stage_.staged());
   if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
   random_.end_transaction();
   arena_.undo();
@@ -442,7 +449,8 @@ void ActorHost::resolve(const Address& actor, TimerId id, control::Resolution re
     if (resolution == control::Resolution::discard) {
       calls.remove(id);
       stuck_calls_.erase(actor, id);
-      if (calls.has_any() || std::exchange(actor_.header().stopping, std::uint16_t{0}) == 0) return;
+      if (calls.has_any() || actor_.header().stopping == 0) return;
+      actor_.header().stopping = 0;
       actor_.header().stopped = has_held_events(actor_) ? 0 : 1;
       return;
     }

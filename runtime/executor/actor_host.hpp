@@ -249,6 +249,7 @@ class ActorHost final : private detail::Invoker {
   void update_indexes(const Actor& actor);
   static void for_each_index_entry(const Actor& actor, auto&& visit);
   void roll_back(TrapKind trap, Shard& shard);
+  [[nodiscard]] std::span<const std::byte> end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap);
   void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
   void postpone(const Delivery& outcome, Shard& shard, TrapKind trap);
   template <class Change>

@@ -204,6 +204,7 @@ class Executor {
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
   [[nodiscard]] std::span<const std::byte> deliver_observed(const Delivery& delivery, Shard& shard,
                                                             InvocationKind kind);
+  void end_observed(const ObservedDelivery& observed, std::span<const std::byte> effects);
   [[nodiscard]] bool has_reached_breakpoint() const;
   void report_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects);
   [[nodiscard]] InvocationInfo next_invocation(const Delivery& delivery, Shard& shard, InvocationKind kind);

@@ -126,7 +126,9 @@ void SessionTable::end_batch() {
 bool SessionTable::open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns,
                         std::uint32_t expiry_ms) {
   if (size() >= genesis_.max_sessions) return false;
-  hash_session(sessions_[number] = {{number, secret, route, stamp_ns, 0, expiry_ms}, {}}, 1);
+  Session& session = sessions_[number];
+  session = {{number, secret, route, stamp_ns, 0, expiry_ms}, {}};
+  hash_session(session, 1);
   return true;
 }
 
@@ -152,7 +154,9 @@ std::optional<RouteId> SessionTable::close(std::uint64_t number) {
 
 [[gnu::noinline]] SessionTable::Session* SessionTable::look_up(std::uint64_t number) {
   const auto found = sessions_.find(number);
-  return found == sessions_.end() ? nullptr : last_ = &found->second;
+  if (found == sessions_.end()) return nullptr;
+  last_ = &found->second;
+  return last_;
 }
 
 void SessionTable::hash_session(const Session& session, int sign) {
@@ -178,7 +182,8 @@ RequestAdmission SessionTable::admit(Session& session, const RecordHeader& recor
   if (record.request < session.ack_below) return {Verdict::stale};
   if (StoredReply* const known = find_request(session, record.request, shard)) {
     if (known->state != RequestState::running) return duplicate_of(*known);
-    if (std::exchange(known->route, session.route) != session.route) known->waiters = 0;
+    if (known->route != session.route) known->waiters = 0;
+    known->route = session.route;
     if (known->waiters != UINT16_MAX) known->waiters += 1;
     return duplicate_of(*known);
   }
@@ -207,7 +212,8 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
 
 [[gnu::noinline]] void SessionTable::make_queue_room(Session& session) {
   std::vector<StoredReply*>& replies = session.replies;
-  replies.erase(replies.begin(), replies.begin() + static_cast<std::ptrdiff_t>(std::exchange(session.oldest, 0)));
+  replies.erase(replies.begin(), replies.begin() + static_cast<std::ptrdiff_t>(session.oldest));
+  session.oldest = 0;
   queue_capacity_ -= replies.capacity();
   if (replies.size() >= replies.capacity() / 2) replies.reserve(std::max<std::size_t>(2 * replies.capacity(), 8));
   queue_capacity_ += replies.capacity();
@@ -336,9 +342,12 @@ void SessionTable::hold(ReplyStore::Pool pool, const StoredReply& stored, std::u
   bytes *= static_cast<std::uint64_t>(sign);
   if (!stored.requester.is_key()) {
     find(stored.requester.session())->chunked_bytes += bytes;
-  } else if (auto& held = keys_[stored.shard].held_bytes; (held[{pool, stored.keyed.use.principal}] += bytes) == 0) {
-    held.erase({pool, stored.keyed.use.principal});
+    return;
   }
+  auto& held = keys_[stored.shard].held_bytes;
+  const std::pair holder{pool, stored.keyed.use.principal};
+  held[holder] += bytes;
+  if (held[holder] == 0) held.erase(holder);
 }
 
 // Replies.
@@ -452,7 +461,8 @@ inline void SessionTable::complete(StoredReply& stored, const EffectHeader& repl
   stored.message_type = reply.message_type;
   stored.trap = reply.trap;
   stored.kind = reply.kind;
-  digests_[stored.shard] += stored.hash = hash;
+  stored.hash = hash;
+  digests_[stored.shard] += hash;
   if (stored.has_chunks()) return keep_payload(stored, reply);
   if (reply.length != 0) copy_units(stored.payload, reply.body().data(), padded_bytes(reply.length));
 }
@@ -479,7 +489,8 @@ inline void SessionTable::complete(StoredReply& stored, const EffectHeader& repl
 void SessionTable::mark_lost(StoredReply& stored) {
   if (stored.has_chunks()) free_payload(stored);
   digests_[stored.shard] -= stored.hash;
-  digests_[stored.shard] += stored.hash = hash_of_lost(stored.requester, stored.request);
+  stored.hash = hash_of_lost(stored.requester, stored.request);
+  digests_[stored.shard] += stored.hash;
   stored.state = RequestState::lost;
   stored.length = stored.message_type = 0;
   stored.trap = TrapKind::none;
@@ -581,7 +592,9 @@ Result<void> SessionTable::restore_sessions(std::span<const SavedSession> sessio
   for (const SavedSession& saved : sessions) {
     if (!Requester::of_session(saved.number).is_session() || sessions_.contains(saved.number))
       return fail(ErrorCode::corrupt, fmt::format("session {} is invalid or occurs twice", saved.number));
-    hash_session(sessions_[saved.number] = {saved, {}}, 1);
+    Session& session = sessions_[saved.number];
+    session = {saved, {}};
+    hash_session(session, 1);
   }
   return {};
 }

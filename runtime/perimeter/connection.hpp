@@ -189,6 +189,10 @@ struct Connection {
   [[nodiscard]] std::span<const std::byte> pending_input() const {
     return std::as_bytes(std::span(input)).subspan(decoded_bytes);
   }
+  void drop_decoded_input() {
+    input.erase(0, decoded_bytes);
+    decoded_bytes = 0;
+  }
   [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() - sent_bytes + output.size(); }
   /// Returns true if the node should postpone `input_bytes` of received commands until the client has read more
   /// replies. The node keeps receiving meanwhile, because many clients send a whole pipeline before they read. Once the

@@ -234,7 +234,8 @@ bool Intake::follow_leadership() {
   if (destinations_.leadership == nullptr) return false;
   // Pairs with the release in Leadership::step_down().
   const std::uint64_t step_downs = destinations_.leadership->step_downs.load(std::memory_order_acquire);
-  if (std::exchange(step_downs_, step_downs) == step_downs) return false;
+  if (step_downs == step_downs_) return false;
+  step_downs_ = step_downs;
   while (waiting_ != nullptr && !waiting_->peek().empty()) waiting_->release();
   return true;
 }
@@ -253,7 +254,8 @@ void Intake::follow_pause() {
 
 bool Intake::follow_disk() {
   const bool is_full = destinations_.disk_full != nullptr && destinations_.disk_full->load(std::memory_order_relaxed);
-  return !std::exchange(is_disk_full_, is_full) && is_full;
+  const bool was_full = std::exchange(is_disk_full_, is_full);
+  return is_full && !was_full;
 }
 
 std::uint64_t Intake::node_version() const {

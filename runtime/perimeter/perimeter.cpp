@@ -416,7 +416,8 @@ void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
     connection.is_overdue = false;
   }
   if (!must_send || connection.hold != Hold::none || connection.frame_deadline.at_ns != 0) return;
-  if (std::exchange(connection.is_overdue, false) && connection.paused_ns < options_.frame_timeout_ns / 2) {
+  const bool was_overdue = std::exchange(connection.is_overdue, false);
+  if (was_overdue && connection.paused_ns < options_.frame_timeout_ns / 2) {
     metrics_.overdue_total.add();
     return end(connection);
   }
@@ -446,7 +447,7 @@ void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> res
   } else {
     // Moving the rest after each few commands of a long pipeline would take quadratic time.
     connection.decoded_bytes = connection.input.size() - rest.size();
-    if (connection.decoded_bytes >= rest.size()) connection.input.erase(0, std::exchange(connection.decoded_bytes, 0));
+    if (connection.decoded_bytes >= rest.size()) connection.drop_decoded_input();
   }
 }
 
@@ -586,7 +587,7 @@ bool Perimeter::release_sockets() {
 void Perimeter::release(Connection& connection) {
   std::optional<std::string> state = connection.codec->save(connection);
   if (!state) return close(connection);
-  connection.input.erase(0, std::exchange(connection.decoded_bytes, 0));
+  connection.drop_decoded_input();
   auto socket = network_.release(connection.id, connection.input);
   if (!socket) return;
   if (socket->is_open())

@@ -123,6 +123,7 @@ TEST_CASE("a periodic timer survives a skipped firing and a restore from its act
     std::ranges::copy(image, copy.data());
     InlineReplayer restored(app, journal.genesis(), options);
     REQUIRE(restored.host(0).restore_actor(0, ticker, image.size(), std::move(copy)));
+    restored.all_executors()[0]->resume(position_after(*journal.batch(2).header));
     restored.run(journal.batch(3));
     return restored.next_due_ns();
   };

@@ -99,8 +99,8 @@ class Wallets {
     const Now now{clock_.real_ns(), clock_.steady_ns()};
     Execution& execution = node_.execution();
     node_.sequencer().do_work(now);
-    execution.pool().durable().publish(execution.pool().sealed());
-    execution.pool().committed().publish(execution.pool().sealed());
+    execution.pool().publish_durable(execution.pool().sealed());
+    execution.pool().publish_committed(execution.pool().sealed());
     execution.agent(0).do_work(now);
     longest_poll_ns_ = std::max(longest_poll_ns_, clock_.steady_ns() - now.steady_ns);
     checkpoints_.do_work(now);

@@ -125,8 +125,8 @@ class InProcess {
   void poll_once() {
     sequencer_.do_work(now_);
     BatchPool& pool = execution_.pool();
-    pool.durable().publish(pool.sealed());
-    pool.committed().publish(pool.sealed());
+    pool.publish_durable(pool.sealed());
+    pool.publish_committed(pool.sealed());
     execution_.agent(0).do_work(now_);
     while (execution_.collector().poll()) ++checkpoints_;
     ByteRing& replies = execution_.replies(0, 0);

@@ -94,8 +94,8 @@ class LockstepRuntime final : public ActorRuntime {
     now_ = {clock_.real_ns(), clock_.steady_ns()};
     sequencer_.do_work(now_);
     BatchPool& pool = execution_.pool();
-    pool.durable().publish(pool.sealed());
-    pool.committed().publish(pool.sealed());
+    pool.publish_durable(pool.sealed());
+    pool.publish_committed(pool.sealed());
     while (execution_.collector().poll()) {
     }
     for (unsigned i = 0; i < shape_.executors; ++i) take_replies(i);

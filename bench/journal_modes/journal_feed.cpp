@@ -54,7 +54,7 @@ class JournalThread {
   int poll_once() {
     const std::int64_t now_ns = clock_.steady_ns();
     const int done = reactor_->run_once() + agent_.do_work({clock_.real_ns(), now_ns});
-    pool_.executed(0).publish(pool_.committed().read());
+    pool_.publish_executed(0, pool_.committed().read());
     return done;
   }
   /// Polls once and sleeps briefly if idle. The sleep lets the kernel process disk completions on this CPU. Spinning

@@ -78,8 +78,8 @@ double execute(const std::string& directory, const Batches& batches) {
         std::memcpy(pool.payload(header.index), batches.payloads[i].data(), batches.payloads[i].size());
         pool.header(header.index) = header;
         pool.publish_sealed(header.index);
-        pool.durable().publish(header.index);
-        pool.committed().publish(header.index);
+        pool.publish_durable(header.index);
+        pool.publish_committed(header.index);
         ++i;
       } else {
         std::this_thread::yield();

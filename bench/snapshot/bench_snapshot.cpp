@@ -107,8 +107,8 @@ class Bench {
     const Now now{clock_.real_ns(), clock_.steady_ns()};
     node_.sequencer().do_work(now);
     BatchPool& pool = node_.execution().pool();
-    pool.durable().publish(pool.sealed());
-    pool.committed().publish(pool.sealed());
+    pool.publish_durable(pool.sealed());
+    pool.publish_committed(pool.sealed());
     executor_.notify();
     checkpoints_.do_work(now);
     SnapshotControl& control = *node_.execution().snapshots();

@@ -20,10 +20,10 @@ class JournalPump {
     if (writer_.failure()) fatal(writer_.failure()->message);
     for (; writer_.appended_index() < pool_.sealed() && writer_.can_append(); ++done)
       writer_.append(pool_.view(writer_.appended_index() + 1));
-    pool_.committed().publish(durability_ == Durability::fsync   ? writer_.durable_index()
-                              : durability_ == Durability::write ? writer_.written_index()
-                                                                 : writer_.appended_index());
-    pool_.durable().publish(writer_.durable_index());
+    pool_.publish_committed(durability_ == Durability::fsync   ? writer_.durable_index()
+                            : durability_ == Durability::write ? writer_.written_index()
+                                                               : writer_.appended_index());
+    pool_.publish_durable(writer_.durable_index());
     return done;
   }
 

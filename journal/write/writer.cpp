@@ -149,6 +149,8 @@ HardState JournalWriter::next_hard_state(std::uint64_t newest_segment_id) const 
 }
 
 void JournalWriter::begin_segment(const Segment& segment) {
+  LOCKSTEP_ASSERT(stage_ == Stage::between && all_durable(),
+                  "a segment must be sealed and durable before the next begins");
   segment_ = segment;
   stage_ = Stage::open;
   seal_.start(segment.header, position_);
@@ -316,6 +318,7 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
     average_block_bytes_ = (255 * average_block_bytes_ + slot.total_bytes) / 256;
   }
   offset_ += slot.total_bytes;
+  LOCKSTEP_ASSERT(offset_ <= segment_.header.segment_bytes, "a block must end inside its segment");
   usage_.used_bytes = offset_;
   usage_.payload_bytes += payload.size();
   usage_.records += header.record_count;
@@ -423,6 +426,7 @@ void JournalWriter::finish_write(Slot& slot, std::int64_t result) {
   if (result != static_cast<std::int64_t>(slot.total_bytes))
     return fail_with(fmt::format("write block {} at offset {} of {}/{}: {}", slot.block_no, slot.offset, directory_,
                                  segment_name(segment_.header.segment_id), reason_of(result, slot.total_bytes)));
+  LOCKSTEP_ASSERT(!slot.written, "a write must complete only once");
   slot.written = true;
   while (written_ < submitted_ && slot_of(written_ + 1).written) {
     const Slot& next = slot_of(++written_);
@@ -437,6 +441,8 @@ void JournalWriter::finish_sync(std::int64_t result, std::int64_t now_ns) {
   if (result != 0)
     return fail_with(
         fmt::format("sync {}/{}: {}", directory_, segment_name(segment_.header.segment_id), reason_of(result, 0)));
+  LOCKSTEP_ASSERT(durable_ < sync_covers_.block && sync_covers_.block <= written_,
+                  "a sync must cover only blocks whose writes have completed");
   sync_latency_.add(now_ns - sync_started_ns_);
   durable_ = sync_covers_.block;
   durable_index_ = sync_covers_.index;
@@ -445,6 +451,7 @@ void JournalWriter::finish_sync(std::int64_t result, std::int64_t now_ns) {
 }
 
 void JournalWriter::begin_sync(const Progress& covered) {
+  LOCKSTEP_ASSERT(!sync_running_ && !failure_, "only one sync may run at a time, and none after a failure");
   sync_running_ = true;
   sync_covers_ = covered;
   sync_started_ns_ = polled_at_ns_;
@@ -625,6 +632,7 @@ int JournalWriter::truncate() {
     return 1;
   }
   BlockHeader header = control_header(BlockType::truncate, segment_.header, position_);
+  LOCKSTEP_ASSERT(target.index <= position_.index, "a truncation must not extend the journal");
   position_ = target;
   seal_.rewind_to(target);
   written_index_ = durable_index_ = borrowed_index_ = target.index;

@@ -35,9 +35,9 @@ struct RespFixture : PerimeterFixture {
       while (const auto record = cursor.next()) records.push_back(*record->header);
     }
     executed = pool.sealed();
-    pool.durable().publish(executed);
-    pool.committed().publish(executed);
-    pool.executed(0).publish(executed);
+    pool.publish_durable(executed);
+    pool.publish_committed(executed);
+    pool.publish_executed(0, executed);
     return records;
   }
   void reply_amount(const RecordHeader& record, std::int64_t amount) {

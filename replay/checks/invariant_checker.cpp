@@ -302,6 +302,7 @@ Result<bool> breaks_idle_invariant(Replayer& replayer, Cut cut) {
   const BatchView whole = LOCKSTEP_TRY(reader.next()).value();
   BatchHeader header = *whole.header;
   header.record_count = cut.records;
+  header.last_time_ns = header.first_time_ns;  // The further batches have this time, so that no timer fires.
   header.payload_bytes = 0;
   RecordCursor records(whole.payload);
   for (std::uint32_t i = 0; i < cut.records; ++i)
@@ -318,7 +319,7 @@ Result<bool> breaks_idle_invariant(Replayer& replayer, Cut cut) {
     header.payload_bytes = 0;
   }
   InvariantChecker checker(replayer.application(), execution.host(0));
-  checker.note_time(header.last_time_ns);
+  checker.note_time(whole.header->last_time_ns);
   return is_idle(execution) && checker.check_idle().has_value();
 }
 

@@ -112,8 +112,8 @@ class UnevenScheduler {
     std::memcpy(pool().payload(index), batch.payload.data(), batch.payload.size());
     pool().header(index) = *batch.header;
     pool().publish_sealed(index);
-    pool().durable().publish(index);
-    pool().committed().publish(index);
+    pool().publish_durable(index);
+    pool().publish_committed(index);
     sealed_ = index;
   }
 

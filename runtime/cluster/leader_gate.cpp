@@ -4,6 +4,7 @@
 #include <cstdlib>
 #include <utility>
 
+#include "base/audit.hpp"
 #include "base/log.hpp"
 
 namespace lockstep::cluster {
@@ -42,6 +43,8 @@ void LeaderGate::update() {
     leadership.leader.store(status.leader, std::memory_order_relaxed);
   if (leadership.sequencing.load(std::memory_order_relaxed) == may_sequence) return;
   const std::uint64_t batch = context_.sequencer.end().index;
+  LOCKSTEP_CROSS_CHECK(!may_sequence || batch >= status.last_index,
+                       "a leader must have its whole log in the batch pool before it accepts requests");
   const LogLevel level = context_.is_standalone ? LogLevel::debug : LogLevel::info;
   if (may_sequence)
     log(level, "cluster", "this node is the leader in term {}, after batch {}", status.term, batch);
@@ -92,10 +95,17 @@ void LeaderGate::on_clock(consensus::NodeId peer, const ClockBody& clock) {
 }
 
 int LeaderGate::poll_read_index(const Now& now) {
-  return read_index_.work(now.steady_ns, context_.engine.status(), context_.engine.membership(),
-                          context_.pool.executed_by_all(), [this](consensus::NodeId voter, const TermBody& question) {
-                            context_.peers.send(voter, PeerFrameKind::term_question, object_bytes(question));
-                          });
+  const auto ask = [this](consensus::NodeId voter, const TermBody& question) {
+    context_.peers.send(voter, PeerFrameKind::term_question, object_bytes(question));
+  };
+  const ReadRounds& rounds = context_.leadership.reads;
+  const std::uint64_t passed_before = rounds.passed();
+  const int done = read_index_.work(now.steady_ns, context_.engine.status(), context_.engine.membership(),
+                                    context_.pool.executed_by_all(), ask);
+  if (rounds.passed() != passed_before)
+    LOCKSTEP_CROSS_CHECK(answered_round_ == rounds.passed() || context_.is_sole_voter(),
+                         "a query must not run before a peer has answered its leadership check");
+  return done;
 }
 
 /// Answers the leader's ReadIndex leadership check, but only if this node is in the same term as the leader.
@@ -105,6 +115,7 @@ void LeaderGate::on_term_question(consensus::NodeId peer, const TermBody& questi
 }
 
 void LeaderGate::on_term_reply(consensus::NodeId peer, const TermBody& reply) {
+  if (reply.round == context_.leadership.reads.begun()) answered_round_ = reply.round;
   read_index_.take_reply(peer, reply);
 }
 

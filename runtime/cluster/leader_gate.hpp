@@ -56,6 +56,7 @@ class LeaderGate {
   std::int64_t clock_requested_ns_ = 0;
   consensus::Term led_term_ = 0;  ///< The term in which this node last started or stopped accepting writes.
   std::uint64_t changes_ = 0;
+  std::uint64_t answered_round_ = 0;  ///< The latest leadership check that a peer has answered.
   bool may_lead_ = true;
   bool is_clock_off_ = false;  ///< Clock skew prevents this node from leading.
 };

@@ -8,6 +8,7 @@
 #include <ranges>
 #include <utility>
 
+#include "base/audit.hpp"
 #include "base/log.hpp"
 #include "journal/format/block.hpp"
 #include "lockstep/detail/assert.hpp"
@@ -68,12 +69,13 @@ int LogAppender::commit_ahead() {
     ++submitted_;
     committed_ahead_ = submitted_;
     has_unappended_ = true;
-    pool.committed().publish(submitted_);
+    pool.publish_committed(submitted_);
   }
   return static_cast<int>(submitted_ - before);
 }
 
 [[gnu::noinline]] void LogAppender::append_committed() {
+  LOCKSTEP_ASSERT(context_.is_standalone, "a member must not commit ahead of the Raft engine");
   const BatchView batch = context_.pool.hashed_view(committed_ahead_);
   has_unappended_ = false;
   sealed_.push_back(descriptor_of(*batch.header));
@@ -95,6 +97,7 @@ std::span<const consensus::Descriptor> LogAppender::take_sealed() {
 }
 
 void LogAppender::adopt_last_batch() {
+  LOCKSTEP_ASSERT(context_.sequencer.end().index == submitted_ + 1, "each batch must enter the Raft log once");
   uncommitted_.push_back(context_.sequencer.end());
   submitted_ = uncommitted_.back().index;
 }
@@ -102,6 +105,7 @@ void LogAppender::adopt_last_batch() {
 LogAppender::DurableAppends LogAppender::take_durable() {
   DurableAppends durable;
   for (; has_durable(); placed_.pop_front()) {
+    LOCKSTEP_ASSERT(placed_.front().ticket > durable.newest, "durable appends must be reported in order");
     durable.newest = placed_.front().ticket;
     ++durable.count;
   }
@@ -266,6 +270,8 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   repair_.note_truncation();
   context_.barriers.truncate_after(target.index);
   if (!context_.barriers.end()) context_.sequencer.rewind_to(target);
+  LOCKSTEP_CROSS_CHECK(log_end().index == target.index && context_.sequencer.end().index == context_.pool.sealed(),
+                       "the sequencer and the batch pool must end where the journal was truncated");
   submitted_ = std::min(target.index, submitted_);
   truncated_to_ = submitted_;
   while (uncommitted_.back().index > target.index) uncommitted_.pop_back();
@@ -333,8 +339,25 @@ bool LogAppender::run(const InstallAction& action) {
 bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr)
     request->commit_index = std::max(request->commit_index, committed_before_);
+  if (!std::holds_alternative<AppendRequest>(message.body)) check_promise(message);
   sender_.send(message);
   return true;
+}
+
+/// Asserts that the disk holds what a message tells its recipient.
+void LogAppender::check_promise(const consensus::Message& message) const {
+  const auto check_vote = [this](const consensus::HardVote& vote) {
+    const consensus::HardVote stored = vote_of(context_.writer.hard_state());
+    LOCKSTEP_CROSS_CHECK(stored == vote || stored.term > vote.term, "a vote must be durable before it is sent");
+  };
+  if (const auto* const reply = std::get_if<consensus::AppendReply>(&message.body)) {
+    LOCKSTEP_CROSS_CHECK(reply->rejected_index != 0 || reply->last_index <= context_.writer.stored_index(),
+                         "a batch must be stored before it is acknowledged");
+  } else if (const auto* const request = std::get_if<consensus::VoteRequest>(&message.body)) {
+    if (!request->pre_vote) check_vote({request->term, context_.self});
+  } else if (const auto* const vote = std::get_if<consensus::VoteReply>(&message.body)) {
+    if (vote->granted && !vote->pre_vote) check_vote({vote->term, message.peer});
+  }
 }
 
 /// Returns the index up to which the local journal agrees with the Raft log. Later batches may still be truncated.
@@ -363,6 +386,7 @@ consensus::Index LogAppender::committed_here() const {
 }
 
 void LogAppender::note_committed(consensus::Index index) {
+  LOCKSTEP_ASSERT(index <= uncommitted_.back().index, "a batch must be in the Raft log before it commits");
   while (uncommitted_.front().index < index) uncommitted_.pop_front();
 }
 

@@ -122,6 +122,7 @@ class LogAppender {
   [[nodiscard]] bool run(AppendAction& action);
   [[nodiscard]] bool run(const InstallAction& action);
   [[nodiscard]] bool run(consensus::Message& message);
+  void check_promise(const consensus::Message& message) const;
   [[nodiscard]] bool truncate_conflicts(AppendAction& action);
   [[nodiscard]] bool place_entry(const AppendAction& action, std::size_t entry);
   [[nodiscard]] bool place_batch(const BatchView& batch);

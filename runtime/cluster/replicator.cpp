@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/audit.hpp"
 #include "base/log.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/log_entry.hpp"
@@ -142,6 +143,10 @@ bool Replicator::needs_tending(const Now& now) {
 
 /// Does all the work that a batch does not need: snapshots, membership, clocks, health and repair.
 [[gnu::noinline]] int Replicator::tend(const Now& now) {
+  LOCKSTEP_ASSERT(context_.sequencer.end().index == context_.pool.sealed(),
+                  "the sequencer must end at the last batch in the pool");
+  LOCKSTEP_ASSERT(!context_.is_log_only || !context_.leadership.sequencing.load(std::memory_order_relaxed),
+                  "a log-only member must not accept requests");
   int done = keep_snapshots();
   done += fetch_snapshot();
   if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
@@ -169,7 +174,9 @@ bool Replicator::needs_tending(const Now& now) {
   if (!appender_.persist_initial_log(stored_)) return false;
   context_.state.start();
   if (context_.is_log_only) context_.engine.may_lead(false);
-  accept(context_.engine.start(context_.state.now_ms(), std::move(stored_), update_));
+  const Result<void> started = context_.engine.start(context_.state.now_ms(), std::move(stored_), update_);
+  learned_commit_index_ = context_.engine.status().commit_index;
+  accept(started);
   if (context_.state.is_working()) losses_.update();
   return true;
 }
@@ -280,9 +287,12 @@ Result<void> Replicator::on_message(PeerMessage& message) {
       message.batches.clear();
     }
     first_batch = request->previous_index + 1;
+    learned_commit_index_ = std::max(learned_commit_index_, request->commit_index);
   }
   if (const auto* const reply = std::get_if<consensus::AppendReply>(&message.message.body))
     sender_.on_reply(message.message.peer, *reply);
+  if (const auto* const offer = std::get_if<consensus::InstallRequest>(&message.message.body))
+    learned_commit_index_ = std::max(learned_commit_index_, offer->snapshot.mark.index);
   if (snapshots_.take_offer(message.message)) return {};
   const auto done = context_.engine.receive(context_.state.now_ms(), std::move(message.message), update_);
   if (!done && done.error().code == ErrorCode::corrupt) {
@@ -293,6 +303,7 @@ Result<void> Replicator::on_message(PeerMessage& message) {
     context_.state.fail_with(done.error());
     return {};
   }
+  check_commit_index();
   appender_.queue(update_, message.batches, first_batch);
   run_actions();
   if (appender_.has_actions()) appender_.keep_batches();
@@ -301,7 +312,37 @@ Result<void> Replicator::on_message(PeerMessage& message) {
 
 void Replicator::accept(const Result<void>& done) {
   if (!done) return context_.state.fail_with(done.error());
+  check_commit_index();
   if (!update_.empty()) appender_.queue(update_);
+}
+
+/// Asserts that the engine's last call had a reason to change the commit index.
+inline void Replicator::check_commit_index() {
+  const consensus::Status& status = context_.engine.status();
+  const bool has_led = was_leader_;
+  was_leader_ = status.role == Role::leader;
+  if (status.commit_index == checked_commit_index_) return;
+  LOCKSTEP_CROSS_CHECK(status.commit_index > checked_commit_index_, "the commit index must not decrease");
+  checked_commit_index_ = status.commit_index;
+  if (status.commit_index <= learned_commit_index_) return;
+  LOCKSTEP_CROSS_CHECK(has_led || was_leader_, "a follower must commit only what a leader has committed");
+  if (was_leader_)
+    LOCKSTEP_CROSS_CHECK(is_on_quorum(status.commit_index), "a quorum must store a batch before it commits");
+}
+
+bool Replicator::is_on_quorum(consensus::Index index) const {
+  const consensus::Membership& members = context_.engine.membership();
+  std::size_t missing = consensus::voter_count(members) / 2 + 1;
+  for (const consensus::Member& member : members) {
+    if (member.role != consensus::MemberRole::voter) continue;
+    const consensus::Index stored =
+        member.id == context_.self
+            ? context_.writer.stored_index()
+            : context_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
+    if (stored >= index) --missing;
+    if (missing == 0) return true;
+  }
+  return false;
 }
 
 void Replicator::apply_update() {
@@ -328,8 +369,8 @@ int Replicator::run_actions() {
   if (committed > pool.committed().read() && !divergence_.is_fenced() && !upgrades_.is_copying()) {
     skips_.note_committed(committed);
     if (context_.state.has_ended()) return moved + 1;
-    pool.committed().publish(committed);
-    if (context_.is_log_only) pool.executed(0).publish(committed);
+    pool.publish_committed(committed);
+    if (context_.is_log_only) pool.publish_executed(0, committed);
     appender_.note_committed(committed);
     if (status.role == Role::leader && !context_.is_standalone) hint_due_ns_ = now.steady_ns + hint_after_ns;
     ++moved;
@@ -349,7 +390,7 @@ int Replicator::run_actions() {
   if (context_.writer.truncating()) return;
   context_.pool.release(std::min(context_.writer.released_index(), context_.pool.sealed()));
   const std::uint64_t durable = std::min(context_.writer.durable_index(), context_.pool.sealed());
-  if (durable > context_.pool.durable().read()) context_.pool.durable().publish(durable);
+  if (durable > context_.pool.durable().read()) context_.pool.publish_durable(durable);
 }
 
 [[gnu::always_inline]] inline int Replicator::send_log(const Now& now) {

@@ -144,6 +144,8 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   void publish_status();
   /// Takes the result of a Raft engine call. Queues the actions that the call produced, or stops the node on an error.
   void accept(const Result<void>& done);
+  void check_commit_index();
+  [[nodiscard]] bool is_on_quorum(consensus::Index index) const;
   /// Queues and runs the actions of an engine call that has succeeded.
   void apply_update();
   int run_actions();
@@ -153,6 +155,11 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   consensus::StoredState stored_;  ///< Raft state read at startup. start() moves it into the engine.
   consensus::Update update_;
   consensus::Index compacted_index_ = 0;  ///< Applied index when compact_engine_log() last trimmed the log.
+  // For check_commit_index().
+  consensus::Index checked_commit_index_ = 0;
+  consensus::Index learned_commit_index_ = 0;  ///< The highest that came from the disk or from a leader.
+  bool was_leader_ = false;
+
   std::int64_t deadline_ns_ = 0;
   bool is_steady_ = false;  ///< The last work() has left nothing that can proceed without input or a deadline.
   bool has_deferred_work_ = false;

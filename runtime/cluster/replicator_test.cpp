@@ -353,7 +353,7 @@ TEST_CASE("a batch is sent from disk if a newer batch reused its buffer, even af
   };
   fixture.send(0, 3, 3);
   REQUIRE(is_durable(3));
-  fixture.pool.executed(0).publish(3);
+  fixture.pool.publish_executed(0, 3);
   fixture.poll_times(2);
   fixture.send(3, 7, 3);
   REQUIRE(is_durable(7));
@@ -381,7 +381,7 @@ TEST_CASE("a follower keeps the entries that it has no buffers for, and still ta
   CHECK(fixture.engine.persisted_tickets.back() == 4);
   fixture.send(200, 200, 200);
   REQUIRE(fixture.wait([&] {
-    fixture.pool.executed(0).publish(fixture.pool.committed().read());
+    fixture.pool.publish_executed(0, fixture.pool.committed().read());
     return fixture.engine.persisted_tickets.back() == 200;
   }));
   CHECK(fixture.sequencer.end().chain == fixture.leader.batches.back().header.chain);
@@ -421,6 +421,7 @@ TEST_CASE("a heartbeat to one peer does not cancel the broadcast of a new commit
   fixture.send(0, 1, 0);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
   fixture.engine.status_.role = Role::leader;
+  fixture.engine.membership_ = {{1, "n", MemberRole::voter}};
   fixture.engine.status_.commit_index = 1;
   REQUIRE(fixture.wait([&] { return fixture.pool.committed().read() == 1; }));
   CHECK(fixture.engine.hints == 0);
@@ -513,7 +514,7 @@ TEST_CASE("an old snapshot is kept while a peer downloads it, unless the downloa
   }
   fixture.send(0, 2, 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
-  fixture.pool.executed(0).publish(2);
+  fixture.pool.publish_executed(0, 2);
   const auto ask = [&](std::uint64_t offset) {
     const SnapshotPiece piece{.digest = {}, .index = 1, .offset = offset, .length = 4096};
     fixture.leader_mesh->send(1, PeerFrameKind::snapshot_fetch, object_bytes(piece));

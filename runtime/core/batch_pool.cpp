@@ -66,9 +66,9 @@ void BatchPool::add_committed(const BatchView& batch) {
 void BatchPool::truncate(std::uint64_t index) {
   LOCKSTEP_ASSERT(committed_.read() <= index && index <= sealed(),
                   "truncation index must be between the last committed batch and the last batch in the pool");
-  sealed_.publish(index);
+  sealed_.store(index);
   released_ = std::min(released_, index);
-  if (durable_.read() > index) durable_.publish(index);
+  if (durable_.read() > index) durable_.store(index);
 }
 
 }  // namespace lockstep

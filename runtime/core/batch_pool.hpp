@@ -41,7 +41,12 @@ class alignas(128) SharedCursor {
   explicit SharedCursor(std::uint64_t start = 0) : value_(start) {}
 
   /// Marks all batches up to `index` as done. Owner thread only. The release pairs with the acquire in read().
-  void publish(std::uint64_t index) { value_.store(index, std::memory_order_release); }
+  void publish(std::uint64_t index) {
+    LOCKSTEP_ASSERT(index >= value_.load(std::memory_order_relaxed), "a cursor must not move backwards");
+    store(index);
+  }
+  /// Like publish(), but may lower the cursor.
+  void store(std::uint64_t index) { value_.store(index, std::memory_order_release); }
   [[nodiscard]] std::uint64_t read() const { return value_.load(std::memory_order_acquire); }
 
  private:
@@ -96,7 +101,12 @@ class BatchPool {
     prefetch_for_write(&header(index).prev_chain);
   }
   /// Publishes batch `index` to the readers. The batch is immutable afterwards.
-  void publish_sealed(std::uint64_t index) { sealed_.publish(index); }
+  void publish_sealed(std::uint64_t index) {
+    LOCKSTEP_ASSERT(index == sealed() + 1, "batches must be sealed in order");
+    LOCKSTEP_ASSERT(index - read_index_ <= options_.slabs || can_open(index),
+                    "a buffer must not be reused while it has readers");
+    sealed_.store(index);
+  }
 
   /// Reports that the journal no longer needs the buffers up to batch `index`, although they may not be durable.
   void release(std::uint64_t index) { released_ = index; }
@@ -115,13 +125,25 @@ class BatchPool {
   }
 
   [[nodiscard]] std::uint64_t sealed() const { return sealed_.read(); }
-  /// The replicator advances this cursor when a batch is synced. Its buffer can then be reused.
-  [[nodiscard]] SharedCursor& durable() { return durable_; }
   [[nodiscard]] const SharedCursor& durable() const { return durable_; }
-  /// The replicator advances this cursor when a batch may be executed and its replies sent.
-  [[nodiscard]] SharedCursor& committed() { return committed_; }
-  /// Executor `i` advances this cursor when it no longer needs a batch's buffer.
-  [[nodiscard]] SharedCursor& executed(std::uint32_t i) { return executed_[i]; }
+  [[nodiscard]] const SharedCursor& committed() const { return committed_; }
+  [[nodiscard]] const SharedCursor& executed(std::uint32_t executor) const { return executed_[executor]; }
+
+  /// The replicator calls this when a batch is synced. Its buffer can then be reused.
+  void publish_durable(std::uint64_t index) {
+    LOCKSTEP_ASSERT(index <= sealed(), "only a sealed batch can be durable");
+    durable_.publish(index);
+  }
+  /// The replicator calls this when a batch may be executed and its replies sent.
+  void publish_committed(std::uint64_t index) {
+    LOCKSTEP_ASSERT(index <= sealed(), "only a sealed batch can be committed");
+    committed_.publish(index);
+  }
+  /// An executor calls this when it no longer needs a batch's buffer.
+  void publish_executed(std::uint32_t executor, std::uint64_t index) {
+    LOCKSTEP_ASSERT(index <= committed_.read(), "only a committed batch may be executed");
+    executed_[executor].publish(index);
+  }
   /// Returns the index of the last batch that every executor has finished.
   [[nodiscard]] std::uint64_t executed_by_all() const {
     std::uint64_t slowest = executed_.front().read();

@@ -194,7 +194,7 @@ TEST_CASE("replies wait for the other executors, unless they overflow the ring, 
     const MemoryJournal& journal = load.journal();
     const std::uint64_t last = journal.batch(journal.size() - 1).header->index;
 
-    BatchPool pool({.slabs = 2, .max_batch_bytes = 4096, .executors = 2});
+    BatchPool pool({.slabs = 2, .max_batch_bytes = 16'384, .executors = 2});
     ReleaseGate gate(pool);
     SharedReplyStore reply_store(2, 4);
     ByteRing ring(2048);
@@ -210,14 +210,15 @@ TEST_CASE("replies wait for the other executors, unless they overflow the ring, 
       for (; !ring.peek().empty(); ring.release()) ++received;
     };
     for (std::size_t i = 0; i < journal.size(); ++i) {
+      pool.add_committed(journal.batch(i));
       while (!executor.step(journal.batch(i))) receive();
-      pool.executed(0).publish(journal.batch(i).header->index);
+      pool.publish_executed(0, journal.batch(i).header->index);
     }
     receive();
     const bool overflows = requests == 100;
     CHECK(received == (overflows ? requests : 0));
     CHECK((gate.release(0) == last) == overflows);
-    pool.executed(1).publish(last);
+    pool.publish_executed(1, last);
     receive();
     CHECK(received == requests);
   }

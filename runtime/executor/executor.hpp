@@ -195,6 +195,7 @@ class Executor {
   [[nodiscard]] bool announce();
   void settle();
   [[nodiscard]] bool checkpoint();
+  void audit_end_of_batch();
   void finish();
   [[nodiscard]] std::int64_t earliest_deadline_ns();
   void publish_due();

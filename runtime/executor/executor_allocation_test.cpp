@@ -71,11 +71,14 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
   LineCounter lines;
   executor.log_to(&lines);
   std::uint64_t while_running = 0;
+  std::uint64_t executed = 0;
   const auto run = [&](std::size_t i) {
+    BatchHeader header = *history.batch(i).header;
+    header.index = ++executed;
     bool done = false;
     while (!done) {
       const std::uint64_t before = heap_count().allocations;
-      done = executor.step(history.batch(i));
+      done = executor.step({&header, history.batch(i).payload});
       while_running += heap_count().allocations - before;
       while (!replies.peek().empty()) replies.release();
     }

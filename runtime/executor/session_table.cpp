@@ -6,6 +6,7 @@
 #include <cstring>
 #include <utility>
 
+#include "base/audit.hpp"
 #include "base/eviction.hpp"
 #include "base/log.hpp"
 #include "runtime/core/placement.hpp"
@@ -121,12 +122,49 @@ void SessionTable::end_batch() {
   if (queue_capacity_ > max_queue_capacity_) trim_queues();
 }
 
+void SessionTable::audit() {
+  if (!audits_.is_due()) return;
+  std::vector<std::uint64_t>& digests = audited_digests_;
+  digests.assign(genesis_.shards, 0);
+  std::uint64_t running = 0;
+  std::size_t items = size();
+  const auto count = [&](const StoredReply& stored) {
+    LOCKSTEP_ASSERT(executor_of(stored.shard, executors_) == executor_, "an executor must store only its own replies");
+    digests[stored.shard] += stored.hash;
+    running += stored.state == RequestState::running ? 1 : 0;
+    ++items;
+  };
+  for (const auto& [number, session] : sessions_) {
+    digests[0] += hash_of_session(session);
+    std::uint64_t lowest = session.ack_below;
+    for (const StoredReply* const stored : unacknowledged(session)) {
+      LOCKSTEP_ASSERT(stored->requester == Requester::of_session(number), "a reply must be in its session's queue");
+      LOCKSTEP_ASSERT(lowest <= stored->request && stored->request <= session.highest_request,
+                      "a session's queue must hold its unacknowledged requests in ascending order");
+      lowest = stored->request;
+      count(*stored);
+    }
+  }
+  for (const Keys& keys : keys_) {
+    for (const StoredReply* const stored : keys.by_expiry) {
+      LOCKSTEP_ASSERT(stored->requester.is_key(), "only an idempotency key may expire by time");
+      digests[stored->shard] += hash_of_key(stored->request, stored->keyed.use);
+      count(*stored);
+    }
+  }
+  LOCKSTEP_ASSERT(running == running_, "each request without a reply must be counted");
+  LOCKSTEP_CROSS_CHECK(digests == digests_ || corrupt_replies() != 0,
+                       "a shard's digest must be the sum of the hashes of its replies, keys and sessions");
+  audits_.note_audited(items);
+}
+
 // Sessions.
 
 bool SessionTable::open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns,
                         std::uint32_t expiry_ms) {
   if (size() >= genesis_.max_sessions) return false;
   Session& session = sessions_[number];
+  LOCKSTEP_ASSERT(session.number == 0, "the number of a session must not be reused");
   session = {{number, secret, route, stamp_ns, 0, expiry_ms}, {}};
   hash_session(session, 1);
   return true;
@@ -321,6 +359,7 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
         queue.push_back(&stored);
         continue;
       }
+      LOCKSTEP_ASSERT(has_expired(stored, now_ns), "a key must be kept for its whole window");
       StoredReply** link = &bucket_of(stored.requester, stored.request);
       while (*link != &stored) link = &(*link)->keyed.next_in_bucket;
       *link = stored.keyed.next_in_bucket;
@@ -389,6 +428,7 @@ bool SessionTable::store(StoredReply& stored, const EffectHeader& reply, std::ui
 }
 
 [[gnu::noinline]] bool SessionTable::store_other(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash) {
+  LOCKSTEP_ASSERT(stored.state == RequestState::running, "only the first reply to a request may be stored");
   const Room room = room_for_reply(stored, reply.length);
   if (room == Room::unknown) return false;
   if (stored.requester.is_key()) store_.refund(ReplyStore::small, stored.shard, assured_bytes);

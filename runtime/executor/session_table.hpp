@@ -28,6 +28,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "base/audit.hpp"
 #include "base/error.hpp"
 #include "base/metrics.hpp"
 #include "journal/format/batch.hpp"
@@ -120,6 +121,8 @@ class SessionTable {
   /// Call for every batch. Removes some expired keys, unless the batch is quiet.
   void begin_batch(const BatchView& batch);
   void end_batch();
+  /// See base/audit.hpp.
+  void audit();
 
   /// Opens a session. Returns false if max_sessions are already open.
   [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns,
@@ -252,6 +255,8 @@ class SessionTable {
 
   Counter corrupt_replies_;
   bool exposes_corruption_ = false;
+  AuditPacer audits_;
+  std::vector<std::uint64_t> audited_digests_;  // Scratch space.
 };
 
 /// Computes SavedTables::digest from an image. An upgrade needs it, because the digest belongs to the execution

@@ -35,7 +35,7 @@ std::optional<Descriptor> NetworkSplit::Side::release_listener(std::uint32_t ind
   return split_.network_.release_listener(static_cast<std::uint32_t>(found - split_.listeners_.begin()));
 }
 
-[[gnu::noinline]] void NetworkSplit::distribute(std::span<const NetworkEvent> events) {
+[[gnu::noinline, gnu::flatten]] void NetworkSplit::distribute(std::span<const NetworkEvent> events) {
   for (const NetworkEvent& event : events) {
     if (event.kind == NetworkEventKind::accepted) {
       const Listener& listener = listeners_[event.listener];

@@ -146,7 +146,31 @@ int Perimeter::work_off_backlog() {
   is_blocked_.store(!held_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads(),
                     std::memory_order_relaxed);
   is_settled_ = ended_.empty() && !outbox_.has_output() && leader_by_ns_ == INT64_MAX;
+  if (audits_.is_due()) audit();
   return ipc_ != nullptr && ipc_->wants_poll() ? 1 : 0;
+}
+
+[[gnu::noinline]] void Perimeter::audit() {
+  std::ptrdiff_t paused = 0;
+  std::uint64_t in_flight = 0;
+  std::size_t ended = 0;
+  for (const Connection& connection : connections_.all()) {
+    if (connection.id == io::ConnectionId::none) continue;
+    LOCKSTEP_ASSERT(connections_.find(connection.route) == &connection, "a reply must find its connection");
+    LOCKSTEP_ASSERT(connection.stage == ConnectionStage::open || connection.hold == Hold::ended,
+                    "only an open connection may have its input processed");
+    paused += connection.hold == Hold::capacity ? 1 : 0;
+    LOCKSTEP_ASSERT(
+        connection.is_closed() || connection.unsent_bytes() <= options_.max_output_bytes || connection.has_ended(),
+        "the unsent output of a connection must be bounded");
+    in_flight += connection.in_flight;
+    ended += connection.has_ended() && !connection.is_closed() ? 1U : 0U;
+  }
+  LOCKSTEP_ASSERT(paused <= std::ranges::count(held_, Hold::capacity, &Connection::hold),
+                  "a paused connection must wait for its turn");
+  LOCKSTEP_ASSERT(in_flight == in_flight_, "each request in flight must belong to a connection");
+  LOCKSTEP_ASSERT(ended == ended_.size(), "each connection that has ended must have a deadline for its close");
+  audits_.note_audited(connections_.all().size());
 }
 
 inline bool Perimeter::has_replies() const {
@@ -458,6 +482,7 @@ void Perimeter::hold(Connection& connection, Hold hold) {
 
 [[gnu::noinline]] void Perimeter::change_hold(Connection& connection, Hold hold) {
   const Hold before = std::exchange(connection.hold, hold);
+  LOCKSTEP_ASSERT(before != Hold::ended, "input that was ignored must not be resumed");
   if (before == Hold::none) {
     network_.pause(connection.id);
     if (hold != Hold::ended) metrics_.holds_total.add();
@@ -507,6 +532,8 @@ void Perimeter::retire(Connection& connection) {
   std::erase(held_, &connection);
   if (connection.close_deadline_ns != 0) std::erase(ended_, &connection);
   outbox_.forget(connection);
+  LOCKSTEP_ASSERT(connection.frame_deadline.at_ns == 0 && connection.send_deadline.at_ns == 0,
+                  "a connection must leave the deadline lists before it is released");
   connections_.release(connection);
 }
 

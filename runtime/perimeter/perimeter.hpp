@@ -25,6 +25,7 @@
 #include <memory>
 #include <vector>
 
+#include "base/audit.hpp"
 #include "base/error.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/io/ipc_network.hpp"
@@ -109,6 +110,7 @@ class Perimeter final : public Agent {
   int serve_events(std::span<const io::NetworkEvent> events);
   int work_off_backlog();
   int finish_poll();
+  void audit();
   int take_events(std::span<const io::NetworkEvent> events);
   Connection* admit(io::ConnectionId id, Codec& codec);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
@@ -172,6 +174,7 @@ class Perimeter final : public Agent {
   std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Shutdown deadline. Its release store publishes hands_over_.
   std::atomic<bool> stopped_{false};
 
+  AuditPacer audits_;
   bool hands_over_ = false;
   ClientSockets kept_;
   std::vector<KeptConnection> inherited_;

@@ -90,9 +90,9 @@ class EchoNode {
       if (sequencer_.do_work({clock.real_ns(), clock.steady_ns()}) == 0 && executed == pool_.sealed())
         std::this_thread::sleep_for(std::chrono::microseconds(100));
       for (; executed != pool_.sealed(); ++executed) echo(pool_.view(executed + 1));
-      pool_.durable().publish(executed);
-      pool_.committed().publish(executed);
-      pool_.executed(0).publish(executed);
+      pool_.publish_durable(executed);
+      pool_.publish_committed(executed);
+      pool_.publish_executed(0, executed);
       for (auto& side : sides) side->replies.publish();
     }
   }

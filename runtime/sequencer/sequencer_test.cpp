@@ -46,9 +46,9 @@ struct Fixture {
   }
   int work(std::int64_t real_ns = 0) { return sequencer.do_work({.real_ns = real_ns, .steady_ns = real_ns / 2}); }
   void finish(std::uint64_t index) {
-    pool.durable().publish(index);
-    pool.committed().publish(index);
-    pool.executed(0).publish(index);
+    pool.publish_durable(index);
+    pool.publish_committed(index);
+    pool.publish_executed(0, index);
   }
   const BatchHeader& header(std::uint64_t index) { return *pool.view(index).header; }
 
@@ -147,10 +147,10 @@ TEST_CASE("a full batch is published immediately and its buffer is reused only a
   CHECK(fixture.pool.sealed() == 4);
   for (std::uint64_t index = 1; index <= 4; ++index) CHECK(batch_defect(fixture.pool.view(index)) == std::nullopt);
 
-  fixture.pool.durable().publish(1);
-  fixture.pool.committed().publish(1);
+  fixture.pool.publish_durable(1);
+  fixture.pool.publish_committed(1);
   CHECK_FALSE(fixture.add(payload, 6));  // The executor has not released batch 1.
-  fixture.pool.executed(0).publish(1);
+  fixture.pool.publish_executed(0, 1);
   CHECK(fixture.add(payload, 6));
 }
 
@@ -353,7 +353,9 @@ TEST_CASE("a session with heartbeats does not expire while the node stalls, or j
   CHECK(run_until(1050) == 0);
   CHECK(run_until(1070) == 1);
   CHECK(run_until(5000) == 1);  // The executor has stalled.
-  for (SharedCursor* const cursor : {&pool.durable(), &pool.committed(), &pool.executed(0)}) cursor->publish(1);
+  pool.publish_durable(1);
+  pool.publish_committed(1);
+  pool.publish_executed(0, 1);
   CHECK(run_until(5040) == 1);
   CHECK(run_until(5060) == 2);
 }
@@ -364,7 +366,7 @@ TEST_CASE("sessions that expire together are closed over several batches") {
   for (std::uint64_t session = 1; session <= 300; ++session) sequencer.add_session(session, 1);
   for (const std::int64_t now_ns : {10, 100, 101, 102}) {
     sequencer.do_work({.real_ns = now_ns, .steady_ns = now_ns});
-    pool.committed().publish(pool.sealed());
+    pool.publish_committed(pool.sealed());
   }
   CHECK(pool.sealed() == 3);
   CHECK(sequencer.last_seq() == 300);

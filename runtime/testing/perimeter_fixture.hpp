@@ -138,9 +138,9 @@ struct NodeFixture {
       }
     }
     executed = until;
-    pool.durable().publish(until);
-    pool.committed().publish(until);
-    pool.executed(0).publish(until);
+    pool.publish_durable(until);
+    pool.publish_committed(until);
+    pool.publish_executed(0, until);
     return requests;
   }
   /// Echoes pending queries and returns their count.

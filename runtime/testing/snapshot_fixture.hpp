@@ -70,8 +70,8 @@ class SnapshotFixture {
         is_checkpoint(last_.first_seq, last_.record_count, layout_.genesis.checkpoint_interval) &&
         control().wanted.exchange(false);
     pool().publish_sealed(last_.index);
-    pool().durable().publish(last_.index);
-    pool().committed().publish(last_.index);
+    pool().publish_durable(last_.index);
+    pool().publish_committed(last_.index);
     poll();
   }
 

@@ -67,7 +67,7 @@ Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_i
           fmt::format("{}: uncommitted batch {} does not fit in the batch pool; raise slabs or max_bytes in [batches]",
                       env.config.data, index));
     sequencer.follow(*batch);
-    pool.durable().publish(index);
+    pool.publish_durable(index);
   }
 }
 

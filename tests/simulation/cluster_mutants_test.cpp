@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "base/audit.hpp"
 #include "tests/simulation/child_process.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
 #include "tests/simulation/cluster_scenarios.hpp"
@@ -129,9 +130,10 @@ struct Found {
   std::string text;
 };
 
-Found run(std::uint64_t seed, const Mutant& mutant) {
+Found run(std::uint64_t seed, const Mutant& mutant, bool has_cross_checks = true) {
   const ChildResult child = run_in_child(120, [&] {
     injected_bug = mutant.bug;
+    cross_checks_are_muted = !has_cross_checks;
     std::string result = mutant.scenario(seed, mutant.engine);
     // Ignore the result if the injected bug never ran, because the bug cannot have caused it.
     if (mutant.bug == NodeBug::none || intercepted_calls != 0) return result;
@@ -149,12 +151,29 @@ TEST_CASE("each injected bug violates its expected invariant and a correct node 
       Found found;
       std::uint64_t seed = 0;
       // A seed may expose the bug through another invariant first.
-      while (std::ranges::count(mutant.breaks, found.violated) == 0 && seed < mutant.seeds) found = run(++seed, mutant);
+      while (std::ranges::count(mutant.breaks, found.violated) == 0 && seed < mutant.seeds)
+        found = run(++seed, mutant, /*has_cross_checks=*/false);
       std::puts(fmt::format("{}: {} seeds, {}: {}", mutant.name, seed, found.violated, found.text).c_str());
       CHECK_MESSAGE(std::ranges::count(mutant.breaks, found.violated) == 1, found.violated, ": ", found.text);
       const Found valid = run(seed, {.name = mutant.name, .scenario = mutant.scenario});
       CHECK_MESSAGE(valid.violated.empty(), valid.violated, ": ", valid.text);
     }
+  }
+}
+
+TEST_CASE("for at least half of the injected bugs, an assertion fails before the oracle sees a violation") {
+  for (const bool is_in_node : {false, true}) {
+    std::size_t total = 0;
+    std::size_t asserted = 0;
+    for (const Mutant& mutant : mutants()) {
+      if ((mutant.bug != NodeBug::none) != is_in_node) continue;
+      Found found;
+      for (std::uint64_t seed = 1; found.violated.empty() && seed <= mutant.seeds; ++seed) found = run(seed, mutant);
+      ++total;
+      if (found.text.contains("assertion failed")) ++asserted;
+    }
+    MESSAGE(fmt::format("assertions find {} of {} bugs in the {}", asserted, total, is_in_node ? "node" : "engine"));
+    CHECK(2 * asserted >= total);
   }
 }
 

@@ -4,6 +4,7 @@
 #include <string>
 #include <vector>
 
+#include "base/audit.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/read_index.hpp"
@@ -29,6 +30,11 @@ bool injects(NodeBug bug) {
 }
 
 MemoryDisk* starting_disk = nullptr;
+
+/// This file is a part of each program that runs simulations as tests.
+[[gnu::constructor]] void enable_audits() {
+  audits_are_enabled = true;
+}
 
 }  // namespace
 

@@ -130,7 +130,8 @@ bool IpcChannel::request_wakeup(std::uint32_t events) {
 bool IpcChannel::take_wakeup() {
   if (events_ == 0) return false;
   std::atomic_thread_fence(std::memory_order_seq_cst);  // Pairs with the fence in request_wakeup().
-  return (other_->wake_on.load(std::memory_order_relaxed) & std::exchange(events_, 0)) != 0 &&
+  const auto events = std::exchange(events_, 0);
+  return (other_->wake_on.load(std::memory_order_relaxed) & events) != 0 &&
          other_->wake_on.exchange(0, std::memory_order_relaxed) != 0;
 }
 

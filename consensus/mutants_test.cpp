@@ -62,7 +62,10 @@ bool lost_by_followers(EngineGroup group) {
   group.hold_disk(3, true);
   REQUIRE(group.submit(1, 77));
   isolate(group, 1);
-  for (const NodeId each : {2U, 3U}) group.hold_disk(each, false), group.restart(each);
+  for (const NodeId each : {2U, 3U}) {
+    group.hold_disk(each, false);
+    group.restart(each);
+  }
   group.elect(2);
   return group.diverged();
 }

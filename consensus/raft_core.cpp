@@ -261,7 +261,10 @@ Result<SnapshotMark> RaftCore::mark(Index index) const {
     return reject(ErrorCode::busy, "the entry is not durable yet");
   SnapshotMark result{index, index <= applied_index_ ? raft_.term_of(index) : 0, 0, {}};
   for (const CommittedMembership& committed : memberships_)
-    if (committed.index <= index) result.membership_index = committed.index, result.membership = committed.membership;
+    if (committed.index <= index) {
+      result.membership_index = committed.index;
+      result.membership = committed.membership;
+    }
   if (result.term == 0 || result.membership_index == 0)
     return reject(ErrorCode::usage, "the entry is not applied yet or was compacted");
   return result;

@@ -31,9 +31,15 @@ void run_seeds(const char* test, SimulationOptions options) {
                   fmt::format("{}\n{}reproduce with: LOCKSTEP_SEED={} build/main/tests/consensus_test -tc='{}'",
                               violation, cluster.describe(), options.seed, test));
     const SimulationStats& stats = cluster.stats();
-    sum.acknowledged += stats.acknowledged, sum.messages += stats.messages, sum.terms += stats.terms;
-    sum.crashes += stats.crashes, sum.snapshots += stats.snapshots, sum.installs += stats.installs;
-    sum.changes += stats.changes, sum.transfers += stats.transfers, sum.recoveries += stats.recoveries;
+    sum.acknowledged += stats.acknowledged;
+    sum.messages += stats.messages;
+    sum.terms += stats.terms;
+    sum.crashes += stats.crashes;
+    sum.snapshots += stats.snapshots;
+    sum.installs += stats.installs;
+    sum.changes += stats.changes;
+    sum.transfers += stats.transfers;
+    sum.recoveries += stats.recoveries;
   }
   const std::string text = fmt::format(
       "{}: {} acknowledged, {} messages, {} terms, {} crashes, {} snapshots, {} installed, {} membership changes, {} "

@@ -43,8 +43,10 @@ Result<void> JournalRecorder::append(const BatchView& batch) {
   for (bool appended = false; writer_->durable_index() < batch.header->index; writer_->poll(0)) {
     if (writer_->failure()) return std::unexpected(*writer_->failure());
     if (writer_->out_of_space()) return std::unexpected(*writer_->out_of_space());
-    if (writer_->can_append() && !std::exchange(appended, true))
+    if (writer_->can_append() && !appended) {
+      appended = true;
       writer_->append({batch.header, buffer.span().first(batch.payload.size())}, 0);
+    }
   }
   return {};
 }

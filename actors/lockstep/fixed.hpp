@@ -52,7 +52,10 @@ namespace detail {
 
 /// Returns the rounded quotient. `denominator` must not be zero.
 [[nodiscard]] constexpr Int128 divide(Int128 numerator, Int128 denominator, Rounding rounding) {
-  if (denominator < 0) numerator = -numerator, denominator = -denominator;
+  if (denominator < 0) {
+    numerator = -numerator;
+    denominator = -denominator;
+  }
   const Int128 quotient = numerator / denominator;
   const Int128 rest = numerator % denominator;
   if (rest == 0) return quotient;

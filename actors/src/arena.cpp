@@ -448,15 +448,21 @@ inline Arena::FreeList Arena::find_free_list(std::uint32_t list) const {
   // The anchors are in ascending order of size. Checking that order also detects a cycle.
   Link* position = &header_->anchors;
   for (std::uint32_t least_class = small_classes; !position->is_null();) {
-    if (!is_block(*position, sizeof(FreeBlock))) return note_corrupt_free_list(), FreeList{};
+    if (!is_block(*position, sizeof(FreeBlock))) {
+      note_corrupt_free_list();
+      return FreeList{};
+    }
     FreeBlock& anchor = free_block(*position);
-    if (anchor.zero != 0 || anchor.size_class < least_class || anchor.size_class >= size_class_count)
-      return note_corrupt_free_list(), FreeList{};
+    if (anchor.zero != 0 || anchor.size_class < least_class || anchor.size_class >= size_class_count) {
+      note_corrupt_free_list();
+      return FreeList{};
+    }
     if (anchor.size_class > list) break;
     if (anchor.size_class == list) {
       if (anchor.next.is_null() ? is_block(*position, class_bytes(list)) : is_stacked(anchor.next, class_bytes(list)))
         return {position, &anchor};
-      return note_corrupt_free_list(), FreeList{};
+      note_corrupt_free_list();
+      return FreeList{};
     }
     least_class = anchor.size_class + 1;
     position = &anchor.next_anchor;

@@ -201,7 +201,10 @@ TEST_CASE("an arena remains usable after its bytes are copied to another address
   StandaloneArena other(workload_capacity, workload_budget);
   RandomWorkload first(one, 7);
   RandomWorkload second(other, 7);
-  for (int step = 0; step < 100; ++step) first.step(), second.step();
+  for (int step = 0; step < 100; ++step) {
+    first.step();
+    second.step();
+  }
   StandaloneArena moved(one.copy_image(), workload_capacity, workload_budget);
   first.move_to(moved);
   for (int step = 0; step < 100; ++step) CHECK(first.step() == second.step());
@@ -271,7 +274,10 @@ TEST_CASE("the undo log does not grow on repeated writes to ranges that it has s
   arena.before_write(arena.at(root), 64);
   store(arena, other, 0, 1);
   const std::size_t used = fixture.arena().undo_log().used_bytes();
-  for (std::uint32_t i = 0; i < 100; ++i) store(arena, other, 8, i), store(arena, root, i % 8 * 8, i);
+  for (std::uint32_t i = 0; i < 100; ++i) {
+    store(arena, other, 8, i);
+    store(arena, root, i % 8 * 8, i);
+  }
   CHECK(fixture.arena().undo_log().used_bytes() == used);
 }
 
@@ -339,7 +345,8 @@ TEST_CASE("interleaved steps of two arenas are undone and committed independentl
   StandaloneArena other;
   const Link in_one = one.arena().allocate(32);
   const Link in_other = other.arena().allocate(32);
-  one.commit(), other.commit();
+  one.commit();
+  other.commit();
   const auto one_before = one.copy_image();
   const auto other_before = other.copy_image();
   for (std::uint64_t iteration = 1; iteration < 5; ++iteration) {
@@ -349,12 +356,14 @@ TEST_CASE("interleaved steps of two arenas are undone and committed independentl
     store(other.arena(), other.arena().allocate(64), 0, iteration);
     other.arena().free(other.arena().allocate(8), 8);
   }
-  one.undo(), other.undo();
+  one.undo();
+  other.undo();
   CHECK(one.has_image(one_before));
   CHECK(other.has_image(other_before));
   store(one.arena(), in_one, 0, 1);
   store(other.arena(), in_other, 0, 1);
-  one.undo(), other.commit();
+  one.undo();
+  other.commit();
   CHECK(one.has_image(one_before));
   CHECK(*reinterpret_cast<const std::uint64_t*>(other.arena().at(in_other)) == 1);
 }

@@ -64,7 +64,10 @@ TEST_SUITE("pool") {
           }
         }
         if (seed % 100 == 0) book.orders = book.orders.clone();
-        if (seed % 100 == 1) book.orders.clear(), next_model.clear();
+        if (seed % 100 == 1) {
+          book.orders.clear();
+          next_model.clear();
+        }
       });
       if (keep) {
         model = next_model;

@@ -45,16 +45,28 @@ void run(State& queues, const Op& op) {
       names.push_front(Name(name_of(op.value)));
       break;
     case 2:
-      if (!numbers.empty()) numbers.pop_front(), names.pop_front();
+      if (!numbers.empty()) {
+        numbers.pop_front();
+        names.pop_front();
+      }
       break;
     case 3:
-      if (!numbers.empty()) numbers.pop_back(), names.pop_back();
+      if (!numbers.empty()) {
+        numbers.pop_back();
+        names.pop_back();
+      }
       break;
     case 4:
-      if (!numbers.empty()) numbers[op.key % numbers.size()] = number, names[op.key % names.size()].append("+more");
+      if (!numbers.empty()) {
+        numbers[op.key % numbers.size()] = number;
+        names[op.key % names.size()].append("+more");
+      }
       break;
     default:
-      if (op.key % 50 == 0) numbers.clear(), names.clear();
+      if (op.key % 50 == 0) {
+        numbers.clear();
+        names.clear();
+      }
       if constexpr (!is_model) {
         if (op.key % 50 == 1) names = names.clone();
       }

@@ -193,7 +193,11 @@ TEST_CASE("padding is zero after a handler, and clearing it harms no memory that
         state.list.push_back(soil(value));
         soil(state.list[key % state.list.size()]);
         if (key == 0) state.list.erase(0, state.list.size() / 2);
-        if (key == 1) state.list.clear(), state.queue.clear(), state.pool.clear();
+        if (key == 1) {
+          state.list.clear();
+          state.queue.clear();
+          state.pool.clear();
+        }
         soil(state.queue.emplace_back(value));
         soil(state.pool[state.pool.insert(value)]);
         soil(state.map[key].pair[1]);

@@ -109,12 +109,19 @@ struct Counters {
   HashMap<Number, Counted> hash_map;
 
   void add() {
-    indexed.resize(1), viewed.resize(1000), ring.push_back({}), found.insert({}), visited.insert({});
+    indexed.resize(1);
+    viewed.resize(1000);
+    ring.push_back({});
+    found.insert({});
+    visited.insert({});
     map[1], hash_map[1];
   }
   void read() const {
-    ++indexed[0].reads, ++ring.front().reads, ++found[{0, 1}].reads;
-    ++map.at(1).reads, ++hash_map.begin()->second.reads;
+    ++indexed[0].reads;
+    ++ring.front().reads;
+    ++found[{0, 1}].reads;
+    ++map.at(1).reads;
+    ++hash_map.begin()->second.reads;
     visited.for_each([](auto, const Counted& each) { ++each.reads; });
     for (const Counted& each : viewed.view()) ++each.reads;
   }
@@ -343,7 +350,10 @@ TEST_SUITE("undo_log") {
     TwinState<Everything> twins(3072 * kib, 4096 * kib);
     twins.step(true, fill);
     undo_then_commit(twins, [](Everything& state) {
-      for (int round = 0; round < 3; ++round) clear(state), fill(state);
+      for (int round = 0; round < 3; ++round) {
+        clear(state);
+        fill(state);
+      }
     });
     CHECK(twins.state().map.size() == 1500);
   }

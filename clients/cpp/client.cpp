@@ -134,7 +134,8 @@ ClientResult<std::uint64_t> Client::subscribe(const Address& actor, std::string_
   const std::uint64_t number = LOCKSTEP_TRY(async_.subscribe(actor, stream, start));
   std::optional<SubscriptionItem> item;
   const auto is_answered = [&] {
-    while ((item = async_.next_item()) && item->subscription != number) items_.push_back(std::move(*item));
+    for (item = async_.next_item(); item && item->subscription != number; item = async_.next_item())
+      items_.push_back(std::move(*item));
     return item.has_value();
   };
   if (!run_until(request_timeout_, is_answered)) {

@@ -140,7 +140,8 @@ Instant Session::heartbeat_deadline() const {
 
 void Session::send_heartbeat(Instant now) {
   last_heartbeat_at_ = now;
-  if (std::exchange(awaits_heartbeat_, true)) return fail_over("timed out waiting for the reply to a heartbeat");
+  if (awaits_heartbeat_) return fail_over("timed out waiting for the reply to a heartbeat");
+  awaits_heartbeat_ = true;
   send_hello(State::ready);
 }
 
@@ -173,7 +174,10 @@ void Session::leave_node(std::string reason) {
 }
 
 void Session::on_written(std::size_t bytes, Instant now) {
-  if (bytes != 0 && !std::exchange(awaiting_reply_, true)) silent_since_ = now;
+  if (bytes != 0 && !awaiting_reply_) {
+    awaiting_reply_ = true;
+    silent_since_ = now;
+  }
   written_ += bytes;
   if (written_ != output_.size()) return;
   output_.clear();

@@ -66,7 +66,8 @@ class LeaderSearch {
   /// starts over. It gives up instead, and returns nothing, if the client has never connected or if the pause would
   /// reach `deadline`.
   [[nodiscard]] std::optional<ConnectAttempt> next(Instant now, Instant deadline) {
-    if (!std::exchange(searching_, true)) {
+    if (!searching_) {
+      searching_ = true;
       if (redirects_ == 0) outage_since_ = now;
       // Once every node has replied not_leader, pause before trying them again.
       tried_ = redirects_ != 0 && redirects_ % options_.nodes == 0 ? options_.nodes : 0;

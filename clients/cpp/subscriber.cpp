@@ -124,9 +124,11 @@ void Subscriber::on_item(Subscription& subscription, const Response& response) {
   // Every subscription begins with a `start` item, which gives a position to resume from. The node's first item may be
   // a warning that events were dropped (gap) or that the requested position is invalid (reset). In that case, `start`
   // keeps the requested position, so that a subscriber that resumes from it cannot miss the warning.
-  if (!std::exchange(subscription.has_started, true))
+  if (!subscription.has_started) {
+    subscription.has_started = true;
     items_.push_back(
         {id, Kind::start, item.kind == StreamItemKind::heartbeat ? item.position : subscription.from.position});
+  }
   subscription.from = {.position = item.position};
   if (item.kind == StreamItemKind::gap) items_.push_back({id, Kind::gap, item.position});
   if (item.kind == StreamItemKind::reset) items_.push_back({id, Kind::reset, item.position});

@@ -123,7 +123,8 @@ Transport::Transferred Transport::read(std::span<std::byte> into) {
     return SSL_read_ex(ssl_, into.data(), into.size(), &got) == 1 ? got : finish(0);
   }
   got = read_raw(into);
-  const bool is_first = got != 0 && !std::exchange(has_received_, true);
+  const bool is_first = got != 0 && !has_received_;
+  if (is_first) has_received_ = true;
   if (is_first && got > 1 && into[0] == std::byte{SSL3_RT_ALERT} && into[1] == std::byte{SSL3_VERSION_MAJOR})
     return std::unexpected("the node requires TLS; enable TLS in the client (--tls or --tls-ca)");
   return finish(got);

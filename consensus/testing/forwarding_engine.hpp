@@ -56,7 +56,10 @@ class ForwardingEngine : public Engine {
     return pass(now_ms, update, [&](Update& own) { return inner_->catch_up(now_ms, member, own); });
   }
   void hint(std::uint64_t now_ms, Update& update) override {
-    (void)pass(now_ms, update, [&](Update& own) -> Result<void> { return inner_->hint(now_ms, own), Result<void>{}; });
+    (void)pass(now_ms, update, [&](Update& own) -> Result<void> {
+      inner_->hint(now_ms, own);
+      return Result<void>{};
+    });
   }
   void may_lead(bool allowed) override { inner_->may_lead(allowed); }
   void start_recovery() override {

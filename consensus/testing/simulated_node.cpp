@@ -158,7 +158,8 @@ void SimulatedNode::check_status() {
     world_.violate(fmt::format("node {}: durable index is {} but the log on disk ends at {}", id, status.durable_index,
                                disk.last_index()));
   if (status.role != Role::leader) return;
-  if (std::exchange(seen_role_term_, status.term) != status.term && world_.chance(0.5))
+  const auto seen_term = std::exchange(seen_role_term_, status.term);
+  if (seen_term != status.term && world_.chance(0.5))
     schedule(world_.now_us + world_.below(3000), SimulationEvent::operate_after_election);
   const auto [known, first] = world_.leader_of.emplace(status.term, id);
   if (known->second != id)

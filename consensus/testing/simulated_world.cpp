@@ -24,7 +24,10 @@ SimulatedWorld::SimulatedWorld(const SimulationOptions& run_options) : options(r
   duplication = options.reorder ? 0.05 : 0;
   pre_vote = chance(0.7);
   if (chance(0.3)) in_flight_entries = 2 + static_cast<std::uint32_t>(below(30));
-  if (options.snapshots) snapshot_every = 20 + below(100), trailing = below(40);
+  if (options.snapshots) {
+    snapshot_every = 20 + below(100);
+    trailing = below(40);
+  }
 }
 
 bool SimulatedWorld::chance(double probability) {

@@ -41,7 +41,8 @@ class Pacer {
   /// the amount still to transfer.
   [[nodiscard]] Step next(std::size_t remaining_bytes) {
     const std::uint64_t due = due_bytes();
-    idle_steps_ = std::exchange(last_due_bytes_, due) == due ? idle_steps_ + 1 : 0;
+    idle_steps_ = last_due_bytes_ == due ? idle_steps_ + 1 : 0;
+    last_due_bytes_ = due;
     const bool is_late = mode() != Mode::paced || due > done_bytes_ + max_lag_bytes;
     const std::size_t limit = is_late ? large_request_bytes : small_request_bytes;
     const Step step{std::min(remaining_bytes, limit), !is_late && due <= done_bytes_ && idle_steps_ < max_idle_steps};

@@ -83,7 +83,10 @@ Result<FileId> PosixFiles::open(const std::string& path, OpenMode mode) {
   const bool makes = (flags & O_CREAT) != 0;
   int fd = attempt(makes ? flags | O_EXCL : flags);
   bool is_new = makes;
-  if (fd < 0 && errno == EEXIST && (flags & O_EXCL) == 0) fd = attempt(flags), is_new = false;
+  if (fd < 0 && errno == EEXIST && (flags & O_EXCL) == 0) {
+    fd = attempt(flags);
+    is_new = false;
+  }
   if (fd < 0 && errno == EINVAL && (flags & O_DIRECT) != 0) {
     // tmpfs before Linux 6.5 and some FUSE file systems create the file and then reject O_DIRECT. Buffered I/O is a
     // safe fallback, because durability relies on fdatasync.

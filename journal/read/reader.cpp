@@ -217,7 +217,10 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
       continue;
     }
     const BlockHeader& header = *block.header;
-    if (!std::exchange(position_known_, true)) position_ = position_before(header);
+    if (!position_known_) {
+      position_known_ = true;
+      position_ = position_before(header);
+    }
     if (!is_ignorable(header.type))
       if (const auto defect = continuity_defect(position_, header)) {
         gap_ = true;
@@ -248,7 +251,10 @@ Result<bool> JournalReader::skip_corruption() {
   }
   position_known_ = false;
   begins_journal_ = false;
-  if (std::exchange(gap_, false)) return true;  // The block was out of sequence but intact, so resume at it.
+  if (gap_) {  // The block was out of sequence but intact, so resume at it.
+    gap_ = false;
+    return true;
+  }
   if (!sealed_ && segment_.resume_after()) return true;
   if (sealed_) ++segment_id_;  // Skip the segment that failed to open.
   sealed_ = true;

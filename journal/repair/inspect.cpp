@@ -161,7 +161,10 @@ Result<void> Inspection::scan_used(BlockStream& segment, SegmentInfo& info, std:
   context.check_records = depth_ != InspectDepth::blocks;
   context.begins_journal = at == 0 && info_.hard_state.oldest_segment_id > 1;
   auto first = LOCKSTEP_TRY(scan_segment(segment, context));
-  if (info_.segments.empty()) info_.first_index = first.before.index + 1, info_.first_seq = first.before.seq + 1;
+  if (info_.segments.empty()) {
+    info_.first_index = first.before.index + 1;
+    info_.first_seq = first.before.seq + 1;
+  }
   add(info, first);
   before_ = first.position;
   unsealed_ = !first.sealed && (first.tail == TailClass::clean || first.tail == TailClass::torn);

@@ -101,8 +101,10 @@ Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& 
   std::memcpy(next.config, page_.config, sizeof next.config);
   const auto base = LOCKSTEP_TRY(log_base_of(next));
   next.snapshot_term = base->term;
-  if (next.recovery_target_index <= page_.index)
-    next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
+  if (next.recovery_target_index <= page_.index) {
+    next.recovery_state = RecoveryState::normal;
+    next.recovery_target_index = 0;
+  }
   return state.store(next);
 }
 

@@ -58,7 +58,10 @@ Result<void> SnapshotWriter::add_pages(std::span<const std::byte> pages) {
 }
 
 void SnapshotWriter::end_arena() {
-  if (std::exchange(arena_open_, false)) arenas_.back().digest = state_.end_arena(arenas_.back().actor_type);
+  if (arena_open_) {
+    arena_open_ = false;
+    arenas_.back().digest = state_.end_arena(arenas_.back().actor_type);
+  }
 }
 
 void SnapshotWriter::end_shard() {

@@ -20,7 +20,10 @@ void put_bytes(std::vector<std::byte>& content, std::uint64_t offset, std::span<
 
 Survival draw_survivors(std::mt19937_64& random) {
   return [&random, coins = std::uint64_t{0}, left = 0](std::size_t) mutable {
-    if (left == 0) coins = random(), left = 64;
+    if (left == 0) {
+      coins = random();
+      left = 64;
+    }
     --left;
     return (std::exchange(coins, coins >> 1) & 1) != 0;
   };

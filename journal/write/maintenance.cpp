@@ -48,9 +48,15 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
   next.acknowledged = acknowledged_;
   next.boot_clock = boot_clock_;
   next.backup_index = backup_index_;
-  if (pending_vote_) next.term = pending_vote_->term, next.voted_for = pending_vote_->voted_for;
+  if (pending_vote_) {
+    next.term = pending_vote_->term;
+    next.voted_for = pending_vote_->voted_for;
+  }
   if (truncate_flag_pending_) next.flags |= hard_state_has_truncates;
-  if (normal_state_pending_) next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
+  if (normal_state_pending_) {
+    next.recovery_state = RecoveryState::normal;
+    next.recovery_target_index = 0;
+  }
   return next;
 }
 

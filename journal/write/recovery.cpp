@@ -331,8 +331,10 @@ Result<void> Recovery::drop_preallocated() {
   HardState next = next_incarnation();
   next.newest_segment_id = last_used_id();
   // The repair is complete once the journal again holds every batch that this member may have acknowledged.
-  if (next.recovery_state == RecoveryState::repairing && position_.index >= next.recovery_target_index)
-    next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
+  if (next.recovery_state == RecoveryState::repairing && position_.index >= next.recovery_target_index) {
+    next.recovery_state = RecoveryState::normal;
+    next.recovery_target_index = 0;
+  }
   // Set the flag if the scan found a skip record. A hard state restored from a backup may lack the flag, and replay
   // would then execute messages that an operator had skipped.
   if (has_skips_) next.flags |= hard_state_has_skips;
@@ -445,7 +447,8 @@ Result<void> initialise(Disk& disk, const RecoveryOptions& options, const Journa
   first.replica_id = options.replica_id.value_or(0);
   if (options.cluster || first.replica_id != 0) first.flags = hard_state_is_member;
   if (options.joins) {
-    first.recovery_state = RecoveryState::recovering, first.recovery_target_index = unknown_recovery_target;
+    first.recovery_state = RecoveryState::recovering;
+    first.recovery_target_index = unknown_recovery_target;
     // Start the restart counter (incarnation) at a random value. Otherwise the new member's client connections could be
     // confused with those that the journal records for an earlier member with the same id.
     first.incarnation = 1U << 15U | xxh3_64(object_bytes(seed)) >> 49U;

@@ -289,8 +289,10 @@ Consumed HttpCodec::take_request(Connection& connection, std::string_view input,
     return {input.size(), Then::linger};
   }
   if (*bytes == 0) {
-    if (std::exchange(exchange.request.expects_continue, false))
+    if (exchange.request.expects_continue) {
+      exchange.request.expects_continue = false;
       outbox_.open(connection) += "HTTP/1.1 100 Continue\r\n\r\n";
+    }
     return {};
   }
   if (polled_bytes_ > max_polled_bytes) return {0, Then::wait_capacity};

@@ -86,7 +86,8 @@ void InvariantChecker::note_change(const Address& actor) {
 }
 
 std::optional<Violation> InvariantChecker::check(InvariantFunctions ActorType::* kind, Changes& changes) {
-  if (!std::exchange(changes.any, false)) return std::nullopt;
+  if (!changes.any) return std::nullopt;
+  changes.any = false;
   checking_ = &changes;
   for (const Address& actor : std::exchange(changes.actors, {})) {
     checked_actor_ = &actor;
@@ -236,8 +237,8 @@ class CheckedReplay final : DeliveryObserver {
     result_.is_at_start = result_.violation.has_value();
     execution.executor(0).observe_deliveries(this);
     const auto after_batch = [&] {
-      if (std::exchange(finished_batch_, execution.pool().executed_by_all()) != finished_batch_ && is_check_due_)
-        check_state();
+      const auto finished_before = std::exchange(finished_batch_, execution.pool().executed_by_all());
+      if (finished_before != finished_batch_ && is_check_due_) check_state();
       return result_.violation.has_value();
     };
     if (!result_.violation) LOCKSTEP_TRY(replayer_.run_through(last_batch, after_batch));

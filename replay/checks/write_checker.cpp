@@ -108,7 +108,9 @@ std::optional<std::uint64_t> ShadowImage::revert(const Arena& arena, std::uint64
   const std::uint64_t end = std::min(offset + bytes, arena.header().high_water_bytes);
   cover(end);
   std::optional<std::uint64_t> first;
-  while (offset < end && (offset = find_flag(offset, end, false)) < end) {
+  while (offset < end) {
+    offset = find_flag(offset, end, false);
+    if (offset >= end) break;
     const std::span<std::byte> actual = arena.piece_at(offset);
     const std::byte* const expected = &expected_[offset];
     const std::uint64_t count = find_flag(offset, std::min(end, offset + actual.size()), true) - offset;

@@ -43,10 +43,16 @@ struct Careless {
     if (what == "stop") cx.stop();
     if (what == "mutable") ++items.peek(m.a()).reads;
     if (what == "far") (&items[0])[m.a()].n = 1;
-    if (what == "late declaration") ++items.peek(1).reads, ++items[1].n;
+    if (what == "late declaration") {
+      ++items.peek(1).reads;
+      ++items[1].n;
+    }
     if (what == "const_cast") const_cast<std::int64_t&>(data.accounts.peek(1)->cents) = 9;
     if (what == "overrun") std::memcpy(&data.list[m.a()], "abc", 3);
-    if (what == "last block") fresh.resize(1024), std::memcpy(&fresh.back(), "123456789", 9);
+    if (what == "last block") {
+      fresh.resize(1024);
+      std::memcpy(&fresh.back(), "123456789", 9);
+    }
     if (what == "growth") dangle(items[0].n, [&] { items.reserve(items.capacity() + 1); });
     if (what == "new vector") dangle(fresh.emplace_back(), [&] { fresh.reserve(100); });
     if (what == "ring growth") dangle(data.queue[0], [&] { grow_queue(); });

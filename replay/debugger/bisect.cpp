@@ -277,7 +277,10 @@ std::map<InvocationId, RecordPair> differing_invocations(const Evidence& one, co
     const auto twin = range.contains(record.batch()) ? of_one.find(record.info.id) : of_one.end();
     if (twin == of_one.end() || twin->second->actor() != record.actor() || have_same_result(*twin->second, record))
       continue;
-    if (std::exchange(range.last, record.batch()) != record.batch()) found.clear();
+    if (range.last != record.batch()) {
+      range.last = record.batch();
+      found.clear();
+    }
     const RecordPair& records = found[record.info.id] = {twin->second, &record};
     if (is_invoked && have_same_input(records)) {
       for (const InvocationId& id : suspects) found.erase(id);

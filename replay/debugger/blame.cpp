@@ -119,7 +119,8 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
 
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
     observed.host.observe_invocations(nullptr);
-    if (!std::exchange(has_committed_, false)) return;
+    if (!has_committed_) return;
+    has_committed_ = false;
     const WrittenImage image{image_, writes_};
     if (locator_.may_have_moved(image) || tracker_.may_have_changed(image)) compare_value(observed, effects);
     exists_ = !image_.empty();

@@ -186,7 +186,10 @@ struct Fixture {
     const Now now{.real_ns = clock.real_ns(), .steady_ns = clock.steady_ns()};
     replicator->do_work(now);
     for (PeerMesh* const other : {leader_mesh.get(), third_mesh.get()})
-      if (other != nullptr) other->poll(now, leader), other->flush();
+      if (other != nullptr) {
+        other->poll(now, leader);
+        other->flush();
+      }
     clock.advance(100'000);
   }
   void poll_times(int count) {
@@ -450,7 +453,10 @@ TEST_CASE("leadership transfer tries each connected voter in turn and skips thos
   fixture.mesh->set_peers({Fixture::address_of(2), Fixture::address_of(3)}, {});
   const auto asked = [&](int times) {
     fixture.engine.transfer_targets.clear();
-    for (int i = 0; i < times; ++i) fixture.replicator->begin_drain(), fixture.poll_once();
+    for (int i = 0; i < times; ++i) {
+      fixture.replicator->begin_drain();
+      fixture.poll_once();
+    }
     return fixture.engine.transfer_targets;
   };
   CHECK(asked(2) == std::vector<NodeId>{2, 2});  // Node 3 is not connected.

@@ -39,7 +39,10 @@ int SkipAgreement::begin_term() {
   const consensus::Status& status = context_.engine.status();
   if (status.role != consensus::Role::leader) return 0;
   // A leader's log has every committed batch.
-  if (!std::exchange(knows_earlier_commits_, true)) file_->note_committed_earlier(status.last_index);
+  if (!knows_earlier_commits_) {
+    knows_earlier_commits_ = true;
+    file_->note_committed_earlier(status.last_index);
+  }
   if (!context_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;
   int sealed = 0;
   for (const Skip& skip : skips_.unrecorded) {

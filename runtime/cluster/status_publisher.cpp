@@ -88,7 +88,10 @@ constexpr std::uint64_t members_refresh_interval_ms = 50;
 void StatusPublisher::publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download,
                               const MemberHealth& verdict) {
   const consensus::Status& current = context_.engine.status();
-  if (current.leader != 0 && std::exchange(led_term_, current.term) != current.term) counters_.leaders_total.add();
+  if (current.leader != 0 && led_term_ != current.term) {
+    led_term_ = current.term;
+    counters_.leaders_total.add();
+  }
   const std::lock_guard lock(mutex_);
   status_ = current;
   fetching_ = download;

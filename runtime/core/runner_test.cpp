@@ -119,7 +119,8 @@ struct Blocker final : Agent {
     const int before = echo.echoes.load(std::memory_order_relaxed);
     while (echo.echoes.load(std::memory_order_relaxed) < before + 3) {
     }
-    return calls.fetch_add(1, std::memory_order_relaxed), 1;
+    calls.fetch_add(1, std::memory_order_relaxed);
+    return 1;
   }
   const Echo& echo;
   int polls = 0;

@@ -79,7 +79,8 @@ bool SignalStack::is_overflow(const void* address) const {
 }
 
 bool SignalStack::open_reserve() {
-  return std::exchange(is_closed_, false) && mprotect(reserve_, reserve_bytes, PROT_READ | PROT_WRITE) == 0;
+  const bool was_closed = std::exchange(is_closed_, false);
+  return was_closed && mprotect(reserve_, reserve_bytes, PROT_READ | PROT_WRITE) == 0;
 }
 
 void SignalStack::close_reserve() {

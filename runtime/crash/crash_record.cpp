@@ -134,7 +134,8 @@ void CrashFile::store_crash(const Crash& crash) {
   const std::uint64_t finished = gate_->finished();
   Crash& stored = record_.crash;
   std::uint32_t count = stored.count;
-  if (!std::exchange(has_crashed_, true)) {
+  if (!has_crashed_) {
+    has_crashed_ = true;
     const bool repeats = record_.conditions == conditions_ && stored.invocation.id.batch > finished;
     const bool must_stay_halted = stored.halts() && record_.vote.is_cast != 0;  // See open().
     count = repeats || must_stay_halted ? count + 1 : 1;
@@ -161,7 +162,9 @@ void CrashFile::note_committed_earlier(std::uint64_t batch) {
 Result<void> CrashFile::distrust() {
   const Lock lock(*this);
   unseen_by_file_ = no_unseen_batch;
-  return std::exchange(record_.first_unseen, no_unseen_batch) == no_unseen_batch ? Result<void>{} : store();
+  if (record_.first_unseen == no_unseen_batch) return {};
+  record_.first_unseen = no_unseen_batch;
+  return store();
 }
 
 std::uint64_t CrashFile::first_unseen(std::uint64_t started) const {

@@ -139,7 +139,8 @@ void InvocationMonitor::leave_query() {
 
 void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure,
                                    const StringKey& key) {
-  if (std::exchange(context_.is_heap_suspect, false)) {
+  if (context_.is_heap_suspect) {
+    context_.is_heap_suspect = false;
     // The query was interrupted inside the memory allocator and may have left it locked. Test that with an allocation.
     // If it blocks, the watchdog ends the process.
     marker_.limit.store(TimeLimit::query, std::memory_order_relaxed);  // The other limit counts only CPU time.

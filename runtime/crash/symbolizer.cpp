@@ -54,8 +54,8 @@ bool has_const_type(Dwarf_Die entry) {
     const int tag = dwarf_tag(&entry);
     if (tag == DW_TAG_subroutine_type) return true;
     if (tag == DW_TAG_const_type) is_const = true;
-    if (tag == DW_TAG_pointer_type && !std::exchange(is_const, false)) return false;
-    if (tag == DW_TAG_reference_type) is_const = false;
+    if (tag == DW_TAG_pointer_type && !is_const) return false;
+    if (tag == DW_TAG_pointer_type || tag == DW_TAG_reference_type) is_const = false;
   }
   const std::string_view name = dwarf_diename(&entry) != nullptr ? dwarf_diename(&entry) : "";
   const bool is_pointer = name.starts_with("unique_ptr<") || name.starts_with("shared_ptr<");

@@ -112,16 +112,23 @@ void DataLimit::check() {
   bool is_slow = false;
   for (std::size_t i = 0; i < executors_.size(); ++i) {
     const std::uint64_t steps = executors_[i].steps.load(std::memory_order_relaxed);
-    if (std::exchange(seen_steps_[i], steps) == steps && steps % 2 == 1) is_slow = true;
+    if (seen_steps_[i] == steps && steps % 2 == 1) is_slow = true;
+    seen_steps_[i] = steps;
   }
   if (!is_slow) return lift();
   // Set the limit only once, so that the minimum headroom is not granted again and again.
-  if (!std::exchange(is_set_, true)) limit_data(host_limits().cgroup_memory_bytes / 8 * 7);
+  if (!is_set_) {
+    is_set_ = true;
+    limit_data(host_limits().cgroup_memory_bytes / 8 * 7);
+  }
 }
 
 void DataLimit::lift() {
   const rlimit none{RLIM_INFINITY, RLIM_INFINITY};
-  if (std::exchange(is_set_, false)) ::setrlimit(RLIMIT_DATA, &none);
+  if (is_set_) {
+    is_set_ = false;
+    ::setrlimit(RLIMIT_DATA, &none);
+  }
 }
 
 }  // namespace lockstep

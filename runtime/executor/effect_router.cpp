@@ -69,7 +69,10 @@ EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, Sessi
 void EffectRouter::route_request(std::span<const std::byte> effects, const Delivery& request, Shard& shard,
                                  StoredReply* stored) {
   if (effects.empty()) [[unlikely]] {
-    if (std::exchange(delays_empty_reply_, false)) return await_reply(request);
+    if (delays_empty_reply_) {
+      delays_empty_reply_ = false;
+      return await_reply(request);
+    }
     effects = object_bytes(empty_reply);
   } else if (frame_at<EffectHeader>(effects).kind == EffectKind::send && !has_reply(effects)) {
     await_reply(request);

@@ -129,7 +129,10 @@ TEST_CASE("io_uring works without CAP_IPC_LOCK and with a low RLIMIT_MEMLOCK") {
     limit.rlim_cur = 64 << 10;
     if (::setrlimit(RLIMIT_MEMLOCK, &limit) != 0) return 2;
     const auto reactor = make_reactor(Backend::uring);
-    if (!reactor) return log_line(LogLevel::error, "test", reactor.error().message), 3;
+    if (!reactor) {
+      log_line(LogLevel::error, "test", reactor.error().message);
+      return 3;
+    }
     return echoes(**reactor) ? 0 : 4;
   });
   CHECK(result == 0);

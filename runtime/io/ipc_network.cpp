@@ -12,7 +12,10 @@ namespace lockstep::io {
 
 Result<Endpoint> IpcNetwork::listen(const Endpoint& at) {
   const Endpoint bound = LOCKSTEP_TRY(network_.listen(at));
-  if (at.is_local) local_listener_ = listeners_, path_ = at.host;
+  if (at.is_local) {
+    local_listener_ = listeners_;
+    path_ = at.host;
+  }
   ++listeners_;
   return bound;
 }
@@ -65,7 +68,10 @@ IpcNetwork::Client* IpcNetwork::find(ConnectionId id) {
   if (event.kind == NetworkEventKind::closed) {
     // The client's last frames may be requests, or may close its session.
     client->input.resize(IpcChannel::ring_bytes);
-    if (!std::exchange(client->is_closing, true)) transfer(event.connection, *client);
+    if (!client->is_closing) {
+      client->is_closing = true;
+      transfer(event.connection, *client);
+    }
     events_.push_back(event);
     closed_.push_back(event.connection);
   } else if (event.data.size() <= client->wakeups_requested) {

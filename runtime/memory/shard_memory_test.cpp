@@ -216,7 +216,10 @@ TEST_CASE("the state does not depend on when it is hashed, or on a snapshot in p
       busy.memory.digest();
       CopyPool pool;
       const FrozenMemory frozen(busy.memory, pool);
-      for (int step = 0; step < 10; ++step) quiet.step(), busy.step();
+      for (int step = 0; step < 10; ++step) {
+        quiet.step();
+        busy.step();
+      }
     }
     CHECK(busy.traps == quiet.traps);
     CHECK(busy.memory.digest() == quiet.memory.digest());

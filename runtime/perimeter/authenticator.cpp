@@ -65,7 +65,10 @@ std::shared_ptr<const CredentialTable> ClientAccess::table() const {
 /// half-written file would revoke the credentials that are still missing from it.
 void ClientAccess::watch_file() {
   const std::string version = file_version(options_.credentials);
-  if (std::exchange(seen_version_, version) != version) return;
+  if (seen_version_ != version) {
+    seen_version_ = version;
+    return;
+  }
   const bool is_new = std::exchange(loaded_version_, version) != version;
   if (!is_new && !is_stale()) return;
   if (const auto loaded = reload_credentials())

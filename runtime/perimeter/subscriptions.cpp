@@ -102,7 +102,8 @@ void Subscriptions::begin_poll(std::int64_t now_ns) {
 }
 
 bool Subscriptions::has_fallen_behind() {
-  return !std::exchange(is_behind_, intake_.is_behind()) && is_behind_;
+  const bool was_behind = std::exchange(is_behind_, intake_.is_behind());
+  return !was_behind && is_behind_;
 }
 
 // The executors may have stalled, so this cannot wait for the outstanding reads.
@@ -166,7 +167,8 @@ void Subscriptions::write_page(Entry entry, const StreamPage& page, std::span<co
   const std::uint64_t id = entry->first.second;
   subscription.read.position = page.end;
   subscription.read.start = StreamStart::position;
-  const bool has_notice = std::exchange(subscription.read.is_first, false) || page.kind != StreamItemKind::heartbeat;
+  const bool is_first = std::exchange(subscription.read.is_first, false);
+  const bool has_notice = is_first || page.kind != StreamItemKind::heartbeat;
   if (!has_notice && events.empty() && now_ns_ < subscription.heartbeat_ns) return;
   subscription.heartbeat_ns = now_ns_ + stream_wait_ns / 2;
   subscription.sent_bytes += events.size();

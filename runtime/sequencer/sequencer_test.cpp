@@ -96,7 +96,10 @@ TEST_CASE("all client I/O threads get buffers from a full pool") {
   ByteRing first(1 << 16, 4096), second(1 << 16, 4096);
   fixture.sequencer.add_inbound(first);
   fixture.sequencer.add_inbound(second);
-  for (int i = 0; i < 12; ++i) enqueue(first, std::string(3000, 'a')), enqueue(second, std::string(3000, 'b'));
+  for (int i = 0; i < 12; ++i) {
+    enqueue(first, std::string(3000, 'a'));
+    enqueue(second, std::string(3000, 'b'));
+  }
   std::string sources;
   for (std::uint64_t index = 1; index <= 10; ++index) {
     while (fixture.add(std::string(3000, 'c'), 0)) continue;

@@ -53,7 +53,8 @@ void MigrationGuard::run(const SnapshotArena& actor, const std::function<void()>
 
 void MigrationGuard::watch() {
   const std::uint64_t step = marker_.steps.load(std::memory_order_relaxed);
-  watched_ms_ = step == std::exchange(watched_step_, step) ? watched_ms_ + migration_watch_ms : 0;
+  watched_ms_ = step == watched_step_ ? watched_ms_ + migration_watch_ms : 0;
+  watched_step_ = step;
   if (step % 2 == 0 || watched_ms_ <= limit_ms_.load(std::memory_order_relaxed)) return;
   marker_.overdue_step.store(step, std::memory_order_relaxed);
   ::tgkill(::getpid(), marker_.thread.load(std::memory_order_relaxed), timeout_signal);

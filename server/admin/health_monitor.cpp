@@ -18,7 +18,9 @@ int HealthMonitor::do_work(const Now& now) {
   watch_full_disk();
   if (env_.is_member()) watch_lag();
   const std::string stall = find_stall();
-  if (std::exchange(was_stalled_, !stall.empty()) == !stall.empty()) return 0;
+  const bool is_stalled = !stall.empty();
+  if (is_stalled == was_stalled_) return 0;
+  was_stalled_ = is_stalled;
   if (was_stalled_)
     log(LogLevel::warning, "node", "this node is not making progress: {}", stall);
   else

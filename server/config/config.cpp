@@ -78,7 +78,10 @@ Key choice(const char* section, const char* name, Enum NodeConfig::* field,
           [=](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
             const auto wanted = node.value_exact<std::string>();
             for (const auto& [value, meant] : values)
-              if (wanted && *wanted == value) return config.*field = meant, std::nullopt;
+              if (wanted && *wanted == value) {
+                config.*field = meant;
+                return std::nullopt;
+              }
             return "one of " + names;
           },
           [=](const NodeConfig& config) {

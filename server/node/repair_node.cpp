@@ -41,7 +41,8 @@ class RepairNode final : public Node {
     runner_->start();
   }
   Result<void> stop() override {
-    if (!std::exchange(started_, false)) return {};
+    if (!started_) return {};
+    started_ = false;
     const auto deadline = shutdown_deadline(join_timeout_ms());
     runner_->request_stop();
     runner_->join();

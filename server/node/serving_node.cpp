@@ -519,7 +519,8 @@ void ServingNode::await_first_batches(bool is_overdue) {
 }
 
 Result<void> ServingNode::stop() {
-  if (!std::exchange(started_, false)) return {};
+  if (!started_) return {};
+  started_ = false;
   files_ ? stop_threads() : close_journal();
   bundles_.reset();
   upgrades_->stop();

@@ -367,7 +367,9 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   if (!serves_clients()) return {};
   log(LogLevel::info, "node", "serving {}{}", addresses(*node_), config_.ipc.empty() ? "" : ", ipc on " + config_.ipc);
   if (ready_) flush_log();
-  return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_file_text(*node_, service_)) : Result<void>{};
+  auto ready = std::exchange(ready_, std::nullopt);
+  if (!ready) return {};
+  return ready->write(ready_file_text(*node_, service_));
 }
 
 Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {

@@ -147,7 +147,10 @@ RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) cons
 }
 
 Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot) {
-  if (is_standalone_) return start_log_at_end(recovered), Result<void>{};
+  if (is_standalone_) {
+    start_log_at_end(recovered);
+    return Result<void>{};
+  }
   const std::string& directory = recovered.directory;
   stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, recovered.hard_state.value(), snapshot));
   if (bootstrap_ && !is_initial_member())

@@ -276,7 +276,8 @@ class Corpus {
     std::uint64_t total = 0;
     for (const Entry& entry : entries_) {
       const std::uint64_t weight = entry.feature.kind == kind ? (1U << 30U) / entry.runs : 0;
-      if (weight != 0 && random.below(total += weight) < weight) chosen = &entry;
+      total += weight;
+      if (weight != 0 && random.below(total) < weight) chosen = &entry;
     }
     return chosen;
   }
@@ -425,8 +426,9 @@ class Search {
         const auto successes =
             report_.tallies.find({actor.id, handler.message_type, Tally::Role::on, Tally::Result::success});
         const std::uint64_t weight = (1U << 30U) / (10 + (successes != report_.tallies.end() ? successes->second : 0));
-        if (handler.from_clients && !handler.is_query() && random_.below(total += weight) < weight)
-          chosen = handler.message_type;
+        if (!handler.from_clients || handler.is_query()) continue;
+        total += weight;
+        if (random_.below(total) < weight) chosen = handler.message_type;
       }
     }
     return chosen;

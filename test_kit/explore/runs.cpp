@@ -245,7 +245,8 @@ class Run final : Simulation::Listener {
   }
 
   static void report(Transcript& transcript, const Failure& failure) {
-    if (std::exchange(transcript.has_failure, true)) return;
+    if (transcript.has_failure) return;
+    transcript.has_failure = true;
     transcript.failure_kind = transcript.store(failure.kind);
     transcript.failure_title = transcript.store(failure.title);
     transcript.failure_text = transcript.store(failure.text);
@@ -519,7 +520,8 @@ class Run final : Simulation::Listener {
   }
 
   void answer(Request& request, const EffectHeader& reply) {
-    if (std::exchange(request.is_answered, true)) return;
+    if (request.is_answered) return;
+    request.is_answered = true;
     const Action& action = request.stored->action;
     const fbs::Object* const type =
         reply.kind == EffectKind::reply ? application_.message_types().find(reply.message_type) : nullptr;
@@ -739,7 +741,11 @@ class Child {
     const auto cpu = std::chrono::seconds(used.tv_sec) + std::chrono::nanoseconds(used.tv_nsec);
     const auto now = std::chrono::steady_clock::now();
     const std::uint64_t steps = transcript_->steps_taken.load(std::memory_order_relaxed);
-    if (std::exchange(steps_, steps) != steps) step_cpu_ = cpu, step_time_ = now;
+    if (steps_ != steps) {
+      steps_ = steps;
+      step_cpu_ = cpu;
+      step_time_ = now;
+    }
     hangs_ = steps % 2 == 1 && (cpu - step_cpu_ >= jobs_[index_].handler_limit || now - step_time_ >= blocked_limit);
     if (!job_cpu_) job_cpu_ = cpu;
     return hangs_ || cpu - *job_cpu_ >= environment_.run_limit;

@@ -87,7 +87,10 @@ bool are_related(std::string_view a, std::string_view b) {
 std::size_t joined_requests(const Scenario& scenario) {
   std::size_t joined = 0;
   for (bool is_open = false; const Step& step : scenario.steps) {
-    if (step.kind == Action::Kind::request && std::exchange(is_open, step.seq != 0)) ++joined;
+    if (step.kind == Action::Kind::request) {
+      if (is_open) ++joined;
+      is_open = step.seq != 0;
+    }
     if (step.kind == Action::Kind::end_batch) is_open = false;
   }
   return joined;

@@ -27,7 +27,10 @@ struct Wallet {
 
   void on(const Charge& m, lockstep::Context& cx) {
     const bool paid = cents >= m.cents();
-    if (paid) cents -= m.cents(), spent += m.cents();
+    if (paid) {
+      cents -= m.cents();
+      spent += m.cents();
+    }
     cx.answer<Charged>({.paid = paid});
   }
 };

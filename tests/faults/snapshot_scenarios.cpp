@@ -153,7 +153,10 @@ Result<std::string> check_new_directory(const ScenarioState& context, MemoryDisk
   }
   Expectations expected = context.expected;
   expected.acknowledged = whole ? expected.history.size() : 0;
-  if (!whole) expected.history.clear(), expected.first_index = 1;
+  if (!whole) {
+    expected.history.clear();
+    expected.first_index = 1;
+  }
   auto verdict = check_restart(left, expected);
   if (!verdict) return verdict;
   if (!whole) snapshot = 0;  // If the copy did not finish, startup must find no snapshot.

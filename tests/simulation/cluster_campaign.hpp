@@ -22,9 +22,13 @@ struct CampaignStats {
   std::uint64_t repaired = 0;  ///< Journals repaired from peers.
 
   void add(const CampaignStats& other) {
-    replied += other.replied, queries += other.queries, terms += other.terms, roots += other.roots;
+    replied += other.replied;
+    queries += other.queries;
+    terms += other.terms;
+    roots += other.roots;
     faults.crashes += other.faults.crashes, faults.failures += other.faults.failures,
-        faults.corrupt += other.faults.corrupt, repaired += other.repaired;
+        faults.corrupt += other.faults.corrupt;
+    repaired += other.repaired;
     maintenance.changes += other.maintenance.changes, maintenance.shutdowns += other.maintenance.shutdowns,
         maintenance.lost_disks += other.maintenance.lost_disks;
   }
@@ -66,7 +70,10 @@ class ClusterCampaign {
       members_.step();
     }
     if (members_.violation().empty()) injector_.stop();
-    if (!members_.wait([&] { return reopen_pending(members_, test_clients_), operator_.finish(); }))
+    if (!members_.wait([&] {
+          reopen_pending(members_, test_clients_);
+          return operator_.finish();
+        }))
       members_.oracle().report_violation(invariant::convergence, "a membership change or shutdown did not complete");
     if (members_.violation().empty()) check_convergence(members_, test_clients_);
     stats_.faults = injector_.stats();

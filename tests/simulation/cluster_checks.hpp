@@ -33,7 +33,10 @@ inline void check_convergence(SimulatedMembers& members, TestClients& test_clien
   if (!members.wait(
           [&] { return reopen_pending(members, test_clients), test_clients.finish(), test_clients.all_replied(); }))
     return oracle.report_violation(invariant::convergence, "some requests never received a reply");
-  if (!members.wait([&] { return reopen_pending(members, test_clients), members.all_caught_up(); }))
+  if (!members.wait([&] {
+        reopen_pending(members, test_clients);
+        return members.all_caught_up();
+      }))
     return oracle.report_violation(invariant::convergence, "some members did not apply the whole log");
   if (const std::string client_violation = test_clients.violation(); !client_violation.empty())
     oracle.report_violation(invariant::exactly_once, client_violation);

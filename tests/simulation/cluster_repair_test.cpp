@@ -35,7 +35,10 @@ struct RepairFixture {
 
   void work(std::uint64_t replies) {
     const std::uint64_t before = test_clients.replied();
-    REQUIRE_MESSAGE(wait([&] { return test_clients.act(), test_clients.replied() > before + replies; }),
+    REQUIRE_MESSAGE(wait([&] {
+                      test_clients.act();
+                      return test_clients.replied() > before + replies;
+                    }),
                     members.describe());
   }
   template <class Condition>
@@ -236,7 +239,12 @@ TEST_CASE("repair replaces a former leader's corrupt uncommitted batches with co
     const std::size_t tail_offset = round_up_to_block(used_bytes(disk.bytes(path)));
     fixture.members.isolate(first);
     // New batches now reach only the isolated leader's disk.
-    fixture.members.wait([&] { return fixture.test_clients.act(), false; }, 100'000'000);
+    fixture.members.wait(
+        [&] {
+          fixture.test_clients.act();
+          return false;
+        },
+        100'000'000);
     fixture.kill(first);
     const auto batches = find_blocks(fixture.members.disk_of(first), path, tail_offset, BlockType::batch);
     bool& seen = batches.size() > 1 ? was_first : was_alone;
@@ -258,7 +266,12 @@ TEST_CASE("after all members crash they repair corrupt batches that were replica
   const std::uint32_t leader = fixture.members.leader().value();
   // New batches reach every disk, but the leader receives no acknowledgements.
   for (std::uint32_t other = 0; other < 3; ++other) fixture.members.fabric().cut(other, leader);
-  fixture.members.wait([&] { return fixture.test_clients.act(), false; }, 100'000'000);
+  fixture.members.wait(
+      [&] {
+        fixture.test_clients.act();
+        return false;
+      },
+      100'000'000);
   for (std::uint32_t i = 0; i < 3; ++i) fixture.kill(i);
   fixture.members.fabric().heal();
   for (std::uint32_t i = 0; i < 2; ++i)
@@ -284,8 +297,10 @@ TEST_CASE("after a log truncation a member repairs corruption in a discarded bat
     const std::string path = used_segments(fixture.members.at(first).disk()).back();
     const std::size_t tail_offset = round_up_to_block(used_bytes(fixture.members.at(first).disk().bytes(path)));
     fixture.members.isolate(first);
-    REQUIRE(
-        fixture.wait([&] { return fixture.test_clients.act(), fixture.members.leader().value_or(first) != first; }));
+    REQUIRE(fixture.wait([&] {
+      fixture.test_clients.act();
+      return fixture.members.leader().value_or(first) != first;
+    }));
     fixture.members.fabric().heal();
     fixture.work(300);
     fixture.kill(first);
@@ -323,7 +338,12 @@ TEST_CASE("a corrupt truncation record is repaired while the log is still shorte
     const std::uint32_t first = fixture.members.leader().value();
     const auto status = [&] { return fixture.members.status(first).value(); };
     fixture.members.isolate(first);
-    fixture.members.wait([&] { return fixture.test_clients.act(), false; }, 100'000'000);
+    fixture.members.wait(
+        [&] {
+          fixture.test_clients.act();
+          return false;
+        },
+        100'000'000);
     const std::uint64_t lost = status().last_index;
     REQUIRE(fixture.wait([&] { return fixture.members.leader().value_or(first) != first; }));
     fixture.members.fabric().heal();
@@ -414,7 +434,10 @@ TEST_CASE("repair succeeds when the snapshot fetched from a peer is the same as 
     const auto state_of = [&](std::uint32_t member) {
       return load_hard_state(members.at(member).disk(), "/node").value();
     };
-    REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), state_of(1).oldest_segment_id > 1; }),
+    REQUIRE_MESSAGE(members.wait([&] {
+      test_clients.act();
+      return state_of(1).oldest_segment_id > 1;
+    }),
                     members.describe());
     const auto same_snapshot = [&] {
       return state_of(0).snapshot_index == state_of(1).snapshot_index &&

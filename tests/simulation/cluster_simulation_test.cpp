@@ -52,7 +52,10 @@ TEST_CASE("three nodes elect a leader and reach identical states") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());
   TestClients test_clients(members, 3, 1);
-  members.wait([&] { return test_clients.act(), test_clients.replied() > 300; });
+  members.wait([&] {
+    test_clients.act();
+    return test_clients.replied() > 300;
+  });
   CHECK(test_clients.replied() > 300);
   check_all(members, test_clients);
   CHECK(members.oracle().roots_compared() > 6);
@@ -64,14 +67,20 @@ TEST_CASE("leader failover loses no acknowledged writes") {
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
     TestClients test_clients(members, 3, seed);
     for (std::uint64_t crashes = 1; crashes <= 2; ++crashes) {
-      members.wait([&] { return test_clients.act(), test_clients.replied() > 150 * crashes; });
+      members.wait([&] {
+        test_clients.act();
+        return test_clients.replied() > 150 * crashes;
+      });
       const auto first = members.leader();
       REQUIRE_MESSAGE(first, members.describe());
       test_clients.on_member_crash(*first);
       members.kill(*first);
       REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());
       CHECK(members.leader() != first);
-      members.wait([&] { return test_clients.act(), test_clients.replied() > 150 * crashes + 75; });
+      members.wait([&] {
+        test_clients.act();
+        return test_clients.replied() > 150 * crashes + 75;
+      });
       members.start(*first);
     }
     check_all(members, test_clients);
@@ -103,16 +112,25 @@ TEST_CASE("batches truncated while being written are never executed") {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
     TestClients test_clients(members, 3, seed);
-    members.wait([&] { return test_clients.act(), test_clients.replied() > 20; });
+    members.wait([&] {
+      test_clients.act();
+      return test_clients.replied() > 20;
+    });
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
     members.isolate(*first);
     // The old leader's new batches reach neither its peers nor its disk.
-    members.wait([&] { return test_clients.act(), members.leader() != first; });
+    members.wait([&] {
+      test_clients.act();
+      return members.leader() != first;
+    });
     REQUIRE_MESSAGE(members.wait([&] { return members.leader() && members.leader() != first; }), members.describe());
     const std::uint64_t before = test_clients.replied();
-    members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; });
+    members.wait([&] {
+      test_clients.act();
+      return test_clients.replied() > before + 50;
+    });
     members.fabric().heal();
     // The old leader receives the replacement entries while its disk is still stalled.
     members.wait([] { return false; }, 2'000'000'000);
@@ -127,12 +145,20 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
     TestClients test_clients(members, 20, seed);
-    members.wait([&] { return test_clients.act(), test_clients.replied() > 300; });
+    members.wait([&] {
+      test_clients.act();
+      return test_clients.replied() > 300;
+    });
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
     // The leader's disk is stalled, but the two followers form a quorum, so entries still commit for a while.
-    members.wait([&] { return test_clients.act(), false; }, 200'000'000);
+    members.wait(
+        [&] {
+          test_clients.act();
+          return false;
+        },
+        200'000'000);
     const auto status = must(members.at(*first).node().consensus_status());
     CHECK(status.applied_index > status.durable_index);
     const auto recorded = must(read_hash_log(members.at(*first).disk(), "/node"));
@@ -153,9 +179,15 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
 TEST_CASE("a member recovers from its peers if its stored state hashes show that its journal lost durable batches") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  members.wait([&] { return test_clients.act(), test_clients.replied() > 100; });
+  members.wait([&] {
+    test_clients.act();
+    return test_clients.replied() > 100;
+  });
   MemoryDisk older = members.at(2).disk().copy();
-  members.wait([&] { return test_clients.act(), test_clients.replied() > 500; });
+  members.wait([&] {
+    test_clients.act();
+    return test_clients.replied() > 500;
+  });
   check_all(members, test_clients);
   const consensus::Index last = members.status(2)->last_index;
   test_clients.on_member_crash(2);
@@ -174,14 +206,24 @@ TEST_CASE("a member recovers from its peers if its stored state hashes show that
 TEST_CASE("a leader with a skewed clock gives up leadership") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  members.wait([&] { return test_clients.act(), test_clients.replied() > 50; });
+  members.wait([&] {
+    test_clients.act();
+    return test_clients.replied() > 50;
+  });
   const auto first = members.leader();
   REQUIRE_MESSAGE(first, members.describe());
   members.set_clock(*first, 3'600'000'000'000, 0);
   const auto another_leads = [&] { return members.leader() && members.leader() != first; };
-  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), another_leads(); }), members.describe());
+  REQUIRE_MESSAGE(members.wait([&] {
+    test_clients.act();
+    return another_leads();
+  }),
+                  members.describe());
   const std::uint64_t before = test_clients.replied();
-  members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; });
+  members.wait([&] {
+    test_clients.act();
+    return test_clients.replied() > before + 50;
+  });
   members.reset_clock(*first);
   check_all(members, test_clients);
 }
@@ -192,7 +234,10 @@ TEST_CASE("members restart at new addresses, or at each other's, while clients w
     TestClients test_clients(members, 3, seed);
     const auto move = [&](std::initializer_list<std::pair<std::uint32_t, const char*>> moves) {
       const std::uint64_t before = test_clients.replied();
-      REQUIRE(members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; }));
+      REQUIRE(members.wait([&] {
+        test_clients.act();
+        return test_clients.replied() > before + 50;
+      }));
       for (const auto& [member, address] : moves) {
         test_clients.on_member_crash(member);
         members.kill(member);
@@ -218,9 +263,11 @@ TEST_CASE("timestamps follow the majority's clocks through jumps, elections and 
   const auto error_s_after = [&](int seconds) {
     members.wait([] { return false; }, seconds * second_ns);
     const std::uint64_t before = test_clients.replied();
-    REQUIRE_MESSAGE(
-        members.wait([&] { return test_clients.act(), test_clients.replied() > before + 100 && members.leader(); }),
-        members.describe());
+    REQUIRE_MESSAGE(members.wait([&] {
+      test_clients.act();
+      return test_clients.replied() > before + 100 && members.leader();
+    }),
+                    members.describe());
     auto reader = must(JournalReader::open(members.at(*members.leader()).disk(), "/node", 0));
     while (must(reader.next())) continue;
     return (reader.position().time_ns - members.clock().real_ns() + second_ns / 2) / second_ns;
@@ -261,7 +308,10 @@ TEST_CASE("timestamps follow the majority's clocks through jumps, elections and 
 TEST_CASE("a standalone node rejects a cluster member's journal without modifying it") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  members.wait([&] { return test_clients.act(), test_clients.replied() > 50; });
+  members.wait([&] {
+    test_clients.act();
+    return test_clients.replied() > 50;
+  });
   test_clients.on_member_crash(1);
   members.kill(1);
   SimulatedMembers standalone(application<bank::Branch>(), members.disk_of(1).copy());
@@ -338,14 +388,27 @@ std::uint64_t cut_power_of_majority(std::uint64_t seed, std::uint32_t cuts) {
   members.oracle().allow_reported_loss();
   TestClients before(members, 3, seed);
   const std::uint64_t replies = 50 + random() % 1500;
-  REQUIRE(members.wait([&] { return before.act(), before.replied() > replies; }));
+  REQUIRE(members.wait([&] {
+    before.act();
+    return before.replied() > replies;
+  }));
   const consensus::Index synced = members.oracle().committed_index();
-  members.wait([&] { return before.act(), false; }, 50 * ms_ns);
+  members.wait(
+      [&] {
+        before.act();
+        return false;
+      },
+      50 * ms_ns);
 
   std::array<std::uint32_t, 3> order{0, 1, 2};
   std::ranges::shuffle(order, random);
   if (cuts == 2 && random() % 2 == 0) members.isolate(order[2]);
-  members.wait([&] { return before.act(), false; }, static_cast<std::int64_t>(random() % 8) * ms_ns);
+  members.wait(
+      [&] {
+        before.act();
+        return false;
+      },
+      static_cast<std::int64_t>(random() % 8) * ms_ns);
   for (std::uint32_t i = 0; i < 3; ++i) {
     if (i >= cuts && random() % 2 == 0) continue;
     before.on_member_crash(order[i]);
@@ -358,14 +421,21 @@ std::uint64_t cut_power_of_majority(std::uint64_t seed, std::uint32_t cuts) {
   for (const std::uint32_t member : {order[1], order[2]})
     if (!members.is_up(member)) members.start(member);
   TestClients after(members, 3, seed + 1);
-  const auto has_leader = [&] { return reopen_pending(members, after), members.leader().has_value(); };
+  const auto has_leader = [&] {
+    reopen_pending(members, after);
+    return members.leader().has_value();
+  };
   CHECK_FALSE(members.wait(has_leader, 3000 * ms_ns));
   members.start(order[0]);
   REQUIRE_MESSAGE(members.wait(has_leader), members.describe());
   CHECK(members.oracle().loss_reports() >= 1);
   CHECK(members.status(*members.leader())->resumed_after_index >= synced);
 
-  const auto has_served = [&] { return reopen_pending(members, after), after.act(), after.replied() > 300; };
+  const auto has_served = [&] {
+    reopen_pending(members, after);
+    after.act();
+    return after.replied() > 300;
+  };
   REQUIRE_MESSAGE(members.wait(has_served), members.describe());
   const auto has_settled = [&] {
     reopen_pending(members, after);

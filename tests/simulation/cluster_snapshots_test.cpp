@@ -65,7 +65,10 @@ void corrupt_snapshots(MemoryDisk& disk) {
 TEST_CASE("snapshots taken at the same log index are byte-identical across members") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 100'000);
   TestClients test_clients(members, 3, 1);
-  REQUIRE(members.wait([&] { return test_clients.act(), test_clients.replied() > 2000; }));
+  REQUIRE(members.wait([&] {
+    test_clients.act();
+    return test_clients.replied() > 2000;
+  }));
   check_all(members, test_clients);
   std::map<std::uint64_t, std::vector<std::byte>> files;
   std::uint64_t equal = 0;
@@ -87,7 +90,12 @@ TEST_CASE("snapshots taken at the same log index are byte-identical across membe
 TEST_CASE("a member restarts from its snapshot after pruning its journal") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
   TestClients test_clients(members, 3, 1);
-  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), have_pruned(members); }, 200'000'000'000),
+  REQUIRE_MESSAGE(members.wait(
+                      [&] {
+                        test_clients.act();
+                        return have_pruned(members);
+                      },
+                      200'000'000'000),
                   members.describe());
   for (std::uint32_t member = 0; member < members.size(); ++member) {
     CAPTURE(member);
@@ -95,7 +103,10 @@ TEST_CASE("a member restarts from its snapshot after pruning its journal") {
     members.kill(member);
     members.start(member);
     const std::uint64_t before = test_clients.replied();
-    REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; }),
+    REQUIRE_MESSAGE(members.wait([&] {
+      test_clients.act();
+      return test_clients.replied() > before + 50;
+    }),
                     members.describe());
   }
   check_all(members, test_clients);
@@ -143,7 +154,10 @@ TEST_CASE("a member without a usable snapshot fetches one, even if the snapshots
     members.kill(0);
     members.start(0);
     // Keep the clients idle, so that no periodic snapshot replaces the corrupt ones.
-    REQUIRE_MESSAGE(members.wait([&] { return reopen_pending(members, test_clients), is_close(members, 0); }),
+    REQUIRE_MESSAGE(members.wait([&] {
+      reopen_pending(members, test_clients);
+      return is_close(members, 0);
+    }),
                     members.describe());
     check_all(members, test_clients);
   }

@@ -40,8 +40,11 @@ struct Fixture {
   void kill(std::uint32_t member) { clients.on_member_crash(member), members.kill(member); }
   void heal_and_check() {
     members.fabric().heal();
-    for (std::uint32_t i = 0; i < 3; ++i)
-      members.set_disk(i, Pace::normal), members.pause(i, 0), members.pause_executors(i, 0);
+    for (std::uint32_t i = 0; i < 3; ++i) {
+      members.set_disk(i, Pace::normal);
+      members.pause(i, 0);
+      members.pause_executors(i, 0);
+    }
     check_convergence(members, clients);
     CHECK_MESSAGE(members.wait([&] { return (not_ready(0) + not_ready(1) + not_ready(2)).empty(); }),
                   members.describe());
@@ -56,22 +59,28 @@ struct Fixture {
 TEST_CASE_FIXTURE(Fixture, "a leader that makes no progress is replaced and reports why") {
   std::string reason = "no working leader is known";
   SUBCASE("frozen disk") {
-    members.set_disk(leader, Pace::stopped), reason = "the disk has stalled";
+    members.set_disk(leader, Pace::stopped);
+    reason = "the disk has stalled";
   }
   SUBCASE("slow disk") {
-    members.set_disk(leader, Pace::very_slow), reason = "";
+    members.set_disk(leader, Pace::very_slow);
+    reason = "";
   }
   SUBCASE("stuck executor") {
-    members.pause_executors(leader, 100 * election_ns), reason = "the executors have stalled";
+    members.pause_executors(leader, 100 * election_ns);
+    reason = "the executors have stalled";
   }
   SUBCASE("stuck replicator") {
-    members.pause(leader, 100 * election_ns), reason = "replication is not running, so the status is out of date";
+    members.pause(leader, 100 * election_ns);
+    reason = "replication is not running, so the status is out of date";
   }
   SUBCASE("cannot send") {
-    members.fabric().cut(leader, second), members.fabric().cut(leader, third);
+    members.fabric().cut(leader, second);
+    members.fabric().cut(leader, third);
   }
   SUBCASE("cannot receive") {
-    members.fabric().cut(second, leader), members.fabric().cut(third, leader);
+    members.fabric().cut(second, leader);
+    members.fabric().cut(third, leader);
   }
   REQUIRE_MESSAGE(run_until([&] { return members.leader().value_or(leader) != leader; }, 7 * election_ns),
                   members.describe());
@@ -89,13 +98,15 @@ TEST_CASE_FIXTURE(Fixture, "a leader keeps leading if no quorum would be faster 
     for (std::uint32_t i = 0; i < 3; ++i) members.set_disk(i, Pace::very_slow);
   }
   SUBCASE("two disks are slow") {
-    members.set_disk(leader, Pace::very_slow), members.set_disk(second, Pace::very_slow);
+    members.set_disk(leader, Pace::very_slow);
+    members.set_disk(second, Pace::very_slow);
   }
   SUBCASE("a long batch takes half as long again on the leader") {
     for (std::uint32_t i = 0; i < 3; ++i) members.pause_executors(i, (i == leader ? 12 : 8) * election_ns);
   }
   SUBCASE("the followers' disks are frozen") {
-    members.set_disk(second, Pace::stopped), members.set_disk(third, Pace::stopped);
+    members.set_disk(second, Pace::stopped);
+    members.set_disk(third, Pace::stopped);
     reason = "the leader has not heard from a quorum of working voters recently";
   }
   run_for(15 * election_ns);
@@ -120,7 +131,12 @@ TEST_CASE_FIXTURE(Fixture, "a far follower keeps up, gets each byte once and com
   const std::uint64_t near_bytes = fabric.bytes_sent(leader, second);
   const consensus::Index first = members.status(leader)->commit_index;
   std::uint64_t largest_lag = 0;
-  run_until([&] { return largest_lag = std::max(largest_lag, lag()), false; }, 50 * round_trip_ns);
+  run_until(
+      [&] {
+        largest_lag = std::max(largest_lag, lag());
+        return false;
+      },
+      50 * round_trip_ns);
   const std::uint64_t batches_per_round_trip = (members.status(leader)->commit_index - first) / 50;
   REQUIRE(batches_per_round_trip > 16);  // More than a follower has buffers.
   CHECK(largest_lag < 2 * batches_per_round_trip);
@@ -201,7 +217,10 @@ TEST_CASE_FIXTURE(Fixture, "a copy from an idle cluster is detected once its mem
 
 TEST_CASE_FIXTURE(Fixture, "two erased members that still have bootstrap set do not elect each other") {
   for (const std::uint32_t member : {second, third, leader}) kill(member);
-  for (const std::uint32_t member : {second, third}) members.replace_disk(member, MemoryDisk()), members.start(member);
+  for (const std::uint32_t member : {second, third}) {
+    members.replace_disk(member, MemoryDisk());
+    members.start(member);
+  }
   const auto elects = [&] { return members.wait([&] { return members.leader().has_value(); }, 6 * election_ns); };
   CHECK_FALSE(elects());
   CHECK(not_ready(second) == "the node is waiting for all initial members to connect");

@@ -202,7 +202,10 @@ TEST_CASE("a subscription follows an actor from before its creation to after its
   Cluster cluster(1);
   Subscriber subscriber;
   subscriber.connect(cluster.at(0), ample_credit, StreamStart::end);
-  const auto soon = [&]() -> Subscriber& { return cluster.idle(20), subscriber.read(); };
+  const auto soon = [&]() -> Subscriber& {
+    cluster.idle(20);
+    return subscriber.read();
+  };
   CHECK(soon().seen[heartbeat] == 1);
   cluster.run(publish, 2);
   CHECK(soon().seen[event] == 2);

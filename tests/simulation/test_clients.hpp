@@ -44,8 +44,10 @@ class TestClients {
   void on_member_crash(std::uint32_t member) {
     for (RegisterReader& reader : readers_) reader.on_member_crash(member);
     if (at_ != member) return;
-    for (const auto& client : clients_)
-      client->read(members_.at(member).network(client->account())), client->node_lost();
+    for (const auto& client : clients_) {
+      client->read(members_.at(member).network(client->account()));
+      client->node_lost();
+    }
     at_.reset();
   }
   [[nodiscard]] bool all_replied() const {

@@ -65,7 +65,10 @@ void FaultInjector::step() {
     members_.pause_perimeters(member, static_cast<std::int64_t>(below(500'000'000)));
   }
   for (std::uint32_t i = 0; i < members_.size(); ++i)
-    if (members_.is_up(i) && members_.has_failed(i)) ++stats_.failures, crash_member(i);
+    if (members_.is_up(i) && members_.has_failed(i)) {
+      ++stats_.failures;
+      crash_member(i);
+    }
 }
 
 void FaultInjector::stop() {

@@ -130,7 +130,10 @@ void SimulatedMembers::set_clock(std::uint32_t member, std::int64_t by_ns, std::
 }
 
 void SimulatedMembers::reset_clock(std::uint32_t member) {
-  if (is_up(member)) members_[member].clock->drift(0), members_[member].clock->step(-members_[member].clock->off_ns());
+  if (is_up(member)) {
+    members_[member].clock->drift(0);
+    members_[member].clock->step(-members_[member].clock->off_ns());
+  }
   members_[member].clock_off_ns = 0;
 }
 
@@ -426,7 +429,10 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
   if (it.pace == Pace::very_slow) {
     const bool is_due = clock_.steady_ns() >= it.next_completion_ns;
     MemoryDisk& disk = at(member).disk();
-    if (is_due) disk.complete_only(disk.in_flight()), it.next_completion_ns = clock_.steady_ns() + 60'000'000;
+    if (is_due) {
+      disk.complete_only(disk.in_flight());
+      it.next_completion_ns = clock_.steady_ns() + 60'000'000;
+    }
   }
   const auto runners = node.runners();
   for (std::size_t i = 0; i < runners.size(); ++i) {
@@ -438,7 +444,11 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
     running_runner_ = i;
     may_stall_ = std::ranges::none_of(members_, [](const Member& each) { return each.stalled_runner.has_value(); });
     const bool runs_executors = clock_.steady_ns() >= it.executors_paused_until_ns && it.stalled_runner != i;
-    runs_executors ? runners[i]->poll() : runners[i]->poll_as_standby();
+    if (runs_executors) {
+      runners[i]->poll();
+    } else {
+      runners[i]->poll_as_standby();
+    }
     running_.reset();
     may_stall_ = false;
     if (it.ended) return it.stalled_runner ? void() : kill(member);

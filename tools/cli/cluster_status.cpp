@@ -111,7 +111,9 @@ void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
   const auto is_unreachable = [](const ClusterRow& row) { return row.error && row.node == 0; };
   if (missing.size() == 1 && std::ranges::count_if(summary.rows, is_unreachable) == 1) {
     ClusterRow& row = *std::ranges::find_if(summary.rows, is_unreachable);
-    row.node = missing[0].node, row.address = missing[0].address, row.role = missing[0].role;
+    row.node = missing[0].node;
+    row.address = missing[0].address;
+    row.role = missing[0].role;
     return;
   }
   for (const KnownMember& known : missing) {
@@ -130,7 +132,10 @@ void add_peer_reports(ClusterReport& summary, const ClusterRow& authority) {
   for (const KnownMember& known : authority.members) {
     ClusterRow& row = *std::ranges::find(summary.rows, known.node, &ClusterRow::node);
     if (row.error && known.connected == true) row.notes.push_back(fmt::format("connected to node {}", authority.node));
-    if (known.clock_alarm && !std::exchange(row.has_clock_alarm, true)) row.notes.emplace_back(clock_note);
+    if (known.clock_alarm && !row.has_clock_alarm) {
+      row.has_clock_alarm = true;
+      row.notes.emplace_back(clock_note);
+    }
     if (summary.leader != 0 && known.role == "voter" && (known.connected == true || known.node == summary.leader))
       ++summary.connected;
   }

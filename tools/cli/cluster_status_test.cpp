@@ -205,7 +205,8 @@ TEST_CASE("a leader that is stalled, stuck or deposed does not make the cluster 
     page["cluster"]["stale"] = true;
   }
   SUBCASE("deposed") {
-    follower.term = 4, follower.leader = 3;
+    follower.term = 4;
+    follower.leader = 3;
   }
   const auto summary = make_cluster_report({must(read_cluster_row("a", page.dump())), row_of(follower)}, {});
   CHECK(summary.verdict == ExitCode::incomplete);

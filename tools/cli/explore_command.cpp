@@ -158,8 +158,10 @@ class ExploreCommand {
     std::int64_t shown_ns = started_ns;
     options_.should_stop = [&](std::uint64_t runs, bool is_shrinking) {
       const std::int64_t now_ns = SystemClock{}.steady_ns();
-      if (is_shrinking && !std::exchange(was_shrinking, true))
+      if (is_shrinking && !was_shrinking) {
+        was_shrinking = true;
         deadline_ns = std::max(deadline_ns, now_ns + shrink_limit_ns);
+      }
       if (shows_progress && now_ns - shown_ns > 200'000'000) {
         shown_ns = now_ns;
         fmt::print(stderr, "\r\x1b[K{} with seed {}: {} in {} s; Ctrl-C stops",

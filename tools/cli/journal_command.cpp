@@ -303,7 +303,10 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     const bool at_end = !batch;
     if (!at_end && !lines.print(reader, *batch)) break;
-    if (!at_end && !std::exchange(is_checked, true)) LOCKSTEP_TRY(lines.check_filter());
+    if (!at_end && !is_checked) {
+      is_checked = true;
+      LOCKSTEP_TRY(lines.check_filter());
+    }
     if (at_end) LOCKSTEP_TRY(flush_stdout());
     if ((at_end || printed % batches_per_signal_check == 0) && signals.wait(at_end ? poll_interval_ms : 0)) break;
   }

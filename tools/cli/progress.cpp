@@ -62,7 +62,8 @@ void Progress::draw(std::uint64_t done, std::int64_t now_ns) {
 }
 
 void Progress::finish() {
-  if (!std::exchange(drawn_, false)) return;
+  if (!drawn_) return;
+  drawn_ = false;
   fmt::print(stderr, "\r\x1b[K");
   std::fflush(stderr);
 }

@@ -166,7 +166,8 @@ ExitCode OnlineUpgrade::run() {
   Result<void> done = upgrade();
   // Retry if the leader changed during the rehearsal (the trial migration). Writes are not yet paused at that stage, so
   // a retry does not affect clients.
-  for (int retries = 3; retries > 0 && std::exchange(lost_leadership_, false); --retries) {
+  for (int retries = 3; retries > 0 && lost_leadership_; --retries) {
+    lost_leadership_ = false;
     say("the leader changed during the trial migration; starting again");
     nodes_.clear();
     attempt_ += 2;
@@ -300,7 +301,8 @@ Result<void> OnlineUpgrade::await_members() {
 /// Waits briefly and reads all status pages. The first interrupt asks the leader to abandon the upgrade.
 Result<void> OnlineUpgrade::refresh() {
   if (signals_.wait(50)) {
-    if (std::exchange(was_interrupted_, true) || result_["outcome"] != "unknown")
+    const bool is_repeated = std::exchange(was_interrupted_, true);
+    if (is_repeated || result_["outcome"] != "unknown")
       return fail(ErrorCode::incomplete, "interrupted; run the command again to see which release is running");
     LOCKSTEP_TRY(admin_post(leader_->admin, "/upgrade?cancel=1", reply_timeout_ms_));
   }

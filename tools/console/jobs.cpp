@@ -75,7 +75,8 @@ std::optional<JobStatus> Jobs::poll(const std::string& id, JobCommand command) {
 void Jobs::cancel(const std::string& id) {
   const std::lock_guard lock(mutex_);
   const auto job = std::ranges::find(jobs_, id, &Job::id);
-  if (job == jobs_.end() || std::exchange(job->is_cancelled, true)) return;
+  if (job == jobs_.end() || job->is_cancelled) return;
+  job->is_cancelled = true;
   const bool is_request = job->process && !job->command.request.empty();
   job->expiry = std::chrono::steady_clock::now() + (is_request ? cancelled_request_timeout : 0s);
 }

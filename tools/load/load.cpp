@@ -217,7 +217,8 @@ void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
 
 /// Stops using a closed or timed-out connection and counts its in-flight requests as lost.
 void LoadWorker::retire(Member& member) {
-  if (std::exchange(member.is_retired, true)) return;
+  if (member.is_retired) return;
+  member.is_retired = true;
   result_.lost += member.connection.in_flight();
   const bool had_all = member.connection.in_flight() == 0 && member.next_index >= options_.requests;
   if (!had_all) {

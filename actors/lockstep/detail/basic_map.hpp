@@ -99,12 +99,16 @@ class EntryPartIterator {
   [[nodiscard]] const Base& base() const { return entry_; }
   reference operator*() const { return Part::of(*entry_); }
   pointer operator->() const { return &**this; }
-  EntryPartIterator& operator++() { return ++entry_, *this; }
+  EntryPartIterator& operator++() {
+    ++entry_;
+    return *this;
+  }
   EntryPartIterator operator++(int) { return EntryPartIterator(entry_++); }
   EntryPartIterator& operator--()
     requires std::bidirectional_iterator<Base>
   {
-    return --entry_, *this;
+    --entry_;
+    return *this;
   }
   EntryPartIterator operator--(int)
     requires std::bidirectional_iterator<Base>

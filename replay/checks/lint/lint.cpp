@@ -309,7 +309,8 @@ void ReferenceGraph::scan_sources() {
 }
 
 void ReferenceGraph::mark_reaching(GraphNode& marked) {
-  if (std::exchange(marked.reaches_hazard, true)) return;
+  if (marked.reaches_hazard) return;
+  marked.reaches_hazard = true;
   for (const std::uintptr_t referrer : marked.referrers) mark_reaching(nodes_.at(referrer));
 }
 

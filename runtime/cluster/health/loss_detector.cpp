@@ -55,7 +55,8 @@ consensus::Index LossDetector::synced_index_of(consensus::NodeId node) const {
 
 void LossDetector::report_possible_loss() {
   const consensus::Index index = context_.engine.status().resumed_after_index;
-  if (std::exchange(reported_resumption_, index) == index) return;
+  if (reported_resumption_ == index) return;
+  reported_resumption_ = index;
   log(LogLevel::error, "cluster",
       "the cluster has resumed after batch {} from the longest surviving log, because a majority of the members lost "
       "their unsynced writes; writes that were acknowledged after that batch are lost, if there were any",
@@ -90,8 +91,10 @@ void LossDetector::log_awaited_member() {
 void LossDetector::check_own_log() {
   const consensus::Status& status = context_.engine.status();
   if (status.recovering) return;
-  if (std::exchange(has_lost_batches_, false))
+  if (has_lost_batches_) {
+    has_lost_batches_ = false;
     log(LogLevel::info, "cluster", "this member has recovered its lost batches and can vote again");
+  }
   if (status.last_index >= acknowledged_[context_.self]) return;
   const std::string loss = fmt::format(
       "this member has lost acknowledged batches: it had stored batch {}, but its log ends at batch {}; check whether "

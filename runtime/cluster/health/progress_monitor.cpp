@@ -17,8 +17,10 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   if (!is_due && !has_new_leader && !has_new_report_ && status.settled == was_settled_) return 0;
   has_new_report_ = false;
   was_settled_ = status.settled;
-  if (recent_report(status.leader) != nullptr && std::exchange(followed_term_, status.term) != status.term)
+  if (recent_report(status.leader) != nullptr && followed_term_ != status.term) {
+    followed_term_ = status.term;
     log(LogLevel::info, "cluster", "following node {}, the leader in term {}", status.leader, status.term);
+  }
   losses_.update();
   if (is_due) watch_followers();
   if (update_verdict(is_clock_off) || has_new_leader || is_due)
@@ -47,7 +49,10 @@ void ProgressMonitor::watch_executors() {
   delivery_.update(context_.state.now_ms(), execution_.has_work(),
                    context_.engine.status().applied_index + options_.messages());
   const std::uint64_t work = options_.local_work();
-  if (std::exchange(local_work_, work) != work) local_work_until_ms_ = context_.state.now_ms() + options_.local_work_ms;
+  if (local_work_ != work) {
+    local_work_ = work;
+    local_work_until_ms_ = context_.state.now_ms() + options_.local_work_ms;
+  }
 }
 
 void ProgressMonitor::watch_followers() {

@@ -33,7 +33,10 @@ consensus::NodeId LeadershipTransfer::next_target() {
       if (!context_.peers.is_connected(member.id) || context_.agreement.differing().contains(member.id)) continue;
       const auto progress = context_.engine.progress(member.id);
       const consensus::Index matched = progress ? progress->match_index : 0;
-      if (target == 0 || matched > highest) target = member.id, highest = matched;
+      if (target == 0 || matched > highest) {
+        target = member.id;
+        highest = matched;
+      }
     }
     if (target != 0) break;
   }

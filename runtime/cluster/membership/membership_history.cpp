@@ -47,7 +47,8 @@ bool MembershipHistory::commit(consensus::Index index) {
 
 void MembershipHistory::remember(const consensus::Membership& membership) {
   // Raft removes one member at a time, so a larger step is the founding of a cluster or a forced reconfiguration.
-  if (std::exchange(remembered_size_, membership.size()) > 2 && membership.size() == 1) all_time_members_.clear();
+  const auto size_before = std::exchange(remembered_size_, membership.size());
+  if (size_before > 2 && membership.size() == 1) all_time_members_.clear();
   for (const consensus::Member& member : membership) all_time_members_.insert(member.id);
 }
 

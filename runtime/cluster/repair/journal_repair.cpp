@@ -65,9 +65,18 @@ int JournalRepair::do_work(const Now& now) {
 }
 
 int JournalRepair::advance() {
-  if (gaps_.empty()) return finish(), 1;
-  if (needs_batches() && (is_filled() || gathered_bytes_ >= segment_bytes_)) return fill(), 1;
-  if (strategy_ == Strategy::end && leader_status_) return end_before(), 1;
+  if (gaps_.empty()) {
+    finish();
+    return 1;
+  }
+  if (needs_batches() && (is_filled() || gathered_bytes_ >= segment_bytes_)) {
+    fill();
+    return 1;
+  }
+  if (strategy_ == Strategy::end && leader_status_) {
+    end_before();
+    return 1;
+  }
   const int done = strategy_ == Strategy::install && leader_status_ ? fetch_snapshot() : 0;
   send_request();
   return done;
@@ -196,9 +205,10 @@ void JournalRepair::fill() {
       segment_name(gap.segment_id), *filled);
   if (*filled == gathered_.size() && is_filled()) {
     if (!gap.chain) end_ = position_;
-    if (up_to_snapshot_)
-      gap.before = position_, gap.chain.reset();
-    else
+    if (up_to_snapshot_) {
+      gap.before = position_;
+      gap.chain.reset();
+    } else
       gaps_.pop_front();
     return begin_gap();
   }
@@ -242,7 +252,10 @@ bool JournalRepair::begin_recovering() {
   HardState next = state();
   next.recovery_state = RecoveryState::recovering;
   next.recovery_target_index = leader_status_->last_index;
-  if (next.term < leader_status_->term) next.term = leader_status_->term, next.voted_for = 0;
+  if (next.term < leader_status_->term) {
+    next.term = leader_status_->term;
+    next.voted_for = 0;
+  }
   if (next.term == leader_status_->term && next.voted_for == 0) next.voted_for = stored_vote(leader_status_->node);
   auto stored = recovered_.hard_state.store(next);
   if (!stored) fail_with(stored.error());
@@ -348,7 +361,10 @@ void JournalRepair::finish() {
                                          recovered_.directory, describe(next))});
   // Batches were fetched only up to the leader's commit index, which can lag after an election. If later batches are
   // still missing, wait and then ask the leader for its commit index again.
-  if (end_ && next.before == *end_) leader_status_.reset(), backoff_until_ns_ = now_ns_ + backoff_ns;
+  if (end_ && next.before == *end_) {
+    leader_status_.reset();
+    backoff_until_ns_ = now_ns_ + backoff_ns;
+  }
   first_gap_ = next;
   gaps_.assign(left->begin(), left->end());
   begin_gap();

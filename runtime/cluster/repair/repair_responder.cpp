@@ -80,8 +80,10 @@ void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& w
   const consensus::Index end = context_.writer.truncating() ? 0 : context_.writer.durable_index();
   const consensus::Index committed = std::min(context_.pool.committed().read(), end);
   BatchPiece local_status{.committed = committed, .flags = batch_piece_intact};
-  if (status.role == consensus::Role::leader)
-    local_status.term = status.term, local_status.last_index = status.last_index;
+  if (status.role == consensus::Role::leader) {
+    local_status.term = status.term;
+    local_status.last_index = status.last_index;
+  }
   struct Reply {
     std::string body;
     Result<void> taken;
@@ -117,7 +119,8 @@ void RepairResponder::reopen_if_corrupt() {
       return transfer_.request();
     return postpone("cannot repair the journal without another voter to lead; add one with 'lockstep cluster add'");
   }
-  if (status.leader == 0 || status.recovering || std::exchange(is_scanning_, true)) return;
+  if (status.leader == 0 || status.recovering || is_scanning_) return;
+  is_scanning_ = true;
   const auto is_intact = std::make_shared<bool>();
   context_.writer.run_in_background(
       [this, is_intact] {

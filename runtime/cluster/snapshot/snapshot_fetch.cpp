@@ -43,8 +43,10 @@ void SnapshotFetch::offer(consensus::NodeId peer, consensus::InstallRequest requ
   }
   // A different snapshot was offered. Save that offer for later, and continue any download in progress. If the leader
   // has changed, update the download's term and leader.
-  if (offer_ && made.request.term > offer_->request.term)
-    offer_->request.term = made.request.term, offer_->leader = peer;
+  if (offer_ && made.request.term > offer_->request.term) {
+    offer_->request.term = made.request.term;
+    offer_->leader = peer;
+  }
   newer_ = std::move(made);
   if (offer_) return;
   moved_ns_ = asked_ns_ = now_ns;
@@ -97,7 +99,10 @@ void SnapshotFetch::take_piece(const SnapshotPiece& piece, std::span<const std::
 }
 
 int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
-  if (invalid_) return reject_file(*std::exchange(invalid_, std::nullopt), ask), 1;
+  if (invalid_) {
+    reject_file(*std::exchange(invalid_, std::nullopt), ask);
+    return 1;
+  }
   if (!offer_ || stage_ == Stage::whole || is_verifying_) return 0;
   if (stage_ == Stage::idle) {
     begin();
@@ -111,7 +116,10 @@ int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
     reject("the download stalled");
     moved_ns_ = asked_ns_ = now_ns;
   } else {
-    if (now_ns >= asked_ns_ + retry_ns) asked_ = have_, asked_ns_ = now_ns;
+    if (now_ns >= asked_ns_ + retry_ns) {
+      asked_ = have_;
+      asked_ns_ = now_ns;
+    }
     const std::uint64_t asked_before = asked_;
     request_more(ask);
     return asked_ == asked_before ? 0 : 1;

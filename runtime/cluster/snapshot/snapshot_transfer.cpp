@@ -122,8 +122,10 @@ Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update
   // A peer that is downloading a snapshot needs that file and the log after it, so prune only if the disk is full.
   const bool waits = awaits_receiver() && !lacks_space;
   const std::uint64_t agreed = context_.is_sole_voter() ? UINT64_MAX : divergence_.agreed_batch();
-  if (control_ != nullptr && std::exchange(agreed_, agreed) != agreed)
+  if (control_ != nullptr && agreed_ != agreed) {
+    agreed_ = agreed;
     control_->agreed_index.store(agreed, std::memory_order_relaxed);
+  }
   return retention_.keep(waits ? 0 : agreed, update);
 }
 
@@ -136,7 +138,9 @@ bool SnapshotTransfer::awaits_receiver() {
   for (auto& [peer, receiver] : receivers_) {
     if (now_ms >= receiver.hold_until_ms) continue;
     const auto progress = context_.engine.progress(peer);
-    if (progress && std::exchange(receiver.match_index, progress->match_index) < progress->match_index) {
+    const consensus::Index matched_before = receiver.match_index;
+    if (progress) receiver.match_index = progress->match_index;
+    if (receiver.match_index > matched_before) {
       const bool has_caught_up =
           receiver.match_index >= std::max(control_->published.read(), receiver.fetched.first + 1);
       receiver.hold_until_ms = has_caught_up ? 0 : std::max(receiver.hold_until_ms, now_ms + fetch_pause_ms);

@@ -346,7 +346,8 @@ void PeerMesh::finish_handshake(Peer& peer) {
   }
   peer.logged.fault.clear();
   const BuildId& build = peer.connection->link->build();
-  if (build == self_.hello.build || std::exchange(peer.logged_build, build) == build) return;
+  if (build == self_.hello.build || peer.logged_build == build) return;
+  peer.logged_build = build;
   log(LogLevel::warning, "cluster", "rolling upgrade: node {} runs build {}, and this node runs {}", peer.address.node,
       build.text(), self_.hello.build.text());
 }

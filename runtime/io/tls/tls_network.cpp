@@ -178,7 +178,8 @@ std::string TlsNetwork::peer_certificate(ConnectionId id) {
 void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes) {
   if (!session.fault.empty()) return;
   SSL* const ssl = session.ssl.get();
-  if (!std::exchange(session.received_any, true) && !begins_tls(bytes.front())) {
+  const bool is_first = !std::exchange(session.received_any, true);
+  if (is_first && !begins_tls(bytes.front())) {
     session.write_raw(std::as_bytes(std::span(not_tls_alert)));
     if (serves_clients_) return fail(id, session, "the client does not use TLS");
     return fail(id, session, fmt::format("peer does not use TLS; {}", tls_mismatch_hint));

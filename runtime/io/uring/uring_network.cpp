@@ -142,7 +142,8 @@ void UringNetwork::on_connect(const RingCompletion& completion) {
 
 void UringNetwork::stop_listening() {
   for (Listener& listener : listeners_) {
-    if (std::exchange(listener.stopping, true)) continue;
+    if (listener.stopping) continue;
+    listener.stopping = true;
     // close() does not stop a pending accept. shutdown() stops it and frees the port.
     ::shutdown(listener.socket.get(), SHUT_RDWR);
     if (listener.accepting == 0) listener.socket.reset();
@@ -200,7 +201,8 @@ void UringNetwork::arm_receive(std::uint32_t slot) {
 
 void UringNetwork::starve(std::uint32_t slot) {
   Connection& connection = connections_.at(slot);
-  if (std::exchange(connection.starved, true)) return;
+  if (connection.starved) return;
+  connection.starved = true;
   counts_.buffer_shortages.add();
   starved_.push_back(connections_.id_of(slot));
 }
@@ -222,7 +224,8 @@ void UringNetwork::prepare() {
   if (backoff_until_ns_ == INT64_MAX || SystemClock().steady_ns() < backoff_until_ns_) return;
   backoff_until_ns_ = INT64_MAX;
   for (std::uint32_t listener = 0; listener < listeners_.size(); ++listener) {
-    if (std::exchange(listeners_[listener].backing_off, false) && !listeners_[listener].stopping) arm_accept(listener);
+    const bool was_backing_off = std::exchange(listeners_[listener].backing_off, false);
+    if (was_backing_off && !listeners_[listener].stopping) arm_accept(listener);
   }
 }
 

@@ -83,9 +83,15 @@ int print_total(const char* host, const char* port) {
                                            .connect_timeout = std::chrono::seconds(100),
                                            .request_timeout = std::chrono::seconds(100),
                                            .discover = false});
-  if (!client) return fmt::print(stderr, "{}\n", client.error().message), 1;
+  if (!client) {
+    fmt::print(stderr, "{}\n", client.error().message);
+    return 1;
+  }
   const auto response = client->query_stale<Total>(lockstep::ref<Adder>(1));
-  if (!response) return fmt::print(stderr, "{}\n", response.error().message), 1;
+  if (!response) {
+    fmt::print(stderr, "{}\n", response.error().message);
+    return 1;
+  }
   const auto* sum = response->as<Sum>();
   if (sum == nullptr) return 1;
   fmt::print("{}\n", sum->value());

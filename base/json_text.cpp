@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/json_text.hpp"
 
+#include <algorithm>
 #include <fstream>
 #include <sstream>
 
@@ -8,8 +9,38 @@
 
 namespace lockstep {
 
+namespace {
+
+bool has_verbatim(const nlohmann::json& value) {
+  return value.is_binary() || (value.is_structured() && std::any_of(value.begin(), value.end(), has_verbatim));
+}
+
+}  // namespace
+
 std::string json_text(const nlohmann::json& value) {
-  return escape_controls(value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
+  if (!has_verbatim(value))
+    return escape_controls(value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
+  if (value.is_binary()) return {value.get_binary().begin(), value.get_binary().end()};
+  std::string text;
+  for (const auto& part : value.items()) {
+    if (!text.empty()) text += ',';
+    if (value.is_object()) text += json_text(part.key()) + ':';
+    text += json_text(part.value());
+  }
+  return value.is_object() ? '{' + text + '}' : '[' + text + ']';
+}
+
+std::string json_object_text(std::span<const std::pair<std::string_view, nlohmann::json>> members) {
+  std::string text = "{";
+  for (const auto& [name, value] : members) {
+    if (text.size() != 1) text += ',';
+    text += json_text(name) + ':' + json_text(value);
+  }
+  return text + '}';
+}
+
+nlohmann::json verbatim_json(std::string_view text) {
+  return nlohmann::json::binary({text.begin(), text.end()});
 }
 
 nlohmann::json parse_json(std::string_view text) {

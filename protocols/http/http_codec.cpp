@@ -443,12 +443,14 @@ std::string HttpCodec::leader_url() const {
 }
 
 std::string HttpCodec::describe_node() const {
-  std::string members;
+  std::vector<std::string> members;
   for (const MemberAddresses& member : intake_.members())
-    if (!member.http.empty()) members.append(members.empty() ? "" : ",").append(json_text(member.http));
+    if (!member.http.empty()) members.push_back(member.http);
   const std::string leader = leader_url();
-  return fmt::format(R"({{"release":{},"idempotency_window_ms":{},"leader":{},"members":[{}]}})", intake_.release(),
-                     options_.idempotency_window_ms, leader.empty() ? "null" : json_text(leader), members);
+  return json_object_text({{"release", intake_.release()},
+                           {"idempotency_window_ms", options_.idempotency_window_ms},
+                           {"leader", leader.empty() ? nlohmann::json() : nlohmann::json(leader)},
+                           {"members", members}});
 }
 
 Codec::Answered HttpCodec::send_reply(Connection& connection, const ReplyFrame& reply,

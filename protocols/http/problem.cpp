@@ -9,12 +9,13 @@
 namespace lockstep::http {
 
 std::string Problem::json() const {
-  const std::pair<std::string_view, std::string_view> members[] = {
+  const std::pair<std::string_view, std::string_view> details[] = {
       {"message", message}, {"executed", kind.executed}, {"field", field}, {"trap", trap}, {"leader", leader}};
-  std::string text = fmt::format(R"({{"error":{{"code":"{}")", kind.code);
-  for (const auto& [name, value] : members)
-    if (!value.empty()) text += fmt::format(R"(,"{}":{})", name, json_text(std::string(value)));
-  return text + (refusal.empty() ? "" : R"(,"refusal":)" + refusal) + "}}";
+  std::vector<std::pair<std::string_view, nlohmann::json>> members{{"code", kind.code}};
+  for (const auto& [name, value] : details)
+    if (!value.empty()) members.emplace_back(name, value);
+  if (!refusal.empty()) members.emplace_back("refusal", verbatim_json(refusal));
+  return json_object_text({{"error", verbatim_json(json_object_text(members))}});
 }
 
 Problem problem_of(const wire::ErrorBody& error) {

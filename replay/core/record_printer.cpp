@@ -285,13 +285,20 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
   const std::string body = decoded ? *decoded : json_text(decoded.error().message);
   const Principal principal = record.prefix().principal;
   if (json_) {
-    fmt::print(
-        "{{\"schema\":\"lockstep.msg/1\",\"seq\":{},\"batch\":{},\"time_ns\":{},\"actor_type\":{},\"key\":{},"
-        "\"session\":{},\"request\":{},\"principal\":{},\"type\":{},\"body\":{}}}\n",
-        header.seq, batch, header.timestamp_ns,
-        has_actor ? json_text(actor_type_name(manifest_, header.actor_type)) : "null",
-        header.key_units != 0 ? json_text(record_target(*record.header).string_key.view()) : std::to_string(header.key),
-        header.requester.bits(), header.request, principal, json_text(type_of(header)), body);
+    using nlohmann::json;
+    fmt::print("{}\n",
+               json_object_text(
+                   {{"schema", "lockstep.msg/1"},
+                    {"seq", header.seq},
+                    {"batch", batch},
+                    {"time_ns", header.timestamp_ns},
+                    {"actor_type", has_actor ? json(actor_type_name(manifest_, header.actor_type)) : json()},
+                    {"key", header.key_units != 0 ? json(record_target(header).string_key.view()) : json(header.key)},
+                    {"session", header.requester.bits()},
+                    {"request", header.request},
+                    {"principal", principal},
+                    {"type", type_of(header)},
+                    {"body", verbatim_json(body)}}));
   } else {
     fmt::print("{:>10}  {}  {:<16}  {:<16}  {}{}\n", header.seq, time_text(header.timestamp_ns),
                has_actor ? actor_name(manifest_, record_target(*record.header)) : "-", type_of(header), body,

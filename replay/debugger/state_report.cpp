@@ -18,24 +18,6 @@
 namespace lockstep {
 namespace {
 
-/// Wraps JSON text that exact_json_text() copies unchanged. Parsing it would round decimals and 128-bit integers.
-nlohmann::json verbatim_json(std::string_view text) {
-  return nlohmann::json::binary({text.begin(), text.end()});
-}
-
-/// Like json_text(), but also accepts the values of verbatim_json().
-std::string exact_json_text(const nlohmann::json& value) {
-  if (value.is_binary()) return {value.get_binary().begin(), value.get_binary().end()};
-  if (value.is_primitive()) return json_text(value);
-  std::string text;
-  for (const auto& part : value.items()) {
-    if (!text.empty()) text += ',';
-    if (value.is_object()) text += json_text(part.key()) + ':';
-    text += exact_json_text(part.value());
-  }
-  return value.is_object() ? '{' + text + '}' : '[' + text + ']';
-}
-
 nlohmann::json state_value_json(const std::optional<StateValue>& value) {
   if (!value) return nullptr;
   nlohmann::json out{{"type", value->type}, {"size", value->size}, {"text", value->text}};
@@ -76,12 +58,12 @@ StateValue describe_stored_timer(const StoredTimer& timer, const MessageDecoder&
   const std::string text = fmt::format("{} {} {}", message, body, timer_text(slot.deadline_ns, slot.period_ns));
   if (slot.session() != 0)
     return {"timer", text,
-            exact_json_text({{"message", message}, {"body", verbatim_json(body)}, {"session", slot.session()}})};
+            json_text({{"message", message}, {"body", verbatim_json(body)}, {"session", slot.session()}})};
   return {"timer", text,
-          exact_json_text({{"message", message},
-                           {"body", verbatim_json(body)},
-                           {"deadline_ns", slot.deadline_ns},
-                           {"period_ns", slot.period_ns}})};
+          json_text({{"message", message},
+                     {"body", verbatim_json(body)},
+                     {"deadline_ns", slot.deadline_ns},
+                     {"period_ns", slot.period_ns}})};
 }
 
 StateValue describe_stored_call(const StoredTimer& timer, const StateSource& source) {
@@ -97,11 +79,11 @@ StateValue describe_stored_call(const StoredTimer& timer, const StateSource& sou
       "{}() trapped {}, {}", call.failure == TrapKind::none ? "answered" : "failed", pluralize(call.attempts, "time"),
       will_retry ? "next attempt at " + time_text(timer.slot.deadline_ns) : "no attempt is scheduled");
   return {"call", fmt::format("{} {} to {}, {}", message, body, callee, status),
-          exact_json_text({{"message", message},
-                           {"body", verbatim_json(body)},
-                           {"callee", callee},
-                           {"failed_attempts", call.attempts},
-                           {"retry_ns", will_retry ? nlohmann::json(timer.slot.deadline_ns) : nlohmann::json()}})};
+          json_text({{"message", message},
+                     {"body", verbatim_json(body)},
+                     {"callee", callee},
+                     {"failed_attempts", call.attempts},
+                     {"retry_ns", will_retry ? nlohmann::json(timer.slot.deadline_ns) : nlohmann::json()}})};
 }
 
 class StatePageReader {
@@ -391,7 +373,7 @@ std::string StatePage::json() const {
     added["name"] = entry.name;
     added["path"] = entry.path.empty() ? nlohmann::json() : nlohmann::json(entry.path);
   }
-  return exact_json_text(out);
+  return json_text(out);
 }
 
 Result<StatePage> show_state(StateSource& source, const std::string& path, const Paging& paging) {
@@ -411,7 +393,7 @@ std::string StateDiff::json() const {
   for (const Entry& entry : entries)
     out["differences"].push_back(
         {{"path", entry.path}, {"a", state_value_json(entry.left)}, {"b", state_value_json(entry.right)}});
-  return exact_json_text(out);
+  return json_text(out);
 }
 
 Result<StateDiff> diff_states(StateSource& left, StateSource& right, const std::string& path, const Paging& paging) {

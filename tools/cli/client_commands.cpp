@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "clients/cpp/socket.hpp"
 #include "clients/cpp/transport.hpp"
@@ -175,12 +176,15 @@ std::string choices_text(const std::vector<std::string>& names) {
   return names.empty() ? "none" : join(names, ", ", [](const std::string& name) { return name; });
 }
 
-/// Formats the type and fields of `message`, which must not be empty, as `bank.Balance {...}`. With `as_json`, returns
-/// the JSON object members `"type":"bank.Balance","body":{...}`.
-Result<std::string> received_text(const MessageDecoder& decoder, const Reply& message, bool as_json) {
+using JsonMembers = std::vector<std::pair<std::string_view, nlohmann::json>>;
+
+/// Formats `message`, which must not be empty, as `bank.Balance {...}`. Also appends its type and body to `members`.
+Result<std::string> received_text(const MessageDecoder& decoder, const Reply& message, JsonMembers& members) {
   const std::string name = decoder.name(message.message_type());
   const std::string fields = LOCKSTEP_TRY(decoder.json(message.message_type(), message.payload()));
-  return as_json ? fmt::format(R"("type":"{}","body":{})", name, fields) : fmt::format("{} {}", name, fields);
+  members.emplace_back("type", name);
+  members.emplace_back("body", verbatim_json(fields));
+  return fmt::format("{} {}", name, fields);
 }
 
 struct MessageOptions {
@@ -247,14 +251,19 @@ Result<void> send_and_print(const Application& application, const MessageOptions
 
   const auto reply = exchange_message(nodes, options, actor.address, type, payload);
   if (!reply) return std::unexpected(options.client.error_of(reply.error(), options.actor, options.noun()));
-  Result<std::string> text = options.json ? R"("type":"","body":null)" : "no reply";
-  if (!reply->is_empty()) text = received_text(decoder, *reply, options.json);
+  JsonMembers members{{"schema", fmt::format("lockstep.{}/1", options.command())}};
+  Result<std::string> text = "no reply";
+  if (reply->is_empty()) {
+    members.emplace_back("type", "");
+    members.emplace_back("body", nullptr);
+  } else {
+    text = received_text(decoder, *reply, members);
+  }
   if (!text)
     return fail(text.error().code,
                 fmt::format("the {} {}, but its reply cannot be printed: {}", options.noun(),
                             reply->is_refusal() ? "was refused" : "succeeded", text.error().message));
-  fmt::print("{}\n",
-             options.json ? fmt::format(R"({{"schema":"lockstep.{}/1",{}}})", options.command(), *text) : *text);
+  fmt::print("{}\n", options.json ? json_object_text(members) : *text);
   if (!reply->is_refusal()) return {};
   std::fflush(stdout);
   return fail(ErrorCode::incomplete, fmt::format("{} refused the {}", options.actor, options.noun()));
@@ -303,19 +312,19 @@ Result<void> check_stream_name(const ActorType& actor, const std::string& name) 
 }
 
 Result<void> print_stream_item(const MessageDecoder& decoder, const SubscriptionItem& item, bool as_json) {
+  JsonMembers members{{"schema", "lockstep.subscribe/1"}, {"position", item.position.text()}};
   std::string text;
   if (item.kind == SubscriptionItem::Kind::gap) {
-    text = as_json ? R"("kind":"gap")" : "gap: the stream dropped unread events";
+    members.emplace_back("kind", "gap");
+    text = "gap: the stream dropped unread events";
   } else if (item.kind == SubscriptionItem::Kind::reset) {
-    text = as_json ? R"("kind":"reset")" : "reset: the actor stopped, or the position is from another history";
+    members.emplace_back("kind", "reset");
+    text = "reset: the actor stopped, or the position is from another history";
   } else {
-    text = as_json ? R"("kind":"event",)" : "";
-    text += LOCKSTEP_TRY(received_text(decoder, item.message, as_json));
+    members.emplace_back("kind", "event");
+    text = LOCKSTEP_TRY(received_text(decoder, item.message, members));
   }
-  if (as_json)
-    fmt::print("{{\"schema\":\"lockstep.subscribe/1\",\"position\":\"{}\",{}}}\n", item.position.text(), text);
-  else
-    fmt::print("{} {}\n", item.position.text(), text);
+  fmt::print("{}\n", as_json ? json_object_text(members) : item.position.text() + " " + text);
   return flush_stdout();
 }
 

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "base/clock.hpp"
+#include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "tools/console/command_process.hpp"
 
@@ -38,7 +39,8 @@ void Progress::update(std::uint64_t done) {
   if (now_ns < next_draw_ns_) return;
   next_draw_ns_ = now_ns + draw_every_ns;
   if (!prints_json_) return draw(done, now_ns);
-  fmt::print(stderr, "{{\"verb\":\"{}\",\"done\":{},\"total\":{},\"type\":\"progress\"}}\n", verb_, done, total_);
+  fmt::print(stderr, "{}\n",
+             json_object_text({{"verb", verb_}, {"done", done}, {"total", total_}, {"type", "progress"}}));
 }
 
 void Progress::draw(std::uint64_t done, std::int64_t now_ns) {

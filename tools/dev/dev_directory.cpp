@@ -96,8 +96,9 @@ Result<void> DevDirectory::open(const std::string& path, std::uint32_t nodes) {
 Result<void> DevDirectory::create(std::uint32_t nodes) {
   nodes_ = nodes;
   while (nodes > 1 && peers_.size() < nodes) peers_.push_back(LOCKSTEP_TRY(reserve_peer_port()));
-  return write_text_file(path_ + "/dev.json",
-                         fmt::format("{{\"peer_ports\": [{}]}}\n", join(peers_, ", ", &ReservedPort::port)));
+  std::vector<std::uint16_t> ports;
+  for (const ReservedPort& peer : peers_) ports.push_back(peer.port());
+  return write_text_file(path_ + "/dev.json", json_text({{"peer_ports", ports}}) + "\n");
 }
 
 Result<void> DevDirectory::load(std::uint32_t nodes) {

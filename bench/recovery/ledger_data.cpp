@@ -85,4 +85,16 @@ void drop_from_cache(const std::string& directory) {
   }
 }
 
+void start_node(const std::string& directory) {
+  SystemClock clock;
+  NodeConfig config;
+  config.data = directory;
+  config.listen = "127.0.0.1:0";
+  config.admin = "";
+  config.executors = 1;
+  config.threads = "dedicated";
+  const auto node = or_exit(
+      Node::open(LedgerNode::application(), config, clock, std::bind_front(io::make_reactor, io::Backend::automatic)));
+}
+
 }  // namespace lockstep::bench

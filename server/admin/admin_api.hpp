@@ -38,9 +38,7 @@ struct NodeView {
   UpgradeAgent& upgrades;
   BackupSource& backup;
   std::span<const std::unique_ptr<Perimeter>> perimeters;
-  const io::Endpoint& native;
-  const io::Endpoint& resp;
-  const io::Endpoint& http;
+  const ClientEndpoints& endpoints;
 
   /// Returns the last executed batch. A fenced member (one whose state diverged from the majority) loads no state, so
   /// it reports the batch at which it diverged.

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include "lockstep/resp.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/perimeter/authenticator.hpp"
 
@@ -15,7 +16,8 @@ Result<void> validate_client_ports(const NodeConfig& config) {
   LOCKSTEP_TRY(http::BrowserPolicy{config.http_origins, config.http_hosts}.validate());
   if (!config.advertise_http.empty() && !http::is_origin(config.advertise_http))
     return fail(ErrorCode::usage, "[http] advertise must be a URL without a path, such as https://db1.example:8080");
-  for (const std::string& address : {config.listen, config.resp, config.http}) {
+  for (const ClientPort& port : client_ports) {
+    const std::string& address = config.*port.address;
     if (address.empty()) continue;
     const auto at = LOCKSTEP_TRY(parse_endpoint(address));
     if (is_loopback(at)) continue;
@@ -74,6 +76,15 @@ std::vector<Sample> client_access_samples(const ClientAccess& access) {
     add("lockstep_credentials_stale", "1 if the last reload of the credentials file failed.", access.is_stale());
   }
   return all;
+}
+
+Result<std::unique_ptr<Codec>> make_codec(std::size_t port, const NodeConfig& config, const CodecContext& context,
+                                          const http::HttpCodec::Options& web) {
+  if (port == ClientPort::native) return nullptr;
+  if (port == ClientPort::http) return std::make_unique<http::HttpCodec>(context, web);
+  std::optional<io::Endpoint> advertised;
+  if (!config.advertise_resp.empty()) advertised = LOCKSTEP_TRY(parse_endpoint(config.advertise_resp));
+  return config.redis_commands->make_codec(*config.redis_commands, context, advertised ? &*advertised : nullptr);
 }
 
 }  // namespace lockstep

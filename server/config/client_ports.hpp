@@ -9,6 +9,7 @@
 #include "base/error.hpp"
 #include "base/metrics.hpp"
 #include "protocols/http/browser_policy.hpp"
+#include "protocols/http/http_codec.hpp"
 #include "runtime/core/leadership.hpp"
 #include "server/config/config.hpp"
 
@@ -28,6 +29,11 @@ namespace lockstep {
 /// address, the host of `peer_address` is used instead.
 [[nodiscard]] MemberAddresses client_addresses(const NodeConfig& config, std::string_view peer_address,
                                                const io::Endpoint& native, const io::Endpoint& web);
+
+/// Returns the codec of a ClientPort that the valid `config` enables, or null for the native protocol.
+[[nodiscard]] Result<std::unique_ptr<Codec>> make_codec(std::size_t port, const NodeConfig& config,
+                                                        const CodecContext& context,
+                                                        const http::HttpCodec::Options& web);
 
 [[nodiscard]] std::vector<Sample> client_access_samples(const ClientAccess& access);
 

@@ -180,12 +180,6 @@ std::vector<Key> make_config_keys() {
               "Append a checkpoint record after this long without requests, so that the last ones are hashed too."),
       integer("journal", "segment_bytes", &NodeConfig::segment_bytes, 16 << 20, 1 << 30,
               "Size of a segment file. The node raises it to fit the largest batch."),
-      integer("journal", "inflight", &NodeConfig::journal_inflight, 1, 64,
-              "Maximum number of concurrent block writes."),
-      flag("journal", "pack", &NodeConfig::journal_pack,
-           "Shrink full segments that hold small batches by removing their padding, in the background."),
-      integer("clock", "jump_delay_s", &NodeConfig::clock_jump_delay_s, 0, 86'400,
-              "After its wall clock jumps, a standalone node waits this long before it adopts the new time."),
       integer("clock", "max_jump_s", &NodeConfig::clock_max_jump_s, 0, 4'000'000'000,
               "If its wall clock jumps by more than this, a standalone node waits for `lockstep clock accept`."),
       integer("cluster", "node", &NodeConfig::cluster_node, 0, 63, "ID of this member. 0 runs a standalone node."),
@@ -276,44 +270,6 @@ std::vector<Key> make_config_keys() {
   for (const LimitField& field : limit_fields()) keys.push_back(limit_key(field));
   return keys;
 }
-
-/// Keys whose defaults suit nearly every node.
-constexpr std::string_view tuning_keys[] = {"node.shutdown_timeout_ms",
-                                            "threads.perimeters",
-                                            "threads.layout",
-                                            "threads.spin_us",
-                                            "threads.sqpoll_cpu",
-                                            "threads.pin",
-                                            "limits.max_frame_bytes",
-                                            "limits.output_limit_bytes",
-                                            "limits.client_memory_bytes",
-                                            "limits.frame_timeout_ms",
-                                            "batches.slabs",
-                                            "batches.max_bytes",
-                                            "batches.seal_depth",
-                                            "batches.idle_checkpoint_ms",
-                                            "journal.segment_bytes",
-                                            "journal.inflight",
-                                            "journal.pack",
-                                            "clock.jump_delay_s",
-                                            "clock.max_jump_s",
-                                            "cluster.evidence_bytes",
-                                            "snapshots.every_replay_ms",
-                                            "snapshots.history_bytes",
-                                            "snapshots.on_shutdown",
-                                            "snapshots.quota_bytes",
-                                            "genesis.max_rounds",
-                                            "genesis.checkpoint_interval",
-                                            "genesis.handler_effect_bytes",
-                                            "genesis.handler_write_bytes",
-                                            "genesis.cascade_bytes",
-                                            "genesis.shard_send_bytes",
-                                            "genesis.reply_window",
-                                            "genesis.session_reply_bytes"};
-
-constexpr std::pair<std::string_view, std::string_view> removed_keys[] = {
-    {"heartbeat_ms", "remove it, because the node derives it from election_ms"},
-    {"idempotency_bytes", "use reply_bytes"}};
 
 const std::vector<Key>& config_keys() {
   static const std::vector<Key> keys = make_config_keys();
@@ -438,16 +394,13 @@ Result<void> parse_config(std::string_view toml_text, const std::string& name, N
     const toml::table* table = content.as_table();
     if (table == nullptr || !is_section(section.str()))
       return reject(name, content.source(),
-                    fmt::format("unknown section or key '{}'; --dump-config --tuning lists all keys", section.str()));
+                    fmt::format("unknown section or key '{}'; --dump-config lists all keys", section.str()));
     for (const auto& [entry, value] : *table) {
       const Key* key = find_key(section.str(), entry.str());
-      for (const auto& [removed, advice] : removed_keys)
-        if (entry.str() == removed)
-          return reject(name, value.source(), fmt::format("{} no longer exists; {}", removed, advice));
       if (key == nullptr)
         return reject(
             name, value.source(),
-            fmt::format("unknown key '{}' in [{}]; --dump-config --tuning lists all keys", entry.str(), section.str()));
+            fmt::format("unknown key '{}' in [{}]; --dump-config lists all keys", entry.str(), section.str()));
       if (const auto wanted = key->read(config, value))
         return reject(name, value.source(), fmt::format("[{}] {} must be {}", section.str(), entry.str(), *wanted));
     }
@@ -484,8 +437,7 @@ void warn_of_unknown_variables() {
       continue;
     if (std::ranges::any_of(keys, [&](const std::string& key) { return resembles_key(name, key); }))
       log(LogLevel::warning, "node",
-          "ignoring the environment variable {}; use LOCKSTEP_SECTION_KEY with a key that --dump-config --tuning lists",
-          name);
+          "ignoring the environment variable {}; use LOCKSTEP_SECTION_KEY with a key that --dump-config lists", name);
   }
 }
 
@@ -506,7 +458,8 @@ Result<void> validate(const NodeConfig& config) {
   const auto reject = [](std::string text) { return fail(ErrorCode::usage, std::move(text)); };
   if (config.data.empty()) return reject("no data directory; specify one with --data DIR");
   LOCKSTEP_TRY(parse_endpoint(config.listen));
-  if (!config.resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.resp));
+  if (!config.resp.empty() && config.redis_commands == nullptr)
+    return reject("this program does not support the Redis protocol; remove [node] resp");
   if (!config.advertise_resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.advertise_resp));
   LOCKSTEP_TRY(validate_admin(config));
   LOCKSTEP_TRY(validate_client_ports(config));
@@ -579,15 +532,11 @@ void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema
   config.segment_bytes = std::max(config.segment_bytes, std::uint64_t{3} * block_total_bytes(config.max_batch_bytes));
 }
 
-std::string dump_config(const NodeConfig& config, const DumpOptions& options) {
-  const NodeConfig defaults;
+std::string dump_config(const NodeConfig& config) {
   std::string out;
   std::string_view section;
   for (const Key& key : config_keys()) {
-    const std::string name = fmt::format("{}.{}", key.section, key.name);
-    const bool is_hidden = (!options.has_tuning_keys && std::ranges::count(tuning_keys, name) != 0) ||
-                           (!options.has_redis_keys && name.ends_with("resp"));
-    if (is_hidden && key.print(config) == key.print(defaults)) continue;
+    if (config.redis_commands == nullptr && std::string_view(key.name).ends_with("resp")) continue;
     if (section != key.section) {
       section = key.section;
       out += fmt::format("{}[{}]\n", out.empty() ? "" : "\n", section);

@@ -7,6 +7,7 @@
 /// first journal record.
 
 #include <algorithm>
+#include <array>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -32,6 +33,9 @@ class ClientAccess;
 class NextRelease;
 struct HttpRequest;
 struct HttpResponse;
+namespace resp {
+struct Application;
+}
 
 struct NodeConfig {
   std::string data;                       ///< Data directory.
@@ -71,11 +75,8 @@ struct NodeConfig {
   std::uint32_t seal_depth = 2;             ///< Keep filling the current batch while this many batches await commit.
   std::uint32_t idle_checkpoint_ms = 1000;  ///< Time without records after which a checkpoint record is appended.
   std::uint64_t segment_bytes = 64 << 20;
-  std::uint32_t journal_inflight = 8;  ///< Maximum number of journal writes in flight.
-  bool journal_pack = true;            ///< Remove the block padding from full segments that hold small batches.
+  bool journal_pack = true;  ///< Pack full segments. Not configurable from a file.
 
-  /// How long a jump of the wall clock must last before a standalone node adopts the new time.
-  std::int64_t clock_jump_delay_s = 60;
   /// Largest wall clock jump that a standalone node adopts without an operator's approval. The default is three days.
   std::int64_t clock_max_jump_s = 259'200;
 
@@ -126,6 +127,8 @@ struct NodeConfig {
   std::string admin_members;          ///< Admin addresses of all members, for the web console.
   std::string admin_ca_file;          ///< Path of the CA certificates that verify `admin_members`.
   std::string monitoring;             ///< Listen address for only /metrics, /livez and /readyz; empty disables it.
+  /// The program's Redis commands, or null. Not configurable from a file; `serve` sets it.
+  const resp::Application* redis_commands = nullptr;
   /// Serves the web console. `admin` is the node's admin address. Not configurable from a file; `serve` sets it.
   std::function<HttpResponse(const HttpRequest&, const std::string& admin)> console;
 
@@ -202,13 +205,19 @@ void warn_of_unknown_variables();
 /// message or for the program's schema.
 void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes);
 
-/// Selects the keys that dump_config() prints even if they have their default values.
-struct DumpOptions {
-  bool has_tuning_keys = false;
-  bool has_redis_keys = false;
-};
-
 /// Returns the configuration as commented TOML that parse_config() can read back.
-[[nodiscard]] std::string dump_config(const NodeConfig& config, const DumpOptions& options = {});
+[[nodiscard]] std::string dump_config(const NodeConfig& config);
+
+/// The TCP ports for clients, in the order of their listeners.
+struct ClientPort {
+  enum : std::size_t { native, resp, http };
+
+  const char* name;  ///< In the ready file and in a handover.
+  std::string NodeConfig::* address;
+};
+inline constexpr ClientPort client_ports[] = {
+    {"listen", &NodeConfig::listen}, {"resp", &NodeConfig::resp}, {"http", &NodeConfig::http}};
+/// The bound addresses, indexed by ClientPort. The port number is 0 for a port that is not open.
+using ClientEndpoints = std::array<io::Endpoint, std::size(client_ports)>;
 
 }  // namespace lockstep

@@ -4,6 +4,7 @@
 #include <doctest/doctest.h>
 
 #include "base/testing/results.hpp"
+#include "lockstep/resp.hpp"
 
 namespace lockstep::config_test {
 
@@ -23,12 +24,13 @@ TEST_CASE("a dumped configuration round-trips") {
   CHECK(read.seed == 77);
 }
 
-TEST_CASE("a dump has the tuning keys and the Redis keys only if they are requested or changed") {
+TEST_CASE("a dump has all keys, but those of Redis only if the program has Redis commands") {
   NodeConfig config;
-  CHECK_FALSE(dump_config(config).contains("[batches]"));
-  CHECK_FALSE(dump_config(config, {.has_tuning_keys = true}).contains("Redis"));
-  CHECK(dump_config(config, {.has_tuning_keys = true}).contains("slabs = 16"));
-  CHECK(dump_config(config, {.has_redis_keys = true}).contains("advertise_resp = "));
+  CHECK_FALSE(dump_config(config).contains("Redis"));
+  CHECK(dump_config(config).contains("slabs = 16"));
+  const resp::Application commands{};
+  config.redis_commands = &commands;
+  CHECK(dump_config(config).contains("advertise_resp = "));
   config.batch_slabs = 32;
   CHECK(dump_config(config).contains("[batches]\nslabs = 32"));
 }
@@ -44,7 +46,7 @@ TEST_CASE("a configuration error reports the line, key and valid values") {
   CHECK(rejection("[batches]\nslabs = 1\n") == "node.toml:2: [batches] slabs must be an integer from 4 to 1024");
   CHECK(rejection("[batches]\nslabs = \"16\"\n").find("must be an integer") != std::string::npos);
   CHECK(rejection("[node]\nlissten = \"x\"\n").find("unknown key 'lissten' in [node]") != std::string::npos);
-  CHECK(rejection("[cluster]\nheartbeat_ms = 5\n").contains("derives it from election_ms"));
+  CHECK(rejection("[cluster]\nheartbeat_ms = 5\n").contains("unknown key"));
   CHECK(rejection("[nodes]\n").find("unknown section or key 'nodes'") != std::string::npos);
   CHECK(rejection("data = \"x\"\n").find("unknown section or key 'data'") != std::string::npos);
   CHECK(rejection("[node\n").starts_with("node.toml:1: "));

@@ -75,9 +75,9 @@ Result<RecoveredNode> recover_and_report(NodeEnvironment& env, LockedDirectory& 
 
 }  // namespace
 
-Result<std::unique_ptr<Node>> Node::open(const Application& application, const resp::Application* resp,
-                                         const NodeConfig& config, Clock& clock, const ReactorFactory& make_reactor,
-                                         const StartProgress& progress, ReleaseHandover* handover) {
+Result<std::unique_ptr<Node>> Node::open(const Application& application, const NodeConfig& config, Clock& clock,
+                                         const ReactorFactory& make_reactor, const StartProgress& progress,
+                                         ReleaseHandover* handover) {
   NodeConfig resolved = config;
   resolved.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
   resolved.perimeters = perimeter_count(config, host_limits());
@@ -92,7 +92,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
                                    .sqpoll_cpu = is_first ? config.sqpoll_cpu : -1}));
   }
   LOCKSTEP_TRY(validate(config));
-  auto env = std::make_unique<NodeEnvironment>(application, resp, resolved, layout, clock, std::move(reactors));
+  auto env = std::make_unique<NodeEnvironment>(application, resolved, layout, clock, std::move(reactors));
   auto directory = std::make_unique<LockedDirectory>(env->disk(), config.data);
 
   ReleaseHandover unused;

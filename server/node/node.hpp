@@ -19,7 +19,6 @@
 #include "base/error.hpp"
 #include "consensus/engine.hpp"
 #include "lockstep/application.hpp"
-#include "lockstep/resp.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/io/reactor.hpp"
 #include "server/admin/admin_server.hpp"
@@ -45,11 +44,10 @@ using ReactorFactory = std::function<Result<std::unique_ptr<io::Reactor>>(const 
 class Node {
  public:
   /// Recovers the data directory, replays the journal and binds the ports. Fails with ErrorCode::diverged if the
-  /// replayed state does not match the recorded hashes. A null `resp` disables the Redis protocol. Reference and
+  /// replayed state does not match the recorded hashes. Reference and
   /// pointer arguments must outlive the node, except for `handover` (server/startup/release_switch.hpp).
-  [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Application& application, const resp::Application* resp,
-                                                          const NodeConfig& config, Clock& clock,
-                                                          const ReactorFactory& make_reactor,
+  [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Application& application, const NodeConfig& config,
+                                                          Clock& clock, const ReactorFactory& make_reactor,
                                                           const StartProgress& progress = {},
                                                           ReleaseHandover* handover = nullptr);
   virtual ~Node();
@@ -89,10 +87,7 @@ class Node {
   /// sockets that the next release takes over.
   [[nodiscard]] virtual Result<void> stop_for_switch(PendingSwitch& /*next*/) { return stop(); }
 
-  [[nodiscard]] virtual const io::Endpoint& native_endpoint() const = 0;
-  /// Returns the Redis protocol address. The port is 0 if that protocol is disabled.
-  [[nodiscard]] virtual const io::Endpoint& resp_endpoint() const = 0;
-  [[nodiscard]] virtual const io::Endpoint& http_endpoint() const = 0;
+  [[nodiscard]] virtual ClientEndpoints client_endpoints() const { return {}; }
   /// Returns the admin server's address. The port is 0 if the server is disabled.
   [[nodiscard]] virtual io::Endpoint admin_endpoint() const = 0;
   /// Returns a second descriptor of the admin server's socket, for NodeConfig::admin_listener. Without that server, it

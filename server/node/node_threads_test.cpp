@@ -40,6 +40,7 @@ NodeConfig threaded_config(const std::string& data) {
   config.data = data;
   config.listen = "127.0.0.1:0";
   config.resp = "127.0.0.1:0";
+  config.redis_commands = &kv::resp_application;
   config.threads = "dedicated";
   config.executors = 2;
   config.perimeters = 2;
@@ -107,8 +108,7 @@ std::uint64_t read_pages(const io::Endpoint& admin, const std::atomic<bool>& don
 }
 
 void serve(const NodeConfig& config, Clock& clock) {
-  auto node =
-      Node::open(bank_and_store(), &kv::resp_application, config, clock, std::bind_front(io::make_reactor, config.io));
+  auto node = Node::open(bank_and_store(), config, clock, std::bind_front(io::make_reactor, config.io));
   REQUIRE_MESSAGE(node, node.error().message);
   (*node)->start();
   std::array<std::uint64_t, 4> replied{};
@@ -116,8 +116,8 @@ void serve(const NodeConfig& config, Clock& clock) {
   std::atomic<bool> done{false};
   std::thread reader([&] { rounds = read_pages((*node)->admin_endpoint(), done); });
   {
-    const std::uint16_t native = (*node)->native_endpoint().port;
-    const std::uint16_t resp = (*node)->resp_endpoint().port;
+    const std::uint16_t native = (*node)->client_endpoints()[ClientPort::native].port;
+    const std::uint16_t resp = (*node)->client_endpoints()[ClientPort::resp].port;
     const std::jthread first([&] { replied[0] = drive_bank(native, 0); });
     const std::jthread second([&] { replied[1] = drive_bank(native, 17); });
     const std::jthread third([&] { replied[2] = drive_store(resp); });
@@ -162,8 +162,7 @@ TEST_CASE("a cancelled startup stops replaying and the next startup succeeds") {
   std::uint64_t asked = 0;
   const auto open = [&](std::uint64_t stop_at) {
     asked = 0;
-    return Node::open(bank_and_store(), &kv::resp_application, config, clock,
-                      std::bind_front(io::make_reactor, config.io),
+    return Node::open(bank_and_store(), config, clock, std::bind_front(io::make_reactor, config.io),
                       [&](std::uint64_t, std::uint64_t) { return ++asked != stop_at; });
   };
   check_error(open(2), ErrorCode::incomplete);
@@ -181,8 +180,8 @@ TEST_CASE("a configuration that exceeds host memory fails before allocating and 
   config.perimeters = 64;
   config.batch_slabs = 1 << 20;
   config.max_batch_bytes = 64 << 20;  // The batch buffers alone would need 64 TiB.
-  const auto rejected = Node::open(bank_and_store(), &kv::resp_application, config, clock,
-                                   std::bind_front(io::make_reactor, io::Backend::epoll));
+  const auto rejected =
+      Node::open(bank_and_store(), config, clock, std::bind_front(io::make_reactor, io::Backend::epoll));
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().message.find("64 executors and 64 perimeters") != std::string::npos);
   CHECK(rejected.error().message.find("GiB of memory") != std::string::npos);

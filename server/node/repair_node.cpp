@@ -55,9 +55,6 @@ class RepairNode final : public Node {
   bool failed() const override { return repair_.failed(); }
   const Error& failure() const override { return repair_.failure(); }
   bool wants_reopening() const override { return repair_.wants_reopening(); }
-  const io::Endpoint& native_endpoint() const override { return unbound_; }
-  const io::Endpoint& http_endpoint() const override { return unbound_; }
-  const io::Endpoint& resp_endpoint() const override { return unbound_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
   AdminHandlers admin_handlers() const override;
   std::vector<Result<void>> reload() override;
@@ -78,7 +75,6 @@ class RepairNode final : public Node {
   HashOrigin origin_{};
   bool is_fenced_;
   bool started_ = false;
-  io::Endpoint unbound_;
   std::unique_ptr<cluster::ClusterServices> member_;
   cluster::JournalRepair& repair_;
   std::unique_ptr<Runner> runner_;

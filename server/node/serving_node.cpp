@@ -17,7 +17,6 @@
 
 #include "base/log.hpp"
 #include "base/text.hpp"
-#include "lockstep/resp.hpp"
 #include "protocols/http/http_codec.hpp"
 #include "replay/core/bundle.hpp"
 #include "replay/core/evidence.hpp"
@@ -252,9 +251,7 @@ class ServingNode final : public Node {
   const Error& failure() const override { return log_->failure(); }
   bool wants_reopening() const override { return log_->replicator().wants_reopening(); }
   HashSecret hash_secret() const override { return member_.hash_secret(); }
-  const io::Endpoint& native_endpoint() const override { return native_; }
-  const io::Endpoint& resp_endpoint() const override { return resp_; }
-  const io::Endpoint& http_endpoint() const override { return http_; }
+  ClientEndpoints client_endpoints() const override { return endpoints_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
   Descriptor copy_admin_listener() const override { return admin_ ? admin_->copy_listener() : Descriptor(); }
   AdminHandlers admin_handlers() const override;
@@ -283,9 +280,7 @@ class ServingNode final : public Node {
 
   const NodeEnvironment& env_;
   const NodeConfig& config_;
-  io::Endpoint native_;
-  io::Endpoint resp_;
-  io::Endpoint http_;
+  ClientEndpoints endpoints_;
   std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
   bool started_ = false;
   // True if the node stops so that the next release can take over. Set before the threads are told to stop.
@@ -343,7 +338,8 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
     LOCKSTEP_TRY(perimeters_[0]->listen(local));
   }
   if (env_.is_member()) {
-    member_.leadership().members.set(client_addresses(config_, member_.peer_address(), native_, http_));
+    member_.leadership().members.set(client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native],
+                                                      endpoints_[ClientPort::http]));
   }
   make_runners();
   if (config_.admin.empty()) return {};
@@ -354,7 +350,7 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all =
-      make_admin_handlers({env_, *state_, *log_, health_, *upgrades_, backup_, perimeters_, native_, resp_, http_});
+      make_admin_handlers({env_, *state_, *log_, health_, *upgrades_, backup_, perimeters_, endpoints_});
   all.metrics = [this, others = all.metrics] {
     const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
     const Sample expiry{Sample::Kind::gauge,
@@ -426,27 +422,21 @@ void ServingNode::make_perimeter(std::uint32_t index) {
 }
 
 Result<void> ServingNode::listen_on_ports(Perimeter& perimeter, const ClientSockets& inherited) {
-  const CodecContext& context = perimeter.codec_context();
-  if (!config_.listen.empty()) LOCKSTEP_TRY(listen(perimeter, config_.listen, nullptr, native_, inherited));
-  if (!config_.resp.empty()) {
-    if (env_.resp == nullptr)
-      return fail(ErrorCode::usage, "this program does not support the Redis protocol; remove [node] resp");
-    std::optional<io::Endpoint> advertised;
-    if (!config_.advertise_resp.empty()) advertised = LOCKSTEP_TRY(parse_endpoint(config_.advertise_resp));
-    auto codec = env_.resp->make_codec(*env_.resp, context, advertised ? &*advertised : nullptr);
-    LOCKSTEP_TRY(listen(perimeter, config_.resp, std::move(codec), resp_, inherited));
-  }
-  if (config_.http.empty()) return {};
   const Genesis& genesis = state_->genesis();
   // The latest upgrade was no later than this start.
   const std::int64_t window_end_ns = log_->clock().real_ns() + std::int64_t{genesis.idempotency_window_ms} * 1'000'000;
-  http::HttpCodec::Options options{.browsers = browser_policy(config_, member_.peer_address()),
-                                   .member = config_.cluster_node,
-                                   .idempotency_window_ms = genesis.idempotency_window_ms,
-                                   .max_key_wait_ns = max_key_wait_ns(genesis),
-                                   .old_retries_until_ns = genesis.release > 1 ? window_end_ns : 0};
-  return listen(perimeter, config_.http, std::make_unique<http::HttpCodec>(context, std::move(options)), http_,
-                inherited);
+  const http::HttpCodec::Options web{.browsers = browser_policy(config_, member_.peer_address()),
+                                     .member = config_.cluster_node,
+                                     .idempotency_window_ms = genesis.idempotency_window_ms,
+                                     .max_key_wait_ns = max_key_wait_ns(genesis),
+                                     .old_retries_until_ns = genesis.release > 1 ? window_end_ns : 0};
+  for (std::size_t port = 0; port != endpoints_.size(); ++port) {
+    const std::string& address = config_.*client_ports[port].address;
+    if (address.empty()) continue;
+    auto codec = LOCKSTEP_TRY(make_codec(port, config_, perimeter.codec_context(), web));
+    LOCKSTEP_TRY(listen(perimeter, address, std::move(codec), endpoints_[port], inherited));
+  }
+  return {};
 }
 
 /// The first client I/O thread binds the configured address. The other threads listen on the same port.

@@ -212,7 +212,7 @@ Result<void> Service::begin_recovery(const NodeConfig& config) {
 
 void Service::attach(const Node& node) {
   set_handlers(node.admin_handlers());
-  if (node.native_endpoint().port != 0) notifier_.ready("running");
+  if (node.client_endpoints()[ClientPort::native].port != 0) notifier_.ready("running");
 }
 
 void Service::detach() {
@@ -286,20 +286,21 @@ class ReadyFile {
 };
 
 std::string ready_file_text(const Node& node, const Service& service) {
-  const nlohmann::json page{{"schema", "lockstep.ready/1"},
-                            {"pid", getpid()},
-                            {"monitoring", service.monitoring_address()},
-                            {"listen", node.native_endpoint().text()},
-                            {"resp", node.resp_endpoint().port == 0 ? "" : node.resp_endpoint().text()},
-                            {"http", node.http_endpoint().port == 0 ? "" : node.http_endpoint().text()},
-                            {"admin", node.admin_endpoint().port == 0 ? "" : node.admin_endpoint().text()}};
+  const auto text_of = [](const io::Endpoint& at) { return at.port == 0 ? "" : at.text(); };
+  nlohmann::json page{{"schema", "lockstep.ready/1"},
+                      {"pid", getpid()},
+                      {"monitoring", service.monitoring_address()},
+                      {"admin", text_of(node.admin_endpoint())}};
+  const ClientEndpoints bound = node.client_endpoints();
+  for (std::size_t port = 0; port != bound.size(); ++port) page[client_ports[port].name] = text_of(bound[port]);
   return json_text(page) + "\n";
 }
 
 std::string addresses(const Node& node) {
-  std::string text = fmt::format("native on {}", node.native_endpoint().text());
-  if (node.resp_endpoint().port != 0) text += fmt::format(", resp on {}", node.resp_endpoint().text());
-  if (node.http_endpoint().port != 0) text += fmt::format(", http on {}", node.http_endpoint().text());
+  const ClientEndpoints bound = node.client_endpoints();
+  std::string text = fmt::format("native on {}", bound[ClientPort::native].text());
+  for (std::size_t port = ClientPort::native + 1; port != bound.size(); ++port)
+    if (bound[port].port != 0) text += fmt::format(", {} on {}", client_ports[port].name, bound[port].text());
   const io::Endpoint admin = node.admin_endpoint();
   text += admin.port != 0 ? fmt::format(", admin on {}", admin.text()) : ", without an admin address";
   return text;
@@ -327,7 +328,7 @@ class NodeSupervisor {
   [[nodiscard]] Result<void> stop();
 
  private:
-  [[nodiscard]] bool serves_clients() const { return node_->native_endpoint().port != 0; }
+  [[nodiscard]] bool serves_clients() const { return node_->client_endpoints()[ClientPort::native].port != 0; }
   [[nodiscard]] Result<void> exec_release(std::uint32_t release);
   [[nodiscard]] Result<void> switch_release();
   [[nodiscard]] Result<void> exec(const ReleaseExecutable& executable, const ProcessHandover& handover);
@@ -356,7 +357,7 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   };
   ReleaseHandover handover{.frozen_at_ns = inherited.frozen_at_ns, .clients = std::move(inherited.clients)};
   if (inherited.state) handover.state.emplace(LOCKSTEP_TRY(inherited.state->reader()));
-  auto opened = Node::open(application_, options_.resp, config_, clock_, make_reactor, show, &handover);
+  auto opened = Node::open(application_, config_, clock_, make_reactor, show, &handover);
   if (handover.needed_release != 0) LOCKSTEP_TRY(exec_release(handover.needed_release));
   if (handover.is_same_program) return start();
   node_ = LOCKSTEP_TRY(std::move(opened));
@@ -433,9 +434,9 @@ Result<void> NodeSupervisor::exec(const ReleaseExecutable& executable, const Pro
 
 /// Copies the bound addresses into the configuration, so that a node configured with port 0 keeps its ports on restart.
 void NodeSupervisor::keep_addresses() {
-  if (serves_clients()) config_.listen = node_->native_endpoint().text();
-  if (node_->resp_endpoint().port != 0) config_.resp = node_->resp_endpoint().text();
-  if (node_->http_endpoint().port != 0) config_.http = node_->http_endpoint().text();
+  const ClientEndpoints bound = node_->client_endpoints();
+  for (std::size_t port = 0; port != bound.size(); ++port)
+    if (bound[port].port != 0) config_.*client_ports[port].address = bound[port].text();
   if (node_->admin_endpoint().port != 0) config_.admin = node_->admin_endpoint().text();
 }
 
@@ -486,8 +487,6 @@ Result<void> migrate_for_node(const Application& application, ServeOptions optio
   LOCKSTEP_TRY(validate(options.config));
   LOCKSTEP_TRY(open_client_access(options.config));
   LOCKSTEP_TRY(fit_to_host(options.config, host_limits()));
-  if (!options.config.resp.empty() && options.resp == nullptr)
-    return fail(ErrorCode::usage, "the node serves the Redis protocol, but the new release does not support it");
   return run_migration_process(application, options.config);
 }
 

@@ -12,7 +12,6 @@
 namespace lockstep {
 
 struct ServeOptions {
-  const resp::Application* resp = nullptr;  ///< The program's Redis protocol support, or null if it has none.
   NodeConfig config;
   std::string ready_file;  ///< File to which the node's addresses are written once it is serving.
   /// Returns a function that shows the progress of one recovery.

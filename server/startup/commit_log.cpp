@@ -42,7 +42,6 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
 Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, Recovered journal) {
   JournalOptions options;
   options.segment_bytes = env.config.segment_bytes;
-  options.max_inflight = env.config.journal_inflight;
   options.max_batch_bytes = env.config.max_batch_bytes;
   options.max_record_bytes = env.config.max_frame_bytes;
   options.synced_writes = true;
@@ -139,8 +138,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
 }
 
 CommitLog::CommitLog(const NodeEnvironment& env, std::unique_ptr<cluster::ClusterServices> member)
-    : clock_(env.clock, {.delay_ns = env.config.clock_jump_delay_s * 1'000'000'000,
-                         .max_ns = env.config.clock_max_jump_s * 1'000'000'000}),
+    : clock_(env.clock, {.delay_ns = 60'000'000'000, .max_ns = env.config.clock_max_jump_s * 1'000'000'000}),
       split_(env.reactor().network()),
       member_(std::move(member)) {}
 

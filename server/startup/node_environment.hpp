@@ -10,7 +10,6 @@
 
 #include "base/clock.hpp"
 #include "lockstep/application.hpp"
-#include "lockstep/resp.hpp"
 #include "runtime/io/reactor.hpp"
 #include "server/config/config.hpp"
 #include "server/config/thread_layout.hpp"
@@ -23,7 +22,6 @@ using StartProgress = std::function<bool(std::uint64_t seq, std::uint64_t last_s
 
 struct NodeEnvironment {
   const Application& application;
-  const resp::Application* resp;  ///< The program's Redis protocol support, or null if it has none.
   NodeConfig config;
   ThreadLayout layout;
   Clock& clock;

@@ -10,12 +10,12 @@ namespace lockstep {
 namespace {
 
 constexpr const char* handover_variable = "LOCKSTEP_HANDOVER";
-constexpr std::pair<const char*, std::string NodeConfig::*> kept_addresses[] = {
-    {"listen", &NodeConfig::listen},
-    {"resp", &NodeConfig::resp},
-    {"http", &NodeConfig::http},
-    {"admin", &NodeConfig::admin},
-    {"monitoring", &NodeConfig::monitoring}};
+
+void for_each_address(auto& config, const auto& visit) {
+  for (const ClientPort& port : client_ports) visit(port.name, config.*port.address);
+  visit("admin", config.admin);
+  visit("monitoring", config.monitoring);
+}
 
 int keep_across_exec(int descriptor) {
   ::fcntl(descriptor, F_SETFD, 0);
@@ -52,7 +52,7 @@ ClientSockets receive_sockets(const nlohmann::json& page) {
 
 Result<void> ProcessHandover::publish(const NodeConfig& config) const {
   nlohmann::json page{{"frozen_at_ns", frozen_at_ns}, {"clients", nlohmann::json::array()}};
-  for (const auto& [key, address] : kept_addresses) page[key] = config.*address;
+  for_each_address(config, [&](const char* key, const std::string& address) { page[key] = address; });
   if (state) page["state"] = keep_across_exec(state->descriptor());
   for (const ClientSockets& sockets : clients) page["clients"].push_back(publish_sockets(sockets));
   const std::vector<std::uint8_t> bytes = nlohmann::json::to_cbor(page);
@@ -69,7 +69,7 @@ Result<ProcessHandover> ProcessHandover::receive(NodeConfig& config) {
   ::unsetenv(handover_variable);
   const auto page = nlohmann::json::from_cbor(read_memory_file(file.get(), INT32_MAX), true, false);
   if (!page.is_object()) return fail(ErrorCode::usage, "the variable LOCKSTEP_HANDOVER is for internal use; unset it");
-  for (const auto& [key, address] : kept_addresses) config.*address = page.value(key, config.*address);
+  for_each_address(config, [&](const char* key, std::string& address) { address = page.value(key, address); });
   ProcessHandover handover{.frozen_at_ns = page.value("frozen_at_ns", std::int64_t{0})};
   if (page.contains("state")) handover.state = MemorySnapshot::adopt(inherit_descriptor(page.value("state", -1)));
   for (const auto& sockets : page.at("clients")) handover.clients.push_back(receive_sockets(sockets));

@@ -30,7 +30,7 @@ large = {"genesis.message_bytes": large_bytes}
 def keys():
     """{key: (default, lowest, highest)} for every integer key, as the program reports them."""
     found = {}
-    for section, body in re.findall(r"(?ms)^\[(\w+)\]\n(.*?)(?:\n\n|\Z)", run(echo, "serve", "--dump-config", "--tuning")):
+    for section, body in re.findall(r"(?ms)^\[(\w+)\]\n(.*?)(?:\n\n|\Z)", run(echo, "serve", "--dump-config")):
         for name, default in re.findall(r"(?m)^(\w+) = (-?\d+)", body):
             key = f"{section}.{name}"
             bounds = re.search(r"from (-?\d+) to (\d+)", validate({key: "text"}).stderr)

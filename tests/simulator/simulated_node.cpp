@@ -52,6 +52,7 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   disk_.shuffle_completions();
   if (before_open) before_open(disk_);
   config.data = "/node";
+  config.redis_commands = resp;
   if (resp != nullptr) config.resp = "127.0.0.1:0";
   config.admin = "";
   // These are the automatic layouts of a small host and of a larger one.
@@ -65,7 +66,7 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
     networks_.push_back(networks_.empty() && host != nullptr ? host : &own_networks_.emplace_back());
     return std::make_unique<SimulatedReactor>(*networks_.back(), disk_);
   };
-  auto opened = Node::open(application, resp, config, clock, reactor, {}, handover);
+  auto opened = Node::open(application, config, clock, reactor, {}, handover);
   config_ = std::move(config);
   if (opened) {
     node_ = std::move(*opened);

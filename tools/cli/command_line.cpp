@@ -64,20 +64,6 @@ constexpr const char* exit_codes =
     "Exit status: 0 success; 1 states differ; 2 usage error; 3 corrupt data; 4 incompatible build or cluster;\n5 "
     "incomplete comparison or operation; 7 system error.";
 
-/// Maps command names that users may expect to the commands that do the job.
-constexpr std::pair<std::string_view, std::string_view> removed_commands[] = {
-    {"hash list", "hash compare --last 20"},
-    {"hash show", "hash compare --last 1"},
-    {"journal follow", "journal dump --follow"},
-    {"journal range", "journal info --quick"},
-    {"manifest diff", "manifest --diff OLD"},
-    {"manifest export", "manifest --out FILE"},
-    {"manifest show", "manifest"},
-    {"replay run", "replay verify"},
-    {"snapshot list", "journal info --quick"},
-    {"snapshot verify", "journal verify"},
-};
-
 void add_commands(cli::Command root, const Application* application, const Program& program) {
   const cli::Command develop = root.section("Develop an application");
   if (application == nullptr) {
@@ -135,11 +121,6 @@ int parse_and_run(const Application* application, const Program& program, int ar
     if (application != nullptr || argc < 2 || argv[1] != name) continue;
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
-  }
-  for (const auto& [name, replacement] : removed_commands) {
-    if (argc > 2 && name == fmt::format("{} {}", argv[1], argv[2]))
-      return static_cast<int>(
-          report({ErrorCode::usage, fmt::format("unknown command '{}'; use `{}`", name, replacement)}));
   }
   if (const auto valid = check_timeout_variable(); !valid) return static_cast<int>(report(valid.error()));
   HandlerEnvironment::prepare_process();

@@ -57,7 +57,6 @@ ExitCode serve_command(const Application& application, ServeOptions& options) {
 struct ServeFlags {
   std::string config_file;
   bool dump_config = false;
-  DumpOptions dump;
   bool allow_anonymous = false;
   bool allow_plaintext_tokens = false;
   ServeOptions options;
@@ -69,14 +68,12 @@ struct ServeFlags {
 };
 
 /// Validates the configuration as `serve` does, except that the data directory is optional, and prints it.
-ExitCode print_config(const NodeConfig& config, const DumpOptions& options) {
+ExitCode print_config(const NodeConfig& config) {
   NodeConfig checked = config;
   if (checked.data.empty()) checked.data = ".";
   if (const auto valid = validate(checked); !valid) return report(valid.error());
-  if (!options.has_redis_keys && !config.resp.empty())
-    return report({ErrorCode::usage, "this program does not support the Redis protocol; remove [node] resp"});
   warn_of_unknown_variables();
-  const std::string text = dump_config(config, options);
+  const std::string text = dump_config(config);
   if (!parse_config(text, "as TOML", checked) || checked.data != config.data)
     return report({ErrorCode::usage, "cannot print the configuration as TOML: the data directory path is not UTF-8"});
   fmt::print("{}", text);
@@ -92,9 +89,7 @@ ExitCode configure_and_serve(const Application& application, ServeFlags& flags) 
     if (const auto set = set_config(key, given.value, given.flag, config); !set) return report(set.error());
   config.allow_anonymous |= flags.allow_anonymous;
   config.allow_plaintext_tokens |= flags.allow_plaintext_tokens;
-  if (flags.dump.has_tuning_keys && !flags.dump_config)
-    return report({ErrorCode::usage, "--tuning requires --dump-config"});
-  return flags.dump_config ? print_config(config, flags.dump) : serve_command(application, flags.options);
+  return flags.dump_config ? print_config(config) : serve_command(application, flags.options);
 }
 
 }  // namespace
@@ -103,15 +98,12 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   auto flags = std::make_shared<ServeFlags>();
   cli::Command command = parent.add("serve", "Run a node until SIGTERM or SIGINT",
                                     [flags, &application] { return configure_and_serve(application, *flags); });
-  flags->options.resp = program.resp;
-  flags->dump.has_redis_keys = program.resp != nullptr;
+  flags->options.config.redis_commands = program.resp;
   if (const char* const path = std::getenv("LOCKSTEP_CONFIG")) flags->config_file = path;
   command.text(
       "--config", &flags->config_file,
       "TOML file with all settings, including [cluster]; LOCKSTEP_SECTION_KEY variables and flags override it");
   command.flag("--dump-config", &flags->dump_config, "Print the effective configuration and exit");
-  command.flag("--tuning", &flags->dump.has_tuning_keys,
-               "With --dump-config, also print the keys that few nodes change");
   command.text("--ready-file", &flags->options.ready_file,
                "Write the node's addresses to this file once it is serving");
   const auto setting = [&](const char* name, const char* key, const char* help) {

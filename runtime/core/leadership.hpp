@@ -87,8 +87,8 @@ struct Leadership {
   /// changes, even if the node is the leader again. It also tags each record that it queues with the count, and the
   /// sequencer discards records with an old tag.
   std::atomic<std::uint64_t> step_downs{0};
-  ReadRounds reads;
-  MemberDirectory members;
+  ReadRounds reads = {};
+  MemberDirectory members = {};
 
   /// Clears `sequencing` and returns the new value of `step_downs`. Replicator thread only.
   std::uint64_t step_down() {

@@ -184,7 +184,7 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   header.key = message.key;
   header.actor_type = message.actor_type;
   header.message_type = message.message_type;
-  if (waits) header.round = destinations_.leadership->reads.join();
+  if (waits) header.round = leadership_.reads.join();
   header.write(frame.data(), key, message.payload);
   return Admission::accepted;
 }
@@ -219,7 +219,7 @@ int Intake::release_queries() {
   for (auto frame = waiting_->peek(); !frame.empty(); frame = waiting_->peek(), ++released) {
     QueryFrame header;
     std::memcpy(&header, frame.data(), sizeof header);
-    if (header.round > destinations_.leadership->reads.passed()) break;
+    if (header.round > leadership_.reads.passed()) break;
     ByteRing& ring = ring_to(header.actor_type, header.key);
     const std::span<std::byte> to = ring.claim(frame.size());
     if (to.empty()) break;  // The executor's ring is full; retry on a later poll.
@@ -231,9 +231,8 @@ int Intake::release_queries() {
 }
 
 bool Intake::follow_leadership() {
-  if (destinations_.leadership == nullptr) return false;
   // Pairs with the release in Leadership::step_down().
-  const std::uint64_t step_downs = destinations_.leadership->step_downs.load(std::memory_order_acquire);
+  const std::uint64_t step_downs = leadership_.step_downs.load(std::memory_order_acquire);
   if (step_downs == step_downs_) return false;
   step_downs_ = step_downs;
   while (waiting_ != nullptr && !waiting_->peek().empty()) waiting_->release();
@@ -261,8 +260,7 @@ bool Intake::follow_disk() {
 std::uint64_t Intake::node_version() const {
   std::uint64_t changes =
       destinations_.pause_number != nullptr ? destinations_.pause_number->load(std::memory_order_relaxed) : 0;
-  if (destinations_.leadership != nullptr)
-    changes += destinations_.leadership->step_downs.load(std::memory_order_relaxed);
+  changes += leadership_.step_downs.load(std::memory_order_relaxed);
   const bool is_full = destinations_.disk_full != nullptr && destinations_.disk_full->load(std::memory_order_relaxed);
   return 8 * changes + (is_full ? 4 : 0) + (is_behind() ? 2 : 0) + (leader() != 0 ? 1 : 0);
 }

@@ -137,18 +137,11 @@ class Intake {
     return destinations_.is_behind != nullptr && destinations_.is_behind->load(std::memory_order_relaxed);
   }
   /// Returns true on a standalone node or on a leader that is ready for requests.
-  [[nodiscard]] bool may_sequence() const {
-    return destinations_.leadership == nullptr || destinations_.leadership->sequencing.load(std::memory_order_relaxed);
-  }
+  [[nodiscard]] bool may_sequence() const { return leadership_.sequencing.load(std::memory_order_relaxed); }
   /// Returns the leader's id, or 0 if unknown.
-  [[nodiscard]] std::uint64_t leader() const {
-    return destinations_.leadership == nullptr ? 0 : destinations_.leadership->leader.load(std::memory_order_relaxed);
-  }
+  [[nodiscard]] std::uint64_t leader() const { return leadership_.leader.load(std::memory_order_relaxed); }
   /// Returns the client addresses of the known members, including this one. Empty on a standalone node.
-  [[nodiscard]] std::vector<MemberAddresses> members() const {
-    return destinations_.leadership == nullptr ? std::vector<MemberAddresses>()
-                                               : destinations_.leadership->members.all();
-  }
+  [[nodiscard]] std::vector<MemberAddresses> members() const { return leadership_.members.all(); }
   [[nodiscard]] bool takes_queries() const { return !destinations_.queries.empty(); }
 
  private:
@@ -170,6 +163,8 @@ class Intake {
 
   const Application& application_;
   Destinations destinations_;
+  Leadership constant_leadership_{.sequencing = true};
+  Leadership& leadership_ = destinations_.leadership != nullptr ? *destinations_.leadership : constant_leadership_;
   std::size_t max_payload_bytes_;
   std::uint64_t pause_number_ = 0;
   std::uint64_t step_downs_ = 0;

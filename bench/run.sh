@@ -26,7 +26,7 @@ Builds and runs the named benchmarks. The default is all of them:
 
 Options after -- are passed to each benchmark:
   --seconds N   Time limit
-  --mib N       Journal size (recovery and replay) or state size (upgrade and backup)
+  --mib N       Journal size (replay) or state size (backup)
   --messages N  Number of messages for the debugging commands (replay only)
   --actors N    Number of actors whose memory use is measured (actors only)
   --help        Describe the benchmark

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: examples/bank/bank bench/upgrade/first_release
+# builds: examples/bank/bank bench/backup/first_release
 """Measures what a continuous backup costs, and how fast a restore and an export are. The backup goes to a directory.
 All processes share this host's CPUs and disk."""
 
@@ -59,7 +59,7 @@ def follow(run, work):
 
 def fill_ledger(run, work, mib):
     """Starts a node whose state has about 48,500 accounts per MiB, and takes a snapshot."""
-    program = f"{run.options.build}/bench/upgrade/first_release"
+    program = f"{run.options.build}/bench/backup/first_release"
     server = node.Node(program, f"{work}/data")
     load(server, 16 * mib, "--connections", "1", "--depth", "4")
     node.run(program, "snapshot", "take", server.addresses["admin"], "--timeout-ms", "3600000")

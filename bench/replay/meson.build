@@ -1,4 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
 executable('replay_rates', 'replay_rates.cpp',
-  '../recovery/ledger_data.cpp',
+  'ledger_data.cpp',
   dependencies: [bank_dep, bench_dep, tools_dep], kwargs: no_unity)

@@ -26,7 +26,7 @@ def stolen_s():
 def tail_latency(run, work):
     """10,000 requests/s on one node, with a snapshot halfway"""
     bank, seconds = run.example("bank"), run.options.seconds
-    floor, = run.alternate([lambda: json.loads(run_load([f"{run.options.build}/bench/cluster/floor_probe", work]))],
+    floor, = run.alternate([lambda: json.loads(run_load([f"{run.options.build}/bench/workloads/floor_probe", work]))],
                            key=lambda probe: probe["sync"])
     with Node(bank, f"{work}/data") as node:
         snapshot = threading.Timer(seconds / 2, node.post, ["/snapshot"])
@@ -108,7 +108,7 @@ def shared_memory(run, work):
                                       "--warmup", 10_000, *ONE_IN_FLIGHT).p50
 
     def cache_line_ns():
-        return json.loads(run_load([f"{run.options.build}/bench/cluster/floor_probe", work]))["regime_ns"]
+        return json.loads(run_load([f"{run.options.build}/bench/workloads/floor_probe", work]))["regime_ns"]
 
     ours, bare = run.alternate([node_ns, cache_line_ns], key=float)
     run.compare("Shared memory, one in flight, p50", " ns", ours, "Round trip of a cache line", bare, at_most=10.0)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: examples/kv/kv examples/bank/bank bench/cluster/floor_probe bench/replay/replay_rates
+# builds: examples/kv/kv examples/bank/bank bench/workloads/floor_probe bench/replay/replay_rates
 """Measures the bank and kv examples with default settings and realistic sizes, and compares each result with its goal.
 Takes about ten minutes, and needs 8 GiB of memory and 10 GiB in TMPDIR (default /var/tmp)."""
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/recovery/ledger_data.hpp"
+#include "bench/replay/ledger_data.hpp"
 
 #include <fcntl.h>
 #include <unistd.h>
@@ -8,9 +8,9 @@
 #include <filesystem>
 
 #include "base/clock.hpp"
-#include "bench/snapshot/ledger.hpp"
 #include "bench/support/fatal.hpp"
 #include "bench/support/journal_pump.hpp"
+#include "bench/support/ledger.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
@@ -83,18 +83,6 @@ void drop_from_cache(const std::string& directory) {
     ::posix_fadvise(file, 0, 0, POSIX_FADV_DONTNEED);
     ::close(file);
   }
-}
-
-void start_node(const std::string& directory) {
-  SystemClock clock;
-  NodeConfig config;
-  config.data = directory;
-  config.listen = "127.0.0.1:0";
-  config.admin = "";
-  config.executors = 1;
-  config.threads = "dedicated";
-  const auto node = or_exit(
-      Node::open(LedgerNode::application(), config, clock, std::bind_front(io::make_reactor, io::Backend::automatic)));
 }
 
 }  // namespace lockstep::bench

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Release 1 of the program that bench_upgrade.py upgrades. Its state layout is the same as that of the release
-// ledger-2, so the upgrade to ledger-2 migrates no actor.
+// The program whose state bench_backup.py grows and backs up.
 #include <fmt/format.h>
 #include <poll.h>
 #include <unistd.h>

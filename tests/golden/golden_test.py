@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Opens the data directories that each version of lockstep wrote. See docs/reference/compatibility.md.
 
-A version's folder holds `data.tar.gz`, with the directories of a standalone node and of three members, and
-`recorded.json`, with the values that their clients saw. The nodes run with a fake clock, so that sessions do not expire
-and timers fire only when a test wants them to."""
+A version's folder holds `data.tar.gz`, with the directories of a standalone node and of three members,
+`backup.tar.gz`, with the backup of another node, and `recorded.json`, with the values that their clients saw. The nodes
+run with a fake clock, so that sessions do not expire and timers fire only when a test wants them to."""
 
 import contextlib
 import http.client
@@ -17,9 +17,10 @@ from pathlib import Path
 import pytest
 
 from cluster import write_config
+from disaster_demo import BackupRun, end_of
 from node import run, timeout_s
 from programs import depot, lockstep as tool
-from support import flip_bit, forget_boot, patched_build, run_json, serve, set_clock
+from support import fails, flip_bit, forget_boot, patched_build, run_json, serve, set_clock
 
 HERE = Path(__file__).resolve().parent
 OWN = run_json(depot, "--version")
@@ -112,6 +113,21 @@ def fill(node, all_nodes):
     return {"sessions": sessions, "lottery": audit(node)["lottery"], "position": events(node, "oldest", 50)[-1]["position"]}
 
 
+def pack(archive, work, *names):
+    run("tar", "-C", work, "--sort=name", "--owner=0", "--group=0", "--numeric-owner", f"--mtime=@{WRITTEN_AT}",
+        "--exclude=admin.token", "-I", "gzip -9n", "-cf", str(archive), *names)
+
+
+def write_backup(folder, program, work, env):
+    with serve(program, f"{work}/backed_up", settings=GENESIS | HTTP, env=env) as node:
+        fill(node, [node])
+        backup = BackupRun(tool, [node.addresses["admin"]], f"{work}/backup")
+        backup.wait_for_seq(end_of(tool, f"{work}/backed_up")["seq"])
+        backup.wait("the backup has the snapshot", lambda: list(Path(work, "backup").glob("snapshot-*.zst")))
+        backup.stop()
+    pack(folder / "backup.tar.gz", work, "backup")
+
+
 def write(new_cluster, work):
     folder = HERE / OWN["version"]
     assert not folder.exists(), f"{folder} exists; raise the version first, because a published archive must never change"
@@ -129,9 +145,8 @@ def write(new_cluster, work):
     for name in ("standalone", "data1", "data2", "data3"):
         forget_boot(f"{work}/{name}")
     folder.mkdir()
-    run("tar", "-C", work, "--sort=name", "--owner=0", "--group=0", "--numeric-owner", f"--mtime=@{WRITTEN_AT}",
-        "--exclude=admin.token", "-I", "gzip -9n", "-cf", str(folder / "data.tar.gz"), "standalone",
-        "data1", "data2", "data3")
+    pack(folder / "data.tar.gz", work, "standalone", "data1", "data2", "data3")
+    write_backup(folder, program, work, env)
     (folder / "recorded.json").write_text(json.dumps(recorded, indent=2) + "\n")
     print(f"wrote {folder}")
 
@@ -214,6 +229,25 @@ def test_upgrade_keeps_state_and_timers(work, recorded):
     forget_boot(data)
     with serve(depot, data, settings=HTTP, env=clock_at(work, 8 * DAY)) as node:
         node.wait("the timers fire", lambda: audit(node).items() >= {"reminders": STORED + ITEMS + 1, "ticks": 1}.items())
+
+
+def test_backup_restores_at_its_snapshot_and_upgrades(work, recorded):
+    run("tar", "-C", work, "-xzf", str(HERE / recorded["written_by"]["version"] / "backup.tar.gz"))
+    backup, data, env = f"{work}/backup", f"{work}/restored", clock_at(work, 3600)
+    if recorded["written_by"]["execution_version"] == OWN["execution_version"]:
+        run(depot, "backup", "verify", backup)
+    else:
+        fails(4, ["execution version", "Use the executable of release 1"], depot, "restore", backup, "--data", data)
+    run(tool, "journal", "cut", backup, "--range=-1..end", "-o", f"{work}/cut")
+    snapshot, = Path(work, "cut").glob("snap-*.snp")
+    run(tool, "snapshot", "restore", str(snapshot), "--data", data)
+    changed_limit = write_config(f"{work}/upgrade.toml", {"genesis.checkpoint_interval": 32})
+    run("env", *map("=".join, env.items()), depot, "upgrade", "--data", data, "--config", changed_limit)
+    with serve(depot, data, settings=HTTP, env=env) as node:
+        total = sum(range(1, BEFORE_SNAPSHOT + 1)) - TAKEN[0]
+        assert audit(node).items() >= {"items": BEFORE_SNAPSHOT - 1, "total": total, "crates": total}.items()
+        assert store(node, 3) == {"items": 3, "total": 6}
+        assert store(node, ITEMS) == {"items": BEFORE_SNAPSHOT, "total": total + ITEMS}
 
 
 @pytest.mark.usefixtures("same_execution_version")

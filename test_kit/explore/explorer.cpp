@@ -113,13 +113,18 @@ class Shrinker {
     return {};
   }
 
-  Scenario& add(std::vector<Job>& jobs) const { return jobs.emplace_back(pattern_).scenario = best_; }
+  Scenario& add(std::vector<Job>& jobs) const {
+    Job& job = jobs.emplace_back(pattern_);
+    job.scenario = best_;
+    job.renumbering = Job::Renumbering::random_ids;
+    return job.scenario;
+  }
 
   std::vector<Job> without_steps(std::size_t count, std::size_t start) const {
     constexpr std::size_t max_renumbered_steps = 80;
     std::vector<Job> jobs;
     for (const auto renumbering :
-         {Job::Renumbering::none, Job::Renumbering::related_fields, Job::Renumbering::all_fields}) {
+         {Job::Renumbering::random_ids, Job::Renumbering::related_fields, Job::Renumbering::all_fields}) {
       for (std::size_t at = 0; at < best_.steps.size(); at += count) {
         if (start != 0 && start--) continue;
         std::vector<Step>& steps = add(jobs).steps;
@@ -224,7 +229,7 @@ class Shrinker {
       steps.erase(at);
       jobs.back().seed = random_.next();
       jobs.back().mutation_rate = std::max<std::size_t>(200 / steps.size(), 2);
-      jobs.back().renumbering = random_.one_of({Job::Renumbering::none, Job::Renumbering::related_fields});
+      jobs.back().renumbering = random_.one_of({Job::Renumbering::random_ids, Job::Renumbering::related_fields});
     }
     return jobs;
   }

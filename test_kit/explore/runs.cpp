@@ -418,8 +418,12 @@ class Run final : Simulation::Listener {
   void renumber(Step& step, nlohmann::json& fields) const {
     const auto replace = [&](const std::string& name, nlohmann::json& value) {
       for (const Renumbered& each : std::views::reverse(renumbered_)) {
-        if (each.from != value || (job_.renumbering != Job::Renumbering::all_fields && !are_related(name, each.name)))
-          continue;
+        if (each.from != value) continue;
+        constexpr std::size_t min_random_digits = 8;
+        using enum Job::Renumbering;
+        Job::Renumbering needed = are_related(name, each.name) ? related_fields : all_fields;
+        if (json_text(value).size() >= min_random_digits) needed = random_ids;
+        if (job_.renumbering < needed) continue;
         value = each.to;
         return;
       }

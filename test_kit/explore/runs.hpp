@@ -29,8 +29,9 @@ struct Job {
   /// job's state after the scenario, if there is one.
   enum class Start { new_process, any_process, continues } start = Start::new_process;
   /// If a reply differs from Step::reply, later requests get the new value in place of the old one. An ID from a
-  /// counter then stays valid when an earlier request is removed.
-  enum class Renumbering { none, related_fields, all_fields } renumbering = Renumbering::none;
+  /// counter then stays valid when an earlier request is removed. Each mode includes the ones before it. Almost any
+  /// change moves a request in the journal, and so changes the IDs that come from Context::random().
+  enum class Renumbering { none, random_ids, related_fields, all_fields } renumbering = Renumbering::none;
   bool checks_determinism = false;  ///< Uses checked mode, and runs the scenario again on several executors.
   std::string directory = {};       ///< If set, the run is saved as a data directory at this new path.
   /// Runs no scenario. Instead, replays `directory` from its newest snapshot, and compares the hashes.

@@ -181,7 +181,10 @@ Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t la
 
     const bool is_first = !chunk;
     if (is_first) chunk.emplace(history_, hard_state.cluster_id, cursor.before);
-    chunk->add(*cursor.unsent, cursor.reader.schema(header.schema_id));
+    std::span<const std::byte> manifest = cursor.reader.schema(header.schema_id);
+    // A segment that holds only quiet batches may have no manifest.
+    if (manifest.empty() && header.index > genesis.frozen_batch) manifest = node_.manifest;
+    chunk->add(*cursor.unsent, manifest);
     if (const auto found = hashes.find(header.index); found != hashes.end()) chunk->add_hashes(found->second);
     for (const Skip& skip : node_.skips.all)
       if (is_first ? skip.overlaps(header.index, header.index) : skip.invocation.batch == header.index)

@@ -59,6 +59,7 @@ class BackupSource {
     bool keeps_batches;  ///< The node may keep batches beyond its usual history.
     const HardState& identity;
     const Genesis& genesis;
+    std::span<const std::byte> manifest;  ///< Of the running release.
     const Skips& skips;
     Execution& execution;
     CheckpointAgent* checkpoints;  ///< Null if the node executes no more batches.

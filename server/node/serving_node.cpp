@@ -305,6 +305,7 @@ class ServingNode final : public Node {
                                 .keeps_batches = config_.backup_kept_bytes != 0,
                                 .identity = state_->identity(),
                                 .genesis = state_->genesis(),
+                                .manifest = env_.application.schema(),
                                 .skips = state_->skips(),
                                 .execution = state_->execution(),
                                 .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints()}};

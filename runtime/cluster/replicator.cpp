@@ -183,7 +183,7 @@ bool Replicator::needs_tending(const Now& now) {
 
 inline std::uint64_t Replicator::timeout_ms() const {
   // A leader without peers sends no heartbeats.
-  if (context_.is_standalone && context_.engine.status().role == Role::leader) return INT64_MAX / 1'000'000;
+  if (!context_.peers.has_peers() && context_.engine.status().role == Role::leader) return INT64_MAX / 1'000'000;
   return std::max(context_.engine.status().deadline_ms, no_election_until_ms_);
 }
 
@@ -372,7 +372,7 @@ int Replicator::run_actions() {
     pool.publish_committed(committed);
     if (context_.is_log_only) pool.publish_executed(0, committed);
     appender_.note_committed(committed);
-    if (status.role == Role::leader && !context_.is_standalone) hint_due_ns_ = now.steady_ns + hint_after_ns;
+    if (status.role == Role::leader && context_.peers.has_peers()) hint_due_ns_ = now.steady_ns + hint_after_ns;
     ++moved;
   }
   const consensus::Index applied = std::min(pool.executed_by_all(), status.commit_index);
@@ -545,7 +545,7 @@ void Replicator::step_down() {
 
 void Replicator::begin_drain() {
   context_.sequencer.begin_stopping();
-  if (!context_.is_standalone) transfer_.request();
+  transfer_.request();
 }
 
 bool Replicator::is_drained() {

@@ -64,7 +64,7 @@ void LossDetector::report_possible_loss() {
 }
 
 bool LossDetector::may_be_erased() const {
-  return context_.engine.status().last_index == founding_index_ && !context_.is_standalone &&
+  return context_.engine.status().last_index == founding_index_ &&
          (awaited_member() != 0 || std::ranges::max(acknowledged_) > founding_index_);
 }
 

@@ -162,6 +162,7 @@ class PeerMesh {
   /// Sends the queued frames. Call once per poll iteration. Returns the number of sends.
   int flush();
 
+  [[nodiscard]] bool has_peers() const { return !peers_.empty(); }
   [[nodiscard]] bool is_connected(consensus::NodeId node) const;
   /// Returns true while a frame of this kind is arriving from `node`. If it stalls, the connection closes.
   [[nodiscard]] bool is_receiving(consensus::NodeId node, PeerFrameKind kind) const;

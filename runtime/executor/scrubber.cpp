@@ -10,9 +10,8 @@
 
 namespace lockstep {
 
-void Scrubber::start(bool is_member) {
-  is_member_ = is_member;
-  if (is_member) sessions_.expose_corruption();
+void Scrubber::start(bool exposes_corruption) {
+  if (exposes_corruption) sessions_.expose_corruption();
   next_step_ns_ = 0;
 }
 
@@ -55,7 +54,7 @@ bool Scrubber::find_next_page() {
 
 void Scrubber::report() {
   constexpr std::uint64_t max_logged_pages = 10;
-  if (is_member_) finding_ = next_;
+  if (sessions_.exposes_corruption()) finding_ = next_;
   if (++found_in_pass_ <= corrupt_pages_.value()) return;
   corrupt_pages_.set(found_in_pass_);
   if (found_in_pass_ > max_logged_pages) return;
@@ -64,7 +63,7 @@ void Scrubber::report() {
       "the memory of {}/{} changed through an untracked write, in the page at offset {}; {}; run "
       "`replay verify --checked` to find a faulty handler, and test the host's memory if there is none",
       application_.actor(actor.type)->name, detail::PrintedKey(actor).view(), next_.page * page_bytes,
-      is_member_ ? "this member will diverge at the next checkpoint" : "restart the node to rebuild its state");
+      sessions_.corruption_remedy());
 }
 
 void Scrubber::before_checkpoint() {

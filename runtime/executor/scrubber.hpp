@@ -26,13 +26,14 @@ class Scrubber {
   Scrubber(const Application& application, ActorHost& host, SessionTable& sessions)
       : application_(application), host_(host), sessions_(sessions) {}
 
-  /// Starts the periodic scan for corrupt pages, which is off by default. `is_member` is true on a cluster member.
-  void start(bool is_member);
+  /// Starts the periodic scan for corrupt pages, which is off by default. If `exposes_corruption`, a corrupt page or
+  /// stored reply changes the next state hash.
+  void start(bool exposes_corruption);
   /// Returns the monotonic time at which step() is due, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const { return next_step_ns_; }
   /// Checks the next few pages of actor memory against their checksums.
   void step(std::int64_t now_ns);
-  /// On a cluster member, rehashes the last corrupt page found, if any. The state hash then differs from that of the
+  /// Rehashes the last corrupt page found, if corruption is exposed. The state hash then differs from that of the
   /// other members, so the cluster detects the corruption. Call before hashing a checkpoint.
   void before_checkpoint();
 
@@ -55,7 +56,6 @@ class Scrubber {
   const Application& application_;
   ActorHost& host_;
   SessionTable& sessions_;
-  bool is_member_ = false;
   std::int64_t next_step_ns_ = INT64_MAX;
   Place next_;
   std::optional<Place> finding_;

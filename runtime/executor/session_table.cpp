@@ -568,9 +568,7 @@ void SessionTable::note_corrupt(const StoredReply& stored) {
   if (corrupt_replies() > 10) return;
   log(LogLevel::error, "executor",
       "the stored reply to request {} of session {} does not match its checksum; {}; test the host's memory",
-      stored.request, stored.requester.bits(),
-      exposes_corruption_ ? "this member will diverge at the next checkpoint"
-                          : "restart the node to rebuild its state");
+      stored.request, stored.requester.bits(), corruption_remedy());
 }
 
 // Snapshots.

@@ -191,6 +191,12 @@ class SessionTable {
   [[nodiscard]] std::uint64_t corrupt_replies() const { return corrupt_replies_.value(); }
   /// Makes a corrupt reply change its shard's digest, so that the other members of a cluster notice it.
   void expose_corruption() { exposes_corruption_ = true; }
+  [[nodiscard]] bool exposes_corruption() const { return exposes_corruption_; }
+  /// Returns the end of a log line about corrupt memory.
+  [[nodiscard]] const char* corruption_remedy() const {
+    return exposes_corruption_ ? "this member will diverge at the next checkpoint"
+                               : "restart the node to rebuild its state";
+  }
 
  private:
   struct Keys {

@@ -74,38 +74,50 @@ Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
   return {};
 }
 
-/// Reads the skips and the crash record. Sets halted_before_ if a batch keeps crashing the program. A standalone node
-/// needs no vote, so it skips the handler at once if it may.
-Result<void> StateMachine::review_crashes(const ReplayPlan& plan) {
+/// Reads the skips and the crash record. Sets halted_before_ if a batch keeps crashing the program.
+Result<void> StateMachine::read_crash_record(const ReplayPlan& plan, std::optional<std::uint64_t> final_journal_end) {
   Disk& disk = env_.reactor().blocking_disk();
-  if (!env_.is_member()) LOCKSTEP_TRY(remove_foreign_skips(disk, config_.data));
   skips_ = LOCKSTEP_TRY(read_skips(disk, config_.data));
   LOCKSTEP_TRY(drop_hashes_of_skipped_crash());
   const std::uint64_t conditions[] = {xxh3_64(object_bytes(cluster::own_build())), config_.handler_timeout_ms,
                                       host_limits().memory_bytes, xxh3_64(std::as_bytes(std::span(skips_.all)))};
-  CrashFile::Start start{.conditions = xxh3_64(std::as_bytes(std::span(conditions)))};
-  if (!env_.is_member()) start.journal_end = plan.journal_end.index;
-  start.awaits_journal = config_.durability == Durability::none;
-  crash_file_ = LOCKSTEP_TRY(CrashFile::open(disk, config_.data, start));
+  crash_file_ = LOCKSTEP_TRY(CrashFile::open(disk, config_.data,
+                                             {.conditions = xxh3_64(std::as_bytes(std::span(conditions))),
+                                              .journal_end = final_journal_end,
+                                              .awaits_journal = config_.durability == Durability::none}));
   if (identity_.recovery_state != RecoveryState::normal) LOCKSTEP_TRY(crash_file_->distrust());
-  if (!env_.is_member()) crash_file_->note_committed_earlier(plan.journal_end.index);
   crash_file_->note_seen(plan.start.position.index);
   halted_before_.reset();
   const Crash crash = crash_file_->crash();
-  if (!crash.halts() || fence_ || crash.invocation.id.batch <= plan.start.position.index) return {};
-  halted_before_ = crash;
-  if (env_.is_member()) return {};
+  if (crash.halts() && !fence_ && crash.invocation.id.batch > plan.start.position.index) halted_before_ = crash;
+  return {};
+}
+
+/// A member proposes to skip a handler that keeps crashing. The members vote on it once they are connected.
+Result<void> StateMachine::review_crashes_with_peers(const ReplayPlan& plan) {
+  LOCKSTEP_TRY(read_crash_record(plan, std::nullopt));
+  skip_proposal_ = halted_before_ ? propose_skip(*halted_before_) : Skip{};
+  return {};
+}
+
+/// A standalone node has the only vote, so it skips a handler that keeps crashing at once, if it may.
+Result<void> StateMachine::review_crashes_alone(const ReplayPlan& plan) {
+  Disk& disk = env_.reactor().blocking_disk();
+  LOCKSTEP_TRY(remove_foreign_skips(disk, config_.data));
+  LOCKSTEP_TRY(read_crash_record(plan, plan.journal_end.index));
+  crash_file_->note_committed_earlier(plan.journal_end.index);
+  if (!halted_before_) return {};
 
   const auto hashes = read_hash_log(disk, config_.data);
   crash_file_->note_seen(!hashes ? plan.journal_end.index : hashes->entries.empty() ? 0 : hashes->entries.back().index);
   const SkipVote vote{.first_unseen = crash_file_->first_unseen(0),
                       .last_index = plan.journal_end.index,
-                      .proposal = propose_skip(crash),
+                      .proposal = propose_skip(*halted_before_),
                       .is_automatic = config_.skips_crashes()};
   const std::vector<Skip> decision = decide_skips({&vote, 1});
   if (decision.empty()) return {};
   LOCKSTEP_TRY(store_skip(disk, config_.data, decision.front()));
-  return review_crashes(plan);
+  return review_crashes_alone(plan);
 }
 
 /// An operator may have confirmed the skip of a batch that an earlier process had finished and hashed.
@@ -157,9 +169,9 @@ void StateMachine::log_halt() const {
   const char* const outlook =
       !config_.skips_crashes()               ? ""
       : halted_before_->notifies_sender == 0 ? "Only an operator can skip it, because no sender would be told. "
-      : may_be_seen       ? "Only an operator can skip it, with --confirm, because clients may have seen its batch. "
-      : !env_.is_member() ? ""
-                          : "The members will skip the handler if all of them agree. If the halt lasts: ";
+      : may_be_seen ? "Only an operator can skip it, with --confirm, because clients may have seen its batch. "
+      : !skip_proposal_.is_valid() ? ""
+                                   : "The members will skip the handler if all of them agree. If the halt lasts: ";
   const std::string admin = config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin;
   log(LogLevel::error, "node",
       "{}: the program crashed {} times, last in {}; halting before its batch. Only stale queries are served. {}{}",
@@ -189,7 +201,7 @@ cluster::SkipAgreement::Options StateMachine::skip_options() const {
   return {.file = crash_file_.get(),
           .skips = skips_,
           .halt = halted_before_,
-          .proposal = halted_before_ && env_.is_member() ? propose_skip(*halted_before_) : Skip{},
+          .proposal = skip_proposal_,
           .is_automatic = config_.skips_crashes()};
 }
 
@@ -213,7 +225,7 @@ std::uint64_t StateMachine::executed_batch() const {
 
 Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
   LOCKSTEP_TRY(open_crash_markers(plan));
-  LOCKSTEP_TRY(review_crashes(plan));
+  LOCKSTEP_TRY(env_.is_member() ? review_crashes_with_peers(plan) : review_crashes_alone(plan));
   const std::span markers(crash_markers_->slots(), env_.layout.executors());
   if (!config_.is_simulated) data_limit_.emplace(markers);
   if (!config_.is_simulated && config_.handler_timeout_ms != 0)

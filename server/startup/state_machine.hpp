@@ -107,7 +107,9 @@ class StateMachine {
   Result<void> restore(ReplayPlan& plan);
   Result<Execution::Options> execution_options(const ReplayPlan& plan);
   Result<void> open_crash_markers(const ReplayPlan& plan);
-  Result<void> review_crashes(const ReplayPlan& plan);
+  Result<void> read_crash_record(const ReplayPlan& plan, std::optional<std::uint64_t> final_journal_end);
+  Result<void> review_crashes_with_peers(const ReplayPlan& plan);
+  Result<void> review_crashes_alone(const ReplayPlan& plan);
   Result<void> drop_hashes_of_skipped_crash();
   [[nodiscard]] Skip propose_skip(const Crash& crash) const;
   [[nodiscard]] Skip::Request find_request(const InvocationInfo& invocation) const;
@@ -129,6 +131,7 @@ class StateMachine {
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
   std::optional<Crash> halted_before_;
+  Skip skip_proposal_;  // Valid if this node asks its peers to skip that crash.
   Skips skips_;
 
   // Declaration order matters: each field may refer to those above it.

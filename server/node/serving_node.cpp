@@ -338,10 +338,8 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
         .host = config_.ipc, .inherited = next_listener(*perimeters_[0], inherited), .is_local = true};
     LOCKSTEP_TRY(perimeters_[0]->listen(local));
   }
-  if (env_.is_member()) {
-    member_.leadership().members.set(client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native],
-                                                      endpoints_[ClientPort::http]));
-  }
+  member_.leadership().members.set(
+      client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native], endpoints_[ClientPort::http]));
   make_runners();
   if (config_.admin.empty()) return {};
   admin_ = LOCKSTEP_TRY(AdminServer::start(config_, admin_handlers()));
@@ -394,9 +392,12 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   destinations.quarantine = &state_->execution().request_quarantine();
   destinations.executor_of = executor_of_actor;
   destinations.context = &state_->execution();
-  destinations.halted = !env_.is_member() && state_->is_log_only();
-  // A standalone node has no other leader to refer clients to, so their requests wait until it has elected itself.
-  if (env_.is_member()) destinations.leadership = &member_.leadership();
+  // A standalone node has no other leader to refer clients to. Their requests wait until it has elected itself, or fail
+  // if it has halted.
+  if (env_.is_member())
+    destinations.leadership = &member_.leadership();
+  else
+    destinations.halted = state_->is_log_only();
   Perimeter::Options options;
   options.access = access_.get();
   options.serves_ipc = index == 0 && !config_.ipc.empty();
@@ -589,10 +590,9 @@ void ServingNode::log_unfinished_work(std::uint64_t unwritten) const {
   // With fsync, no client was told that an unwritten batch is committed, unless peers have stored it.
   if (outstanding == 0 && (unwritten == 0 || config_.durability == Durability::fsync)) return;
   log(LogLevel::warning, "node",
-      "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding, unwritten,
-      log_->lacks_space() ? " because the disk is full" : "",
-      env_.is_member() ? "batches already replicated may still commit"
-                       : "the unanswered requests will execute on the next start if they reached the disk");
+      "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; "
+      "the unanswered requests may still execute if they reached a disk",
+      outstanding, unwritten, log_->lacks_space() ? " because the disk is full" : "");
 }
 
 std::string ServingNode::summary() const {

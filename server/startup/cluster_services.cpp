@@ -15,6 +15,7 @@
 #include "base/host_resolver.hpp"
 #include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
+#include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/io/sockets.hpp"
@@ -117,7 +118,8 @@ ClusterId cluster_id_of(const std::string& name) {
 Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig& config, const Manifest* manifest) {
   if (config.cluster_node == 0) {
     std::unique_ptr<ClusterServices> alone(new ClusterServices(1, {{.id = 1, .address = {}}}));
-    alone->is_standalone_ = alone->bootstrap_ = true;
+    alone->is_standalone_ = true;
+    alone->bootstrap_ = true;
     return alone;
   }
   auto members = LOCKSTEP_TRY(parse_members(config.cluster_members));
@@ -146,13 +148,19 @@ RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) cons
   return options;
 }
 
-Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot) {
+Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot,
+                                       bool is_handed_over) {
   if (is_standalone_) {
     start_log_at_end(recovered);
     return Result<void>{};
   }
   const std::string& directory = recovered.directory;
-  stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, recovered.hard_state.value(), snapshot));
+  const HardState& state = recovered.hard_state.value();
+  std::optional<SnapshotReader> file;
+  if (is_handed_over && state.snapshot_index != 0)
+    file.emplace(LOCKSTEP_TRY(SnapshotReader::open(disk, directory + "/" + snapshot_name(state.snapshot_index))));
+  if (is_handed_over) snapshot = file ? &*file : nullptr;
+  stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, state, snapshot));
   if (bootstrap_ && !is_initial_member())
     log(LogLevel::warning, "cluster",
         "[cluster] bootstrap is still set although the cluster exists; remove it, so that members whose disks are "

@@ -41,7 +41,10 @@ class ClusterServices {
   [[nodiscard]] const consensus::Membership& initial_members() const { return members_; }
 
   /// Reads the Raft log from the journal, starting after `snapshot` if given. A standalone node needs none of it.
-  [[nodiscard]] Result<void> read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot);
+  /// Peers must be able to fetch Raft's snapshot as a file. If `is_handed_over`, an upgrade passed `snapshot` in
+  /// memory, so the log starts after the last snapshot on disk instead.
+  [[nodiscard]] Result<void> read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot,
+                                      bool is_handed_over);
   [[nodiscard]] consensus::NodeId self() const { return self_; }
   [[nodiscard]] const StoredLog& stored() const { return stored_; }
   [[nodiscard]] BarrierQueue& barriers() { return barriers_; }

@@ -94,6 +94,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
       history.newest() != nullptr ? history.newest()->membership : member_->initial_members();
   if (consensus::voter_count(members) == 1 && consensus::is_voter(members, member_->self()))
     clock_.start_from_wall(journal.position.time_ns, journal.hard_state.value().boot_clock);
+  const bool has_uncommitted = committed.index < journal.position.index;
   writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
   writer_->use_batch_memory(pool_->memory());
   const int error = is_log_only ? ENOTSUP : env.disk().register_buffer(pool_->memory());
@@ -111,8 +112,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
       return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
   }
   sequencer_->set_sequencing(false);
-  if (!is_bootstrapping && env.is_member())
-    LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_, member_->barriers()));
+  if (has_uncommitted) LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_, member_->barriers()));
 
   const cluster::ProgressOptions progress{.election_ms = config.election_ms,
                                           .messages = [&state] { return state.activity().messages; },

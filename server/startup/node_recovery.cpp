@@ -80,20 +80,37 @@ Result<void> check_limits(const NodeConfig& config, const Genesis& genesis) {
 }
 
 /// Fails unless a member's log shows that the member may continue without its [cluster] section.
-Result<void> require_only_member(const NodeEnvironment& env, const HardState& state, const ReplayStart& start) {
+Result<void> require_only_member(const NodeEnvironment& env, const HardState& state, const ReplayStart& start,
+                                 bool is_fenced) {
   const std::string& data = env.config.data;
+  bool is_only_member = false;
   if (state.recovery_state == RecoveryState::normal) {
     const auto log =
         LOCKSTEP_TRY(cluster::read_stored_log(env.disk(), data, state, start.snapshot ? &*start.snapshot : nullptr));
     const cluster::MembershipHistory history(log.state);
     const auto* const newest = history.newest();
-    if (newest != nullptr && newest->membership.size() == 1 && newest->membership[0].id == state.node_id()) return {};
+    is_only_member = newest != nullptr && newest->membership.size() == 1 && newest->membership[0].id == state.node_id();
   }
-  return fail(
-      ErrorCode::incompatible,
-      fmt::format("{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] "
-                  "section, or first remove all other members",
-                  data, state.node_id()));
+  if (!is_only_member)
+    return fail(
+        ErrorCode::incompatible,
+        fmt::format("{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] "
+                    "section, or first remove all other members",
+                    data, state.node_id()));
+  if (is_fenced)
+    return fail(ErrorCode::diverged,
+                data + ": this member is fenced and cannot run standalone; first run `lockstep cluster unfence`");
+  return {};
+}
+
+/// Makes the only member of a cluster a standalone node.
+Result<void> leave_cluster(Recovered& journal) {
+  HardState state = journal.hard_state.value();
+  state.flags &= ~hard_state_is_member;
+  LOCKSTEP_TRY(journal.hard_state.store(state));
+  log(LogLevel::info, "cluster", "{}: node {} is the only member, and now runs standalone", journal.directory,
+      state.node_id());
+  return {};
 }
 
 /// Returns true if the newest snapshot is the one that `restore` wrote, whose chain hash is the new cluster ID.
@@ -189,11 +206,8 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Re
     LOCKSTEP_TRY(releases.require({.genesis = genesis}));
     return validate(genesis);
   }
-  if (!env.is_member() && state.is_member()) LOCKSTEP_TRY(require_only_member(env, state, *replay_start));
-  if (!env.is_member() && state.is_member() && fence)
-    return fail(
-        ErrorCode::diverged,
-        config.data + ": this member is fenced and cannot run standalone; first run `lockstep cluster unfence`");
+  if (!env.is_member() && state.is_member())
+    LOCKSTEP_TRY(require_only_member(env, state, *replay_start, fence.has_value()));
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
   if (replay_start->genesis && !releases.is_superseded()) LOCKSTEP_TRY(check_limits(config, genesis));
   return validate(genesis);
@@ -214,18 +228,6 @@ Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   const auto report = LOCKSTEP_TRY(repair_journal(disk, options.directory, false));
   for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", options.directory, done);
   return recover_and_log(disk, options);
-}
-
-/// Loads the Raft log from the journal. Raft's snapshot must be a file, so that peers can fetch it. If this node
-/// started from a state that an upgrade passed in memory, the log is therefore read from the last snapshot on disk.
-Result<void> read_member_log(const NodeEnvironment& env, cluster::ClusterServices& member, const Recovered& journal,
-                             const StateMachine::ReplayPlan& plan) {
-  if (!plan.is_handed_over || !env.is_member())
-    return member.read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr);
-  const std::uint64_t index = journal.hard_state.value().snapshot_index;
-  if (index == 0) return member.read_log(env.disk(), journal, nullptr);
-  const auto stored = LOCKSTEP_TRY(SnapshotReader::open(env.disk(), journal.directory + "/" + snapshot_name(index)));
-  return member.read_log(env.disk(), journal, &stored);
 }
 
 /// Returns the readable entries of the hash log up to batch `last_index`.
@@ -388,12 +390,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
     LOCKSTEP_TRY(found_cluster(env, member->initial_members(), *preflight.replay_start, std::move(journal)));
     return recover_node(env, directory, progress, handover);
   }
-  if (HardState state = journal.hard_state.value(); !env.is_member() && state.is_member()) {
-    state.flags &= ~hard_state_is_member;
-    LOCKSTEP_TRY(journal.hard_state.store(state));
-    log(LogLevel::info, "cluster", "{}: node {} is the only member, and now runs standalone", config.data,
-        state.node_id());
-  }
+  if (!env.is_member() && journal.hard_state.value().is_member()) LOCKSTEP_TRY(leave_cluster(journal));
   directory.take_lock(journal);
 
   StateMachine::ReplayPlan plan{.start = std::move(*preflight.replay_start),
@@ -402,8 +399,9 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
                                 .progress = progress};
   LOCKSTEP_TRY(releases.record_start(plan.start, journal.hard_state));
   plan.is_handed_over = releases.is_handed_over();
-  LOCKSTEP_TRY(read_member_log(env, *member, journal, plan));
-  if (env.is_member()) plan.commit_index = member->stored().commit_index;
+  LOCKSTEP_TRY(member->read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr,
+                                plan.is_handed_over));
+  plan.commit_index = member->stored().commit_index;
   if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
   if (state->activation()) return std::unexpected(releases.leave(*state->activation(), journal.hard_state));

@@ -129,7 +129,7 @@ Result<void> run_migration_process(const Application& application, const NodeCon
   std::optional<MemorySnapshot> state;
   if (task.snapshot_path.empty())
     task.state = &state.emplace(MemorySnapshot::adopt(Descriptor(migration_state_descriptor)));
-  else if (config.cluster_node != 0)
+  else
     LOCKSTEP_TRY(cluster::ClusterServices::make(config));  // Checks the key and the certificates.
   PosixDisk disk;
   SystemClock clock;

@@ -5,6 +5,7 @@
 #include <fstream>
 #include <sstream>
 
+#include "base/json_writer.hpp"
 #include "base/text.hpp"
 
 namespace lockstep {
@@ -22,21 +23,26 @@ std::string json_text(const nlohmann::json& value) {
     return escape_controls(value.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
   if (value.is_binary()) return {value.get_binary().begin(), value.get_binary().end()};
   std::string text;
-  for (const auto& part : value.items()) {
-    if (!text.empty()) text += ',';
-    if (value.is_object()) text += json_text(part.key()) + ':';
-    text += json_text(part.value());
+  JsonWriter json(text);
+  if (value.is_object()) {
+    json.begin_object();
+    for (const auto& member : value.items()) json.key(member.key()).verbatim(json_text(member.value()));
+    json.end_object();
+  } else {
+    json.begin_array();
+    for (const nlohmann::json& element : value) json.verbatim(json_text(element));
+    json.end_array();
   }
-  return value.is_object() ? '{' + text + '}' : '[' + text + ']';
+  return text;
 }
 
 std::string json_object_text(std::span<const std::pair<std::string_view, nlohmann::json>> members) {
-  std::string text = "{";
-  for (const auto& [name, value] : members) {
-    if (text.size() != 1) text += ',';
-    text += json_text(name) + ':' + json_text(value);
-  }
-  return text + '}';
+  std::string text;
+  JsonWriter json(text);
+  json.begin_object();
+  for (const auto& [name, value] : members) json.key(name).verbatim(json_text(value));
+  json.end_object();
+  return text;
 }
 
 nlohmann::json verbatim_json(std::string_view text) {

@@ -23,6 +23,7 @@ base_sources = files(
   'host_resolver.cpp',
   'ipc_channel.cpp',
   'json_text.cpp',
+  'json_writer.cpp',
   'log.cpp',
   'shared_memory.cpp',
   'state_digest.cpp',
@@ -39,6 +40,7 @@ base_tests = files(
   'digest_test.cpp',
   'eviction_test.cpp',
   'histogram_test.cpp',
+  'json_writer_test.cpp',
   'siphash_test.cpp',
   'text_test.cpp',
 )

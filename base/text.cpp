@@ -7,16 +7,6 @@
 
 namespace lockstep {
 
-namespace {
-
-void append_escape(std::string& out, const Utf8Char& character) {
-  const int code = character.code < 0 ? 0xFFFD : character.code;
-  out += "\\u";
-  for (const int shift : {12, 8, 4, 0}) out += "0123456789abcdef"[code >> shift & 15];
-}
-
-}  // namespace
-
 Utf8Char take_char(std::string_view& text) {
   const auto take = [&](std::size_t bytes, int code) {
     const Utf8Char character{text.substr(0, bytes), code};
@@ -43,31 +33,10 @@ bool is_utf8(std::string_view text) {
   return true;
 }
 
-bool append_json_string(std::string& out, std::string_view text) {
-  const std::size_t start = out.size();
-  out += '"';
-  const auto is_plain = [](char c) { return c >= ' ' && c <= '~' && c != '"' && c != '\\'; };
-  for (;;) {
-    const auto plain_bytes = static_cast<std::size_t>(std::ranges::find_if_not(text, is_plain) - text.begin());
-    out += text.substr(0, plain_bytes);
-    text.remove_prefix(plain_bytes);
-    if (text.empty()) break;
-    const Utf8Char next = take_char(text);
-    if (next.code < 0) {
-      out.resize(start);
-      return false;
-    }
-    if (next.code == '\n') {
-      out += "\\n";
-    } else if (next.is_control()) {
-      append_escape(out, next);
-    } else {
-      if (next.code < 0x80) out += '\\';
-      out += next.bytes;
-    }
-  }
-  out += '"';
-  return true;
+void append_escape(std::string& out, const Utf8Char& character) {
+  const int code = character.code < 0 ? 0xFFFD : character.code;
+  out += "\\u";
+  for (const int shift : {12, 8, 4, 0}) out += "0123456789abcdef"[code >> shift & 15];
 }
 
 std::string escape_controls(std::string_view text) {

@@ -34,8 +34,8 @@ struct Utf8Char {
 /// Removes and returns the first character of `text`, which must not be empty.
 [[nodiscard]] Utf8Char take_char(std::string_view& text);
 [[nodiscard]] bool is_utf8(std::string_view text);
-/// Appends `text` as a JSON string. Returns false, without a change, if it is not UTF-8.
-[[nodiscard]] bool append_json_string(std::string& out, std::string_view text);
+/// Appends `character`, which must be below U+10000, as `\uXXXX`. An invalid byte becomes U+FFFD.
+void append_escape(std::string& out, const Utf8Char& character);
 /// Writes each control character except newline and tab as `\uXXXX`. Valid JSON keeps its meaning.
 [[nodiscard]] std::string escape_controls(std::string_view text);
 /// Overwrites each control character with spaces.

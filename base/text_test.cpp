@@ -5,6 +5,8 @@
 
 #include <cstdint>
 
+#include "base/json_writer.hpp"
+
 namespace lockstep::text_test {
 
 TEST_CASE("parse_decimal accepts valid integers") {
@@ -26,10 +28,10 @@ TEST_CASE("parse_decimal rejects extra characters, overflow and leading zeros") 
 TEST_CASE("no control character survives in JSON, in escaped text or in blanked text") {
   std::string text = "a\x1b[1m\x7f\xc2\x9b\xe2\x80\xa8\"\\\n\xc3\xa9";
   std::string json;
-  REQUIRE(append_json_string(json, text));
+  REQUIRE(JsonWriter(json).try_string(text));
   CHECK(json == "\"a\\u001b[1m\\u007f\\u009b\\u2028\\\"\\\\\\n\xc3\xa9\"");
   text += "\x9b";
-  CHECK_FALSE(append_json_string(json, text));
+  CHECK_FALSE(JsonWriter(json).try_string(text));
   CHECK(escape_controls(text) == "a\\u001b[1m\\u007f\\u009b\\u2028\"\\\n\xc3\xa9\\ufffd");
   blank_controls(text);
   CHECK(text == "a [1m      \"\\ \xc3\xa9 ");

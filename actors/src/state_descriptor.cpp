@@ -10,6 +10,7 @@
 #include <map>
 #include <set>
 
+#include "actors/src/state_text.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/event_log.hpp"
 
@@ -287,9 +288,7 @@ DecodedEvent StateDescriptor::decode_event(std::string_view stored) const {
   std::memcpy(&event, stored.data(), sizeof event);
   const auto message = std::as_bytes(std::span(stored.substr(sizeof event)));
   if (auto decoded = event_decoder_ ? event_decoder_(event.message_type, message) : std::nullopt) return *decoded;
-  std::string hex;
-  for (const std::byte byte : message) hex += fmt::format("{:02x}", std::to_integer<unsigned>(byte));
-  return {fmt::format("{:08x}", event.message_type), fmt::format(R"({{"hex": "{}"}})", hex)};
+  return {fmt::format("{:08x}", event.message_type), detail::hex_json(stored.substr(sizeof event))};
 }
 
 std::vector<StateChange> compare(const StateDescriptor& before, const StateDescriptor& after) {

@@ -8,6 +8,7 @@
 #include <cmath>
 #include <cstring>
 
+#include "base/json_writer.hpp"
 #include "base/text.hpp"
 
 namespace lockstep::detail {
@@ -171,10 +172,19 @@ std::string scalar_json(const StateType& type, std::string_view bytes) {
   if (type.kind == "float") return scalar_text(type, bytes);
   if (is_integer(type)) return integer_text(type, load_integer(type, bytes));
   bytes = text_in(type, bytes).value_or(bytes);
-  if (std::string text; append_json_string(text, bytes)) return text;
-  std::string text = R"({"hex": ")";
-  for (const char c : bytes) text += fmt::format("{:02x}", static_cast<std::uint8_t>(c));
-  return text + "\"}";
+  if (std::string text; JsonWriter(text).try_string(bytes)) return text;
+  return hex_json(bytes);
+}
+
+std::string hex_json(std::string_view bytes) {
+  std::string digits;
+  for (const char c : bytes) digits += fmt::format("{:02x}", static_cast<std::uint8_t>(c));
+  std::string text;
+  JsonWriter json(text, spaced_json);
+  json.begin_object();
+  json.key("hex").string(digits);
+  json.end_object();
+  return text;
 }
 
 void take_token(std::string_view& text, std::string_view token) {

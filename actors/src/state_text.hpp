@@ -26,6 +26,8 @@ namespace lockstep::detail {
 /// These functions format a number or a String as plain text or as JSON.
 [[nodiscard]] std::string scalar_text(const StateType& type, std::string_view bytes);
 [[nodiscard]] std::string scalar_json(const StateType& type, std::string_view bytes);
+/// Returns {"hex": DIGITS}, which stands for bytes that are not text.
+[[nodiscard]] std::string hex_json(std::string_view bytes);
 
 /// Returns true if the stored bytes of a key are the same as its bytes in memory.
 [[nodiscard]] bool is_packed(const StateDescriptor& descriptor, const StateType& key);

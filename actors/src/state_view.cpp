@@ -7,6 +7,7 @@
 
 #include "actors/src/state_reader.hpp"
 #include "actors/src/state_text.hpp"
+#include "base/json_writer.hpp"
 #include "lockstep/detail/actor_header.hpp"
 
 namespace lockstep {
@@ -78,29 +79,49 @@ std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk)
   return is_struct || is_numbered || reader.is_map() ? fmt::format("{{{}}}", text) : fmt::format("[{}]", text);
 }
 
-std::string json_of(const StateView& view, StateWalk& walk) {
+void write_json(JsonWriter& json, const StateView& view, StateWalk& walk);
+
+/// Writes an element of a container. It is wrapped in an object if it has a key or a number.
+void write_element(JsonWriter& json, const StateReader& container, const StateEntry& entry, StateWalk& walk) {
+  if (container.is_set()) return write_json(json, *entry.key, walk);
+  const StateKind kind = container.kind();
+  if (!entry.key && kind != StateKind::pool && kind != StateKind::stream) return write_json(json, entry.value, walk);
+  json.begin_object();
+  if (entry.key) {
+    write_json(json.key("key"), *entry.key, walk);
+  } else if (kind == StateKind::pool) {
+    json.key("index").integer(*entry.index);
+    json.key("generation").integer(entry.generation);
+  } else {
+    json.key("number").integer(*entry.index);
+  }
+  write_json(json.key("value"), entry.value, walk);
+  json.end_object();
+}
+
+void write_json(JsonWriter& json, const StateView& view, StateWalk& walk) {
   const StateReader reader(view, walk);
   if (reader.kind() == StateKind::event) {
     const DecodedEvent event = view.descriptor().decode_event(reader.bytes());
-    return fmt::format(R"({{"type": "{}", "fields": {}}})", event.type, event.json);
+    json.begin_object();
+    json.key("type").string(event.type);
+    json.key("fields").verbatim(event.json);
+    json.end_object();
+  } else if (reader.is_scalar()) {
+    json.verbatim(detail::scalar_json(reader.type(), reader.bytes()));
+  } else if (reader.kind() == StateKind::optional) {
+    if (reader.size() == 0) return json.verbatim("null");
+    write_json(json, reader.at(0)->value, walk);
+  } else if (reader.kind() == StateKind::structure) {
+    json.begin_object();
+    for (const StateEntry& field : reader.entries(0, StateView::all))
+      write_json(json.key(field.name), field.value, walk);
+    json.end_object();
+  } else {
+    json.begin_array();
+    for (const StateEntry& entry : reader.entries(0, StateView::all)) write_element(json, reader, entry, walk);
+    json.end_array();
   }
-  if (reader.is_scalar()) return detail::scalar_json(reader.type(), reader.bytes());
-  if (reader.kind() == StateKind::optional) return reader.size() == 0 ? "null" : json_of(reader.at(0)->value, walk);
-  std::string text;
-  for (const StateEntry& entry : reader.entries(0, StateView::all)) {
-    if (!text.empty()) text += ", ";
-    const std::string value = json_of(reader.is_set() ? *entry.key : entry.value, walk);
-    if (entry.key && !reader.is_set()) {
-      text += fmt::format(R"({{"key": {}, "value": {}}})", json_of(*entry.key, walk), value);
-    } else if (reader.kind() == StateKind::pool) {
-      text += fmt::format(R"({{"index": {}, "generation": {}, "value": {}}})", *entry.index, entry.generation, value);
-    } else if (reader.kind() == StateKind::stream) {
-      text += fmt::format(R"({{"number": {}, "value": {}}})", *entry.index, value);
-    } else {
-      text += entry.name.empty() ? value : fmt::format(R"("{}": {})", entry.name, value);
-    }
-  }
-  return reader.kind() == StateKind::structure ? fmt::format("{{{}}}", text) : fmt::format("[{}]", text);
 }
 
 /// Finds the field or element that contains a given byte of an actor's memory.
@@ -247,7 +268,10 @@ std::string StateView::text(std::uint64_t limit) const {
 
 std::string StateView::json() const {
   StateWalk walk;
-  return json_of(*this, walk);
+  std::string text;
+  JsonWriter json(text, spaced_json);
+  write_json(json, *this, walk);
+  return text;
 }
 
 std::optional<StateLocation> StateView::locate(std::uint64_t image_offset) const {

@@ -14,6 +14,7 @@
 
 #include <array>
 #include <cerrno>
+#include <cmath>
 #include <cstdlib>
 #include <cstring>
 #include <filesystem>
@@ -23,6 +24,7 @@
 #include "base/clock.hpp"
 #include "base/descriptor.hpp"
 #include "base/histogram.hpp"
+#include "base/json_text.hpp"
 #include "bench/support/fatal.hpp"
 #include "bench/support/machine.hpp"
 #include "bench/support/rounds.hpp"
@@ -123,13 +125,14 @@ void probe(const std::string& directory) {
   const Histogram trips_ns = measure_round_trips();
   const Histogram syncs_ns = measure_syncs(directory);
   const auto us = [](const Histogram& times_ns, double percent) {
-    return static_cast<double>(times_ns.percentile(percent)) / 1000;
+    return std::round(static_cast<double>(times_ns.percentile(percent)) / 100) / 10;
   };
-  fmt::print(
-      "{{\"regime\":\"{}\",\"regime_ns\":{:.0f},\"round_trip\":{:.1f},\"round_trip_p99\":{:.1f},\"sync\":{:.1f},"
-      "\"sync_p99\":{:.1f}}}\n",
-      regime_name(cpus.regime), cpus.round_trip_ns, us(trips_ns, 50), us(trips_ns, 99), us(syncs_ns, 50),
-      us(syncs_ns, 99));
+  fmt::print("{}\n", json_object_text({{"regime", regime_name(cpus.regime)},
+                                       {"regime_ns", std::lround(cpus.round_trip_ns)},
+                                       {"round_trip", us(trips_ns, 50)},
+                                       {"round_trip_p99", us(trips_ns, 99)},
+                                       {"sync", us(syncs_ns, 50)},
+                                       {"sync_p99", us(syncs_ns, 99)}}));
 }
 
 }  // namespace

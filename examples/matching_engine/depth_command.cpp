@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <string>
 
+#include "base/json_text.hpp"
 #include "commands.hpp"
 #include "order_book.hpp"
 
@@ -28,20 +29,22 @@ std::string text_of(const Depth& depth) {
   return text;
 }
 
-std::string json_of(const Levels& levels) {
-  std::string json;
+nlohmann::json json_of(const Levels& levels) {
+  nlohmann::json json = nlohmann::json::array();
   for (const DepthLevel* level : levels)
-    json += fmt::format(R"({}{{"price": "{}", "quantity": {}, "orders": {}}})", json.empty() ? "" : ", ",
-                        Price(level->price()).to_string(), level->quantity(), level->orders());
-  return fmt::format("[{}]", json);
+    json.push_back(
+        {{"price", Price(level->price()).to_string()}, {"quantity", level->quantity()}, {"orders", level->orders()}});
+  return json;
 }
 
 std::string json_of(const Depth& depth) {
-  return fmt::format(
-      R"({{"schema": "matching.depth/1", "bids": {}, "asks": {}, "orders": {}, "reports": {}, "halted": {}, )"
-      R"("position": "{}"}})",
-      json_of(*depth.bids()), json_of(*depth.asks()), depth.orders(), depth.reports(), depth.halted(),
-      flatbuffers::GetString(depth.position()));
+  return lockstep::json_object_text({{"schema", "matching.depth/1"},
+                                     {"bids", json_of(*depth.bids())},
+                                     {"asks", json_of(*depth.asks())},
+                                     {"orders", depth.orders()},
+                                     {"reports", depth.reports()},
+                                     {"halted", depth.halted()},
+                                     {"position", flatbuffers::GetString(depth.position())}});
 }
 
 int print_depth(const BookOptions& at, std::uint32_t levels, bool json) {

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/json_text.hpp"
 #include "commands.hpp"
 #include "lobster.hpp"
 #include "order_book.hpp"
@@ -124,21 +125,20 @@ std::string text_of(const Summary& summary) {
 }
 
 std::string json_of(const Summary& summary) {
-  const auto object = [&](const char* name, Type type) {
+  const auto object = [&](Type type) {
     const Tally& tally = summary.of(type);
-    return fmt::format(R"("{}": {{"lines": {}, "sent": {}, "rejected": {}}}, )", name, tally.lines, tally.sent,
-                       tally.rejected);
+    return nlohmann::json{{"lines", tally.lines}, {"sent", tally.sent}, {"rejected", tally.rejected}};
   };
-  std::string json = R"({"schema": "matching.import/1", )";
-  json += object("new_order", Type::new_order);
-  json += object("partial_cancel", Type::partial_cancel);
-  json += object("deletion", Type::deletion);
-  json += object("execution", Type::execution);
-  json += object("hidden_execution", Type::hidden_execution);
-  json += object("cross", Type::cross);
-  json += object("halt", Type::halt);
-  json += fmt::format(R"("stale_orders": {}, "traded_at_entry": {}}})", summary.stale, summary.traded_at_entry);
-  return json + "\n";
+  return lockstep::json_object_text({{"schema", "matching.import/1"},
+                                     {"new_order", object(Type::new_order)},
+                                     {"partial_cancel", object(Type::partial_cancel)},
+                                     {"deletion", object(Type::deletion)},
+                                     {"execution", object(Type::execution)},
+                                     {"hidden_execution", object(Type::hidden_execution)},
+                                     {"cross", object(Type::cross)},
+                                     {"halt", object(Type::halt)},
+                                     {"stale_orders", summary.stale},
+                                     {"traded_at_entry", summary.traded_at_entry}});
 }
 
 int import_file(const std::string& path, const BookOptions& to, bool json) {
@@ -148,7 +148,7 @@ int import_file(const std::string& path, const BookOptions& to, bool json) {
   if (!client) return report(client.error());
   const auto summary = Importer(std::move(*client), to.symbol).run(*messages);
   if (!summary) return report({summary.error().code, fmt::format("{}: {}", path, summary.error().message)});
-  fmt::print("{}", json ? json_of(*summary) : text_of(*summary));
+  fmt::print("{}", json ? json_of(*summary) + "\n" : text_of(*summary));
   return 0;
 }
 

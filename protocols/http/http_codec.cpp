@@ -14,6 +14,7 @@
 #include <utility>
 
 #include "base/json_text.hpp"
+#include "base/json_writer.hpp"
 #include "protocols/http/openapi.hpp"
 #include "protocols/http/request_parser.hpp"
 #include "runtime/perimeter/connection.hpp"
@@ -142,7 +143,12 @@ void EventStream::write_item(Connection& connection, std::uint64_t, const wire::
   const auto notify = [&](std::string_view name) {
     out.append("event: ").append(name);
     out.append("\nid: ").append(position);
-    out.append("\ndata: {\"position\":\"").append(position).append("\"}\n\n");
+    out.append("\ndata: ");
+    JsonWriter data(out);
+    data.begin_object();
+    data.key("position").string(position);
+    data.end_object();
+    out.append("\n\n");
   };
   switch (item.kind) {
     case StreamItemKind::gap:

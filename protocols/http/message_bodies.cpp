@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "base/json_writer.hpp"
 #include "base/text.hpp"
 #include "lockstep/detail/message_types.hpp"
 
@@ -62,11 +63,16 @@ Checked<std::string_view> MessageBodies::print(std::uint32_t message_type, std::
   if (!fbs::verify_message(*type, payload))
     return reject(problems::invalid_reply, fmt::format("the actor produced an invalid {}", type->name));
   text_.clear();
-  text_.append(R"({"type":")").append(type->name).append(R"(","body":)");
+  JsonWriter json(text_);
+  json.begin_object();
+  json.key("type").string(type->name);
   // One message must not occupy the thread for long, and its JSON must fit in the connection's output.
   const std::size_t max_bytes =
       fbs::max_json_bytes(std::min(payload.size(), std::max(payload.size(), max_payload_bytes_) / 4));
-  if (fbs::append_json(text_, *type, payload, fbs::JsonStyle::web, max_bytes)) return text_ += '}';
+  if (fbs::append_json(json.key("body").begin_value(), *type, payload, fbs::JsonStyle::web, max_bytes)) {
+    json.end_object();
+    return text_;
+  }
   return reject(problems::large_reply,
                 fmt::format("the JSON of this {} of {} bytes exceeds {} bytes; use the native protocol to read it",
                             type->name, payload.size(), max_bytes));

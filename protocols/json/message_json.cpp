@@ -9,6 +9,7 @@
 #include <limits>
 #include <utility>
 
+#include "base/json_writer.hpp"
 #include "base/text.hpp"
 #include "lockstep/detail/flat_view.hpp"
 #include "lockstep/fixed.hpp"
@@ -40,7 +41,10 @@ std::string enum_names(const Enum& enumeration, std::uint64_t bits) {
 class JsonPrinter {
  public:
   JsonPrinter(std::string& out, JsonStyle style, std::size_t max_bytes)
-      : out_(out), is_web_(style == JsonStyle::web), max_size_(out.size() + max_bytes) {}
+      : out_(out),
+        json_(out, {.has_space_after_colon = style != JsonStyle::web}),
+        is_web_(style == JsonStyle::web),
+        max_size_(out.size() + max_bytes) {}
 
   /// Once this is true, the printer skips all further values, and the output is not valid JSON.
   [[nodiscard]] bool is_full() const { return out_.size() > max_size_; }
@@ -48,44 +52,45 @@ class JsonPrinter {
   void print(const Object& object, std::span<const std::byte> payload) {
     slot(object.type, payload.data());
     if (needs_raw_ && !is_web_ && !is_full()) {
-      out_.pop_back();
-      key("$raw");
-      out_ += fmt::format("\"{}\"}}", to_base64(payload.data(), payload.size()));
+      json_.reopen_object();
+      end_with_raw(payload);
     }
+  }
+
+  void print_raw(std::span<const std::byte> payload) {
+    json_.begin_object();
+    end_with_raw(payload);
   }
 
   void print_default(const Field& field) {
     if (field.type.kind != Kind::real)
       return integer(field.type, reinterpret_cast<const std::byte*>(&field.default_bits));
-    field.type.bytes == sizeof(float) ? real(static_cast<float>(field.default_real)) : real(field.default_real);
+    if (field.type.bytes == sizeof(float)) return real(static_cast<float>(field.default_real));
+    real(field.default_real);
   }
 
  private:
-  void key(std::string_view name) {
-    if (out_.back() != '{') out_ += ',';
-    if (!append_json_string(out_, name)) {
-      needs_raw_ = true;
-      string(to_base64(name.data(), name.size()));
-    }
-    out_ += is_web_ ? ":" : ": ";
+  void end_with_raw(std::span<const std::byte> payload) {
+    json_.key("$raw").string(to_base64(payload.data(), payload.size()));
+    json_.end_object();
   }
 
   void list(std::size_t count, const auto& print_element) {
-    out_ += '[';
-    for (std::size_t i = 0; i < count && !is_full(); ++i) {
-      if (i != 0) out_ += ',';
-      print_element(i);
-    }
-    out_ += ']';
+    json_.begin_array();
+    for (std::size_t i = 0; i < count && !is_full(); ++i) print_element(i);
+    json_.end_array();
   }
 
   void binary(const void* data, std::size_t bytes) {
-    out_ += fmt::format(R"({{"base64": "{}"}})", to_base64(data, bytes));
+    JsonWriter object(json_.begin_value(), spaced_json);
+    object.begin_object();
+    object.key("base64").string(to_base64(data, bytes));
+    object.end_object();
   }
 
   /// Returns false if the text is not UTF-8 and was printed as base64.
   bool string(std::string_view text) {
-    const bool is_text = append_json_string(out_, text);
+    const bool is_text = json_.try_string(text);
     if (!is_text) binary(text.data(), text.size());
     return is_text;
   }
@@ -104,8 +109,8 @@ class JsonPrinter {
     double parsed = 0;
     std::from_chars(text.data(), text.data() + text.size(), parsed);
     if (static_cast<Real>(parsed) != number) text = fmt::format("{}", static_cast<double>(number));
-    out_ += text;
-    if (text.find_first_of(".e") == std::string::npos) out_ += ".0";
+    if (text.find_first_of(".e") == std::string::npos) text += ".0";
+    json_.verbatim(text);
   }
 
   void integer(const Type& type, const std::byte* at) {
@@ -115,15 +120,18 @@ class JsonPrinter {
     const std::string names = type.enumeration == nullptr ? "" : enum_names(*type.enumeration, bits);
     if (type.decimals != 0) {
       char text[detail::fixed_text_bytes];
-      out_.append("\"").append(detail::format_fixed(static_cast<std::int64_t>(bits), type.decimals, text)).append("\"");
+      json_.string(detail::format_fixed(static_cast<std::int64_t>(bits), type.decimals, text));
     } else if (!names.empty() || (is_web_ && bits == 0 && type.enumeration != nullptr && type.enumeration->bit_flags)) {
       string(names);
     } else if (type.kind == Kind::boolean && (bits <= 1 || is_web_)) {
-      out_ += bits != 0 ? "true" : "false";
+      json_.verbatim(bits != 0 ? "true" : "false");
     } else {
       const auto digits = is_signed ? fmt::format_int(static_cast<std::int64_t>(bits)) : fmt::format_int(bits);
-      const std::string_view quote = is_web_ && type.bytes == 8 ? "\"" : "";
-      out_.append(quote).append(digits.data(), digits.size()).append(quote);
+      const std::string_view text(digits.data(), digits.size());
+      if (is_web_ && type.bytes == 8)
+        json_.string(text);
+      else
+        json_.verbatim(text);
     }
   }
 
@@ -132,7 +140,7 @@ class JsonPrinter {
     if (type.kind != Kind::union_value) return value(type, type.is_inline() ? at : follow(at));
     if (const Type* const member = type.enumeration->member(tag)) return value(*member, follow(at));
     needs_raw_ |= tag != 0 || follow(at) != at;
-    out_ += "null";
+    json_.verbatim("null");
   }
 
   void value(const Type& type, const std::byte* at) {
@@ -159,55 +167,61 @@ class JsonPrinter {
   }
 
   void structure(const Object& object, const std::byte* at) {
-    out_ += '{';
+    json_.begin_object();
     for (const Field& field : object.fields) {
-      key(field.name);
+      json_.key(field.name);
       const auto element = [&](std::size_t i) { value(field.type, at + field.offset + i * field.type.bytes); };
-      field.array_length == 0 ? element(0) : list(field.array_length, element);
+      if (field.array_length == 0)
+        element(0);
+      else
+        list(field.array_length, element);
     }
-    out_ += '}';
+    json_.end_object();
   }
 
   void table(const Object& object, const TableView& view) {
-    out_ += '{';
+    json_.begin_object();
     std::vector<std::size_t> unknown;
     for (std::size_t id = 0; id < view.entries(); ++id) {
       if (view.field(id) == nullptr) continue;
-      id < object.fields.size() ? table_field(object.fields[id], view, id) : unknown.push_back(id);
+      if (id < object.fields.size())
+        table_field(object.fields[id], view, id);
+      else
+        unknown.push_back(id);
     }
     if (!unknown.empty()) {
       needs_raw_ = true;
-      key("$unknown_fields");
-      list(unknown.size(), [&](std::size_t i) { out_ += std::to_string(unknown[i]); });
+      json_.key("$unknown_fields");
+      list(unknown.size(), [&](std::size_t i) { json_.integer(unknown[i]); });
     }
-    out_ += '}';
+    json_.end_object();
   }
 
   /// Prints a table as application code sees it: absent fields get their defaults, and deprecated or unknown fields are
   /// omitted.
   void web_table(const Object& object, const TableView& view) {
-    out_ += '{';
+    json_.begin_object();
     for (std::size_t id = 0; id < object.fields.size(); ++id) {
       const Field& field = object.fields[id];
       if (field.deprecated) continue;
       if (view.field(id) != nullptr) {
         table_field(field, view, id);
       } else if (field.has_default) {
-        key(field.name);
+        json_.key(field.name);
         print_default(field);
       }
     }
-    out_ += '}';
+    json_.end_object();
   }
 
   void table_field(const Field& field, const TableView& view, std::size_t id) {
     if (is_full()) return;
-    key(field.name);
+    json_.key(field.name);
     const bool is_union = field.type.kind == Kind::union_value;
     if (!field.is_vector) return slot(field.type, view.field(id), is_union ? view.tag(id) : std::uint8_t{0});
     const VectorView vector(follow(view.field(id)));
     if (is_web_ && is_plain_byte(field.type)) {
-      out_.append("\"").append(to_base64(vector.data(), vector.size())).append("\"");
+      json_.string(to_base64(vector.data(), vector.size()));
       return;
     }
     list(vector.size(), [&](std::size_t i) {
@@ -234,24 +248,27 @@ class JsonPrinter {
     } else if (is_web_ && node.IsIntOrUint() && std::abs(node.AsDouble()) >= 0x1p53) {
       string(node.ToString());
     } else {
-      out_ += node.ToString();
+      json_.verbatim(node.ToString());
     }
   }
 
   void flex_map(const flexbuffers::Map& map) {
-    out_ += '{';
+    json_.begin_object();
     std::string_view previous;
     for (std::size_t i = 0; i < map.size() && !is_full(); ++i) {
       const std::string_view name = map.Keys()[i].AsKey();
       needs_raw_ |= i != 0 && name <= previous;
       previous = name;
-      key(name);
+      const bool is_text = is_utf8(name);
+      needs_raw_ |= !is_text;
+      json_.key(is_text ? name : to_base64(name.data(), name.size()));
       flex(map.Values()[i]);
     }
-    out_ += '}';
+    json_.end_object();
   }
 
-  std::string& out_;
+  const std::string& out_;
+  JsonWriter json_;
   bool is_web_;
   std::size_t max_size_;
   /// True if the JSON fields cannot reproduce the message. JsonStyle::exact then adds the message's bytes as "$raw".
@@ -272,8 +289,9 @@ bool append_json(std::string& out, const Object& type, std::span<const std::byte
 
 std::string message_to_json(const Object& type, std::span<const std::byte> payload, JsonStyle style) {
   std::string text;
-  if (append_json(text, type, payload, style, max_json_bytes(payload.size()))) return text;
-  return fmt::format(R"({{"$raw": "{}"}})", to_base64(payload.data(), payload.size()));
+  if (!append_json(text, type, payload, style, max_json_bytes(payload.size())))
+    JsonPrinter(text, JsonStyle::exact, 0).print_raw(payload);
+  return text;
 }
 
 std::string default_to_json(const Field& field) {

@@ -15,6 +15,7 @@
 #include <filesystem>
 
 #include "actors/src/state_text.hpp"
+#include "base/json_writer.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "replay/export/exact_sql.hpp"
@@ -24,12 +25,6 @@ namespace {
 
 std::string table_names(std::span<const ExportedTable> tables) {
   return join(tables, ", ", &ExportedTable::name);
-}
-
-/// Returns a JSON string, or {"hex": ...} if `bytes` is not UTF-8.
-std::string string_as_json(std::string_view bytes) {
-  static const StateType string{"string/1"};
-  return detail::scalar_json(string, bytes);
 }
 
 std::string double_quoted(std::string_view text) {
@@ -101,18 +96,11 @@ class TextTableWriter final : public TableWriter {
 
   Result<void> add(std::size_t table, std::span<const TableCell> row) override {
     line_.clear();
-    for (auto prefix = targets_[table].prefixes.begin(); const TableCell& cell : row) {
-      line_ += *prefix++;
-      if (cell.kind == TableCell::Kind::null) {
-        line_ += is_csv() ? "" : "null";
-      } else if (is_csv()) {
-        const bool needs_quotes = cell.text.empty() || cell.text.find_first_of(",\"\r\n") != std::string::npos;
-        line_ += needs_quotes ? double_quoted(cell.text) : cell.text;
-      } else {
-        line_ += cell.kind == TableCell::Kind::string ? string_as_json(cell.text) : cell.text;
-      }
-    }
-    line_ += is_csv() ? "\n" : "}\n";
+    if (is_csv())
+      format_csv(row);
+    else
+      format_json(targets_[table], row);
+    line_ += '\n';
     if (targets_[table].file == stdout && escapes_controls_) line_ = escape_controls(line_);
     if (std::fwrite(line_.data(), 1, line_.size(), targets_[table].file) != line_.size()) return write_error();
     return {};
@@ -127,7 +115,8 @@ class TextTableWriter final : public TableWriter {
  private:
   struct Target {
     std::FILE* file = nullptr;
-    std::vector<std::string> prefixes;  // The text before each cell.
+    std::string name;
+    std::vector<std::string> columns;
   };
 
   [[nodiscard]] bool is_csv() const { return output_.format == TableFormat::csv; }
@@ -135,12 +124,37 @@ class TextTableWriter final : public TableWriter {
     return system_failure("write", output_.path.empty() ? "stdout" : output_.path, errno);
   }
 
+  void format_csv(std::span<const TableCell> row) {
+    for (const TableCell& cell : row) {
+      if (&cell != row.data()) line_ += ',';
+      if (cell.kind == TableCell::Kind::null) continue;
+      const bool needs_quotes = cell.text.empty() || cell.text.find_first_of(",\"\r\n") != std::string::npos;
+      line_ += needs_quotes ? double_quoted(cell.text) : cell.text;
+    }
+  }
+
+  void format_json(const Target& table, std::span<const TableCell> row) {
+    JsonWriter json(line_);
+    json.begin_object();
+    if (output_.names_tables) json.key("table").string(table.name);
+    for (std::size_t i = 0; i != row.size(); ++i) {
+      const TableCell& cell = row[i];
+      json.key(table.columns[i]);
+      if (cell.kind == TableCell::Kind::null)
+        json.verbatim("null");
+      else if (cell.kind != TableCell::Kind::string)
+        json.verbatim(cell.text);
+      else if (!json.try_string(cell.text))
+        json.verbatim(detail::hex_json(cell.text));
+    }
+    json.end_object();
+  }
+
   Result<void> begin_table(std::size_t index, const ExportedTable& table) {
-    std::string prefix = is_csv() ? "" : output_.names_tables ? "{\"table\":" + string_as_json(table.name) + "," : "{";
+    targets_[index].name = table.name;
     std::vector<TableCell> heading;
     for (const TableColumn& column : table.columns) {
-      targets_[index].prefixes.push_back(std::exchange(prefix, ",") +
-                                         (is_csv() ? "" : string_as_json(column.name) + ":"));
+      targets_[index].columns.push_back(column.name);
       heading.push_back({TableCell::Kind::string, column.name});
     }
     return is_csv() ? add(index, heading) : Result<void>();
@@ -242,7 +256,7 @@ class SqliteWriter : public TableWriter {
     if (cell.kind == number && type != TableColumn::Type::decimal)
       if (const auto integer = parse_decimal<std::int64_t>(text)) return sqlite3_bind_int64(insert, index, *integer);
     const bool is_ascii = std::ranges::all_of(text, [](signed char c) { return c > 0; });
-    if (cell.kind == string && !is_ascii && (text.contains('\0') || string_as_json(text).starts_with('{')))
+    if (cell.kind == string && !is_ascii && (text.contains('\0') || !is_utf8(text)))
       return sqlite3_bind_blob64(insert, index, text.data(), text.size(), SQLITE_STATIC);
     return sqlite3_bind_text64(insert, index, text.data(), text.size(), SQLITE_STATIC, SQLITE_UTF8);
   }

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "base/json_writer.hpp"
 #include "base/text.hpp"
 #include "protocols/http/openapi.hpp"
 
@@ -17,13 +18,15 @@ const fbs::Enum::Value& example_member(const fbs::Type& type) {
   return type.enumeration->values.at(type.enumeration->values.size() > 1 ? 1 : 0);
 }
 
-std::string example_value(const fbs::Type& type, int depth) {
-  if (type.kind == fbs::Kind::union_value) return example_value(example_member(type).member, depth);
-  if (type.object != nullptr) return example_json(*type.object, depth + 1);
+void write_example(JsonWriter& json, const fbs::Object& type, int depth);
+
+void write_value(JsonWriter& json, const fbs::Type& type, int depth) {
+  if (type.kind == fbs::Kind::union_value) return write_value(json, example_member(type).member, depth);
+  if (type.object != nullptr) return write_example(json, *type.object, depth + 1);
   if (type.enumeration != nullptr && !type.enumeration->values.empty())
-    return fmt::format(R"("{}")", type.enumeration->values.front().name);
-  if (type.kind == fbs::Kind::boolean) return "false";
-  return type.kind == fbs::Kind::string ? R"("example")" : "1";
+    return json.string(type.enumeration->values.front().name);
+  if (type.kind == fbs::Kind::string) return json.string("example");
+  json.verbatim(type.kind == fbs::Kind::boolean ? "false" : "1");
 }
 
 /// Returns true for a string, and for a number whose default is zero.
@@ -35,30 +38,44 @@ bool is_plain_field(const fbs::Field& field) {
          kind == fbs::Kind::string;
 }
 
-}  // namespace
+void write_field(JsonWriter& json, const fbs::Field& field, int depth) {
+  if (field.type.kind == fbs::Kind::union_value) {
+    json.key(field.name + "_type");
+    if (field.is_vector)
+      json.verbatim("[]");
+    else
+      json.string(example_member(field.type).name);
+  }
+  json.key(field.name);
+  if (!field.is_vector && field.array_length == 0) return write_value(json, field.type, depth);
+  json.begin_array();
+  for (std::size_t i = 0; i < field.array_length; ++i) write_value(json, field.type, depth);
+  json.end_array();
+}
 
-std::string example_json(const fbs::Object& type, int depth) {
-  if (depth > 16) return "{}";  // Stop the recursion if a table has a required field of its own type.
+void write_example(JsonWriter& json, const fbs::Object& type, int depth) {
+  if (depth > 16) return json.verbatim("{}");  // Stop the recursion if a table has a required field of its own type.
   const bool has_required = std::ranges::any_of(type.fields, &fbs::Field::required);
-  std::vector<std::string> members;
+  json.begin_object();
   for (const fbs::Field& field : type.fields) {
     if (field.deprecated) continue;
     if (!type.type.is_inline() && !(has_required ? field.required : is_plain_field(field))) continue;
-    if (field.type.kind == fbs::Kind::union_value) {
-      const std::string tag = fmt::format(R"("{}")", example_member(field.type).name);
-      members.push_back(fmt::format(R"("{}_type": {})", field.name, field.is_vector ? "[]" : tag));
-    }
-    // Skip a union's NAME_type field, because the code above already writes it together with the union. It gets this
-    // far for a required vector of unions, whose NAME_type field is also required.
-    if (std::ranges::any_of(type.fields, [&](const fbs::Field& other) {
-          return other.type.kind == fbs::Kind::union_value && other.name + "_type" == field.name;
-        }))
-      continue;
-    std::string value = field.is_vector ? "[]" : example_value(field.type, depth);
-    if (field.array_length != 0) value = fmt::format("[{}]", join(std::vector(field.array_length, value), ", "));
-    members.push_back(fmt::format(R"("{}": {})", field.name, value));
+    // write_field() writes a union's NAME_type field with the union. That of a required vector is required too.
+    const bool is_union_tag = std::ranges::any_of(type.fields, [&](const fbs::Field& other) {
+      return other.type.kind == fbs::Kind::union_value && other.name + "_type" == field.name;
+    });
+    if (!is_union_tag) write_field(json, field, depth);
   }
-  return fmt::format("{{{}}}", join(members, ", "));
+  json.end_object();
+}
+
+}  // namespace
+
+std::string example_json(const fbs::Object& type) {
+  std::string text;
+  JsonWriter json(text, spaced_json);
+  write_example(json, type, 0);
+  return text;
 }
 
 std::optional<ExampleRequest> example_request(const Application& application) {

@@ -20,6 +20,6 @@ struct ExampleRequest {
 
 /// Returns a JSON object with example values for the required fields of `type`. If no field is required, the object has
 /// values for the string and number fields instead.
-[[nodiscard]] std::string example_json(const fbs::Object& type, int depth = 0);
+[[nodiscard]] std::string example_json(const fbs::Object& type);
 
 }  // namespace lockstep

@@ -23,15 +23,29 @@ void print_json_line(const nlohmann::json& value) {
 }
 
 JsonStream::JsonStream(std::FILE* file, const char* array_name) : file_(file) {
-  fmt::print(file_, R"({{"{}":[)", array_name);
+  json_.begin_object();
+  json_.key(array_name).begin_array();
+  flush();
 }
 
 void JsonStream::add(const nlohmann::json& element) {
-  fmt::print(file_, "{}\n{}", std::exchange(separator_, ","), json_text(element));
+  json_.verbatim('\n' + json_text(element));
+  flush();
 }
 
 void JsonStream::finish(const nlohmann::json& rest) {
-  fmt::print(file_, "\n],{}\n", with_backup_locations(json_text(rest)).substr(1));
+  text_ += '\n';
+  json_.end_array();
+  for (const auto& member : rest.items())
+    json_.key(member.key()).verbatim(with_backup_locations(json_text(member.value())));
+  json_.end_object();
+  text_ += '\n';
+  flush();
+}
+
+void JsonStream::flush() {
+  fmt::print(file_, "{}", text_);
+  text_.clear();
 }
 
 ExitCode report(const Error& error) {

@@ -12,6 +12,7 @@
 
 #include "base/error.hpp"
 #include "base/exit_code.hpp"
+#include "base/json_writer.hpp"
 #include "replay/core/replayer.hpp"
 
 namespace lockstep {
@@ -24,13 +25,18 @@ void print_json_line(const nlohmann::json& value);
 class JsonStream {
  public:
   JsonStream(std::FILE* file, const char* array_name);
+  JsonStream(const JsonStream&) = delete;
+  JsonStream& operator=(const JsonStream&) = delete;
   void add(const nlohmann::json& element);
-  /// Ends the array, then appends the fields of the non-empty JSON object `rest` and closes the outer object.
+  /// Ends the array, then appends the fields of the JSON object `rest` and closes the outer object.
   void finish(const nlohmann::json& rest);
 
  private:
+  void flush();
+
   std::FILE* file_;
-  const char* separator_ = "";
+  std::string text_;
+  JsonWriter json_{text_};
 };
 
 /// Prints an error to stderr and returns its exit code.

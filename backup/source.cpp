@@ -182,7 +182,7 @@ Result<std::string> BackupSource::read_chunk(LogCursor& cursor, std::uint64_t la
     const bool is_first = !chunk;
     if (is_first) chunk.emplace(history_, hard_state.cluster_id, cursor.before);
     std::span<const std::byte> manifest = cursor.reader.schema(header.schema_id);
-    // A segment that holds only quiet batches may have no manifest.
+    // A repair may have removed the only SCHEMA block, which the node writes again with its next batch.
     if (manifest.empty() && header.index > genesis.frozen_batch) manifest = node_.manifest;
     chunk->add(*cursor.unsent, manifest);
     if (const auto found = hashes.find(header.index); found != hashes.end()) chunk->add_hashes(found->second);

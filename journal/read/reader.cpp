@@ -230,7 +230,10 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
     if (header.type == BlockType::seal) sealed_ = true;
     if (!is_ignorable(header.type)) commit_index_ = std::max(commit_index_, header.commit_index);
     if (header.type == BlockType::truncate) position_ = position_following(position_, block);
-    if (holds_batches(header.type)) term_ = header.term;
+    if (holds_batches(header.type)) {
+      term_ = header.term;
+      if (header.schema_id != last_schema_id_ && header.schema_id != 0) borrow_schema(header.schema_id);
+    }
     batches_ = BatchCursor(header, block.payload);
     block_offset_ = segment_.offset();
     segment_.accept(block);
@@ -310,9 +313,30 @@ void JournalReader::keep_schema(const BlockExamination& block) {
   if (schema(id).empty()) schemas_.push_back({id, {block.payload.begin(), block.payload.end()}});
 }
 
+/// A repaired segment lacks its SCHEMA block if no other copy existed at the time. The next segment then has one.
+void JournalReader::borrow_schema(std::uint64_t schema_id) {
+  last_schema_id_ = schema_id;
+  if (!schema(schema_id).empty()) return;
+  std::vector<std::byte> bytes = find_schema(*disk_, directory_, schema_id);
+  if (!bytes.empty()) schemas_.push_back({schema_id, std::move(bytes)});
+}
+
 std::span<const std::byte> JournalReader::schema(std::uint64_t schema_id) const {
   const auto found = std::ranges::find(schemas_, schema_id != 0 ? schema_id : last_schema_id_, &Schema::id);
   return found == schemas_.end() ? std::span<const std::byte>{} : std::span<const std::byte>(found->bytes);
+}
+
+std::vector<std::byte> find_schema(Disk& disk, const std::string& directory, std::uint64_t schema_id) {
+  const auto files = list_journal(disk, directory);
+  if (!files) return {};
+  for (const std::uint64_t id : files->segments) {
+    BlockStream segment(disk);
+    if (!segment.open(directory + "/" + segment_name(id)) || !segment.header_known()) continue;
+    const BlockExamination block = segment.examine();
+    if (block.verdict != BlockVerdict::valid || block.header->type != BlockType::schema) continue;
+    if (block.header->schema_id == schema_id) return {block.payload.begin(), block.payload.end()};
+  }
+  return {};
 }
 
 }  // namespace lockstep

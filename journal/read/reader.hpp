@@ -108,8 +108,8 @@ class JournalReader {
   [[nodiscard]] std::uint64_t term() const { return term_; }
   /// Returns the highest commit index read so far.
   [[nodiscard]] std::uint64_t commit_index() const { return commit_index_; }
-  /// Returns the binary schema with this id, or an empty span if its SCHEMA block has not been read. The id 0
-  /// selects the SCHEMA block that was read last.
+  /// Returns the binary schema of a batch that has been read, or an empty span if no segment has it. The id 0 selects
+  /// the schema that was read last. In a repaired segment, that may be empty until a batch has another id.
   [[nodiscard]] std::span<const std::byte> schema(std::uint64_t schema_id) const;
   /// Describes any invalid data at the end of the journal. Call it after next() has returned nullopt.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
@@ -143,6 +143,7 @@ class JournalReader {
   [[nodiscard]] Result<bool> later_segment_has_blocks() const;
   [[nodiscard]] Error corruption(std::string_view cause) const;
   void keep_schema(const BlockExamination& block);
+  void borrow_schema(std::uint64_t schema_id);
 
   Disk* disk_;
   std::string directory_;
@@ -172,5 +173,8 @@ class JournalReader {
   std::optional<LookAhead> ahead_;
   std::optional<Finding> tail_;
 };
+
+/// Returns the payload of a SCHEMA block with this id from the start of any segment, or nothing. Blocking.
+[[nodiscard]] std::vector<std::byte> find_schema(Disk& disk, const std::string& directory, std::uint64_t schema_id);
 
 }  // namespace lockstep

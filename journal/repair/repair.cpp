@@ -12,9 +12,11 @@
 #include "journal/format/directory.hpp"
 #include "journal/format/format.hpp"
 #include "journal/read/corrupt_header.hpp"
+#include "journal/read/reader.hpp"
 #include "journal/read/segment_scan.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/segment_builder.hpp"
+#include "journal/snapshot/snapshots.hpp"
 #include "journal/write/recovery.hpp"
 #include "lockstep/detail/assert.hpp"
 
@@ -59,6 +61,18 @@ Result<void> write_header(Disk& disk, const std::string& directory, std::uint64_
   return result;
 }
 
+/// Returns the manifest with this schema id from any snapshot, or nothing.
+Result<std::vector<std::byte>> find_schema_in_snapshots(Disk& disk, const std::string& directory,
+                                                        std::uint64_t schema_id) {
+  const auto indexes = LOCKSTEP_TRY(list_snapshots(disk, directory));
+  for (const std::uint64_t index : indexes) {
+    const auto snapshot = SnapshotReader::open(disk, directory + "/" + snapshot_name(index));
+    if (snapshot && xxh3_64(snapshot->manifest()) == schema_id)
+      return std::vector(snapshot->manifest().begin(), snapshot->manifest().end());
+  }
+  return std::vector<std::byte>();
+}
+
 class GapFiller {
  public:
   GapFiller(Disk& disk, const std::string& directory, const Gap& gap, std::span<const StoredBatch> batches)
@@ -76,9 +90,9 @@ class GapFiller {
   Result<void> check_batches() const;
   Result<void> collect_valid_blocks();
   [[nodiscard]] std::size_t find_gap() const;
-  Result<void> write_file(SegmentBuilder& file, std::size_t& filled);
+  Result<void> write_file(SegmentBuilder& file, const SegmentHeader& segment, std::size_t& filled);
   Result<void> add_kept(SegmentBuilder& file, const KeptBlock& kept);
-  Result<void> add_schema(SegmentBuilder& file);
+  Result<void> add_schema(SegmentBuilder& file, const SegmentHeader& segment);
 
   Disk& disk_;
   const std::string& directory_;
@@ -156,8 +170,8 @@ std::size_t GapFiller::find_gap() const {
   return !kept_.empty() && kept_.back().after == gap_.before ? kept_.size() : 0;
 }
 
-/// If the segment being repaired has lost its SCHEMA block, copies a matching one from another segment.
-Result<void> GapFiller::add_schema(SegmentBuilder& file) {
+/// If the segment being repaired has lost its SCHEMA block, copies it from another segment or from a snapshot.
+Result<void> GapFiller::add_schema(SegmentBuilder& file, const SegmentHeader& segment) {
   std::uint64_t wanted = 0;
   for (const KeptBlock& kept : kept_)
     if (wanted == 0) wanted = kept.header.schema_id;
@@ -166,19 +180,12 @@ Result<void> GapFiller::add_schema(SegmentBuilder& file) {
   const bool has_one =
       std::ranges::any_of(kept_, [](const KeptBlock& k) { return k.header.type == BlockType::schema; });
   if (wanted == 0 || has_one) return {};
-  auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
-  for (const std::uint64_t id : files.segments) {
-    BlockStream segment(disk_);
-    if (!segment.open(path_of(directory_, id)) || !segment.header_known()) continue;
-    const BlockExamination block = segment.examine();
-    const bool found = block.verdict == BlockVerdict::valid && block.header->type == BlockType::schema &&
-                       block.header->schema_id == wanted;
-    if (!found || block.header->total_bytes + bytes_after_gap_ > file.remaining_bytes()) continue;
-    BlockHeader header = control_header(BlockType::schema, segment.header(), before_);
-    header.schema_id = wanted;
-    return file.add(header, block.payload);
-  }
-  return {};
+  std::vector<std::byte> schema = find_schema(disk_, directory_, wanted);
+  if (schema.empty()) schema = LOCKSTEP_TRY(find_schema_in_snapshots(disk_, directory_, wanted));
+  if (schema.empty() || block_total_bytes(schema.size()) + bytes_after_gap_ > file.remaining_bytes()) return {};
+  BlockHeader header = control_header(BlockType::schema, segment, before_);
+  header.schema_id = wanted;
+  return file.add(header, schema);
 }
 
 Result<void> GapFiller::add_kept(SegmentBuilder& file, const KeptBlock& kept) {
@@ -192,10 +199,10 @@ Result<void> GapFiller::add_kept(SegmentBuilder& file, const KeptBlock& kept) {
   return file.add(kept.header, payload.first(kept.header.payload_bytes));
 }
 
-Result<void> GapFiller::write_file(SegmentBuilder& file, std::size_t& filled) {
+Result<void> GapFiller::write_file(SegmentBuilder& file, const SegmentHeader& segment, std::size_t& filled) {
   if (!kept_.empty()) LOCKSTEP_TRY(source_.open(path_of(directory_, gap_.segment_id)));
   LOCKSTEP_TRY(file.start());
-  LOCKSTEP_TRY(add_schema(file));
+  LOCKSTEP_TRY(add_schema(file, segment));
   for (const KeptBlock& kept : kept_)
     if (!kept.is_after_gap) LOCKSTEP_TRY(add_kept(file, kept));
   for (; filled < batches_.size(); ++filled) {
@@ -223,7 +230,7 @@ Result<std::size_t> GapFiller::run() {
   Result<void> result;
   {
     SegmentBuilder file(disk_, temporary, header, before_, (state_.flags & hard_state_has_groups) != 0);
-    result = write_file(file, filled);
+    result = write_file(file, header, filled);
   }
   if (result) result = replace_segment(disk_, directory_, gap_.segment_id, temporary);
   if (result) return filled;

@@ -8,7 +8,7 @@ import os
 import struct
 
 sector = 4096
-batch_block, mark_block, seal_block, group_block = 1, 2, 4, 6
+batch_block, mark_block, seal_block, schema_block, group_block = 1, 2, 4, 5, 6
 Block = collections.namedtuple("Block", "offset kind index header payload")
 xxhash = ctypes.CDLL("libxxhash.so.0")
 

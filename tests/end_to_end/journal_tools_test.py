@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import journal_reader
-from journal_reader import batch_block, mark_block, seal_block
+from journal_reader import batch_block, mark_block, schema_block, seal_block
 from node import Process, capture, run, timeout_s
 from programs import bank, lockstep
 from support import any_ports, contents, fails, flip_bit, load, run_json, serve
@@ -204,6 +204,27 @@ def dump_and_repair_corruption(data, work):
 
 def test_dump_and_repair_corruption(work, data):
     dump_and_repair_corruption(data, work)
+
+
+@pytest.mark.parametrize("other_copy", ["snapshot", "next segment"])
+def test_repair_only_manifest_of_journal(work, other_copy):
+    data = work + "/manifest"
+    with serve(bank, data) as node:
+        load(node, 300)
+        node.stop()
+    if other_copy == "next segment":
+        for snapshot in glob.glob(data + "/snap-*"):
+            os.remove(snapshot)
+    segment = first_segment(data)
+    manifest = next(block.offset for block in blocks(segment) if block.kind == schema_block)
+    flip_bit(segment, manifest + header_bytes)
+    assert "rebuilt from its valid blocks" in run(lockstep, "journal", "repair", data)
+    if other_copy == "next segment":
+        with serve(bank, data) as node:
+            node.stop()
+    assert "bank.Deposit" in run(lockstep, "journal", "dump", data)
+    run(lockstep, "journal", "cut", data, "1..end", "--out", work + "/copy")
+    run(bank, "replay", "verify", "--data", work + "/copy")
 
 
 def test_repair_segment_headers(work):

@@ -10,6 +10,7 @@
 #include "bank.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/testing/results.hpp"
+#include "journal/format/directory.hpp"
 #include "replay/core/replayer.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/fault_injector.hpp"
@@ -441,6 +442,25 @@ TEST_CASE("a backup fetches a lost log again") {
   test.cluster.backup.kill(0);
   test.check_outcome();
   CHECK(test.cluster.listing().holes().empty());
+}
+
+TEST_CASE("a backup can be replayed although a repair has removed the manifest from the members' first segment") {
+  BackupStats stats;
+  BackedUpCluster cluster(1, {.snapshot_every_bytes = 0}, stats);
+  cluster.run_for(agent_minute_ns / 10);
+  for (std::uint32_t member = 0; member != 3; ++member) {
+    cluster.clients->on_member_crash(member);
+    cluster.members.kill(member, SimulatedMembers::Crash::process_crash);
+    const std::uint64_t in_schema_block = sizeof(SegmentHeader) + sizeof(BlockHeader);
+    MemoryDisk disk = cluster.members.disk_of(member).copy();
+    disk.flip_bit("/node/" + segment_name(1), 8 * in_schema_block);
+    cluster.members.replace_disk(member, std::move(disk));
+    cluster.members.start(member);
+    cluster.run_for(agent_minute_ns / 10);
+  }
+  cluster.check_outcome();
+  REQUIRE_MESSAGE(cluster.members.violation().empty(), cluster.members.describe());
+  CHECK(cluster.listing().ranges().at(0).first.batch == 0);
 }
 
 TEST_CASE("a backup keeps its history if the clocks of the members jump ahead") {

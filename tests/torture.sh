@@ -37,6 +37,8 @@ attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/te
   -tc='an upgrade survives*'
 attempt "backup simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
   -tc='a backup survives*'
+attempt "crash simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
+  -tc='no result that a client saw*'
 attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds
 attempt "power cuts of a majority with durability write, $seeds seeds" env LOCKSTEP_SEEDS=$seeds \
   "$build"/tests/simulation/simulation_test --minimal -tc='after a power cut of a majority*'

@@ -300,8 +300,9 @@ bool LogAppender::place_batch(const BatchView& batch) {
     context_.state.fail_with(
         {ErrorCode::diverged,
          fmt::format("{}: batch {} from the leader does not follow the local journal (it expects chain hash {}, and "
-                     "the journal ends with {}) or exceeds [batches] max_bytes; compare the output of `lockstep "
-                     "journal dump` on both nodes",
+                     "the journal ends with {}) or exceeds [batches] max_bytes; in a new or restored cluster, check "
+                     "that all members were first started with the same [cluster] members; otherwise compare the "
+                     "output of `lockstep journal dump` on both nodes",
                      context_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
     return false;
   }

@@ -1,4 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
+subdir('lockstep/detail')
 actors_sources = files(
   'src/address.cpp',
   'src/arena.cpp',
@@ -7,6 +8,7 @@ actors_sources = files(
   'src/elements.cpp',
   'src/event_log.cpp',
   'src/flat_writer.cpp',
+  'src/group_link.cpp',
   'src/hash_buckets.cpp',
   'src/log_sink.cpp',
   'src/message_copier.cpp',
@@ -29,7 +31,7 @@ actors_cold_sources = files(
   'src/state_text.cpp',
   'src/upgrade_plan.cpp',
 )
-actors_deps = [base_dep, flatbuffers_dep, declare_dependency(include_directories: '.')]
+actors_deps = [base_dep, flatbuffers_dep, declare_dependency(include_directories: '.', sources: link_messages)]
 actors_cold_lib = static_library('lockstep_actors_cold', actors_cold_sources, dependencies: [actors_deps, cold_pch_dep],
   override_options: cold_code, build_by_default: false)
 actors_lib = static_library('lockstep_actors', actors_sources, dependencies: [actors_deps, pch_dep],

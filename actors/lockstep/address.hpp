@@ -8,6 +8,7 @@
 ///     lockstep::ref<Account>(7)
 ///     lockstep::ref<Book>("AAPL")
 ///     lockstep::ref<Order>("123e4567-e89b-12d3-a456-426614174000")
+///     lockstep::ref<Account>(7).in("eu")
 
 #include <algorithm>
 #include <compare>
@@ -143,6 +144,10 @@ struct UuidKeys {
 
 namespace detail {
 
+/// The name and the id of the actor type GroupLink (lockstep/group_link.hpp).
+inline constexpr const char* link_type_name = "lockstep.GroupLink";
+inline constexpr std::uint32_t link_type = name_id(link_type_name);
+
 template <class Actor>
 consteval KeyRule key_rule() {
   if constexpr (requires { typename Actor::Keys; }) {
@@ -172,6 +177,9 @@ class PrintedKey {
 
 }  // namespace detail
 
+template <class Actor, class Key>
+struct RemoteRef;
+
 /// The address of an actor of type `Actor`. Sending it a message that it does not handle is a compile error.
 template <class Actor, class Key = std::uint64_t>
 struct Ref {
@@ -192,6 +200,24 @@ struct Ref {
       return {name_id(Actor::name), 0, key};
     }
   }
+
+  /// Returns the actor with this type and key in another group (docs/guides/partitioning.md).
+  [[nodiscard]] constexpr RemoteRef<Actor, Key> in(std::string_view group) const {
+    return {*this, StringKey::of(group)};
+  }
+  /// Takes a string field of a message. An absent field gives an invalid name.
+  template <class FieldString>
+    requires requires(const FieldString* field) { field->string_view(); }
+  [[nodiscard]] RemoteRef<Actor, Key> in(const FieldString* group) const {
+    return in(group != nullptr ? std::string_view(group->string_view()) : std::string_view());
+  }
+};
+
+/// The address of an actor in a named group. Only Context::call() accepts it.
+template <class Actor, class Key = std::uint64_t>
+struct RemoteRef {
+  Ref<Actor, Key> actor = {};
+  StringKey group = {};
 };
 
 template <class Actor>

@@ -46,6 +46,7 @@ class Application;
 namespace detail {
 
 struct HandlerEnd;
+struct LinkState;
 struct ReplyCheck;
 
 /// Generates the values of Context::random().
@@ -59,6 +60,8 @@ class RandomSource {
 
 template <class Actor, class M>
 consteval bool check_received() {
+  static_assert(name_id(Actor::name) != link_type,
+                "lockstep: a GroupLink takes no messages directly; call `ref<Actor>(key).in(group)` instead");
   constexpr bool received = Lists<Actor, M>;
   static_assert(received,
                 "lockstep: the target actor does not list this message in Receives; add it there with a handler, or "
@@ -83,10 +86,12 @@ class Context {
   /// Returns this actor's address. Its `key` is the integer key, and its `string_key` is the string or UUID.
   [[nodiscard]] const Address& self() const { return delivery_->target; }
   /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
-  /// In answered() and failed(), it is the callee. In an invoked handler, it is the actor that invoked it.
+  /// In answered() and failed(), it is the callee. In an invoked handler, it is the actor that invoked it. For a call
+  /// between groups, it is the local GroupLink, whose `string_key` is the name of the other group.
   [[nodiscard]] const Address& sender() const { return delivery_->sender; }
   /// Returns the client whose request caused this handler to run, directly or through sends and calls. Returns
-  /// `anonymous` if that client presented no credential, or if the cause was a timer.
+  /// `anonymous` if that client presented no credential, or if the cause was a timer. The callee of a call from another
+  /// group gets the relay's principal.
   [[nodiscard]] Principal principal() const { return delivery_->principal; }
   /// Returns the session of the client whose request caused this handler to run, directly or through other actors. A
   /// session lasts across reconnects, and its number is never reused. Returns 0 if the request came over HTTP or the
@@ -159,6 +164,22 @@ class Context {
       stage_.send_to(request, address_of(to), MessageRole::call);
       open_call(request);
     }
+  }
+
+  /// Calls an actor in another group, through the program's GroupLink (lockstep/group_link.hpp). The callee runs once,
+  /// and the call stays open for as long as that group is unreachable. The client cannot wait for the outcome, so the
+  /// replies of answered() and failed() are discarded. failed() gets TrapKind::no_actor if no relay has ever linked the
+  /// group, and TrapKind::stream_full if the link is full. Aborts this handler unless the GroupLink lists M.
+  template <Message M, class To, class Key, class... Args>
+  void call(const RemoteRef<To, Key>& to, const Args&... fields) {
+    if constexpr (detail::check_received<To, M>()) {
+      EffectHeader& request = stage_.add<M>(fields...);
+      call_through_link(request, address_of(to.actor), to.group);
+    }
+  }
+  template <Message M, class To, class Key, class... Args>
+  void send(const RemoteRef<To, Key>&, const Args&...) {
+    static_assert(!Message<M>, "lockstep: send() cannot reach another group; use call()");
   }
 
   /// Answers the Context::call() that invoked this handler. The handler must answer exactly once, with the type and
@@ -286,6 +307,10 @@ class Context {
   void call(Ref<To, Key> to, const Fields<M>& named) {
     detail::with_arguments<M>(named, [&](const auto&... fields) { call<M>(to, fields...); });
   }
+  template <Message M, class To, class Key>
+  void call(const RemoteRef<To, Key>& to, const Fields<M>& named) {
+    detail::with_arguments<M>(named, [&](const auto&... fields) { call<M>(to, fields...); });
+  }
   template <Message M, detail::IsStream AnyStream>
   StreamPosition publish(AnyStream& stream, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return publish<M>(stream, fields...); });
@@ -311,6 +336,7 @@ class Context {
   friend class ActorHost;
   friend class Transaction;
   friend struct detail::HandlerEnd;
+  friend struct detail::LinkState;
   friend struct detail::ReplyCheck;
 
   /// Prepares for a handler of the actor that owns `header`.
@@ -337,6 +363,7 @@ class Context {
   }
 
   void open_call(EffectHeader& request);
+  void call_through_link(EffectHeader& request, const Address& callee, const StringKey& group);
   void answer_call(EffectHeader& effect);
   TimerId set_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload);
 

@@ -13,9 +13,10 @@
 ///
 /// A Transaction counts as one handler.
 ///
-/// No message is in flight at the end of a batch that leaves no actor message undelivered and no call stuck. Timers
-/// may be pending. The functions must not change any state. For temporary data, they use the containers of the standard
-/// library. An exception, a null dereference or a failed assert() counts as a broken invariant.
+/// No message is in flight at the end of a batch that leaves no actor message undelivered, no call stuck and no
+/// call to another group open. Timers may be pending. The functions must not change any state. For temporary data, they
+/// use the containers of the standard library. An exception, a null dereference or a failed assert() counts as a broken
+/// invariant.
 
 #include <fmt/format.h>
 

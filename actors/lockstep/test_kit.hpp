@@ -26,11 +26,13 @@
 #include <cstdint>
 #include <deque>
 #include <functional>
+#include <map>
 #include <memory>
 #include <span>
 #include <stdexcept>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "lockstep/actor.hpp"
@@ -240,6 +242,7 @@ class TestKitCore {
   void on_failure(std::function<void(const std::string&)> handler);
 
  private:
+  friend class TestRelay;
   struct Core;
 
   void send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
@@ -261,6 +264,37 @@ template <class... As>
 class TestKit : public TestKitCore {
  public:
   explicit TestKit(const TestKitOptions& options = {}) : TestKitCore(application<As...>(), options) {}
+};
+
+/// Carries the calls between TestKits that stand for groups. Each needs a GroupLink (lockstep/group_link.hpp). Nothing
+/// crosses a link until the test says so. A delivery moves its destination's clock up to that of its source.
+///
+///     lockstep::TestKit<Branch, Link> us, eu;
+///     lockstep::TestRelay relay({{"us", us}, {"eu", eu}});
+///     us.send<Transfer>(...);
+///     relay.run();
+class TestRelay {
+ public:
+  struct Group {
+    std::string name;
+    TestKitCore& kit;  ///< Must outlive the relay.
+  };
+  /// If `creates_links` is false, the first deliver() in each direction creates the link at its destination.
+  explicit TestRelay(std::vector<Group> groups, bool creates_links = true);
+
+  /// Delivers calls and outcomes in all directions until none is left. Fails the test after 10,000 rounds.
+  void run();
+  /// Makes one delivery of the calls and outcomes that the group `from` has for the group `to`. Returns false if there
+  /// was nothing to deliver. Inside together(), the delivery joins the batch.
+  bool deliver(std::string_view from, std::string_view to);
+  /// Repeats the latest delivery in that direction, if any, as a second relay could.
+  void repeat(std::string_view from, std::string_view to);
+
+ private:
+  [[nodiscard]] TestKitCore::Core& core_of(std::string_view name) const;
+
+  std::vector<Group> groups_;
+  std::map<std::pair<std::string, std::string>, std::vector<std::byte>> deliveries_;
 };
 
 }  // namespace lockstep

@@ -37,7 +37,7 @@ Budget Context::budget() const {
 }
 
 bool Context::has_abandoned_answer(std::uint32_t answer_type) const {
-  return delivery_->is_outcome() && delivery_->failure == TrapKind::abandoned &&
+  return delivery_->is_outcome() && delivery_->failure == TrapKind::abandoned && !delivery_->payload.empty() &&
          type_->find_call(delivery_->message_type)->answer_type == answer_type;
 }
 

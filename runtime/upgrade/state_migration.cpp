@@ -13,6 +13,7 @@
 
 #include "actors/src/calls.hpp"
 #include "actors/src/conversion_plan.hpp"
+#include "actors/src/link_trailer.hpp"
 #include "actors/src/state_converter.hpp"
 #include "actors/src/upgrade_plan.hpp"
 #include "base/error.hpp"
@@ -20,6 +21,7 @@
 #include "base/state_digest.hpp"
 #include "journal/format/snapshot_format.hpp"
 #include "lockstep/detail/elements.hpp"
+#include "lockstep/group_link.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/session_table.hpp"
 #include "runtime/executor/shard.hpp"
@@ -57,8 +59,10 @@ class ActorMigrator final : private ArenaOwner {
   std::span<const std::byte> rebuild(OldActorType& type, const SnapshotArena& entry, std::span<const std::byte> image);
   void check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const;
   void check_deferred(std::span<const std::byte> image) const;
+  void check_link(const OldActorType& type, std::span<const std::byte> image) const;
   void require_handler(std::uint32_t actor_type, std::uint32_t message_type, const char* holder) const;
   const CallType& require_call(std::uint32_t actor_type, std::uint32_t request_type) const;
+  void require_answer(std::uint32_t actor_type, std::uint32_t request_type, std::uint32_t answer_type) const;
   [[nodiscard]] std::string old_name(std::uint32_t id) const;
 
   /// Returns the scratch arena, in which each actor's new state is built. It is preallocated, so it never has to grow.
@@ -147,6 +151,7 @@ Result<std::span<const std::byte>> ActorMigrator::migrate(SnapshotArena& entry, 
 
 std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, SnapshotArena& entry,
                                                         std::span<std::byte> image) {
+  if (entry.actor_type == detail::link_type) check_link(type, image);
   if (type.now == nullptr) {
     entry.image_bytes = 0;
     return {};
@@ -223,12 +228,43 @@ void ActorMigrator::check_deferred(std::span<const std::byte> image) const {
     if (effect.kind != EffectKind::send) continue;
     if (effect.role != MessageRole::outcome)
       require_handler(effect.target_type, effect.message_type, "deferred message");
+    // A link sends itself the outcome of a call to another group before it passes it to the caller.
+    const auto trailer = effect.target_type == detail::link_type ? LinkTrailer::of(effect.payload()) : std::nullopt;
+    if (trailer && effect.role == MessageRole::plain)
+      require_answer(trailer->actor.type, effect.message_type, trailer->expected.type);
     if (effect.role == MessageRole::plain) continue;
     const std::uint32_t caller = effect.role == MessageRole::call ? message.sender_type : effect.target_type;
-    if (require_call(caller, effect.message_type).answer_type != effect.answer.type)
-      throw StateError(fmt::format("{} has an open call of {}; keep its answer type until all such calls are closed",
-                                   old_name(caller), old_name(effect.message_type)));
+    require_answer(caller, effect.message_type, effect.answer.type);
   }
+}
+
+/// Checks that the new release can handle the outcomes of the open calls to another group.
+void ActorMigrator::check_link(const OldActorType& type, std::span<const std::byte> image) const {
+  constexpr Link root{Arena::first_block.units + sizeof(ActorHeader) / 16};
+  const detail::LinkState& state = old_block<detail::LinkState>(image, root)[0];
+  if (type.now == nullptr && state.calls.size() + state.outcomes.size() != 0)
+    throw StateError("the link has open calls; keep the GroupLink until neither group has any");
+  const detail::StoredStream& calls = state.calls.stored();
+  const std::span<const std::byte> block = old_block<std::byte>(image, calls.data, calls.block_bytes);
+  std::uint32_t offset = calls.head;
+  for (std::uint64_t left = state.calls.size(); left != 0; --left) {
+    const auto* const event = reinterpret_cast<const detail::StoredEvent*>(block.data() + offset);
+    const std::uint64_t message_offset = std::uint64_t{offset} + sizeof *event;
+    if (message_offset > block.size() || message_offset + event->length > block.size() ||
+        !verify<link::Call>(event->message()))
+      throw StateError("the old state is corrupt: the link has an invalid call");
+    const auto& call = decode<link::Call>(event->message().data());
+    require_answer(call.header()->caller_type(), call.header()->message_type(), call.header()->answer_type());
+    require_answer(detail::link_type, call.header()->message_type(), call.header()->answer_type());
+    offset = calls.offset_after(offset, event->length);
+  }
+}
+
+void ActorMigrator::require_answer(std::uint32_t actor_type, std::uint32_t request_type,
+                                   std::uint32_t answer_type) const {
+  if (require_call(actor_type, request_type).answer_type == answer_type) return;
+  throw StateError(fmt::format("{} has an open call of {}; keep its answer type until all such calls are closed",
+                               old_name(actor_type), old_name(request_type)));
 }
 
 void ActorMigrator::require_handler(std::uint32_t actor_type, std::uint32_t message_type, const char* holder) const {

@@ -9,7 +9,7 @@ flatc_options = run_command(lockstep_flatc, '--print-options', check: true).stdo
 
 if meson.is_subproject()
   meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, test_kit_lib],
-    compile_args: public_args + own_actor_args,
+    compile_args: public_args + own_actor_args, sources: link_messages,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
     variables: {'flatc_options': flatc_options, 'flatc': lockstep_flatc.full_path()}))
   subdir_done()

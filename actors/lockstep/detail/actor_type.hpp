@@ -91,7 +91,9 @@ struct ActorType {
   InvariantFunctions invariants = {};
   InvariantFunctions idle_invariants = {};
   const char* printed_type = nullptr;  ///< A function signature that ends in "A = C++ name]".
+  Principal relay = anonymous;         ///< Of a GroupLink.
 
+  [[nodiscard]] bool is_link() const { return id == detail::link_type; }
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
   /// Returns the size of an actor's ActorHeader, struct and StringKey, rounded up to a multiple of 16.
   [[nodiscard]] std::uint32_t first_block_bytes() const {
@@ -434,6 +436,7 @@ consteval ActorType make_actor_type() {
     if constexpr (HasCreates<A>) check_creates<A>(typename A::Creates{});
     find_invariants<A>(result);
     result.printed_type = print_type<A>();
+    if constexpr (name_id(A::name) == link_type) result.relay = A::relay;
   }
   return result;
 }

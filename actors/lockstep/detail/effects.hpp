@@ -140,6 +140,25 @@ class EffectStage {
     }
   }
 
+  /// Like add(), for a message that is already encoded.
+  EffectHeader& add_encoded(std::uint32_t message_type, std::span<const std::byte> message) {
+    count_one();
+    EffectHeader& effect = reinterpret_cast<EffectHeader*>(open(message_type, 0))[-1];
+    append(effect, message);
+    return effect;
+  }
+  /// Pads the payload of the latest effect to a multiple of 16 bytes, and appends `bytes`. Call before send_to().
+  void append(EffectHeader& effect, std::span<const std::byte> bytes) {
+    const std::size_t offset = padded_bytes(effect.length);
+    if (offset + bytes.size() > limits_.message_bytes)
+      detail::trap(TrapKind::effect_bytes, "message_bytes", limits_.message_bytes);
+    if (padded_bytes(bytes.size()) > bytes_left())
+      detail::trap(TrapKind::effect_bytes, "handler_effect_bytes", limits_.handler_effect_bytes);
+    copy_padded(reinterpret_cast<std::byte*>(&effect + 1) + offset, bytes);
+    effect.length = static_cast<std::uint32_t>(offset + bytes.size());
+    use_.bytes += static_cast<std::uint32_t>(padded_bytes(bytes.size()));
+  }
+
   /// Turns the latest effect into a message to an actor. Throws TrapError if the actor's key does not fit.
   void send_to(EffectHeader& effect, const Address& actor, MessageRole role) {
     effect.kind = EffectKind::send;
@@ -267,6 +286,7 @@ class EffectStage {
   }
   [[nodiscard]] EffectHeader& first() { return *reinterpret_cast<EffectHeader*>(block_.get()); }
 
+  [[nodiscard]] const Limits& limits() const { return limits_; }
   [[nodiscard]] std::uint32_t effects_left() const {
     return limits_.handler_effects - std::min(use_.effects, limits_.handler_effects);
   }

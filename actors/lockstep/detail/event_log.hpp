@@ -88,6 +88,7 @@ class EventLog {
 
   [[nodiscard]] const StoredStream& stored() const { return stored_; }
   [[nodiscard]] std::uint64_t size() const { return stored_.last - stored_.dropped; }
+  [[nodiscard]] std::uint32_t used_bytes() const { return stored_.wrap + stored_.tail - stored_.head; }
   /// Returns the event with this number, which must still be in the log.
   [[nodiscard]] const StoredEvent& at(std::uint64_t number) const { return event_at(offset_of(number)); }
   /// Returns the position after event `number`. That event must be in the log, or be the last one that was dropped.
@@ -136,7 +137,6 @@ class EventLog {
   [[nodiscard]] bool fits(std::uint64_t bytes) const {
     return fits_at_tail(bytes) || (stored_.wrap == 0 && bytes <= stored_.head);
   }
-  [[nodiscard]] std::uint32_t used_bytes() const { return stored_.wrap + stored_.tail - stored_.head; }
   [[nodiscard]] std::uint32_t offset_of(std::uint64_t number) const;
 
   /// Writes an event's header to `slot`, which is at the tail, and returns the space for its message.

@@ -1,0 +1,405 @@
+// SPDX-License-Identifier: Apache-2.0
+// The handlers of GroupLink. docs/internals/links.md describes the protocol.
+//
+// A Deliver comes from outside, so none of its entries may make the handler trap. That would block the link for good.
+#include "lockstep/group_link.hpp"
+
+#include <algorithm>
+#include <cstring>
+#include <ranges>
+
+#include "actors/src/calls.hpp"
+#include "actors/src/link_trailer.hpp"
+#include "lockstep/application.hpp"
+#include "lockstep/detail/digest.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr std::uint64_t max_delivered_entries = 1000;
+/// The most that one Deliver takes from one stream. Both streams together must fit in min_link_limit_bytes.
+constexpr std::uint64_t max_delivered_bytes = 240U << 10U;
+constexpr std::uint32_t min_link_limit_bytes = 512U << 10U;
+/// Bounds the headers, keys and trailers around one request and its answer.
+constexpr std::uint32_t link_overhead_bytes = 512;
+
+std::span<const std::byte> bytes_of(const flatbuffers::Vector<std::uint8_t>* bytes) {
+  return std::as_bytes(std::span(bytes->data(), bytes->size()));
+}
+
+std::optional<std::string_view> string_key_of(const Address& actor) {
+  return actor.string_key.empty() ? std::nullopt : std::optional(actor.string_key.view());
+}
+
+Address address_from(std::uint32_t type, std::uint64_t key, const flatbuffers::String* string_key) {
+  return string_key == nullptr ? Address{type, 0, key} : Address::of(type, StringKey::of(string_key->string_view()));
+}
+
+Address caller_of(const link::Call& call) {
+  return address_from(call.header()->caller_type(), call.header()->caller_key(), call.caller_string_key());
+}
+
+Address callee_of(const link::Call& call) {
+  return address_from(call.header()->callee_type(), call.header()->callee_key(), call.callee_string_key());
+}
+
+LinkTrailer trailer_of(std::span<const std::byte> payload) {
+  const std::optional<LinkTrailer> trailer = LinkTrailer::of(payload);
+  LOCKSTEP_ASSERT(trailer.has_value(), "a message to a GroupLink must have a trailer");
+  return *trailer;
+}
+
+template <class Entry>
+const Entry& entry_at(const detail::EventLog& log, std::uint64_t number) {
+  return decode<Entry>(log.at(number).message().data());
+}
+
+/// A link's own stream of calls or outcomes.
+template <class Entry>
+struct OutgoingEntries {
+  const detail::EventLog& log;
+  std::uint64_t released_hash;
+
+  /// Requires that the stream holds entry `number`, or has dropped it last.
+  [[nodiscard]] link::Position after(std::uint64_t number) const {
+    return {number, number == log.stored().dropped ? released_hash : entry_at<Entry>(log, number).header()->hash()};
+  }
+  [[nodiscard]] std::uint64_t last_hash() const { return after(log.stored().last).hash(); }
+  /// Returns false if the other group has received an entry that this stream never had.
+  [[nodiscard]] bool has_sent(const link::Position& received) const {
+    if (received.number() > log.stored().last) return false;
+    return received.number() < log.stored().dropped || after(received.number()).hash() == received.hash();
+  }
+  [[nodiscard]] link::Position start_for(const link::Position& received) const {
+    return after(std::max(received.number(), log.stored().dropped));
+  }
+  /// Returns the number of entries after `start` that fit in one Deliver.
+  [[nodiscard]] std::uint64_t count_after(const link::Position& start, std::uint64_t limit) const {
+    std::uint64_t count = 0;
+    std::uint64_t bytes = 0;
+    log.for_each(start.number(), [&](std::uint64_t, const detail::StoredEvent& event) {
+      bytes += detail::StoredEvent::bytes_for(event.length);
+      if (count == limit || bytes > max_delivered_bytes) return false;
+      ++count;
+      return true;
+    });
+    return count;
+  }
+  [[nodiscard]] auto entries_after(const link::Position& start, std::uint64_t count) const {
+    const auto entry = [this](std::uint64_t number) { return &entry_at<Entry>(log, number); };
+    return std::views::iota(start.number() + 1, start.number() + 1 + count) | std::views::transform(entry);
+  }
+};
+
+OutgoingEntries<link::Call> outgoing_calls(const detail::LinkState& state) {
+  return {state.calls, state.progress.released_call_hash};
+}
+
+OutgoingEntries<link::Outcome> outgoing_outcomes(const detail::LinkState& state) {
+  return {state.outcomes, state.progress.released_outcome_hash};
+}
+
+template <class Entry>
+using IncomingEntries = flatbuffers::Vector<flatbuffers::Offset<Entry>>;
+
+/// Returns false if entries before `start` are missing, or if the entry that was received last has another hash now.
+template <class Entry>
+bool continues(const detail::LinkPosition& received, const link::Position& start,
+               const IncomingEntries<Entry>& entries) {
+  if (start.number() > received.number) return false;
+  const std::uint64_t repeated = received.number - start.number();
+  if (repeated > entries.size()) return true;
+  const std::uint64_t hash =
+      repeated == 0 ? start.hash() : entries.Get(static_cast<std::uint32_t>(repeated - 1))->header()->hash();
+  return hash == received.hash;
+}
+
+/// Calls accept(entry) for each new entry, until it returns false.
+template <class Entry>
+void receive_entries(detail::LinkPosition& received, const link::Position& start, const IncomingEntries<Entry>& entries,
+                     auto accept) {
+  for (std::uint64_t index = received.number - start.number(); index < entries.size(); ++index) {
+    const Entry& entry = *entries.Get(static_cast<std::uint32_t>(index));
+    if (!accept(entry)) return;
+    received = {received.number + 1, entry.header()->hash()};
+  }
+}
+
+/// Returns true if the handler can send one more message with `bytes` of requests and answers, and then reply.
+bool can_send(const EffectStage& stage, std::uint64_t bytes) {
+  return stage.effects_left() >= 2 && stage.bytes_left() >= bytes + 2 * link_overhead_bytes;
+}
+
+/// Returns true if the 16-byte aligned `message` is valid. Only a test can lack the schema.
+bool is_valid_message(const Application& application, std::uint32_t type, std::span<const std::byte> message) {
+  const fbs::Object* const schema = application.message_types().find(type);
+  return schema == nullptr || fbs::verify_message(*schema, message);
+}
+
+/// Returns why an incoming call cannot run, apart from an invalid request.
+TrapKind obstacle_to(const link::Call& call, const Address& callee, const CallType* declared,
+                     const Application& application) {
+  const Handler* const handler = application.find(callee.type, call.header()->message_type());
+  if (declared == nullptr || handler == nullptr || handler->is_query() || callee.type == detail::link_type)
+    return TrapKind::no_handler;
+  const bool has_string_key = call.callee_string_key() != nullptr;
+  if (has_string_key == handler->keys.is_integer() || !handler->keys.contains(callee)) return TrapKind::invalid_key;
+  if (call.header()->answer_type() != declared->answer_type) return TrapKind::bad_answer;
+  return call.message()->size() > max_link_message_bytes ? TrapKind::effect_bytes : TrapKind::none;
+}
+
+}  // namespace
+
+void Context::call_through_link(EffectHeader& request, const Address& callee, const StringKey& group) {
+  if (application_.find(detail::link_type, request.message_type) == nullptr)
+    detail::trap(TrapKind::undeclared_send, "a call to another group requires a GroupLink that lists the message");
+  if (request.length > max_link_message_bytes)
+    detail::trap(TrapKind::effect_bytes, "max_link_message_bytes", max_link_message_bytes);
+  const LinkTrailer trailer{.actor = callee, .request_bytes = request.length};
+  stage_.append(request, object_bytes(trailer));
+  stage_.send_to(request, detail::link_to(group), MessageRole::call);
+  open_call(request);
+}
+
+namespace detail {
+
+// Sending.
+
+void LinkState::forward(std::uint32_t capacity_bytes, Context& cx) {
+  if (cx.sender() == cx.self()) return return_to_caller(cx);
+  publish_call(capacity_bytes, cx);
+}
+
+void LinkState::publish_call(std::uint32_t capacity_bytes, Context& cx) {
+  const Delivery& call = *cx.delivery_;
+  const LinkTrailer trailer = trailer_of(call.payload);
+  const std::span<const std::byte> request = call.payload.first(trailer.request_bytes);
+  const Address& callee = trailer.actor;
+  const Address& caller = call.sender;
+  const link::CallHeader header(outgoing_calls(*this).last_hash(), cx.seq(), call.principal, caller.key, callee.key,
+                                caller.type, callee.type, call.message_type, call.answer.type, call.answer.max_bytes);
+  publish<link::Call>(calls, capacity_bytes, cx, header, request, string_key_of(caller), string_key_of(callee));
+  cx.owes_answer_ = false;
+}
+
+void LinkState::publish_outcome(std::uint32_t capacity_bytes, Context& cx) {
+  const Delivery& outcome = *cx.delivery_;
+  const link::OutcomeHeader header(
+      outgoing_outcomes(*this).last_hash(), cx.seq(), trailer_of(outcome.call_request).number,
+      cx.type_->find_call(outcome.message_type)->answer_type, std::to_underlying(outcome.failure));
+  publish<link::Outcome>(outcomes, capacity_bytes, cx, header, outcome.payload);
+}
+
+/// Appends an entry whose header has the hash of the previous one, and replaces that by the entry's own hash.
+template <class Entry, class... Fields>
+void LinkState::publish(EventLog& log, std::uint32_t capacity_bytes, Context& cx, const Fields&... fields) {
+  const std::int64_t now_ns = cx.header_->last_now_ns;
+  std::span<std::byte> entry;
+  const auto place_entry = [&](std::size_t bytes) {
+    entry = {log.append({static_cast<std::uint32_t>(bytes), message_id<Entry>, now_ns}, {capacity_bytes, true}), bytes};
+    return entry.data();
+  };
+  cx.stage_.write<Entry>(place_entry, fields...);
+  // `born` and the time tell an entry apart from one that had the same number and content before a restore.
+  const std::uint64_t history = xxh3_64_of(cx.header_->born + cx.self().key, static_cast<std::uint64_t>(now_ns));
+  const std::uint64_t hash = xxh3_64(entry, history);
+  std::memcpy(flatbuffers::GetMutableRoot<flatbuffers::Table>(entry.data())->GetAddressOf(Entry::VT_HEADER), &hash,
+              sizeof hash);
+
+  const auto place_change = [&](std::size_t bytes) {
+    return changes.append({static_cast<std::uint32_t>(bytes), message_id<link::Changed>, now_ns}, {changes_bytes});
+  };
+  cx.stage_.write<link::Changed>(place_change, calls.stored().last, outcomes.stored().last);
+  cx.stage_.note_event();
+}
+
+link::Receipt LinkState::receipt(std::int64_t time_ns) const {
+  return {calls.position(0).born,
+          time_ns,
+          {progress.received_calls.number, progress.received_calls.hash},
+          {progress.received_outcomes.number, progress.received_outcomes.hash},
+          outcomes.stored().dropped};
+}
+
+/// Returns true if this link has sent everything that the other group's receipt lists. The receipt may be out of date.
+bool LinkState::has_sent(const link::Receipt& other) const {
+  return outgoing_calls(*this).has_sent(other.calls()) && outgoing_outcomes(*this).has_sent(other.outcomes()) &&
+         other.released_outcomes() <= progress.received_outcomes.number;
+}
+
+void LinkState::fetch(const link::Fetch& request, Query& query) const {
+  const std::int64_t now_ns = query.now().time_since_epoch().count();
+  const link::Receipt destination = request.destination() != nullptr ? *request.destination() : link::Receipt();
+  if (!has_sent(destination)) return query.refuse<link::Refused>(link::Reason::Diverged, now_ns);
+
+  const auto own_calls = outgoing_calls(*this);
+  const auto own_outcomes = outgoing_outcomes(*this);
+  const link::Position calls_after = own_calls.start_for(destination.calls());
+  const link::Position outcomes_after = own_outcomes.start_for(destination.outcomes());
+  // Each stream gets at least half of the entries, if it needs them.
+  const std::uint64_t limit = request.destination() != nullptr ? max_delivered_entries : 0;
+  const std::uint64_t outcome_share = std::min(limit / 2, outcomes.stored().last - outcomes_after.number());
+  const std::uint64_t call_count = own_calls.count_after(calls_after, limit - outcome_share);
+  const std::uint64_t outcome_count = own_outcomes.count_after(outcomes_after, limit - call_count);
+
+  std::int64_t oldest_ns = now_ns;
+  if (call_count != 0) oldest_ns = std::min(oldest_ns, calls.at(calls_after.number() + 1).time_ns);
+  if (outcome_count != 0) oldest_ns = std::min(oldest_ns, outcomes.at(outcomes_after.number() + 1).time_ns);
+  query.reply<link::Deliver>(destination.born(), receipt(now_ns), calls_after,
+                             own_calls.entries_after(calls_after, call_count), outcomes_after,
+                             own_outcomes.entries_after(outcomes_after, outcome_count), oldest_ns, open_calls());
+}
+
+// Receiving.
+
+void LinkState::deliver(const link::Deliver& delivery, std::uint32_t capacity_bytes, Context& cx) {
+  const Limits& limits = cx.stage_.limits();
+  if (std::min(limits.message_bytes, limits.handler_write_bytes) < min_link_limit_bytes || limits.handler_effects < 2)
+    trap(TrapKind::misuse,
+         "a GroupLink requires [genesis] message_bytes and handler_write_bytes >= 524288, and handler_effects >= 2");
+  // This is the timestamp by which `restore --before` selects the request. Context::now() can be later.
+  const std::int64_t now_ns = cx.delivery_->stamp_ns;
+  const link::Receipt& source = *delivery.source();
+  // The link is new, or the entries were fetched before a restore.
+  if (delivery.destination_born() != cx.header_->born) return cx.reply<link::Receipt>(receipt(now_ns));
+  if (now_ns < source.time_ns()) return cx.refuse<link::Refused>(link::Reason::Early, now_ns);
+  if (!has_sent(source) || !continues(progress.received_calls, *delivery.calls_after(), *delivery.calls()) ||
+      !continues(progress.received_outcomes, *delivery.outcomes_after(), *delivery.outcomes()))
+    return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
+
+  if (source.outcomes().number() > outcomes.stored().dropped) progress.released_outcome_hash = source.outcomes().hash();
+  while (outcomes.stored().dropped < source.outcomes().number()) outcomes.drop_oldest();
+
+  bool has_unknown_call = false;
+  receive_entries(
+      progress.received_outcomes, *delivery.outcomes_after(), *delivery.outcomes(), [&](const link::Outcome& outcome) {
+        has_unknown_call =
+            !calls.stored().holds(outcome.header()->call()) || progress.closed_calls.contains(outcome.header()->call());
+        return !has_unknown_call && close_call(outcome, cx);
+      });
+  if (has_unknown_call) return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
+  receive_entries(progress.received_calls, *delivery.calls_after(), *delivery.calls(),
+                  [&](const link::Call& call) { return run_call(call, capacity_bytes, cx); });
+  cx.reply<link::Receipt>(receipt(now_ns));
+}
+
+/// Calls the local actor. Returns false if the call must wait for a later Deliver.
+bool LinkState::run_call(const link::Call& call, std::uint32_t capacity_bytes, Context& cx) const {
+  const link::CallHeader& header = *call.header();
+  const Address callee = callee_of(call);
+  const CallType* const declared = cx.type_->find_call(header.message_type());
+  TrapKind failure = obstacle_to(call, callee, declared, cx.application_);
+
+  // The room that an open call reserves in the arena is enough for its outcome. An event always fits in a stream that
+  // stays at most half full.
+  const std::uint64_t room_bytes = capacity_bytes / 2 - capacity_bytes / 64;
+  const std::uint64_t used_bytes = outcomes.used_bytes() + 16 * std::uint64_t{cx.header_->call_units};
+  std::uint64_t message_bytes = failure == TrapKind::none ? call.message()->size() + declared->answer_bytes : 0;
+  if (message_bytes + link_overhead_bytes > room_bytes) {
+    failure = TrapKind::stream_full;
+    message_bytes = 0;
+  }
+  if (used_bytes + message_bytes + link_overhead_bytes > room_bytes || !can_send(cx.stage_, message_bytes))
+    return false;
+
+  const EffectStage::Mark mark = cx.stage_.mark();
+  EffectHeader* request = nullptr;
+  if (failure == TrapKind::none) {
+    request = &cx.stage_.add_encoded(header.message_type(), bytes_of(call.message()));
+    const Handler& handler = *cx.application_.find(callee.type, header.message_type());
+    if (!cx.application_.verify(handler, request->payload())) failure = TrapKind::misuse;
+  }
+  if (failure != TrapKind::none) {
+    cx.stage_.rewind(mark);
+    request = &cx.stage_.add<link::Undeliverable>(header.message_type(), std::to_underlying(failure));
+  }
+  const LinkTrailer trailer{
+      .number = progress.received_calls.number + 1, .hash = header.hash(), .request_bytes = request->length};
+  cx.stage_.append(*request, object_bytes(trailer));
+  cx.stage_.send_to(*request, failure == TrapKind::none ? callee : cx.self(), MessageRole::call);
+  // A callee whose answer is too large for the caller must fail, instead of taking effect.
+  const CallType& local = *cx.type_->find_call(request->message_type);
+  request->answer = {local.answer_type, std::min(local.answer_bytes, header.answer_bytes())};
+  ActorCalls(*cx.arena_, *cx.header_).open(*request);
+  return true;
+}
+
+void LinkState::fail(const link::Undeliverable& call) {
+  switch (const auto failure = static_cast<TrapKind>(call.failure())) {
+    case TrapKind::no_handler:
+      trap(failure, "another group called with a message that the GroupLink or the callee's type does not list");
+    case TrapKind::invalid_key:
+      trap(failure, "another group called an actor with an invalid key");
+    case TrapKind::bad_answer:
+      trap(failure, "another group's call expects another type of answer than the GroupLink lists");
+    case TrapKind::misuse:
+      trap(failure, "another group called with a malformed message; check that the schemas are compatible");
+    default:
+      trap(failure, "another group's call is too large for the GroupLink");
+  }
+}
+
+/// Closes the call, and sends its outcome to this link, for return_to_caller(). Returns false if the outcome must wait
+/// for a later Deliver.
+bool LinkState::close_call(const link::Outcome& outcome, Context& cx) {
+  const auto& call = entry_at<link::Call>(calls, outcome.header()->call());
+  const link::CallHeader& header = *call.header();
+  // The caller may have declared a larger answer than a link can carry.
+  const std::uint32_t max_answer_bytes = std::min(header.answer_bytes(), max_link_message_bytes);
+  if (!can_send(cx.stage_, call.message()->size() + max_answer_bytes)) return false;
+  const LinkTrailer sent{.actor = callee_of(call), .request_bytes = call.message()->size()};
+  LinkTrailer trailer{.actor = caller_of(call),
+                      .hash = outcome.header()->hash(),
+                      .principal = header.principal(),
+                      .expected = {header.answer_type(), header.answer_bytes()},
+                      .failure = static_cast<TrapKind>(outcome.header()->failure()),
+                      .request_bytes = sent.request_bytes};
+  EffectHeader& message = cx.stage_.add_encoded(header.message_type(), bytes_of(call.message()));
+  cx.stage_.append(message, object_bytes(sent));
+
+  const std::span<const std::byte> answer = bytes_of(outcome.answer());
+  if (!answer.empty() && answer.size() <= max_answer_bytes) {
+    const EffectStage::Mark mark = cx.stage_.mark();
+    const std::uint32_t length = message.length;
+    cx.stage_.append(message, answer);
+    if (is_valid_message(cx.application_, header.answer_type(), message.payload().subspan(length))) {
+      trailer.answer_bytes = static_cast<std::uint32_t>(answer.size());
+    } else {
+      cx.stage_.rewind(mark);
+      message.length = length;
+    }
+  }
+  // The callee has committed, but this group cannot read its answer.
+  if (trailer.failure == TrapKind::none && trailer.answer_bytes == 0) trailer.failure = TrapKind::abandoned;
+  cx.stage_.append(message, object_bytes(trailer));
+  cx.stage_.send_to(message, cx.self(), MessageRole::plain);
+
+  if (outcome.header()->call() != calls.stored().dropped + 1) {
+    progress.closed_calls.insert(outcome.header()->call());
+    return true;
+  }
+  do {
+    progress.released_call_hash = entry_at<link::Call>(calls, calls.stored().dropped + 1).header()->hash();
+    calls.drop_oldest();
+  } while (progress.closed_calls.erase(calls.stored().dropped + 1) != 0);
+  return true;
+}
+
+/// Answers a local actor's call. It changes no state, so it cannot run out of memory and lose the outcome.
+void LinkState::return_to_caller(Context& cx) {
+  // The executor gives an outcome the payload and the principal of the message that caused it. That message therefore
+  // becomes the caller's original one. The executor owns the Delivery, and fills it in again for each message.
+  auto& cause = const_cast<Delivery&>(*cx.delivery_);
+  const LinkTrailer trailer = trailer_of(cause.payload);
+  const std::size_t call_bytes = padded_bytes(trailer.request_bytes) + sizeof trailer;
+  EffectHeader& outcome =
+      cx.stage_.add_encoded(cause.message_type, cause.payload.subspan(call_bytes, trailer.answer_bytes));
+  cx.stage_.send_to(outcome, trailer.actor, MessageRole::outcome);
+  outcome.trap = trailer.failure;
+  outcome.answer = trailer.expected;
+  cause.payload = cause.payload.first(call_bytes);
+  cause.principal = trailer.principal;
+}
+
+}  // namespace detail
+}  // namespace lockstep

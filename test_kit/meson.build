@@ -16,6 +16,7 @@ test_kit_dep = declare_dependency(link_with: test_kit_lib, dependencies: replay_
 test_kit_tests = files(
   'actor_lifecycle_test.cpp',
   'backpressure_test.cpp',
+  'group_link_test.cpp',
   'handler_environment_test.cpp',
   'invariants_test.cpp',
   'lazy_field_test.cpp',

@@ -145,6 +145,43 @@ std::uint64_t Simulation::oldest_request(std::uint64_t request) {
                   request - std::min<std::uint64_t>(request - 1, journal_->genesis().reply_window - 1));
 }
 
+Principal Simulation::relay_principal() const {
+  if (const ActorType* const type = application_.actor(detail::link_type)) return type->relay;
+  throw TestFailure("lockstep test kit: a relay needs a GroupLink among the actor types of each TestKit");
+}
+
+std::vector<std::byte> Simulation::query_link(std::string_view group, const link::Receipt* destination) {
+  flatbuffers::FlatBufferBuilder request;
+  request.Finish(link::CreateFetch(request, destination));
+  const auto payload = std::as_bytes(std::span(request.GetBufferPointer(), request.GetSize()));
+  std::vector<std::byte> delivery;
+  run_query(detail::link_to(group), message_id<link::Fetch>, payload, relay_principal(), [&](const Delivery& query) {
+    const EffectHeader& reply = node_->host(0).reply(query);
+    if (reply.message_type == message_id<link::Deliver>)
+      delivery.assign(reply.payload().begin(), reply.payload().end());
+  });
+  if (!delivery.empty()) return delivery;
+  throw TestFailure(
+      fmt::format("lockstep test kit: the link to '{}' has stopped; check that this is a valid name, and "
+                  "that both groups start from the same time",
+                  group));
+}
+
+std::vector<std::byte> Simulation::fetch_from(Simulation& source, std::string_view from, std::string_view to) {
+  const link::Receipt receipt = *decode<link::Deliver>(query_link(from, nullptr).data()).source();
+  std::vector<std::byte> fetched = source.query_link(to, &receipt);
+  const auto& delivery = decode<link::Deliver>(fetched.data());
+  if (!detail::has_entries(delivery) && !detail::has_news_for(receipt, delivery)) fetched.clear();
+  return fetched;
+}
+
+void Simulation::add_delivery(std::string_view from, std::span<const std::byte> delivery, std::uint64_t request) {
+  now_ns_ = std::max(now_ns_, decode<link::Deliver>(delivery.data()).source()->time_ns());
+  const std::uint64_t session = std::exchange(session_, 0);
+  add_request(detail::link_to(from), message_id<link::Deliver>, delivery, relay_principal(), request);
+  session_ = session;
+}
+
 std::uint64_t Simulation::open_session() {
   return session_ = journal_->add_session_open(0, client, now_ns_);
 }

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "journal/disk/posix_disk.hpp"
+#include "lockstep/group_link.hpp"
 #include "lockstep/test_kit.hpp"
 #include "replay/checks/call_checker.hpp"
 #include "replay/checks/invariant_checker.hpp"
@@ -71,6 +72,11 @@ class Simulation final : private DeliveryObserver {
   /// Adds a request to the open batch.
   void add_request(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
                    Principal principal, std::uint64_t request);
+  /// Does a relay's queries: returns the Deliver that `source`, which is called `from`, has for this group, which is
+  /// called `to`. Returns nothing if the Deliver would have no effect.
+  [[nodiscard]] std::vector<std::byte> fetch_from(Simulation& source, std::string_view from, std::string_view to);
+  /// Adds a Deliver from the group `from` to the open batch. First moves the clock to the source's time, if necessary.
+  void add_delivery(std::string_view from, std::span<const std::byte> delivery, std::uint64_t request);
   /// These two functions add a record to the open batch. The following requests belong to the new session.
   std::uint64_t open_session();
   void end_session(std::uint64_t session);
@@ -133,6 +139,8 @@ class Simulation final : private DeliveryObserver {
   [[nodiscard]] Result<void> open_snapshot(const TestKitOptions& options);
   /// Returns a new replayer that holds the initial state.
   [[nodiscard]] std::unique_ptr<InlineReplayer> start(InlineReplayer::Options options);
+  [[nodiscard]] Principal relay_principal() const;
+  [[nodiscard]] std::vector<std::byte> query_link(std::string_view group, const link::Receipt* destination);
   void run(const BatchView& batch);
   void check_invariants();
   [[nodiscard]] std::uint64_t oldest_request(std::uint64_t request);

@@ -413,4 +413,48 @@ void TestKitCore::on_failure(std::function<void(const std::string&)> handler) {
   core_->handler = std::move(handler);
 }
 
+TestRelay::TestRelay(std::vector<Group> groups, bool creates_links) : groups_(std::move(groups)) {
+  if (!creates_links) return;
+  for (const Group& from : groups_) {
+    for (const Group& to : groups_)
+      if (to.kit.core_->live->host(0).find(detail::link_to(from.name)) == nullptr) deliver(from.name, to.name);
+  }
+}
+
+TestKitCore::Core& TestRelay::core_of(std::string_view name) const {
+  const auto group = std::ranges::find(groups_, name, &Group::name);
+  if (group == groups_.end()) throw TestFailure(fmt::format("lockstep test kit: the relay has no group '{}'", name));
+  return *group->kit.core_;
+}
+
+void TestRelay::run() {
+  constexpr int max_rounds = 10'000;
+  for (int round = 0; round != max_rounds; ++round) {
+    bool has_delivered = false;
+    for (const Group& from : groups_)
+      for (const Group& to : groups_) has_delivered |= deliver(from.name, to.name);
+    if (!has_delivered) return;
+  }
+  const TestKitCore::Core& core = *groups_.front().kit.core_;
+  core.fail(
+      fmt::format("lockstep test kit: the links are still busy after {} rounds; check for an endless chain of calls{}",
+                  max_rounds, core.traps.note({})));
+}
+
+bool TestRelay::deliver(std::string_view from, std::string_view to) {
+  std::vector<std::byte> delivery = core_of(to).simulation.fetch_from(core_of(from).simulation, from, to);
+  if (delivery.empty()) return false;
+  deliveries_[{std::string(from), std::string(to)}] = std::move(delivery);
+  repeat(from, to);
+  return true;
+}
+
+void TestRelay::repeat(std::string_view from, std::string_view to) {
+  TestKitCore::Core& destination = core_of(to);
+  const auto delivery = deliveries_.find({std::string(from), std::string(to)});
+  if (delivery == deliveries_.end()) return;
+  destination.simulation.add_delivery(from, delivery->second, ++destination.requests);
+  if (!destination.together) destination.run_requests();
+}
+
 }  // namespace lockstep

@@ -38,7 +38,7 @@ unit_tests = {
   'protocols': [protocols_tests, [test_kit_dep, drawing_dep, fakes_dep]],
   'server': [server_tests, [server_dep, test_kit_dep, fakes_dep]],
   'tools': [tools_tests, [tools_dep, fakes_dep, drawing_dep, kv_dep]],
-  'bank': [bank_tests, [bank_dep, test_kit_dep]],
+  'bank': [bank_tests, [bank_dep, regions_dep, test_kit_dep]],
   'matching_engine': [matching_engine_tests, [matching_dep, test_kit_dep, fakes_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
   'threads': [[threads_tests, io_test_support], [server_dep, test_kit_dep, load_dep, fakes_dep, bank_dep, kv_dep]],

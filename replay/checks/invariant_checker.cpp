@@ -11,6 +11,7 @@
 #include "actors/src/calls.hpp"
 #include "actors/src/trap_landing.hpp"
 #include "base/child_process.hpp"
+#include "lockstep/group_link.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/core/frames.hpp"
 
@@ -168,6 +169,15 @@ const Address* InvariantChecker::next(const Address& from, bool is_inclusive) co
   return at != actors_.end() && at->type == from.type ? &*at : nullptr;
 }
 
+bool InvariantChecker::has_remote_calls() const {
+  for (const Address* link = next({detail::link_type}, true); link != nullptr; link = next(*link, false)) {
+    const std::span<const std::byte> image = host_.shard_of(*link).memory.image(find(*link));
+    if (frame_at<detail::LinkState>(image.subspan(sizeof(ArenaHeader) + sizeof(ActorHeader))).calls.size() != 0)
+      return true;
+  }
+  return false;
+}
+
 /// Returns the earliest deadline of an actor's timers, or INT64_MAX.
 std::int64_t InvariantChecker::earliest_deadline_ns(const Address& actor) const {
   const std::uint32_t index = find(actor);
@@ -257,7 +267,7 @@ class CheckedReplay final : DeliveryObserver {
   void check_state() {
     checker_.note_time(replayer_.execution().executor(0).executed_ns());
     if (!result_.violation) result_.violation = checker_.check();
-    if (result_.violation || !is_idle(replayer_.execution())) return;
+    if (result_.violation || !is_idle(replayer_.execution()) || checker_.has_remote_calls()) return;
     result_.violation = checker_.check_idle();
     if (!result_.violation) valid_batch_ = finished_batch_;
     is_check_due_ = false;

@@ -48,10 +48,12 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
   /// Checks the invariants() of the actors that have changed since the last call, and those across all actors. Returns
   /// the first violation. Call between handlers.
   [[nodiscard]] std::optional<Violation> check() { return check(&ActorType::invariants, changed_); }
-  /// Like check(), for idle_invariants().
+  /// Like check(), for idle_invariants(). Checks nothing while has_remote_calls() is true.
   [[nodiscard]] std::optional<Violation> check_idle() {
-    return check(&ActorType::idle_invariants, changed_since_idle_);
+    return has_remote_calls() ? std::nullopt : check(&ActorType::idle_invariants, changed_since_idle_);
   }
+  /// Returns true if a call to another group is open.
+  [[nodiscard]] bool has_remote_calls() const;
 
   /// Returns the invariants that have been stated, in the order of their first check.
   [[nodiscard]] const std::vector<InvariantCount>& counts() const { return counts_; }

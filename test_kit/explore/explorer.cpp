@@ -431,7 +431,7 @@ class Search {
         const auto successes =
             report_.tallies.find({actor.id, handler.message_type, Tally::Role::on, Tally::Result::success});
         const std::uint64_t weight = (1U << 30U) / (10 + (successes != report_.tallies.end() ? successes->second : 0));
-        if (!handler.from_clients || handler.is_query()) continue;
+        if (!handler.from_clients || handler.is_query() || actor.is_link()) continue;
         total += weight;
         if (random_.below(total) < weight) chosen = handler.message_type;
       }
@@ -465,6 +465,8 @@ class Search {
                                         {"late timers", has_step(scenario, Kind::skip_time)},
                                         {"deferred messages", scenario.limits.max_rounds != Limits{}.max_rounds},
                                         {"failed calls", has_step(scenario, Kind::fail_call)},
+                                        {"deliveries between groups", has_step(scenario, Kind::deliver)},
+                                        {"repeated deliveries", has_step(scenario, Kind::repeat_delivery)},
                                         {"ended sessions", has_step(scenario, Kind::end_session)},
                                         {"full memory", is_short_of_memory}})
       if (is_used) ++report_.variations[name];
@@ -491,7 +493,7 @@ class Search {
 Result<void> require_requests(const Application& application) {
   LOCKSTEP_TRY(require_schemas(application));
   for (const ActorType& actor : application.actors())
-    if (std::ranges::any_of(actor.handlers, &Handler::from_clients)) return {};
+    if (!actor.is_link() && std::ranges::any_of(actor.handlers, &Handler::from_clients)) return {};
   return fail(ErrorCode::usage, "no actor type lists a message in Accepts, so there is no request to generate");
 }
 

@@ -22,6 +22,7 @@
 #include "base/child_process.hpp"
 #include "base/descriptor.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "protocols/json/message_json.hpp"
 #include "replay/checks/chained_observer.hpp"
 #include "replay/debugger/invocation_record.hpp"
@@ -171,6 +172,8 @@ Failure handler_failure(const Application& application, const Transcript& transc
 struct RunHistory {
   std::uint64_t request_number = 0;
   std::map<ShortAddress, std::pair<std::uint64_t, std::uint64_t>> previous_handlers = {};
+  std::vector<Address> links = {};                            ///< The first few that actors have called.
+  std::map<Address, std::vector<std::byte>> deliveries = {};  ///< The latest of each link.
 };
 
 /// The state of a run after its job's scenario, from which other jobs continue.
@@ -235,6 +238,7 @@ class Run final : Simulation::Listener {
     }
     end_open_batch();
     take(job_.added_requests != 0 ? generator_.last(moment()) : Step{{.kind = Action::Kind::advance}});
+    drain_links();
     check_stuck_calls();
     if (job_.checks_determinism) check_determinism();
     if (simulation_.recorder() != nullptr) require(simulation_.recorder()->finish());
@@ -299,10 +303,11 @@ class Run final : Simulation::Listener {
   }
   [[nodiscard]] StepGenerator::Moment moment() {
     return {simulation_.now_ns(), simulation_.node().next_due_ns(), simulation_.has_open_batch(),
-            simulation_.session() != 0};
+            simulation_.session() != 0, history_.links};
   }
   [[nodiscard]] std::uint32_t max_batch_bytes() const {
     std::size_t bytes = (64U << 10U) + application_.schema().size();
+    if (application_.actor(detail::link_type) != nullptr) bytes += 4U << 20U;
     for (const Step& step : job_.scenario.steps) bytes += 256 + 8 * step.fields.size();
     return static_cast<std::uint32_t>(std::min<std::size_t>(std::bit_ceil(bytes), batch_bytes_limit));
   }
@@ -355,6 +360,9 @@ class Run final : Simulation::Listener {
       case Action::Kind::fail_call:
         note(step);
         return simulation_.fail_next_call(step.message_type);
+      case Action::Kind::deliver:
+      case Action::Kind::repeat_delivery:
+        return take_delivery(std::move(step));
       case Action::Kind::open_session:
         note(step);
         simulation_.open_session();
@@ -378,6 +386,41 @@ class Run final : Simulation::Listener {
 
   void end_open_batch() {
     if (simulation_.has_open_batch()) take({{.kind = Action::Kind::end_batch}});
+  }
+
+  /// The program stands in for every other group, so each link leads back to itself.
+  void take_delivery(Step step) {
+    const std::string_view group = step.target.string_key;
+    std::vector<std::byte>& latest = history_.deliveries[step.target];
+    if (step.kind == Action::Kind::deliver) {
+      std::vector<std::byte> fetched = simulation_.fetch_from(simulation_, group, group);
+      if (fetched.empty()) return;
+      latest = std::move(fetched);
+    }
+    if (latest.empty()) return;
+    const auto& delivery = decode<link::Deliver>(latest.data());
+    step.fields = delivery.destination_born() == 0
+                      ? fmt::format("creates the link to {}", group)
+                      : fmt::format("delivers {} and {} for {}", pluralize(delivery.calls()->size(), "call"),
+                                    pluralize(delivery.outcomes()->size(), "outcome"), group);
+    step.seq = simulation_.journal().last_seq() + 1;
+    note(step);
+    simulation_.add_delivery(group, latest, ++history_.request_number);
+  }
+
+  /// Delivers the open calls and their outcomes, so that the idle invariants are checked.
+  void drain_links() {
+    constexpr int max_rounds = 20;
+    for (int round = 0; round != max_rounds; ++round) {
+      const std::size_t steps = transcript_.steps.size;
+      for (const Address& link : std::vector(history_.links)) {
+        const Actor* const actor = host().find(link);
+        if (actor == nullptr || reinterpret_cast<const detail::LinkState*>(actor->root())->calls.size() == 0) continue;
+        take({{.kind = Action::Kind::deliver, .target = link}});
+        take({{.kind = Action::Kind::advance}});
+      }
+      if (transcript_.steps.size == steps) return;
+    }
   }
 
   void take_request(Step step) {
@@ -443,6 +486,7 @@ class Run final : Simulation::Listener {
       if (memory.arena_count() == 0) continue;
       const auto index = static_cast<std::uint32_t>(random.below(memory.arena_count()));
       const Address actor = memory.owner_of(index);
+      if (actor.type == detail::link_type) return note_link(actor);
       const StateDescriptor& descriptor = application_.manifest().states().at(application_.actor(actor.type)->name);
       return generator_.learn_state(actor, StateView(descriptor, memory.image(index)));
     }
@@ -561,11 +605,19 @@ class Run final : Simulation::Listener {
     }
   }
 
+  void note_link(const Address& link) {
+    constexpr std::size_t max_links = 4;
+    std::vector<Address>& links = history_.links;
+    if (links.size() < max_links && StringKeys<>::rule.contains(link) && std::ranges::count(links, link) == 0)
+      links.push_back(link);
+  }
+
   void begin_delivery(const ObservedDelivery& observed) override {
     if (Transcript::Text& timers = transcript_.steps.all().back().outcome;
         observed.kind == InvocationKind::timer && timers.bytes == 0)
       timers = transcript_.store(application_.message_name(observed.delivery.message_type));
     const Delivery& delivery = observed.delivery;
+    if (delivery.target.type == detail::link_type) note_link(delivery.target);
     is_unrepeated_ = observed.kind == InvocationKind::timer
                          ? find_timer_slot(*host().find(delivery.target), std::to_underlying(delivery.timer)) == nullptr
                          : observed.kind == InvocationKind::message && delivery.role == MessageRole::plain;

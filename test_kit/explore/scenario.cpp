@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <nlohmann/json.hpp>
+#include <set>
 
 #include "base/text.hpp"
 #include "replay/core/record_printer.hpp"
@@ -87,7 +88,7 @@ bool are_related(std::string_view a, std::string_view b) {
 std::size_t joined_requests(const Scenario& scenario) {
   std::size_t joined = 0;
   for (bool is_open = false; const Step& step : scenario.steps) {
-    if (step.kind == Action::Kind::request) {
+    if (step.kind == Action::Kind::request || step.seq != 0) {
       if (is_open) ++joined;
       is_open = step.seq != 0;
     }
@@ -127,6 +128,11 @@ std::vector<std::string> describe(const Scenario& scenario, const Application& a
         return period_text(step.duration_ns) + " pass before the node runs another batch";
       case Action::Kind::fail_call:
         return fmt::format("the next call with {} fails", application.message_name(step.message_type));
+      case Action::Kind::deliver:
+        return fmt::format("seq {}: the relay {}", step.seq, step.fields);
+      case Action::Kind::repeat_delivery:
+        return fmt::format("seq {}: the relay repeats its last delivery for {}", step.seq,
+                           step.target.string_key.view());
       case Action::Kind::open_session:
         return "a client opens a session for the following requests";
       case Action::Kind::end_session:
@@ -166,6 +172,12 @@ std::string test_code(const Scenario& scenario, const Failure& failure, const Ap
   for (const std::string& limit : changed_limits(scenario.limits)) add(false, fmt::format("options.limits.{};", limit));
   add(false, "options.run_deferred = false;");
   add(false, fmt::format("lockstep::TestKit<{}> kit(options);", join(application.actors(), ", ", cpp_actor)));
+  std::set<std::string> groups;
+  for (const Step& step : scenario.steps)
+    if (step.kind == Action::Kind::deliver)
+      groups.insert(fmt::format("{{{}, kit}}", cpp_string(step.target.string_key)));
+  if (!groups.empty())
+    add(false, fmt::format("lockstep::TestRelay relay({{{}}}, /*creates_links=*/false);", join(groups, ", ")));
   Principal principal = anonymous;
   bool has_session = false;
   const auto add_step = [&](const Step& step, bool is_inside) {
@@ -187,6 +199,10 @@ std::string test_code(const Scenario& scenario, const Failure& failure, const Ap
         return add(is_inside, fmt::format("kit.skip_time({});", cpp_duration(step.duration_ns)));
       case Action::Kind::fail_call:
         return add(is_inside, fmt::format("kit.fail_next_call<{}>();", message));
+      case Action::Kind::deliver:
+        return add(is_inside, fmt::format("relay.deliver({0}, {0});", cpp_string(step.target.string_key)));
+      case Action::Kind::repeat_delivery:
+        return add(is_inside, fmt::format("relay.repeat({0}, {0});", cpp_string(step.target.string_key)));
       case Action::Kind::open_session:
         return add(is_inside, std::exchange(has_session, true) ? "session = kit.open_session();"
                                                                : "[[maybe_unused]] auto session = kit.open_session();");

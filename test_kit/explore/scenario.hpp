@@ -17,15 +17,17 @@ namespace lockstep::explore {
 
 struct Action {
   enum class Kind : std::uint8_t {
-    request,       ///< Joins the open batch. A query ends that batch first, as do `advance` and `restart`.
-    end_batch,     ///< Runs the open batch. Without one, runs an empty batch if a timer or a deferred message is due.
-    advance,       ///< See TestKit::advance().
-    skip_time,     ///< See TestKit::skip_time().
-    fail_call,     ///< See TestKit::fail_next_call().
-    restart,       ///< A new process continues from a snapshot.
-    open_session,  ///< Ends the open batch, and has a batch of its own, like the next kind. See
-                   ///< TestKit::open_session().
-    end_session,   ///< Ends the session that is in use.
+    request,    ///< Joins the open batch. A query ends that batch first, as do `advance` and `restart`.
+    end_batch,  ///< Runs the open batch. Without one, runs an empty batch if a timer or a deferred message is due.
+    advance,    ///< See TestKit::advance().
+    skip_time,  ///< See TestKit::skip_time().
+    fail_call,  ///< See TestKit::fail_next_call().
+    deliver,    ///< Joins the open batch, like the next kind. The link `target` delivers its entries to itself.
+    repeat_delivery,  ///< See TestRelay::repeat().
+    restart,          ///< A new process continues from a snapshot.
+    open_session,     ///< Ends the open batch, and has a batch of its own, like the next kind. See
+                      ///< TestKit::open_session().
+    end_session,      ///< Ends the session that is in use.
   };
 
   Kind kind = Kind::request;
@@ -37,7 +39,7 @@ struct Action {
 };
 
 struct Step : Action {
-  std::string fields = {};   ///< The request, as JSON.
+  std::string fields = {};   ///< The request, as JSON. For a delivery, what it did.
   std::string outcome = {};  ///< What the client got, such as "bank.Balance" or "trap exception". For other steps,
                              ///< the message of the first timer that fired.
   std::string reply = {};    ///< The fields of the reply, as JSON.

@@ -86,7 +86,7 @@ StepGenerator::StepGenerator(const Application& application, const Hints& hints,
     for (const ActorType& actor : application.actors()) {
       for (const Handler& handler : actor.handlers) {
         const bool is_favoured = handler.message_type == options.favoured_message;
-        if (!handler.from_clients || (!is_favoured && random_.percent(omission_rate))) continue;
+        if (!handler.from_clients || actor.is_link() || (!is_favoured && random_.percent(omission_rate))) continue;
         targets_.insert(targets_.end(),
                         is_favoured          ? (options.is_focused ? 64 : 16)
                         : handler.is_query() ? 1
@@ -96,7 +96,8 @@ StepGenerator::StepGenerator(const Application& application, const Hints& hints,
     }
   }
   for (const ActorType& actor : application.actors())
-    for (const CallType& call : actor.calls) calls_.push_back(call.request_type);
+    for (const CallType& call : actor.calls)
+      if (!actor.is_link()) calls_.push_back(call.request_type);
   keys_ = rate({1, 2, 2, 3});
   first_key_ = rate({0, 1, 1, 1});
   principals_ = random_.one_of({Principals::none, Principals::same_as_key, Principals::mixed, Principals::mixed});
@@ -110,6 +111,7 @@ StepGenerator::StepGenerator(const Application& application, const Hints& hints,
   failure_rate_ = options.fails_calls && !calls_.empty() ? rate({0, 0, 5, 20}) : 0;
   custom_rate_ = options.generate != nullptr ? rate({20, 50, 100}) : 0;
   session_rate_ = rate({0, 0, 0, 5});
+  if (application.actor(detail::link_type) != nullptr) delivery_rate_ = rate({10, 40, 70});
   if (!options.is_focused) return;
   follow_rate_ = 95;
   retry_rate_ = 50;
@@ -129,6 +131,11 @@ std::vector<Step> StepGenerator::next(const Moment& moment) {
     steps.push_back({{.kind = Action::Kind::fail_call, .message_type = random_.pick(calls_)}});
   if (session_rate_ != 0 && random_.percent(moment.has_session ? session_rate_ : 50))
     steps.push_back({{.kind = moment.has_session ? Action::Kind::end_session : Action::Kind::open_session}});
+  while (!moment.links.empty() && random_.percent(delivery_rate_)) {
+    const auto kind = random_.percent(15) ? Action::Kind::repeat_delivery : Action::Kind::deliver;
+    steps.push_back({{.kind = kind, .target = random_.pick(moment.links)}});
+    if (!random_.percent(join_rate_)) steps.push_back({{.kind = Action::Kind::end_batch}});
+  }
   custom_.clear();
   custom_principal_ = anonymous;
   if (random_.percent(custom_rate_)) options_.generate(*this);

@@ -68,6 +68,7 @@ class StepGenerator final : private Generator {
     std::int64_t due_ns = 0;  ///< See NextDue.
     bool has_open_batch = false;
     bool has_session = false;
+    std::span<const Address> links = {};  ///< The GroupLinks that actors have called.
   };
 
   /// `application` must accept a message from clients. All references must outlive this object.
@@ -157,6 +158,7 @@ class StepGenerator final : private Generator {
   std::uint64_t failure_rate_ = 0;
   std::uint64_t custom_rate_ = 0;
   std::uint64_t session_rate_ = 0;
+  std::uint64_t delivery_rate_ = 0;
 
   std::vector<Precedent> precedents_;
   std::vector<std::size_t> promising_;    // The precedents that have not failed, oldest first.

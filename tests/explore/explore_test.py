@@ -28,6 +28,7 @@ bugs = {
     "host_chosen_before_erase": ("arena", "the host is in the lobby"),
     "kick_during_equip": ("arena", ""),
     "trade_with_self": ("arena", "items are conserved"),
+    "books_twice_while_waiting": ("agency", "each guest has one room"),
     "paid_twice": ("courier", "money is conserved"),
 }
 
@@ -65,6 +66,7 @@ def test_a_fixed_application_passes(name):
     assert report["verdict"] == "passed" and report["coverage_guided"] and report["invariants"], report
     assert {"full memory", "restarts", "shared batches", "ended sessions"} <= report["variations"].keys()
     assert {"failed calls", "deferred messages"} <= report["variations"].keys() or name == "courier"  # It has only transactions.
+    assert {"deliveries between groups", "repeated deliveries"} <= report["variations"].keys() or name != "agency"
     assert not os.path.exists("explore")
 
 

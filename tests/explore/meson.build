@@ -5,7 +5,7 @@ broker = executable('broker', 'broker.cpp', custom_target(input: 'broker.fbs', k
 alias_target('explore_demo', broker)
 
 # These applications are compiled as one unit. Each program starts at the NAME_main() of one of them.
-planted_names = ['arena', 'courier', 'faulty', 'shop', 'tickets']
+planted_names = ['agency', 'arena', 'courier', 'faulty', 'shop', 'tickets']
 planted_sources = []
 foreach name : planted_names
   planted_sources += [name + '.cpp', custom_target(input: name + '.fbs', kwargs: compile_schema)]

@@ -4,6 +4,7 @@ clients_sources = files(
   'cpp/client.cpp',
   'cpp/client_types.cpp',
   'cpp/link.cpp',
+  'cpp/relay.cpp',
   'cpp/requester.cpp',
   'cpp/session.cpp',
   'cpp/socket.cpp',

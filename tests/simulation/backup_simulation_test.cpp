@@ -168,15 +168,7 @@ class BackedUpCluster {
     cluster_id =
         *must(restore_release(directory, program, must(RestorePlan::make(directory, "", {})), {restored, scratch_, {}}))
              .cluster_id;
-    MemoryDisk disk;
-    REQUIRE(disk.make_directory("/node"));
-    for (const std::string& name : must(host.list(restored))) {
-      const auto file = must(OwnedFile::open(host, restored + "/" + name, OpenMode::read));
-      std::vector<std::byte> bytes(must(host.size(file.id())));
-      REQUIRE(host.read(file.id(), 0, bytes));
-      disk.put("/node/" + name, std::move(bytes));
-    }
-    return disk;
+    return node_disk_from(restored);
   }
 
  private:

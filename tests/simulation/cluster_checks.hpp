@@ -6,6 +6,8 @@
 
 #include <cstdlib>
 
+#include "base/testing/results.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "tests/simulation/test_clients.hpp"
 
 namespace lockstep::testing {
@@ -13,6 +15,20 @@ namespace lockstep::testing {
 inline std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
   const char* const text = std::getenv(name);  // NOLINT(concurrency-mt-unsafe): one thread
   return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
+}
+
+/// Returns a member's disk whose data directory is a copy of `directory` on this host.
+inline MemoryDisk node_disk_from(const std::string& directory) {
+  PosixDisk host;
+  MemoryDisk disk;
+  REQUIRE(disk.make_directory("/node"));
+  for (const std::string& name : must(host.list(directory))) {
+    const auto file = must(OwnedFile::open(host, directory + "/" + name, OpenMode::read));
+    std::vector<std::byte> bytes(must(host.size(file.id())));
+    REQUIRE(host.read(file.id(), 0, bytes));
+    disk.put("/node/" + name, std::move(bytes));
+  }
+  return disk;
 }
 
 /// Restarts each node that is waiting for a restart after a repair or snapshot install. Returns the number restarted.

@@ -35,6 +35,8 @@ inline constexpr std::string_view backup_completes = "the backup reaches the clu
 inline constexpr std::string_view backup_restores = "every range of the backup restores to the recorded hashes";
 inline constexpr std::string_view backup_keeps = "the backup keeps the history of its retention period";
 inline constexpr std::string_view backup_names_cause = "a backup stops only with an error that names the real cause";
+inline constexpr std::string_view calls_run_once = "each call between groups runs once, in order, and has one outcome";
+inline constexpr std::string_view links_drain = "all calls between groups complete after faults stop";
 }  // namespace invariant
 
 class ClusterOracle {

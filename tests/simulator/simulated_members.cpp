@@ -29,6 +29,10 @@ SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t
       snapshot_every_bytes_(snapshot_every_bytes),
       resp_(resp),
       durability_(durability) {
+  found(size, seed);
+}
+
+void SimulatedMembers::found(std::uint32_t size, std::uint64_t seed) {
   for (std::uint32_t i = 1; i <= size; ++i) members_.push_back({.disk = MemoryDisk(seed * 100 + i)});
   for (std::uint32_t i = 0; i < size; ++i) start(i);
 }

@@ -110,6 +110,9 @@ class SimulatedMembers {
                    std::uint64_t snapshot_every_bytes = 0, const resp::Application* resp = nullptr,
                    Durability durability = Durability::fsync);
 
+  /// Starts the members of a cluster that was created with none, so that its hooks apply from the first start.
+  void found(std::uint32_t size, std::uint64_t seed);
+
   /// Simulates a standalone node as member 0, which is down until start_standalone().
   SimulatedMembers(const Application& application, MemoryDisk disk, std::uint64_t seed = 0);
   /// Starts the standalone node. Check its rejection() for a startup error. The reference is valid until kill().

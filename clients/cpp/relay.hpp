@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A Relay carries the calls between groups and their outcomes, as a state machine without I/O or a clock. It keeps
+/// nothing that must survive it, and several may run at once. docs/internals/links.md describes the protocol.
+///
+/// Each ordered pair of groups is one direction, which has at most one request in flight and holds at most one Deliver.
+/// A group is also paired with itself, so that a call to the caller's own group completes.
+///
+///     read_receipt ──▶ fetch ── entries ──▶ deliver ── too early: wait and repeat
+///           ▲           │ ▲ ◀── receipt ──────┘
+///           │   nothing ▼ │ a change
+///           └── 250 ms ─ idle
+///
+/// Any failure leads back to the first step. Not thread-safe.
+
+#include <chrono>
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "clients/cpp/session.hpp"
+#include "lockstep/async_client.hpp"
+#include "lockstep/group_link.hpp"
+
+namespace lockstep {
+
+/// The relay's connection to one group.
+class RelayClient {
+ public:
+  /// These two functions have the guarantees of AsyncClient: each request completes once, perhaps with a timeout.
+  [[nodiscard]] virtual ClientResult<std::uint64_t> send(wire::FrameKind kind, const Address& link,
+                                                         std::uint32_t message_type,
+                                                         std::span<const std::byte> payload) = 0;
+  [[nodiscard]] virtual std::optional<AsyncClient::Completion> next_completion() = 0;
+  /// Returns true if `link` has published since the last call. A wrong result only costs time.
+  [[nodiscard]] virtual bool take_change(const Address& link) = 0;
+
+ protected:
+  ~RelayClient() = default;
+};
+
+struct DirectionStatus {
+  enum class Fault : std::uint8_t {
+    none,
+    unavailable,    ///< A group does not answer, or has no room.
+    clock,          ///< The destination's clock is more than a second behind the source's.
+    misconfigured,  ///< A group has no GroupLink, or does not accept this client as its relay.
+    diverged,       ///< The groups disagree about the entries that have crossed the link.
+  };
+
+  std::string from;
+  std::string to;
+  /// The destination is known to have every entry that was published before this instant.
+  client::Instant complete_at;
+  bool has_worked = false;       ///< Both ends of the link exist, and have been consistent.
+  std::uint64_t open_calls = 0;  ///< The calls of `from` that await their outcome from `to`.
+  std::uint64_t received_calls = 0;
+  Fault fault = Fault::none;
+  std::string problem = {};  ///< Describes the fault, and what to do.
+};
+
+class Relay {
+ public:
+  struct Group {
+    std::string name;
+    RelayClient* client;  ///< Must outlive the relay.
+  };
+
+  Relay(std::vector<Group> groups, client::Instant now);
+
+  /// Handles the completed requests, and sends those that are due.
+  void poll(client::Instant now);
+  /// Returns the time by which poll() must be called again, unless a client has news earlier.
+  [[nodiscard]] client::Instant deadline() const;
+
+  [[nodiscard]] std::size_t directions() const { return directions_.size(); }
+  [[nodiscard]] const DirectionStatus& status(std::size_t direction) const { return directions_[direction].status; }
+
+ private:
+  enum class Step : std::uint8_t { read_receipt, fetch, deliver };
+  struct Direction {
+    std::size_t from;  ///< This and the next field are indexes in groups_.
+    std::size_t to;
+    DirectionStatus status;
+    Step step = Step::read_receipt;
+    std::optional<std::uint64_t> request = {};  ///< The step's request, once it has been sent.
+    client::Instant sent_at = {};
+    client::Instant due_at = {};
+    bool is_idle = false;  ///< A change makes the step due at once.
+    bool has_change = false;
+    link::Receipt receipt = {};
+    client::Instant receipt_expires_at = {};
+    bool is_receipt_fresh = false;  ///< The direction has neither delivered nor been idle since it read the receipt.
+    bool suspects_divergence = false;
+    Reply delivery = {};
+
+    /// Returns the group that the step's request goes to.
+    [[nodiscard]] std::size_t group() const { return step == Step::fetch ? from : to; }
+    void continue_with(Step next, client::Instant at);
+    void succeed();
+    void restart(DirectionStatus::Fault fault, std::string problem, client::Instant now);
+  };
+
+  [[nodiscard]] Direction& reverse_of(const Direction& direction);
+  void start_step(Direction& direction, client::Instant now);
+  void finish_step(Direction& direction, ClientResult<Reply> result, client::Instant now);
+  void on_error(Direction& direction, const ClientError& error, client::Instant now);
+  void on_refusal(Direction& direction, const link::Refused& refusal, client::Instant now);
+  void on_fetched(Direction& direction, const link::Deliver& delivery, client::Instant now);
+  void on_delivered(Direction& direction, const link::Receipt& receipt, client::Instant now);
+
+  std::vector<Group> groups_;
+  std::vector<Direction> directions_;  // Ordered by `from`, and then by `to`.
+  MessageBuilder builder_{1024};
+};
+
+}  // namespace lockstep

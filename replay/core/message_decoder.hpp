@@ -6,6 +6,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <set>
 #include <span>
@@ -17,6 +18,13 @@
 #include "lockstep/manifest.hpp"
 
 namespace lockstep {
+
+class JsonWriter;
+namespace link {
+struct Call;
+struct Deliver;
+struct Outcome;
+}  // namespace link
 
 class MessageDecoder {
  public:
@@ -33,7 +41,7 @@ class MessageDecoder {
   [[nodiscard]] std::set<std::pair<std::string, std::size_t>> decimal_fields() const;
 
   /// Returns the message as single-line JSON. Fails with `incompatible` for an unknown type and `corrupt` for an
-  /// invalid payload.
+  /// invalid payload. The entries of a GroupLink show the messages that they carry.
   [[nodiscard]] Result<std::string> json(std::uint32_t message_type, std::span<const std::byte> payload) const;
 
   /// Encodes a JSON object as a message. Invalid input yields a `usage` error that names the field.
@@ -41,8 +49,13 @@ class MessageDecoder {
 
  private:
   [[nodiscard]] Result<const fbs::Object*> find(std::uint32_t message_type) const;
+  void write_entry(JsonWriter& json, const link::Call& call) const;
+  void write_entry(JsonWriter& json, const link::Outcome& outcome) const;
+  void write_delivery(JsonWriter& json, const link::Deliver& delivery) const;
+  void write_carried(JsonWriter& json, std::uint32_t message_type, std::span<const std::uint8_t> payload) const;
 
   fbs::MessageTypes types_;
+  std::map<std::uint32_t, std::string> actor_types_;
 };
 
 /// Creates a decoder for the message types in `manifest`. Also registers the decoder with the manifest, so that stream

@@ -6,6 +6,7 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "actors/src/link_trailer.hpp"
 #include "base/json_text.hpp"
 #include "replay/core/record_printer.hpp"
 #include "runtime/core/frames.hpp"
@@ -153,8 +154,10 @@ std::optional<RequestId> request_of(const Delivery& delivery) {
 
 InvocationRecord begin_record(const ObservedDelivery& observed) {
   const Delivery& delivery = observed.delivery;
-  return {observed.id,     observed.kind,         observed.round,       delivery.stamp_ns,
-          delivery.target, delivery.message_type, request_of(delivery), delivery.principal};
+  const bool is_from_link = delivery.sender.type == detail::link_type && !delivery.is_outcome();
+  const std::optional<LinkTrailer> trailer = is_from_link ? LinkTrailer::of(delivery.payload) : std::nullopt;
+  return {observed.id,           observed.kind,        observed.round,     delivery.stamp_ns,          delivery.target,
+          delivery.message_type, request_of(delivery), delivery.principal, trailer ? trailer->hash : 0};
 }
 
 void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::span<const std::byte> effects,
@@ -162,6 +165,7 @@ void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::sp
   const DataDirectory& directory = replayer.directory();
   record.actor = directory.name_of(delivery.target);
   if (delivery.sender.type != 0) record.sender = directory.name_of(delivery.sender);
+  if (record.received_entry != 0) record.sending_group = delivery.sender.string_key.view();
   record.call_failure = delivery.failure;
   record.message = delivery.is_outcome() ? decode_outcome(replayer, delivery.target, delivery.message_type,
                                                           delivery.failure, delivery.payload)

@@ -64,6 +64,12 @@ struct RequestId {
   std::uint64_t number = 0;  ///< The client's number for the request.
 };
 
+/// A call or an outcome that a GroupLink has published for another group.
+struct LinkEntry {
+  bool is_outcome = false;
+  std::uint64_t hash = 0;  ///< Identifies the entry in both groups.
+};
+
 /// Two runs of the same actor code have equal digests up to the first invocation that behaves differently.
 struct InvocationDigest {
   std::uint64_t state = 0;    ///< Covers the actor struct and the bytes that the handler wrote.
@@ -81,6 +87,7 @@ struct InvocationRecord {
   std::uint32_t message_type = 0;
   std::optional<RequestId> request = {};  ///< Empty if a timer caused the invocation.
   Principal principal = anonymous;
+  std::uint64_t received_entry = 0;  ///< The hash of the LinkEntry that the message has come from, or 0.
   TrapKind trap = TrapKind::none;
   bool created = false;
   bool stopped = false;
@@ -97,6 +104,8 @@ struct InvocationRecord {
   TrapKind call_failure = TrapKind::none;  ///< Why the call failed, if the handler is failed().
   std::vector<FieldChange> changes = {};
   std::vector<EffectRecord> effects = {};
+  std::optional<LinkEntry> published_entry = {};
+  std::string sending_group = {};  ///< Set with `received_entry`.
   std::vector<TimerRecord> timers_set = {};
   std::vector<TimerRecord> timers_cancelled = {};
   std::vector<std::string> log = {};
@@ -126,7 +135,8 @@ void to_json(nlohmann::json& out, const InvocationRecord& record);
 
 /// Returns the client request that caused a delivery, or nullopt if a timer caused it.
 [[nodiscard]] std::optional<RequestId> request_of(const Delivery& delivery);
-/// Returns an InvocationRecord with only the fields that are known before the handler runs (`id` to `principal`).
+/// Returns an InvocationRecord with only the fields that are known before the handler runs (`id` to
+/// `received_entry`).
 [[nodiscard]] InvocationRecord begin_record(const ObservedDelivery& observed);
 /// Fills in the actor, the sender, the message and the effects.
 void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::span<const std::byte> effects,

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "lockstep/group_link.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/executor/actor_host.hpp"
 
@@ -186,6 +187,7 @@ void InvocationRecorder::track_events(const OpenActor& open) {
   const Actor& actor = *open.actor;
   InvocationRecord& record = entries_[open.entry].record;
   const CurrentArena current(*actor.arena);
+  if (actor.type->is_link()) record.changes.clear();  // Its effects say the same in the application's terms.
   auto last = open.last_events.begin();
   for (const StreamType& stream : actor.type->streams) {
     std::erase_if(record.changes, [&](const FieldChange& change) {
@@ -193,6 +195,11 @@ void InvocationRecorder::track_events(const OpenActor& open) {
       return change.after && field.ends_with(stream.name) && state_of(actor)[field].type().kind.contains("stream");
     });
     stream.log_in(actor.root()).for_each(*last++, [&](std::uint64_t number, const detail::StoredEvent& event) {
+      if (event.message_type == message_id<link::Changed>) return true;
+      if (event.message_type == message_id<link::Call>)
+        record.published_entry = {false, decode<link::Call>(event.message().data()).header()->hash()};
+      if (event.message_type == message_id<link::Outcome>)
+        record.published_entry = {true, decode<link::Outcome>(event.message().data()).header()->hash()};
       record.effects.push_back({"publish", fmt::format("{}[{}]", stream.name, number),
                                 decode_message(replayer_.directory(), event.message_type, event.message())});
       return true;

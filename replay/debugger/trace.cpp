@@ -7,8 +7,11 @@
 #include <list>
 #include <nlohmann/json.hpp>
 #include <ranges>
+#include <set>
 
+#include "journal/read/reader.hpp"
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/group_link.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/debugger/record_finder.hpp"
@@ -22,8 +25,10 @@ struct TraceRoots {
   Position after;
   Position through;
   bool has_timers = false;
+  std::set<std::uint64_t> entries = {};  ///< If not empty, selects only the invocations that receive these.
 
   [[nodiscard]] bool contains(const InvocationRecord& record) const {
+    if (!entries.empty()) return entries.contains(record.received_entry);
     if (through.invocation) return record.id == through.invocation;
     if (record.kind == InvocationKind::request)
       return record.request->seq > after.seq && record.request->seq <= through.seq;
@@ -63,6 +68,7 @@ class TreeBuilder {
   TreeBuilder(Replayer& replayer, const TraceRoots& roots, const TraceOptions& options,
               VerifiedQueue<CausalTree>& complete)
       : roots_(roots),
+        missing_entries_(roots.entries),
         max_invocations_(options.max_invocations),
         firings_left_(options.timer_firings),
         complete_(complete),
@@ -86,6 +92,10 @@ class TreeBuilder {
     }
     return open_.empty();
   }
+  /// Returns true if no root can follow `batch`.
+  [[nodiscard]] bool has_all_roots(std::uint64_t batch) const {
+    return roots_.entries.empty() ? batch >= roots_.through.batch : missing_entries_.empty();
+  }
 
  private:
   struct Place {
@@ -96,6 +106,7 @@ class TreeBuilder {
   RecordDetail select(const InvocationRecord& record) {
     if (roots_.contains(record)) {
       parent_ = {&open_.emplace_back(), 0};
+      missing_entries_.erase(record.received_entry);
       return RecordDetail::full;
     }
     if (record.kind == InvocationKind::invoked) return RecordDetail::none;  // It is recorded if its invoker is.
@@ -116,15 +127,19 @@ class TreeBuilder {
     CausalTree& tree = *parent_.tree;
     for (const EffectRecord& effect : record.effects)
       tree.pending += effect.target.empty() || effect.kind == "publish" ? 0U : 1U;
+    std::string note;
+    if (record.published_entry)
+      note = fmt::format("to follow this into the other group, add --group {}=DIR", record.address.string_key.view());
     const bool is_outcome = record.kind == InvocationKind::answered || record.kind == InvocationKind::failed;
     // A handler for the result of a call (answered() or failed()) is retried if it traps. Count that retry as pending.
     if (is_outcome && record.trap != TrapKind::none) ++tree.pending;
     places_[record.id] = {&tree, tree.invocations.size()};
     start_ns_ = std::max(start_ns_ + TracedInvocation::nominal_ns, record.time_ns);
-    tree.invocations.push_back({std::move(record), parent_.index, start_ns_});
+    tree.invocations.push_back({std::move(record), parent_.index, start_ns_, {}, std::move(note)});
   }
 
   TraceRoots roots_;
+  std::set<std::uint64_t> missing_entries_;
   std::uint64_t max_invocations_;
   std::uint64_t firings_left_;
   VerifiedQueue<CausalTree>& complete_;
@@ -179,6 +194,150 @@ Result<std::string> explain_empty_trace(const DataDirectory& directory, const Tr
   return fmt::format("seq {} ran no handler: the record {}", at.seq, why_no_handler(record.header->kind));
 }
 
+Result<TraceSummary> trace_roots(const DataDirectory& directory, const Application& application,
+                                 const TraceOptions& options, const TraceRoots& roots,
+                                 const std::function<void(const CausalTree&)>& receive) {
+  const Position start = LOCKSTEP_TRY(directory.after_batch(roots.after.completed_batch()));
+  std::unique_ptr<Replayer> own;
+  if (options.paused == nullptr)
+    own = LOCKSTEP_TRY(
+        Replayer::open(directory, application, start.batch, {.uses_cache = true, .on_progress = options.on_progress}));
+  Replayer* const replayer = own ? own.get() : options.paused;
+  LOCKSTEP_TRY(replayer->run_to(start));
+  TraceSummary summary;
+  VerifiedQueue<CausalTree> trees(*replayer, options.ignore_mismatch, [&](const CausalTree& tree) {
+    ++summary.trees;
+    summary.invocations += tree.invocations.size();
+    receive(tree);
+  });
+  {
+    TreeBuilder builder(*replayer, roots, options, trees);
+    const BatchPool& pool = replayer->execution().pool();
+    const auto is_done = [&] {
+      return (builder.close_trees() && builder.has_all_roots(pool.executed_by_all())) || trees.is_dropping();
+    };
+    LOCKSTEP_TRY(replayer->run_through(UINT64_MAX, is_done));
+    if (const auto& end = directory.release().end; end && !trees.is_dropping() && !builder.close_trees())
+      summary.note = fmt::format(
+          "messages or timers of this trace were pending at the upgrade at seq {}, and are not followed into release "
+          "{}",
+          end->position.seq, end->to.release);
+    if (!trees.is_dropping()) builder.close_trees(true);
+  }
+  summary.verification = LOCKSTEP_TRY(trees.finish());
+  return summary;
+}
+
+/// Returns the first Deliver after `since_ns` that has one of `entries`, if any. It may not have accepted them.
+Result<std::optional<Position>> find_delivery(const DataDirectory& directory, std::int64_t since_ns,
+                                              const std::set<std::uint64_t>& entries) {
+  const Position start =
+      LOCKSTEP_TRY(directory.resolve_before(time_text(std::max(since_ns, directory.first().time_ns + 1))));
+  const auto is_wanted = [&](const auto* entry) { return entries.contains(entry->header()->hash()); };
+  auto reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), start.completed_batch() + 1));
+  for (std::uint64_t index = start.completed_batch(); index < directory.last().batch; ++index) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    for (RecordCursor records(batch ? batch->payload : std::span<const std::byte>());
+         const auto record = records.next();) {
+      if (record->header->message_type != message_id<link::Deliver> || !verify<link::Deliver>(record->payload))
+        continue;
+      const auto& delivery = decode<link::Deliver>(record->payload.data());
+      if (std::any_of(delivery.calls()->begin(), delivery.calls()->end(), is_wanted) ||
+          std::any_of(delivery.outcomes()->begin(), delivery.outcomes()->end(), is_wanted))
+        return LOCKSTEP_TRY(directory.at_seq(record->header->seq));
+    }
+  }
+  return std::nullopt;
+}
+
+/// Extends a tree by what its calls and their outcomes caused in other groups, and then back in its own.
+class LinkFollower {
+ public:
+  LinkFollower(const DataDirectory& directory, const Application& application, const TraceOptions& options,
+               CausalTree& tree, TraceSummary& summary)
+      : application_(application), options_(options), tree_(tree), summary_(summary), directories_(options.groups) {
+    directories_[""] = &directory;
+  }
+
+  /// Each round replays a group once, for all the entries that the previous round has added.
+  Result<void> run() {
+    for (std::size_t next = 0; next != tree_.invocations.size() && !tree_.is_truncated;) {
+      std::map<std::string, Senders> by_group;
+      for (; next != tree_.invocations.size(); ++next) {
+        const InvocationRecord& record = tree_.invocations[next].record;
+        const std::string name(record.address.string_key.view());
+        const std::string group = own_names_.contains(name) ? "" : name;
+        if (record.published_entry && directories_.contains(group))
+          by_group[group][record.published_entry->hash] = next;
+      }
+      for (const auto& [group, senders] : by_group) LOCKSTEP_TRY(follow(group, senders));
+      tree_.is_truncated |= tree_.invocations.size() > options_.max_invocations;
+    }
+    return {};
+  }
+
+ private:
+  using Senders = std::map<std::uint64_t, std::size_t>;  ///< The invocation that published each entry.
+
+  Result<void> follow(const std::string& group, const Senders& senders) {
+    const DataDirectory& whole = *directories_.at(group);
+    const auto set_notes = [&](const std::string& note) {
+      for (const auto& [hash, index] : senders) tree_.invocations[index].note = note;
+    };
+    TraceRoots roots;
+    std::int64_t since_ns = INT64_MAX;
+    for (const auto& [hash, index] : senders) {
+      roots.entries.insert(hash);
+      since_ns = std::min(since_ns, tree_.invocations[index].record.time_ns);
+    }
+    set_notes(fmt::format("{} has no record of this entry: it has not arrived, or was pruned", whole.path()));
+    const std::optional<Position> delivery = LOCKSTEP_TRY(find_delivery(whole, since_ns, roots.entries));
+    if (!delivery) return {};
+    const Release& release = whole.release_at(delivery->batch);
+    if (!release.is_run_by(application_)) {
+      set_notes(fmt::format("another program or release received this entry; with its executable, trace seq {} of {}",
+                            delivery->seq, whole.path()));
+      return {};
+    }
+    const DataDirectory directory = LOCKSTEP_TRY(whole.only(release));
+    roots.after = LOCKSTEP_TRY(directory.after_batch(delivery->batch - 1));
+    const TraceOptions options{
+        .target = {}, .max_invocations = options_.max_invocations, .ignore_mismatch = options_.ignore_mismatch};
+    const TraceSummary summary =
+        LOCKSTEP_TRY(trace_roots(directory, application_, options, roots, [&](const CausalTree& part) {
+          attach(part, group, senders.at(part.root().received_entry));
+        }));
+    summary_.invocations += summary.invocations;
+    const Verification& verification = summary.verification;
+    if (verification.verdict == Verification::Verdict::equal ||
+        summary_.verification.verdict == Verification::Verdict::diverged)
+      return {};
+    summary_.verification.verdict = verification.verdict;
+    summary_.verification.reason = fmt::format("{}: {}", whole.path(), verification.reason);
+    return {};
+  }
+
+  void attach(const CausalTree& part, const std::string& group, std::size_t sender) {
+    if (tree_.invocations[sender].group.empty()) own_names_.insert(part.root().sending_group);
+    tree_.invocations[sender].note.clear();
+    tree_.pending += part.pending;
+    tree_.is_truncated |= part.is_truncated;
+    const std::size_t first = tree_.invocations.size();
+    for (TracedInvocation invocation : part.invocations) {
+      invocation.parent = tree_.invocations.size() == first ? sender : first + invocation.parent;
+      invocation.group = group;
+      tree_.invocations.push_back(std::move(invocation));
+    }
+  }
+
+  const Application& application_;
+  const TraceOptions& options_;
+  CausalTree& tree_;
+  TraceSummary& summary_;
+  std::map<std::string, const DataDirectory*> directories_;
+  std::set<std::string> own_names_;  // What the other groups call the group in which the trace starts.
+};
+
 /// `phase` is "s" for the start of a flow, "t" for a step or "f" for its end. The event binds to the enclosing slice.
 nlohmann::json flow_event(const char* phase, const char* name, const InvocationId& id) {
   // Limit the flow id to 53 bits, so that JSON readers that parse numbers as doubles do not round it.
@@ -203,12 +362,19 @@ std::string CausalTree::text(std::size_t max_changes) const {
   for (std::vector<Node> stack{{0, 0, "", ""}}; !stack.empty();) {
     const Node node = std::move(stack.back());
     stack.pop_back();
-    const InvocationRecord& record = invocations[node.index].record;
-    const bool is_later = record.id.batch != invocations[invocations[node.index].parent].record.id.batch;
-    result += node.heading_prefix + record.heading() + (is_later ? " at " + time_text(record.time_ns) : "") + '\n';
+    const TracedInvocation& invocation = invocations[node.index];
+    const InvocationRecord& record = invocation.record;
+    const TracedInvocation& parent = invocations[invocation.parent];
+    const bool has_crossed = node.index != 0 && parent.record.published_entry.has_value();
+    const std::string group = invocation.group.empty() ? "" : fmt::format("[{}] ", invocation.group);
+    result += node.heading_prefix + group + record.heading();
+    if (has_crossed && record.request) result += fmt::format(" in seq {}", record.request->seq);
+    if (has_crossed || record.id.batch != parent.record.id.batch) result += " at " + time_text(record.time_ns);
+    result += '\n';
     const std::vector<std::size_t>& below = children[node.index];
-    for (const std::string& line : record.lines(max_changes))
-      result += node.prefix + (below.empty() ? "  " : "│ ") + line + '\n';
+    std::vector<std::string> lines = record.lines(max_changes);
+    if (!invocation.note.empty()) lines.push_back(invocation.note);
+    for (const std::string& line : lines) result += node.prefix + (below.empty() ? "  " : "│ ") + line + '\n';
     for (const std::size_t child : std::views::reverse(below)) {
       const bool is_last = child == below.back();
       if (below.size() == 1 && node.depth >= max_indented_depth) {
@@ -229,7 +395,17 @@ std::string CausalTree::text(std::size_t max_changes) const {
 void to_json(nlohmann::json& out, const CausalTree& tree) {
   out = {{"pending", tree.pending}, {"truncated", tree.is_truncated}};
   if (tree.is_truncated) out["omitted"] = "for the later invocations, raise --max-invocations";
-  for (const TracedInvocation& invocation : tree.invocations) out["invocations"].push_back(invocation.record);
+  for (const TracedInvocation& invocation : tree.invocations) {
+    nlohmann::json each = invocation.record;
+    const TracedInvocation& parent = tree.invocations[invocation.parent];
+    if (!invocation.group.empty()) each["group"] = invocation.group;
+    if (!invocation.note.empty()) each["note"] = invocation.note;
+    if (&parent != &invocation && parent.record.published_entry) {
+      each["parent"] = parent.record.id.text();
+      each["parent_group"] = parent.group;
+    }
+    out["invocations"].push_back(std::move(each));
+  }
 }
 
 Result<std::pair<std::uint64_t, std::uint64_t>> traced_batches(const DataDirectory& directory,
@@ -241,35 +417,19 @@ Result<std::pair<std::uint64_t, std::uint64_t>> traced_batches(const DataDirecto
 Result<TraceSummary> trace(const DataDirectory& directory, const Application& application, const TraceOptions& options,
                            const std::function<void(const CausalTree&)>& receive) {
   const TraceRoots roots = LOCKSTEP_TRY(resolve_roots(directory, options));
-  const Position start = LOCKSTEP_TRY(directory.after_batch(roots.after.completed_batch()));
-  std::unique_ptr<Replayer> own;
-  if (options.paused == nullptr)
-    own = LOCKSTEP_TRY(
-        Replayer::open(directory, application, start.batch, {.uses_cache = true, .on_progress = options.on_progress}));
-  Replayer* const replayer = own ? own.get() : options.paused;
-  LOCKSTEP_TRY(replayer->run_to(start));
-  TraceSummary summary;
-  VerifiedQueue<CausalTree> trees(*replayer, options.ignore_mismatch, [&](const CausalTree& tree) {
-    ++summary.trees;
-    summary.invocations += tree.invocations.size();
+  if (!options.groups.empty() && options.target.contains(".."))
+    return fail(ErrorCode::usage, "--group cannot be used with a range; trace one request");
+  std::vector<CausalTree> held;
+  const auto hold = [&](const CausalTree& tree) { held.push_back(tree); };
+  TraceSummary summary =
+      LOCKSTEP_TRY(options.groups.empty() ? trace_roots(directory, application, options, roots, receive)
+                                          : trace_roots(directory, application, options, roots, hold));
+  const bool is_withheld = summary.verification.verdict == Verification::Verdict::diverged && !options.ignore_mismatch;
+  if (summary.trees == 0 && !is_withheld) summary.note = LOCKSTEP_TRY(explain_empty_trace(directory, roots));
+  for (CausalTree& tree : held) {
+    LOCKSTEP_TRY(LinkFollower(directory, application, options, tree, summary).run());
     receive(tree);
-  });
-  {
-    TreeBuilder builder(*replayer, roots, options, trees);
-    const BatchPool& pool = replayer->execution().pool();
-    const auto is_done = [&] {
-      return (builder.close_trees() && pool.executed_by_all() >= roots.through.batch) || trees.is_dropping();
-    };
-    LOCKSTEP_TRY(replayer->run_through(UINT64_MAX, is_done));
-    if (const auto& end = directory.release().end; end && !trees.is_dropping() && !builder.close_trees())
-      summary.note = fmt::format(
-          "messages or timers of this trace were pending at the upgrade at seq {}, and are not followed into release "
-          "{}",
-          end->position.seq, end->to.release);
-    if (!trees.is_dropping()) builder.close_trees(true);
   }
-  summary.verification = LOCKSTEP_TRY(trees.finish());
-  if (summary.trees == 0 && !trees.is_dropping()) summary.note = LOCKSTEP_TRY(explain_empty_trace(directory, roots));
   return summary;
 }
 
@@ -286,7 +446,7 @@ void PerfettoEvents::add(const CausalTree& tree) {
                                                                                      : "");
     emit(invocation, {{"ph", "X"}, {"name", name}, {"dur", TracedInvocation::nominal_ns / 1000}, {"args", record}});
     if (!record.timers_set.empty()) emit(invocation, flow_event("s", "timer", record.id));
-    if (!record.parent) continue;
+    if (!record.parent && &invocation == &tree.invocations.front()) continue;
     if (record.kind == InvocationKind::timer) {
       emit(invocation, flow_event("t", "timer", *record.parent));
     } else {
@@ -299,13 +459,15 @@ void PerfettoEvents::add(const CausalTree& tree) {
 /// Adds the invocation's thread id and timestamp to `event`, and emits it. A flow event is placed 1 us after the start,
 /// so that it falls inside the invocation's slice.
 void PerfettoEvents::emit(const TracedInvocation& invocation, nlohmann::json event) {
-  const auto [thread, is_new] = threads_.try_emplace(invocation.record.address, threads_.size() + 1);
+  const auto [thread, is_new] =
+      threads_.try_emplace({invocation.group, invocation.record.address}, threads_.size() + 1);
   if (is_new)
-    receive_({{"ph", "M"},
-              {"name", "thread_name"},
-              {"pid", 1},
-              {"tid", thread->second},
-              {"args", {{"name", invocation.record.actor}}}});
+    receive_(
+        {{"ph", "M"},
+         {"name", "thread_name"},
+         {"pid", 1},
+         {"tid", thread->second},
+         {"args", {{"name", invocation.group + (invocation.group.empty() ? "" : " ") + invocation.record.actor}}}});
   const std::int64_t start_us = invocation.start_ns / 1000;
   event.update({{"pid", 1}, {"tid", thread->second}, {"ts", start_us + (event.contains("dur") ? 0 : 1)}});
   receive_(event);

@@ -2,7 +2,8 @@
 #pragma once
 
 /// Builds a causal tree for a request or timer firing: the tree of all handler invocations that it caused. The tree
-/// follows actor messages, the answers and failures of calls, and their retries, even into later batches.
+/// follows actor messages, the answers and failures of calls, and their retries, even into later batches and into
+/// the journals of other groups.
 
 #include <functional>
 #include <map>
@@ -24,11 +25,13 @@ struct TracedInvocation {
   std::size_t parent = 0;  ///< Index in the tree. The root is its own parent.
   /// Where a timeline draws the invocation: at its timestamp, or later if it would overlap the previous invocation.
   std::int64_t start_ns = 0;
+  std::string group = {};  ///< Empty for the group in which the trace starts.
+  std::string note = {};   ///< Says why the trace does not follow the invocation's LinkEntry.
 };
 
 /// An invocation and the invocations that it caused.
 struct CausalTree {
-  std::vector<TracedInvocation> invocations;  ///< In execution order, starting with the root.
+  std::vector<TracedInvocation> invocations;  ///< Starts with the root. Each invocation follows its parent.
   /// Number of messages and retries that are missing because the journal ended or the tree reached its size limit.
   std::uint64_t pending = 0;
   bool is_truncated = false;  ///< The tree reached TraceOptions::max_invocations.
@@ -52,6 +55,8 @@ struct TraceOptions {
   /// If set, the trace continues this replay instead of loading a snapshot. The replay must be of the same directory,
   /// and be paused before the target's batch.
   Replayer* paused = nullptr;
+  /// The other groups, by the names that their links have. `target` must then not be a range.
+  std::map<std::string, const DataDirectory*> groups = {};
 };
 
 struct TraceSummary {
@@ -86,7 +91,7 @@ class PerfettoEvents {
   void emit(const TracedInvocation& invocation, nlohmann::json event);
 
   std::function<void(const nlohmann::json&)> receive_;
-  std::map<Address, std::size_t> threads_;
+  std::map<std::pair<std::string, Address>, std::size_t> threads_;
 };
 
 }  // namespace lockstep

@@ -215,6 +215,7 @@ struct TraceCommand {
   TraceOptions options = {};
   std::string data = {};
   std::string perfetto = {};
+  std::vector<std::string> groups = {};  ///< NAME=DIR
   std::uint64_t max_changes = 20;
   ReleaseOptions releases = {};
   bool json = false;
@@ -224,6 +225,14 @@ struct TraceCommand {
     const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
     Progress progress("replaying", "messages", directory.last().seq);
     options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
+    std::deque<DataDirectory> others;
+    for (const std::string& group : groups) {
+      const std::size_t equals = group.find('=');
+      std::string location = group.substr(equals + 1);
+      LOCKSTEP_TRY(fetch_with_progress(location, {.from = "start", .to = {}}));
+      others.push_back(LOCKSTEP_TRY(DataDirectory::open(disk, location)));
+      options.groups[group.substr(0, equals)] = &others.back();
+    }
     install_crash_handler();
     return trace(directory, application, options, [&](const CausalTree& tree) {
       if (perfetto.empty()) progress.finish();
@@ -236,6 +245,7 @@ struct TraceCommand {
   [[nodiscard]] std::string suggestion(const CausalTree& tree) const {
     bool sets_timer = false;
     for (const TracedInvocation& invocation : tree.invocations) {
+      if (!invocation.group.empty()) continue;
       if (invocation.record.trap != TrapKind::none) return "replay gdb --at " + invocation.record.id.text();
       sets_timer = sets_timer || !invocation.record.timers_set.empty();
     }
@@ -283,7 +293,7 @@ struct TraceCommand {
 
   ExitCode run() {
     BackupPart part = BackupPart::of(options.target);
-    if (options.timer_firings != 0) part.to.clear();
+    if (options.timer_firings != 0 || !groups.empty()) part.to.clear();
     if (const auto fetched = fetch_with_progress(data, part); !fetched) return report(fetched.error());
     const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
       const auto [first, last] = LOCKSTEP_TRY(traced_batches(directory, options));
@@ -309,6 +319,11 @@ void add_trace(cli::Command replay, const Application& application) {
   command.text("--data", &own->data, "Data directory or backup").required();
   command.integer("--follow-timers", &own->options.timer_firings,
                   "Include this many firings of the timers that the request sets");
+  command.list("--group", &own->groups, "NAME=DIR: follow calls into the data directory or backup of this group")
+      .comma_separated()
+      .check([](const std::string& text) {
+        return text.contains('=') && !text.starts_with('=') ? std::string() : "use NAME=DIR, such as eu=eu/data";
+      });
   command.text("--perfetto", &own->perfetto, "Write the trace to this file, for https://ui.perfetto.dev");
   command.integer("--max-invocations", &own->options.max_invocations, "Maximum invocations in each trace", 1)
       .show_default();

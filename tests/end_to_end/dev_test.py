@@ -1,35 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the `dev` command. tutorial_test.py covers its text output and an upgrade."""
 
-import json
 import os
 import signal
-import uuid
 from pathlib import Path
 
 import pytest
 
 from node import Process, Redis, run, wait_until
 from programs import bank, kv
-from support import fails
-
-
-class Dev(Process):
-    def __init__(self, program, *arguments):
-        super().__init__(program, "dev", "--json", *arguments)
-        self.ready = self.event("ready")
-        self.nodes = self.ready["nodes"]
-
-    def event(self, name, condition=lambda _: True):
-        def find():
-            events = map(json.loads, self.output().split("\n")[:-1])
-            return next((event for event in events if event["event"] == name and condition(event)), None)
-        self.wait(f"dev reports '{name}'", find)
-        return find()
-
-    def curl(self):
-        retries = f" -fsS --retry 20 --retry-delay 1 -H 'Idempotency-Key: {uuid.uuid4()}'"
-        return json.loads(run("sh", "-c", self.ready["curl"] + retries))
+from support import Dev, fails
 
 
 def is_running(pid):

@@ -12,6 +12,7 @@ executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directori
 alias_target('demo', lockstep, bank)
 alias_target('disaster_demo', bank)
 alias_target('divergence_demo', cards)
+alias_target('groups_demo', regions)
 alias_target('upgrade_demo', ledgers, ledger_client)
 
 # The tests share one installed SDK and one compiled TypeScript client.
@@ -76,6 +77,7 @@ end_to_end += {
   'deploy': [bank, lockstep],
   'durability': [kv, lockstep, poison],
   'console': [cards, bank, kv, lockstep, market, planted_programs],
+  'groups': [regions, bank, lockstep],
   'health': [poison, bank, lockstep],
   'membership': [bank, lockstep, bank_client],
   'perimeters': [bank, lockstep, bank_client],
@@ -105,6 +107,8 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
   test('online_' + name, python, args: [pytest, files('online_upgrade_test.py'), '-k', name], env: pytest_env,
     depends: [ledgers, ledger_client], suite: 'end_to_end', timeout: 300)
 endforeach
+test('groups_demo', python, args: [files('groups_demo.py'), meson.project_build_root()], depends: regions, suite: 'campaign',
+  env: {'LOCKSTEP_CLUSTER_ELECTION_MS': '1000', 'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 300)
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
 faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
 foreach example, program : {'bank': [bank, bank_client], 'kv': [kv]}

@@ -10,12 +10,13 @@ import signal
 import struct
 import tempfile
 import unittest
+import uuid
 from pathlib import Path
 
 from journal_reader import digest, stored_offset
 
 from cluster import write_config
-from node import Node, Redis, capture, run
+from node import Node, Process, Redis, capture, run
 
 # Use the smallest segments. Every start preallocates segments, which causes most of a test's disk traffic.
 node_settings = {"journal.segment_bytes": 16 << 20}
@@ -23,6 +24,26 @@ node_settings = {"journal.segment_bytes": 16 << 20}
 cluster_settings = node_settings | {"cluster.election_ms": 1000}
 any_ports = ("--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0")
 with_resp = ("--resp", "127.0.0.1:0")
+
+
+class Dev(Process):
+    """Runs the `dev` command, and waits until it is ready."""
+
+    def __init__(self, program, *arguments):
+        super().__init__(program, "dev", "--json", *arguments)
+        self.ready = self.event("ready")
+        self.nodes = self.ready["nodes"]
+
+    def event(self, name, condition=lambda _: True):
+        def find():
+            events = map(json.loads, self.output().split("\n")[:-1])
+            return next((event for event in events if event["event"] == name and condition(event)), None)
+        self.wait(f"dev reports '{name}'", find)
+        return find()
+
+    def curl(self):
+        retries = f" -fsS --retry 20 --retry-delay 1 -H 'Idempotency-Key: {uuid.uuid4()}'"
+        return json.loads(run("sh", "-c", self.ready["curl"] + retries))
 
 
 def private_mounts():

@@ -9,24 +9,20 @@
 #include <cstdlib>
 #include <memory>
 #include <optional>
-#include <sstream>
 #include <string>
 #include <vector>
 
 #include "base/error.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
-#include "clients/cpp/socket.hpp"
-#include "clients/cpp/transport.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/client.hpp"
 #include "lockstep/client_types.hpp"
 #include "replay/core/message_decoder.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/io/sockets.hpp"
-#include "runtime/io/text_files.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/commands.hpp"
+#include "tools/cli/connection_flags.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/cli/progress.hpp"
@@ -34,50 +30,6 @@
 
 namespace lockstep {
 namespace {
-
-/// The TLS and authentication options of all commands that connect to a client port. No option takes the token itself,
-/// because other users can read a command line.
-class SecurityFlags {
- public:
-  /// Adds the token and TLS options to `command`. The parser stores their values here, so this object must outlive it.
-  void add_to(cli::Command command);
-  /// Combines the options with the LOCKSTEP_* environment variables, and checks that the token and TLS files load.
-  [[nodiscard]] Result<ClientSecurity> resolve() const;
-
- private:
-  ClientSecurity given_;
-  std::string token_file_;
-};
-
-std::string flag_or_variable(const std::string& flag, const char* variable) {
-  const char* const value = std::getenv(variable);
-  return flag.empty() && value != nullptr ? value : flag;
-}
-
-void SecurityFlags::add_to(cli::Command command) {
-  command.text("--token-file", &token_file_,
-               "File with the client's token (default: $LOCKSTEP_TOKEN_FILE, or the token in $LOCKSTEP_TOKEN)");
-  command.flag("--tls", &given_.tls, "Connect with TLS; implied by the other --tls options");
-  command.text("--tls-ca", &given_.authority,
-               "PEM file with the trusted CAs (default: $LOCKSTEP_TLS_CA, or the system's CAs)");
-  command.text("--tls-cert", &given_.certificate, "PEM file with the client certificate");
-  command.text("--tls-key", &given_.key, "PEM file with the client certificate's private key");
-  command.text("--tls-server-name", &given_.server_name,
-               "Name that the node's certificate must have (default: the host in the node's address)");
-  command.flag("--allow-plaintext-token", &given_.allow_plaintext_token, "Send the token to remote hosts without TLS");
-}
-
-Result<ClientSecurity> SecurityFlags::resolve() const {
-  ClientSecurity security = given_;
-  security.authority = flag_or_variable(given_.authority, "LOCKSTEP_TLS_CA");
-  security.token = flag_or_variable("", "LOCKSTEP_TOKEN");
-  const std::string file = flag_or_variable(token_file_, "LOCKSTEP_TOKEN_FILE");
-  if (!file.empty()) security.token = LOCKSTEP_TRY(io::read_private_file("the token file", file));
-  security.token.erase(security.token.find_last_not_of(" \r\n") + 1);
-  if (!file.empty() && security.token.empty()) return fail(ErrorCode::usage, "the token file " + file + " is empty");
-  if (const auto loaded = client::TlsContext::create(security); !loaded) return fail(ErrorCode::usage, loaded.error());
-  return security;
-}
 
 /// The options and helpers that the query, send, subscribe and bench commands share.
 class ClientFlags {
@@ -91,8 +43,7 @@ class ClientFlags {
 
  private:
   std::string connect_;  ///< Comma-separated HOST:PORT list.
-  bool no_discover_ = false;
-  SecurityFlags security_;
+  ConnectionFlags connection_;
 };
 
 struct NamedActor {
@@ -103,29 +54,16 @@ struct NamedActor {
 void ClientFlags::add_to(cli::Command command) {
   command.text("--connect", &connect_, "Client HOST:PORT or ipc:PATH of any member, or a comma-separated list")
       .required();
-  command.flag("--no-discover", &no_discover_, "Use only the given addresses, not those that the members report");
-  security_.add_to(command);
+  connection_.add_to(command);
 }
 
 Result<ClientOptions> ClientFlags::resolve(int timeout_ms) const {
-  ClientOptions made;
-  made.security = LOCKSTEP_TRY(security_.resolve());
-  made.discover = !no_discover_;
+  if (connect_.empty()) return fail(ErrorCode::usage, "--connect requires HOST:PORT[,HOST:PORT...]");
+  ClientOptions made = LOCKSTEP_TRY(connection_.resolve(connect_));
   made.request_timeout = std::chrono::milliseconds(timeout_ms);
   // A member that hangs must leave time for the others.
   const auto connect_share = std::max(made.connect_timeout, made.request_timeout / 5);
   made.connect_timeout = std::min(connect_share, made.request_timeout);
-  std::stringstream list(connect_);
-  for (std::string address; std::getline(list, address, ',');) {
-    const auto at = client::is_local(address) ? io::Endpoint{address} : parse_endpoint(address);
-    if (!at) return fail(ErrorCode::usage, at.error().message + ", or ipc:PATH");
-    if (address == "ipc:") return fail(ErrorCode::usage, "'ipc:' lacks the path of the node's socket");
-    made.others.push_back({at->host, at->port});
-  }
-  if (made.others.empty()) return fail(ErrorCode::usage, "--connect requires HOST:PORT[,HOST:PORT...]");
-  made.host = made.others.front().host;
-  made.port = made.others.front().port;
-  made.others.erase(made.others.begin());
   return made;
 }
 

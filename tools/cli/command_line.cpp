@@ -88,6 +88,7 @@ void add_commands(cli::Command root, const Application* application, const Progr
   add_snapshot(operate);
   add_backup(operate, application);
   if (application != nullptr) add_restore(operate, *application);
+  add_link(operate);
   add_credentials(operate);
   add_clock(operate);
   add_skip(operate);

@@ -35,6 +35,7 @@ void add_upgrade(cli::Command parent, const Application* application);
 void add_snapshot(cli::Command parent);
 void add_backup(cli::Command parent, const Application* application);
 void add_restore(cli::Command parent, const Application& application);
+void add_link(cli::Command parent);
 void add_credentials(cli::Command parent);
 void add_clock(cli::Command parent);
 void add_skip(cli::Command parent);

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <memory>
+#include <set>
 #include <string>
 
 #include "base/json_text.hpp"
@@ -25,73 +27,115 @@ class DevCommand final : private DevObserver {
 
   Result<ExitCode> run() {
     LOCKSTEP_TRY(require_schemas(application_));
+    if (!options_.groups.empty() && options_.relay == anonymous)
+      return fail(ErrorCode::usage, "--groups needs a program with a GroupLink; see docs/guides/partitioning.md");
+    if (std::set(options_.groups.begin(), options_.groups.end()).size() != options_.groups.size() ||
+        options_.groups.size() > max_dev_groups)
+      return fail(ErrorCode::usage, fmt::format("--groups takes up to {} different names", max_dev_groups));
     return cluster_.run();
   }
 
  private:
   Result<void> on_ready() override {
-    const std::deque<DevNode>& nodes = cluster_.nodes();
-    const DevDirectory& directory = cluster_.directory();
-    const bool is_cluster = nodes.size() > 1;
-    const std::string console =
-        console_url(io::Endpoint{.port = nodes.front().ports[admin_port].port()}, directory.token());
-    nlohmann::json page{{"leader", cluster_.leader()},
-                        {"data", directory.path()},
-                        {"temporary", directory.is_temporary()},
-                        {"console", console}};
+    const DevGroup& first = cluster_.groups().front();
+    const std::optional<DevProcess>& relay = cluster_.relay();
+    nlohmann::json page = json_of(first);
+    page["data"] = cluster_.path();
+    page["temporary"] = cluster_.is_temporary();
+    std::string text;
+    for (const DevGroup& group : cluster_.groups()) {
+      text += table_of(group) + "\n";
+      if (relay) page["groups"][group.name] = json_of(group);
+    }
+    text += fmt::format("data and logs  {} ({})\n", cluster_.path(),
+                        cluster_.is_temporary() ? "deleted on exit; use --data DIR to keep data" : "kept");
+    for (const DevGroup& group : cluster_.groups())
+      text += fmt::format("{:<14} {}\n", "console " + group.name, console_of(group));
+    if (relay) {
+      const std::string monitoring = relay->ports.front().address();
+      page["relay"] = {{"pid", relay->process.pid()}, {"monitoring", monitoring}};
+      text += fmt::format("relay          pid {}, http://{}/metrics\n", relay->process.pid(), monitoring);
+    }
+    if (const auto request = example_request(application_)) {
+      const std::string curl = fmt::format("curl {}{} -d {}", first.nodes.size() > 1 ? "-L " : "",
+                                           shell_word((DevCluster::uses_client_tls() ? "https://" : "") +
+                                                      first.nodes.front().ports[http_port].address() + request->path),
+                                           shell_word(request->body));
+      page["curl"] = curl;
+      text += fmt::format("try a request  {}\n", curl);
+    }
+    if (first.nodes.size() >= 3)
+      text += fmt::format("try a failover kill -9 $(cat {})\n", shell_word(first.directory.path() + "/leader.pid"));
+    if (!std::ranges::all_of(cluster_.groups(), &DevGroup::leader)) {
+      text += "\nno node accepts requests yet; see the logs";
+    } else {
+      text += relay && !relay->is_serving ? "\nthe groups are not linked yet; see link.log" : "\nready";
+    }
+    return say("ready", page, text + (options_.exec.empty() ? "; press Ctrl-C to stop" : ""));
+  }
+
+  static std::string console_of(const DevGroup& group) {
+    return console_url(io::Endpoint{.port = group.nodes.front().ports[admin_port].port()}, group.directory.token());
+  }
+
+  nlohmann::json json_of(const DevGroup& group) const {
+    nlohmann::json page{{"leader", group.leader}, {"data", group.directory.path()}, {"console", console_of(group)}};
+    for (const DevProcess& node : group.nodes) {
+      nlohmann::json entry{{"node", node.id}, {"pid", node.process.pid()}, {"data", node.path}};
+      for (std::size_t i = 0; i < cluster_.ports().size(); ++i) entry[dev_ports[i].name] = node.ports[i].address();
+      page["nodes"].push_back(entry);
+    }
+    return page;
+  }
+
+  std::string table_of(const DevGroup& group) const {
     const auto row = [&](const auto& id, const auto& pid, const auto& cell, std::string_view note) {
       std::string line = fmt::format("{:<6}{:<9}", id, pid);
       for (std::size_t i = 0; i < cluster_.ports().size(); ++i) line += fmt::format("{:<17}", cell(i));
       line += note;
       return line.erase(line.find_last_not_of(' ') + 1) + "\n";
     };
-    std::string text = row("node", "pid", [](std::size_t i) { return dev_ports[i].name; }, "");
-    for (const DevNode& node : nodes) {
+    std::string text = group.name.empty() ? "" : fmt::format("group {}\n", group.name);
+    text += row("node", "pid", [](std::size_t i) { return dev_ports[i].name; }, "");
+    for (const DevProcess& node : group.nodes) {
       const auto address = [&](std::size_t i) { return node.ports[i].address(); };
-      text += row(node.id, node.process.pid(), address, is_cluster && node.id == cluster_.leader() ? "leader" : "");
-      nlohmann::json entry{{"node", node.id}, {"pid", node.process.pid()}, {"data", directory.node_path(node.id)}};
-      for (std::size_t i = 0; i < cluster_.ports().size(); ++i) entry[dev_ports[i].name] = address(i);
-      page["nodes"].push_back(entry);
+      text +=
+          row(node.id, node.process.pid(), address, group.nodes.size() > 1 && node.id == group.leader ? "leader" : "");
     }
-    text += fmt::format("\ndata and logs  {} ({})\nconsole        {}\n", directory.path(),
-                        directory.is_temporary() ? "deleted on exit; use --data DIR to keep data" : "kept", console);
-    if (const auto request = example_request(application_)) {
-      const std::string curl = fmt::format("curl {}{} -d {}", is_cluster ? "-L " : "",
-                                           shell_word((DevCluster::uses_client_tls() ? "https://" : "") +
-                                                      nodes.front().ports[http_port].address() + request->path),
-                                           shell_word(request->body));
-      page["curl"] = curl;
-      text += fmt::format("try a request  {}\n", curl);
-    }
-    if (nodes.size() >= 3)
-      text += fmt::format("try a failover kill -9 $(cat {})\n", shell_word(directory.path() + "/leader.pid"));
-    text += cluster_.leader() == 0 ? "\nno node accepts requests yet; see the logs" : "\nready";
-    return say("ready", page, text + (options_.exec.empty() ? "; press Ctrl-C to stop" : ""));
+    return text;
   }
 
-  /// Includes the end of the node's log, because a temporary directory is deleted with its logs.
-  void on_failed_start(const DevNode& node, ExitStatus status, ExitCode code) override {
-    std::string text = fmt::format("node {} {} during startup:{}", node.id, status.text(), cluster_.log_tail(node));
+  /// Includes the end of the log, because a temporary directory is deleted with its logs.
+  void on_failed_start(const DevProcess& node, ExitStatus status, ExitCode code) override {
+    std::string text = fmt::format("{} {} during startup:{}", node.title, status.text(), node.log_tail());
     if (code == ExitCode::incompatible || code == ExitCode::different)
-      text += fmt::format("\nto discard the data instead, delete {}", cluster_.directory().path());
+      text += fmt::format("\nto discard the data instead, delete {}", cluster_.path());
     report({ErrorCode::io, text});
   }
 
-  Result<void> on_exit(const DevNode& node, ExitStatus status) override {
+  Result<void> on_exit(const DevProcess& node, ExitStatus status) override {
     const bool is_expected = status.shell_status() == 0 || status.signal == SIGKILL;
-    return say("exited", {{"node", node.id}, {"reason", status.text()}, {"restart_s", node.restart_pause.count()}},
-               fmt::format("node {} {}; restarting it in {} s{}", node.id, status.text(), node.restart_pause.count(),
-                           is_expected ? "" : cluster_.log_tail(node)));
+    return say("exited", about(node, {{"reason", status.text()}, {"restart_s", node.restart_pause.count()}}),
+               fmt::format("{} {}; restarting it in {} s{}", node.title, status.text(), node.restart_pause.count(),
+                           is_expected ? "" : node.log_tail()));
   }
 
-  Result<void> on_restart(const DevNode& node) override {
-    return say("restarted", {{"node", node.id}, {"pid", node.process.pid()}},
-               fmt::format("node {} is running again, with pid {}", node.id, node.process.pid()));
+  Result<void> on_restart(const DevProcess& node) override {
+    return say("restarted", about(node, {{"pid", node.process.pid()}}),
+               fmt::format("{} is running again, with pid {}", node.title, node.process.pid()));
   }
 
-  Result<void> on_new_leader(const DevNode& node) override {
-    return say("leader", {{"node", node.id}, {"pid", node.process.pid()}},
-               fmt::format("node {} is the leader, with pid {}", node.id, node.process.pid()));
+  Result<void> on_new_leader(const DevProcess& node) override {
+    return say("leader", about(node, {{"pid", node.process.pid()}}),
+               fmt::format("{} is the leader, with pid {}", node.title, node.process.pid()));
+  }
+
+  /// Adds the process to the fields of an event.
+  static nlohmann::json about(const DevProcess& child, nlohmann::json fields) {
+    if (child.id == 0) fields["relay"] = true;
+    if (child.id != 0) fields["node"] = child.id;
+    if (!child.group.empty()) fields["group"] = child.group;
+    return fields;
   }
 
   void on_stopping() override {
@@ -99,10 +143,8 @@ class DevCommand final : private DevObserver {
   }
 
   Result<void> on_stopped() override {
-    const DevDirectory& directory = cluster_.directory();
-    return say(
-        "stopped", {},
-        directory.is_temporary() ? "stopped; the data is deleted" : "stopped; the data is in " + directory.path());
+    return say("stopped", {},
+               cluster_.is_temporary() ? "stopped; the data is deleted" : "stopped; the data is in " + cluster_.path());
   }
 
   /// Prints `text`, or `fields` with --json.
@@ -123,10 +165,17 @@ class DevCommand final : private DevObserver {
 void add_dev(cli::Command parent, const Application& application, const Program& program) {
   auto options = std::make_shared<DevFlags>();
   options->serves_resp = program.resp != nullptr;
+  if (const ActorType* const link = application.actor(detail::link_type)) options->relay = link->relay;
   cli::Command command = parent.add("dev", "Run a local node or cluster for development",
                                     [&, options] { return conclude(DevCommand(application, *options).run()); });
   command.integer("--nodes", &options->nodes, "Number of nodes (default: 1, or as many as --data already holds)", 1,
                   max_dev_nodes);
+  command.list("--groups", &options->groups, "Run a group for each name, such as us,eu, and a relay between them")
+      .comma_separated()
+      .check([](const std::string& name) {
+        const bool is_plain = name.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789_") == std::string::npos;
+        return is_plain && StringKeys<>::rule.contains(name) ? std::string() : "use up to 64 of a-z, 0-9 and _";
+      });
   command.text("--data", &options->data, "Keep the data and logs in this directory (default: delete them on exit)");
   command.text("--releases", &options->releases, "Directory with an executable NAME-N for each release N");
   command.flag("--free-ports", &options->free_ports, "Use any free ports instead of 7070, 8080, 9000 and so on");

@@ -65,6 +65,7 @@ ExploredHandler explored_handler(const Application& application, const explore::
 std::vector<ExploredHandler> explored_handlers(const Application& application, const explore::Report& report) {
   std::vector<ExploredHandler> all;
   for (const ActorType& actor : application.actors()) {
+    if (actor.is_link()) continue;
     for (const Handler& handler : actor.handlers)
       all.push_back(explored_handler(application, report, actor, handler, Tally::Role::on));
     for (const CallType& call : actor.calls)

@@ -5,10 +5,12 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cctype>
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
 
+#include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "server/admin/admin_client.hpp"
 
@@ -32,7 +34,69 @@ bool ignores_hangup() {
   return ::sigaction(SIGHUP, nullptr, &action) == 0 && action.sa_handler == SIG_IGN;
 }
 
+/// Reserves port `preferred`, or any other if that is 0 or in use.
+Result<ReservedPort> reserve_dev_port(std::size_t preferred) {
+  auto port = ReservedPort::take(static_cast<std::uint16_t>(preferred));
+  if (!port) port = ReservedPort::take(0);
+  if (!port) return system_failure("bind", "a port on 127.0.0.1", errno);
+  return std::move(*port);
+}
+
+/// Runs a command of this executable, which creates its ready file once it serves.
+Result<void> start_dev_process(DevProcess& child, std::vector<std::string> arguments) {
+  const std::string log_path = child.path + ".log";
+  ::unlink((child.path + ".json").c_str());
+  arguments.insert(arguments.begin(), program_invocation_name);
+  arguments.push_back("--ready-file=" + child.path + ".json");
+  child.log_start = std::max<std::streamoff>(std::ifstream(log_path, std::ios::ate).tellg(), 0);
+  const Descriptor log_file(::open(log_path.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0666));
+  if (!log_file.is_open()) return system_failure("open", log_path, errno);
+  // In its own process group, the child does not receive Ctrl-C, so that stop() decides the order.
+  child.process = LOCKSTEP_TRY(
+      ChildProcess::start({.file = own_executable(),
+                           .arguments = std::move(arguments),
+                           .descriptors = {{STDOUT_FILENO, log_file.get()}, {STDERR_FILENO, log_file.get()}},
+                           .own_process_group = true,
+                           .reset_signals = true}));
+  return {};
+}
+
+/// Sets the variables of --exec that describe one group.
+void export_group(const DevGroup& group, std::string suffix) {
+  for (char& c : suffix) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
+  const std::string url =
+      (DevCluster::uses_client_tls() ? "https://" : "http://") + group.nodes.front().ports[http_port].address();
+  ::setenv(("DEV_CONNECT" + suffix).c_str(), group.addresses(native_port).c_str(), 1);
+  ::setenv(("DEV_ADMIN" + suffix).c_str(), group.addresses(admin_port).c_str(), 1);
+  ::setenv(("DEV_URL" + suffix).c_str(), url.c_str(), 1);
+}
+
+/// Returns the names of the groups that `dev --groups` has stored in `path`.
+std::vector<std::string> groups_in(const std::string& path) {
+  std::vector<std::string> names;
+  std::error_code ignored;
+  for (const auto& entry : std::filesystem::directory_iterator(path, ignored))
+    if (std::filesystem::exists(entry.path() / "dev.json", ignored)) names.push_back(entry.path().filename());
+  std::ranges::sort(names);
+  return names;
+}
+
 }  // namespace
+
+std::string DevProcess::log_tail() const {
+  std::ifstream file(path + ".log");
+  file.seekg(log_start);
+  std::deque<std::string> lines;
+  for (std::string line; std::getline(file, line);) {
+    lines.push_back("\n  " + line);
+    if (lines.size() > 20) lines.pop_front();
+  }
+  return join(lines, "");
+}
+
+std::string DevGroup::addresses(DevPortIndex port) const {
+  return join(nodes, ",", [&](const DevProcess& node) { return node.ports[port].address(); });
+}
 
 DevCluster::DevCluster(const DevOptions& options, DevObserver& observer)
     : options_(options), observer_(observer), signals_{SIGTERM, SIGINT, ignores_hangup() ? SIGTERM : SIGHUP} {}
@@ -42,14 +106,16 @@ bool DevCluster::uses_client_tls() {
   return certificate != nullptr && *certificate != '\0';
 }
 
-std::string DevCluster::addresses(DevPortIndex port) const {
-  return join(nodes_, ",", [&](const DevNode& node) { return node.ports[port].address(); });
+DevCluster::~DevCluster() {
+  relay_.reset();
+  groups_.clear();
+  if (std::error_code ignored; is_temporary() && !path_.empty()) std::filesystem::remove_all(path_, ignored);
 }
 
 Result<ExitCode> DevCluster::run() {
   std::signal(SIGPIPE, SIG_IGN);
   std::signal(SIGCHLD, SIG_DFL);
-  LOCKSTEP_TRY(directory_.open(options_.data, options_.nodes));
+  LOCKSTEP_TRY(open_directories());
   const Result<ExitCode> code = supervise();
   if (is_ready_) observer_.on_stopping();
   const Result<void> stopped = stop();
@@ -59,144 +125,164 @@ Result<ExitCode> DevCluster::run() {
   return code;
 }
 
-Result<ExitCode> DevCluster::supervise() {
-  for (std::uint32_t id = 1; id <= directory_.nodes(); ++id) {
-    nodes_.emplace_back().id = id;
-    LOCKSTEP_TRY(reserve_ports(nodes_.back()));
+Result<void> DevCluster::open_directories() {
+  path_ = is_temporary() ? LOCKSTEP_TRY(make_temporary_directory("lockstep-dev")) : options_.data;
+  while (path_.size() > 1 && path_.ends_with('/')) path_.pop_back();
+  if (options_.groups.empty()) {
+    if (const std::vector<std::string> stored = groups_in(path_); !stored.empty())
+      return fail(ErrorCode::usage,
+                  fmt::format("{} has the data of several groups; add --groups {}, or use another directory", path_,
+                              join(stored, ",")));
+    return groups_.emplace_back().directory.open(path_, options_.nodes);
   }
-  for (DevNode& node : nodes_) LOCKSTEP_TRY(start(node));
-  // Limit the wait for a leader. If the members have halted because a handler keeps crashing, no leader will ever
-  // accept requests.
-  const auto leader_deadline = DevClock::now() + std::chrono::seconds(30);
-  while (!signals_.wait(is_ready_ ? 100 : 20)) {
-    for (DevNode& node : nodes_) {
-      LOCKSTEP_TRY(watch(node));
-      if (startup_failure_) return *startup_failure_;
+  if (std::error_code ignored; std::filesystem::exists(path_ + "/dev.json", ignored))
+    return fail(ErrorCode::usage,
+                fmt::format("{} has the data of one group; omit --groups, or use another directory", path_));
+  for (const std::string& name : options_.groups) {
+    DevGroup& group = groups_.emplace_back();
+    group.name = name;
+    LOCKSTEP_TRY(group.directory.open(path_ + "/" + name, options_.nodes));
+    LOCKSTEP_TRY(group.directory.admit_relay(options_.relay));
+  }
+  relay_ = DevProcess{"the relay", path_ + "/link"};
+  relay_->ports.push_back(LOCKSTEP_TRY(reserve_dev_port(0)));
+  return {};
+}
+
+/// The ports of group `index` are higher by ten times that number.
+Result<void> DevCluster::add_nodes(DevGroup& group, std::size_t index) const {
+  for (std::uint32_t id = 1; id <= group.directory.nodes(); ++id) {
+    const std::string title = fmt::format("node {}{}{}", id, group.name.empty() ? "" : " of ", group.name);
+    group.nodes.push_back({title, group.directory.node_path(id), group.name, id});
+    for (const DevPort& kind : ports()) {
+      const std::size_t preferred = options_.free_ports ? 0 : kind.first + 10 * index + id - 1;
+      group.nodes.back().ports.push_back(LOCKSTEP_TRY(reserve_dev_port(preferred)));
     }
-    LOCKSTEP_TRY(find_leader());
-    if (!is_ready_ && std::ranges::all_of(nodes_, &DevNode::is_serving) &&
-        (leader_ != 0 || DevClock::now() > leader_deadline)) {
+  }
+  return {};
+}
+
+Result<ExitCode> DevCluster::supervise() {
+  for (std::size_t index = 0; index != groups_.size(); ++index) LOCKSTEP_TRY(add_nodes(groups_[index], index));
+  // Limit the wait for a leader. If the members have halted because a handler keeps crashing, no leader will ever
+  // accept requests. A link may never work either.
+  const auto deadline = DevClock::now() + std::chrono::seconds(30);
+  const auto serves = [](const DevGroup& group) { return std::ranges::all_of(group.nodes, &DevProcess::is_serving); };
+  do {
+    for (DevGroup& group : groups_) LOCKSTEP_TRY(watch(group));
+    const bool have_nodes_started = is_ready_ || std::ranges::all_of(groups_, serves);
+    if (relay_ && have_nodes_started) LOCKSTEP_TRY(watch(*relay_, [this] { return start_relay(); }));
+    if (startup_failure_) return *startup_failure_;
+    const bool is_usable = std::ranges::all_of(groups_, &DevGroup::leader) && (!relay_ || relay_->is_serving);
+    if (!is_ready_ && have_nodes_started && (is_usable || DevClock::now() > deadline)) {
       is_ready_ = true;
       LOCKSTEP_TRY(observer_.on_ready());
       if (!options_.exec.empty()) LOCKSTEP_TRY(start_command());
     }
     if (const auto status = command_.poll()) return static_cast<ExitCode>(status->shell_status());
-  }
+  } while (!signals_.wait(is_ready_ ? 100 : 20));
   return options_.exec.empty() ? ExitCode::success : ExitCode::incomplete;
 }
 
-Result<void> DevCluster::reserve_ports(DevNode& node) const {
-  for (const DevPort& kind : ports()) {
-    auto port = ReservedPort::take(options_.free_ports ? 0 : static_cast<std::uint16_t>(kind.first + node.id - 1));
-    if (!port) port = ReservedPort::take(0);
-    if (!port) return system_failure("bind", "a port on 127.0.0.1", errno);
-    node.ports.push_back(std::move(*port));
-  }
-  return {};
-}
-
-Result<void> DevCluster::start(DevNode& node) {
-  const auto path = [&](const char* suffix) { return directory_.node_path(node.id, suffix); };
-  LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));
-  ::unlink(path(".json").c_str());
-  std::vector<std::string> argv{program_invocation_name, "serve", "--config=" + path(".toml"), "--data=" + path(""),
-                                "--ready-file=" + path(".json")};
+Result<void> DevCluster::start_node(const DevGroup& group, DevProcess& node) const {
+  LOCKSTEP_TRY(group.directory.write_config(node.id, group.addresses(admin_port)));
+  std::vector<std::string> arguments{"serve", "--config=" + node.path + ".toml", "--data=" + node.path};
   for (std::size_t i = 0; i < ports().size(); ++i)
-    argv.push_back(fmt::format("{}={}", dev_ports[i].flag, node.ports[i].address()));
-  if (!options_.releases.empty()) argv.push_back("--releases=" + options_.releases);
-  node.log_start = std::max<std::streamoff>(std::ifstream(path(".log"), std::ios::ate).tellg(), 0);
-  const Descriptor log_file(::open(path(".log").c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0666));
-  if (!log_file.is_open()) return system_failure("open", path(".log"), errno);
-  // In its own process group, the node does not receive Ctrl-C, so that stop() decides the order.
-  node.process = LOCKSTEP_TRY(
-      ChildProcess::start({.file = own_executable(),
-                           .arguments = std::move(argv),
-                           .descriptors = {{STDOUT_FILENO, log_file.get()}, {STDERR_FILENO, log_file.get()}},
-                           .own_process_group = true,
-                           .reset_signals = true}));
-  return {};
+    arguments.push_back(fmt::format("{}={}", dev_ports[i].flag, node.ports[i].address()));
+  if (!options_.releases.empty()) arguments.push_back("--releases=" + options_.releases);
+  return start_dev_process(node, std::move(arguments));
 }
 
-Result<void> DevCluster::watch(DevNode& node) {
-  if (node.process.pid() == 0) return DevClock::now() < node.restart_at ? Result<void>{} : start(node);
-  if (const auto status = node.process.poll()) {
+Result<void> DevCluster::start_relay() {
+  std::vector<std::string> arguments{"link", "--token-file=" + path_ + "/{group}/link.token",
+                                     "--monitoring=" + relay_->ports.front().address()};
+  if (uses_client_tls()) arguments.push_back(fmt::format("--tls-ca={}", std::getenv("LOCKSTEP_CLIENTS_CERTIFICATE")));
+  for (const DevGroup& group : groups_) arguments.push_back(group.name + "=" + group.addresses(native_port));
+  return start_dev_process(*relay_, std::move(arguments));
+}
+
+Result<void> DevCluster::watch(DevProcess& child, const std::function<Result<void>()>& start) {
+  if (startup_failure_) return {};
+  if (child.process.pid() == 0) return DevClock::now() < child.restart_at ? Result<void>{} : start();
+  if (const auto status = child.process.poll()) {
     if (!is_ready_) {
       startup_failure_ = status->code != 0 ? static_cast<ExitCode>(status->code) : ExitCode::system_error;
-      observer_.on_failed_start(node, *status, *startup_failure_);
+      observer_.on_failed_start(child, *status, *startup_failure_);
       return {};
     }
-    const auto longer_pause = std::min(2 * node.restart_pause, DevNode::longest_restart_pause);
-    node.restart_pause = node.is_serving ? DevNode::first_restart_pause : longer_pause;
-    node.is_serving = false;
-    node.restart_at = DevClock::now() + node.restart_pause;
-    return observer_.on_exit(node, *status);
+    const auto longer_pause = std::min(2 * child.restart_pause, DevProcess::longest_restart_pause);
+    child.restart_pause = child.is_serving ? DevProcess::first_restart_pause : longer_pause;
+    child.is_serving = false;
+    child.restart_at = DevClock::now() + child.restart_pause;
+    return observer_.on_exit(child, *status);
   }
-  if (node.is_serving || ::access(directory_.node_path(node.id, ".json").c_str(), F_OK) != 0) return {};
-  node.is_serving = true;
-  // The node has data now, so remove `bootstrap` (permission to create a new cluster) from its configuration file.
-  LOCKSTEP_TRY(directory_.write_config(node.id, addresses(admin_port)));
-  if (!is_ready_) return {};
-  return observer_.on_restart(node);
+  if (child.is_serving || ::access((child.path + ".json").c_str(), F_OK) != 0) return {};
+  child.is_serving = true;
+  return is_ready_ ? observer_.on_restart(child) : Result<void>{};
 }
 
-Result<void> DevCluster::find_leader() {
-  const auto leads = [&](const DevNode& node) {
-    if (!node.is_serving || nodes_.size() == 1) return node.is_serving;
+Result<void> DevCluster::watch(DevGroup& group) {
+  for (DevProcess& node : group.nodes) {
+    const bool was_serving = node.is_serving;
+    LOCKSTEP_TRY(watch(node, [&] { return start_node(group, node); }));
+    // The node has data now, so remove `bootstrap` (permission to create a new cluster) from its configuration file.
+    if (node.is_serving && !was_serving)
+      LOCKSTEP_TRY(group.directory.write_config(node.id, group.addresses(admin_port)));
+  }
+  return startup_failure_ ? Result<void>{} : find_leader(group);
+}
+
+Result<void> DevCluster::find_leader(DevGroup& group) {
+  const auto leads = [&](const DevProcess& node) {
+    if (!node.is_serving || group.nodes.size() == 1) return node.is_serving;
     const auto status = get_status(io::Endpoint{.port = node.ports[admin_port].port()}, 1000);
     return status && status->cluster.accepts_requests;
   };
-  if (leader_ != 0 && leads(nodes_[leader_ - 1])) return {};
-  const auto found = std::ranges::find_if(nodes_, leads);
-  const std::uint32_t leader = found == nodes_.end() ? 0 : found->id;
-  if (leader == leader_) return {};
-  leader_ = leader;
-  if (leader == 0) return directory_.write_leader(0);
-  LOCKSTEP_TRY(directory_.write_leader(found->process.pid()));
-  if (!is_ready_ || nodes_.size() == 1) return {};
+  if (group.leader != 0 && leads(group.nodes[group.leader - 1])) return {};
+  const auto found = std::ranges::find_if(group.nodes, leads);
+  const std::uint32_t leader = found == group.nodes.end() ? 0 : found->id;
+  if (leader == group.leader) return {};
+  group.leader = leader;
+  if (leader == 0) return group.directory.write_leader(0);
+  LOCKSTEP_TRY(group.directory.write_leader(found->process.pid()));
+  if (!is_ready_ || group.nodes.size() == 1) return {};
   return observer_.on_new_leader(*found);
 }
 
 Result<void> DevCluster::start_command() {
-  ::setenv("DEV_CONNECT", addresses(native_port).c_str(), 1);
-  ::setenv("DEV_ADMIN", addresses(admin_port).c_str(), 1);
-  ::setenv("DEV_URL",
-           ((uses_client_tls() ? "https://" : "http://") + nodes_.front().ports[http_port].address()).c_str(), 1);
+  export_group(groups_.front(), "");
+  for (const DevGroup& group : groups_)
+    if (!group.name.empty()) export_group(group, "_" + group.name);
   command_ = LOCKSTEP_TRY(
       ChildProcess::start({.file = "/bin/sh", .arguments = {"sh", "-c", options_.exec}, .reset_signals = true}));
   return {};
 }
 
-/// Stops the nodes one at a time. The leader stops first, because it needs its followers to commit its pending
+/// Stops the processes one at a time. A leader stops before its followers, because it needs them to commit its pending
 /// requests.
 Result<void> DevCluster::stop() {
   command_.signal(SIGTERM);
+  std::vector<DevProcess*> children;
+  if (relay_) children.push_back(&*relay_);
+  for (DevGroup& group : groups_) {
+    for (std::size_t i = 0; i < group.nodes.size(); ++i)
+      children.push_back(&group.nodes[(std::max(group.leader, 1U) - 1 + i) % group.nodes.size()]);
+  }
   Result<void> result;
   bool is_forced = false;
-  for (std::size_t i = 0; i < nodes_.size(); ++i) {
-    DevNode& node = nodes_[(std::max(leader_, 1U) - 1 + i) % nodes_.size()];
-    node.process.signal(SIGTERM);
-    node.process.signal(SIGCONT);
+  for (DevProcess* const child : children) {
+    child->process.signal(SIGTERM);
+    child->process.signal(SIGCONT);
     const auto deadline = DevClock::now() + std::chrono::seconds(60);
-    while (node.process.pid() != 0) {
+    while (child->process.pid() != 0) {
       is_forced = is_forced || signals_.wait(10) || DevClock::now() > deadline;
-      if (is_forced) node.process.signal(SIGKILL);
-      if (const auto status = node.process.poll(); status && status->shell_status() != 0 && node.is_serving)
-        result =
-            fail(ErrorCode::io, fmt::format("node {} {} while stopping:{}", node.id, status->text(), log_tail(node)));
+      if (is_forced) child->process.signal(SIGKILL);
+      if (const auto status = child->process.poll(); status && status->shell_status() != 0 && child->is_serving)
+        result = fail(ErrorCode::io,
+                      fmt::format("{} {} while stopping:{}", child->title, status->text(), child->log_tail()));
     }
   }
   return result;
-}
-
-std::string DevCluster::log_tail(const DevNode& node) const {
-  std::ifstream file(directory_.node_path(node.id, ".log"));
-  file.seekg(node.log_start);
-  std::deque<std::string> lines;
-  for (std::string line; std::getline(file, line);) {
-    lines.push_back("\n  " + line);
-    if (lines.size() > 20) lines.pop_front();
-  }
-  return join(lines, "");
 }
 
 }  // namespace lockstep

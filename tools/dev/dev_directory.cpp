@@ -15,9 +15,9 @@
 #include <thread>
 
 #include "base/json_text.hpp"
-#include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "base/text_file.hpp"
+#include "runtime/perimeter/credentials_file.hpp"
 #include "server/admin/admin_access.hpp"
 
 namespace lockstep {
@@ -65,15 +65,11 @@ std::optional<ReservedPort> ReservedPort::take(std::uint16_t port) {
 }
 
 DevDirectory::~DevDirectory() {
-  std::error_code ignored;
   if (is_open_) (void)write_leader(0);
-  if (is_temporary_) std::filesystem::remove_all(path_, ignored);
 }
 
 Result<void> DevDirectory::open(const std::string& path, std::uint32_t nodes) {
-  path_ = path.empty() ? LOCKSTEP_TRY(make_temporary_directory("lockstep-dev")) : path;
-  is_temporary_ = path.empty();
-  while (path_.size() > 1 && path_.ends_with('/')) path_.pop_back();
+  path_ = path;
   std::error_code error;
   std::filesystem::create_directories(path_, error);
   if (error) return system_failure("create", path_, error.value());
@@ -133,11 +129,22 @@ std::string DevDirectory::node_path(std::uint32_t node, const char* suffix) cons
   return fmt::format("{}/node{}{}", path_, node, suffix);
 }
 
+Result<void> DevDirectory::admit_relay(Principal relay) {
+  const std::string file = path_ + "/link.token";
+  if (std::error_code ignored; !std::filesystem::exists(file, ignored)) LOCKSTEP_TRY(write_dev_secret(file));
+  const std::string token = LOCKSTEP_TRY(read_admin_token(file));
+  has_relay_ = true;
+  return write_text_file(path_ + "/credentials", fmt::format("{} {} relay\n", relay, token_id(token)), 0644);
+}
+
 Result<void> DevDirectory::write_config(std::uint32_t node, const std::string& admins) const {
   std::string text = fmt::format(
       "# `dev` overwrites this file. Use LOCKSTEP_SECTION_KEY variables to change settings.\n"
       "admin.token_file = {}\nadmin.members = {}\nlog.actor_file = {}\n",
       json_text(path_ + "/operator.token"), json_text(admins), json_text(node_path(node, "-actors.log")));
+  if (has_relay_)
+    text +=
+        fmt::format("clients.credentials = {}\nclients.allow_anonymous = true\n", json_text(path_ + "/credentials"));
   if (!peers_.empty()) {
     int id = 0;
     const auto member = [&](const ReservedPort& peer) { return fmt::format("{}={}", ++id, peer.address()); };

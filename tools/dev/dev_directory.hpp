@@ -13,6 +13,7 @@
 #include "base/error.hpp"
 #include "journal/disk/directory_lock.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "lockstep/address.hpp"
 
 namespace lockstep {
 
@@ -39,21 +40,21 @@ inline constexpr std::uint32_t max_dev_nodes = 9;
 class DevDirectory {
  public:
   DevDirectory() = default;
-  /// Deletes the directory if it is temporary.
   ~DevDirectory();
 
-  /// Opens or creates the directory. An empty `path` creates a temporary one. If `nodes` is 0, an existing directory
-  /// keeps its number of nodes, and a new one has one node.
+  /// Opens or creates the directory. If `nodes` is 0, an existing directory keeps its number of nodes, and a new one
+  /// has one node.
   [[nodiscard]] Result<void> open(const std::string& path, std::uint32_t nodes);
 
   [[nodiscard]] const std::string& path() const { return path_; }
-  [[nodiscard]] bool is_temporary() const { return is_temporary_; }
   [[nodiscard]] std::uint32_t nodes() const { return nodes_; }
   /// Returns the admin token that all nodes accept.
   [[nodiscard]] const std::string& token() const { return token_; }
   /// Returns the node's data directory, followed by `suffix`.
   [[nodiscard]] std::string node_path(std::uint32_t node, const char* suffix = "") const;
 
+  /// Creates link.token if necessary, and makes later configurations accept that token as this principal.
+  [[nodiscard]] Result<void> admit_relay(Principal relay);
   /// Writes the node's configuration, which sets `bootstrap` only while the node has no data.
   [[nodiscard]] Result<void> write_config(std::uint32_t node, const std::string& admins) const;
   /// Writes leader.pid, or removes it if `pid` is 0.
@@ -64,13 +65,13 @@ class DevDirectory {
   [[nodiscard]] Result<void> load(std::uint32_t nodes);
 
   std::string path_;
-  bool is_temporary_ = false;
   bool is_open_ = false;
   PosixDisk disk_;
   DirectoryLock lock_;
   std::uint32_t nodes_ = 0;
   std::vector<ReservedPort> peers_;  ///< Empty for a standalone node.
   std::string token_;
+  bool has_relay_ = false;
 };
 
 }  // namespace lockstep

@@ -1,0 +1,169 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests `link`, `dev --groups` and `replay trace --group`. The link simulation covers faults, and groups_demo.py kills members."""
+
+import contextlib
+import os
+import re
+import signal
+import urllib.request
+from pathlib import Path
+
+import pytest
+import yaml
+
+from groups_demo import Region, records, region_of
+from node import Process, free_ports, run, wait_until
+from programs import bank, lockstep, regions, root
+from support import Dev, fails, run_json, serve
+
+names = "us", "eu"
+
+
+@pytest.fixture(autouse=True)
+def environment(work):
+    os.environ.update(TMPDIR=work, LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20), no_proxy="*")
+
+
+def add_token(name, principal=9):
+    Path(f"{name}.token").touch(0o600)
+    Path(f"{name}.token").write_text(run(lockstep, "credentials", "add", "credentials", "--principal", str(principal)))
+
+
+class Groups(contextlib.ExitStack):
+    """Two standalone nodes, whose addresses outlast their processes."""
+
+    def __init__(self):
+        super().__init__()
+        self.addresses = dict(zip(names, (f"127.0.0.1:{port}" for port in free_ports(2))))
+        self.nodes, self.clients = {}, {}
+        for name in names:
+            add_token(name)
+
+    def start(self, name, data=None):
+        self.nodes[name] = self.enter_context(serve(regions, data or name, "--credentials", "credentials", "--allow-anonymous",
+                                                    "--http", "127.0.0.1:0", listen=self.addresses[name]))
+        self.clients[name] = Region("http://" + self.nodes[name].addresses["http"])
+
+    def link(self):
+        for name in names:
+            self.start(name)
+        self.relay = self.enter_context(Process(lockstep, "link", *map("=".join, self.addresses.items()), "--token-file",
+                                                "{group}.token", "--monitoring", "127.0.0.1:0"))
+        self.relay.wait_log("all groups are linked")
+        self.clients["us"].deposit(1, 1000)
+
+    def metric(self, name, source, destination):
+        address = re.search(r"monitoring on (\S+)", self.relay.log_text())[1]
+        page = urllib.request.urlopen(f"http://{address}/metrics").read().decode()
+        return float(re.search(rf'lockstep_link_{name}{{from="{source}",to="{destination}"}} (.+)', page)[1])
+
+    def settle(self):
+        wait_until("the transfers are settled", lambda: self.clients["us"].total("unsettled_cents") == 0, self.relay.log_text)
+
+
+def test_a_group_serves_while_the_other_is_stopped_and_its_calls_complete_later():
+    with Groups() as groups:
+        groups.link()
+        us = groups.clients["us"]
+        groups.nodes["eu"].stop()
+        for _ in range(20):
+            us.transfer(1, "eu", 2, 10)
+        us.transfer(1, "us", 3, 5)
+        wait_until("the local transfer arrives", lambda: us.balance(3) == 5)
+        wait_until("the relay reports the lag", lambda: groups.metric("lag_seconds", "us", "eu") > 1
+                   and groups.metric("open_calls", "us", "eu") == 20)
+        groups.start("eu")
+        groups.settle()
+        assert (us.balance(1), groups.clients["eu"].balance(2)) == (795, 200)
+        groups.relay.stop()
+
+
+def test_restoring_one_group_stops_the_link_and_restoring_both_resumes_it():
+    with Groups() as groups:
+        groups.link()
+        groups.clients["us"].transfer(1, "eu", 2, 10)
+        groups.settle()
+        groups.clients["eu"].deposit(5, 1)
+        time = run(regions, "journal", "dump", "eu", "--type", "Deposit").split()[1]
+        groups.clients["us"].transfer(1, "eu", 2, 200)
+        groups.settle()
+
+        def restore(name, data):
+            groups.nodes[name].stop()
+            run(regions, "restore", name, "--before", time, "--data", data)
+
+        restore("eu", "eu-alone")
+        groups.start("eu", "eu-alone")
+        groups.relay.wait_log("the link from us to eu has stopped: us and eu disagree about the calls between them")
+        wait_until("the metric is set", lambda: groups.metric("diverged", "us", "eu") == 1)
+
+        for name in names:
+            restore(name, f"{name}-restored")
+        for name in names:
+            groups.start(name, f"{name}-restored")
+        groups.clients["us"].transfer(1, "eu", 2, 3)
+        groups.settle()
+        assert (groups.clients["us"].balance(1), groups.clients["eu"].balance(2)) == (987, 13)
+        wait_until("the metric is reset", lambda: groups.metric("diverged", "us", "eu") == 0)
+
+
+def test_the_relay_names_its_mistakes():
+    for name, principal in ("relay", 9), ("other", 8):
+        add_token(name, principal)
+    Path("wrong.token").touch(0o600)
+    Path("wrong.token").write_text("wrong")
+    with serve(regions, "us", "--credentials", "credentials") as us, serve(bank, "eu", "--credentials", "credentials") as eu:
+        group = "us=" + us.addresses["listen"]
+        fails(2, ["us does not accept this client as its relay"], lockstep, "link", group, "--token-file", "other.token")
+        fails(2, ["us: ", "token"], lockstep, "link", group, "--token-file", "wrong.token")
+        fails(2, ["the program of eu has no GroupLink"], lockstep, "link", group, "eu=" + eu.addresses["listen"],
+              "--token-file", "relay.token")
+        fails(2, ["repeats the name or an address"], lockstep, "link", group, "eu=" + us.addresses["listen"])
+    fails(2, ["use NAME=HOST:PORT"], lockstep, "link", "127.0.0.1:7070")
+    fails(2, ["needs a program with a GroupLink"], bank, "dev", "--groups", "us,eu")
+
+
+def test_the_deployment_files_link_groups_over_tls():
+    (deployment,) = yaml.safe_load_all((root / "deploy/kubernetes/link.yaml").read_text())
+    unit = (root / "deploy/systemd/bank-link.service").read_text().replace("\\\n", "")
+    commands = " ".join(deployment["spec"]["template"]["spec"]["containers"][0]["command"]), re.search("ExecStart=(.*)", unit)[1]
+    with contextlib.ExitStack() as stack:
+        nodes = {}
+        for name in names:
+            add_token(name)
+            run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=" + name,
+                "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", f"{name}.key", "-out", f"{name}.pem")
+            nodes[name] = stack.enter_context(serve(regions, name, "--credentials", "credentials", "--tls-cert", f"{name}.pem",
+                                                    "--tls-key", f"{name}.key"))
+        for command in commands:
+            command = re.sub(r"\b(us|eu)=\S+", lambda group: f"{group[1]}={nodes[group[1]].addresses['listen']}", command)
+            command = re.sub(r"%d/|/etc/link/", "", command).replace("0.0.0.0:9100", "127.0.0.1:0")
+            with Process(lockstep, *command.split()[1:]) as relay:
+                relay.wait_log("all groups are linked")
+                relay.stop()
+
+
+def test_dev_restarts_the_relay_and_a_trace_crosses_the_journals():
+    with Dev(regions, "--groups", "us,eu", "--free-ports", "--data", "dev") as dev:
+        us = region_of(dev, "us")
+        us.deposit(1, 100)
+        os.kill(dev.ready["relay"]["pid"], signal.SIGKILL)
+        us.transfer(1, "eu", 2, 30)
+        dev.event("restarted", lambda event: event.get("relay"))
+        wait_until("the transfer is settled", lambda: us.total("completed") == 1)
+        dev.stop()
+    (transfer,) = records(regions, "dev/us/node1", "Transfer")
+    trace = regions, "replay", "trace", str(transfer["seq"]), "--data", "dev/us/node1"
+    assert "add --group eu=DIR" in run(*trace)
+    (tree,) = run_json(*trace, "--group", "eu=dev/eu/node1")["trees"]
+    branches = [(each.get("group"), each["actor"], each["kind"]) for each in tree["invocations"] if "Branch" in each["actor"]]
+    assert branches == [(None, "regions.Branch/1", "request"), ("eu", "regions.Branch/2", "message"),
+                        (None, "regions.Branch/1", "answered")]
+    assert not any("note" in each for each in tree["invocations"])
+    assert "has no record of this entry" in run(*trace, "--group", "eu=dev/us/node1")
+    run(*trace, "--group", "eu=dev/eu/node1", "--perfetto", "trace.json")
+    assert "eu regions.Branch/2" in Path("trace.json").read_text()
+
+    fails(2, ["add --groups eu,us"], regions, "dev", "--free-ports", "--data", "dev")
+    check = f"""{regions} query regions.Branch/2 regions.GetBalance '{{"account": 2}}' --connect $DEV_CONNECT_EU"""
+    assert '{"cents": 30}' in run(regions, "dev", "--groups", "us,eu", "--free-ports", "--data", "dev", "--exec", check)

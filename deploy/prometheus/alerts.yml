@@ -68,6 +68,10 @@ groups:
           lockstep_certificate_expiry_timestamp_seconds - time() < 14 * 86400
           or lockstep_admin_certificate_expiry_timestamp_seconds - time() < 14 * 86400
           or lockstep_client_port_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+      - alert: LockstepLinkLagging
+        expr: min by (from, to) (lockstep_link_lag_seconds) > 30
+      - alert: LockstepLinkDiverged
+        expr: lockstep_link_diverged == 1
       - alert: LockstepBackupLagging
         expr: lockstep_backup_lag_seconds > 60
       - alert: LockstepCredentialsStale

@@ -177,6 +177,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="LockstepCertificateExpiring"}', value: 3}
 
+  - name: a link lags only if all its relays do
+    interval: 10s
+    input_series:
+      - {series: 'lockstep_link_lag_seconds{from="us",to="eu",instance="1"}', values: '0+10x12'}
+      - {series: 'lockstep_link_lag_seconds{from="us",to="eu",instance="2"}', values: '0x5 10+10x6'}
+      - {series: 'lockstep_link_diverged{from="us",to="eu",instance="2"}', values: '0x5 1x7'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 50s
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="LockstepLinkDiverged"}', value: 1}
+          - {labels: '{alertname="LockstepLinkLagging"}', value: 1}
+
   - name: a backup may lag for a minute
     interval: 10s
     input_series:

@@ -141,6 +141,7 @@ def check_metrics(pages):
     # the source code defines them.
     named -= {"lockstep_actor_log_failed", "lockstep_backup_lag_seconds",
               "lockstep_repairing", "lockstep_certificate_expiry_timestamp_seconds"}
+    named = {name for name in named if not name.startswith(("lockstep_link_", "lockstep_shadow_"))}  # Nodes do not serve these.
     exported = set(re.findall(r"(?m)^lockstep_\w+", "".join(pages)))
     assert named and named <= exported, named - exported
 

@@ -18,9 +18,11 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/block.hpp"
 #include "journal/write/writer.hpp"
+#include "lockstep/group_link.hpp"
 #include "replay/core/replay.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
+#include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 
 namespace lockstep::bench {
@@ -28,6 +30,25 @@ namespace {
 
 std::uint64_t total_requests(const CountedWorkload& workload) {
   return workload.fill_requests + warmup_requests + workload.counted_requests + trailing_requests;
+}
+
+/// Runs a relay's queries on the workload's link, and verifies their result as a perimeter would. The returned Deliver
+/// is valid until the next handler runs.
+std::span<const std::byte> fetch_delivery(const CountedWorkload& workload, ActorHost& host, MessageBuilder& builder) {
+  const Application& application = workload.application;
+  const auto fetch = [&](const link::Receipt* destination) {
+    return host
+        .reply({.target = detail::link_to(workload.group),
+                .message_type = message_id<link::Fetch>,
+                .payload = builder.encode<link::Fetch>(destination),
+                .principal = application.actor(detail::link_type)->relay})
+        .payload();
+  };
+  const link::Receipt receipt = *decode<link::Deliver>(fetch(nullptr).data()).source();
+  const std::span<const std::byte> delivery = fetch(&receipt);
+  if (!application.verify(*application.find(detail::link_type, message_id<link::Deliver>), delivery))
+    fatal("the link returned an invalid delivery");
+  return delivery;
 }
 
 /// Builds batches like those of a node under a closed-loop load. The sessions take turns. In its turn, a session
@@ -44,7 +65,18 @@ MemoryJournal generate(const CountedWorkload& workload) {
                              : Requester::of_connection(connection));
   }
   MessageBuilder builder(4096);
+  std::optional<InlineReplayer> linked;
+  if (workload.group != nullptr) linked.emplace(workload.application, journal.genesis(), InlineReplayer::Options{});
   for (std::uint64_t index = 0; index < total_requests(workload);) {
+    if (linked) {
+      linked->run(journal.batch(journal.size() - 1));
+      journal.add({.target = detail::link_to(workload.group),
+                   .message_type = message_id<link::Deliver>,
+                   .requester = Requester::of_connection(route_id(1, 0, 0)),
+                   .request = journal.size(),
+                   .prefix = {workload.application.actor(detail::link_type)->relay}},
+                  fetch_delivery(workload, linked->host(0), builder), time_ns);
+    }
     const std::uint64_t records = 1 + random_at(journal.size()) % (2 * mean_batch_records - 1);
     for (const std::uint64_t end = std::min(index + records, total_requests(workload)); index < end; ++index) {
       const std::uint64_t turn = index / workload.in_flight;
@@ -147,9 +179,15 @@ std::uint64_t replay_counted(const CountedWorkload& workload, const std::string&
   CountingWindow window(workload);
   ReplaySettings settings;
   settings.own_threads = false;
+  MessageBuilder builder(4096);
+  std::uint64_t fetched_batch = 0;
   settings.is_done = [&] {  // Unlike the other callbacks, this one runs between any two batches.
-    if (workload.query == nullptr && execution.pool().executed_by_all() == reader.position().index)
-      window.advance_to(reader.position().seq);
+    if (workload.query != nullptr || execution.pool().executed_by_all() != reader.position().index) return false;
+    if (workload.group != nullptr && fetched_batch != reader.position().index) {
+      fetched_batch = reader.position().index;
+      fetch_delivery(workload, execution.host(0), builder);
+    }
+    window.advance_to(reader.position().seq);
     return false;
   };
   SystemClock clock;
@@ -185,6 +223,7 @@ CountedWorkload workload_named(std::string_view name) {
   if (name == "transaction" || name == "call") return transfer_workload(name == "transaction", false);
   if (name == "refused-transaction" || name == "refused-call")
     return transfer_workload(name == "refused-transaction", true);
+  if (name == "remote-call") return remote_call_workload();
   if (name == "top-ten") return top_ten_workload();
   fatal(fmt::format("unknown workload {}; instructions.py lists the names", name));
 }

@@ -29,6 +29,7 @@ WORKLOADS = {
     "refused-transaction": ("refused-transaction", "replay", "the same transfer, refused by the payee"),
     "call": ("call", "replay", "the same transfer, by call"),
     "refused-call": ("refused-call", "replay", "the same call, refused by the payee"),
+    "remote-call": ("remote-call", "replay", "a transfer by a call to another group: both executors, with the relay's queries"),
     "top-ten": ("top-ten", "replay", "a query that reads the first ten of a million actors in an index"),
     "leader": (None, "leader 1024", "a leader that serves the bank's requests, with 1,024 in flight"),
     "follower": (None, "follower 1024", "its follower"),
@@ -50,10 +51,10 @@ COMPONENTS = {
     "sessions": r"session_table|reply_store|Session|ReplyStore",
     "write barrier": r"undo_log|UndoLog|Arena::(before_|save)",
     "state hash": r"Arena::hash_|page_sum|ShardMemory|[Cc]heckpoint|Scrubber",
-    "timers and calls": r"timers\.|calls\.|Timer|_timer|Call|_call$|Context::cancel",
+    "timers and calls": r"timers\.|calls\.|LinkState|Timer|_timer|Call|_call$|Context::cancel",
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
-    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|wallets)::|detail::handle",
+    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|wallets)::|detail::handle",
     "dispatch": r"Executor|ActorHost|ActorMetrics|Mailbox|Backlog|InvocationMonitor",
 }
 OTHER = "other"

@@ -22,8 +22,9 @@ struct CountedWorkload {
   std::uint64_t counted_requests;
   std::chrono::nanoseconds request_interval;  ///< Journal time per request.
   std::uint32_t sessions;
-  std::uint32_t in_flight;  ///< Requests that a session sends before it waits for their replies.
-  bool durable_sessions;    ///< True for the native protocol, false for the Redis protocol.
+  std::uint32_t in_flight;      ///< Requests that a session sends before it waits for their replies.
+  bool durable_sessions;        ///< True for the native protocol, false for the Redis protocol.
+  const char* group = nullptr;  ///< If set, the link to this group delivers to itself in each batch.
 };
 
 /// Number of requests between the fill and the counted requests. They fill the simulated caches.
@@ -35,6 +36,7 @@ inline constexpr std::uint64_t trailing_requests = 8'000;
 [[nodiscard]] CountedWorkload kv_workload();
 [[nodiscard]] CountedWorkload exchange_workload();
 [[nodiscard]] CountedWorkload transfer_workload(bool is_transaction, bool is_refused);
+[[nodiscard]] CountedWorkload remote_call_workload();
 [[nodiscard]] CountedWorkload top_ten_workload();
 
 /// Returns output number `index` of the SplitMix64 generator.

@@ -7,6 +7,7 @@
 #include <bit>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 #include <iterator>
 #include <memory>
 #include <string>
@@ -51,6 +52,7 @@ struct Exchange final : CodecState {
   bool is_origin_allowed = false;  ///< The response needs CORS headers.
   std::uint64_t requests = 0;      ///< Counter from which this connection's requests get their numbers.
   std::uint64_t awaited = 0;       ///< Number of the running request. A reply with another number is ignored.
+  std::uint64_t seq = 0;           ///< The sequence number to report in the response, or 0.
   std::uint32_t message_type = 0;  ///< Valid once the request's body has been encoded.
 
   /// Set if the request cannot run, but an earlier attempt may have. The client gets the problem only if none did.
@@ -72,6 +74,10 @@ void Exchange::write_head(std::string& out, std::string_view status) const {
   if (request.keeps_alive && request.is_http_1_0) out += "Connection: keep-alive\r\n";
   if (is_origin_allowed)
     out.append("Vary: Origin\r\nAccess-Control-Allow-Origin: ").append(request[Header::origin]).append("\r\n");
+  if (seq == 0) return;
+  const fmt::format_int digits(seq);
+  out.append("Lockstep-Seq: ").append(digits.data(), digits.size()).append("\r\n");
+  if (is_origin_allowed) out += "Access-Control-Expose-Headers: Lockstep-Seq\r\n";
 }
 
 void Exchange::respond(std::string& out, std::string_view status, std::string_view json, std::string_view headers) {
@@ -87,6 +93,7 @@ void Exchange::respond(std::string& out, std::string_view status, std::string_vi
   }
   stage = request.keeps_alive ? Stage::reading : Stage::finished;
   is_origin_allowed = false;
+  seq = 0;
   lookup.reset();
   parser.reset();
 }
@@ -256,7 +263,8 @@ std::string_view text_of(Interruption why) {
 }  // namespace
 
 HttpCodec::HttpCodec(const CodecContext& context, Options options)
-    : Codec({.name = "http", .max_in_flight = context.limits.max_in_flight, .closes_routinely = true}),
+    : Codec(
+          {.name = "http", .max_in_flight = context.limits.max_in_flight, .closes_routinely = true, .wants_seq = true}),
       intake_(context.intake),
       outbox_(context.outbox),
       authenticator_(context.authenticator),
@@ -462,6 +470,11 @@ std::string HttpCodec::describe_node() const {
 Codec::Answered HttpCodec::send_reply(Connection& connection, const ReplyFrame& reply,
                                       std::span<const std::byte> payload) {
   if (!is_running(connection) || exchange_of(connection).awaited != reply.request) return {};
+  if (reply.has_seq) {
+    std::uint64_t& seq = exchange_of(connection).seq;
+    std::memcpy(&seq, payload.last(sizeof seq).data(), sizeof seq);
+    payload = payload.first(payload.size() - sizeof seq);
+  }
   Checked<std::string_view> json = R"({"type":null,"body":null})";
   if (reply.outcome == Outcome::reply)
     json = bodies_.print(reply.message_type, payload);

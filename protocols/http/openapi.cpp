@@ -138,10 +138,15 @@ constexpr std::string_view common_parts = R"json({
       "description": "A stream position, oldest or end."},
     "resume": {"name": "Last-Event-ID", "in": "header", "schema": {"type": "string"},
       "description": "The last id that was received. Overrides from."}},
+  "headers": {
+    "seq": {"schema": {"type": "integer", "format": "int64", "minimum": 1},
+      "description": "The sequence number of a journaled request. A retry gets that of the attempt that ran."}},
   "responses": {
     "Reply": {"description": "The actor's reply. Its type is null if the actor did not reply.",
+      "headers": {"Lockstep-Seq": {"$ref": "#/components/headers/seq"}},
       "content": {"application/json": {"schema": {"$ref": "#/components/schemas/lockstep-Reply"}}}},
     "Error": {"description": "A failure, or a redirect to the leader.",
+      "headers": {"Lockstep-Seq": {"$ref": "#/components/headers/seq"}},
       "content": {"application/json": {"schema": {"$ref": "#/components/schemas/lockstep-Error"}}}}},
   "schemas": {
     "lockstep-Reply": {"oneOf": [{"type": "object", "required": ["type", "body"],
@@ -191,7 +196,9 @@ Json operation(const ActorType& actor, std::string_view verb, std::string_view n
 /// Replaces the responses of an operation by those that the actor has declared, if any.
 void declare_replies(Json& operation, const Handler& handler, const fbs::MessageTypes& types) {
   const auto response = [](const char* description, const Json& schema) {
-    return Json{{"description", description}, {"content", {{"application/json", {{"schema", schema}}}}}};
+    return Json{{"description", description},
+                {"headers", {{"Lockstep-Seq", component("headers/seq")}}},
+                {"content", {{"application/json", {{"schema", schema}}}}}};
   };
   const auto object = [](const Json& properties) {
     Json schema{{"type", "object"}, {"properties", properties}};

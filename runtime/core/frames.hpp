@@ -70,7 +70,7 @@ struct ReplyFrame {
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;
   Outcome outcome = Outcome::reply;
-  std::uint8_t zero = 0;
+  bool has_seq = false;       ///< The last 8 of the `length` bytes are the request's sequence number. See wants_seq().
   std::uint16_t replies = 1;  ///< Number of client frames (a request and its retries) that this reply answers.
   std::uint32_t detail = 0;
 
@@ -112,7 +112,7 @@ struct QueryFrame {
 static_assert(sizeof(QueryFrame) == 80 && offsetof(QueryFrame, length) == 32 && offsetof(QueryFrame, round) == 40);
 
 /// Builds a connection's id. Bit 63 is set, bits 40-62 hold the node's start count, bits 32-39 the index of the client
-/// I/O thread and bits 0-31 a counter.
+/// I/O thread and bits 0-30 a counter. Bit 31 is route_wants_seq.
 [[nodiscard]] constexpr RouteId route_id(std::uint64_t incarnation, std::uint8_t perimeter, std::uint32_t counter) {
   return RouteId{std::uint64_t{1} << 63 | incarnation << 40 | std::uint64_t{perimeter} << 32 | counter};
 }
@@ -121,6 +121,11 @@ static_assert(sizeof(QueryFrame) == 80 && offsetof(QueryFrame, length) == 32 && 
 }
 [[nodiscard]] constexpr std::uint32_t counter_of(RouteId route) {
   return static_cast<std::uint32_t>(route);
+}
+inline constexpr std::uint32_t route_wants_seq = 1U << 31U;
+/// Returns true if the connection gets the sequence number of each journaled request with its reply.
+[[nodiscard]] constexpr bool wants_seq(RouteId route) {
+  return (counter_of(route) & route_wants_seq) != 0;
 }
 
 /// Selects the connections that an executor sends replies to. The default selects all.

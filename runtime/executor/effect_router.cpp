@@ -51,7 +51,7 @@ EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, Sessi
   if (options_.replies.empty()) options_.own_routes = RouteFilter::none();
   waiting_.reserve(4096);
   for (const ByteRing* ring : options_.replies) {
-    LOCKSTEP_ASSERT(ring->max_frame_bytes() >= sizeof(ReplyFrame) + genesis.message_bytes,
+    LOCKSTEP_ASSERT(ring->max_frame_bytes() >= sizeof(ReplyFrame) + genesis.message_bytes + sizeof(std::uint64_t),
                     "reply ring must fit the largest message");
   }
   if (options_.executors == 1 || !options_.has_sends) return;
@@ -117,8 +117,8 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
 }
 
 [[gnu::noinline]] bool EffectRouter::unblock() {
-  const auto sent =
-      std::ranges::find_if(unsent_, [this](const UnsentFrame& each) { return !try_send(each.frame, each.payload); });
+  const auto sent = std::ranges::find_if(
+      unsent_, [this](const UnsentFrame& each) { return !try_send(each.frame, each.payload, each.seq); });
   progress_ += static_cast<std::uint64_t>(sent - unsent_.begin());
   unsent_.erase(unsent_.begin(), sent);
   if (!unsent_.empty()) return false;
@@ -135,7 +135,7 @@ inline bool EffectRouter::put_reply(const EffectHeader& reply, const Delivery& c
   if (stored == nullptr && !cause.requester.is_deduplicated()) {
     if (cause.requester.is_none()) return true;  // No client is waiting, as when a timer caused the reply.
     if (!sessionless_.empty()) mark_answered(cause);
-    send_reply({cause.requester.connection()}, cause.request, reply);
+    send_reply({.route = cause.requester.connection(), .seq = cause.cause_seq}, cause.request, reply);
     return true;
   }
   if (stored == nullptr) stored = sessions_.find_running(cause.requester, cause.request, cause.origin);
@@ -147,20 +147,44 @@ inline bool EffectRouter::put_reply(const EffectHeader& reply, const Delivery& c
 
 void EffectRouter::send_reply(const Recipient& to, std::uint64_t request, const EffectHeader& reply) {
   if (!options_.own_routes.contains(to.route)) return;
-  send({.route = to.route,
-        .request = request,
-        .message_type = reply.message_type,
-        .length = reply.length,
-        .outcome = outcome_of(reply.kind),
-        .replies = to.replies,
-        .detail = static_cast<std::uint32_t>(reply.trap)},
-       reply.body().data());
+  send_to(to,
+          {.route = to.route,
+           .request = request,
+           .message_type = reply.message_type,
+           .length = reply.length,
+           .outcome = outcome_of(reply.kind),
+           .replies = to.replies,
+           .detail = static_cast<std::uint32_t>(reply.trap)},
+          reply.body().data());
+}
+
+void EffectRouter::send_rejection(const Recipient& to, std::uint64_t request, wire::WireError error) {
+  send_to(to,
+          {.route = to.route, .request = request, .outcome = Outcome::rejected, .detail = std::to_underlying(error)},
+          nullptr);
+}
+
+inline void EffectRouter::send_to(const Recipient& to, const ReplyFrame& frame, const std::byte* payload) {
+  if (wants_seq(to.route) && to.seq != 0) [[unlikely]]
+    return send_with_seq(frame, payload, to.seq);
+  send(frame, payload);
 }
 
 [[gnu::noinline]] void EffectRouter::send(const ReplyFrame& frame, const std::byte* payload) {
+  send_or_block(frame, payload, 0);
+}
+
+[[gnu::noinline]] void EffectRouter::send_with_seq(const ReplyFrame& frame, const std::byte* payload,
+                                                   std::uint64_t seq) {
+  send_or_block(frame, payload, seq);
+}
+
+/// Inlined, so that a frame without a sequence number runs no code for `seq`, which is then 0.
+[[gnu::always_inline]] inline void EffectRouter::send_or_block(const ReplyFrame& frame, const std::byte* payload,
+                                                               std::uint64_t seq) {
   if (frame.route == RouteId::none || !options_.own_routes.contains(frame.route)) return;
-  if (unsent_.empty() && try_send(frame, payload)) return;
-  unsent_.push_back({frame, payload});
+  if (unsent_.empty() && try_send(frame, payload, seq)) return;
+  unsent_.push_back({frame, payload, seq});
   is_blocked_ = true;
 }
 
@@ -170,13 +194,17 @@ inline std::size_t EffectRouter::ring_of(RouteId route) const {
   return perimeter < options_.replies.size() ? perimeter : perimeter % options_.replies.size();
 }
 
-[[gnu::always_inline]] inline bool EffectRouter::try_send(const ReplyFrame& frame, const std::byte* payload) {
-  const std::span<std::byte> buffer = options_.replies[ring_of(frame.route)]->claim(sizeof frame + frame.length);
+[[gnu::always_inline]] inline bool EffectRouter::try_send(const ReplyFrame& frame, const std::byte* payload,
+                                                          std::uint64_t seq) {
+  const bool has_seq = seq != 0;
+  const std::uint32_t length = frame.length + (has_seq ? std::uint32_t{sizeof seq} : 0);
+  const std::span<std::byte> buffer = options_.replies[ring_of(frame.route)]->claim(sizeof frame + length);
   if (buffer.empty()) return false;
   // Copy field by field: one wide load of a freshly written struct would stall on store forwarding.
-  ::new (static_cast<void*>(buffer.data())) ReplyFrame{
-      frame.route, frame.request, frame.message_type, frame.length, frame.outcome, 0, frame.replies, frame.detail};
+  ::new (static_cast<void*>(buffer.data())) ReplyFrame{frame.route,   frame.request, frame.message_type, length,
+                                                       frame.outcome, has_seq,       frame.replies,      frame.detail};
   if (frame.length != 0) std::memcpy(buffer.data() + sizeof frame, payload, frame.length);
+  if (has_seq) std::memcpy(buffer.data() + sizeof frame + frame.length, &seq, sizeof seq);
   holds_replies_ = true;
   return true;
 }

@@ -68,6 +68,8 @@ class EffectRouter {
   void send_reply(const Recipient& to, std::uint64_t request, const EffectHeader& reply);
   /// Sends a frame that is not a handler's reply.
   void send_notice(const ReplyFrame& frame, const std::byte* payload = nullptr) { send(frame, payload); }
+  /// Tells a client that its journaled request did not run, or that its reply is lost.
+  void send_rejection(const Recipient& to, std::uint64_t request, wire::WireError error);
 
   /// Routes the remembered output. Returns false if some is left, because a ring is full or another executor is behind.
   [[nodiscard]] bool flush() { return !is_blocked_ || unblock(); }
@@ -126,6 +128,7 @@ class EffectRouter {
   struct UnsentFrame {
     ReplyFrame frame;
     const std::byte* payload;
+    std::uint64_t seq;
   };
   struct UnroutedEffects {
     std::span<const std::byte> effects = {};
@@ -144,7 +147,10 @@ class EffectRouter {
   void find_unanswered(std::vector<Waiting>& unanswered);
   void mark_answered(const Delivery& cause);
   void send(const ReplyFrame& frame, const std::byte* payload);
-  [[nodiscard]] bool try_send(const ReplyFrame& frame, const std::byte* payload);
+  void send_with_seq(const ReplyFrame& frame, const std::byte* payload, std::uint64_t seq);
+  void send_to(const Recipient& to, const ReplyFrame& frame, const std::byte* payload);
+  void send_or_block(const ReplyFrame& frame, const std::byte* payload, std::uint64_t seq);
+  [[nodiscard]] bool try_send(const ReplyFrame& frame, const std::byte* payload, std::uint64_t seq);
   void count_unpublished();
   void release_held();
   [[nodiscard]] std::size_t ring_of(RouteId route) const;

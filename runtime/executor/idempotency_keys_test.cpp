@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include <cstddef>
+#include <cstring>
 #include <map>
 #include <string>
 
@@ -139,6 +141,40 @@ TEST_CASE("every attempt gets the first outcome, including those that arrive whi
   for (std::uint32_t i = count; i < attempts; ++i)
     REQUIRE(received.at(route_id(1, 0, i)) == received.at(route_id(1, 0, i % count)));
   CHECK(responses(journal, 3) == received);
+}
+
+TEST_CASE("a connection that wants sequence numbers gets that of the attempt that ran") {
+  constexpr Op ops[] = {Op::reply, Op::pass, Op::spread, Op::fail, Op::silent, Op::whisper, Op::fail_far};
+  MemoryJournal journal(testing::workload_genesis(), testing::workload().schema_id(), 1000);
+  MessageBuilder builder(1024);
+  std::map<RouteId, std::uint64_t> expected;
+  std::map<Op, std::uint64_t> first_seqs;
+  const auto add = [&](Op op, bool has_key) {
+    const RouteId route = route_id(1, 0, static_cast<std::uint32_t>(expected.size()) | route_wants_seq);
+    journal.add({.target = ref<testing::Worker>(1).address(),
+                 .message_type = message_id<testing::Do>,
+                 .requester = has_key ? Keys::key_requester : Requester::of_connection(route),
+                 .request = static_cast<std::uint64_t>(op),
+                 .prefix = {.route = has_key ? route : RouteId::none}},
+                builder.encode<testing::Do>(static_cast<std::uint32_t>(op), op == Op::pass ? 15U : 2U, 9U, ""), 1000);
+    const std::uint64_t seq = journal.last_seq();
+    expected[route] = has_key ? first_seqs.try_emplace(op, seq).first->second : seq;
+  };
+  for (int batch = 0; batch < 8; ++batch) {
+    for (int round = 0; round < 10; ++round) {
+      for (const Op op : ops) add(op, /*has_key=*/true);
+      if (batch == 0) add(round % 2 == 0 ? Op::reply : Op::fail, /*has_key=*/false);
+    }
+    journal.seal(1000);
+  }
+  for (const std::uint32_t executors : {1U, 3U}) {
+    std::map<RouteId, std::uint64_t> seqs;
+    for (const auto& [route, response] : responses(journal, executors)) {
+      REQUIRE(response[offsetof(ReplyFrame, has_seq) - sizeof route] == 1);
+      std::memcpy(&seqs[route], &response[response.size() - sizeof(std::uint64_t)], sizeof(std::uint64_t));
+    }
+    CHECK(seqs == expected);
+  }
 }
 
 }  // namespace lockstep::idempotency_keys_test

@@ -283,7 +283,7 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
                                 held_by(ReplyStore::small, shard, use.principal));
   if (room != Room::yes) return {room == Room::no ? Verdict::keys_full : Verdict::undecided};
   StoredReply& stored = create(header.requester, header.request, prefix.route, shard);
-  add_key(stored, use);
+  add_key(stored, use, header.seq);
   return {Verdict::fresh, &stored};
 }
 
@@ -336,7 +336,9 @@ bool SessionTable::has_expired(const StoredReply& stored, std::int64_t now_ns) c
          now_ns > stored.keyed.use.time_ns + std::int64_t{genesis_.idempotency_window_ms} * 1'000'000;
 }
 
-void SessionTable::add_key(StoredReply& stored, const KeyUse& use) {
+void SessionTable::add_key(StoredReply& stored, const KeyUse& use, std::uint64_t seq) {
+  stored.keyed.route = stored.route;  // `seq` shares its storage with `route`.
+  stored.seq = seq;
   stored.keyed.use = use;
   stored.keyed.next_in_bucket = std::exchange(bucket_of(stored.requester, stored.request), &stored);
   keys_[stored.shard].by_expiry.push_back(&stored);
@@ -431,7 +433,10 @@ bool SessionTable::store(StoredReply& stored, const EffectHeader& reply, std::ui
   LOCKSTEP_ASSERT(stored.state == RequestState::running, "only the first reply to a request may be stored");
   const Room room = room_for_reply(stored, reply.length);
   if (room == Room::unknown) return false;
-  if (stored.requester.is_key()) store_.refund(ReplyStore::small, stored.shard, assured_bytes);
+  if (stored.requester.is_key()) {
+    store_.refund(ReplyStore::small, stored.shard, assured_bytes);
+    first_key_waiter_ = stored.keyed.route;
+  }
   if (room == Room::yes) {
     complete(stored, reply, hash);
   } else {
@@ -601,6 +606,7 @@ void SessionTable::save_reply(const StoredReply& stored, SavedTables& tables) {
       .requester = stored.requester, .request = stored.request, .state = stored.state, .reply = header_of(stored)};
   if (stored.requester.is_key()) {
     fields.key = stored.keyed.use;
+    fields.seq = stored.seq;
     tables.digest += hash_of_key(stored.request, stored.keyed.use);
   } else if (stored.state == RequestState::running) {
     fields.route = stored.route;
@@ -654,7 +660,7 @@ Result<void> SessionTable::restore_replies(std::uint32_t shard, PackedItems<Save
       session->replies.insert(session->replies.begin() + position, &stored);
       queue_capacity_ += session->replies.capacity();
     } else {
-      add_key(stored, saved.key);
+      add_key(stored, saved.key, saved.seq);
     }
     if (saved.state == RequestState::running) continue;
     if (!is_new) store_.refund(ReplyStore::small, shard, assured_bytes);

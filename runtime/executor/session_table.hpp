@@ -16,7 +16,8 @@
 ///
 /// Results depend only on genesis and the journal. Each shard has a digest, which is the sum of the hashes of its
 /// replies, keys and sessions, and is part of the state hash. A session's acknowledgement, idle limit and time of last
-/// activity are copied from the journal, and are not hashed. Executor thread only, between handlers.
+/// activity, and a key's sequence number, are copied from the journal and are not hashed. Executor thread only, between
+/// handlers.
 
 #include <array>
 #include <cstddef>
@@ -46,7 +47,10 @@ struct StoredReply {
   static constexpr std::size_t inline_bytes = 80;
   static constexpr std::size_t keyed_inline_bytes = 48;
   struct Keyed {
-    std::byte payload[keyed_inline_bytes];
+    union {
+      RouteId route;  ///< While the request runs, the connection on which it first arrived.
+      std::byte payload[keyed_inline_bytes];
+    };
     KeyUse use;
     StoredReply* next_in_bucket;
   };
@@ -54,7 +58,10 @@ struct StoredReply {
   Requester requester;
   std::uint64_t request;
   std::uint64_t hash;  ///< The effect_hash() of the reply, which also serves as its checksum. 0 while running.
-  RouteId route;       ///< The connection on which the request last arrived. For a key, the first connection.
+  union {
+    RouteId route;      ///< For a session, the connection on which the request last arrived.
+    std::uint64_t seq;  ///< For a key, the sequence number of its first use, or 0 if that is unknown.
+  };
   std::uint32_t length;
   std::uint32_t message_type;
   TrapKind trap;
@@ -100,6 +107,7 @@ struct Recipient {
   RouteId route = RouteId::none;
   /// The number of frames that the reply answers: 0 if the client has reconnected and has not resent the request.
   std::uint16_t replies = 1;
+  std::uint64_t seq = 0;  ///< If not 0, the sequence number to report to a connection that wants_seq().
 };
 
 class SessionTable {
@@ -168,8 +176,8 @@ class SessionTable {
         return send(Recipient{route, 0});
       return send(Recipient{route, stored.waiters});
     }
-    send(Recipient{stored.route});
-    while (const auto route = take_key_waiter(stored)) send(Recipient{*route});
+    send(Recipient{.route = first_key_waiter_, .seq = stored.seq});
+    while (const auto route = take_key_waiter(stored)) send(Recipient{.route = *route, .seq = stored.seq});
   }
   /// Copies a stored reply to `stage`, and returns it. Returns null if it does not match its checksum.
   [[nodiscard]] const EffectHeader* load(StoredReply& stored, EffectStage& stage);
@@ -216,7 +224,7 @@ class SessionTable {
   [[nodiscard]] StoredReply* find_key(Requester requester, std::uint64_t request, std::uint32_t shard,
                                       std::int64_t now_ns);
   [[nodiscard]] bool has_expired(const StoredReply& stored, std::int64_t now_ns) const;
-  void add_key(StoredReply& stored, const KeyUse& use);
+  void add_key(StoredReply& stored, const KeyUse& use, std::uint64_t seq);
   [[nodiscard]] std::optional<RouteId> take_key_waiter(const StoredReply& stored);
   void expire_keys(std::int64_t now_ns, std::uint64_t limit);
   [[nodiscard]] std::uint64_t held_by(ReplyStore::Pool pool, std::uint32_t shard, Principal principal) const;
@@ -256,6 +264,8 @@ class SessionTable {
   GrowingArray<StoredReply*> buckets_;
   std::uint64_t bucket_mask_ = 0;
   std::int64_t next_expiry_ns_ = INT64_MAX;  // No key expires before this time.
+  // The first connection of the key that store() was last called for. The reply has overwritten Keyed::route.
+  RouteId first_key_waiter_ = RouteId::none;
   // Further connections that wait for a key's reply. They are not replicated, because they do not survive a restart.
   std::multimap<const StoredReply*, RouteId> key_waiters_;
 

@@ -62,12 +62,14 @@ struct SavedReply {
   RouteId route = RouteId::none;  ///< For a running request of a session, the connection on which it last arrived.
   std::uint16_t waiters = 0;      ///< The number of times that it arrived there.
   RequestState state = RequestState::running;
-  std::uint8_t zero[13] = {};
+  std::uint8_t zero[5] = {};
+  std::uint64_t seq = 0;    ///< For a key, the sequence number of its first use. Version 0.2.0 wrote 0. Not hashed.
   EffectHeader reply = {};  ///< Followed by its payload.
 
   [[nodiscard]] std::size_t size() const { return offsetof(SavedReply, reply) + reply.size(); }
 };
 static_assert(sizeof(SavedReply) == 96 && offsetof(SavedReply, route) == 40 && offsetof(SavedReply, reply) == 64);
+static_assert(offsetof(SavedReply, seq) == 56);
 
 [[nodiscard]] inline std::uint64_t digest_of_deferred(std::span<const std::byte> messages) {
   return messages.empty() ? 0 : xxh3_64(messages);

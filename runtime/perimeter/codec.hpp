@@ -107,6 +107,7 @@ class Codec {
     bool has_sessions = false;
     /// Closing after a normal reply is routine, so the client gets the full send timeout to read that reply.
     bool closes_routinely = false;
+    bool wants_seq = false;  ///< The reply to a journaled request must have ReplyFrame::has_seq.
   };
   /// The effect of a reply or an interruption on a connection.
   struct Answered {

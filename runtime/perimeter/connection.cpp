@@ -18,7 +18,7 @@ ConnectionTable::ConnectionTable(std::uint32_t max_connections, std::uint64_t in
   free_.reserve(max_connections);
 }
 
-Connection* ConnectionTable::open(io::ConnectionId id) {
+Connection* ConnectionTable::open(io::ConnectionId id, bool wants_seq) {
   if (count_ == max_connections_) return nullptr;
   Connection* connection = nullptr;
   if (free_.empty()) {
@@ -28,14 +28,14 @@ Connection* ConnectionTable::open(io::ConnectionId id) {
     free_.pop_back();
   }
   const std::size_t mask = by_counter_.size() - 1;
-  do ++counter_;
+  do counter_ = (counter_ + 1) & ~route_wants_seq;
   while (by_counter_[counter_ & mask] != nullptr || counter_ == 0);
   by_counter_[counter_ & mask] = connection;
   const std::uint32_t slot = network_slot(id);
   if (slot >= by_network_slot_.size()) by_network_slot_.resize(std::bit_ceil(std::size_t{slot} + 1));
   by_network_slot_[slot] = connection;
   connection->id = id;
-  connection->route = route_id(incarnation_, perimeter_, counter_);
+  connection->route = route_id(incarnation_, perimeter_, wants_seq ? counter_ | route_wants_seq : counter_);
   ++count_;
   return connection;
 }

@@ -209,7 +209,7 @@ class ConnectionTable {
   ConnectionTable(std::uint32_t max_connections, std::uint64_t incarnation, std::uint8_t perimeter);
 
   /// Adds a connection and assigns its RouteId. Returns nullptr at the connection limit.
-  [[nodiscard]] Connection* open(io::ConnectionId id);
+  [[nodiscard]] Connection* open(io::ConnectionId id, bool wants_seq);
   /// Returns nullptr if the connection is unknown.
   [[nodiscard]] Connection* find(io::ConnectionId id);
   [[nodiscard]] Connection* find(RouteId route);

@@ -319,7 +319,7 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
 
 /// Registers a new connection. If the node is stopping or has no capacity for it, closes it and returns null.
 [[gnu::noinline]] Connection* Perimeter::admit(io::ConnectionId id, Codec& codec) {
-  Connection* const connection = stop_ == Stop::no ? connections_.open(id) : nullptr;
+  Connection* const connection = stop_ == Stop::no ? connections_.open(id, codec.traits.wants_seq) : nullptr;
   if (connection == nullptr) {
     metrics_.connections_rejected_total.add();
     network_.close(id);

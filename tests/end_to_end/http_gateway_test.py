@@ -65,6 +65,9 @@ def test_outcomes_and_streams():
         document = json.load(client.open("/openapi.json"))
         assert document == json.loads(run(canvas, "openapi"))
         assert "/v1/test.Canvas/{key}/streams/drawings" in document["paths"]
+        responses = document["paths"]["/v1/catalog.Shelf/{key}/catalog.Item"]["post"]["responses"]
+        for response in responses["200"], responses["409"], *document["components"]["responses"].values():
+            assert "Lockstep-Seq" in response["headers"]
         assert not any("Options" in path for path in document["paths"])
         assert client.call(actor + "Search", status=404)["code"] == "no_actor"
         assert client.call(actor + "Index", {}) is None
@@ -116,6 +119,40 @@ def test_keys_survive_a_snapshot_and_a_crash():
             if is_retry:
                 node.stop()
     run(bank, "replay", "verify", "--data", "restarted", "--executors", "3")
+
+
+def test_the_sequence_number_leads_to_the_trace():
+    def seq_of(path, fields, key=None, status=200):
+        response = Client(node).open("/v1/" + path, fields, origin | ({"Idempotency-Key": key} if key else {}), status)
+        seq = response.getheader("Lockstep-Seq")
+        assert response.getheader("Access-Control-Expose-Headers") == (seq and "Lockstep-Seq")
+        return seq
+
+    def send_all(use_keys):
+        return [seq_of(path, fields, f"key {i}" if use_keys else None, status) for i, (path, fields, status) in enumerate(requests)]
+
+    origin = {"Origin": "https://shop.example"}
+    arguments = *with_http, "--http-origins", origin["Origin"]
+    requests = [("Shelf/a/catalog.Item", {"from": "reply"}, 200), ("Shelf/a/catalog.Item", {"from": "refusal", "price": -1}, 409),
+                ("Canvas/1/Entry", {"name": "trap"}, 500), ("Shelf/a/catalog.old.Item", {"code": 5}, 200)]
+    with serve(canvas, "traced", *arguments) as node:
+        plain, keyed = send_all(use_keys=False), send_all(use_keys=True)
+        assert send_all(use_keys=True) == keyed and len({*plain, *keyed}) == 2 * len(requests)
+        mismatch = seq_of("Shelf/a/catalog.Item", {"from": "other"}, "key 0", 422)
+        client = Client(node)
+        client.call("/v1/Canvas/1/Index", {})
+        assert client.open("/v1/Canvas/1/Search").getheader("Lockstep-Seq") is None
+        assert seq_of("Canvas/1/Index", {"unknown": 1}, status=400) is None
+        run(canvas, "snapshot", "take", node.addresses["admin"])
+        node.stop()
+    with serve(canvas, "traced", *arguments) as node:
+        assert send_all(use_keys=True) == keyed
+        node.stop()
+    for seq, (path, fields, _) in zip(plain + keyed, 2 * requests):
+        trace = run(canvas, "replay", "trace", seq, "--data", "traced")
+        name, value = next(iter(fields.items()))
+        assert trace.startswith(f"seq {seq} ") and f'{path.split("/")[2]} {{"{name}": {json.dumps(value)}' in trace, trace
+    assert "ran no handler" in run(canvas, "replay", "trace", mismatch, "--data", "traced")
 
 
 def test_the_journal_can_be_searched_by_idempotency_key():

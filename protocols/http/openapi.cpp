@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "protocols/http/openapi.hpp"
 
+#include <flatbuffers/reflection.h>
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
 #include <cctype>
 #include <string>
+#include <vector>
 
 #include "base/json_text.hpp"
 #include "base/text.hpp"
@@ -28,11 +30,10 @@ using Json = nlohmann::json;
 
 Json enum_schema(const Enum& enumeration) {
   Json schema{{"type", "string"}};
-  if (enumeration.bit_flags) {
+  if (enumeration.bit_flags)
     schema["pattern"] = fmt::format("^(({0})( ({0}))*)?$", join(enumeration.values, "|", &Enum::Value::name));
-    return schema;
-  }
-  for (const Enum::Value& value : enumeration.values) schema["enum"].push_back(value.name);
+  for (const Enum::Value& value : enumeration.values)
+    schema[enumeration.bit_flags ? "x-flags" : "enum"].push_back(value.name);
   return schema;
 }
 
@@ -254,6 +255,23 @@ Json stream_path(const ActorType& actor, const StreamType& stream, const fbs::Me
   return {{"get", get}};
 }
 
+/// Sets the "title" of each enum and union tag in `schemas` to its qualified name, which only the binary schema has.
+void name_enums(Json& schemas, std::span<const std::byte> binary_schema) {
+  const std::vector aligned(binary_schema.begin(), binary_schema.end());
+  const reflection::Schema& declared = *reflection::GetSchema(aligned.data());
+  for (const reflection::Object* object : *declared.objects()) {
+    Json& properties = schemas.at(object->name()->str()).at("properties");
+    for (const reflection::Field* field : *object->fields()) {
+      const auto property = properties.find(field->name()->str());
+      if (property == properties.end()) continue;
+      Json& element = property->contains("items") ? property->at("items") : *property;
+      const bool is_enum = element.contains("enum") || element.contains("x-flags");
+      const auto index = static_cast<flatbuffers::uoffset_t>(field->type()->index());
+      if (is_enum && index < declared.enums()->size()) element["title"] = declared.enums()->Get(index)->name()->str();
+    }
+  }
+}
+
 }  // namespace
 
 std::string escape_segment(std::string_view name) {
@@ -277,6 +295,8 @@ std::string openapi_document(const Application& application) {
     schemas[name] = fbs::json_schema(*types.find(name_id(name)));
     schemas["lockstep-Reply"]["oneOf"].push_back(tagged_schema(name));
   }
+  for (const std::span<const std::byte> binary_schema : application.message_schemas())
+    name_enums(schemas, binary_schema);
   for (const ActorType& actor : application.actors()) {
     const std::string prefix = fmt::format("/v1/{}/{{key}}/", escape_segment(actor.name));
     for (const Handler& handler : actor.handlers)

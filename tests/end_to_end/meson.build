@@ -65,6 +65,7 @@ end_to_end = {
   'session_crash': [bank, bank_client],
   'snapshot': [kv, lockstep],
   'state': [bank, poison, lockstep],
+  'typed_python': [canvas, matching_engine],
 }
 end_to_end += {
   'addresses': [bank, lockstep],

@@ -2,25 +2,31 @@
 """Sends requests and queries, and decides when a retry is safe."""
 
 import base64
+import decimal
 import json
 import re
 import ssl
 import time
 import uuid
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 from urllib.parse import quote
 
-from ._errors import TRANSPORT_ERRORS, OutcomeUnknown, RequestFailed, Unavailable, is_final
-from ._members import Members, retry_pause
+from ._errors import ATTEMPT_ERRORS, OutcomeUnknown, RequestFailed, Unavailable, is_final
+from ._members import Members, retry_pause, seq_of
 from ._subscription import Subscription
 
 
-class Reply(NamedTuple):
-    """An actor's reply. Both fields are None if it sent none. In `body`, 64-bit integers are decimal strings."""
-
+class _TypeAndBody(NamedTuple):
     type: str | None
     body: Any
+
+
+class Reply(_TypeAndBody):
+    """An actor's reply: the tuple of `type` and `body`, which are None if it sent none. In `body`, 64-bit integers and
+    decimals are strings. `seq` is the request's sequence number, for `replay trace`. A query has none."""
+
+    seq: int | None = None
 
 
 class Client:
@@ -42,10 +48,10 @@ class Client:
         self._members = Members(urls, token, tls, discover, allow_plaintext_token)
         self._timeout, self._silence_timeout = timeout, silence_timeout
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -74,11 +80,23 @@ class Client:
         return Subscription(self._members, path, start, self._timeout, self._silence_timeout)
 
 
-def _path(*parts):
+def _path(*parts: object) -> str:
     return "/v1/" + "/".join(quote(str(part), safe="") for part in parts)
 
 
-def _encode_bytes(value):
+def _encode_decimal(value: decimal.Decimal) -> str:
+    """Returns the exact value without an exponent or trailing zeros. Decimal.normalize() could round it."""
+    if value.is_zero():
+        return "0"
+    if not value.is_finite() or abs(value.adjusted()) > 100:
+        return str(value)  # No decimal field can hold the value. The node's error names the field.
+    text = format(value, "f")
+    return text.rstrip("0").rstrip(".") if "." in text else text
+
+
+def _encode_value(value: object) -> str:
+    if isinstance(value, decimal.Decimal):
+        return _encode_decimal(value)
     if not isinstance(value, (bytes, bytearray, memoryview)):
         raise TypeError(f"a message field cannot have the type {type(value).__name__}")
     return base64.b64encode(value).decode()
@@ -89,19 +107,20 @@ class _Stopwatch:
 
     The monotonic clock stops while the machine is suspended, and the wall clock can be set back."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self._monotonic, self._wall = time.monotonic(), time.time()
 
-    def elapsed(self):
+    def elapsed(self) -> float:
         return max(time.monotonic() - self._monotonic, time.time() - self._wall)
 
 
 class _Call:
     """Runs one request or query, including its retries."""
 
-    def __init__(self, members, path, fields, key=None, *, is_query=False, stale=False):
+    def __init__(self, members: Members, path: str, fields: dict[str, Any] | None, key: str | None = None, *,
+                 is_query: bool = False, stale: bool = False):
         self._members, self._path, self._is_query = members, path, is_query
-        self._body = json.dumps(fields or {}, default=_encode_bytes).encode()
+        self._body = json.dumps(fields or {}, default=_encode_value).encode()
         self._key = str(uuid.uuid4()) if key is None else key
         if not re.fullmatch("[!-~]{1,255}", self._key):
             raise ValueError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces")
@@ -110,20 +129,22 @@ class _Call:
             self._headers["Lockstep-Read"] = "stale" if stale else "linearizable"
         else:
             self._headers["Idempotency-Key"] = self._key
-        self._in_doubt = None  # Measures the time since the first attempt that may have executed.
+        self._in_doubt: _Stopwatch | None = None  # Measures the time since the first attempt that may have executed.
 
-    def run(self, timeout, silence_timeout):
+    def run(self, timeout: float, silence_timeout: float) -> Reply:
         started, reason = time.monotonic(), "the timeout is not positive"
         while (left := started + timeout - time.monotonic()) > 0:
             url = self._members.current
             try:
                 return self._attempt(url, min(left, silence_timeout))
-            except (RequestFailed, *TRANSPORT_ERRORS) as error:
+            except ATTEMPT_ERRORS as error:
                 reason = f"{url}{self._path}: {error}"
-                if is_final(error):
+                if isinstance(error, RequestFailed) and is_final(error):
                     # This attempt was rejected, but an earlier attempt may still have executed.
                     if error.code == "pending" or (self._in_doubt and error.executed != "yes" and not error.trap):
-                        raise OutcomeUnknown(reason, self._key) from error
+                        unknown = OutcomeUnknown(reason, self._key)
+                        unknown.seq = error.seq
+                        raise unknown from error
                     raise
                 if isinstance(error, TimeoutError):
                     silence_timeout *= 1.5  # Wait longer next time, in case the handler is just slow.
@@ -132,7 +153,7 @@ class _Call:
         reason = f"no reply within {timeout:g} s; last error: {reason}"
         raise OutcomeUnknown(reason, self._key) if self._in_doubt else Unavailable(reason)
 
-    def _attempt(self, url, timeout):
+    def _attempt(self, url: str, timeout: float) -> Reply:
         connection = self._members.connect(url, timeout)
         sent = _Stopwatch()
         try:
@@ -141,11 +162,14 @@ class _Call:
             if self._in_doubt and self._in_doubt.elapsed() >= self._members.idempotency_window / 2:
                 raise OutcomeUnknown(f"{self._path} was not retried, because a retry could arrive after the "
                                      "idempotency window and execute twice", self._key)
-            reply = json.load(self._members.send(connection, "POST", url + self._path, self._headers, self._body))
+            response = self._members.send(connection, "POST", url + self._path, self._headers, self._body)
+            message = json.load(response)
         except BaseException as error:
             connection.close()
             if not self._is_query and getattr(error, "executed", "unknown") != "no":
                 self._in_doubt = self._in_doubt or sent
             raise
         self._members.release(url, connection)
-        return Reply(reply["type"], reply["body"])
+        reply = Reply(message["type"], message["body"])
+        reply.seq = seq_of(response)
+        return reply

@@ -3,15 +3,15 @@
 
 import http.client
 import json
-
-# A ValueError means that a response is not valid JSON.
-TRANSPORT_ERRORS = (OSError, http.client.HTTPException, ValueError)
+from typing import Any
 
 
 class Error(Exception):
-    """The base class. `executed` tells whether the request took effect: "no", "yes" or "unknown"."""
+    """The base class. `executed` tells whether the request took effect: "no", "yes" or "unknown".
+    `seq` is the request's sequence number, if the node reported one."""
 
     executed = "no"
+    seq: int | None = None
 
 
 class Unavailable(Error):
@@ -29,7 +29,7 @@ class OutcomeUnknown(Error):
         super().__init__(reason, idempotency_key)
         self.idempotency_key = idempotency_key
 
-    def __str__(self):
+    def __str__(self) -> str:
         return f"outcome unknown: the request may or may not have executed: {self.args[0]}"
 
 
@@ -39,6 +39,13 @@ class RequestFailed(Error):
     `code` is a stable name, such as "invalid_field". `field` is the path of an invalid field, and `trap` tells how a
     handler failed. If the code is "refused", `refusal` is the actor's error: a dict with "type" and "body".
     `status` is the HTTP status, or 200 if the error ended a running subscription."""
+
+    code: str
+    message: str
+    field: str | None
+    trap: str | None
+    leader: str | None
+    refusal: dict[str, Any] | None
 
     def __init__(self, status: int, body: bytes | str):
         super().__init__(status, body)
@@ -53,11 +60,15 @@ class RequestFailed(Error):
         self.field, self.trap, self.leader = error.get("field"), error.get("trap"), error.get("leader")
         self.refusal = error.get("refusal")
 
-    def __str__(self):
-        return f"{self.code}: {self.message}"
+    def __str__(self) -> str:
+        return f"{self.code}: {self.message}" + ("" if self.seq is None else f" (seq {self.seq})")
 
 
-def is_final(error: Exception) -> bool:
+# The errors with which one attempt can fail. A ValueError means that a response is not valid JSON.
+ATTEMPT_ERRORS = (RequestFailed, OSError, http.client.HTTPException, ValueError)
+
+
+def is_final(error: BaseException) -> bool:
     """Returns true if neither waiting nor trying another member can help."""
     return (isinstance(error, RequestFailed) and error.status not in (429, 502, 503, 504)
             and error.code not in ("not_leader", "unavailable", "interrupted"))

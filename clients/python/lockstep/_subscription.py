@@ -6,11 +6,12 @@ import json
 import socket
 import threading
 import time
-from typing import Any, Literal, NamedTuple
+from collections.abc import Generator, Iterable, Iterator
+from typing import Any, Literal, NamedTuple, Self
 from urllib.parse import quote
 
-from ._errors import TRANSPORT_ERRORS, RequestFailed, Unavailable, is_final
-from ._members import connection_owners, retry_pause
+from ._errors import ATTEMPT_ERRORS, RequestFailed, Unavailable, is_final
+from ._members import Members, connection_owners, retry_pause
 
 
 class StreamItem(NamedTuple):
@@ -26,9 +27,9 @@ class StreamItem(NamedTuple):
     body: Any = None
 
 
-def _blocks(response):
+def _blocks(response: Iterable[bytes]) -> Iterator[dict[str, str]]:
     """Yields the fields of each complete server-sent event. lockstep sends each field on one line."""
-    fields = {}
+    fields: dict[str, str] = {}
     for line in response:
         if line in (b"\n", b"\r\n"):
             yield fields
@@ -44,15 +45,16 @@ class Subscription:
 
     Iteration raises RequestFailed if access is denied. Only close() may be called from another thread."""
 
-    def __init__(self, members, path, start, timeout, silence_timeout):
+    def __init__(self, members: Members, path: str, start: str, timeout: float, silence_timeout: float):
         self._members, self._path, self._start, self._silence_timeout = members, path, start, silence_timeout
         self._closed = threading.Event()
-        self._socket = self._inherited = None
+        self._socket: socket.socket | None = None
+        self._inherited: object = None
         self._items = self._follow(timeout)
         self._first = next(self._items)
         connection_owners.add(self)
 
-    def forget_connections(self):
+    def forget_connections(self) -> None:
         """Makes a child process continue from the same position, on a connection of its own."""
         was_closed, self._closed, self._socket = self._closed.is_set(), threading.Event(), None
         if was_closed:
@@ -60,13 +62,13 @@ class Subscription:
         # Keep the old generator. Closing it would take a lock that a thread of the parent may have held.
         self._inherited, self._items = (self._inherited, self._items), self._follow(None)
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.close()
 
-    def __iter__(self):
+    def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> StreamItem:
@@ -78,14 +80,15 @@ class Subscription:
     def close(self) -> None:
         """Ends the iteration, even if another thread is waiting for an item."""
         self._closed.set()
-        with contextlib.suppress(OSError, TypeError):  # TypeError if there is no socket.
+        if (connected := self._socket) is not None:
             # Shut down the plain socket. SSLSocket.shutdown() would discard TLS state that the iterating thread may
             # still be using.
-            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(connected, socket.SHUT_RDWR)
         with contextlib.suppress(ValueError):  # Another thread is running the generator, which then ends by itself.
             self._items.close()
 
-    def _follow(self, timeout):
+    def _follow(self, timeout: float | None) -> Generator[StreamItem | None, None, None]:
         """Yields items, and reconnects after failures. `timeout` applies until the subscription has started."""
         heard_at = time.monotonic()
         while not self._closed.is_set():
@@ -94,7 +97,7 @@ class Subscription:
                 for item in self._read(url):
                     yield item
                     heard_at, timeout = time.monotonic(), None
-            except (RequestFailed, *TRANSPORT_ERRORS) as error:
+            except ATTEMPT_ERRORS as error:
                 if self._closed.is_set():
                     return
                 if is_final(error):
@@ -104,7 +107,7 @@ class Subscription:
                     raise Unavailable(f"cannot subscribe within {timeout:g} s: {url}{self._path}: {error}") from error
             self._closed.wait(retry_pause(time.monotonic() - heard_at))
 
-    def _read(self, url):
+    def _read(self, url: str) -> Iterator[StreamItem | None]:
         """Yields the items of one connection. Yields None for a heartbeat or the start notice."""
         target = url + self._path + ("" if self._start == "end" else f"?from={quote(self._start)}")
         with contextlib.closing(self._members.connect(url, self._silence_timeout)) as connection:
@@ -120,11 +123,11 @@ class Subscription:
                         raise RequestFailed(response.status, block["data"])
 
 
-def _item(block):
-    if block.get("event") == "error":
+def _item(block: dict[str, str]) -> StreamItem | None:
+    if block.get("event") in ("error", "gap"):
         return StreamItem("gap", block["id"])
-    if block.get("event") in ("gap", "reset"):
-        return StreamItem(block["event"], block["id"])
+    if block.get("event") == "reset":
+        return StreamItem("reset", block["id"])
     if "event" in block or "data" not in block:
         return None
     message = json.loads(block["data"])

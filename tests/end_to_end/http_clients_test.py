@@ -65,18 +65,22 @@ class Handler(BaseHTTPRequestHandler):
     do_POST = do_GET
 
 
-def python_driver(urls, method, name, fields, start, count, **options):
+def python_driver(urls, method, name, fields, start, count, with_seq, **options):
     outcome = []
     try:
         with lockstep.Client(urls, **options) as client:
             if method != "subscribe":
-                return [getattr(client, method)("bank.Branch", 15, name, fields).body]
+                reply = getattr(client, method)("bank.Branch", 15, name, fields)
+                return [reply.body, reply.seq] if with_seq else [reply.body]
             for item in (items := client.subscribe("bank.Branch", 15, name, start=start)):
                 outcome.append(item.body or item.kind)
                 if len(outcome) == count:
                     threading.Timer(0.01, items.close).start()
     except lockstep.Error as failure:
-        outcome.append(getattr(failure, "code", type(failure).__name__))
+        refusal = getattr(failure, "refusal", None) if name == "bank.Deposit" else None
+        outcome.append(refusal["body"] if refusal else getattr(failure, "code", type(failure).__name__))
+        if with_seq:
+            outcome.append(failure.seq if str(failure).endswith(f"(seq {failure.seq})") else None)
     return outcome
 
 
@@ -90,7 +94,7 @@ def call(request, script):
     """A function that returns a list of the reply's body or the received items, followed by the error if there is one."""
     def make_call(urls, method="request", name="bank.Deposit", **options):
         arguments = {"urls": urls, "method": method, "name": name, "fields": {}, "start": "end", "count": 0, "timeout": 100,
-                     "silence_timeout": 1000} | options
+                     "silence_timeout": 1000, "with_seq": False} | options
         return python_driver(**arguments) if request.param == "python" else json.loads(run("node", script, json.dumps(arguments)))
 
     return make_call
@@ -127,6 +131,22 @@ def test_errors_tell_whether_the_request_executed(call):
     assert call(Member(disconnect, error(500, "trapped", trap="exception")).url) == ["trapped"]
     assert call(Member(disconnect, error(410, "reply_lost", "yes")).url) == ["reply_lost"]
     assert call(Member(error(202, "pending", "unknown", trap="exception")).url) == ["OutcomeUnknown"]
+
+
+def test_replies_and_errors_have_the_sequence_number(call):
+    def member(response):
+        return Member(response.replace("\r\n", "\r\nLockstep-Seq: 17\r\n", 1)).url
+
+    assert call(member(ok), with_seq=True) == ["done", 17]
+    assert call(Member(ok).url, with_seq=True) == ["done", None]
+    assert call(member(error(500, "trapped")), with_seq=True) == ["trapped", 17]
+    assert call(member(error(202, "pending", "unknown")), with_seq=True) == ["OutcomeUnknown", 17]
+
+
+def test_a_refusal_belongs_to_its_call(call):
+    refused = error(409, "refused", refusal={"type": "T", "body": "no funds"})
+    assert call(Member(refused).url) == ["no funds"]
+    assert call(Member(refused).url, name="bank.Withdraw") == ["refused"]
 
 
 def test_subscription_resumes_after_the_last_complete_item(call):

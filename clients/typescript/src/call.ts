@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 import { OutcomeUnknown, RequestFailed, Unavailable, causeOf, isFinal } from "./errors.js";
-import type { Members } from "./members.js";
+import { type Members, seqOf } from "./members.js";
 import { retryPause, stopwatch, within } from "./time.js";
 
 export interface CallOptions {
@@ -35,7 +35,7 @@ export class Call {
         if (error instanceof RequestFailed && isFinal(error)) {
           // This attempt was rejected, but an earlier attempt may still have executed.
           const isCertain = error.code !== "pending" && (!this.inDoubtMs || error.executed === "yes" || error.trap);
-          throw isCertain ? error : new OutcomeUnknown(reason, this.options.key!);
+          throw isCertain ? error : new OutcomeUnknown(reason, this.options.key!, error.seq);
         }
         // Wait longer next time, in case the handler is just slow.
         if (controller.signal.aborted) silenceTimeoutMs *= 1.5;
@@ -66,7 +66,9 @@ export class Call {
       this.inDoubtMs ??= stopwatch();
     }
     try {
-      return await (await this.members.send(url + this.path, headers, signal, this.body)).json();
+      const response = await this.members.send(url + this.path, headers, signal, this.body);
+      const [reply, seq] = [await response.json(), seqOf(response)];
+      return seq === undefined ? reply : { ...reply, seq };
     } catch (error) {
       const isRefused =
         error instanceof RequestFailed ? error.executed === "no" : causeOf(error).code === "ECONNREFUSED";

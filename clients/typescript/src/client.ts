@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-import { Call } from "./call.js";
+import { Call, type CallOptions } from "./call.js";
+import { RequestFailed } from "./errors.js";
 import { type ClientOptions, Members } from "./members.js";
-import type { ActorName, Fields, QueryName, Reply, RequestName, StreamEvent, StreamName } from "./schema.js";
+import type { ActorName, Fields, QueryName, Refusal, Reply, RequestName, StreamEvent, StreamName } from "./schema.js";
 import { Subscription } from "./subscription.js";
 
 /** An actor's key: an integer, a string or a UUID. Use a bigint or a decimal string for an integer of 2^53 or more. */
@@ -13,6 +14,8 @@ type Key = number | bigint | string;
  */
 export class Client<Paths = any> {
   private readonly members: Members;
+  /** The names in the call that each RequestFailed came from. */
+  private readonly failedCalls = new WeakMap<RequestFailed, { actor: string; message: string }>();
 
   /** Takes the URL of one or more members, as an array or separated by commas. */
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
@@ -21,6 +24,7 @@ export class Client<Paths = any> {
 
   /**
    * Executes a request at most once, across retries and failovers. The default idempotency key is random.
+   * The reply's `seq` is the request's sequence number, for `replay trace`.
    * Throws RequestFailed, Unavailable or OutcomeUnknown.
    */
   async request<Actor extends ActorName<Paths>, Name extends RequestName<Paths, Actor>>(
@@ -29,9 +33,9 @@ export class Client<Paths = any> {
     message: Name,
     fields: Fields<Paths, Actor, Name>,
     { idempotencyKey }: { idempotencyKey?: string } = {},
-  ): Promise<Reply<Paths, Actor, Name>> {
-    const [path, body] = [pathOf(actor, key, message), encode(fields)];
-    return new Call(this.members, path, body, { key: idempotencyKey ?? (await randomKey()) }).run();
+  ): Promise<Reply<Paths, Actor, Name> & { seq?: number }> {
+    const body = encode(fields);
+    return this.call(actor, key, message, body, { key: idempotencyKey ?? (await randomKey()) });
   }
 
   /** Reads linearizably, or from any member's state if `stale` is set. Throws RequestFailed or Unavailable. */
@@ -42,8 +46,19 @@ export class Client<Paths = any> {
     fields: Fields<Paths, Actor, Name>,
     { stale }: { stale?: boolean } = {},
   ): Promise<Reply<Paths, Actor, Name>> {
-    const [path, body] = [pathOf(actor, key, message), encode(fields)];
-    return new Call(this.members, path, body, { stale }).run();
+    return this.call(actor, key, message, encode(fields), { stale });
+  }
+
+  /** Returns the actor's error if `error` is its refusal of a `message` from this client, and otherwise undefined. */
+  refusalOf<Actor extends ActorName<Paths>, Name extends RequestName<Paths, Actor> | QueryName<Paths, Actor>>(
+    error: unknown,
+    actor: Actor,
+    message: Name,
+  ): Refusal<Paths, Actor, Name> | undefined {
+    if (!(error instanceof RequestFailed)) return undefined;
+    const call = this.failedCalls.get(error);
+    const isFromCall = call?.actor === actor && call.message === message;
+    return isFromCall ? (error.refusal as Refusal<Paths, Actor, Name> | undefined) : undefined;
   }
 
   /**
@@ -57,6 +72,15 @@ export class Client<Paths = any> {
     { start = "end" }: { start?: string } = {},
   ): Promise<Subscription<StreamEvent<Paths, Actor, Name>>> {
     return Subscription.open(this.members, pathOf(actor, key, "streams", stream), start);
+  }
+
+  private async call(actor: string, key: Key, message: string, body: string, options: CallOptions): Promise<any> {
+    try {
+      return await new Call(this.members, pathOf(actor, key, message), body, options).run();
+    } catch (error) {
+      if (error instanceof RequestFailed) this.failedCalls.set(error, { actor, message });
+      throw error;
+    }
   }
 }
 

@@ -4,6 +4,8 @@
 export class LockstepError extends Error {
   /** Tells whether the request took effect. */
   executed: "no" | "yes" | "unknown" = "no";
+  /** The request's sequence number, if the node reported one. */
+  seq?: number;
 }
 
 /** No member served the call in time. The call changed nothing. */
@@ -18,8 +20,9 @@ export class Unavailable extends LockstepError {
 export class OutcomeUnknown extends LockstepError {
   name = "OutcomeUnknown";
 
-  constructor(reason: string, readonly idempotencyKey: string) {
+  constructor(reason: string, readonly idempotencyKey: string, seq?: number) {
     super(`outcome unknown: the request may or may not have executed: ${reason}`);
+    this.seq = seq;
     this.executed = "unknown";
   }
 }
@@ -35,12 +38,13 @@ export class RequestFailed extends LockstepError {
   readonly trap?: string;
   /** The leader's URL, if the code is "not_leader". */
   readonly leader?: string;
-  /** The actor's error, if the code is "refused". `Refusal<paths, Actor, Request>` is its exact type. */
+  /** The actor's error, if the code is "refused". Client.refusalOf() returns it with its exact type. */
   readonly refusal?: { type: string; body: any };
 
-  constructor(readonly status: number, body: string) {
+  constructor(readonly status: number, body: string, seq?: number) {
     const error = parseError(status, body);
-    super(`${error.code}: ${error.message}`);
+    super(`${error.code}: ${error.message}` + (seq === undefined ? "" : ` (seq ${seq})`));
+    this.seq = seq;
     this.code = error.code;
     this.executed = error.executed;
     this.field = error.field;

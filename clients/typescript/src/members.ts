@@ -29,6 +29,12 @@ export interface ClientOptions {
 
 const refreshIntervalMs = 10_000;
 
+/** Returns the sequence number of the request, if the response has one. */
+export function seqOf(response: Response): number | undefined {
+  const text = response.headers.get("Lockstep-Seq") ?? "";
+  return /^\d+$/.test(text) ? Number(text) : undefined;
+}
+
 /** Tracks the members of a cluster and sends HTTP requests to them. */
 export class Members {
   /** The URL of the member to try next. */
@@ -75,7 +81,7 @@ export class Members {
     headers = { ...headers, "Lockstep-Redirect": "no" };
     if (bearer) headers.Authorization = `Bearer ${bearer.trim()}`;
     const response = await fetch(url, { method: body ? "POST" : "GET", headers, body, signal });
-    if (response.status !== 200) throw new RequestFailed(response.status, await response.text());
+    if (response.status !== 200) throw new RequestFailed(response.status, await response.text(), seqOf(response));
     return response;
   }
 

@@ -13,7 +13,8 @@ export function tlsFetch(options: AgentOptions): Fetch {
     new Promise((resolve, reject) => {
       const outgoing = request(url, { agent, ...init }, (incoming) => {
         try {
-          resolve(new Response(webStream(incoming[Symbol.asyncIterator]()), { status: incoming.statusCode }));
+          const headers = Object.entries(incoming.headers).map(([name, value]): [string, string] => [name, `${value}`]);
+          resolve(new Response(webStream(incoming[Symbol.asyncIterator]()), { status: incoming.statusCode, headers }));
         } catch (error) {
           outgoing.destroy(error as Error);
         }

@@ -36,12 +36,12 @@ export type Reply<Paths, Actor extends string, Name extends string> = IfTyped<
   At<Paths, Actor, Name> extends { post: infer Operation } ? Success<Operation> : never,
   Message
 >;
-/** The errors with which an actor has declared that it may refuse a request. */
+/** The errors with which an actor has declared that it may refuse a request. If there are none, the body is unknown. */
 export type Refusal<Paths, Actor extends string, Name extends string> = IfTyped<
   Paths,
   At<Paths, Actor, Name> extends { post: { responses: { 409: infer Response } } }
     ? Content<Response> extends { error: { refusal: infer Declared } } ? Declared : never
-    : never,
+    : { type: string; body: unknown },
   Message
 >;
 

@@ -20,7 +20,7 @@ let isStopping = false;
 
 async function deposit(): Promise<number> {
   const reply = await clients[deposits.length % 2].request("bank.Branch", 0, "bank.Deposit", { account, amount: "1" });
-  assert(reply.type === "bank.Balance");
+  assert(reply.type === "bank.Balance" && reply.seq !== undefined);
   return Number(reply.body.amount);
 }
 

@@ -2,6 +2,7 @@
 // This file is compiled but never run. Compilation fails if a line that is marked as an expected error is accepted.
 import { Client } from "lockstep-client";
 import type { paths } from "./bank.js";
+import type { paths as exchangePaths } from "./matching_engine.js";
 
 const client = new Client<paths>("http://127.0.0.1:8080");
 const reply = await client.request("bank.Branch", 3, "bank.Deposit", { account: "3", amount: "50" });
@@ -35,4 +36,23 @@ for await (const item of await client.subscribe("bank.Branch", 3, "postings")) {
   if (item.kind === "event") item.body.balance satisfies string;
   // @ts-expect-error: unknown field
   if (item.kind === "event") item.body.memo;
+}
+
+reply.seq satisfies number | undefined;
+const exchange = new Client<exchangePaths>("http://127.0.0.1:8080");
+try {
+  await exchange.request("matching.Account", 1, "matching.DepositCash", { amount: "1.25" });
+} catch (error) {
+  const refusal = exchange.refusalOf(error, "matching.Account", "matching.DepositCash");
+  if (refusal) refusal.body.reason satisfies string;
+  // @ts-expect-error: unknown field
+  refusal?.body.memo;
+  // @ts-expect-error: unknown enumerator
+  refusal?.body.reason === "Closed";
+  // @ts-expect-error: not a refusal of this request
+  refusal?.type === "matching.Holdings";
+  // @ts-expect-error: the actor does not accept this message
+  exchange.refusalOf(error, "matching.Account", "matching.NewOrder");
+  // @ts-expect-error: the request declares no refusal, so the body is unknown
+  client.refusalOf(error, "bank.Branch", "bank.Deposit")?.body.reason;
 }

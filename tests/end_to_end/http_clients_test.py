@@ -145,7 +145,7 @@ def test_replies_and_errors_have_the_sequence_number(call):
 
 def test_a_refusal_belongs_to_its_call(call):
     refused = error(409, "refused", refusal={"type": "T", "body": "no funds"})
-    assert call(Member(refused).url) == ["no funds"]
+    assert call(Member(refused).url) == call(Member(disconnect, refused).url) == ["no funds"]
     assert call(Member(refused).url, name="bank.Withdraw") == ["refused"]
 
 

@@ -141,7 +141,8 @@ class _Call:
                 reason = f"{url}{self._path}: {error}"
                 if isinstance(error, RequestFailed) and is_final(error):
                     # This attempt was rejected, but an earlier attempt may still have executed.
-                    if error.code == "pending" or (self._in_doubt and error.executed != "yes" and not error.trap):
+                    is_outcome = error.executed == "yes" or error.trap or error.code == "refused"
+                    if error.code == "pending" or (self._in_doubt and not is_outcome):
                         unknown = OutcomeUnknown(reason, self._key)
                         unknown.seq = error.seq
                         raise unknown from error

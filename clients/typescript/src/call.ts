@@ -34,7 +34,8 @@ export class Call {
         if (error instanceof OutcomeUnknown) throw error;
         if (error instanceof RequestFailed && isFinal(error)) {
           // This attempt was rejected, but an earlier attempt may still have executed.
-          const isCertain = error.code !== "pending" && (!this.inDoubtMs || error.executed === "yes" || error.trap);
+          const isOutcome = error.executed === "yes" || error.trap || error.code === "refused";
+          const isCertain = error.code !== "pending" && (!this.inDoubtMs || isOutcome);
           throw isCertain ? error : new OutcomeUnknown(reason, this.options.key!, error.seq);
         }
         // Wait longer next time, in case the handler is just slow.

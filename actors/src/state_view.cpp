@@ -59,7 +59,10 @@ std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk)
     const DecodedEvent event = view.descriptor().decode_event(reader.bytes());
     return event.type + ' ' + event.json;
   }
-  if (reader.is_scalar()) return detail::scalar_text(reader.type(), reader.bytes());
+  if (reader.is_scalar()) {
+    const auto date = detail::date_text(view.descriptor(), view.type(), reader.bytes());
+    return date ? *date : detail::scalar_text(reader.type(), reader.bytes());
+  }
   if (reader.kind() == StateKind::optional)
     return reader.size() == 0 ? "none" : text_of(reader.at(0)->value, limit, walk);
   if (reader.kind() == StateKind::stream && limit != StateView::all && reader.size() != 0)

@@ -95,6 +95,39 @@ TEST_CASE("a state view prints values and explains invalid paths") {
   CHECK_THROWS_AS(static_cast<void>(view["list[1]"].as<unsigned>()), StateError);
 }
 
+TEST_CASE("a state view prints time points as exact dates, which paths accept") {
+  using namespace std::chrono;
+  using Instant = sys_time<nanoseconds>;
+  struct Times {
+    Map<Instant, std::int64_t> instants;
+    Vector<sys_seconds> whole;
+    sys_time<duration<std::int64_t, std::ratio<1, 3>>> thirds;
+  };
+  StandaloneArena memory(std::uint64_t{4} << 20);
+  std::byte* const block = memory.arena().at(memory.arena().allocate(sizeof(ActorHeader) + sizeof(Times)));
+  Times& times = *::new (block + sizeof(ActorHeader)) Times{};
+  for (const std::int64_t ns : std::initializer_list<std::int64_t>{INT64_MIN, -1, 1'709'208'000'000'000'001, INT64_MAX})
+    times.instants[Instant(nanoseconds(ns))] = ns;
+  for (const sys_seconds each : {sys_seconds(253'402'300'799s), sys_seconds(253'402'300'800s), sys_seconds::min()})
+    times.whole.push_back(each);
+  memory.commit();
+  const auto image = memory.copy_image();
+  const StateDescriptor descriptor = describe_state<Times>();
+  const StateView view(descriptor, image);
+
+  CHECK(view["instants"].text() ==
+        "{1677-09-21T00:12:43.145224192Z: -9223372036854775808, 1969-12-31T23:59:59.999999999Z: -1, "
+        "2024-02-29T12:00:00.000000001Z: 1709208000000000001, 2262-04-11T23:47:16.854775807Z: 9223372036854775807}");
+  CHECK(view["whole"].text() == "[9999-12-31T23:59:59Z, 253402300800, -9223372036854775808]");
+  CHECK(view["thirds"].text() == "0");
+  CHECK(view["whole[0]"].json() == "253402300799");
+  for (const StateEntry& entry : view["instants"].entries())
+    CHECK(view[entry.path("instants")].offset() == entry.value.offset());
+  CHECK(view["instants[-1]"].text() == "-1");
+  for (const std::string invalid : {"2023-02-29T12:00:00.000000001Z", "2262-04-11T23:47:16.854775808Z", "T"})
+    CHECK(error_of(view, "instants[" + invalid + "]").contains("write it like 1970-01-01T00:00:00.000000000Z"));
+}
+
 TEST_CASE("a state diff lists differing values and ignores placement") {
   const auto left = sample_image([](SampleState& state) { state.add(19); });
   const auto right = sample_image([](SampleState& state) {

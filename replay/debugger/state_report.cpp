@@ -18,6 +18,8 @@
 namespace lockstep {
 namespace {
 
+constexpr std::uint64_t summarized_elements = 4;
+
 nlohmann::json state_value_json(const std::optional<StateValue>& value) {
   if (!value) return nullptr;
   nlohmann::json out{{"type", value->type}, {"size", value->size}, {"text", value->text}};
@@ -86,6 +88,38 @@ StateValue describe_stored_call(const StoredTimer& timer, const StateSource& sou
                      {"retry_ns", will_retry ? nlohmann::json(timer.slot.deadline_ns) : nlohmann::json()}})};
 }
 
+/// Returns a column for each field of `row`, or none if it is not a struct. The fields of a nested struct get their own
+/// columns, as far as the limits allow.
+std::vector<StatePage::Column> columns_of(const StateDescriptor& descriptor, const StateType& row) {
+  constexpr std::size_t max_columns = 32;
+  constexpr int max_levels = 4;
+  std::vector<std::pair<std::string, const StateType*>> fields{{"", &row}};
+  for (int level = 0; level < max_levels; ++level) {
+    decltype(fields) expanded;
+    std::size_t count = fields.size();
+    for (const auto& [path, type] : fields) {
+      if (type->kind != "struct" || type->parts.empty() || count - 1 + type->parts.size() > max_columns) {
+        expanded.emplace_back(path, type);
+        continue;
+      }
+      count += type->parts.size() - 1;
+      for (const StatePart& part : type->parts)
+        expanded.emplace_back(path.empty() ? part.name : path + '.' + part.name, &descriptor.type(part));
+    }
+    fields = std::move(expanded);
+  }
+  std::vector<StatePage::Column> columns;
+  for (const auto& [path, type] : fields)
+    if (!path.empty()) columns.push_back({path, descriptor.name_of(*type)});
+  return columns;
+}
+
+StatePage::Cell cell_of(const StateView& view) {
+  const std::uint64_t size = view.size();
+  if (size > summarized_elements && view.type().kind != "struct") return {pluralize(size, "element"), size};
+  return {abbreviated(view.text(summarized_elements)), size};
+}
+
 class StatePageReader {
  public:
   StatePageReader(StateSource& source, const Paging& paging) : source_(source), paging_(paging) {}
@@ -109,7 +143,15 @@ class StatePageReader {
   /// Counts one more entry, and returns whether it falls within the requested offset and limit.
   bool count_entry() { return page_.total++ >= paging_.offset && page_.entries.size() < paging_.limit; }
 
+  void add_entry(const std::string& name, const std::string& path, const StateView& view) {
+    StatePage::Entry entry{name, path, StateValue::of(view, paging_.limit)};
+    for (const StatePage::Column& column : page_.columns) entry.cells.push_back(cell_of(view[column.name]));
+    page_.entries.push_back(std::move(entry));
+  }
+
   Result<void> list_actors(const StateSelection& selection) {
+    for (const auto& [name, descriptor] : source_.manifest().states())
+      if (selection.type == name_id(name)) page_.columns = columns_of(descriptor, descriptor.root());
     std::map<std::uint32_t, std::uint64_t> counts;
     for (const Address& actor : source_.actors()) {
       if (!selection.contains(actor)) continue;
@@ -117,8 +159,7 @@ class StatePageReader {
       if (!count_entry()) continue;
       name_ = actor_name(source_.manifest(), actor);
       const auto image = LOCKSTEP_TRY(source_.image(actor));
-      page_.entries.push_back(
-          {name_, name_, StateValue::of({actor_descriptor(source_.manifest(), actor), image}, paging_.limit)});
+      add_entry(name_, name_, {actor_descriptor(source_.manifest(), actor), image});
     }
     for (const auto& [name, descriptor] : source_.manifest().states())
       if (selection.contains({.type = name_id(name)})) page_.actor_counts[name] = counts[name_id(name)];
@@ -135,8 +176,10 @@ class StatePageReader {
     while (view->type().kind.starts_with("optional") && view->size() != 0) view = view->entries().front().value;
     page_.value = StateValue::of(*view, paging_.limit);
     page_.total = view->size();
+    if (const StateType& type = view->type(); type.kind != "struct" && page_.total != 0)
+      page_.columns = columns_of(view->descriptor(), view->descriptor().type(type.parts.back()));
     for (const StateEntry& entry : view->entries(paging_.offset, paging_.limit))
-      page_.entries.push_back({entry.path(), entry.path(page_.path), StateValue::of(entry.value, paging_.limit)});
+      add_entry(entry.path(), entry.path(page_.path), entry.value);
     if (!field.empty()) return {};
     for (const StoredTimer& timer : stored_timers(image))
       if (count_entry()) page_.entries.push_back({timer.name(), "", timer.describe(source_)});
@@ -323,10 +366,16 @@ class StateDiffer {
 }  // namespace
 
 StateValue StateValue::of(const StateView& view, std::uint64_t max_parts) {
-  constexpr std::uint64_t shown_elements = 4;
   std::uint64_t budget = std::max<std::uint64_t>(max_parts, 100);
-  return {view.descriptor().name_of(view.type()), view.text(shown_elements),
+  return {view.descriptor().name_of(view.type()), view.text(summarized_elements),
           fits_in_parts(view, budget) ? view.json() : "", view.size()};
+}
+
+std::string abbreviated(const std::string& text) {
+  std::size_t length = 160;
+  if (text.size() <= length) return text;
+  while (length > 0 && (static_cast<unsigned char>(text[length]) & 0xc0U) == 0x80U) --length;
+  return text.substr(0, length) + " [...]";
 }
 
 std::string StoredTimer::name() const {
@@ -368,10 +417,12 @@ std::string StatePage::json() const {
   out.update(value ? state_value_json(value) : nlohmann::json{{"actor_counts", actor_counts}});
   if (const std::uint64_t end = offset + entries.size(); end < total)
     out["omitted_entries"] = fmt::format("for the next entries, add --offset {}; `state export` writes all", end);
+  for (const Column& column : columns) out["columns"].push_back({{"name", column.name}, {"type", column.type}});
   for (const Entry& entry : entries) {
     nlohmann::json& added = out["entries"].emplace_back(state_value_json(entry.value));
     added["name"] = entry.name;
     added["path"] = entry.path.empty() ? nlohmann::json() : nlohmann::json(entry.path);
+    for (const Cell& cell : entry.cells) added["cells"].push_back({{"text", cell.text}, {"size", cell.size}});
   }
   return json_text(out);
 }

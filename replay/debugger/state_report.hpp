@@ -28,6 +28,9 @@ struct StateValue {
   [[nodiscard]] bool operator==(const StateValue&) const = default;
 };
 
+/// Shortens the text of a value for a list, without splitting a UTF-8 character.
+[[nodiscard]] std::string abbreviated(const std::string& text);
+
 /// A pending timer, or a stuck call (actors/src/calls.hpp).
 struct StoredTimer {
   TimerSlot slot;
@@ -55,10 +58,20 @@ struct Paging {
 /// One page of a list of actors, or of the parts of one value. The parts of an actor are its fields, followed by its
 /// pending timers and open calls.
 struct StatePage {
+  /// A field that all entries have.
+  struct Column {
+    std::string name;  ///< The path from an entry to the field, such as `key.account`.
+    std::string type;
+  };
+  struct Cell {
+    std::string text;        ///< Abbreviated. A large container shows only its size.
+    std::uint64_t size = 0;  ///< Number of fields or elements.
+  };
   struct Entry {
     std::string name;  ///< Such as `bank.Branch/3`, `accounts`, `[19]` or `timer 7`.
     std::string path;  ///< Selects the entry in show_state(). Empty for a timer or call.
     StateValue value;
+    std::vector<Cell> cells = {};  ///< One for each column.
   };
 
   StateOrigin origin = {};
@@ -68,6 +81,7 @@ struct StatePage {
   std::uint64_t offset = 0;
   std::uint64_t total = 0;  ///< Number of entries on all pages.
   std::vector<Entry> entries = {};
+  std::vector<Column> columns = {};  ///< Set for a container of structs, and for the actors of one type.
 
   [[nodiscard]] std::string json() const;
 };

@@ -42,14 +42,6 @@ struct StateOptions {
   std::string to;
 };
 
-/// Shortens a value for a list, without splitting a UTF-8 character.
-std::string abbreviated(const std::string& text) {
-  std::size_t length = 160;
-  if (text.size() <= length) return text;
-  while (length > 0 && (static_cast<unsigned char>(text[length]) & 0xc0U) == 0x80U) --length;
-  return text.substr(0, length) + " [...]";
-}
-
 /// Returns the --at option that makes a later command show this same state, even if the journal has grown by then.
 std::string same_state(const StateOptions& options, const StateOrigin& origin) {
   if (!options.at.empty() && options.at != "end") return " --at " + shell_word(options.at);

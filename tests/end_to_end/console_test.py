@@ -7,6 +7,7 @@ import http.client
 import json
 import os
 import signal
+from datetime import datetime, timezone
 from pathlib import Path
 from urllib.parse import quote
 
@@ -16,7 +17,7 @@ from browser import Browser
 from cluster import Cluster
 from divergence_demo import send_event, start, wait_bundle
 from node import Process, Redis, capture, run, wait_until
-from programs import bank, build, cards, kv, lockstep, market
+from programs import bank, build, cards, kv, lockstep, market, matching_engine
 from support import cluster_settings, fails, flip_bit, load, run_json, serve, with_resp
 
 attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"
@@ -45,6 +46,15 @@ def check_page(browser):
     loaded = browser.driver.execute_script("return performance.getEntriesByType('resource').map(each => each.name)")
     assert loaded and all(url.startswith(origin) for url in loaded), loaded
     assert not (errors := browser.script_errors()), errors
+
+
+def see_outcomes(browser, *outcomes):
+    """Waits until the requests in the journal view have these outcomes. The rows no longer move after that."""
+    browser.wait(f"the outcomes are {outcomes}", lambda: browser.texts(".records .outcome > .badge") == list(outcomes))
+
+
+def date_of(time_ns):
+    return f"{datetime.fromtimestamp(time_ns // 10**9, timezone.utc):%Y-%m-%dT%H:%M:%S}.{time_ns % 10**9:09}Z"
 
 
 def see_divergence(browser):
@@ -94,6 +104,7 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
         browser.submit("type", "Fault")
         browser.wait("the filter leaves one message", lambda: len(browser.texts(".records tbody tr")) == 1)
         browser.see(".records", attack)
+        browser.see(".records .outcome .badge")
         browser.click(".records .type")
         browser.see(".card header", attack)
         browser.click(".top a", "Divergence")
@@ -128,6 +139,13 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
         see_divergence(browser)
         check_page(browser)
         ui.stop()
+    with Process(cards, "ui", bundles[2]) as ui:  # This process lacks the environment of node 3.
+        ui.wait("ui prints its address", lambda: ui.output().endswith("\n"))
+        browser.open(ui.output().strip())
+        browser.go("/journal?type=Purchase")
+        browser.see(".notice.bad", "DIVERGED")
+        see_outcomes(browser, *["unknown"] * 50)
+        ui.stop()
     assert sorted(Path(directory).rglob("*")) == files, "the offline console must not write to the directories"
 
 
@@ -144,6 +162,8 @@ def test_a_message_leads_to_its_tree_state_and_history(work, browser):
         browser.see(".notice.good", "Ready")
         browser.click(".top a", "Journal")
         browser.see(".records", f"account: {account}")
+        see_outcomes(browser, "reply", "reply")
+        browser.see(".records .outcome", "bank.Transferred")
         browser.shot("journal")
         browser.click(".records .type", "bank.Transfer")
         browser.see(".tree .branch .branch .reply", "bank.Transferred")
@@ -194,6 +214,12 @@ def test_operators_find_failures_events_and_backups(work, browser):
             browser.wait("one record matches", lambda: [row for row in browser.texts(".records tbody tr") if "1000003" in row] and
                          len(browser.texts(".records tbody tr")) == 1)
         browser.shot("search")
+        run("curl", node.addresses["http"] + "/v1/Branch/3/Deposit", "-d", '{"account": 1000003, "amount": 0}')
+        browser.go("/journal?field=account%3D1000003")
+        see_outcomes(browser, "unknown", "reply")  # The older request is too far away for the same replay.
+        browser.click(".notice button", "Find all outcomes")
+        see_outcomes(browser, "reply", "reply")
+        assert ["BadAmount" in each for each in browser.texts(".records .outcome")] == [False, True]
         browser.go("/journal?principal=9")
         browser.see(".empty", "No record from seq 1 to")
         browser.go("/journal?type=bank.Credit")
@@ -250,6 +276,44 @@ def test_operators_find_failures_events_and_backups(work, browser):
                      len(browser.texts(".failures tbody tr")) == 1)
         browser.submit("text", "it's absent")
         browser.see(".empty", "No failed requests")
+        browser.click(".top a", "Journal")
+        see_outcomes(browser, "refused", "refused")
+        check_page(browser)
+
+
+def test_records_appear_as_grids_and_times_as_dates(browser):
+    with serve(matching_engine, "exchange") as node:
+        run(matching_engine, "generate", "--lines", "3000", "--out", "flow.csv")
+        run(matching_engine, "import", "flow.csv", "--symbol", "AAPL", "--connect", node.addresses["listen"])
+        open_console(browser, node)
+        browser.go("/state?path=matching.OrderBook")
+        browser.click(".grid td a", "elements")
+        browser.wait("the table appears", lambda: browser.texts(".grid th")[:4] == ["Row", "key.account", "key.order", "side"])
+        browser.click(".pager a", "Next")
+        browser.see(".grid td:first-child", "51")
+        assert len(browser.texts(".grid tbody tr")) <= 50 and set(browser.texts(".grid td:nth-child(4)")) == {"Buy"}
+        browser.shot("grid")
+        browser.click(".grid td:nth-child(4) a")
+        browser.see(".history", "side: none → Buy")
+
+    with serve(shop := f"{build}/tests/explore/shop", "shop") as node:
+        customer = 2**64 - 1
+        for message, fields in ("Restock", {"units": 1, "price": 5}), ("Place", {"customer": customer, "units": 1}):
+            run(shop, "send", "shop.Shop/1", f"shop.{message}", json.dumps(fields), "--connect", node.addresses["listen"])
+        placed_ns = run_json(lockstep, "journal", "dump", "shop", "--type", "Place")["time_ns"]
+        deadline = date_of(placed_ns + 15 * 60 * 10**9)
+        open_console(browser, node)
+        browser.go("/journal?type=Place")
+        see_outcomes(browser, "reply")
+        assert browser.driver.execute_script("return document.querySelector('.records time').title") == date_of(placed_ns)
+        browser.click(".records .type")
+        browser.see(".change", f"deadline: {deadline}")
+        browser.click(".card header a")
+        browser.click(".entries [aria-label='Parts of orders']")
+        browser.see(".grid")
+        row = dict(zip(browser.texts(".grid th"), browser.texts(".grid td")))
+        assert row | {"Key": "1", "customer": str(customer), "deadline": deadline, "stage": "placed"} == row, row
+        browser.shot("dates")
         check_page(browser)
 
 
@@ -388,12 +452,16 @@ def test_a_trace_shows_the_participants_of_a_transaction(browser):
     with serve(market, "data") as node:
         for message, fields in ("Pay", '{"to": "bob", "cents": 7}'), ("Enter", "{}"):
             run(market, "send", "market.Player/ann", f"market.{message}", fields, "--connect", node.addresses["listen"])
+        capture(market, "send", "market.Player/ann", "market.Pay", '{"to": "bob", "fault": "null"}', "--connect", node.addresses["listen"])
         open_console(browser, node)
         browser.click(".top a", "Journal")
+        see_outcomes(browser, "reply", "reply", "trap")
+        browser.see(".records .outcome", "null")
         browser.click(".records .type", "Pay")
         browser.see(".tree .tree .badge", "invoked")
         browser.see(".tree .tree .change", "1007")
         browser.click(".top a", "Journal")
+        see_outcomes(browser, "reply", "reply", "trap")
         browser.click(".records .type", "Enter")
         browser.see(".card .timer", "at the end of session")
         check_page(browser)

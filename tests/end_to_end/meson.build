@@ -79,6 +79,7 @@ end_to_end += {
   'durability': [kv, lockstep, poison],
   'console': [cards, bank, kv, lockstep, market, planted_programs],
   'groups': [regions, bank, lockstep],
+  'console': [cards, bank, kv, lockstep, market, matching_engine, planted_programs],
   'health': [poison, bank, lockstep],
   'membership': [bank, lockstep, bank_client],
   'perimeters': [bank, lockstep, bank_client],

@@ -2,14 +2,24 @@
 // Components that several views share. Messages and state are untrusted, so they are rendered only as text nodes.
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { Query } from "./api";
+import { type Query, parseExactly } from "./api";
 import { link } from "./route";
 import type { Change, Exact, JournalRecord, Manifest, Message, Verification } from "./types";
 
 export const count = (n: number | undefined) => (n === undefined ? "–" : Math.round(n).toLocaleString("en-US"));
 export const plural = (n: number, noun: string, ending = "s") => `${count(n)} ${noun}${n === 1 ? "" : ending}`;
 export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1).replace(/(?<![.\n])$/, ".");
-export const timeText = (time: string) => time.replace("T", " ").replace(/(\.\d{6})\d*Z$/, "$1");
+
+/** Shows a timestamp of the journal to the millisecond. Its tooltip has the exact value, which is a valid position. */
+export const Time = ({ time }: { time: string }) => (
+  <time dateTime={time} title={time}>{time.replace("T", " ").replace(/(\.\d{3})\d*Z$/, "$1")}</time>
+);
+
+/** Converts nanoseconds since 1970 to the form in which the commands print a timestamp. */
+function timestamp(time_ns: Exact): string {
+  const ns = BigInt(valueText(time_ns)), second = 1_000_000_000n;
+  return new Date(Number(ns / second) * 1000).toISOString().replace("000Z", `${String(ns % second).padStart(9, "0")}Z`);
+}
 
 /** Formats a value on one line, without quotes around field names. */
 export function valueText(value: Exact): string {
@@ -42,6 +52,9 @@ export function Value({ value, name }: { value: Exact; name?: string }) {
     </details>
   );
 }
+
+/** Shows an SQL column that holds a message as JSON. */
+export const JsonCell = ({ text }: { text: string | null }) => (text === null ? null : <Value value={parseExactly(text)} />);
 
 export const actorName = (type: string, key: Exact) => `${type}/${typeof key === "string" && !/[ "\\.[#]/.test(key) ? key : valueText(key)}`;
 
@@ -142,21 +155,31 @@ export function namesIn(manifest: Manifest | undefined, pattern: RegExp): string
   return [...new Set(names)].filter((name) => name !== undefined);
 }
 
-export function RecordTable({ records, marked }: { records: JournalRecord[]; marked?: number }) {
-  const time = (ns: bigint) => new Date(Number(ns / 1000000n)).toISOString().replace("T", " ").replace("Z", "");
+/** Replaces the time in a control record with a date. */
+function controlFields({ type, body }: JournalRecord): Exact {
+  if (type !== "session_close" || typeof body !== "object") return body;
+  const { last_activity_ns, ...others } = body as { last_activity_ns: Exact };
+  return last_activity_ns === 0 ? others : { ...others, last_activity: timestamp(last_activity_ns) };
+}
+
+/** `outcomeOf` adds a column with the outcome of each request. */
+export function RecordTable({ records, marked, outcomeOf }: { records: JournalRecord[]; marked?: number; outcomeOf?: (seq: number) => ComponentChildren }) {
+  const width = outcomeOf ? "half" : "wide";
   return (
     <table class="records">
-      <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Type</th><th class="wide">Fields</th></tr></thead>
+      <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Type</th><th class={width}>Fields</th>{outcomeOf && <th class="half">Outcome</th>}</tr></thead>
       <tbody>
-        {records.map(({ seq, time_ns, actor_type, key, principal, type, body }) => {
+        {records.map((record) => {
+          const { seq, time_ns, actor_type, key, principal, type, body } = record;
           const actor = actor_type && actorName(actor_type, key);
           return (
             <tr key={seq} class={seq === marked ? "marked" : actor ? "" : "control"}>
               <td class="number">{actor ? <a href={link("trace", { at: seq })} title="Show what this message caused">{count(seq)}</a> : count(seq)}</td>
-              <td class="note">{time(BigInt(valueText(time_ns)))}</td>
+              <td class="note"><Time time={timestamp(time_ns)} /></td>
               <td>{actor && <a href={link("state", { path: actor, at: seq })} title="Show the actor after this message"><code>{actor}</code></a>}</td>
               <td>{actor ? <a href={link("trace", { at: seq })}><code class="type">{type}</code></a> : <code>{type}</code>}</td>
-              <td class="wide"><Value value={body} /><Principal id={principal} /></td>
+              <td class={width}><Value value={actor ? body : controlFields(record)} /><Principal id={principal} /></td>
+              {outcomeOf && <td class="half outcome">{actor && outcomeOf(seq)}</td>}
             </tr>
           );
         })}

@@ -65,6 +65,9 @@ export interface JournalRecord {
   body: Exact;
 }
 
+/** The columns of the table `requests` that tell what became of a request. `reply` is JSON. */
+export interface RequestOutcome { seq: number; outcome: string; reply_type: string | null; reply: string | null }
+
 export interface Message { type: string; fields?: Exact }
 export interface Change { path: string; before_text?: string; after_text?: string }
 export interface Timer { deadline?: string; session?: number; message: Message }
@@ -104,8 +107,10 @@ export interface StatePage {
   offset: number;
   total: number;
   entries: StateEntry[];
+  columns?: { name: string; type: string }[];
 }
-export interface StateEntry { name: string; path: string | null; type: string; size: number; text: string }
+export interface StateCell { size: number; text: string }
+export interface StateEntry extends StateCell { name: string; path: string | null; type: string; cells?: StateCell[] }
 
 export interface Difference {
   kind: string;

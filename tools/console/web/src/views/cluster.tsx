@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useEffect } from "preact/hooks";
 import { useQuery, useStatus } from "../api";
-import { Empty, Notice, Result, count, plural, sentence, timeText } from "../components";
+import { Empty, Notice, Result, Time, count, plural, sentence } from "../components";
 import { type Metrics, samples } from "../metrics";
 import { monitor, watch } from "../monitor";
 import { type Line, Plot } from "../plot";
@@ -72,7 +72,7 @@ function Releases({ releases }: Range) {
   return (
     <ul class="events releases">
       {releases.toReversed().map(({ release, activated_seq, activated_time }) => (
-        <li>Release {release}{activated_seq && <> since <a href={link("journal", { from: activated_seq })}>message {count(activated_seq)}</a> <span class="note">{timeText(activated_time!)} UTC</span></>}</li>
+        <li>Release {release}{activated_seq && <> since <a href={link("journal", { from: activated_seq })}>message {count(activated_seq)}</a> <span class="note"><Time time={activated_time!} /> UTC</span></>}</li>
       ))}
     </ul>
   );
@@ -166,7 +166,7 @@ function Directories() {
   const row = (name: string, { seq, batch, time }: Position) => (
     <tr>
       <td>{name}</td><td class="number"><a href={link("state", { at: seq })}>{count(seq)}</a></td>
-      <td class="number">{count(batch)}</td><td class="wide note">{batch > 0 && timeText(time)}</td>
+      <td class="number">{count(batch)}</td><td class="wide note">{batch > 0 && <Time time={time} />}</td>
     </tr>
   );
   return (

@@ -1,30 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useQuery, useStatus } from "../api";
-import { Field, Form, Notice, Principal, Result, Suggestions, actorName, count, timeText } from "../components";
+import { Field, Form, JsonCell, Notice, Principal, Result, Suggestions, Time, actorName, count } from "../components";
 import { type Given, go, link } from "../route";
-import type { Exact, Info, JournalRecord, Manifest, Rows } from "../types";
-import { JsonCell, Search, sqlText } from "./search";
+import type { Exact, Info, JournalRecord, Manifest, RequestOutcome, Rows } from "../types";
+import { Outcome, failures } from "./outcomes";
+import { Search, sqlText } from "./search";
 
-interface FailedRequest {
-  seq: number;
+interface FailedRequest extends RequestOutcome {
   time: string;
   principal: Exact;
   actor_type: string;
   actor: Exact;
   type: string;
   fields: string | null;
-  outcome: string;
-  reply_type: string | null;
-  reply: string | null;
 }
-
-const outcomes: Record<string, string> = {
-  refused: "The handler refused the request.",
-  trap: "The handler failed, and its changes were undone.",
-  incomplete: "The first handler succeeded, but a later one failed.",
-  stuck: "A call that this request started got stuck.",
-  rejected: "The request did not run.",
-};
 
 function StuckCalls({ info }: { info: Info }) {
   const status = useStatus(info);
@@ -78,7 +67,7 @@ export function Failures({ info, given: { actor, text, to, skip } }: { info: Inf
   const manifest = useQuery<Manifest>("manifest", {}).data;
   const halted = useStatus(info)?.halted;
   const conditions = [
-    `outcome in (${Object.keys(outcomes).map(sqlText).join(", ")})`,
+    `outcome in (${failures.map(sqlText).join(", ")})`,
     actor && `${sqlText(actor)} in (actor_type, actor_type || '/' || actor)`,
     text && `instr(lower(printf('%s %s %s %s %s', outcome, type, fields, reply_type, reply)), lower(${sqlText(text)}))`,
   ];
@@ -104,15 +93,13 @@ export function Failures({ info, given: { actor, text, to, skip } }: { info: Inf
           <table class="failures">
             <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Request</th><th>Outcome</th></tr></thead>
             <tbody>
-              {rows.map(({ seq, time, principal, actor_type, actor, type, fields, outcome, reply_type, reply }) => (
+              {rows.map(({ seq, time, principal, actor_type, actor, type, fields, ...outcome }) => (
                 <tr key={seq}>
                   <td class="number"><a href={link("trace", { at: seq })} title="Show what this message caused">{count(seq)}</a></td>
-                  <td class="note">{timeText(time)}</td>
+                  <td class="note"><Time time={time} /></td>
                   <td><a href={link("state", { path: actorName(actor_type, actor), at: seq })}><code>{actorName(actor_type, actor)}</code></a></td>
                   <td class="half"><code class="type">{type}</code> <JsonCell text={fields} /><Principal id={principal} /></td>
-                  <td class="half">
-                    <span class={`badge ${outcome === "refused" ? "warning" : "bad"}`} title={outcomes[outcome]}>{outcome}</span> <code class="type">{reply_type}</code> <JsonCell text={reply} />
-                  </td>
+                  <td class="half"><Outcome {...outcome} /></td>
                 </tr>
               ))}
             </tbody>

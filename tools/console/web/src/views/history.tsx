@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useQuery } from "../api";
-import { ChangeText, Empty, MessageText, Result, Step, Verified, count, timeText } from "../components";
+import { ChangeText, Empty, MessageText, Result, Step, Time, Verified, count } from "../components";
 import { type Given, link } from "../route";
 import type { Blame, Invocation } from "../types";
 import { Breadcrumbs } from "./state";
@@ -12,7 +12,7 @@ function Row({ path, invocation: { id, time, actor, kind, message, changes, requ
   return (
     <tr>
       <td class="number"><a href={link("trace", { at: request?.seq ?? id })} title="Show all handler calls of this request or timer">{request ? count(request.seq) : "timer"}</a></td>
-      <td><a class="note" href={link("state", { path, at: id })} title="Show the value after this change">{timeText(time)}</a></td>
+      <td><a class="note" href={link("state", { path, at: id })} title="Show the value after this change"><Time time={time} /></a></td>
       <td class="half">
         {(created || stopped) && <div class="note">The actor is {stopped ? "deleted" : "new"}.</div>}
         {changes.slice(0, maxChanges).map((change) => <div><ChangeText actor={actor} at={id} change={change} /></div>)}

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useQuery } from "../api";
-import { Empty, Field, Form, Notice, RecordTable, Result, Step, Suggestions, sentence } from "../components";
+import { Empty, Field, Form, Notice, Result, Step, Suggestions, sentence } from "../components";
 import { type Given, go, link } from "../route";
 import type { JournalRecord, Manifest, Rows } from "../types";
+import { RecordsWithOutcomes } from "./outcomes";
 
 const pageSize = 50;
 
@@ -49,7 +50,7 @@ export function Journal({ given }: { given: Given }) {
                 {from || before ? <Step href={to({ before: since && "end" })}>Newest</Step> : <button onClick={query.retry}>Refresh</button>}
                 {actor && <span class="note">The journal holds only client requests. An actor's history also shows messages from other actors.</span>}
               </nav>
-              {shown.length > 0 ? <RecordTable records={shown} />
+              {shown.length > 0 ? <RecordsWithOutcomes key={records} records={shown} />
                 : <Empty title="No messages"><p>{sentence(note)}</p></Empty>}
             </>
           );

@@ -2,8 +2,8 @@
 // Searches history backwards with SQL. History must be replayed, so the search takes one range of records at a time.
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { parseExactly, useQuery } from "../api";
-import { Empty, Notice, Result, Step, Value, count } from "../components";
+import { useQuery } from "../api";
+import { Empty, Notice, Result, Step, count } from "../components";
 import type { Parameters } from "../route";
 import type { Range, Rows } from "../types";
 
@@ -11,9 +11,6 @@ const pageSize = 50;
 const firstWindow = 50_000, largestWindow = 5_000_000;
 
 export const sqlText = (text: string) => `'${text.replaceAll("'", "''")}'`;
-
-/** Shows a column that holds a message as JSON. */
-export const JsonCell = ({ text }: { text: string | null }) => (text === null ? null : <Value value={parseExactly(text)} />);
 
 interface SearchProps<T> {
   /** Selects a table of `state sql`. */

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useEffect, useRef, useState } from "preact/hooks";
 import { useQuery } from "../api";
-import { Code, Empty, Field, Form, Result, Step, Verified, count, plural, timeText } from "../components";
+import { Code, Empty, Field, Form, Result, Step, Time, Verified, count, plural } from "../components";
 import { type Given, go, link, navigate } from "../route";
 import type { Position, Range, StateEntry, StatePage } from "../types";
 
@@ -25,19 +25,24 @@ const HistoryLink = ({ path, text, at }: { path: string; text: string; at: strin
   <a class="value" href={link("history", { path, to: at })} title="What changed this value?"><code>{text}</code></a>
 );
 
+const indent = (levels: number) => ({ paddingLeft: `${12 + 18 * levels}px` });
+
+const Fold = ({ name, isOpen, open }: { name: string; isOpen: boolean; open: (isOpen: boolean) => void }) => (
+  <button class="fold" aria-label={`Parts of ${name}`} aria-expanded={isOpen} onClick={() => open(!isOpen)}>{isOpen ? "▾" : "▸"}</button>
+);
+
 interface RowProps { entry: StateEntry; at: string; hasType: boolean; depth?: number; hasChanged?: boolean; old?: StateEntry }
 
 /** One value. A struct or a container unfolds into further rows, which are loaded then. */
 function Row({ entry: { name, path, type, size, text }, at, hasType, depth = 0, hasChanged, old }: RowProps) {
   const [isOpen, open] = useState(false);
   const { data: parts, error } = useQuery<StatePage>("state", isOpen ? { path: path!, at } : null);
-  const indent = (levels: number) => ({ paddingLeft: `${12 + 18 * levels}px` });
   const canOpen = path && size > 0;
   return (
     <>
       <tr class={hasChanged ? "changed" : ""}>
         <td style={indent(canOpen ? depth : depth + 1)}>
-          {canOpen && <button class="fold" aria-label={`Parts of ${name}`} aria-expanded={isOpen} onClick={() => open(!isOpen)}>{isOpen ? "▾" : "▸"}</button>}
+          {canOpen && <Fold name={name} isOpen={isOpen} open={open} />}
           {path ? <a href={link("state", { path, at })}><code>{name}</code></a> : <code>{name}</code>}
         </td>
         <td class="wide">
@@ -47,11 +52,74 @@ function Row({ entry: { name, path, type, size, text }, at, hasType, depth = 0, 
         </td>
         {hasType && <td class="note">{type.startsWith("struct") ? "struct" : size > 0 ? `${type}, ${plural(size, "element")}` : type}</td>}
       </tr>
-      {isOpen && parts?.entries.map((entry) => <Row key={entry.name} entry={entry} at={at} hasType={hasType} depth={depth + 1} />)}
-      {isOpen && parts && parts.total > parts.entries.length && (
-        <tr><td colSpan={3} style={indent(depth + 2)}><a href={link("state", { path: path!, at, offset: pageSize })}>{count(parts.total - parts.entries.length)} more</a></td></tr>
+      {isOpen && parts && <Parts page={parts} at={at} hasType={hasType} depth={depth + 1} />}
+    </>
+  );
+}
+
+/** The rows below an unfolded value. They show its first page. */
+function Parts({ page, at, hasType, depth }: { page: StatePage; at: string; hasType: boolean; depth: number }) {
+  const { path, entries, total, columns } = page;
+  return (
+    <>
+      {columns ? <tr><td class="inset" colSpan={3} style={indent(depth + 1)}><Grid page={page} at={at} /></td></tr>
+        : entries.map((entry) => <Row key={entry.name} entry={entry} at={at} hasType={hasType} depth={depth} />)}
+      {total > entries.length && (
+        <tr><td colSpan={3} style={indent(depth + 1)}><a href={link("state", { path, at, offset: pageSize })}>{count(total - entries.length)} more</a></td></tr>
       )}
     </>
+  );
+}
+
+interface GridRowProps { page: StatePage; index: number; at: string; alignments: string[]; previous?: StatePage }
+
+/** One struct or actor in a grid. If it contains further values, it unfolds into a tree. */
+function GridRow({ page, index, at, alignments, previous }: GridRowProps) {
+  const { name, path, cells } = page.entries[index];
+  const [isOpen, open] = useState(false);
+  const { data: parts, error } = useQuery<StatePage>("state", isOpen ? { path: path!, at } : null);
+  const old = previous?.entries.find((entry) => entry.name === name);
+  // The key of a Table is one of its columns.
+  const label = page.actor_counts ? name : isTable(page) ? count(page.offset + index + 1) : name.slice(1, -1);
+  const canOpen = page.actor_counts || cells!.some(({ size }) => size > 0);
+  return (
+    <>
+      <tr class={previous && !old ? "changed" : ""}>
+        <td title={name}>{canOpen && <Fold name={name} isOpen={isOpen} open={open} />}<a href={link("state", { path: path!, at })}><code>{label}</code></a></td>
+        {cells!.map(({ text, size }, column) => {
+          const field = `${path}.${page.columns![column].name}`, before = old?.cells?.[column]?.text ?? text;
+          return (
+            <td class={`${alignments[column]} ${before === text ? "" : "changed"}`}>
+              {size > 0 ? <a href={link("state", { path: field, at })}><code>{text}</code></a> : <HistoryLink path={field} text={text} at={at} />}
+              {before !== text && size === 0 && <span class="note"> was <Code text={before} limit={60} /></span>}
+            </td>
+          );
+        })}
+      </tr>
+      {isOpen && (
+        <tr>
+          <td class="inset" colSpan={cells!.length + 1} style={indent(1)}>
+            {parts ? <table><tbody><Parts page={parts} at={at} hasType depth={0} /></tbody></table> : <span class="note">{error ?? "Loading"}</span>}
+          </td>
+        </tr>
+      )}
+    </>
+  );
+}
+
+const isTable = ({ type }: StatePage) => type?.startsWith("table<");
+
+/** Shows structs or actors of one type, with a column for each field. */
+function Grid({ page, previous, at }: { page: StatePage; previous?: StatePage; at: string }) {
+  const alignments = page.columns!.map((_, column) => (page.entries.every(({ cells }) => /^-?[\d.]+$/.test(cells![column].text)) ? "number" : ""));
+  const heading = page.actor_counts ? "Actor" : isTable(page) ? "Row" : /^(hash_)?map</.test(page.type!) ? "Key" : "Index";
+  return (
+    <div class="scroll">
+      <table class="entries grid">
+        <thead><tr><th>{heading}</th>{page.columns!.map(({ name, type }, column) => <th class={alignments[column]} title={type}>{name}</th>)}</tr></thead>
+        <tbody>{page.entries.map(({ path }, index) => <GridRow key={path} page={page} index={index} at={at} alignments={alignments} previous={previous} />)}</tbody>
+      </table>
+    </div>
   );
 }
 
@@ -60,6 +128,7 @@ function Entries({ page, previous, at }: { page: StatePage; previous?: StatePage
   if (page.total === 0 && page.text !== undefined)
     return <p class={previous && previous.text !== page.text ? "single changed" : "single"}><HistoryLink path={page.path} text={page.text} at={at} /> <span class="note">{page.type}</span></p>;
   if (page.total === 0) return <Empty title="No actors"><p>No actor {page.path && "of this type "}exists at this position.</p></Empty>;
+  if (page.columns) return <Grid page={page} previous={previous} at={at} />;
   return (
     <table class="entries">
       <thead><tr><th>{page.actor_counts ? "Actor" : "Name"}</th><th class="wide">Value</th>{!page.actor_counts && <th>Type</th>}</tr></thead>
@@ -137,7 +206,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
             <>
               <p class="note position">
                 {batch === 0 ? "Before the first record" : (
-                  <>After {invocation ? <>invocation {invocation}</> : <a href={link("trace", { at: seq })}>message {count(seq)}</a>} · batch {count(batch)} · {timeText(time)} UTC</>
+                  <>After {invocation ? <>invocation {invocation}</> : <a href={link("trace", { at: seq })}>message {count(seq)}</a>} · batch {count(batch)} · <Time time={time} /> UTC</>
                 )}
                 {page.total > 0 && " · Click a name to open it, or a value to see what changed it."}
               </p>

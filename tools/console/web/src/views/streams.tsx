@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useQuery } from "../api";
-import { Empty, Field, Form, Result, actorName, count, namesIn, timeText } from "../components";
+import { Empty, Field, Form, JsonCell, Result, Time, actorName, count, namesIn } from "../components";
 import { type Given, go, link } from "../route";
 import type { Exact, Manifest } from "../types";
-import { JsonCell, Search, sqlText } from "./search";
+import { Search, sqlText } from "./search";
 
 interface StreamEvent { actor: Exact; number: number; seq: number | null; time: string; type: string; fields: string | null }
 
@@ -27,7 +27,7 @@ function Events({ stream, given: { key, text, to, skip } }: { stream: string; gi
                 <tr key={`${actorName(type, event.actor)} ${event.number} ${event.time}`}>
                   <td><a href={link("state", { path: actorName(type, event.actor), at: event.seq ?? event.time })}><code>{actorName(type, event.actor)}</code></a></td>
                   <td class="number">{count(event.number)}</td>
-                  <td class="note">{timeText(event.time)}</td>
+                  <td class="note"><Time time={event.time} /></td>
                   <td class="number">{event.seq === null ? "timer" : <a href={link("trace", { at: event.seq })}>{count(event.seq)}</a>}</td>
                   <td><code class="type">{event.type}</code></td>
                   <td class="wide"><JsonCell text={event.fields} /></td>

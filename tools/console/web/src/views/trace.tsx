@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 import type { ComponentChildren } from "preact";
 import { useQuery } from "../api";
-import { ChangeText, Code, Empty, MessageText, Notice, Result, Step, Verified, count, plural, sentence, timeText } from "../components";
+import { ChangeText, Code, Empty, MessageText, Notice, Result, Step, Time, Verified, count, plural, sentence } from "../components";
 import { type Given, link } from "../route";
 import type { Invocation, Timer, Trace as TraceResult } from "../types";
 
@@ -11,7 +11,7 @@ const maxIndent = 8;
 function InvocationCard({ invocation }: { invocation: Invocation }) {
   const { id, actor, kind, message, changes, effects, trap, call_failure } = invocation;
   const row = (label: string, content: ComponentChildren) => <div class={`row ${label}`}><dt>{label}</dt><dd>{content}</dd></div>;
-  const timer = (label: string) => (each: Timer) => row(label, <><MessageText message={each.message} /> {each.deadline ? `at ${timeText(each.deadline)}` : `at the end of session ${each.session}`}</>);
+  const timer = (label: string) => (each: Timer) => row(label, <><MessageText message={each.message} /> {each.deadline ? <>at <Time time={each.deadline} /> UTC</> : `at the end of session ${each.session}`}</>);
   return (
     <article class="card">
       <header>
@@ -73,7 +73,7 @@ export function Trace({ given: { at = "end", timers } }: { given: Given }) {
             {trees.length === 0 && verification.verdict !== "diverged" && <Empty title="No handler call found"><p>{note && sentence(note)}</p></Empty>}
             {trees.map(({ invocations, pending, truncated }) => (
               <>
-                <p class="note">{timeText(invocations[0].time)} UTC · {plural(invocations.length, "handler call")}</p>
+                <p class="note"><Time time={invocations[0].time} /> UTC · {plural(invocations.length, "handler call")}</p>
                 <ul class="tree"><Subtree root={invocations[0]} all={invocations} depth={0} /></ul>
                 {truncated && <Notice>Some handler calls are not shown. The command <code>replay trace</code> lists them all.</Notice>}
                 {!truncated && pending > 0 && <Notice>The journal ends with {plural(pending, "message")} pending.</Notice>}

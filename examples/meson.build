@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 subdir('bank')
+subdir('kafka')
 subdir('kv')
 subdir('matching_engine')
 subdir('outbox')

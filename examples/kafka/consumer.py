@@ -1,0 +1,131 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Applies each record of a Kafka topic to accounts.Ledger exactly once. The actor stores the offsets."""
+
+import collections
+import contextlib
+import json
+import logging
+import sys
+import time
+
+import lockstep
+from confluent_kafka import Consumer, KafkaError, KafkaException
+
+import worker
+
+BATCH_RECORDS = 500
+MAX_VALUE_BYTES = 1024
+
+
+def rejected(offset, error):
+    return {"offset": offset, "error": error.encode("ascii", "replace")[:200].decode()}
+
+
+def parse(offset, value):
+    """Returns an accounts.Record. The node checks the entry's fields against the schema."""
+    if value is None:
+        return rejected(offset, "the record is a tombstone")
+    if len(value) > MAX_VALUE_BYTES:
+        return rejected(offset, f"the value has more than {MAX_VALUE_BYTES} bytes")
+    try:
+        entry = json.loads(value)
+    except (ValueError, RecursionError) as error:
+        return rejected(offset, f"the value is not JSON: {error}")
+    if not isinstance(entry, dict):
+        return rejected(offset, "the value is not a JSON object")
+    return {"offset": offset, "entry": entry}
+
+
+def is_caused_by_record(error):
+    """Returns false for an error that would also hit valid records, such as a full arena or a revoked token."""
+    return (error.code in ("malformed", "invalid_field", "too_large", "refused")
+            or error.trap in ("exception", "assertion", "null_pointer"))
+
+
+class Partition:
+    """Sends the records of one partition to the actor."""
+
+    def __init__(self, client, topic, number):
+        self.client, self.name = client, f"{topic}[{number}]"
+        self.fields = {"topic": topic, "partition": number}
+        self.next_offset = int(worker.call(client.query, "accounts.GetOffset", self.fields).body["next"])
+
+    def apply(self, records):
+        """Applies the records. If one of them fails the request, finds it by bisection and has it rejected."""
+        try:
+            self.send(records)
+        except lockstep.RequestFailed as error:
+            if not is_caused_by_record(error):
+                raise
+            if len(records) == 1:
+                self.send([rejected(records[0]["offset"], worker.describe(error))])
+            else:
+                middle = len(records) // 2
+                self.apply(records[:middle])
+                self.apply(records[middle:])
+
+    def send(self, records):
+        """Repeats the request until the actor has taken every record."""
+        while True:
+            fields = self.fields | {"start": self.next_offset, "records": records}
+            stored = int(worker.call(self.client.request, "accounts.Apply", fields).body["next"])
+            if stored < self.next_offset:
+                sys.exit(f"error: the offset of {self.name} went back to {stored}, as after a restore; restart the consumer")
+            self.next_offset = stored
+            if stored > records[-1]["offset"]:
+                return
+            logging.warning("%s waits at offset %d, because the event stream is full", self.name, stored)
+            time.sleep(0.5)
+
+    def skip_to(self, oldest):
+        """Reports the offsets before `oldest` as lost, if the actor still needs any."""
+        if self.next_offset < oldest:
+            self.send([rejected(oldest - 1, f"offsets {self.next_offset} to {oldest - 1} were deleted from Kafka")])
+
+
+def consume(client, options):
+    partitions = {}
+    batches = collections.defaultdict(list)
+
+    def on_assign(consumer, assigned):
+        batches.clear()  # Kafka delivers these records again.
+        for each in assigned:
+            partition = partitions[each.partition] = Partition(client, each.topic, each.partition)
+            if options.accept_loss:
+                oldest, _ = consumer.get_watermark_offsets(each)
+                partition.skip_to(oldest)
+            each.offset = partition.next_offset
+            logging.info("reading %s from offset %d", partition.name, each.offset)
+        consumer.assign(assigned)
+
+    def take(message):
+        error = message.error()
+        if not error:
+            batches[message.partition()].append(parse(message.offset(), message.value()))
+        elif error.code() == KafkaError._AUTO_OFFSET_RESET:
+            partition = partitions[message.partition()]
+            sys.exit(f"error: Kafka has no offset {partition.next_offset} in {partition.name}; if retention has deleted "
+                     "the records, pass --accept-loss to continue without them")
+        elif error.code() != KafkaError._MAX_POLL_EXCEEDED:  # After that error, the consumer rejoins its group.
+            raise KafkaException(error)
+
+    required = {"bootstrap.servers": options.brokers, "auto.offset.reset": "error"}
+    with contextlib.closing(Consumer({"group.id": "accounts"} | dict(options.properties) | required)) as consumer:
+        consumer.subscribe([options.topic], on_assign=on_assign)
+        while True:
+            for count in range(BATCH_RECORDS):
+                message = consumer.poll(1 if count == 0 else 0)
+                if message is None:
+                    break
+                take(message)
+            for number, records in batches.items():
+                partitions[number].apply(records)
+            batches.clear()
+
+
+if __name__ == "__main__":
+    parser = worker.argument_parser(__doc__)
+    parser.add_argument("--accept-loss", action="store_true",
+                        help="continue after records that Kafka has deleted, and report them in a Rejected event")
+    worker.run(consume, parser.parse_args())

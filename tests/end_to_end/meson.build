@@ -44,6 +44,7 @@ end_to_end = {
   'http_gateway': [bank, canvas, ledgers[0], ledgers[1]],
   'ipc': [bank, bank_client],
   'journal_tools': [bank, lockstep],
+  'kafka': [accounts],
   'kv_commands': [kv],
   'kv_crash': [kv],
   'limits': [echo],
@@ -111,6 +112,8 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
 endforeach
 test('groups_demo', python, args: [files('groups_demo.py'), meson.project_build_root()], depends: regions, suite: 'campaign',
   env: {'LOCKSTEP_CLUSTER_ELECTION_MS': '1000', 'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 300)
+test('kafka_campaign', python, args: [pytest, files('kafka_campaign_test.py')], env: pytest_env, depends: [accounts, lockstep],
+  suite: 'campaign', timeout: 900, priority: 20)
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
 faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
 foreach example, program : {'bank': [bank, bank_client], 'kv': [kv]}

@@ -11,6 +11,7 @@ compiler = os.environ.get("CXX", "g++")
 lockstep = f"{build}/tools/lockstep"
 bank, kv, matching_engine, outbox = (f"{build}/examples/{name}/{name}" for name in ("bank", "kv", "matching_engine", "outbox"))
 wallets, regions = f"{build}/examples/bank/wallets", f"{build}/examples/bank/regions"
+accounts = f"{build}/examples/kafka/accounts"
 canvas, cards, echo, market, poison = (f"{build}/tests/end_to_end/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison"))
 bank_client = f"{build}/tests/end_to_end/bank_clients/bank_client"
 sample_journal = f"{build}/tests/end_to_end/bank_clients/sample_journal"

@@ -66,6 +66,10 @@ def test_kills_and_a_full_stream_lose_nothing(node, address, pipeline):
     pipeline.start_producer().finish(1)
     assert pipeline.oldest_event() == oldest
 
+    pipeline.kafka.call("topic_set_error", b"missing", KafkaError.UNKNOWN_TOPIC_OR_PART)
+    pipeline.start("producer.py", "missing", "-Xtopic.metadata.propagation.max.ms=0").finish(1)
+    assert pipeline.oldest_event() == oldest
+
     pipeline.kafka.call("broker_set_down", 1)
     producer = pipeline.start_producer()
     producer.wait_log("waiting until Kafka acknowledges")

@@ -44,6 +44,31 @@ Result<void> compare_up_to(const ReplayProcess& baseline, std::string_view body,
 
 }  // namespace
 
+std::string InvocationDifference::heading() const {
+  return fmt::format("{} {} {}{}{}{}", id.text(), actor, handler, message.empty() ? "" : " ", message,
+                     seq != 0 ? fmt::format(", seq {}", seq) : "");
+}
+
+std::string InvocationDifference::text(std::string_view ours, std::string_view theirs) const {
+  constexpr std::size_t max_results = 12;
+  std::string lines = heading();
+  if (ran != Ran::both) lines += fmt::format("\n  runs only in: {}", ran == Ran::only_baseline ? ours : theirs);
+  const std::size_t shown = std::min(results.size(), max_results);
+  const std::size_t width = std::max(ours.size(), theirs.size());
+  for (const auto& [kind, name, baseline, other] : std::span(results).first(shown)) {
+    const char* const missing = kind == "field" ? "(not changed)" : "(none)";
+    lines += fmt::format("\n  {}{}{}", kind, name.empty() ? "" : " ", name);
+    lines += fmt::format("\n    {:{}}  {}\n    {:{}}  {}", ours, width, baseline.value_or(missing), theirs, width,
+                         other.value_or(missing));
+  }
+  if (shown < results.size()) lines += fmt::format("\n  and {} more; --json lists all", results.size() - shown);
+  return lines;
+}
+
+void InvocationDifference::keep_only_replies() {
+  std::erase_if(results, [](const DifferingResult& result) { return result.kind != "reply" && result.kind != "trap"; });
+}
+
 void to_json(nlohmann::json& out, const InvocationDifference& difference) {
   constexpr std::array sides{"both", "baseline", "other"};
   out = {{"invocation", difference.id.text()},
@@ -166,7 +191,7 @@ Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOpt
     diff.invocations += 1;
     for (const DifferingResult& result : found.results) diff.counts[result.kind] += 1;
     if (options.only_replies) {
-      std::erase_if(found.results, [](const auto& result) { return result.kind != "reply" && result.kind != "trap"; });
+      found.keep_only_replies();
       if (found.results.empty()) return;
     }
     if (diff.listed.size() < options.limit) return diff.listed.push_back(std::move(found));

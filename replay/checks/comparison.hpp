@@ -22,6 +22,13 @@ struct InvocationDifference {
   Ran ran;
   std::string message;  ///< `message` and `results` are empty unless StreamSettings asked for this batch's details.
   std::vector<DifferingResult> results;
+
+  /// Returns a line such as `4.2.1 bank.Branch/3 request bank.Deposit {"amount": 5}, seq 17`.
+  [[nodiscard]] std::string heading() const;
+  /// Returns the heading and the first results, without a final newline. The arguments name the two replays.
+  [[nodiscard]] std::string text(std::string_view ours, std::string_view theirs) const;
+  /// Removes all results except replies and traps.
+  void keep_only_replies();
 };
 
 void to_json(nlohmann::json& out, const InvocationDifference& difference);

@@ -55,8 +55,6 @@ nlohmann::json json_summary(const char* schema, const Result<Summary>& summary) 
   return members;
 }
 
-constexpr std::size_t max_printed_results = 12;
-
 /// Runs `compare` on the data directory `data` and shows a progress bar. If `json` is set, also prints the result or
 /// the error as JSON.
 template <class Report, class Options>
@@ -75,26 +73,6 @@ Result<Report> run_comparison(Result<Report> (*compare)(const DataDirectory&, co
   return result;
 }
 
-void print_invocation_heading(const InvocationDifference& found) {
-  fmt::print("{} {} {}{}{}{}\n", found.id.text(), found.actor, found.handler, found.message.empty() ? "" : " ",
-             found.message, found.seq != 0 ? fmt::format(", seq {}", found.seq) : "");
-}
-
-void print_invocation_difference(const InvocationDifference& found, std::string_view ours, std::string_view theirs) {
-  using enum InvocationDifference::Ran;
-  print_invocation_heading(found);
-  if (found.ran != both) fmt::print("  runs only in: {}\n", found.ran == only_baseline ? ours : theirs);
-  const std::size_t printed = std::min(found.results.size(), max_printed_results);
-  const std::size_t width = std::max(ours.size(), theirs.size());
-  for (const auto& [kind, name, baseline, other] : std::span(found.results).first(printed)) {
-    const char* const absent = kind == "field" ? "(not changed)" : "(none)";
-    fmt::print("  {}{}{}\n", kind, name.empty() ? "" : " ", name);
-    fmt::print("    {:{}}  {}\n    {:{}}  {}\n", ours, width, baseline.value_or(absent), theirs, width,
-               other.value_or(absent));
-  }
-  if (printed < found.results.size()) fmt::print("  and {} more; --json lists all\n", found.results.size() - printed);
-}
-
 std::string compared_range(const BaselineReplay& baseline) {
   return fmt::format("{} from seq {} to seq {}", pluralize(baseline.invocations, "invocation"), baseline.from.seq + 1,
                      baseline.to.seq);
@@ -106,10 +84,10 @@ void print_variation_details(const VariationResult& result) {
   for (const InvocationDifference& finding : result.findings) {
     fmt::print("\n{}: ", variation.name);
     if (variation.name == "calls") {
-      print_invocation_heading(finding);
+      fmt::print("{}\n", finding.heading());
       for (const DifferingResult& call : finding.results) fmt::print("  {}\n", call.other.value_or(""));
     } else {
-      print_invocation_difference(finding, "baseline", variation.name);
+      fmt::print("{}\n", finding.text("baseline", variation.name));
       fmt::print("  look for {}\n", variation.likely_cause);
     }
   }
@@ -141,7 +119,7 @@ void print_matrix(const MatrixReport& matrix, const std::string& data) {
 }
 
 void print_build_diff(const BuildDiff& diff, const std::string& data) {
-  for (const InvocationDifference& found : diff.listed) print_invocation_difference(found, "this build", "other build");
+  for (const InvocationDifference& found : diff.listed) fmt::print("{}\n", found.text("this build", "other build"));
   if (diff.not_listed != 0) fmt::print("and {} more; raise --limit to list them\n", with_separators(diff.not_listed));
   if (diff.failure) return;
   if (diff.is_next_release)

@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 #include <poll.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <unistd.h>
 
 #include <array>
@@ -89,6 +90,13 @@ class BatchStreamer {
     }
   }
 
+  /// Sends the batch that has just run, even if it has no invocations.
+  void send_batch(std::uint64_t index) {
+    bodies_.try_emplace(index);
+    flush();
+    recorder_.forget_causes();  // The stream does not report them, and they would accumulate.
+  }
+
   [[nodiscard]] const std::string& shortfall() const { return conditions_.shortfall(); }
 
  private:
@@ -143,7 +151,23 @@ Result<void> continue_in_new_process(Replayer& replayer, StreamSettings settings
   return saved;
 }
 
+/// Runs the batches on stdin until the parent closes it.
+Result<void> stream_endlessly(Replayer& replayer, BatchStreamer& streamer, bool migrates) {
+  std::vector<std::byte> payload;
+  std::uint64_t next = replayer.start().batch + 1;
+  for (BatchHeader header; std::fread(&header, sizeof header, 1, stdin) == 1; ++next) {
+    if (header.index != next || header.payload_bytes > batch_bytes_limit) return malformed_stream("batch");
+    payload.resize(header.payload_bytes);
+    if (!payload.empty() && std::fread(payload.data(), payload.size(), 1, stdin) != 1) break;
+    if (const auto hashes = run_committed_batch(replayer.execution(), {&header, payload}))
+      send_frame("hashes", hashes->batch, encode_values(migrates ? "" : hashes->root.hex(), hashes->effects.hex()));
+    streamer.send_batch(header.index);
+  }
+  return {};
+}
+
 Result<void> stream_frames(const Application& application, const StreamSettings& settings) {
+  if (settings.last_batch == StreamSettings::endless) become_expendable_child();
   PosixDisk disk;
   auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data));
   directory = LOCKSTEP_TRY(directory.only(directory.release_at(settings.last_batch)));
@@ -161,6 +185,7 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
     send_frame("start", record_stream_version, std::to_string(replayer->start().batch));
 
   BatchStreamer streamer(*replayer, settings);
+  if (settings.last_batch == StreamSettings::endless) return stream_endlessly(*replayer, streamer, migrates);
   const bool restores = settings.variation == "restore" && !settings.restore_batches.empty();
   const std::uint64_t last = std::min(settings.last_batch, restores ? *settings.restore_batches.begin() : UINT64_MAX);
   LOCKSTEP_TRY(replayer->run_through(last));
@@ -281,6 +306,15 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
     return system_failure("capture the output of", program_, errno);
   pipe_.reset(ends[0]);
   const Descriptor write_end(ends[1]);
+  Descriptor child_input;
+  if (settings.last_batch == StreamSettings::endless) {
+    // Unlike a pipe, a socket can be written without the risk of SIGPIPE.
+    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0)
+      return system_failure("create the input of", program_, errno);
+    input_.reset(ends[0]);
+    child_input.reset(ends[1]);
+  }
+  const int standard_input = child_input.is_open() ? child_input.get() : ChildOptions::null_device;
   std::vector<std::string> arguments{program_, "replay", "stream", settings.encode()};
   // Pad the argument so that all children get the same length, because the length affects their stack addresses.
   arguments.back().resize((arguments.back().size() / 1024 + 1) * 1024, ' ');
@@ -290,7 +324,7 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
   child_ = LOCKSTEP_TRY(ChildProcess::start({.file = program,
                                              .arguments = std::move(arguments),
                                              .variables = environment_for(settings.variation),
-                                             .descriptors = {{STDIN_FILENO, ChildOptions::null_device},
+                                             .descriptors = {{STDIN_FILENO, standard_input},
                                                              {STDOUT_FILENO, ChildOptions::null_device},
                                                              {STDERR_FILENO, fileno(error_output_.get())},
                                                              {record_stream_descriptor, write_end.get()}},
@@ -300,12 +334,9 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
 
 Result<void> ReplayProcess::advance(std::chrono::seconds patience) {
   const FrameHeader frame = LOCKSTEP_TRY(read_frame(patience));
-  if (frame.kind == "error" && frame.number <= static_cast<std::uint64_t>(ErrorCode::incomplete))
-    return fail(static_cast<ErrorCode>(frame.number), fmt::format("{}: {}", program_, body_));
   if (!start_batch_) {
-    if (frame.kind == "start" && frame.number == record_stream_version)
-      start_batch_ = parse_decimal<std::uint64_t>(body_);
-    return start_batch_ ? advance(patience) : not_a_replayer();
+    LOCKSTEP_TRY(accept_start(frame));
+    return advance(patience);
   }
   if (frame.kind == "end") {
     end_ = LOCKSTEP_TRY(StreamEnd::decode(body_));
@@ -318,23 +349,87 @@ Result<void> ReplayProcess::advance(std::chrono::seconds patience) {
   return {};
 }
 
+Result<void> ReplayProcess::accept_start(const FrameHeader& frame) {
+  if (frame.kind == "start" && frame.number == record_stream_version)
+    start_batch_ = parse_decimal<std::uint64_t>(body_);
+  if (!start_batch_) return not_a_replayer();
+  return {};
+}
+
+void ReplayProcess::send(const BatchView& batch) {
+  // Only the last output is ever read, so what the handlers have printed must not accumulate.
+  if (const int output = fileno(error_output_.get()); queued_.empty() && ::ftruncate(output, 0) == 0)
+    ::lseek(output, 0, SEEK_SET);
+  queued_.append(reinterpret_cast<const char*>(batch.header), sizeof *batch.header);
+  if (!batch.payload.empty()) queued_.append(reinterpret_cast<const char*>(batch.payload.data()), batch.payload.size());
+}
+
+/// Ignores errors. If the child has ended, the end of its output shows that.
+void ReplayProcess::write_input() {
+  if (queued_.empty()) return;
+  const std::string_view rest = std::string_view(queued_).substr(written_bytes_);
+  const ssize_t bytes = ::send(input_.get(), rest.data(), rest.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+  if (bytes > 0) written_bytes_ += static_cast<std::size_t>(bytes);
+  if (written_bytes_ != queued_.size()) return;
+  queued_.clear();
+  written_bytes_ = 0;
+}
+
+Result<std::optional<StreamedBatch>> ReplayProcess::poll() {
+  for (;;) {
+    const std::optional<FrameHeader> frame = LOCKSTEP_TRY(poll_frame());
+    if (!frame) return std::nullopt;
+    if (!start_batch_) {
+      LOCKSTEP_TRY(accept_start(*frame));
+      batch_ = *start_batch_;
+      return StreamedBatch{batch_};
+    }
+    if (frame->number != batch_ + 1 || (frame->kind != "batch" && frame->kind != "hashes")) return not_a_replayer();
+    if (frame->kind == "batch") {
+      batch_ = frame->number;
+      return StreamedBatch{batch_, std::string(take_body()), std::exchange(hashes_, std::nullopt)};
+    }
+    if (hashes_) return not_a_replayer();
+    StreamedHashes& hashes = hashes_.emplace();
+    LOCKSTEP_TRY(decode_values("checkpoint", body_, hashes.root, hashes.effects));
+  }
+}
+
 Result<ReplayProcess::FrameHeader> ReplayProcess::read_frame(std::chrono::seconds patience) {
-  while (!unread_.contains('\n')) {
-    if (unread_.size() > max_frame_header_bytes) return not_a_replayer();
+  for (;;) {
+    if (auto frame = LOCKSTEP_TRY(take_frame())) return std::move(*frame);
     LOCKSTEP_TRY(read_more(patience));
   }
+}
+
+/// Like read_frame(), but returns nullopt instead of waiting for the child.
+Result<std::optional<ReplayProcess::FrameHeader>> ReplayProcess::poll_frame() {
+  for (;;) {
+    if (auto frame = LOCKSTEP_TRY(take_frame())) return frame;
+    write_input();
+    pollfd readable{pipe_.get(), POLLIN, 0};
+    if (::poll(&readable, 1, 0) <= 0) return std::nullopt;
+    LOCKSTEP_TRY(read_more({}));
+  }
+}
+
+/// Removes the next frame from the buffer if it is complete, and sets body_. Converts an `error` frame to its error.
+Result<std::optional<ReplayProcess::FrameHeader>> ReplayProcess::take_frame() {
   const std::string_view line = unread_.substr(0, unread_.find('\n'));
+  if (line.size() > max_frame_header_bytes) return not_a_replayer();
+  if (line.size() == unread_.size()) return std::nullopt;
   const std::size_t first_space = line.find(' ');
   const std::size_t last_space = line.rfind(' ');
   const auto number = parse_decimal<std::uint64_t>(line.substr(first_space + 1, last_space - first_space - 1));
   const auto bytes = parse_decimal<std::size_t>(line.substr(last_space + 1));
   if (!number || !bytes || *bytes > max_frame_body_bytes) return not_a_replayer();
-  FrameHeader header{std::string(line.substr(0, first_space)), *number};
-  unread_.remove_prefix(line.size() + 1);
-  while (unread_.size() < *bytes) LOCKSTEP_TRY(read_more(patience));
-  body_ = unread_.substr(0, *bytes);
-  unread_.remove_prefix(*bytes);
-  return header;
+  if (unread_.size() < line.size() + 1 + *bytes) return std::nullopt;
+  const std::string_view kind = line.substr(0, first_space);
+  body_ = unread_.substr(line.size() + 1, *bytes);
+  unread_.remove_prefix(line.size() + 1 + *bytes);
+  if (kind == "error" && *number <= static_cast<std::uint64_t>(ErrorCode::incomplete))
+    return fail(static_cast<ErrorCode>(*number), fmt::format("{}: {}", program_, body_));
+  return FrameHeader{std::string(kind), *number};
 }
 
 Result<void> ReplayProcess::read_more(std::chrono::seconds patience) {
@@ -379,6 +474,15 @@ std::string ReplayProcess::last_output() const {
   text.resize(static_cast<std::size_t>(bytes));
   if (text.ends_with('\n')) text.pop_back();
   return '\n' + text.substr(text.rfind('\n', text.rfind(crash_report_phrase)) + 1);
+}
+
+std::optional<Checkpoint> run_committed_batch(Execution& execution, const BatchView& batch) {
+  BatchPool& pool = execution.pool();
+  const bool has_room = pool.can_open(batch.header->index);
+  LOCKSTEP_ASSERT(has_room && execution.executors() == 1, "one executor must have run all earlier batches");
+  pool.add_committed(batch);
+  while (pool.executed_by_all() < batch.header->index) execution.agent(0).do_work({});
+  return execution.collector().poll();
 }
 
 Result<void> stream_replay(const Application& application, std::string_view settings) {

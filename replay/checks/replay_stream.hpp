@@ -10,6 +10,12 @@
 ///                     The replay named "calls" lists only the invocations that made a forbidden call.
 ///     end 0           A StreamEnd as JSON.
 ///     error CODE      An error message. It can replace any other frame.
+///
+/// A child that follows a live history takes only its initial state from the data directory. It reads the batches from
+/// stdin, each as a BatchHeader and a payload. It sends no `end` frame, and omits no `batch` frame. That frame of a
+/// checkpoint is preceded by:
+///
+///     hashes INDEX    A StreamedHashes as JSON.
 
 #include <chrono>
 #include <cstdint>
@@ -33,6 +39,8 @@ inline constexpr std::uint64_t record_stream_version = 2;
 inline constexpr int record_stream_descriptor = 3;
 
 struct StreamSettings {
+  static constexpr std::uint64_t endless = UINT64_MAX;  ///< As `last_batch`, makes the child read batches from stdin.
+
   std::string data = {};
   std::string variation = "repeat";
   std::uint64_t from_batch = 0;  ///< Passed to Replayer::open().
@@ -58,6 +66,20 @@ struct StreamEnd {
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static Result<StreamEnd> decode(std::string_view text);
+};
+
+/// The hashes of a checkpoint, in hex.
+struct StreamedHashes {
+  std::string root;  ///< Empty if the child has migrated the state to a new release.
+  std::string effects;
+  friend bool operator==(const StreamedHashes&, const StreamedHashes&) = default;
+};
+
+/// The results of one batch in an endless replay.
+struct StreamedBatch {
+  std::uint64_t index = 0;
+  std::string invocations = {};               ///< See parse_invocations().
+  std::optional<StreamedHashes> hashes = {};  ///< Set if the batch is a checkpoint.
 };
 
 /// One handler call, as reported by a replay in a child process. The child sends one frame per batch, with one line of
@@ -123,6 +145,14 @@ class ReplayProcess {
   [[nodiscard]] std::string_view take_body() { return std::exchange(body_, {}); }
   [[nodiscard]] const StreamEnd& end() const { return end_; }
 
+  // An endless replay uses these two functions instead of advance(). They do not wait for the child.
+
+  /// Queues the next batch for the child.
+  void send(const BatchView& batch);
+  /// Returns the results of the next batch once they are complete. The first result has no invocations, and reports
+  /// that the child has loaded the state after its `index`. Fails like advance().
+  [[nodiscard]] Result<std::optional<StreamedBatch>> poll();
+
  private:
   struct FrameHeader {
     std::string kind;
@@ -130,6 +160,10 @@ class ReplayProcess {
   };
 
   [[nodiscard]] Result<FrameHeader> read_frame(std::chrono::seconds patience);
+  [[nodiscard]] Result<std::optional<FrameHeader>> poll_frame();
+  [[nodiscard]] Result<std::optional<FrameHeader>> take_frame();
+  [[nodiscard]] Result<void> accept_start(const FrameHeader& frame);
+  void write_input();
   [[nodiscard]] Result<void> read_more(std::chrono::seconds patience);
   [[nodiscard]] std::unexpected<Error> explain_exit();
   [[nodiscard]] std::unexpected<Error> not_a_replayer() const;
@@ -145,7 +179,16 @@ class ReplayProcess {
   std::optional<std::uint64_t> start_batch_;
   std::uint64_t batch_ = 0;
   StreamEnd end_;
+
+  // Only for an endless replay.
+  Descriptor input_;
+  std::string queued_;
+  std::size_t written_bytes_ = 0;  // Of queued_.
+  std::optional<StreamedHashes> hashes_;
 };
+
+/// Runs the next batch on an Execution that has one executor. Returns the hashes if the batch is a checkpoint.
+[[nodiscard]] std::optional<Checkpoint> run_committed_batch(Execution& execution, const BatchView& batch);
 
 /// Replays a journal in a child process, and sends the results to the parent. `settings` is an
 /// encoded StreamSettings. This function permanently replaces library functions in the process. A replay that tests

@@ -76,6 +76,8 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   /// Returns the messages and timers that recorded handlers have created but that have not run yet. Only handlers
   /// recorded with RecordDetail::full are included.
   [[nodiscard]] const CausalLinks& pending() const { return links_; }
+  /// Empties pending(). Those messages and timers will be recorded without a parent.
+  void forget_causes() { links_ = {}; }
 
  private:
   struct Tracked {

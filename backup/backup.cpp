@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "backup/backup.hpp"
 
-#include <fcntl.h>
 #include <fmt/format.h>
 #include <zstd.h>
 
@@ -13,6 +12,7 @@
 #include <map>
 #include <ranges>
 
+#include "backup/scratch_disk.hpp"
 #include "base/log.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
@@ -35,17 +35,6 @@ constexpr std::size_t object_block_bytes = 1U << 20U;
 std::unexpected<Error> damaged(std::string why) {
   return fail(ErrorCode::corrupt, std::move(why));
 }
-
-/// Writes through the page cache and never syncs. For files that need not outlive the process.
-struct ScratchDisk : PosixDisk {
-  Result<FileId> open(const std::string& path, OpenMode mode) override {
-    const FileId file = LOCKSTEP_TRY(PosixDisk::open(path, mode));
-    if (mode == OpenMode::create_direct) ::fcntl(descriptor_of(file), F_SETFL, 0);
-    return file;
-  }
-  Result<void> sync(FileId) override { return {}; }
-  Result<void> sync_directory(const std::string&) override { return {}; }
-};
 
 }  // namespace
 
@@ -368,6 +357,11 @@ Result<void> Backup::read_chunks(const BackupObject& log, const std::string& pat
   return {};
 }
 
+Result<bool> Backup::read_logs(std::span<const BackupObject> logs, const ReceiveChunk& receive) {
+  return read_each(logs,
+                   [&](const BackupObject& log, const std::string& path) { return read_chunks(log, path, receive); });
+}
+
 Result<void> Backup::check(std::vector<BackupObject> objects) {
   std::size_t next = 0;
   const auto read = [&](const BackupObject& object, const std::string& path) -> Result<void> {
@@ -503,15 +497,13 @@ class Backup::Extractor {
   }
 
   Result<void> copy_logs() {
-    const auto copy = [this](const BackupObject& log, const std::string& path) {
-      return backup_.read_chunks(log, path, [this](const Chunk& chunk) { return add(chunk); });
-    };
+    const auto copy = [this](const Chunk& chunk) { return add(chunk); };
     while (!is_complete()) {
       std::vector<BackupObject> logs = backup_.logs_after(position_.batch);
       if (logs.empty()) return require_target(position_);
       const auto last =
           std::ranges::find_if(logs, [&](const BackupObject& each) { return wanted_.to.is_reached_at(each.last); });
-      LOCKSTEP_TRY(backup_.read_each({logs.begin(), last == logs.end() ? last : last + 1}, copy));
+      LOCKSTEP_TRY(backup_.read_logs({logs.begin(), last == logs.end() ? last : last + 1}, copy));
     }
     return {};
   }

@@ -115,6 +115,7 @@ class Backup {
     std::optional<std::uint64_t> exactly_from = {};
   };
   using OnProgress = std::function<void(std::uint64_t read_bytes)>;
+  using ReceiveChunk = std::function<Result<void>(const Chunk&)>;
 
   /// Has no objects until refresh(). Downloads go to the directory `scratch`. `store` must outlive the backup.
   Backup(BackupStore& store, std::string scratch, OnProgress on_progress = {})
@@ -141,6 +142,9 @@ class Backup {
   /// Returns text such as "seq 17 (batch 4, TIME) to seq 99 (batch 9, TIME)".
   [[nodiscard]] std::string ranges_text() const;
 
+  /// Passes the chunks of `logs` to receive(), in order. Stops and returns false at a log that is damaged or has been
+  /// removed. objects() then reflects that.
+  [[nodiscard]] Result<bool> read_logs(std::span<const BackupObject> logs, const ReceiveChunk& receive);
   /// Reads the objects completely, and sets BackupObject::damage where necessary.
   [[nodiscard]] Result<void> check(std::vector<BackupObject> objects);
   /// Reads the position after `batch`, with its chain hash, from a log or a snapshot. Returns nullopt if no intact
@@ -157,7 +161,6 @@ class Backup {
  private:
   class Extractor;
   using Receive = std::function<Result<void>(std::span<const std::byte>)>;
-  using ReceiveChunk = std::function<Result<void>(const Chunk&)>;
 
   [[nodiscard]] Result<bool> read_each(
       std::span<const BackupObject> objects,

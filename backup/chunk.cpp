@@ -46,7 +46,7 @@ Result<Chunk> Chunk::decode(std::span<const std::byte> bytes) {
   const auto corrupt = [](const char* why) { return fail(ErrorCode::corrupt, why); };
   if (bytes.size() < sizeof(ChunkHeader) || frame_at<ChunkHeader>(bytes).magic != ChunkHeader{}.magic)
     return corrupt("the data is not a chunk of a backup");
-  Chunk chunk{frame_at<ChunkHeader>(bytes)};
+  Chunk chunk{frame_at<ChunkHeader>(bytes), bytes};
   if (chunk.header.version != chunk_version)
     return fail(ErrorCode::incompatible, fmt::format("the backup format is {}, but this program reads format {}; use "
                                                      "the version of lockstep that the cluster ran",

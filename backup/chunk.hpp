@@ -89,6 +89,7 @@ struct Chunk {
   [[nodiscard]] static Result<Chunk> decode(std::span<const std::byte> bytes);
 
   ChunkHeader header;
+  std::span<const std::byte> encoded = {};
   std::vector<Batch> batches = {};
   std::vector<Checkpoint> checkpoints = {};
   std::vector<Skip> skips = {};

@@ -3,8 +3,10 @@ backup_sources = files(
   'agent.cpp',
   'backup.cpp',
   'chunk.cpp',
+  'feed.cpp',
   'fetch.cpp',
   'restore.cpp',
+  'shadow.cpp',
   'source.cpp',
   'store.cpp',
 )

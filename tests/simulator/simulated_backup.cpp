@@ -161,7 +161,7 @@ SimulatedBackup::Conditions SimulatedBackup::faultless() const {
   return {.member_links = std::vector<Link>(members_.size()), .member_tokens = std::vector<int>(members_.size())};
 }
 
-void SimulatedBackup::start(std::size_t index) {
+BackupEnvironment SimulatedBackup::environment(std::size_t index) {
   BackupEnvironment environment{.clock = *clock_,
                                 .store = *store_,
                                 .members = {},
@@ -171,7 +171,11 @@ void SimulatedBackup::start(std::size_t index) {
                                 .writer = static_cast<std::uint16_t>(random_())};
   for (std::uint32_t member = 0; member != members_.size(); ++member)
     environment.members.push_back(fmt::format("node {}", member + 1));
-  agents_[index] = std::make_unique<BackupAgent>(std::move(environment), policy_);
+  return environment;
+}
+
+void SimulatedBackup::start(std::size_t index) {
+  agents_[index] = std::make_unique<BackupAgent>(environment(index), policy_);
 }
 
 void SimulatedBackup::step() {

@@ -58,6 +58,8 @@ class SimulatedBackup {
   [[nodiscard]] std::size_t size() const { return agents_.size(); }
   /// Returns null if the agent is not running.
   [[nodiscard]] BackupAgent* agent(std::size_t index) { return agents_[index].get(); }
+  /// Returns the clock, links and workers of an agent. Other readers of the members or the store can use them too.
+  [[nodiscard]] BackupEnvironment environment(std::size_t index);
   void start(std::size_t index);
   /// Ends the agent's process. Its jobs have no further effects.
   void kill(std::size_t index) { agents_[index].reset(); }

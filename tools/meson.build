@@ -25,6 +25,7 @@ tools_sources = files(
   'cli/release_options.cpp',
   'cli/replay_command.cpp',
   'cli/serve_command.cpp',
+  'cli/shadow_command.cpp',
   'cli/snapshot_command.cpp',
   'cli/state_command.cpp',
   'cli/ui_command.cpp',

@@ -74,5 +74,9 @@ groups:
         expr: lockstep_link_diverged == 1
       - alert: LockstepBackupLagging
         expr: lockstep_backup_lag_seconds > 60
+      - alert: LockstepShadowDiffers
+        expr: lockstep_shadow_differences_total > 0
+      - alert: LockstepShadowIncomplete
+        expr: lockstep_shadow_lag_seconds > 60 or lockstep_shadow_uncompared_batches_total > 0
       - alert: LockstepCredentialsStale
         expr: lockstep_credentials_stale == 1

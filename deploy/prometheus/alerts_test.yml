@@ -193,6 +193,22 @@ tests:
           - {labels: '{alertname="LockstepLinkDiverged"}', value: 1}
           - {labels: '{alertname="LockstepLinkLagging"}', value: 1}
 
+  - name: a shadow alerts if it differs, lags for over a minute or has passed batches
+    interval: 10s
+    input_series:
+      - {series: 'lockstep_shadow_differences_total{instance="1"}', values: '0x6 1'}
+      - {series: 'lockstep_shadow_lag_seconds{instance="2"}', values: '0+10x7'}
+      - {series: 'lockstep_shadow_uncompared_batches_total{instance="3"}', values: '0x6 40'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 70s
+        exp_samples:
+          - {labels: '{alertname="LockstepShadowDiffers"}', value: 1}
+          - {labels: '{alertname="LockstepShadowIncomplete"}', value: 2}
+
   - name: a backup may lag for a minute
     interval: 10s
     input_series:

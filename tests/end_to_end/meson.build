@@ -22,7 +22,7 @@ typescript = custom_target(output: 'typescript', build_always_stale: true, build
   command: [find_program('compile_typescript.sh'), '@OUTPUT@'])
 
 test('readme', python, args: [pytest, files('readme_test.py')], env: pytest_env, suite: 'readme', timeout: 900, priority: 10,
-  depends: [bank, cards, ledgers, ledger_client, broker])
+  depends: [bank, cards, ledgers, ledger_client, broker, regions])
 
 # Each other NAME_test.py, with the programs that it runs.
 end_to_end = {
@@ -64,6 +64,7 @@ end_to_end = {
   'sdk': [sdk],
   'serve_and_bench': [bank],
   'session_crash': [bank, bank_client],
+  'shadow': [ledgers],
   'snapshot': [kv, lockstep],
   'state': [bank, poison, lockstep],
   'typed_python': [canvas, matching_engine],
@@ -78,9 +79,8 @@ end_to_end += {
   'cluster': [bank, lockstep, bank_client],
   'deploy': [bank, lockstep],
   'durability': [kv, lockstep, poison],
-  'console': [cards, bank, kv, lockstep, market, planted_programs],
+  'console': [cards, bank, kv, lockstep, market, matching_engine, planted_programs, regions],
   'groups': [regions, bank, lockstep],
-  'console': [cards, bank, kv, lockstep, market, matching_engine, planted_programs],
   'health': [poison, bank, lockstep],
   'membership': [bank, lockstep, bank_client],
   'perimeters': [bank, lockstep, bank_client],
@@ -110,8 +110,6 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
   test('online_' + name, python, args: [pytest, files('online_upgrade_test.py'), '-k', name], env: pytest_env,
     depends: [ledgers, ledger_client], suite: 'end_to_end', timeout: 300)
 endforeach
-test('groups_demo', python, args: [files('groups_demo.py'), meson.project_build_root()], depends: regions, suite: 'campaign',
-  env: {'LOCKSTEP_CLUSTER_ELECTION_MS': '1000', 'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 300)
 test('kafka_campaign', python, args: [pytest, files('kafka_campaign_test.py')], env: pytest_env, depends: [accounts, lockstep],
   suite: 'campaign', timeout: 900, priority: 20)
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.

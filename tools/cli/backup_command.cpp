@@ -21,7 +21,6 @@
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/core/release_executable.hpp"
-#include "runtime/core/periodic_thread.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
@@ -60,10 +59,7 @@ Result<ExitCode> run_backup(const BackupRunOptions& options) {
     if (signals.wait(has_moved ? 0 : 3)) agent.stop();
   }
   // The agent's destructor waits for its jobs, but a transfer may take minutes. Ending it loses nothing.
-  static std::optional<PeriodicThread> deadline;
-  const ExitCode code = agent.outcome()->has_value() ? ExitCode::success : report(agent.outcome()->error());
-  deadline.emplace("exit", std::chrono::seconds(1), [code] { std::_Exit(std::to_underlying(code)); });
-  return code;
+  return exit_within_a_second(agent.outcome()->has_value() ? ExitCode::success : report(agent.outcome()->error()));
 }
 
 void add_backup_run(cli::Command group) {
@@ -74,9 +70,7 @@ void add_backup_run(cli::Command group) {
   command.text("--to", &own->location, location_help).required();
   command.rate("--keep-days", &own->keep_days,
                "Remove what is not needed to restore the last N days (default: keep all)");
-  command.text("--token-file", &admin_credentials().token_file,
-               "File with the members' [backup] token; not needed on the members' host");
-  command.text("--ca-file", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
+  add_backup_token_options(command);
 }
 
 /// `backup status` and `backup verify`.
@@ -410,6 +404,12 @@ struct RestoreCommand {
 };
 
 }  // namespace
+
+void add_backup_token_options(cli::Command command) {
+  command.text("--token-file", &admin_credentials().token_file,
+               "File with the members' [backup] token; not needed on the members' host");
+  command.text("--ca-file", &admin_credentials().ca_file, "CA certificates for https:// admin addresses");
+}
 
 void add_backup(cli::Command parent, const Application* application) {
   cli::Command group = parent.add("backup", "Run or check a continuous backup");

@@ -66,6 +66,9 @@ void add_paused_replay(cli::Command parent, const Application& application);
 /// Adds the options of all commands that connect to an admin server.
 void add_admin_options(cli::Command command);
 
+/// Adds the options of the commands that read a node's history from its admin server.
+void add_backup_token_options(cli::Command command);
+
 /// Adds --admin, which takes addresses separated by commas or spaces.
 cli::Option add_admin_list(cli::Command command, std::vector<std::string>* admins, const char* help);
 

@@ -15,6 +15,7 @@
 #include "base/error.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "runtime/core/periodic_thread.hpp"
 
 namespace lockstep {
 
@@ -60,6 +61,12 @@ ExitCode conclude(const Result<ExitCode>& result) {
 
 ExitCode conclude(const Result<void>& result) {
   return result ? ExitCode::success : report(result.error());
+}
+
+ExitCode exit_within_a_second(ExitCode code) {
+  static std::optional<PeriodicThread> deadline;
+  deadline.emplace("exit", std::chrono::seconds(1), [code] { std::_Exit(std::to_underlying(code)); });
+  return code;
 }
 
 Error stdout_error(int error) {

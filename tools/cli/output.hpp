@@ -45,6 +45,9 @@ ExitCode report(const Error& error);
 ExitCode conclude(const Result<ExitCode>& result);
 ExitCode conclude(const Result<void>& result);
 
+/// Ends the process with `code` if it still runs after a second, for a destructor that may wait long. Returns `code`.
+ExitCode exit_within_a_second(ExitCode code);
+
 /// Builds the error for a failed write. `error` is an errno, or 0 if unknown.
 [[nodiscard]] Error stdout_error(int error);
 

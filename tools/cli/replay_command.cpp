@@ -43,6 +43,7 @@
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/release_options.hpp"
+#include "tools/cli/shadow_command.hpp"
 
 namespace lockstep {
 namespace {
@@ -140,8 +141,15 @@ struct ReplayDiffCommand {
   std::string data;
   BuildDiffOptions options;
   bool json = false;
+  bool follows = false;
+  std::vector<std::string> admins;
+  std::string monitoring;
 
   [[nodiscard]] ExitCode run(const Application& application) {
+    if (follows) return conclude(run_shadow({options, data, admins, monitoring, json}));
+    if (!admins.empty() || !monitoring.empty())
+      return report({ErrorCode::usage, "--admin and --monitoring require --follow"});
+    if (data.empty()) return report({ErrorCode::usage, "--data is required, unless --follow and --admin are given"});
     if (const auto fetched = fetch_with_progress(data, BackupPart::of("", options.from, options.to)); !fetched)
       return report(fetched.error());
     const auto diff = run_comparison(diff_builds, application, data, options, json);
@@ -168,13 +176,20 @@ void add_replay_diff(cli::Command group, const Application& application) {
   cli::Command command =
       group.add("diff", "List the replies and fields that differ when another build runs the journal",
                 [diff, &application] { return diff->run(application); });
-  command.text("--data", &diff->data, "Data directory or backup").required();
+  command.text("--data", &diff->data, "Data directory or backup");
   command.text("--with", &diff->options.other_build, "Executable of another build, or of the next release").required();
   command.text("--from", &diff->options.from,
                "Start both builds at the last snapshot before this sequence number or time");
   command.text("--to", &diff->options.to, "Stop after the batch that contains this sequence number or time");
-  command.flag("--replies", &diff->options.only_replies, "List only replies and traps");
-  command.integer("--limit", &diff->options.limit, "Maximum number of invocations to list").show_default();
+  command.flag("--replies", &diff->options.only_replies,
+               "List only replies and traps; with --follow, compare only those");
+  command.integer("--limit", &diff->options.limit, "Maximum number of invocations to list; with --follow, per minute")
+      .show_default();
+  command.flag("--follow", &diff->follows,
+               "Keep comparing the new batches of a cluster (--admin) or a backup (--data)");
+  add_admin_list(command, &diff->admins, "With --follow: admin addresses of the members to read from");
+  command.text("--monitoring", &diff->monitoring, "With --follow: serve /metrics at this HOST:PORT");
+  add_backup_token_options(command);
   command.json_flag(&diff->json);
 
   auto settings = std::make_shared<std::string>();

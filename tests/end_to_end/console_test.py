@@ -16,9 +16,10 @@ import pytest
 from browser import Browser
 from cluster import Cluster
 from divergence_demo import send_event, start, wait_bundle
+from groups_demo import region_of
 from node import Process, Redis, capture, run, wait_until
-from programs import bank, build, cards, kv, lockstep, market, matching_engine
-from support import cluster_settings, fails, flip_bit, load, run_json, serve, with_resp
+from programs import bank, build, cards, kv, lockstep, market, matching_engine, regions
+from support import Dev, cluster_settings, fails, flip_bit, load, run_json, serve, with_resp
 
 attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"
 
@@ -464,4 +465,24 @@ def test_a_trace_shows_the_participants_of_a_transaction(browser):
         see_outcomes(browser, "reply", "reply", "trap")
         browser.click(".records .type", "Enter")
         browser.see(".card .timer", "at the end of session")
+        check_page(browser)
+
+
+def test_links_show_their_open_calls(work):
+    with Dev(regions, "--groups", "us,eu", "--free-ports", "--data", "dev") as dev, Browser(work) as browser:
+        us = region_of(dev, "us")
+        us.deposit(1, 100)
+        us.transfer(1, "eu", 2, 30)
+        wait_until("the transfer is settled", lambda: us.total("completed") == 1)
+        os.kill(dev.ready["relay"]["pid"], signal.SIGSTOP)
+        for cents in 5, 6:
+            us.transfer(1, "eu", 3, cents)
+        browser.open(dev.ready["groups"]["us"]["console"])
+        browser.click(".top a", "Links")
+        browser.see(".calls", "cents: 6")
+        assert browser.texts(".links tbody tr:first-child td")[:3] == ["eu", "1", "2"]
+        assert browser.texts(".calls tbody tr:first-child td")[2:4] == ["regions.Branch/1", "regions.Branch/3 in eu"]
+        browser.shot("links")
+        browser.click(".calls td.number a")
+        browser.see("main", "regions.Transfer")
         check_page(browser)

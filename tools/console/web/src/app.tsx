@@ -13,6 +13,7 @@ import { Divergence } from "./views/divergence";
 import { Failures } from "./views/failures";
 import { History } from "./views/history";
 import { Journal } from "./views/journal";
+import { Links } from "./views/links";
 import { Sql } from "./views/sql";
 import { State } from "./views/state";
 import { Streams } from "./views/streams";
@@ -26,6 +27,7 @@ const views = new Map([
   ["history", { tab: "state", View: History }],
   ["failures", { tab: "failures", View: Failures }],
   ["streams", { tab: "streams", View: Streams }],
+  ["links", { tab: "links", View: Links }],
   ["sql", { tab: "sql", View: Sql }],
   ["divergence", { tab: "divergence", View: Divergence }],
 ] as const);
@@ -79,7 +81,7 @@ function App() {
     <>
       <header class="top">
         <a class="brand" href={link("cluster")}><img src="icon.svg" alt="" />lockstep</a>
-        <nav>{["cluster", "failures", "journal", "state", "streams", "sql", "divergence"].map((tab) => <a href={tabLink(tab)} aria-current={view?.tab === tab}>{title(tab)}</a>)}</nav>
+        <nav>{["cluster", "failures", "journal", "state", "streams", "links", "sql", "divergence"].map((tab) => <a href={tabLink(tab)} aria-current={view?.tab === tab}>{title(tab)}</a>)}</nav>
         {info && <span class="note" title={info.data}><b>{info.program}</b> · {info.mode === "member" ? `node ${info.node}` : info.mode} · read-only</span>}
       </header>
       <main>

@@ -260,6 +260,7 @@ void name_enums(Json& schemas, std::span<const std::byte> binary_schema) {
   const std::vector aligned(binary_schema.begin(), binary_schema.end());
   const reflection::Schema& declared = *reflection::GetSchema(aligned.data());
   for (const reflection::Object* object : *declared.objects()) {
+    if (!schemas.contains(object->name()->str())) continue;
     Json& properties = schemas.at(object->name()->str()).at("properties");
     for (const reflection::Field* field : *object->fields()) {
       const auto property = properties.find(field->name()->str());
@@ -292,12 +293,14 @@ std::string openapi_document(const Application& application) {
   Json& schemas = document["components"]["schemas"];
   // A request that has no ReplyTo can get a reply of any type.
   for (const std::string& name : types.names()) {
+    if (name.starts_with("lockstep.link.")) continue;
     schemas[name] = fbs::json_schema(*types.find(name_id(name)));
     schemas["lockstep-Reply"]["oneOf"].push_back(tagged_schema(name));
   }
   for (const std::span<const std::byte> binary_schema : application.message_schemas())
     name_enums(schemas, binary_schema);
   for (const ActorType& actor : application.actors()) {
+    if (actor.is_link()) continue;  // Only the relay uses it.
     const std::string prefix = fmt::format("/v1/{}/{{key}}/", escape_segment(actor.name));
     for (const Handler& handler : actor.handlers)
       if (const fbs::Object* const type = types.find(handler.message_type); type != nullptr && handler.from_clients)

@@ -272,6 +272,10 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   const TimerId timer{*number};
   if (!stuck.find(actor, timer))
     return fail(ErrorCode::usage, fmt::format("call {} is not stuck; it may have ended by itself", id));
+  if (actor.type == detail::link_type && *resolution == control::Resolution::discard)
+    return fail(
+        ErrorCode::usage,
+        fmt::format("call {} cannot be discarded, because another group awaits its outcome; remove the cause", id));
 
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateResolve(fbb, *number, *resolution));

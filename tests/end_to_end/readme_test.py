@@ -94,6 +94,10 @@ def test_a_backup_restores_the_state_before_a_bad_request():
     assert balance("restored") == 10
 
 
+def test_calls_between_groups_run_exactly_once():
+    run_demo("groups_demo.py")
+
+
 def compile_actor(further_fields="", status=0):
     """Compiles the README's actor, and returns the compiler's messages."""
     (code,) = re.findall(r"```cpp\n(.*?)```", (root / "README.md").read_text(), re.DOTALL)

@@ -380,7 +380,7 @@ TEST_CASE_FIXTURE(ByHand, "an unreadable answer abandons its call, and an outcom
   CHECK(numbers(us, "failures") == kinds({TrapKind::abandoned, TrapKind::abandoned}));
 }
 
-TEST_CASE_FIXTURE(ByHand, "no corrupted delivery makes the link trap") {
+TEST_CASE_FIXTURE(ByHand, "no corrupted delivery makes the link trap" * doctest::test_suite("campaign")) {
   for (const Op op : {bump, describe}) command(eu, op, 1, "us");
   relay.deliver("eu", "us");
   for (int i = 0; i != 2; ++i) eu.expect_no_reply();

@@ -354,7 +354,8 @@ struct Nodes final : Simulation::Listener {
   Simulation simulation;
 };
 
-TEST_CASE("a trap at any point of nested transactions changes no participant, and a restart gives the same hashes") {
+TEST_CASE("a trap at any point of nested transactions changes no participant, and a restart gives the same hashes" *
+          doctest::test_suite("campaign")) {
   const auto directory = TemporaryDirectory::create("lockstep-test");
   for (const std::uint32_t shards : {1U, 8U}) {
     Nodes node({.limits = {.shards = shards}});

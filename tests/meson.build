@@ -50,11 +50,15 @@ unit_tests = {
 unit_tests += {'consensus': [consensus_tests, [consensus_dep, fakes_dep]]}
 # The suite `node` has the unit tests of the code that a serving node runs. .ci/run repeats them under the sanitizers.
 node_tests = ['actors', 'base', 'consensus', 'journal', 'protocols', 'runtime', 'seccomp', 'server', 'threads']
+# A slow case has doctest::test_suite("campaign"), and its program must be listed below.
 foreach name, parts : unit_tests
   program = executable(name + '_test', parts[0], dependencies: [parts[1], doctest_dep, test_pch_dep],
     override_options: 'optimization=0')
   test(name, program, suite: name in node_tests ? 'node' : 'unit', workdir: meson.project_source_root(), timeout: 600,
-    env: fill_heap, priority: name in ['replay', 'runtime', 'server', 'threads'] ? 5 : 0)
+    args: '--test-suite-exclude=campaign', env: fill_heap, priority: name in ['replay', 'runtime', 'server', 'threads'] ? 5 : 0)
+  if name in ['allocation', 'server', 'test_kit']
+    test(name + '_campaign', program, args: '--test-suite=campaign', suite: 'campaign', timeout: 600, env: fill_heap)
+  endif
 endforeach
 
 # The sanitizers report a null dereference themselves.

@@ -144,7 +144,8 @@ class UnevenScheduler {
   std::uint64_t held_back_ = 0;
 };
 
-TEST_CASE("T59: a batch buffer stays intact until all executors finish the batch and is not read afterwards") {
+TEST_CASE("T59: a batch buffer stays intact until all executors finish the batch and is not read afterwards" *
+          doctest::test_suite("campaign")) {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
     Workload load(seed);

@@ -145,8 +145,8 @@ TEST_CASE_FIXTURE(StoppedNode, "raising a limit also raises the limits that were
   CHECK(balance(disk, original) == 300);
 }
 
-TEST_CASE_FIXTURE(StoppedNode,
-                  "after a power cut at any write exactly one release serves, and the upgrade can finish") {
+TEST_CASE_FIXTURE(StoppedNode, "after a power cut at any write exactly one release serves, and the upgrade can finish" *
+                                   doctest::test_suite("campaign")) {
   std::set<bool> outcomes;
   for (std::uint64_t write = 1;; ++write) {
     MemoryDisk failing = disk.copy();

@@ -100,9 +100,10 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
+campaigns = ['client_packages', 'hostile_clients', 'kv_commands']
 foreach name, programs : end_to_end
   test(name, python, args: [pytest, files(name + '_test.py')], env: pytest_env, depends: programs,
-    suite: 'end_to_end', timeout: 900, priority: name in long_tests ? 10 : 0)
+    suite: name in campaigns ? 'campaign' : 'end_to_end', timeout: 900, priority: name in long_tests ? 10 : 0)
 endforeach
 
 foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members',
@@ -110,6 +111,8 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
   test('online_' + name, python, args: [pytest, files('online_upgrade_test.py'), '-k', name], env: pytest_env,
     depends: [ledgers, ledger_client], suite: 'end_to_end', timeout: 300)
 endforeach
+test('groups_demo', python, args: [files('groups_demo.py'), meson.project_build_root()], depends: regions, suite: 'campaign',
+  env: {'LOCKSTEP_CLUSTER_ELECTION_MS': '1000', 'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 300)
 test('kafka_campaign', python, args: [pytest, files('kafka_campaign_test.py')], env: pytest_env, depends: [accounts, lockstep],
   suite: 'campaign', timeout: 900, priority: 20)
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.

@@ -6,15 +6,17 @@ import json
 import os
 import re
 import shlex
+import signal
 import sys
 from pathlib import Path
 
 import pytest
 
 from disaster_demo import BackupRun, end_of
+from groups_demo import region_of
 from node import Process, capture, run, wait_until
-from programs import bank, build, compiler, root
-from support import run_json, serve
+from programs import bank, build, compiler, regions, root
+from support import Dev, run_json, serve
 
 
 def run_demo(script, *arguments):
@@ -95,7 +97,16 @@ def test_a_backup_restores_the_state_before_a_bad_request():
 
 
 def test_calls_between_groups_run_exactly_once():
-    run_demo("groups_demo.py")
+    with Dev(regions, "--groups", "us,eu", "--free-ports") as dev:
+        us, eu = region_of(dev, "us"), region_of(dev, "eu")
+        us.deposit(1, 100)
+        for _ in range(10):
+            us.transfer(1, "eu", 2, 3)
+        os.kill(dev.ready["relay"]["pid"], signal.SIGKILL)
+        us.transfer(1, "eu", 2, 3)
+        wait_until("the transfers are settled", lambda: us.total("completed") == 11)
+        assert (us.balance(1), eu.balance(2)) == (67, 33)
+        dev.stop()
 
 
 def compile_actor(further_fields="", status=0):

@@ -378,7 +378,7 @@ class BackupFaults {
 TEST_CASE("a backup survives random faults, or stops and names their cause") {
   const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
   const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 20);
+  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 3);
   BackupStats stats;
   for (std::uint64_t seed = first; seed != first + seeds; ++seed) {
     std::mt19937_64 random(~seed);

@@ -34,7 +34,7 @@ TEST_CASE("an acknowledged request that times out in a replay is not skipped") {
 
 TEST_CASE("no result that a client saw is undone by handlers that crash, loop and run slowly") {
   const std::uint64_t first = number_in("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = number_in("LOCKSTEP_SEEDS", 44);
+  const std::uint64_t seeds = number_in("LOCKSTEP_SEEDS", 5);
   CrashStats sum;
   for (std::uint64_t seed = first; seed < first + seeds; ++seed) {
     const CrashOutcome outcome = run_crash_campaign(seed);

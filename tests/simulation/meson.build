@@ -45,10 +45,14 @@ test('sim', simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation'
 foreach name : simulations
   env = name in ['cluster_mutants', 'crash_simulation'] ? [] : fill_heap
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
-  if sanitized and name in ['backup_simulation', 'cluster_simulation', 'crash_simulation', 'link_simulation',
-      'shadow_simulation', 'upgrade_simulation']
+  if sanitized and name in ['cluster_simulation', 'link_simulation', 'shadow_simulation', 'upgrade_simulation']
     env += 'LOCKSTEP_SEEDS=5'
   endif
   test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), timeout: 600, env: env,
     suite: name in long_simulations ? 'campaign' : 'simulation')
+endforeach
+# The suite `simulation` runs only the first seeds of these.
+foreach name, seeds : sanitized ? {} : {'backup': 20, 'crash': 44}
+  test(name + '_campaign', simulation_test, args: '-sf=*/@0@_simulation_test.cpp'.format(name), timeout: 600, suite: 'campaign',
+    env: (name == 'crash' ? [] : fill_heap) + ['LOCKSTEP_SEEDS=@0@'.format(seeds)])
 endforeach

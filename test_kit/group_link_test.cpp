@@ -27,7 +27,9 @@ struct Named {
   using Keys = StringKeys<8>;
   using Receives = lockstep::Receives<Do, Pass>;
 
-  void on(const Do& m, Context& cx) { cx.answer<Done>(m.op(), m.text()->size(), cx.self().string_key.view().size()); }
+  void on(const Do& m, Context& cx) {
+    cx.answer<Done>(m.op(), flatbuffers::GetStringView(m.text()).size(), cx.self().string_key.view().size());
+  }
   void on(const Pass&, Context&) {}
 };
 

@@ -276,6 +276,17 @@ class LinkedGroups {
     run_until([] { return false; }, duration);
   }
 
+  /// If two wrong clocks may have pushed a group's time far ahead, moves all clocks past that time. The group's
+  /// deliveries would otherwise wait for up to an hour each.
+  void align_clocks() {
+    std::chrono::nanoseconds ahead = 0s;
+    for (SimulatedMembers& members : groups)
+      ahead = std::max(ahead, 1ns * (members.latest_plausible_ns() - members.clock().real_ns()));
+    if (ahead < 15s) return;
+    for (SimulatedMembers& members : groups)
+      for (std::uint32_t i = 0; i != members.size(); ++i) members.set_clock(i, ahead.count(), 0);
+  }
+
   /// Stops the load, and waits until the first relay reports no open calls. Returns the totals of both groups.
   Totals drain() {
     has_load = false;
@@ -445,6 +456,7 @@ TEST_CASE("linked groups conserve money and run each call once under random faul
       injector.stop();
       stats.crashes += injector.stats().crashes;
     }
+    linked.align_clocks();
     linked.start_relay(0);
     for (const auto& [field, value] : linked.drain()) stats.totals[field] += value;
     REQUIRE_MESSAGE(linked.violation().empty(), "LOCKSTEP_SEED=", seed, ": ", linked.violation());

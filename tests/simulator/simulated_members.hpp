@@ -168,6 +168,10 @@ class SimulatedMembers {
   /// Removes the member's clock offset and drift.
   void reset_clock(std::uint32_t member);
 
+  /// Returns the highest batch timestamp that the simulation accepts as correct. The cluster must tolerate one wrong
+  /// clock, so the limit is based on the member clock that was second furthest ahead, plus an allowance for drift.
+  [[nodiscard]] std::int64_t latest_plausible_ns();
+
   /// Sets a hook that runs before each member starts or polls. Used to inject nondeterminism.
   void before_polls(std::function<void(std::uint32_t)> call) { before_poll_ = std::move(call); }
 
@@ -314,9 +318,6 @@ class SimulatedMembers {
   void poll_once(std::uint32_t member);
   void save_disk(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed);
   Result<void> switch_release(std::uint32_t member);
-  /// Returns the highest batch timestamp that the simulation accepts as correct. The cluster must tolerate one wrong
-  /// clock, so the limit is based on the member clock that was second furthest ahead, plus an allowance for drift.
-  [[nodiscard]] std::int64_t latest_plausible_ns();
 
   /// Passes the member's newly recorded state hashes to ClusterOracle, which compares them across members.
   void read_roots(std::uint32_t member);

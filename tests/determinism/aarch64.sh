@@ -22,7 +22,7 @@ unit() {
       -c - -o "$cross/$1.o"
 }
 
-unit actors actors/src/!(state_view|upgrade_plan).cpp
+unit actors actors/src/!(group_link|state_view|upgrade_plan).cpp
 unit journal base/*.cpp journal/{disk,format,read}/*.cpp journal/snapshot/snapshots.cpp
 # executor.cpp inlines all that it can see, which takes very long if that includes the code of fmt's callers.
 unit executor runtime/executor/executor.cpp

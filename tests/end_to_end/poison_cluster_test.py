@@ -4,6 +4,7 @@
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from node import Redis, capture, run, wait_until
 from programs import lockstep, poison
@@ -120,6 +121,26 @@ def test_a_burst_is_skipped_without_an_operator(new_cluster):
         cluster.change("transfer", i + 1)
         cluster.wait("the new leader rejects a repeat", lambda: "crashed the program" in str(
             Redis(cluster.nodes[i].port("resp")).ask("FAULT", "request", "wild")))
+    cluster.stop_and_verify()
+
+
+def test_a_confirmed_skip_ends_a_halt_while_a_member_awaits_repair(new_cluster):
+    """The repair needs a leader, and the automatic skip needs the vote of the member under repair."""
+    cluster = new_cluster(poison, {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}, resp=True)
+    assert poison_add(cluster, 1) == 1
+    cluster.wait_converged()
+    cluster.stop(2)
+    with min(Path(cluster.data(2)).glob("seg-*.jnl")).open("r+b") as segment:
+        segment.seek(8192)
+        segment.write(bytes(1 << 20))
+    invocation, admin = halt(cluster)
+    cluster.launch(2)
+    cluster.wait_log("journal repair is waiting for a leader", 2)
+    assert "node 3 did not reply" in capture(lockstep, "skip", invocation, "--admin", admin, status=5).stderr
+    skip(cluster, invocation, admin, "--confirm")
+    assert poison_add(cluster, 1) == 2
+    cluster.wait("the member is repaired", lambda: cluster.status(2)["role"] == "follower")
+    cluster.wait_converged()
     cluster.stop_and_verify()
 
 

@@ -181,20 +181,27 @@ def stuck_call(soak):
 
 
 def crashing_request(soak):
-    """Restarts the members, as a supervisor would, until they reject the request. Later rounds only see the rejection."""
+    """Restarts the members, as a supervisor would, until they reject the request. Later rounds only see the rejection.
+    A restart can reveal the corruption of an earlier round. That member cannot vote, so an operator confirms the skip."""
     cluster = soak.cluster
 
+    def is_skipped_by_operator():
+        statuses = [node.try_status() for node in cluster.nodes]
+        halted = [i for i, status in enumerate(statuses) if "halted" in status]
+        starting = [node for node in cluster.nodes if not node.ready()]
+        if len(halted) < 2 or not any("repair is waiting for a leader" in node.log_text() for node in starting):
+            return False
+        invocation = statuses[halted[0]]["halted"]["invocation"]
+        return capture(cluster.tool, "skip", invocation, "--admin", cluster.admin(halted[0]), "--confirm").returncode == 0
+
     def is_rejected():
-        for i in cluster.running():
-            if not cluster.nodes[i].running():
-                cluster.wait_exit(i)
-                cluster.launch(i)
+        cluster.restart_exited()
         for i in cluster.running():
             with contextlib.suppress(OSError, http.client.HTTPException):
                 if soak.status(i).get("accepts_requests"):
                     return send_fault(cluster, i, {"where": "request", "how": "wild"})["code"] == "quarantined"
 
-    wait_until("the request is skipped", is_rejected, cluster.logs)
+    wait_until("the request is skipped", lambda: is_rejected() or is_skipped_by_operator(), cluster.logs)
     cluster.wait("all members run", lambda: all(node.ready() for node in cluster.nodes))
 
 

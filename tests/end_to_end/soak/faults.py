@@ -158,9 +158,16 @@ def send_fault(cluster, member, fields):
         return json.load(connection.getresponse()).get("error")
 
 
+def wait_unbanned(cluster):
+    """Waits until the ban that crashing_request() has caused ends, which takes at most an hour. Returns the leader."""
+    harmless = {"where": "request", "how": "none"}
+    cluster.wait("the ban ends", lambda: not send_fault(cluster, cluster.leader(), harmless), seconds=3600 + timeout_s)
+    return cluster.leader()
+
+
 def careless_client(soak):
     """For a minute, sends a request per second that dereferences null or fails an assertion."""
-    cluster, leader = soak.cluster, soak.cluster.leader()
+    cluster, leader = soak.cluster, wait_unbanned(soak.cluster)
     errors = soak.writer.client.errors
     for fields, trap in 20 * (({}, "null_pointer"), ({"where": "request", "how": "null"}, "null_pointer"),
                               ({"where": "request", "how": "assert"}, "assertion")):
@@ -172,7 +179,7 @@ def careless_client(soak):
 
 
 def stuck_call(soak):
-    cluster, leader = soak.cluster, soak.cluster.leader()
+    cluster, leader = soak.cluster, wait_unbanned(soak.cluster)
     send_fault(cluster, leader, {"where": "answered", "how": "assert"})
     call, = cluster.wait("the call is stuck", lambda: json.loads(
         cluster.nodes[leader].get("/status?details=yes")).get("stuck_calls"))["first"]
@@ -181,7 +188,7 @@ def stuck_call(soak):
 
 
 def crashing_request(soak):
-    """Restarts the members, as a supervisor would, until they reject the request. Later rounds only see the rejection.
+    """Restarts the members, as a supervisor would, until they have banned the request.
     A restart can reveal the corruption of an earlier round. That member cannot vote, so an operator confirms the skip."""
     cluster = soak.cluster
 

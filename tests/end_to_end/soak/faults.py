@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The faults of the soak. Each function injects one fault into a healthy cluster, and removes it before it returns."""
+"""The faults of the soak. Each function injects one fault into a healthy cluster.
+
+A function removes its fault before it returns, except that corrupt snapshots and bans can last into later rounds.
+"""
 
 import contextlib
 import glob

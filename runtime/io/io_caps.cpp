@@ -48,7 +48,8 @@ class Trial {
  public:
   Result<void> open() {
     if (const int result = ring_.open(8, 64); result != 0) return std::unexpected(ring_unavailable(-result));
-    LOCKSTEP_TRY(buffers_.map(2, 64));
+    // Keep spare buffers. Linux 6.1 and 6.12 end a multishot receive with ENOBUFS as soon as it has used the last one.
+    LOCKSTEP_TRY(buffers_.map(4, 64));
     LOCKSTEP_TRY(buffer_ring_.open(ring_, buffers_, 0));
     if (const int result = ring_.bind_to_this_thread(); result != 0)
       return system_failure("enable", "an io_uring", -result);
@@ -64,7 +65,8 @@ class Trial {
   /// Sends one byte. Returns true if the multishot receive delivers it and stays armed.
   bool receives_and_stays_armed() {
     if (::send(far_.get(), "x", 1, MSG_NOSIGNAL) != 1) return false;
-    ring_.submit_and_sleep(1'000'000'000);
+    // A signal or deferred kernel work can end a wait before there is a completion.
+    for (int wait = 0; wait < 10 && io_uring_cq_ready(ring_.native()) == 0; ++wait) ring_.submit_and_sleep(100'000'000);
     bool good = false;
     ring_.reap([&](const RingCompletion& completion) {
       constexpr unsigned wanted = IORING_CQE_F_BUFFER | IORING_CQE_F_MORE;

@@ -17,6 +17,7 @@
 
 #include "base/digest_bulk.hpp"
 #include "base/state_digest.hpp"
+#include "base/testing/skip.hpp"
 
 namespace lockstep::digest_test {
 
@@ -39,6 +40,7 @@ TEST_CASE("the inline hash of two 64-bit words equals the general XXH3-64 of the
 
 #if defined(__x86_64__)
 TEST_CASE("all supported SIMD variants produce the same hash") {
+  if (!__builtin_cpu_supports("avx512f")) report_skip("the CPU lacks AVX-512");
   std::vector<std::byte> bytes(9'000);
   for (std::size_t i = 0; i < bytes.size(); ++i) bytes[i] = static_cast<std::byte>(i * 131 >> 3 & 255);
   for (const std::size_t size : {1U, 240U, 241U, 512U, 1'023U, 1'024U, 1'025U, 4'096U, 8'999U}) {

@@ -49,7 +49,11 @@ def pytest_runtest_makereport():
 
 
 def pytest_terminal_summary(terminalreporter):
-    """Reports the first failure of each case that ran again. .ci/run passes --reruns=1 (pytest-rerunfailures)."""
+    """Names each skipped case, and reports the first failure of each case that ran again. .ci/run passes --reruns=1
+    (pytest-rerunfailures). meson_tests.py reads both."""
+    for report in terminalreporter.stats.get("skipped", []):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        terminalreporter.write_line(f"SKIPPED {report.nodeid}: {reason}")
     failed = {report.nodeid for outcome in ("failed", "error") for report in terminalreporter.stats.get(outcome, [])}
     for report in terminalreporter.stats.get("rerun", []):
         if report.nodeid not in failed:

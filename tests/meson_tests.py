@@ -3,7 +3,7 @@
 """Reads Meson's descriptions of tests, for ./dev.
 
 usage: meson_tests.py targets BUILD SUITE...  prints the ninja targets that the tests of these suites need, one per line
-       meson_tests.py results TESTLOG.json    prints "RESULT TEXT" for each test and each flaky case, each ended by a NUL"""
+       meson_tests.py results TESTLOG.json    prints "RESULT TEXT" for each test and each skipped or flaky case, each ended by a NUL"""
 
 import json
 import os
@@ -33,7 +33,11 @@ def print_results(log):
         output = test.get("stdout", "") + test.get("stderr", "")
         # The start of the error lets the end of a long log show the cause.
         errors = [line[:200] for line in re.findall(r"(?m)^(?:E  |.*ERROR: ).*", output)[:8]]
-        print(test["result"], "\n  ".join([f"{test['name']} ({test['result']})", *errors]), end="\0")
+        skipped_cases = re.findall(r"(?m)^SKIPPED ([^(].*)", output)
+        for case in skipped_cases:
+            print("SKIP", f"{test['name']}: {case}", end="\0")
+        if test["result"] != "SKIP" or not skipped_cases:
+            print(test["result"], "\n  ".join([f"{test['name']} ({test['result']})", *errors]), end="\0")
         # See pytest_terminal_summary in conftest.py.
         for report in re.findall(r"(?ms)^FLAKY .*?^END OF FLAKY$", output):
             print(report.replace("\0", "").removesuffix("END OF FLAKY"), end="\0")

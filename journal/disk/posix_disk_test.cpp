@@ -11,12 +11,13 @@
 
 #include "base/aligned_buffer.hpp"
 #include "base/testing/results.hpp"
+#include "base/testing/skip.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
 namespace lockstep::posix_disk_test {
 
 TEST_CASE("files created by root inherit the owner of their directory") {
-  if (::geteuid() != 0) return;
+  if (::geteuid() != 0) return report_skip("the test needs root");
   constexpr uid_t nobody = 65534;
   const ScratchDirectory scratch;
   const std::string data = scratch.file("data");

@@ -13,6 +13,7 @@
 #include <sstream>
 #include <thread>
 
+#include "base/testing/skip.hpp"
 #include "lockstep/test_kit.hpp"
 #include "test_messages_generated.h"
 
@@ -65,7 +66,7 @@ struct TimedAllocation {
 };
 
 TEST_CASE("checked mode detects calls that are in no list of functions") {
-  if (!CallTraps::why_unavailable().empty()) return;
+  if (!CallTraps::why_unavailable().empty()) return report_skip(std::string(CallTraps::why_unavailable()));
   if (__libc_single_threaded != 0) require_failure("(environ)", [] { CHECK(std::strlen(*environ) != 0); });
   require_failure("made system call", [] { getpriority(PRIO_PROCESS, 0); });
   require_failure("used a file", [] { CHECK(access("/", F_OK) == 0); });

@@ -15,6 +15,7 @@
 #include <cstring>
 
 #include "base/log.hpp"
+#include "base/testing/skip.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
 namespace lockstep::io_caps_test {
@@ -121,7 +122,7 @@ TEST_CASE("when seccomp blocks io_uring, Backend::automatic uses epoll and Backe
 }
 
 TEST_CASE("io_uring works without CAP_IPC_LOCK and with a low RLIMIT_MEMLOCK") {
-  if (!make_reactor(Backend::uring)) return;
+  if (!make_reactor(Backend::uring)) return report_skip("io_uring is unavailable");
   const int result = in_child([] {
     if (!drop_lock_capability()) return 1;
     rlimit limit{};

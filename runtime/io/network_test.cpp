@@ -9,6 +9,7 @@
 #include <random>
 #include <thread>
 
+#include "base/testing/skip.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
 namespace lockstep::network_test {
@@ -104,7 +105,7 @@ TEST_CASE("running out of receive buffers loses no data") {
 
 TEST_CASE("completion queue overflow loses no data") {
   // On overflow, the kernel ends a multishot receive with a completion that has data but no IORING_CQE_F_MORE.
-  if (!make_reactor(Backend::uring)) return;
+  if (!make_reactor(Backend::uring)) return report_skip("io_uring is unavailable");
   Server server(Backend::uring, {.receive_buffer_bytes = 64, .submission_entries = 4, .completion_entries = 8});
   CHECK(echo_clients(server, 4, 30'000, 5'000) == 4);
   const ReactorCounters counters = server.reactor().counters();

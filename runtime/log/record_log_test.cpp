@@ -6,6 +6,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/testing/skip.hpp"
 #include "runtime/log/log_writer.hpp"
 #include "runtime/log/testing/log_test_support.hpp"
 
@@ -226,7 +227,7 @@ TEST_CASE("no records are lost when the io_uring polling thread is forced onto a
                            .sqpoll_forced = true};
   auto log = RecordLog::open(options);
   if (!log && log.error().code == ErrorCode::unsupported) {
-    MESSAGE("skipped: io_uring is unavailable");
+    report_skip("io_uring is unavailable");
     return;
   }
   REQUIRE_MESSAGE(log, log.error().message);

@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "base/testing/skip.hpp"
 #include "journal/testing/golden.hpp"
 
 namespace lockstep::memory_snapshot_test {
@@ -34,7 +35,8 @@ MemorySnapshot example_snapshot() {
 
 // The executables of two releases exchange this layout, and may be built with different versions of lockstep.
 // The offsets in the golden file are those of a host with 4 KiB pages.
-TEST_CASE("a memory snapshot matches its golden file" * doctest::skip(SharedMemory::host_page_bytes() != 4096)) {
+TEST_CASE("a memory snapshot matches its golden file") {
+  if (SharedMemory::host_page_bytes() != 4096) return report_skip("the host's pages are not 4 KiB");
   const MemorySnapshot written = example_snapshot();
   std::vector<std::byte> bytes(static_cast<std::size_t>(::lseek(written.descriptor(), 0, SEEK_END)));
   REQUIRE(::pread(written.descriptor(), bytes.data(), bytes.size(), 0) == std::ssize(bytes));

@@ -147,7 +147,7 @@ def parse_options():
 def skip_faults(options, names, reason):
     if skipped := [name for name in options.faults if name in names]:
         options.faults = [name for name in options.faults if name not in names]
-        print(f"skipping {', '.join(skipped)}: {reason}")
+        print(f"SKIPPED the faults {', '.join(skipped)}: {reason}")
 
 
 def main():

@@ -209,6 +209,8 @@ def test_untrusted_executables(work, history):
         fails(2, ["another user has created"], first, "serve", "--data", data, "--releases", str(releases), *any_ports)
         releases.parent.chmod(0o755)
     assert served_balance(first, data, "--releases", str(releases)) == 300
+    if os.geteuid() != 0:
+        pytest.skip("the check of another user's directory needs root")
 
 
 def test_faulty_hooks(work):

@@ -11,6 +11,7 @@
 #include <cstring>
 #include <filesystem>
 #include <thread>
+#include "base/testing/skip.hpp"
 
 namespace lockstep::io::test {
 
@@ -18,7 +19,7 @@ void on_each_backend(const std::function<void(Backend)>& body) {
   for (const Backend backend : {Backend::epoll, Backend::uring}) {
     auto possible = make_reactor(backend);
     if (!possible) {
-      MESSAGE("skipped: " << possible.error().message);
+      report_skip(possible.error().message);
       continue;
     }
     const std::string name(possible.value()->backend());

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/descriptor.hpp"
+#include "base/testing/skip.hpp"
 #include "runtime/io/uring/uring_network.hpp"
 
 namespace lockstep::io_uring_test {
@@ -20,7 +21,7 @@ using namespace lockstep::io;
 bool open_or_skip(IoUring& ring, std::uint32_t submissions, std::uint32_t completions) {
   const int result = ring.open(submissions, completions);
   if (result == -EPERM || result == -ENOSYS) {
-    MESSAGE("skipped: io_uring is unavailable");
+    report_skip("io_uring is unavailable");
     return false;
   }
   REQUIRE(result == 0);
@@ -100,7 +101,7 @@ TEST_CASE("completion queue overflow is counted and preserves all completions in
 TEST_CASE("the kernel rejects a thread that does not own the ring") {
   IoUring ring;
   if (!open_or_skip(ring, 8, 64)) return;
-  if ((ring.setup_flags() & IORING_SETUP_SINGLE_ISSUER) == 0) return;
+  if ((ring.setup_flags() & IORING_SETUP_SINGLE_ISSUER) == 0) return report_skip("the kernel lacks SINGLE_ISSUER");
   REQUIRE(ring.bind_to_this_thread() == 0);
   int result = 0;
   std::thread other_thread([&] {

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/testing/results.hpp"
+#include "base/testing/skip.hpp"
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/log/record_log.hpp"
 
@@ -67,7 +68,7 @@ inline void with_each_writer(const std::function<void(RecordLogOptions)>& body) 
     const auto tried =
         RecordLog::open({.path = directory.file("try" + std::to_string(number)), .ring_bytes = 64, .writer = writer});
     if (!tried && tried.error().code == ErrorCode::unsupported) {
-      MESSAGE("skipped: io_uring is unavailable");
+      report_skip("io_uring is unavailable");
       continue;
     }
     body(std::move(options));

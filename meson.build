@@ -55,21 +55,17 @@ uring_dep = dependency('liburing', version: '>=2.3')
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 zstd_dep = dependency('libzstd')
 
-# libraft before 0.22 can lose acknowledged writes. Without a suitable package, the pinned source is built.
-raft_dep = dependency('raft', version: ['>=0.22.1', '<0.23'], include_type: 'system', required: false,
-  allow_fallback: false)
-if not raft_dep.found()
-  package_cache = meson.global_source_root() / 'subprojects/packagecache'
-  if get_option('wrap_mode') != 'nodownload'
-    run_command('tools/install/fetch_libraft.sh', package_cache, check: false)
-  endif
-  raft = subproject('raft', required: false)
-  if not raft.found()
-    error('libraft 0.22 is not installed and its source is unavailable. Install it, or put the archive named in',
-      'subprojects/raft.wrap into', package_cache + '.')
-  endif
-  raft_dep = raft.get_variable('raft_dep')
+# lockstep writes to the internals of libraft (consensus/raft_library.hpp), so it links only the pinned source. A shared
+# library could be replaced after the build.
+subprojects = meson.global_source_root() / 'subprojects'
+run_command('tools/install/fetch_libraft.sh', subprojects, get_option('wrap_mode') == 'nodownload' ? '--offline' : [],
+  check: false)
+raft = subproject('raft', version: '==0.22.1', required: false)
+if not raft.found()
+  error('cannot get the source of libraft 0.22.1; download the archive named in subprojects/raft.wrap into',
+    subprojects / 'packagecache')
 endif
+raft_dep = raft.get_variable('raft_dep')
 
 # Usage: custom_target(input: 'NAME.fbs', kwargs: compile_schema)
 find_program('flatc')

@@ -72,7 +72,6 @@ class RaftCore final : public Engine {
 
 Result<std::unique_ptr<Engine>> make_raft_engine(const RaftOptions& options) {
   if (options.id == 0) return fail(ErrorCode::usage, "cannot create the Raft engine: node id must be greater than 0");
-  LOCKSTEP_TRY(check_raft_library());
   return std::make_unique<RaftCore>(options);
 }
 

@@ -46,25 +46,6 @@ class EncodedMembership {
 
 }  // namespace
 
-Result<void> check_raft_library() {
-  // Oversized, because a mismatched library may write past the end of our struct raft.
-  alignas(::raft) std::byte storage[4 * 992]{};
-  auto* const probe = reinterpret_cast<::raft*>(storage);
-  if (raft_init(probe, nullptr, nullptr, 0x1d, "probe") != 0) throw std::bad_alloc();
-  probe->tracer = nullptr;
-  raft_seed(probe, 0x5eed);
-  raft_set_max_inflight_entries(probe, 0x1f);
-  raft_set_pre_vote(probe, true);
-  const bool matches = probe->id == 0x1d && probe->random == 0x5eed && probe->max_inflight_entries == 0x1f &&
-                       probe->pre_vote && probe->state == RAFT_FOLLOWER && raft_last_index(probe) == 0;
-  raft_close(probe, nullptr);
-  if (!matches)
-    return fail(ErrorCode::unsupported,
-                "cannot use libraft: the loaded library's struct raft layout differs from the build-time header; "
-                "rebuild against this library");
-  return {};
-}
-
 raft_configuration to_raft(const Membership& membership) {
   raft_configuration configuration;
   raft_configuration_init(&configuration);

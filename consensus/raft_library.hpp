@@ -4,7 +4,7 @@
 /// Version checks, type conversions and RAII wrappers for libraft. Only the raft_* files use them. Not thread-safe.
 ///
 /// The engine uses libraft's accessors where they exist. The following fields of struct raft have no accessor and are
-/// used directly. Any release can change their layout or meaning, so the build accepts only libraft 0.22.x. Review each
+/// used directly. Any release can change their layout or meaning, so the build links only libraft 0.22.1. Review each
 /// use, and RaftRules, before upgrading.
 ///
 /// * Read: last_stored (the durable index), trail (the compaction point), configuration,
@@ -15,36 +15,17 @@
 #include <memory>
 #include <span>
 
-// With the v0 API enabled, as in Debian 13, raft.h has static assertions that define types inside sizeof. C++ rejects
-// them, so they are disabled here. They were already checked when the library was compiled as C.
-#ifdef __clang__
-#pragma clang diagnostic ignored "-Wkeyword-macro"
-#endif
-#define static_assert(...) static_assert(true)
 extern "C" {
 #include <raft.h>
 }
-#undef static_assert
 
 #include "base/error.hpp"
 #include "consensus/entry.hpp"
 
 namespace lockstep::consensus {
 
-// This code and the libraft binary must agree on the size of struct raft. The size depends on whether libraft was built
-// with the fields of its legacy v0 API, as Debian's package is.
-#if defined(RAFT__LEGACY_no)
-inline constexpr std::size_t raft_bytes = 432;
-#else
-inline constexpr std::size_t raft_bytes = 992;
-#endif
-static_assert(sizeof(::raft) == raft_bytes, "struct raft must have the libraft 0.22.1 layout");
-static_assert(RAFT_VERSION_NUMBER >= 2201 && RAFT_VERSION_NUMBER < 2300,
-              "lockstep requires libraft 0.22.x, at least 0.22.1");
-
-/// Checks that the loaded library's struct layout matches the header. The library does not export
-/// raft_version_number(), so the check sets fields through the API and reads them back directly.
-[[nodiscard]] Result<void> check_raft_library();
+static_assert(RAFT_VERSION_NUMBER == 2201, "lockstep requires libraft 0.22.1");
+static_assert(sizeof(::raft) == 432, "struct raft must have the layout of libraft 0.22.1 without its v0 API");
 
 /// libraft's update flags as constants. Its macros lack parentheses, so they are unsafe in expressions.
 enum RaftUpdateFlag : unsigned {

@@ -16,10 +16,8 @@ if meson.is_subproject()
 endif
 
 archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, consensus_lib, clients_lib, runtime_lib, protocols_lib,
-  replay_core_lib, replay_tools_lib, backup_lib, test_kit_lib, server_lib, parser_lib, load_lib, tools_lib]
-if is_variable('raft')
-  archives += raft.get_variable('raft_lib')
-endif
+  replay_core_lib, replay_tools_lib, backup_lib, test_kit_lib, server_lib, parser_lib, load_lib, tools_lib,
+  raft.get_variable('raft_lib')]
 installed_lib = custom_target(input: archives, output: 'liblockstep.a', install: true, install_tag: 'devel',
   command: [find_program('merge_archives.sh'), '@OUTPUT@', '@INPUT@'], install_dir: get_option('libdir'))
 meson.add_install_script('install_headers.sh', get_option('includedir'), meson.current_source_dir(),
@@ -29,7 +27,7 @@ install_data('../../schemas/lockstep-flatc', install_dir: get_option('bindir'), 
 install_data('../../schemas/lockstep.fbs', install_dir: get_option('includedir') / 'lockstep', install_tag: 'devel')
 
 requires = []
-foreach library : [dw_dep, flatbuffers_dep, fmt_dep, openssl_dep, raft_dep, sqlite_dep, toml_dep, uring_dep, zstd_dep]
+foreach library : [dw_dep, flatbuffers_dep, fmt_dep, openssl_dep, sqlite_dep, toml_dep, uring_dep, zstd_dep]
   if library.type_name() == 'pkgconfig'
     requires += library.name()
   endif

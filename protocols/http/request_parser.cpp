@@ -8,6 +8,7 @@
 
 #include <boost/beast/http/basic_parser.hpp>
 
+#include <boost/version.hpp>
 #include "base/error.hpp"
 
 namespace lockstep::http {
@@ -63,6 +64,9 @@ class RequestParser::Beast final : public beast::http::basic_parser<true> {
       request_.headers[i].assign(value.data(), value.size());
     }
   }
+#if BOOST_VERSION >= 109000  // Earlier versions pass trailers to on_field_impl().
+  void on_trailer_field_impl(beast::http::field, Text, Text, Code&) override {}
+#endif
   void on_header_impl(Code&) override {
     announced_bytes_ = content_length().value_or(0U);
     request_.keeps_alive = keep_alive();

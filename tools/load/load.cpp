@@ -22,6 +22,7 @@
 #include <utility>
 
 #include "base/clock.hpp"
+#include "base/epoll.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "clients/cpp/link.hpp"
@@ -181,9 +182,8 @@ void LoadWorker::wait(std::int64_t until_ns) {
     return;
   }
   const std::int64_t left_ns = std::clamp<std::int64_t>(until_ns - steady_ns(), 0, longest_wait_ns);
-  const timespec timeout{0, left_ns};
   std::array<epoll_event, 256> events;
-  const int ready = ::epoll_pwait2(epoll_, events.data(), static_cast<int>(events.size()), &timeout, nullptr);
+  const int ready = wait_for_epoll(epoll_, events, left_ns);
   for (int i = 0; i < ready; ++i) {
     const epoll_event& event = events[static_cast<std::size_t>(i)];
     Member& member = members_[event.data.u64];

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/clock.hpp"
+#include "base/epoll.hpp"
 #include "base/error.hpp"
 #include "lockstep/detail/assert.hpp"
 
@@ -79,15 +80,7 @@ void EpollReactor::bind_owner() {
 
 int EpollReactor::await(std::int64_t timeout_ns) {
   counts_.enters.add();
-  const timespec timeout{timeout_ns / 1'000'000'000, timeout_ns % 1'000'000'000};
-  const int max_events = static_cast<int>(ready_.size());
-  int count = ::epoll_pwait2(epoll_.get(), ready_.data(), max_events, timeout_ns < 0 ? nullptr : &timeout, nullptr);
-  if (count < 0 && errno == ENOSYS) {
-    // Fallback for sandboxes and Linux before 5.11. Round up to milliseconds to avoid waking early.
-    const std::int64_t timeout_ms =
-        timeout_ns < 0 ? -1 : std::min<std::int64_t>((timeout_ns + 999'999) / 1'000'000, INT32_MAX);
-    count = ::epoll_wait(epoll_.get(), ready_.data(), max_events, static_cast<int>(timeout_ms));
-  }
+  const int count = wait_for_epoll(epoll_.get(), ready_, timeout_ns);
   LOCKSTEP_ASSERT(count >= 0 || errno == EINTR, "epoll_pwait2 failed on a valid descriptor");
   return std::max(count, 0);
 }

@@ -23,7 +23,7 @@ constexpr ErrnoMapping errno_mappings[] = {
     {ENFILE, ErrorCode::full, "raise the file descriptor limit of the host (fs.file-max)"},
     {ENOMEM, ErrorCode::full, "free memory, or raise the locked-memory limit (ulimit -l)"},
     {EADDRINUSE, ErrorCode::busy, "another process is listening on this address; choose another port"},
-    {EADDRNOTAVAIL, ErrorCode::usage, "choose an address assigned to this host"},
+    {EADDRNOTAVAIL, ErrorCode::unsupported, "choose an address assigned to this host, or wait until it has this one"},
     {EWOULDBLOCK, ErrorCode::busy, "in use by another process"},
     {EBUSY, ErrorCode::busy, "the resource is in use"},
     {EACCES, ErrorCode::io, "check owner and permissions"},

@@ -219,7 +219,7 @@ TEST_CASE("a listen error names the address and the cause") {
   Network& network = reactor->network();
   const auto elsewhere = network.listen({"203.0.113.7", 0});
   REQUIRE(!elsewhere);
-  CHECK(elsewhere.error().code == ErrorCode::usage);
+  CHECK(elsewhere.error().code == ErrorCode::unsupported);
   CHECK(elsewhere.error().message.find("203.0.113.7:0: EADDRNOTAVAIL") != std::string::npos);
   // The host name is too long, so it fails without a DNS query.
   CHECK(!network.listen({std::string(300, 'x'), 1}));

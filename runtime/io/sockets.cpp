@@ -193,12 +193,12 @@ Result<ListeningSocket> open_listener(const Endpoint& at) {
   if (at.is_local) return listen_on_path(at);
   const HostAddresses hosts = resolve_host(at.host);
   if (!hosts)
-    return fail(ErrorCode::usage, "listen on " + at.text() + ": " + hosts.error().message +
-                                      "; use a local address, such as 127.0.0.1:7000");
+    return fail(ErrorCode::io, "listen on " + at.text() + ": " + hosts.error().message +
+                                   "; use a local address, such as 127.0.0.1:7000");
   Result<ListeningSocket> listener;
   for (const std::string& host : *hosts) {
     listener = listen_on_address(at, host);
-    if (listener || listener.error().code != ErrorCode::usage) break;
+    if (listener || listener.error().code != ErrorCode::unsupported) break;
   }
   return listener;
 }

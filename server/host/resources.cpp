@@ -92,9 +92,9 @@ Result<void> require_threads(std::uint32_t count) try {
   while (threads.size() < count) threads.emplace_back([end] { end.wait(); });
   return {};
 } catch (const std::system_error&) {
-  return fail(ErrorCode::usage, fmt::format("cannot start the {} threads that the node may need; raise ulimit -u or "
-                                            "the cgroup's pids.max (TasksMax= in systemd)",
-                                            count));
+  return fail(ErrorCode::full, fmt::format("cannot start the {} threads that the node may need; raise ulimit -u or "
+                                           "the cgroup's pids.max (TasksMax= in systemd)",
+                                           count));
 }
 
 }  // namespace

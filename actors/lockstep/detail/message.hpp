@@ -16,6 +16,11 @@
 
 #include "lockstep/address.hpp"
 
+// The build generates this header. Without a build, there is no library that could differ.
+#if __has_include(<lockstep/detail/library_versions.hpp>)
+#include <lockstep/detail/library_versions.hpp>
+#endif
+
 namespace lockstep {
 
 namespace detail {

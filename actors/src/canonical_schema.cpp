@@ -35,6 +35,8 @@ std::string_view definition_name(const reflection::Schema& schema, const reflect
 /// output would then depend on the order in which the compiler evaluates arguments.
 class SchemaMerger {
  public:
+  explicit SchemaMerger(SchemaEncoding encoding) : encoding_(encoding) {}
+
   void add(const reflection::Schema& schema) {
     for (const auto* object : *schema.objects()) objects_.try_emplace(object->name()->string_view(), &schema, object);
     for (const auto* values : *schema.enums()) enums_.try_emplace(values->name()->string_view(), &schema, values);
@@ -66,20 +68,26 @@ class SchemaMerger {
     }
     std::vector<Offset<reflection::Field>> fields;
     for (const reflection::Field* field : *object.fields()) {
-      if (field->id() <= last_id) fields.push_back(copy(from, *field));
+      if (field->id() <= last_id) fields.push_back(copy(from, object, *field));
     }
     const auto name = out_.CreateString(object.name());
     return reflection::CreateObject(out_, name, out_.CreateVector(fields), object.is_struct(), object.minalign(),
                                     object.bytesize());
   }
 
-  Offset<reflection::Field> copy(const reflection::Schema& from, const reflection::Field& field) {
+  Offset<reflection::Field> copy(const reflection::Schema& from, const reflection::Object& owner,
+                                 const reflection::Field& field) {
     const auto name = out_.CreateString(field.name());
     const auto type = copy(from, *field.type());
     const auto attributes = copy(field.attributes());
-    return reflection::CreateField(out_, name, type, field.id(), field.offset(), field.default_integer(),
-                                   field.default_real(), field.deprecated(), field.required(), field.key(), attributes,
-                                   0, field.optional());
+    const reflection::BaseType base = base_type_of(*field.type());
+    const bool is_nested = owner.is_struct() && !flatbuffers::IsScalar(base);
+    const bool is_optional = is_nested ? encoding_ == SchemaEncoding::canonical : field.optional();
+    // flatc writes 0 for a default above INT64_MAX, so the manifests of existing data have 0.
+    const std::int64_t default_integer =
+        base == reflection::ULong && field.default_integer() < 0 ? 0 : field.default_integer();
+    return reflection::CreateField(out_, name, type, field.id(), field.offset(), default_integer, field.default_real(),
+                                   field.deprecated(), field.required(), field.key(), attributes, 0, is_optional);
   }
 
   Offset<reflection::Enum> copy(const reflection::Schema& from, const reflection::Enum& definition) {
@@ -114,6 +122,7 @@ class SchemaMerger {
     return kept.empty() ? 0 : out_.CreateVector(kept);
   }
 
+  SchemaEncoding encoding_;
   ByName<reflection::Object> objects_;
   ByName<reflection::Enum> enums_;
   flatbuffers::FlatBufferBuilder out_;
@@ -159,9 +168,9 @@ std::string schema_field_text(const reflection::Schema& schema, const reflection
 
 }  // namespace
 
-std::vector<std::byte> canonical_schema(std::span<const std::span<const std::byte>> schemas) {
+std::vector<std::byte> canonical_schema(std::span<const std::span<const std::byte>> schemas, SchemaEncoding encoding) {
   std::vector<std::vector<std::byte>> aligned;  // flatc embeds a schema as a byte array without alignment.
-  SchemaMerger merger;
+  SchemaMerger merger(encoding);
   for (const auto& schema : schemas)
     merger.add(*reflection::GetSchema(aligned.emplace_back(schema.begin(), schema.end()).data()));
   return merger.finish();

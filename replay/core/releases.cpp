@@ -17,7 +17,7 @@ UpgradeRecord::Build own_build_bytes() {
 }
 
 bool Release::is_run_by(const Application& application) const {
-  if (genesis.application != application.digest()) return false;
+  if (!application.matches(genesis.application)) return false;
   const auto own = own_build_bytes();
   if ((start && start->new_build == own) || (end && end->old_build == own)) return true;
   if (end && end->to.application == genesis.application) return false;

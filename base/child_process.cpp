@@ -172,9 +172,13 @@ std::vector<std::string> own_arguments() {
   return words;
 }
 
+void become_first_oom_victim() {
+  std::ofstream("/proc/self/oom_score_adj") << 1000;
+}
+
 void become_expendable_child() {
   ::prctl(PR_SET_PDEATHSIG, SIGKILL);
-  std::ofstream("/proc/self/oom_score_adj") << 1000;
+  become_first_oom_victim();
 }
 
 }  // namespace lockstep

@@ -79,7 +79,10 @@ class ChildProcess {
 /// Returns the arguments of this process, without the program name.
 [[nodiscard]] std::vector<std::string> own_arguments();
 
-/// Makes this process die with its parent thread, and makes the kernel kill it first if memory runs out.
+/// Makes the kernel kill this process first if memory runs out.
+void become_first_oom_victim();
+
+/// Calls become_first_oom_victim(), and makes this process die with its parent thread.
 void become_expendable_child();
 
 }  // namespace lockstep

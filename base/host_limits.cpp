@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <cstdlib>
 #include <fstream>
 #include <sstream>
 
@@ -29,12 +30,36 @@ void apply_cpu_quota(std::uint64_t quota_us, std::uint64_t period_us, HostLimits
   limits.cores = static_cast<std::uint32_t>(std::clamp<std::uint64_t>(quota_us / period_us, 1, limits.cores));
 }
 
+std::uint64_t cgroup_memory_limit(const std::string& directory) {
+  return std::min({cgroup_value(directory + "/memory.max"), cgroup_value(directory + "/memory.high"),
+                   cgroup_value(directory + "/memory.limit_in_bytes")});
+}
+
+/// Adds up some values of a file whose lines start with a name and a number.
+std::uint64_t sum_of_fields(const std::string& path, std::initializer_list<std::string_view> names) {
+  std::ifstream file(path);
+  std::uint64_t sum = 0;
+  for (std::string name, rest; file >> name && std::getline(file, rest);)
+    if (std::ranges::count(names, name) != 0) sum += std::strtoull(rest.c_str(), nullptr, 10);
+  return sum;
+}
+
+std::uint64_t cgroup_memory_used(const std::string& directory) {
+  const std::string path = directory + "/memory.stat";
+  const bool is_version_2 = ::access((directory + "/memory.max").c_str(), F_OK) == 0;
+  if (!is_version_2) return sum_of_fields(path, {"total_rss", "total_shmem"});
+  return sum_of_fields(path, {"anon", "shmem", "sock", "kernel_stack", "pagetables", "slab_unreclaimable"});
+}
+
+std::uint64_t physical_memory_bytes() {
+  return static_cast<std::uint64_t>(::sysconf(_SC_PHYS_PAGES) * ::sysconf(_SC_PAGESIZE));
+}
+
 void apply_cgroup(const std::string& directory, HostLimits& limits) {
   const auto value = [&](const char* name, int column = 0) { return cgroup_value(directory + "/" + name, column); };
   apply_cpu_quota(value("cpu.max"), value("cpu.max", 1), limits);
   apply_cpu_quota(value("cpu.cfs_quota_us"), value("cpu.cfs_period_us"), limits);
-  limits.cgroup_memory_bytes =
-      std::min({limits.cgroup_memory_bytes, value("memory.max"), value("memory.high"), value("memory.limit_in_bytes")});
+  limits.cgroup_memory_bytes = std::min(limits.cgroup_memory_bytes, cgroup_memory_limit(directory));
   limits.memory_bytes = std::min(limits.memory_bytes, limits.cgroup_memory_bytes);
   limits.threads = std::min(limits.threads, value("pids.max"));
 }
@@ -57,8 +82,7 @@ HostLimits read_host_limits() {
   HostLimits limits;
   limits.cpus = affinity_cpus();
   limits.cores = std::max(1U, static_cast<std::uint32_t>(limits.cpus.size()));
-  const auto physical_bytes = static_cast<std::uint64_t>(::sysconf(_SC_PHYS_PAGES) * ::sysconf(_SC_PAGESIZE));
-  limits.memory_bytes = std::min({physical_bytes, soft_limit(RLIMIT_AS), soft_limit(RLIMIT_DATA)});
+  limits.memory_bytes = std::min({physical_memory_bytes(), soft_limit(RLIMIT_AS), soft_limit(RLIMIT_DATA)});
   limits.open_files = soft_limit(RLIMIT_NOFILE);
   limits.file_bytes = soft_limit(RLIMIT_FSIZE);
   if (::getuid() != 0) limits.threads = soft_limit(RLIMIT_NPROC);  // The kernel exempts root.
@@ -68,7 +92,8 @@ HostLimits read_host_limits() {
 
 }  // namespace
 
-void apply_cgroup_limits(const std::string& process, HostLimits& limits) {
+std::vector<std::string> cgroup_directories(const std::string& process) {
+  std::vector<std::string> directories;
   std::ifstream mounts(process + "/mountinfo");  // See proc_pid_mountinfo(5).
   for (std::string line; std::getline(mounts, line);) {
     const std::size_t separator = line.find(" - cgroup");
@@ -78,9 +103,34 @@ void apply_cgroup_limits(const std::string& process, HostLimits& limits) {
     std::istringstream(line.substr(separator)) >> skipped >> type >> skipped >> options;
     std::string path = cgroup_path(process, type, options);
     if (root != "/" && path.starts_with(root)) path.erase(0, root.size());  // A container mounts only its own subtree.
-    for (; path.contains('/'); path.erase(path.rfind('/'))) apply_cgroup(mount_point + path, limits);
-    apply_cgroup(mount_point, limits);
+    for (; path.contains('/'); path.erase(path.rfind('/'))) directories.push_back(mount_point + path);
+    directories.push_back(mount_point);
   }
+  return directories;
+}
+
+void apply_cgroup_limits(const std::string& process, HostLimits& limits) {
+  for (const std::string& directory : cgroup_directories(process)) apply_cgroup(directory, limits);
+}
+
+MemoryUse read_memory_use_in(const std::vector<std::string>& cgroups) {
+  const std::uint64_t own_bytes = 1024 * sum_of_fields("/proc/self/status", {"RssAnon:", "RssShmem:"});
+  const std::uint64_t available_bytes = 1024 * sum_of_fields("/proc/meminfo", {"MemAvailable:", "SwapFree:"});
+  const bool has_meminfo = ::access("/proc/meminfo", R_OK) == 0;
+  MemoryUse tightest{own_bytes, has_meminfo ? own_bytes + available_bytes : physical_memory_bytes()};
+  for (const std::string& directory : cgroups) {
+    const std::uint64_t limit_bytes = cgroup_memory_limit(directory);
+    if (limit_bytes > physical_memory_bytes()) continue;
+    const MemoryUse use{cgroup_memory_used(directory), limit_bytes};
+    if (use.free_bytes() < tightest.free_bytes()) tightest = use;
+  }
+  return tightest;
+}
+
+MemoryUse read_memory_use() {
+  // Never destroyed, because threads may still use it at exit.
+  static const auto& cgroups = *new std::vector(cgroup_directories("/proc/self"));
+  return read_memory_use_in(cgroups);
 }
 
 const HostLimits& host_limits() {

@@ -3,6 +3,7 @@
 
 /// The resources that the host grants this process: its CPU set, cgroup limits (v1 and v2) and rlimits. Thread-safe.
 
+#include <algorithm>
 #include <cstdint>
 #include <string>
 #include <vector>
@@ -25,7 +26,27 @@ struct HostLimits {
 /// Returns the limits as they were at the first call.
 [[nodiscard]] const HostLimits& host_limits();
 
-/// Lowers `limits` to those of a process's cgroups and their ancestors. `process` is a directory such as /proc/self.
+/// Returns the directories of a process's cgroups and their ancestors. `process` is a directory such as /proc/self.
+[[nodiscard]] std::vector<std::string> cgroup_directories(const std::string& process);
+
+/// Lowers `limits` to those of a process's cgroups and their ancestors.
 void apply_cgroup_limits(const std::string& process, HostLimits& limits);
+
+/// The memory that the kernel cannot reclaim, and the amount at which it would kill a process.
+struct MemoryUse {
+  std::uint64_t used_bytes = 0;
+  std::uint64_t limit_bytes = HostLimits::unlimited;
+
+  [[nodiscard]] std::uint64_t free_bytes() const { return limit_bytes - std::min(limit_bytes, used_bytes); }
+  /// Returns the use beyond which a greedy handler or command is stopped. The rest is for the kernel and its caches.
+  [[nodiscard]] std::uint64_t safe_bytes() const { return limit_bytes / 8 * 7; }
+};
+
+/// Returns the current figures of whichever has the least free memory: one of `cgroups`, with all its processes, or the
+/// host. On the host, the use is that of this process, and the limit adds the available memory and swap.
+/// See "Memory Interface Files" in the kernel's cgroup-v2.rst, and proc_meminfo(5).
+[[nodiscard]] MemoryUse read_memory_use_in(const std::vector<std::string>& cgroups);
+/// Does the same for the cgroups of this process.
+[[nodiscard]] MemoryUse read_memory_use();
 
 }  // namespace lockstep

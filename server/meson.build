@@ -13,6 +13,7 @@ server_sources = files(
   'config/client_ports.cpp',
   'config/config.cpp',
   'config/thread_layout.cpp',
+  'host/memory_monitor.cpp',
   'host/resources.cpp',
   'node/node.cpp',
   'node/repair_node.cpp',

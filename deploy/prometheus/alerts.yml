@@ -21,6 +21,10 @@ groups:
         expr: lockstep_skipped_crashes > 0
       - alert: LockstepDiskFull
         expr: lockstep_disk_full == 1
+      - alert: LockstepMemoryLow
+        expr: lockstep_memory_used_bytes >= 0.8 * lockstep_memory_write_limit_bytes
+      - alert: LockstepMemoryFull
+        expr: lockstep_memory_full == 1
       - alert: LockstepPeerDisconnected
         expr: lockstep_cluster_peer_connected == 0
         for: 1m

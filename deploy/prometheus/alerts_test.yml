@@ -75,6 +75,9 @@ tests:
       - {series: 'lockstep_halted', values: '1'}
       - {series: 'lockstep_skipped_crashes', values: '1'}
       - {series: 'lockstep_disk_full', values: '1'}
+      - {series: 'lockstep_memory_full', values: '1'}
+      - {series: 'lockstep_memory_used_bytes', values: '80'}
+      - {series: 'lockstep_memory_write_limit_bytes', values: '100'}
       - {series: 'lockstep_clock_alarm', values: '1'}
       - {series: 'lockstep_actor_log_failed', values: '1'}
       - {series: 'lockstep_state_corrupt_pages', values: '1'}
@@ -88,6 +91,8 @@ tests:
           - {labels: '{alertname="LockstepHalted"}', value: 1}
           - {labels: '{alertname="LockstepCrashSkipped"}', value: 1}
           - {labels: '{alertname="LockstepDiskFull"}', value: 1}
+          - {labels: '{alertname="LockstepMemoryLow"}', value: 1}
+          - {labels: '{alertname="LockstepMemoryFull"}', value: 1}
           - {labels: '{alertname="LockstepClockWrong"}', value: 1}
           - {labels: '{alertname="LockstepActorLogFailed"}', value: 1}
           - {labels: '{alertname="LockstepStateCorrupt"}', value: 1}

@@ -433,6 +433,7 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
 
 Problem HttpCodec::admission_problem(const Request& request, Admission admission) const {
   if (admission == Admission::disk_full) return {problems::unavailable, std::string(disk_full_text)};
+  if (admission == Admission::memory_full) return {problems::unavailable, std::string(memory_full_text)};
   if (admission != Admission::not_leader) return problem_of({rejection(admission)});
   if (const std::uint64_t leader = intake_.leader(); leader == 0 || leader == options_.member)
     return {problems::not_leader, "this node does not know of a leader that accepts requests; try again shortly"};

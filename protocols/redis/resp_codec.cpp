@@ -62,7 +62,7 @@ class RespCodec final : public Codec {
               std::string& output) const;
   [[nodiscard]] std::string_view uppercase_name(std::string_view name);
   [[nodiscard]] std::string rejection_reply(wire::WireError error);
-  [[nodiscard]] std::string full_disk_reply(std::string_view outcome);
+  [[nodiscard]] std::string shortage_reply(std::string_view cause, std::string_view outcome);
 
   io::Network& network_;
   std::optional<io::Endpoint> advertised_;  ///< Overrides the address that SENTINEL reports.
@@ -359,8 +359,9 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
     (command.is_query() ? metrics_.queries_total : metrics_.requests_total).add();
   } else {
     session.transaction.reset();
-    reply_now(connection, admission == Admission::disk_full ? full_disk_reply("was not executed")
-                                                            : rejection_reply(rejection(admission)));
+    reply_now(connection, admission == Admission::disk_full     ? shortage_reply(disk_full_text, "was not executed")
+                          : admission == Admission::memory_full ? shortage_reply(memory_full_text, "was not executed")
+                                                                : rejection_reply(rejection(admission)));
   }
   return Then::more;
 }
@@ -400,13 +401,14 @@ Codec::Answered RespCodec::interrupt(Connection& connection, Interruption why) {
   if (why != Interruption::disk_full) return {.closes = true};
   std::string& output = outbox_.open(connection);
   for (RespSession& session = session_of(connection); session.count != 0; session.pop())
-    output.append(session.front().replied ? session.front().early : full_disk_reply("may still be executed later"));
+    output.append(session.front().replied ? session.front().early
+                                          : shortage_reply(disk_full_text, "may still be executed later"));
   return {connection.in_flight};
 }
 
-std::string RespCodec::full_disk_reply(std::string_view outcome) {
+std::string RespCodec::shortage_reply(std::string_view cause, std::string_view outcome) {
   metrics_.errors_total[static_cast<std::size_t>(wire::WireError::overload)].add();
-  return fmt::format("-ERR {}; the command {}\r\n", disk_full_text, outcome);
+  return fmt::format("-ERR {}; the command {}\r\n", cause, outcome);
 }
 
 void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply, const std::byte* payload,

@@ -87,6 +87,8 @@ struct Leadership {
   /// changes, even if the node is the leader again. It also tags each record that it queues with the count, and the
   /// sequencer discards records with an old tag.
   std::atomic<std::uint64_t> step_downs{0};
+  /// True while the memory of this node or of a voter is full. Relaxed, because it guards no data.
+  std::atomic<bool> memory_full{false};
   ReadRounds reads = {};
   MemberDirectory members = {};
 

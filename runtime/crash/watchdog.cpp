@@ -119,7 +119,7 @@ void DataLimit::check() {
   // Set the limit only once, so that the minimum headroom is not granted again and again.
   if (!is_set_) {
     is_set_ = true;
-    limit_data(host_limits().cgroup_memory_bytes / 8 * 7);
+    limit_data(read_memory_use().safe_bytes());
   }
 }
 

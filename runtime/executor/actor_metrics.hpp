@@ -23,6 +23,8 @@ struct alignas(64) ActorTypeMetrics {
   Counter actors;
   Counter used_bytes;  ///< Total size of the arenas, including freed blocks.
   Counter live_bytes;  ///< Total size of the blocks in use.
+  /// The most memory that one container needs to double, of any actor since the start. It is an estimate.
+  Counter doubling_bytes;
   /// Histogram of how close the actors are to their memory limit (`arena_bytes`). Element p counts the actors at p%,
   /// rounded down. An actor's usage includes the space needed to double its largest container.
   std::vector<Counter> by_percent = std::vector<Counter>(101);
@@ -45,6 +47,8 @@ struct alignas(64) ActorTypeMetrics {
     return std::uint64_t{page_bytes / 1024} << (31 ^ __builtin_clz(arena.capacity_pages));
   }
   [[nodiscard]] static bool has_few_blocks(const ArenaHeader& arena) { return arena.blocks <= 16; }
+
+  void note_doubling(const ArenaHeader& arena);
 
  private:
   void update_fullness(const Actor& actor, const ArenaHeader& before);

@@ -22,6 +22,7 @@ wire::WireError rejection(Admission admission) {
     case Admission::quarantined:
       return wire::WireError::quarantined;
     case Admission::disk_full:
+    case Admission::memory_full:
       return wire::WireError::overload;
     case Admission::accepted:
     case Admission::no_capacity:

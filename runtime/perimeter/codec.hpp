@@ -43,6 +43,7 @@ struct Consumed {
 };
 
 inline constexpr std::string_view disk_full_text = "the node's disk is full, and an operator must free space";
+inline constexpr std::string_view memory_full_text = "a node's memory is full, and an operator must raise its limit";
 
 struct CodecLimits {
   std::uint32_t max_in_flight = 4096;  ///< Reading from a connection pauses at this many outstanding requests.

@@ -68,7 +68,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
-  if (is_disk_full_) return Admission::disk_full;
+  if (shortage_ != Admission::accepted) return shortage_;
   if (key.size() + message.payload.size() > max_payload_bytes_) return Admission::too_large;
   if (destinations_.quarantine->has_bans(arrival_ns)) [[unlikely]] {
     if (destinations_.quarantine->rejects({message.actor_type, message.message_type, message.principal}, arrival_ns))
@@ -132,7 +132,7 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
                                  std::span<const std::byte> payload, std::int64_t arrival_ns) {
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
-  if (is_disk_full_) return Admission::disk_full;
+  if (shortage_ == Admission::disk_full) return shortage_;
   const std::vector<std::byte> body = record_body(header, prefix, actor, payload);
   if (!actor.string_key.empty() && body.size() > sizeof prefix + max_payload_bytes_) return Admission::too_large;
   header.timestamp_ns = arrival_ns;
@@ -251,18 +251,25 @@ void Intake::follow_pause() {
   pause_number_ = number;
 }
 
-bool Intake::follow_disk() {
-  const bool is_full = destinations_.disk_full != nullptr && destinations_.disk_full->load(std::memory_order_relaxed);
-  const bool was_full = std::exchange(is_disk_full_, is_full);
-  return is_full && !was_full;
+Admission Intake::read_shortage() const {
+  const auto is_set = [](const std::atomic<bool>* flag) {
+    return flag != nullptr && flag->load(std::memory_order_relaxed);
+  };
+  if (is_set(destinations_.disk_full)) return Admission::disk_full;
+  return is_set(destinations_.memory_full) ? Admission::memory_full : Admission::accepted;
+}
+
+bool Intake::follow_shortage() {
+  const Admission before = std::exchange(shortage_, read_shortage());
+  return shortage_ == Admission::disk_full && before != Admission::disk_full;
 }
 
 std::uint64_t Intake::node_version() const {
   std::uint64_t changes =
       destinations_.pause_number != nullptr ? destinations_.pause_number->load(std::memory_order_relaxed) : 0;
   changes += leadership_.step_downs.load(std::memory_order_relaxed);
-  const bool is_full = destinations_.disk_full != nullptr && destinations_.disk_full->load(std::memory_order_relaxed);
-  return 8 * changes + (is_full ? 4 : 0) + (is_behind() ? 2 : 0) + (leader() != 0 ? 1 : 0);
+  const auto shortage = static_cast<std::uint64_t>(read_shortage());
+  return 64 * changes + 4 * shortage + (is_behind() ? 2 : 0) + (leader() != 0 ? 1 : 0);
 }
 
 bool Intake::is_blocked() const {

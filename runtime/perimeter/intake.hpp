@@ -59,6 +59,7 @@ enum class Admission {
   halted,       ///< The node stopped applying the log because the next message repeatedly crashed it.
   not_leader,
   disk_full,
+  memory_full,
   quarantined,  ///< This type of request is banned. An earlier attempt may have run; see look_up().
   unknown_type,
   invalid_key,
@@ -86,6 +87,8 @@ class Intake {
     const std::atomic<std::uint64_t>* pause_number = nullptr;
     /// True while a full disk blocks the journal. Relaxed, because it guards no data. May be null.
     const std::atomic<bool>* disk_full = nullptr;
+    /// See Leadership::memory_full. Sessions still open and close, so that their clients can query. May be null.
+    const std::atomic<bool>* memory_full = nullptr;
     /// True while this member does not keep up with the cluster. Relaxed, because it guards no data. May be null.
     const std::atomic<bool>* is_behind = nullptr;
     const RequestQuarantine* quarantine = &RequestQuarantine::none();
@@ -116,8 +119,9 @@ class Intake {
 
   /// Stops or resumes submitting requests when the sequencer asks, which it does for an upgrade. Call once per poll.
   void follow_pause();
-  /// Starts or stops rejecting requests because of a full disk. Returns true when it starts. Call once per poll.
-  [[nodiscard]] bool follow_disk();
+  /// Starts or stops rejecting requests for lack of disk space or memory. Returns true when the disk has become full.
+  /// Call once per poll.
+  [[nodiscard]] bool follow_shortage();
   /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
   /// Lets a client I/O thread detect that the node's status has changed. Returns a number that changes when the node
@@ -154,6 +158,7 @@ class Intake {
   [[nodiscard]] Admission submit_to(std::span<const std::byte> key, const InboundMessage& message,
                                     std::int64_t arrival_ns);
   int forward_resumed();
+  [[nodiscard]] Admission read_shortage() const;
   [[nodiscard]] Admission submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix,
                                          std::span<const std::byte> key, std::span<const std::byte> payload,
                                          const Handler& handler);
@@ -168,9 +173,9 @@ class Intake {
   std::size_t max_payload_bytes_;
   std::uint64_t pause_number_ = 0;
   std::uint64_t step_downs_ = 0;
-  bool is_disk_full_ = false;
-  std::unique_ptr<Unit[]> scratch_;    ///< Aligned buffer for verifying queries.
-  std::unique_ptr<ByteRing> waiting_;  ///< Queries awaiting a ReadIndex round. Used only by this thread.
+  Admission shortage_ = Admission::accepted;  ///< Or else disk_full or memory_full.
+  std::unique_ptr<Unit[]> scratch_;           ///< Aligned buffer for verifying queries.
+  std::unique_ptr<ByteRing> waiting_;         ///< Queries awaiting a ReadIndex round. Used only by this thread.
   std::list<ResumedQueries> resumed_;
 };
 

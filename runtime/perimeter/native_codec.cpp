@@ -260,6 +260,10 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
   if (admission == Admission::accepted) {
     ++connection.in_flight;
     (is_query ? metrics_.queries_total : metrics_.requests_total).add();
+  } else if (admission == Admission::memory_full) {
+    // An error for this request alone would say that it has not run, but an earlier attempt may have.
+    write_error(connection, 0, WireError::overload, 0, memory_full_text);
+    return Then::close;
   } else {
     write_error(connection, header.request, rejection(admission), 0);
   }

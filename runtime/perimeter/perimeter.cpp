@@ -127,7 +127,7 @@ int Perimeter::work_off_backlog() {
   int done = has_replies() ? drain_replies</*sends=*/false>() : 0;
   follow_leadership();
   intake_.follow_pause();
-  if (intake_.follow_disk()) interrupt_all(Interruption::disk_full);
+  if (intake_.follow_shortage()) interrupt_all(Interruption::disk_full);
   if (authenticator_.follow_credentials()) interrupt_all(Interruption::credential_revoked);
   if (!inherited_.empty()) adopt_inherited();
   done += intake_.release_queries();

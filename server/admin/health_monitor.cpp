@@ -12,6 +12,7 @@ int HealthMonitor::do_work(const Now& now) {
   constexpr std::int64_t sample_interval_ns = 250'000'000;
   if (now.steady_ns < next_sample_ns_) return 0;
   next_sample_ns_ = now.steady_ns + sample_interval_ns;
+  if (env_.config.is_simulated) state_.memory().poll(now.steady_ns);  // A real node has a thread for this.
   traffic_.sample(perimeters_, now);
   const std::lock_guard lock(mutex_);
   sample();

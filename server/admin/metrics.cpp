@@ -196,13 +196,11 @@ void add_actor_samples(const Application& application, Execution& execution, std
 
 void add_state_samples(StateMachine& state, std::vector<Sample>& all) {
   Execution& execution = state.execution();
-  double state_bytes = 0;
   double shard_bytes = 0;
   double delayed = 0;
   double hints = 0;
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     const ActorMetrics& metrics = execution.host(i).metrics();
-    state_bytes += static_cast<double>(metrics.state_bytes.value());
     shard_bytes = std::max(shard_bytes, static_cast<double>(metrics.fullest_shard_bytes.value()));
     hints += static_cast<double>(metrics.followed_hints.value());
     delayed += static_cast<double>(execution.agent(i).delayed_batches());
@@ -211,7 +209,8 @@ void add_state_samples(StateMachine& state, std::vector<Sample>& all) {
   const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
     all.push_back({kind, name, help, value, {}});
   };
-  add(gauge, "lockstep_state_bytes", "Size of the state, which is about the size of a snapshot.", state_bytes);
+  add(gauge, "lockstep_state_bytes", "Size of the state, which is about the size of a snapshot.",
+      static_cast<double>(state.state_bytes()));
   add(gauge, "lockstep_shard_fullest_ratio", "Share of shard_memory_bytes that the fullest shard has used.",
       shard_bytes / static_cast<double>(state.genesis().shard_memory_bytes));
   add(counter, "lockstep_prefetches_total", "Entries that were prefetched because of a hint.", hints);
@@ -267,6 +266,13 @@ std::vector<Sample> node_samples(const NodeView& node) {
         node.state.recent_skips().size());
   gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
         node.log.lacks_space() ? 1.0 : 0.0);
+  const MemoryBudget memory = node.state.memory().budget();
+  gauge("lockstep_memory_used_bytes", "Memory that counts against the limit and cannot be reclaimed.",
+        memory.use.used_bytes);
+  gauge("lockstep_memory_limit_bytes", "Memory use at which the kernel would kill the node.", memory.use.limit_bytes);
+  gauge("lockstep_memory_write_limit_bytes", "Memory use at which requests are rejected.", memory.write_limit_bytes());
+  gauge("lockstep_memory_full", "1 if this node's memory use has reached the write limit.",
+        node.state.memory().is_full());
   if (const auto lag_ns = node.backup.lag_ns())
     gauge("lockstep_backup_lag_seconds", "Age of the oldest batch that cannot be restored from the backup.",
           static_cast<double>(*lag_ns) / 1e9);

@@ -37,8 +37,8 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Replay, seq, last_se
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io,
                                                 sqpoll_cpu, registered_buffers, perimeters, executors, threads, listen,
                                                 ipc, http, resp, batch_sealed, batch_executed, live, ready, not_ready,
-                                                failed, failure, disk_full, clock, cluster, upgrade, fenced, halted,
-                                                stuck_calls, replaying, alerts, redacted)
+                                                failed, failure, disk_full, memory_full, clock, cluster, upgrade,
+                                                fenced, halted, stuck_calls, replaying, alerts, redacted)
 
 namespace {
 

@@ -133,6 +133,7 @@ struct NodeStatus {
   bool failed = false;
   std::optional<std::string> failure = {};
   bool disk_full = false;
+  bool memory_full = false;
   Clock clock = {};
   Cluster cluster = {};
   std::optional<Upgrade> upgrade = {};

@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "base/host_limits.hpp"
 #include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
 #include "journal/write/durability.hpp"
@@ -104,6 +105,8 @@ struct NodeConfig {
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
   /// Creates the object that runs the migrations of one online upgrade. Not configurable from a file; `serve` sets it.
   std::function<std::shared_ptr<NextRelease>()> next_release;
+  /// Measures the node's memory. Not configurable from a file; the simulator replaces it. Thread-safe.
+  std::function<MemoryUse()> read_memory = read_memory_use;
 
   std::string client_credentials;  ///< Path of the credentials file; empty makes all clients anonymous.
   std::string tls_certificate;     ///< Path of the client ports' TLS certificate; empty disables TLS.

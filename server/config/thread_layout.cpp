@@ -9,7 +9,7 @@ namespace lockstep {
 namespace {
 
 /// The number of threads to allow for disk I/O, snapshots, HTTP, name resolution and watchdogs.
-constexpr std::uint32_t background_threads = 20;
+constexpr std::uint32_t background_threads = 21;
 
 /// Returns the default number of executors: one per core, after leaving a core to each client I/O thread (perimeter)
 /// and an eighth of the cores to the kernel. The count is reduced until the node needs at most half of the host's

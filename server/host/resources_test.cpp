@@ -23,6 +23,8 @@ TEST_CASE("the lowest limit of a cgroup and its ancestors applies") {
              {"fs/a/b/cpu.max", "max 100000"},
              {"fs/a/memory.max", "9000"},
              {"fs/a/b/memory.max", "5000"},
+             {"fs/a/memory.stat", "anon 3000"},
+             {"fs/a/b/memory.stat", "anon 1000\nfile 3000\nshmem 200\nsock 30\nslab_reclaimable 500"},
              {"fs/pids.max", "70"}};
   }
   SUBCASE("version 1, with a subtree mounted in a container") {
@@ -32,6 +34,7 @@ TEST_CASE("the lowest limit of a cgroup and its ancestors applies") {
              {"fs/b/cpu.cfs_quota_us", "100000"},
              {"fs/b/cpu.cfs_period_us", "50000"},
              {"fs/memory.limit_in_bytes", "5000"},
+             {"fs/memory.stat", "shmem 30\ntotal_cache 3000\ntotal_rss 1000\ntotal_shmem 230"},
              {"fs/b/pids.max", "70"}};
   }
   for (const auto& [name, text] : files) {
@@ -41,7 +44,10 @@ TEST_CASE("the lowest limit of a cgroup and its ancestors applies") {
   }
   HostLimits limits{.cpus = {}, .cores = 64};
   apply_cgroup_limits(root, limits);
+  const MemoryUse use = read_memory_use_in(cgroup_directories(root));
   std::filesystem::remove_all(root);
+  CHECK(use.used_bytes == 1230);
+  CHECK(use.limit_bytes == 5000);
   CHECK(limits.cores == 2);
   CHECK(limits.memory_bytes == 5000);
   CHECK(limits.threads == 70);

@@ -234,6 +234,8 @@ class ServingNode final : public Node {
     trap_log_.start();
     files_.emplace(env_, *state_);
     snapshot_closer_.emplace("backup-source", std::chrono::seconds(10), [this] { backup_.release_snapshots(); });
+    memory_thread_.emplace("memory", std::chrono::milliseconds(MemoryMonitor::poll_interval_ms),
+                           [this] { poll_memory(); });
     if (state_->records_evidence()) start_bundle_saver();
     const bool elects_itself = !env_.is_member() && !state_->is_log_only();
     const bool is_overdue = elects_itself && has_overdue_work();
@@ -269,6 +271,7 @@ class ServingNode final : public Node {
                       io::Endpoint& bound, const ClientSockets& inherited);
   void make_runners();
   void start_bundle_saver();
+  void poll_memory();
   bool has_overdue_work() const;
   void hold_queries(bool hold);
   void await_first_batches(bool is_overdue);
@@ -311,6 +314,7 @@ class ServingNode final : public Node {
                                 .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints()}};
   std::optional<FileSaver> files_;                 // Set while the threads run.
   std::optional<PeriodicThread> snapshot_closer_;  // Closing a deleted snapshot can block for long.
+  std::optional<PeriodicThread> memory_thread_;
   std::optional<BundleSaver> bundles_;
   // Expiry time of the admin server's TLS certificate, for the metrics. Relaxed: it publishes no other data.
   std::atomic<std::int64_t> admin_expiry_s_ = 0;
@@ -318,6 +322,7 @@ class ServingNode final : public Node {
 };
 
 Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
+  poll_memory();
   access_ = LOCKSTEP_TRY(open_client_access(config_));
   upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
   // After an upgrade, members that were followers delay their elections, so that the previous leader wins again.
@@ -388,6 +393,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     destinations.queries.push_back(&state_->execution().queries(i, index));
   destinations.pause_number = &log_->sequencer().pause_number();
   destinations.disk_full = &health_.rejects_requests();
+  destinations.memory_full = &member_.leadership().memory_full;
   destinations.is_behind = &health_.is_behind();
   destinations.quarantine = &state_->execution().request_quarantine();
   destinations.executor_of = executor_of_actor;
@@ -473,6 +479,12 @@ void ServingNode::close_journal() {
   const auto poll_disk = [this] { env_.reactor().run_once(); };
   journal_closed_ = writer.close(poll_disk);
   if (journal_closed_ && !is_switching_ && !wants_reopening() && !failed()) journal_closed_ = writer.shrink(poll_disk);
+}
+
+void ServingNode::poll_memory() try {
+  state_->memory().poll(env_.clock.steady_ns());
+} catch (const std::bad_alloc&) {  // NOLINT(bugprone-empty-catch)
+  // A greedy handler has reached DataLimit. The crash must happen on that handler's thread, which records it.
 }
 
 void ServingNode::start_bundle_saver() {

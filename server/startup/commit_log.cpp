@@ -117,7 +117,8 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
   const cluster::ProgressOptions progress{.election_ms = config.election_ms,
                                           .messages = [&state] { return state.activity().messages; },
                                           .local_work = [&state] { return state.activity().local_work; },
-                                          .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4};
+                                          .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4,
+                                          .is_memory_full = [&state] { return state.memory().is_full(); }};
   LOCKSTEP_TRY(member_->join(
       config,
       {.network = split_.second(),

@@ -219,6 +219,26 @@ ExecutorActivity StateMachine::activity() {
   return sum;
 }
 
+std::uint64_t StateMachine::state_bytes() {
+  std::uint64_t bytes = 0;
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i)
+    bytes += execution_->host(i).metrics().state_bytes.value();
+  return bytes;
+}
+
+MemoryBudget StateMachine::measure_memory() {
+  std::uint64_t table_bytes = state_bytes();  // The state outside the arenas, which a snapshot copies at once.
+  std::uint64_t doubling_bytes = 0;
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i) {
+    for (std::size_t type = 0; type < env_.application.actors().size(); ++type) {
+      const ActorTypeMetrics& metrics = execution_->host(i).metrics().at(type);
+      table_bytes -= std::min(table_bytes, metrics.used_bytes.value());
+      doubling_bytes = std::max(doubling_bytes, metrics.doubling_bytes.value());
+    }
+  }
+  return {config_.read_memory(), table_bytes + doubling_bytes};
+}
+
 std::uint64_t StateMachine::executed_batch() const {
   return std::max({crash_markers_->executed_batch(), hash_log_->last_index(), replayed_.end.index});
 }

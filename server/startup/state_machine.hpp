@@ -26,6 +26,7 @@
 #include "runtime/log/actor_log.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
+#include "server/host/memory_monitor.hpp"
 #include "server/startup/node_environment.hpp"
 
 namespace lockstep {
@@ -84,6 +85,9 @@ class StateMachine {
   [[nodiscard]] std::uint64_t executed_batch() const;
 
   [[nodiscard]] ExecutorActivity activity();
+  /// Returns the size that a snapshot would have had at the last checkpoint.
+  [[nodiscard]] std::uint64_t state_bytes();
+  [[nodiscard]] MemoryMonitor& memory() { return memory_; }
   [[nodiscard]] CrashMarkers& crash_markers() { return *crash_markers_; }
   [[nodiscard]] CrashFile& crash_file() { return *crash_file_; }
   [[nodiscard]] Execution& execution() { return *execution_; }
@@ -122,6 +126,7 @@ class StateMachine {
   Result<void> save_state(const Checkpoint& hashes);
   Result<void> open_actor_log();
   void finish_committed_batches();
+  [[nodiscard]] MemoryBudget measure_memory();
 
   const NodeEnvironment& env_;
   const NodeConfig& config_;
@@ -146,6 +151,7 @@ class StateMachine {
   std::unique_ptr<CheckpointAgent> checkpoints_;
   std::unique_ptr<BatchTimer> batch_timer_;
   std::unique_ptr<SnapshotAgent> snapshots_;
+  MemoryMonitor memory_{[this] { return measure_memory(); }};
 };
 
 }  // namespace lockstep

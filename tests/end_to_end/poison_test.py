@@ -193,7 +193,8 @@ def test_a_cgroup_limit_makes_only_a_greedy_handler_fail(data):
     real = (f"/sys/fs/cgroup/memory{group['memory']}/memory.limit_in_bytes" if "memory" in group else
             f"/sys/fs/cgroup{group['']}/memory.max")
     Path(data + ".limit").write_text(f"{256 << 20}\n")
-    launcher = ("unshare", "--mount", "sh", "-c", f'mount --bind {data}.limit {real} && exec "$@"', "sh")
+    hide_other_processes = f"mount --bind /dev/null {Path(real).parent}/memory.stat"
+    launcher = ("unshare", "--mount", "sh", "-c", f'mount --bind {data}.limit {real} && {hide_other_processes} && exec "$@"', "sh")
     if is_sanitized() or capture(*launcher, "true").returncode != 0:
         pytest.skip("this test needs root, a memory cgroup and a build without sanitizers")
     with serve(data, 1, launcher=launcher) as node:

@@ -56,6 +56,47 @@ struct Fixture {
   std::uint32_t leader = 0, second = 0, third = 0;
 };
 
+TEST_CASE_FIXTURE(Fixture,
+                  "growing state never takes a member to its memory limit, and no request is lost or repeated") {
+  std::uint32_t smallest = leader;
+  SUBCASE("the leader has the least memory") {}
+  SUBCASE("a follower has the least memory") {
+    smallest = second;
+  }
+  std::uint64_t limit_bytes = 400 << 20;
+  const auto used_bytes = [this, before = clients.replied()] {
+    return (300 << 20) + (clients.replied() - before) * (64 << 10);
+  };
+  members.set_memory(
+      [&](std::uint32_t member) { return MemoryUse{used_bytes(), member == smallest ? limit_bytes : 1 << 30}; });
+  members.wait([] { return false; }, 1'300'000'000);  // A member with unlimited memory measures once a second.
+  const auto is_killed = [&] { return used_bytes() >= limit_bytes; };
+  while (serves(4 * election_ns)) REQUIRE_FALSE(is_killed());
+  CHECK(used_bytes() >= 318 << 20);
+  CHECK(not_ready(smallest) == "");
+
+  const std::uint64_t replied = clients.replied();
+  kill(leader);
+  REQUIRE(members.start(leader));
+  run_for(8 * election_ns);
+  REQUIRE(members.leader());
+  CHECK(clients.replied() == replied);
+
+  limit_bytes = 1 << 30;
+  CHECK(serves(20 * election_ns));
+  heal_and_check();
+  members.set_memory({});
+}
+
+TEST_CASE_FIXTURE(Fixture, "requests resume when the follower whose memory is full stops") {
+  members.set_memory(
+      [&](std::uint32_t member) { return member == second ? MemoryUse{390 << 20, 400 << 20} : MemoryUse{}; });
+  members.wait([] { return false; }, 1'300'000'000);
+  CHECK_FALSE(serves(2 * election_ns));
+  kill(second);
+  CHECK(serves(20 * election_ns));
+}
+
 TEST_CASE_FIXTURE(Fixture, "a leader that makes no progress is replaced and reports why") {
   std::string reason = "no working leader is known";
   SUBCASE("frozen disk") {

@@ -404,6 +404,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   config.journal_kept_bytes = 0;
   config.handler_timeout_ms += it.extra_timeout_ms;
   config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
+  config.read_memory = [this, member] { return read_memory_ ? read_memory_(member) : MemoryUse{}; };
   config.next_release = [this, member] {
     return std::make_shared<SimulatedRelease>([this, member](const MigrationTask& task) -> Result<UpgradeMessage> {
       if (before_migration_) LOCKSTEP_TRY(before_migration_(member, task));

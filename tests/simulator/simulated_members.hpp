@@ -178,6 +178,9 @@ class SimulatedMembers {
   /// Sets a hook that changes the configuration of a member whenever it starts.
   void before_starts(std::function<void(NodeConfig&)> call) { before_start_ = std::move(call); }
 
+  /// Sets the model of each member's memory. Without one, memory is unlimited.
+  void set_memory(std::function<MemoryUse(std::uint32_t)> read) { read_memory_ = std::move(read); }
+
   /// Makes another release of the application available to all members. A member starts with the newest release, unless
   /// its data requires a different one.
   void install_release(const Application& application) { releases_[application.release()] = &application; }
@@ -328,6 +331,7 @@ class SimulatedMembers {
   std::map<std::uint32_t, const Application*> releases_;
   ReleaseHandover handover_;  // State that an upgrade passes to the next open().
   MigrationHook before_migration_;
+  std::function<MemoryUse(std::uint32_t)> read_memory_;
   std::mt19937_64 random_;
   ManualClock clock_;
   PeerFabric fabric_;

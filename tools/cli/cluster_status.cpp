@@ -43,6 +43,7 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
         status.halted->description, status.halted->invocation, row.admin, status.data));
   if (row.has_clock_alarm) row.notes.emplace_back(clock_note);
   if (row.is_disk_full) row.notes.emplace_back("no space left for its journal");
+  if (row.is_memory_full) row.notes.emplace_back("its memory is full");
   if (cluster.recovering)
     row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
   if (row.has_lost_data) row.notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
@@ -147,6 +148,7 @@ std::string member_problem(const ClusterRow& row) {
   if (!row.not_ready.empty()) return row.not_ready;
   if (row.has_clock_alarm) return "the clock disagrees with cluster time";
   if (row.is_disk_full) return "the disk is full";
+  if (row.is_memory_full) return "the memory is full";
   if (row.stuck_calls != 0) return pluralize(row.stuck_calls, "stuck call");
   if (row.role == repairing_role || !row.lag) return "not caught up with the leader";
   return {};
@@ -222,6 +224,7 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.has_lost_data = cluster.lost_batches;
   row.has_clock_alarm = status.clock.alarm;
   row.is_disk_full = cluster.disk_full;
+  row.is_memory_full = status.memory_full;
   row.build = cluster.build;
   row.durability = status.durability;
   row.term = cluster.term;

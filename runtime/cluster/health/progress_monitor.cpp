@@ -14,7 +14,8 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   const consensus::Status& status = context_.engine.status();
   const bool is_due = context_.state.now_ms() >= next_report_ms_;
   const bool has_new_leader = status.term != own_.term || status.leader != own_.leader;
-  if (!is_due && !has_new_leader && !has_new_report_ && status.settled == was_settled_) return 0;
+  const bool has_memory_changed = options_.is_memory_full() != own_.has(ProgressBody::is_memory_full);
+  if (!is_due && !has_new_leader && !has_memory_changed && !has_new_report_ && status.settled == was_settled_) return 0;
   has_new_report_ = false;
   was_settled_ = status.settled;
   if (recent_report(status.leader) != nullptr && followed_term_ != status.term) {
@@ -25,6 +26,7 @@ consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   if (is_due) watch_followers();
   if (update_verdict(is_clock_off) || has_new_leader || is_due)
     for (const consensus::NodeId peer : context_.peers.connected()) send_report(peer);
+  watch_memory();
   if (!is_due) return 0;
   next_report_ms_ = context_.state.now_ms() + options_.election_ms / 4 + 1;
   losses_.store();
@@ -76,6 +78,25 @@ void ProgressMonitor::watch_followers() {
   behind_ = behind;
 }
 
+void ProgressMonitor::watch_memory() {
+  consensus::NodeId full = 0;
+  for (const consensus::Member& member : context_.engine.membership()) {
+    // A report from an earlier term counts, so that a new leader does not begin by accepting requests.
+    const auto report = reports_.find(member.id);
+    if (report == reports_.end() || context_.state.now_ms() > report->second.expires_ms) continue;
+    if (member.role == consensus::MemberRole::voter && report->second.body.has(ProgressBody::is_memory_full))
+      full = member.id;
+  }
+  context_.leadership.memory_full.store(full != 0 || own_.has(ProgressBody::is_memory_full), std::memory_order_relaxed);
+  if (context_.engine.status().role != consensus::Role::leader) full = 0;
+  if (full != 0 && full != full_follower_)
+    log(LogLevel::error, "cluster",
+        "this leader rejects requests, because the memory of node {} is full; raise that member's memory limit, or "
+        "stop it",
+        full);
+  full_follower_ = full;
+}
+
 /// Re-evaluates this member's health. Returns true if the health flags that it reports to peers have changed.
 bool ProgressMonitor::update_verdict(bool is_clock_off) {
   const consensus::Status& status = context_.engine.status();
@@ -88,6 +109,7 @@ bool ProgressMonitor::update_verdict(bool is_clock_off) {
   if (!find_stall().empty()) flags |= ProgressBody::is_stalled;
   if (problem_.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
   if (losses_.has_lost_batches()) flags |= ProgressBody::has_lost_batches;
+  if (options_.is_memory_full()) flags |= ProgressBody::is_memory_full;
   own_.term = status.term;
   own_.leader = status.leader;
   return std::exchange(own_.flags, flags) != flags;

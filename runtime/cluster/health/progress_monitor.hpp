@@ -13,6 +13,7 @@
 /// * A follower is *behind* if it has not stored a batch that was committed 2 s ago, or two election timeouts if that
 ///   is longer. Writes would stop for as long if the quorum needed it. The leader decides this, and tells the follower.
 /// * During a long batch, executors count as neither stalled nor slow as long as they keep delivering messages.
+/// * Every member executes every request, so a leader rejects requests while the memory of any working voter is full.
 ///
 /// Runs on the replicator's thread. If that thread is stuck, heartbeats stop and the peers elect another leader.
 
@@ -41,6 +42,7 @@ struct ProgressOptions {
   /// For this long after `local_work` changes, slow execution is not a reason to give up leadership, because that
   /// work explains the delay. The node sets this slightly above the time limit of a query.
   std::uint64_t local_work_ms = 0;
+  std::function<bool()> is_memory_full = [] { return false; };
 };
 
 struct MemberHealth {
@@ -96,6 +98,7 @@ class ProgressMonitor {
   void measure();
   void watch_executors();
   void watch_followers();
+  void watch_memory();
   [[nodiscard]] bool update_verdict(bool is_clock_off);
   [[nodiscard]] std::string_view find_stall() const;
   [[nodiscard]] std::string_view find_problem() const;
@@ -119,7 +122,8 @@ class ProgressMonitor {
   std::map<consensus::NodeId, PeerReport> reports_;
   std::bitset<64> wrong_clocks_;
   std::bitset<64> behind_;
-  std::deque<CommitSample> commits_;  ///< One sample per report. A follower that lacks the first is behind.
+  std::deque<CommitSample> commits_;     ///< One sample per report. A follower that lacks the first is behind.
+  consensus::NodeId full_follower_ = 0;  ///< On a leader, a voter whose memory is full, or 0.
   bool has_new_report_ = false;
   bool was_settled_ = false;
   consensus::Term followed_term_ = 0;  ///< Last term for which "following node N" was logged.

@@ -161,6 +161,7 @@ struct ProgressBody {
   static constexpr std::uint64_t has_wrong_clock = 16;
   static constexpr std::uint64_t receiver_is_behind = 32;  ///< Set only by a leader.
   static constexpr std::uint64_t can_vote = 64;  ///< The sender is not recovering, and would not be after a crash.
+  static constexpr std::uint64_t is_memory_full = 128;  ///< More state could get the sender killed.
 
   std::uint64_t term = 0;
   std::uint64_t leader = 0;

@@ -3,12 +3,12 @@
 
 #include <fmt/format.h>
 
-#include "base/host_limits.hpp"
 #include "base/text.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/config/thread_layout.hpp"
+#include "server/host/memory_monitor.hpp"
 
 namespace lockstep {
 namespace {
@@ -47,12 +47,12 @@ Result<Digest> migrate_if_storable(const Application& application, const NodeCon
   return header.root;
 }
 
-Result<void> require_memory_for(const UpgradePlan& plan, std::uint64_t state_bytes) {
-  const std::uint64_t copies = plan.migrated_actors.empty() ? 2 : 3;
-  if (copies * state_bytes <= host_limits().memory_bytes) return {};
-  return fail(ErrorCode::full,
-              fmt::format("the upgrade keeps {} copies of {} MiB of state, but the node may use {} MiB; add memory",
-                          copies, state_bytes >> 20U, host_limits().memory_bytes >> 20U));
+/// Checks that the migration fits beside the running node. It needs a copy of the state, a second one if it converts
+/// actors, and the batch buffers of the new release.
+Result<void> require_memory_for(const UpgradePlan& plan, const NodeConfig& config, std::uint64_t state_bytes) {
+  const std::uint64_t copies = plan.migrated_actors.empty() ? 1 : 2;
+  const std::uint64_t buffer_bytes = std::uint64_t{config.batch_slabs} * config.max_batch_bytes;
+  return MemoryBudget{config.read_memory()}.require(copies * state_bytes + buffer_bytes, "the upgrade");
 }
 
 /// Does a trial run of an upgrade: checks the configuration, and measures how long migrating and loading the state
@@ -77,8 +77,8 @@ Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConf
     return fail(ErrorCode::usage,
                 fmt::format("the next release is {0}; install the executable as NAME-{0} and run `upgrade {0}`",
                             record.to.release));
-  LOCKSTEP_TRY(require_memory_for(plan, image_bytes_of(old)));
   derive_sizes(config, record.to, application.schema().size());
+  LOCKSTEP_TRY(require_memory_for(plan, config, image_bytes_of(old)));
   auto state = LOCKSTEP_TRY(MemorySnapshot::copy_of(old));
 
   const std::int64_t began_ns = clock.steady_ns();

@@ -14,6 +14,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 #include "runtime/upgrade/state_migration.hpp"
+#include "server/host/memory_monitor.hpp"
 #include "server/startup/cluster_services.hpp"
 #include "server/upgrade/memory_files.hpp"
 
@@ -27,6 +28,7 @@ constexpr int migration_state_descriptor = 4;
 /// Prepares the child process and returns its task.
 MigrationTask begin_migration_process(const NodeConfig& config) {
   become_expendable_child();
+  yield_memory_to_nodes();
   // Discard the log lines written so far. If the migration fails, the parent quotes stderr in its error, and these
   // lines would be irrelevant.
   if (::ftruncate(STDERR_FILENO, 0) == 0) ::lseek(STDERR_FILENO, 0, SEEK_SET);

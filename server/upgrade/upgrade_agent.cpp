@@ -71,6 +71,7 @@ class MemberMigration {
  private:
   bool start_rehearsal();
   bool start_migration();
+  Result<void> copy_state(const SnapshotHeader& header);
   void hold_queries(bool hold);
   void finish(UpgradeMessage result);
 
@@ -79,6 +80,7 @@ class MemberMigration {
   UpgradeMessageHeader order_;
   std::uint64_t snapshot_request_ = 0;
   std::optional<std::uint64_t> previous_snapshot_;
+  std::uint64_t reserved_bytes_ = 0;  // The memory that the trial allocates for copy_.
   bool holds_queries_ = false;
   std::optional<UpgradeMessage> report_;
   std::shared_ptr<NextRelease> next_;
@@ -147,11 +149,14 @@ bool MemberMigration::start_rehearsal() {
   }
   const MigrationTask task{.release = order_.release,
                            .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
-  task_ = next_->start([this, task, bytes = snapshot.last_bytes]() -> Result<UpgradeMessage> {
+  reserved_bytes_ = snapshot.last_bytes;
+  task_ = next_->start([this, task]() -> Result<UpgradeMessage> {
     UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));
     // Omit the state hash. Each member runs this trial migration at a different batch, so the hashes would differ.
     result.record.new_root = {};
-    if (result.header.step == UpgradeStep::rehearsed) copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(bytes)));
+    if (result.header.step != UpgradeStep::rehearsed) return result;
+    LOCKSTEP_TRY(state_.memory().budget().require(reserved_bytes_, "the copy of the state"));
+    copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(reserved_bytes_)));
     return result;
   });
   return true;
@@ -174,12 +179,18 @@ bool MemberMigration::start_migration() {
   const MigrationTask task{.release = order_.release, .state = &*copy_};
   is_copying_.store(true, std::memory_order_relaxed);
   task_ = next_->start([this, header, task]() -> Result<UpgradeMessage> {
-    const Result<void> copied = copy_->capture(state_.execution(), header, env_.application.schema());
+    const Result<void> copied = copy_state(header);
     is_copying_.store(false, std::memory_order_release);
     LOCKSTEP_TRY(copied);
     return next_->migrate(task);
   });
   return true;
+}
+
+Result<void> MemberMigration::copy_state(const SnapshotHeader& header) {
+  const std::uint64_t grown_bytes = std::max(state_.state_bytes(), reserved_bytes_) - reserved_bytes_;
+  LOCKSTEP_TRY(state_.memory().budget().require(grown_bytes, "the rest of the copy of the state"));
+  return copy_->capture(state_.execution(), header, env_.application.schema());
 }
 
 /// Pauses or resumes queries. A query may write to an arena temporarily, so none may run while the state is copied.

@@ -61,11 +61,13 @@ void UpgradeCoordinator::abandon(std::string reason) {
 
 void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& report) {
   if (report.header.attempt != request_.attempt) return;
+  const bool had_reported = reports_.contains(sender);
   if (report.header.step == UpgradeStep::failed)
     abandon(fmt::format("the {} failed on node {}: {}", is_frozen() ? "migration" : "trial migration", sender,
                         report.record.reason));
   else if (report.header.step == (is_frozen() ? UpgradeStep::migrated : UpgradeStep::rehearsed))
     reports_[sender] = report;
+  if (!had_reported && reports_.contains(sender) && !is_frozen()) next_order_ns_ = 0;  // Starts the next trial.
 }
 
 bool UpgradeCoordinator::poll(std::int64_t now_ns) {
@@ -97,7 +99,8 @@ bool UpgradeCoordinator::has_all_reports() {
     if (!each.is_connected && now_ns_ >= all_connected_ns_ + reconnect_limit_ns)
       abandon(fmt::format("node {0} is unreachable; start it, or pass --without {0}", each.id));
     if (now_ns_ >= deadline_ns_)
-      abandon(fmt::format("node {} did not finish the {}", each.id,
+      abandon(fmt::format("node {} did not finish the {}",
+                          is_frozen() || reports_.contains(each.id) ? each.id : rehearsing_member(),
                           is_frozen() ? "migration within --max-pause" : "trial migration within --timeout-ms"));
   }
   if (are_connected) all_connected_ns_ = now_ns_;
@@ -184,8 +187,18 @@ void UpgradeCoordinator::send_order(UpgradeStep step) {
                                    .frozen_batch = progress_.frozen_batch,
                                    .release = request_.release,
                                    .pause_ms = request_.max_pause_ms};
+  for (const auto& each : group_.participants()) {
+    const bool must_wait =
+        step == UpgradeStep::rehearse && !reports_.contains(each.id) && each.id != rehearsing_member();
+    if (!request_.without.contains(each.id) && !must_wait) group_.send(each.id, {order});
+  }
+}
+
+/// Returns the member whose turn it is to run the trial migration. The leader is last.
+std::uint64_t UpgradeCoordinator::rehearsing_member() const {
   for (const auto& each : group_.participants())
-    if (!request_.without.contains(each.id)) group_.send(each.id, {order});
+    if (each.id != group_.self() && !request_.without.contains(each.id) && !reports_.contains(each.id)) return each.id;
+  return group_.self();
 }
 
 }  // namespace lockstep

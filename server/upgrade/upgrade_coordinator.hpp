@@ -7,8 +7,9 @@
 ///         │              └───────▶ abandoned         The log holds: freeze, abandon.
 ///         └──▶ rehearsed (a dry run) or abandoned    The log is unchanged.
 ///
-/// The rehearsal is a trial migration on each member. The freeze record pauses writes for the real migration. The
-/// activate record commits the upgrade, and the abandon record lets the old release resume.
+/// The rehearsal is a trial migration on one member after the other, so that it can harm at most one. The freeze record
+/// pauses writes for the real migration. The activate record commits the upgrade, and the abandon record lets the old
+/// release resume.
 ///
 /// An attempt is not stored and ends with the leader's term. The next leader needs no recovery step. If its log has the
 /// activate record, it commits that record and switches to the new release before it accepts a request. Otherwise that
@@ -85,6 +86,7 @@ class UpgradeCoordinator {
   bool end_abandoned();
   bool end(UpgradePhase phase);
   void send_order(UpgradeStep step);
+  [[nodiscard]] std::uint64_t rehearsing_member() const;
   [[nodiscard]] bool is_frozen() const { return progress_.frozen_batch != 0; }
 
   UpgradeGroup& group_;

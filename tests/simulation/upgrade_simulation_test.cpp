@@ -175,6 +175,27 @@ void upgrade_with_fault(Rollout& rollout, std::uint32_t number, std::uint64_t ch
   rollout.check(number);
 }
 
+TEST_CASE("one member at a time runs the trial migration, and the leader is last") {
+  Rollout rollout(1);
+  std::vector<std::uint32_t> tried;
+  rollout.before_migration = [&](std::uint32_t member, const MigrationTask&) -> Result<void> {
+    tried.push_back(member);
+    if (tried.size() == 2) return fail(ErrorCode::busy, "never finishes");
+    return {};
+  };
+  const std::string reason = rollout.upgrade({.release = 2, .is_dry_run = true, .timeout_ms = 700});
+  REQUIRE(tried.size() == 2);
+  CHECK(std::ranges::count(tried, rollout.leader) == 0);
+  CHECK(reason.starts_with(fmt::format("node {} did not finish the trial migration", tried[1] + 1)));
+}
+
+TEST_CASE("an upgrade counts all the memory that a member uses") {
+  Rollout rollout(1);
+  rollout.members.set_memory([](std::uint32_t) { return MemoryUse{(318 << 20) - (256 << 10), 400 << 20}; });
+  CHECK(rollout.upgrade({.release = 2, .is_dry_run = true}).contains("the node uses 317 of 400 MiB"));
+  rollout.serve();
+}
+
 TEST_CASE("an upgrade survives the crash of one member or all, or an election, at each step") {
   // Each seed runs two upgrades, so 14 seeds cover all 28 combinations of step and fault.
   const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);

@@ -26,6 +26,7 @@
 #include "runtime/cluster/transport/peer_frames.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "server/admin/admin_client.hpp"
+#include "server/host/memory_monitor.hpp"
 #include "server/host/resources.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
@@ -125,6 +126,8 @@ int parse_and_run(const Application* application, const Program& program, int ar
   }
   if (const auto valid = check_timeout_variable(); !valid) return static_cast<int>(report(valid.error()));
   HandlerEnvironment::prepare_process();
+  const std::string_view command = argc > 1 ? argv[1] : "";
+  if (command != "serve" && command != "dev") yield_memory_to_nodes();
   ReplayCache::enable();
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");

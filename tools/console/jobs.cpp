@@ -4,12 +4,12 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <fstream>
 #include <new>
 #include <utility>
 
 #include "base/exit_code.hpp"
 #include "base/host_limits.hpp"
+#include "server/host/memory_monitor.hpp"
 
 namespace lockstep::console {
 namespace {
@@ -25,19 +25,6 @@ constexpr auto idle_command_timeout = 120s;
 /// Time that a cancelled request to the `paused-replay` process gets to finish. Killing that process at once would
 /// discard its replayed state, which later requests reuse.
 constexpr auto cancelled_request_timeout = 1s;
-
-/// Returns the memory available to the child processes, which now use `used_bytes`. This is the smaller of the host's
-/// memory limit minus this process's memory, and MemAvailable (see proc(5)) plus `used_bytes`.
-std::uint64_t spare_memory_bytes(std::uint64_t used_bytes) {
-  const std::uint64_t host_bytes = host_limits().memory_bytes;
-  const std::uint64_t spare_bytes = host_bytes - std::min(host_bytes, resident_bytes(::getpid()));
-  std::ifstream words("/proc/meminfo");
-  std::uint64_t available_kib = 0;
-  for (std::string word; words >> word;)
-    if (word == "MemAvailable:" && words >> available_kib)
-      return std::min(spare_bytes, available_kib * 1024 + used_bytes);
-  return spare_bytes;
-}
 
 }  // namespace
 
@@ -160,7 +147,8 @@ void Jobs::enforce_memory_limit() {
     largest_bytes = bytes;
     largest = &job;
   }
-  const std::uint64_t limit_bytes = spare_memory_bytes(total_bytes) / 2;
+  const std::uint64_t limit_bytes =
+      std::min(MemoryBudget{read_memory_use()}.spare_bytes() + total_bytes, host_limits().memory_bytes) / 2;
   if (total_bytes <= limit_bytes) return;
   if (idle_) return ended_.push_back(std::move(idle_));
   abort(*largest, fmt::format("the replay needs more than the {} MiB that this host can spare; copy the data with "

@@ -257,6 +257,8 @@ void Session::on_connection_error(ClientError cause) {
       if (state_ == State::ready && !search_.is_active()) search_.on_redirect(silent_since_);
       break;
     case WireError::overload:
+      if (state_ == State::ready && !search_.is_active()) search_.on_overload(silent_since_);
+      break;
     case WireError::stopping:
       break;
     default:

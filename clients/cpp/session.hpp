@@ -99,6 +99,11 @@ class LeaderSearch {
     if (redirects_++ == 0) outage_since_ = now;
     skip_node();
   }
+  /// Makes the next attempt wait, when the current node accepted the handshake but then had no room for a request.
+  void on_overload(Instant now) {
+    if (redirects_ == 0) outage_since_ = now;
+    redirects_ = options_.nodes;
+  }
   void on_reply() { redirects_ = 0; }
 
   [[nodiscard]] bool is_active() const { return searching_; }

@@ -17,7 +17,6 @@ dependencies:
   - gcc
   - gxx
   - meson
-  - mold
   - ninja
   - nodejs
   - pkg-config

@@ -16,6 +16,9 @@ add_project_arguments(cpp.get_supported_arguments([
   ]), language: 'cpp')
 # g++ would clear the small structs of each message with `rep stos`, which is slower than a call to memset.
 add_project_arguments(cpp.get_supported_arguments('-mmemset-strategy=libcall:-1:noalign'), language: 'cpp')
+# A node identifies its executable by the GNU build ID, which not every toolchain adds by default.
+build_id_arg = '-Wl,--build-id'
+add_project_link_arguments(build_id_arg, language: 'cpp')
 
 # __FILE__ is relative to the repository root, so that installed programs do not name the build directory.
 source_from_build = run_command('realpath', '--relative-to', meson.global_build_root(), meson.project_source_root(),
@@ -50,7 +53,8 @@ fmt_dep = dependency('fmt')
 json_dep = dependency('nlohmann_json')
 openssl_dep = dependency('openssl')
 sqlite_dep = dependency('sqlite3')
-toml_dep = dependency('tomlplusplus')
+toml_dep = dependency('tomlplusplus', method: 'pkg-config', required: false)
+cpp.has_header('toml++/toml.h', dependencies: toml_dep, required: true)  # conda-forge has only the headers.
 uring_dep = dependency('liburing', version: '>=2.3')
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 zstd_dep = dependency('libzstd')

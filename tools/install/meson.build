@@ -9,7 +9,7 @@ flatc_options = run_command(lockstep_flatc, '--print-options', check: true).stdo
 
 if meson.is_subproject()
   meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, test_kit_lib],
-    compile_args: public_args + own_actor_args, sources: link_messages,
+    compile_args: public_args + own_actor_args, link_args: build_id_arg, sources: link_messages,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
     variables: {'flatc_options': flatc_options, 'flatc': lockstep_flatc.full_path()}))
   subdir_done()
@@ -44,7 +44,7 @@ public_args += actor_args + clang_args + '-specs=${libdir}/lockstep/gcc.specs'
 
 # Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.
 import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
-  libraries: ['-L${libdir}', '-llockstep', '-pthread'], requires: requires, extra_cflags: public_args,
+  libraries: ['-L${libdir}', '-llockstep', '-pthread', build_id_arg], requires: requires, extra_cflags: public_args,
   unescaped_variables: {'flatc_options': flatc_options, 'flatc': '${prefix}' / get_option('bindir') / 'lockstep-flatc'})
 
 foreach name : ['lockstep-config.cmake', 'lockstep-config-version.cmake']

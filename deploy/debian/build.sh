@@ -36,7 +36,7 @@ sed -i "1s/(.*)/($version)/" debian/changelog
 
 mkdir -p $doc/examples $root/usr/share/man/man1
 cp -r --no-preserve=mode "$here"/../{container,grafana,kubernetes,prometheus,systemd} $doc/examples
-cp --no-preserve=mode "$here/copyright" $doc
+cp $root/usr/share/licenses/lockstep/NOTICE $doc/copyright
 install -D -m 644 "$here/lintian-overrides" $root/usr/share/lintian/overrides/lockstep
 gzip -9n <debian/changelog >$doc/changelog.gz
 gzip -9n <"$here/../../CHANGELOG.md" >$doc/NEWS.gz

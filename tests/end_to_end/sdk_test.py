@@ -66,6 +66,13 @@ def test_installed_files(work):
             assert path.encode() not in file.read_bytes(), f"{file} names {path}"
 
 
+def test_the_notices_name_every_library(prefix):
+    notices = (prefix / "share/licenses/lockstep/NOTICE").read_text().lower()
+    libraries = set(re.findall(r"(?:dependency|subproject)\('(?:lib)?(\w+?)3?'", (source / "meson.build").read_text()))
+    libraries |= json.loads((source / "tools/console/web/package.json").read_text())["dependencies"].keys()
+    assert [name for name in libraries - {"threads"} | {"boost"} if name.lower() not in notices] == []
+
+
 def test_project_names(work, prefix):
     (work / "stage").mkdir()
     for name, reason in {"class": "keyword", "co-await": "keyword", "time": "uses that name", "test": "uses that name",

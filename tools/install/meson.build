@@ -25,6 +25,8 @@ meson.add_install_script('install_headers.sh', get_option('includedir'), meson.c
 
 install_data('../../schemas/lockstep-flatc', install_dir: get_option('bindir'), install_tag: 'devel')
 install_data('../../schemas/lockstep.fbs', install_dir: get_option('includedir') / 'lockstep', install_tag: 'devel')
+install_data('../../LICENSE', 'licenses/NOTICE', 'licenses/GPL-3', 'licenses/LGPL-3',
+  install_dir: get_option('datadir') / 'licenses/lockstep', install_tag: 'devel')
 
 requires = []
 foreach library : [dw_dep, flatbuffers_dep, fmt_dep, openssl_dep, sqlite_dep, toml_dep, uring_dep, zstd_dep]

@@ -17,6 +17,8 @@
 #include <string_view>
 #include <system_error>
 
+#include "lockstep/detail/format_text.hpp"
+
 namespace lockstep {
 
 // Text from clients. A *control character* could end a line or command a terminal: U+0000 to U+001F, U+007F to U+009F,
@@ -91,7 +93,7 @@ void vappend_formatted(fmt::memory_buffer& text, fmt::string_view format, fmt::f
 
 template <class... Args>
 void append_formatted(fmt::memory_buffer& text, fmt::format_string<const Args&...> format, const Args&... args) {
-  vappend_formatted(text, format, fmt::make_format_args(args...));
+  vappend_formatted(text, detail::format_text(format), fmt::make_format_args(args...));
 }
 
 /// Writes as much of the text as fits, and returns the size of the whole text. Does not allocate.
@@ -101,7 +103,7 @@ std::size_t vformat_into(std::span<char> buffer, fmt::string_view format, fmt::f
 template <class... Args>
 void format_c_string(std::span<char> buffer, fmt::format_string<const Args&...> format, const Args&... args) {
   const std::span<char> room = buffer.first(buffer.size() - 1);
-  const std::size_t bytes = vformat_into(room, format, fmt::make_format_args(args...));
+  const std::size_t bytes = vformat_into(room, detail::format_text(format), fmt::make_format_args(args...));
   buffer[std::min(bytes, room.size())] = '\0';
 }
 

@@ -8,11 +8,11 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <span>
 #include <string>
 #include <vector>
 
-#include <memory>
 #include "lockstep/detail/actor_type.hpp"
 #include "lockstep/detail/message_types.hpp"
 #include "lockstep/manifest.hpp"

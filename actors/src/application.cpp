@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/application.hpp"
 
+#include <algorithm>
 #include <bit>
 #include <cstdio>
 #include <cstdlib>
 
-#include <algorithm>
 #include "actors/src/canonical_schema.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/message_types.hpp"

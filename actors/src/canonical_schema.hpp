@@ -9,6 +9,7 @@
 #include <span>
 #include <string>
 #include <vector>
+
 #include "lockstep/manifest.hpp"
 
 namespace lockstep::detail {

@@ -7,8 +7,8 @@
 #include <fmt/format.h>
 
 #include <boost/beast/http/basic_parser.hpp>
-
 #include <boost/version.hpp>
+
 #include "base/error.hpp"
 
 namespace lockstep::http {

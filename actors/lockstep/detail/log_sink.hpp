@@ -18,6 +18,7 @@
 #include <type_traits>
 
 #include "lockstep/address.hpp"
+#include "lockstep/detail/format_text.hpp"
 
 namespace lockstep {
 
@@ -49,7 +50,7 @@ class LogLine {
   /// Appends formatted text, or a placeholder if formatting fails. Enabling the log must never make a handler fail.
   template <class... Args>
   void add(fmt::format_string<Args...> format, Args&&... args) {
-    append(format, fmt::make_format_args(args...));
+    append(detail::format_text(format), fmt::make_format_args(args...));
   }
 
   /// Returns the line with its newline. Call it after the last add().

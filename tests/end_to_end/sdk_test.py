@@ -81,7 +81,14 @@ def test_project_names(work, prefix):
     assert os.listdir(work) == ["stage"]
 
 
-def test_cmake_project_and_pkg_config_client(work, prefix, pkg_config_path):
+def test_a_meson_project_finds_a_prefix_with_a_space(work):
+    prefix = shutil.copytree(sdk_prefix(), work / "my sdk")
+    _, (change_directory, configure, *_) = new_project(work, prefix, "shop")
+    run("sh", "-c", f"{change_directory} && {configure} && ninja -C build generated.stamp")
+
+
+def test_cmake_project_and_pkg_config_client(work, pkg_config_path):
+    prefix = shutil.copytree(sdk_prefix(), work / "my sdk")
     folder, (change_directory, configure, test, compile_server, _) = new_project(work, prefix, "shop", "--build", "cmake")
     assert not (folder / "meson.build").exists()
     run("sh", "-c", f"{change_directory} && {configure} -DCMAKE_BUILD_TYPE=Debug && {test}", CXXFLAGS=STRICT)
@@ -105,6 +112,41 @@ def test_meson_subproject(work, prefix):
     run("meson", "setup", folder / "build", folder, "--buildtype=plain", "--force-fallback-for=lockstep",
         "-Dlockstep:console=disabled")
     run("ninja", "-C", folder / "build", "corner-shop.p/main.cpp.o")
+
+
+@pytest.mark.parametrize("header, macro, library", [("flatbuffers/base.h", "FLATBUFFERS_VERSION_MAJOR", "FlatBuffers"), ("fmt/format.h", "FMT_VERSION", "fmt")])
+@pytest.mark.parametrize("used", ["actor", "client"])
+def test_another_version_of_a_public_library_stops_the_build(work, prefix, header, macro, library, used):
+    (work / "main.cpp").write_text(f"#include <{header}>\n#undef {macro}\n#define {macro} 1\n#include <lockstep/{used}.hpp>\n")
+    fails(1, [f"lockstep was built with {library} version"], *compiler.split(), "-std=c++23", f"-I{prefix}/include", "-M", "main.cpp")
+
+
+def test_another_flatc_stops_the_build(work, prefix):
+    (work / "flatc").write_text("#!/bin/sh\necho flatc version 99.1.2\n")
+    (work / "flatc").chmod(0o755)
+    os.environ["PATH"] = f"{work}:{os.environ['PATH']}"
+    fails(1, ["lockstep was built with FlatBuffers version", "99.1.2"], str(prefix / "bin/lockstep-flatc"), "any.fbs")
+
+
+def test_private_libraries_share_no_symbol_with_an_application(prefix):
+    symbols = run("nm", "--quiet", "--defined-only", "--extern-only", prefix / "lib/liblockstep.a")
+    private = re.findall(r"_ZNK?(?:5boost|3CLI|8nlohmann)\S*", symbols)
+    assert private and [name for name in private if not name.endswith(".lockstep")] == []
+
+
+def test_a_binary_schema_has_the_large_defaults_of_an_included_schema(work, prefix):
+    (work / "inner.fbs").write_text("table Inner { limit:ulong = 18446744073709551615; }")
+    (work / "outer.fbs").write_text('include "inner.fbs"; table Outer { inner:Inner; } root_type Outer;')
+    (work / "main.cpp").write_text("""#include <flatbuffers/reflection_generated.h>
+        #include "outer_bfbs_generated.h"
+        int main() {
+          flatbuffers::Verifier verifier(OuterBinarySchema::data(), OuterBinarySchema::size());
+          if (!reflection::VerifySchemaBuffer(verifier)) return 1;
+          return reflection::GetSchema(OuterBinarySchema::data())->objects()->Get(0)->fields()->Get(0)->default_integer() != -1;
+        }""")
+    run(prefix / "bin/lockstep-flatc", "outer.fbs")
+    run(*compiler.split(), "main.cpp")
+    run("./a.out")
 
 
 def test_actors_guide(work, pkg_config_path):

@@ -2,9 +2,10 @@ project('project-name', 'cpp', default_options: ['buildtype=debugoptimized', 'wa
 
 # Uses an installed lockstep, or else the sources in subprojects/lockstep.
 lockstep = dependency('lockstep')
+flatc = lockstep.get_variable('flatc').replace('\\ ', ' ')  # pkg-config escapes the spaces in a path.
 messages = custom_target(input: 'messages.fbs',
   output: ['messages_generated.h', 'messages_bfbs_generated.h', 'messages_fields_generated.h'],
-  command: [lockstep.get_variable('flatc'), '-o', '@OUTDIR@', '@INPUT@'])
+  command: [flatc, '-o', '@OUTDIR@', '@INPUT@'])
 # Targets wait for this file, which never changes. An edit of the schema therefore keeps the precompiled headers.
 generated = custom_target(output: 'generated.stamp', depends: messages, command: ['touch', '-a', '@OUTPUT@'])
 common = declare_dependency(sources: generated, dependencies: lockstep, compile_args: '-std=c++23')

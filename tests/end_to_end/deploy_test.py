@@ -191,7 +191,7 @@ def test_unit_starts_reloads_and_stops_a_node(work):
         network = Loopback()
 
         def localize(text):
-            text = text.replace("/etc/bank", work).replace(f"/var/lib/{unit['StateDirectory']}/", f"{work}/")
+            text = text.replace("/etc/bank", work).replace("/usr/local/lib/bank", work).replace(f"/var/lib/{unit['StateDirectory']}/", f"{work}/")
             return re.sub(r"([\d.]+):(\d+)", lambda found: network.address(*found.groups()), text)
 
         def wait_for(notification):
@@ -199,8 +199,8 @@ def test_unit_starts_reloads_and_stops_a_node(work):
                 pass
 
         command = localize(unit["ExecStart"]).replace("/usr/local/bin/bank", bank).split()
-        # The configuration file is still missing. systemd must not restart the node after this error.
-        assert str(capture(*command).returncode) in unit["RestartPreventExitStatus"].split()
+        # The configuration file is still missing. It may arrive later, so systemd must try again.
+        assert str(capture(*command, status=2).returncode) not in unit["RestartPreventExitStatus"].split()
         config = (deploy / "systemd/bank.toml").read_text()
         Path(work, "bank.toml").write_text(localize(config))
         run("env", "-C", work, "sh", "-ec", f"""umask 077

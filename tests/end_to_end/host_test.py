@@ -80,7 +80,7 @@ def test_fresh_volumes(work):
     data, restored, cut = volumes = [f"{work}/volume{i}" for i in range(3)]
     for volume in volumes:
         os.makedirs(volume + "/lost+found", mode=0)
-    fails(2, ["192.0.2.1"], program, "serve", "--data", data, "--listen", "192.0.2.1:1", "--allow-anonymous")
+    fails(7, ["192.0.2.1"], program, "serve", "--data", data, "--listen", "192.0.2.1:1", "--allow-anonymous")
     assert os.listdir(data) == ["lost+found"]
     with serve(program, data, *with_resp, launcher=("env", "-u", "HOME")) as node:
         assert add(node, 7) == 7

@@ -83,6 +83,7 @@ end_to_end += {
   'groups': [regions, bank, lockstep],
   'health': [poison, bank, lockstep],
   'membership': [bank, lockstep, bank_client],
+  'memory': [ledgers, lockstep],
   'perimeters': [bank, lockstep, bank_client],
   'poison_cluster': [poison, lockstep],
   'procedures': [poison, lockstep],
@@ -100,7 +101,7 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
-campaigns = ['client_packages', 'hostile_clients', 'kv_commands']
+campaigns = ['client_packages', 'hostile_clients', 'kv_commands', 'memory']
 foreach name, programs : end_to_end
   test(name, python, args: [pytest, files(name + '_test.py')], env: pytest_env, depends: programs,
     suite: name in campaigns ? 'campaign' : 'end_to_end', timeout: 900, priority: name in long_tests ? 10 : 0)

@@ -8,7 +8,9 @@
 
 #include <csignal>
 #include <cstdlib>
+#include <deque>
 #include <fstream>
+#include <mutex>
 #include <string>
 #include <thread>
 
@@ -61,6 +63,12 @@ std::int64_t misbehave() {
   if (fault == "crash") std::raise(SIGSEGV);
   if (fault == "slow") std::this_thread::sleep_for(std::chrono::milliseconds(2100));
   while (fault == "hang") std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  if (fault == "greedy") {
+    static std::deque<std::string> hoard;
+    static std::mutex mutex;
+    const std::lock_guard lock(mutex);
+    while (hoard.size() < 1024) hoard.emplace_back(1 << 20, 'x');
+  }
   return fault == "pid" ? ::getpid() : 0;
 }
 

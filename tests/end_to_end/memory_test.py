@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs each member of a cluster under a real cgroup limit. No member may be killed. tests/vm runs this file on cgroup v2,
+where memory.oom.group makes the kernel kill a node together with its children."""
+
+import http.client
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from node import Process, Redis, capture, run
+from programs import ledgers, lockstep
+from support import fails, run_json
+
+
+class Cgroup:
+    """A new memory cgroup below that of this process."""
+
+    def __init__(self):
+        own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+        self.is_v2 = "memory" not in own
+        parent = Path("/sys/fs/cgroup" + (own[""] if self.is_v2 else "/memory" + own["memory"]))
+        if not os.access(parent, os.W_OK) or self.is_v2 and "memory" not in (parent / "cgroup.subtree_control").read_text():
+            pytest.skip("cannot create a memory cgroup; ./dev test --vm runs this test")
+        self.path = Path(tempfile.mkdtemp(prefix="lockstep-", dir=parent))
+        self.launcher = ("sh", "-c", f'echo $$ >{self.path}/cgroup.procs && exec "$@"', "sh")
+        if self.is_v2:
+            (self.path / "memory.oom.group").write_text("1")
+
+    def limit(self, mib):
+        (self.path / ("memory.max" if self.is_v2 else "memory.limit_in_bytes")).write_text(f"{mib}M")
+
+
+@pytest.fixture
+def cluster(work, new_cluster):
+    """Three members of release 2 with 400 MiB each. Release 3 is installed."""
+    cgroups = [Cgroup() for _ in range(3)]
+    os.mkdir("releases")
+    shutil.copy(ledgers[2], "releases")
+    os.environ["LEDGER_HOOK"] = f"{work}/hook"
+    settings = {"node.releases": f"{work}/releases", "http.listen": "127.0.0.1:0"}
+    with new_cluster(ledgers[1], settings, resp=True, start=False) as members:
+        members.cgroups = cgroups
+        for i, cgroup in enumerate(cgroups):
+            cgroup.limit(400)
+            members.launchers[i] = cgroup.launcher
+        members.start(0, 1, 2)
+        yield members
+    for cgroup in cgroups:
+        cgroup.path.rmdir()
+
+
+def fill(cluster, is_enough):
+    """Adds accounts until `is_enough` holds."""
+    load = None
+
+    def has_filled():
+        nonlocal load
+        if load is None or not load.running():
+            load = Process(cluster.program, "bench", "--connect", cluster.address(cluster.leader()), "--requests", "1000000",
+                           "--connections", "2", "--depth", "8", env={"LEDGER_FILL": "1000"})
+        return is_enough()
+
+    cluster.wait("the state has grown", has_filled, seconds=1200)
+    load.kill()
+    cluster.wait_converged()
+
+
+def dry_run(cluster):
+    return lockstep, "upgrade", "3", "--dry-run", "--admin", ",".join(cluster.admins())
+
+
+def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
+    fill(cluster, lambda: cluster.nodes[0].metrics()["lockstep_state_bytes"] > 180 << 20)
+    fails(5, ["the upgrade needs", "of 400 MiB"], *dry_run(cluster))
+    assert cluster.nodes[0].metrics()["lockstep_memory_limit_bytes"] == 400 << 20
+
+    # Only a follower runs out of memory.
+    small = (cluster.leader() + 1) % 3
+    for i in {0, 1, 2} - {small}:
+        cluster.cgroups[i].limit(600)
+    fill(cluster, lambda: cluster.nodes[small].try_status().get("memory_full"))
+    log = cluster.nodes[small].wait_log("memory is full")
+    assert log.index("memory is running low") < log.index("memory is full")
+
+    # The member can still take a snapshot, and restart. A lower limit keeps it full, although the restart frees some memory.
+    run(lockstep, "snapshot", "take", cluster.admin(small))
+    cluster.kill(small)
+    cluster.cgroups[small].limit(340)
+    cluster.start(small)
+    cluster.wait_converged()
+    capture(*cluster.cgroups[small].launcher, cluster.program, "replay", "verify", "--data", cluster.data(small))
+    cluster.wait_healthy()
+    fails(5, ["memory is full"], lockstep, "cluster", "status", "--strict", "--admin", *cluster.admins())
+
+    leader = cluster.nodes[cluster.leader()]
+    connect = ("--connect", leader.addresses["listen"])
+    deposit = (cluster.program, "send", "ledger.Branch/1", "ledger.Deposit", '{"account": 1, "amount": 5}', *connect)
+    last_batch = leader.status()["batch_sealed"]
+    assert "memory is full" in str(Redis(leader.port("resp")).ask("DEPOSIT", 1, 5))
+    web = http.client.HTTPConnection(leader.addresses["http"])
+    web.request("POST", "/v1/Branch/1/Deposit", '{"account": 1, "amount": 5}')
+    response = web.getresponse()
+    assert response.status == 503 and b"memory is full" in response.read()
+    assert "memory is full" in capture(*deposit, "--timeout-ms", "5000").stderr
+    assert leader.status()["batch_sealed"] < last_batch + 100, "the client must pause between its attempts"
+    assert int(run_json(cluster.program, "query", "ledger.Branch/1", "ledger.GetTotal", "{}", *connect)["body"]["accounts"]) > 0
+
+    cluster.cgroups[small].limit(600)
+    assert int(run_json(*deposit)["body"]["amount"]) == 5
+    cluster.check_running()
+
+
+def test_a_greedy_migration_ends_alone(cluster):
+    assert Redis(cluster.nodes[cluster.leader()].port("resp")).ask("DEPOSIT", 1, 5) == 5
+    Path("hook").write_text("greedy")
+    fails(5, ["the trial migration failed"], *dry_run(cluster))
+    cluster.check_running()
+    Path("hook").unlink()
+    run(*dry_run(cluster))

@@ -50,12 +50,14 @@ unit_tests = {
 unit_tests += {'consensus': [consensus_tests, [consensus_dep, fakes_dep]]}
 # The suite `node` has the unit tests of the code that a serving node runs. .ci/run repeats them under the sanitizers.
 node_tests = ['actors', 'base', 'consensus', 'journal', 'protocols', 'runtime', 'seccomp', 'server', 'threads']
+io_test_programs = []
 # A slow case has doctest::test_suite("campaign"), and its program must be listed below.
 foreach name, parts : unit_tests
   program = executable(name + '_test', parts[0], dependencies: [parts[1], doctest_dep, test_pch_dep],
     override_options: 'optimization=0')
   test(name, program, suite: name in node_tests ? 'node' : 'unit', workdir: meson.project_source_root(), timeout: 600,
     args: '--test-suite-exclude=campaign', env: fill_heap, priority: name in ['replay', 'runtime', 'server', 'threads'] ? 5 : 0)
+  io_test_programs += name in ['runtime', 'seccomp', 'threads'] ? program : []
   if name in ['allocation', 'server', 'test_kit']
     test(name + '_campaign', program, args: '--test-suite=campaign', suite: 'campaign', timeout: 600, env: fill_heap)
   endif
@@ -75,6 +77,7 @@ subdir('simulation')
 if not get_option('unit_only')
   test('layers', python, args: [pytest, files('layers_test.py')], suite: 'source')
   test('docs', python, args: [pytest, files('docs_test.py')], suite: 'source')
+  test('toolchain', python, args: [pytest, files('toolchain_test.py')], suite: 'source')
   test('compile_errors', python, args: [pytest, files('compile_errors_test.py')], env: pytest_env, depends: test_messages,
     suite: 'end_to_end', timeout: 300, priority: 10)
   test('compiler_options', find_program('compiler_options_test.sh'), args: compiler_command, suite: 'source')
@@ -83,4 +86,5 @@ if not get_option('unit_only')
   subdir('end_to_end')
   subdir('faults')
   subdir('golden')
+  subdir('vm')
 endif

@@ -11,7 +11,7 @@ import re
 import sys
 from pathlib import Path
 
-SUITES = {"node", "unit", "simulation", "source", "readme", "end_to_end", "campaign", "fuzz"}
+SUITES = {"node", "unit", "simulation", "source", "readme", "end_to_end", "campaign", "fuzz", "vm"}
 
 
 def print_targets(build, *suites):

@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Boots Debian's kernels in QEMU and runs tests there. `./dev test --vm` first builds the images and the Debian package.
+The guest has no network device. Its output is in build/vm/NAME.log while it runs."""
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from node import run
+from programs import bank, bank_client, build, ledgers, lockstep, root
+
+images = root / "build/vm"
+unit_tests = [f"{build}/tests/{name}_test" for name in ("runtime", "seccomp", "threads")]
+# Most options only make the emulation faster.
+kernel_options = (
+    "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 systemd.unit=job.service "
+    "mitigations=off tsc=reliable no_timer_check nowatchdog cryptomgr.notests init_on_alloc=0"
+)
+
+pytestmark = pytest.mark.skipif(not (images / "identity").exists(), reason="./dev test --vm creates the images")
+
+
+def run_guest(name, kernel, cpus, programs, script):
+    """Runs a shell script in a copy of the tests and `programs`. It must succeed, and must skip nothing."""
+    for folder in "tests", "deploy", "docs", "runtime", "build/package":
+        shutil.copytree(root / folder, f"files/{folder}")
+    for program in programs:
+        run("install", "-D", program, f"files/build/main/{Path(program).relative_to(build)}")
+    # An emulated CPU is slow, and can pause for a second.
+    Path("files/job").write_text(f"export LOCKSTEP_CLUSTER_ELECTION_MS=3000\nuname -r\n{script}\necho job succeeded\n")
+    run("mkfs.ext4", "-q", "-d", "files", "files.img", "2G")
+    log = images / f"{name}.log"
+    os.symlink(images, "images")
+    processor = "-accel kvm -cpu host" if os.access("/dev/kvm", os.W_OK) else "-accel tcg -cpu Westmere"
+    command = f"""qemu-system-x86_64 {processor} -smp {cpus} -m 4G -nodefaults -nic none -display none -no-reboot
+        -kernel images/vmlinuz-{kernel} -device nvme,serial=disk
+        -drive file=images/root.img,format=raw,if=none,id=root,snapshot=on -device nvme-ns,drive=root
+        -drive file=files.img,format=raw,if=none,id=files,cache=unsafe -device nvme-ns,drive=files
+        -serial stdio -serial file:images/{log.name}"""
+    subprocess.run([*command.split(), "-append", kernel_options], stdin=subprocess.DEVNULL, check=True, timeout=3000)
+    output = log.read_text(errors="replace")
+    print(output)
+    assert "\njob succeeded" in output
+    assert f"\n{kernel}." in output
+    assert re.findall("SKIPPED .*", output) == []
+
+
+@pytest.mark.parametrize("kernel, cpus", [("6.1", 2), ("6.12", 8)])
+def test_kernel(kernel, cpus):
+    script = """
+        build/main/tests/seccomp_test
+        build/main/tests/threads_test '--source-file=*/io/*,*/log/*'
+        build/main/tests/runtime_test '--source-file=*/io/*,*/log/*'
+        pytest tests/vm/guest_cluster.py"""
+    run_guest(f"kernel-{kernel}", kernel, cpus, [*unit_tests, bank, bank_client, lockstep], script)
+
+
+def test_systemd():
+    run_guest("systemd", "6.1", 2, ledgers[:2], "pytest -s tests/vm/guest_systemd.py")
+
+
+def test_memory():
+    # Only the root cgroup may have both processes and children with limits.
+    script = "echo $$ >/sys/fs/cgroup/cgroup.procs; pytest tests/end_to_end/memory_test.py"
+    run_guest("memory", "6.12", 2, [*ledgers[1:], lockstep], script)

@@ -19,7 +19,7 @@ jobs:
   dev:
     name: ${{ matrix.command }} on ${{ matrix.image }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 240
     strategy:
       fail-fast: false
       matrix:
@@ -30,6 +30,10 @@ jobs:
             command: ${{ github.event_name == 'schedule' && './dev test --ci' || './dev test' }}
           - image: debian:13
             command: ./dev fmt --check
+          - image: debian:12
+            command: ./dev lint
+          - image: ubuntu:24.04
+            command: ./dev demo && ./dev test
     container:
       image: ${{ matrix.image }}
       # Docker's default profile blocks io_uring, and the tests create namespaces and mount loop devices.
@@ -49,3 +53,22 @@ jobs:
           name: logs-${{ strategy.job-index }}
           path: build/*/meson-logs/testlog-*.txt
           if-no-files-found: ignore
+
+  conda:
+    name: ./dev test in the conda environment
+    runs-on: ubuntu-22.04 # Its own packages are too old.
+    timeout-minutes: 120
+    defaults:
+      run:
+        shell: bash -el {0}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-file: environment.yml
+      - run: ./dev demo
+      - run: ./dev test
+      - name: Open and replay the data that Debian's build wrote
+        run: meson test -C build/main --print-errorlogs golden

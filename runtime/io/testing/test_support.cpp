@@ -11,6 +11,7 @@
 #include <cstring>
 #include <filesystem>
 #include <thread>
+
 #include "base/testing/skip.hpp"
 
 namespace lockstep::io::test {

@@ -16,8 +16,11 @@ PRELUDE = """#include <lockstep/actor.hpp>
 using namespace lockstep;
 using namespace lockstep::testing;
 """
-NAME, ACCEPTS, HANDLER = 'static constexpr auto name = "bank";', "using Accepts = lockstep::Accepts<Deposit>;", \
-    "void on(const Deposit&, Context&) {}"
+NAME, ACCEPTS, HANDLER = (
+    'static constexpr auto name = "bank";',
+    "using Accepts = lockstep::Accepts<Deposit>;",
+    "void on(const Deposit&, Context&) {}",
+)
 FEED = f"{NAME} {ACCEPTS} {HANDLER} Stream<4096, Balance> feed;"
 FLOAT = "float or double, whose results differ .* use lockstep::Fixed"
 POINTER = "contains a pointer, .* a key, an index or a lockstep::Pool handle"
@@ -37,11 +40,16 @@ def hinted(container, getters):
 
 
 CASES = {
-    "mutable_invariants": ("invariants", actor(f"{NAME} {ACCEPTS} {HANDLER} void invariants(Invariants&) «|const» {{}}")),
+    "mutable_invariants": (
+        "invariants",
+        actor(f"{NAME} {ACCEPTS} {HANDLER} void invariants(Invariants&) «|const» {{}}"),
+    ),
     "bit_field": ("contains a bit-field .* use whole integers", state("std::uint8_t flags«: 3|» = 0;")),
-    "unknown_index": ("needs a Table that declares exactly one index with that name",
-                      """struct Seat { int number; int price; };
-                         auto cheapest(const Table<&Seat::number, Index<"price", &Seat::price>>& seats) { return seats.by<«"prize"|"price"»>(); }"""),
+    "unknown_index": (
+        "needs a Table that declares exactly one index with that name",
+        """struct Seat { int number; int price; };
+                         auto cheapest(const Table<&Seat::number, Index<"price", &Seat::price>>& seats) { return seats.by<«"prize"|"price"»>(); }""",
+    ),
     "float": (FLOAT, state("«double rate = 0;|»")),
     "float_in_container": (FLOAT, state("Map<std::uint64_t, Vector<«double|std::int64_t»>> rates;")),
     "long_double": ("long double, .* use lockstep::Fixed", state("«std::uint64_t zero = 0; long double rate = 0;|»")),
@@ -49,102 +57,187 @@ CASES = {
     "pointer": (POINTER, state("«const std::uint64_t* best = nullptr;|»")),
     # Even a local container allocates in the actor's replicated memory.
     "pointer_on_stack": (POINTER, "void handler() { Vector<«const std::uint64_t*|std::uint64_t»> places; }"),
-    "reference": ("contains a reference, .* a key, an index or a lockstep::Pool handle", state("«std::uint64_t& best;|»")),
+    "reference": (
+        "contains a reference, .* a key, an index or a lockstep::Pool handle",
+        state("«std::uint64_t& best;|»"),
+    ),
     "virtual": ("virtual functions, .* use an enum field and a switch", state("«virtual ~Bank() = default;|»")),
-    "std_container": ("std container, .* use lockstep::Vector, String, Map",
-                      state("«std::map<std::uint64_t, std::int64_t> accounts;|»")),
-    "opaque_class": ("class with constructors or private fields, .* make it a plain aggregate",
-                     state("«Money fees;|»", "class Money { public: Money() = default; private: std::int64_t cents_ = 0; };")),
-    "base_class": ("base class, .* make the base a field",
-                   """struct Totals { std::uint64_t total = 0; };
+    "std_container": (
+        "std container, .* use lockstep::Vector, String, Map",
+        state("«std::map<std::uint64_t, std::int64_t> accounts;|»"),
+    ),
+    "opaque_class": (
+        "class with constructors or private fields, .* make it a plain aggregate",
+        state("«Money fees;|»", "class Money { public: Money() = default; private: std::int64_t cents_ = 0; };"),
+    ),
+    "base_class": (
+        "base class, .* make the base a field",
+        """struct Totals { std::uint64_t total = 0; };
                       struct Bank «: Totals {|{ Totals totals;» std::uint64_t rejected = 0; };
-                      static_assert(check_state<Bank>());"""),
-    "union": ("contains a union, .* use an enum and separate fields",
-              state("«Word word = {};|»", "union Word { std::uint64_t word; std::uint8_t bytes[8]; };")),
-    "too_many_fields": ("more than 32 fields .* group them into nested structs",
-                        state("".join(f"std::uint64_t field_{i};" for i in range(31)) + "«std::uint64_t last;|»")),
-    "missing_handler": (r"Receives has no handler; add `void on\(const Message&",
-                        actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, Withdraw>; {HANDLER}
-                                  «|void on(const Withdraw&, Context&) {{}}»""")),
-    "query_and_handler": ("both a handler and a query handler; .* use a separate message type for the query",
-                          actor(f"{NAME} {ACCEPTS} void on(const Deposit&, Query&) const {{}} «{HANDLER}|»")),
-    "wrong_argument": ("arguments do not match .* pass one value per field, in schema order",
-                       actor(f"""{NAME} {ACCEPTS}
-                           void on(const Deposit& m, Context& cx) {{ cx.reply<Balance>(m.account(), «"all"|m.amount()»); }}""")),
-    "unknown_field": ("amuont", actor(f"""{NAME} {ACCEPTS}
-                           void on(const Deposit& m, Context& cx) {{ cx.reply<Balance>(Fields<Balance>{{.«amuont|amount» = m.amount()}}); }}""")),
-    "swapped_fields": ("designator order for field .*account", actor(f"""{NAME} {ACCEPTS}
-                           void on(const Deposit&, Context& cx) {{ cx.reply<Balance>({{«.amount = 1, .account = 2|.account = 2»}}); }}""")),
-    "temporary_in_table": ("named field of table.. cannot hold a temporary string",
-                           'auto step() { return table<Do>({.text = «std::string("a")|"a"»}); }'),
-    "reply_to_unlisted": ("first argument of a ReplyTo is not listed in Accepts",
-                          actor(f"{NAME} {ACCEPTS} {HANDLER} using Replies = lockstep::Replies<ReplyTo<«Balance|Deposit», void>>;")),
-    "not_received": ("target actor does not list this message in Receives; add it there",
-                     actor(f"""{NAME} {ACCEPTS} using Sends = lockstep::Sends<Deposit, Withdraw>;
-                         void on(const Deposit& m, Context& cx) {{ cx.send<«Withdraw|Deposit»>(ref<Bank>(1), 1U, m.amount()); }}""")),
-    "string_for_integer_key": ("has integer keys; pass a number to ref",
-                               actor(f"{NAME} {ACCEPTS} {HANDLER}") + 'auto at = ref<Bank>(«"one"|1»).address();'),
-    "capturing_reader": ("must not capture; pass plain values",
-                         actor(f"{NAME} {ACCEPTS} {HANDLER}") +
-                         "auto peek(GlobalQuery& q, int n) { return q.read(ref<Bank>(1), [«n|»](const Bank&, int m) { return m«+ n|»; }, n); }"),
-    "not_listable": ("add `static constexpr bool listable",
-                     actor(f"{NAME} {ACCEPTS} {HANDLER} «|static constexpr bool listable = true;»") +
-                     "auto all(GlobalQuery& q) { return q.list<Bank>(); }"),
-    "not_a_message": ("message list is not a message; list tables or structs that lockstep-flatc generated",
-                      "struct Plain {}; Receives<Deposit«, Plain|»> list;"),
-    "duplicate_message": ("listed twice, or the names .* list each once, or rename",
-                          actor(f"{NAME} using Accepts = lockstep::Accepts<Deposit«, Deposit|»>; {HANDLER}")),
-    "duplicate_actor": ("two actor types have the same name or name hash; rename one of them",
-                        f"""struct Bank {{ {NAME} {ACCEPTS} {HANDLER} }};
+                      static_assert(check_state<Bank>());""",
+    ),
+    "union": (
+        "contains a union, .* use an enum and separate fields",
+        state("«Word word = {};|»", "union Word { std::uint64_t word; std::uint8_t bytes[8]; };"),
+    ),
+    "too_many_fields": (
+        "more than 32 fields .* group them into nested structs",
+        state("".join(f"std::uint64_t field_{i};" for i in range(31)) + "«std::uint64_t last;|»"),
+    ),
+    "missing_handler": (
+        r"Receives has no handler; add `void on\(const Message&",
+        actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, Withdraw>; {HANDLER}
+                                  «|void on(const Withdraw&, Context&) {{}}»"""),
+    ),
+    "query_and_handler": (
+        "both a handler and a query handler; .* use a separate message type for the query",
+        actor(f"{NAME} {ACCEPTS} void on(const Deposit&, Query&) const {{}} «{HANDLER}|»"),
+    ),
+    "wrong_argument": (
+        "arguments do not match .* pass one value per field, in schema order",
+        actor(f"""{NAME} {ACCEPTS}
+                           void on(const Deposit& m, Context& cx) {{ cx.reply<Balance>(m.account(), «"all"|m.amount()»); }}"""),
+    ),
+    "unknown_field": (
+        "amuont",
+        actor(f"""{NAME} {ACCEPTS}
+                           void on(const Deposit& m, Context& cx) {{ cx.reply<Balance>(Fields<Balance>{{.«amuont|amount» = m.amount()}}); }}"""),
+    ),
+    "swapped_fields": (
+        "designator order for field .*account",
+        actor(f"""{NAME} {ACCEPTS}
+                           void on(const Deposit&, Context& cx) {{ cx.reply<Balance>({{«.amount = 1, .account = 2|.account = 2»}}); }}"""),
+    ),
+    "temporary_in_table": (
+        "named field of table.. cannot hold a temporary string",
+        'auto step() { return table<Do>({.text = «std::string("a")|"a"»}); }',
+    ),
+    "reply_to_unlisted": (
+        "first argument of a ReplyTo is not listed in Accepts",
+        actor(f"{NAME} {ACCEPTS} {HANDLER} using Replies = lockstep::Replies<ReplyTo<«Balance|Deposit», void>>;"),
+    ),
+    "not_received": (
+        "target actor does not list this message in Receives; add it there",
+        actor(f"""{NAME} {ACCEPTS} using Sends = lockstep::Sends<Deposit, Withdraw>;
+                         void on(const Deposit& m, Context& cx) {{ cx.send<«Withdraw|Deposit»>(ref<Bank>(1), 1U, m.amount()); }}"""),
+    ),
+    "string_for_integer_key": (
+        "has integer keys; pass a number to ref",
+        actor(f"{NAME} {ACCEPTS} {HANDLER}") + 'auto at = ref<Bank>(«"one"|1»).address();',
+    ),
+    "capturing_reader": (
+        "must not capture; pass plain values",
+        actor(f"{NAME} {ACCEPTS} {HANDLER}")
+        + "auto peek(GlobalQuery& q, int n) { return q.read(ref<Bank>(1), [«n|»](const Bank&, int m) { return m«+ n|»; }, n); }",
+    ),
+    "not_listable": (
+        "add `static constexpr bool listable",
+        actor(f"{NAME} {ACCEPTS} {HANDLER} «|static constexpr bool listable = true;»")
+        + "auto all(GlobalQuery& q) { return q.list<Bank>(); }",
+    ),
+    "not_a_message": (
+        "message list is not a message; list tables or structs that lockstep-flatc generated",
+        "struct Plain {}; Receives<Deposit«, Plain|»> list;",
+    ),
+    "duplicate_message": (
+        "listed twice, or the names .* list each once, or rename",
+        actor(f"{NAME} using Accepts = lockstep::Accepts<Deposit«, Deposit|»>; {HANDLER}"),
+    ),
+    "duplicate_actor": (
+        "two actor types have the same name or name hash; rename one of them",
+        f"""struct Bank {{ {NAME} {ACCEPTS} {HANDLER} }};
                             struct Vault {{ static constexpr auto name = «"bank"|"vault"»; {ACCEPTS} {HANDLER} }};
-                            const Application& app = application<Bank, Vault>();"""),
-    "in_both_lists": ("listed in both Accepts and Receives; keep it in Accepts if",
-                      actor(f"{NAME} {ACCEPTS} {HANDLER} «using Receives = lockstep::Receives<Deposit>;|»")),
-    "not_accepted": ("does not list this message in Accepts, so clients cannot send it",
-                     f"""struct Bank {{ {NAME} «using Receives = lockstep::Receives<Deposit>;|{ACCEPTS}» {HANDLER} }};
-                         void deposit(TestKit<Bank>& kit) {{ kit.send<Deposit>(ref<Bank>(1), 1U, 1); }}"""),
-    "creates_unlisted": ("Creates must list one or more messages from Accepts or Receives",
-                         actor(f"{NAME} {ACCEPTS} {HANDLER} «using Creates = lockstep::Creates<Withdraw>;|»")),
-    "call_without_failed": ("a Call needs a handler for each outcome; .* `void failed",
-                            actor(f"""{NAME} {ACCEPTS} {HANDLER} using Calls = lockstep::Calls<Call<Deposit, Balance>>;
+                            const Application& app = application<Bank, Vault>();""",
+    ),
+    "in_both_lists": (
+        "listed in both Accepts and Receives; keep it in Accepts if",
+        actor(f"{NAME} {ACCEPTS} {HANDLER} «using Receives = lockstep::Receives<Deposit>;|»"),
+    ),
+    "not_accepted": (
+        "does not list this message in Accepts, so clients cannot send it",
+        f"""struct Bank {{ {NAME} «using Receives = lockstep::Receives<Deposit>;|{ACCEPTS}» {HANDLER} }};
+                         void deposit(TestKit<Bank>& kit) {{ kit.send<Deposit>(ref<Bank>(1), 1U, 1); }}""",
+    ),
+    "creates_unlisted": (
+        "Creates must list one or more messages from Accepts or Receives",
+        actor(f"{NAME} {ACCEPTS} {HANDLER} «using Creates = lockstep::Creates<Withdraw>;|»"),
+    ),
+    "call_without_failed": (
+        "a Call needs a handler for each outcome; .* `void failed",
+        actor(f"""{NAME} {ACCEPTS} {HANDLER} using Calls = lockstep::Calls<Call<Deposit, Balance>>;
                                       void answered(const Deposit&, const Balance&, Context&) {{}}
-                                      «|void failed(const Deposit&, TrapKind, Context&) {{}}»""")),
-    "may_read_not_const": (r"may_read\(\) would never be called; declare it as public",
-                           actor(f"{FEED} bool may_read(const Balance&, const Query&) «|const» {{ return false; }}")),
-    "unknown_public_stream": ("PublicStreams lists .* not a stream field",
-                              actor(f'{FEED} using PublicStreams = lockstep::PublicStreams<«"fede"|"feed"»>;')),
-    "prefetch_without_key": ("Prefetch needs a field and a getter",
-                             actor(f"""{NAME} {ACCEPTS} {HANDLER} Map<std::uint64_t, std::int64_t> accounts;
-                                 using Prefetches = lockstep::Prefetches<Prefetch<«|&Bank::accounts, »&Deposit::account>>;""")),
-    "prefetch_of_vector": ("must be a Map, a HashMap or a Table",
-                           hinted("«Vector<int>|HashMap<std::uint64_t, int>»", "&Deposit::account")),
-    "prefetch_key_type": ("do not give the container's key", hinted("Map<«String|std::uint64_t», int>", "&Deposit::account")),
-    "prefetch_key_part": ("one getter for each field of the key",
-                          "struct Key { std::uint64_t a; std::int64_t b; auto operator<=>(const Key&) const = default; };" +
-                          hinted("Map<Key, int>", "&Deposit::account«|, &Deposit::amount»")),
-    "prefetch_unhandled": ("not in Accepts or Receives", hinted("Map<std::uint64_t, int>", "&«Withdraw|Deposit»::account")),
-    "invoked_query": ("invoke.. cannot run a query",
-                      actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, GetBalance>; void on(const GetBalance&, Query&) const {{}}
-                          void on(const Deposit&, Transaction& tx) {{ tx.invoke<«GetBalance|Deposit»>(ref<Bank>(1), {{}}); }}""")),
-    "actor_index_field": ("a field in an actor's Indexes must be an integer",
-                          actor(f'{NAME} {ACCEPTS} {HANDLER} «String|Time» best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;')),
-    "unknown_actor_index": ("Indexes have no index with this name",
-                            actor(f"""{NAME} {ACCEPTS} int best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;
-                                void on(const Deposit&, GlobalQuery& q) const {{ std::ignore = q.by<Bank, «"bets"|"best"»>(); }}""")),
-    "no_name": ("actor type has no name; add `static constexpr auto name",
-                f"struct Bank {{ «|{NAME}» {ACCEPTS} {HANDLER} }}; constexpr ActorType type = actor_type<Bank>;"),
+                                      «|void failed(const Deposit&, TrapKind, Context&) {{}}»"""),
+    ),
+    "may_read_not_const": (
+        r"may_read\(\) would never be called; declare it as public",
+        actor(f"{FEED} bool may_read(const Balance&, const Query&) «|const» {{ return false; }}"),
+    ),
+    "unknown_public_stream": (
+        "PublicStreams lists .* not a stream field",
+        actor(f'{FEED} using PublicStreams = lockstep::PublicStreams<«"fede"|"feed"»>;'),
+    ),
+    "prefetch_without_key": (
+        "Prefetch needs a field and a getter",
+        actor(f"""{NAME} {ACCEPTS} {HANDLER} Map<std::uint64_t, std::int64_t> accounts;
+                                 using Prefetches = lockstep::Prefetches<Prefetch<«|&Bank::accounts, »&Deposit::account>>;"""),
+    ),
+    "prefetch_of_vector": (
+        "must be a Map, a HashMap or a Table",
+        hinted("«Vector<int>|HashMap<std::uint64_t, int>»", "&Deposit::account"),
+    ),
+    "prefetch_key_type": (
+        "do not give the container's key",
+        hinted("Map<«String|std::uint64_t», int>", "&Deposit::account"),
+    ),
+    "prefetch_key_part": (
+        "one getter for each field of the key",
+        "struct Key { std::uint64_t a; std::int64_t b; auto operator<=>(const Key&) const = default; };"
+        + hinted("Map<Key, int>", "&Deposit::account«|, &Deposit::amount»"),
+    ),
+    "prefetch_unhandled": (
+        "not in Accepts or Receives",
+        hinted("Map<std::uint64_t, int>", "&«Withdraw|Deposit»::account"),
+    ),
+    "invoked_query": (
+        "invoke.. cannot run a query",
+        actor(f"""{NAME} using Accepts = lockstep::Accepts<Deposit, GetBalance>; void on(const GetBalance&, Query&) const {{}}
+                          void on(const Deposit&, Transaction& tx) {{ tx.invoke<«GetBalance|Deposit»>(ref<Bank>(1), {{}}); }}"""),
+    ),
+    "actor_index_field": (
+        "a field in an actor's Indexes must be an integer",
+        actor(
+            f'{NAME} {ACCEPTS} {HANDLER} «String|Time» best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;'
+        ),
+    ),
+    "unknown_actor_index": (
+        "Indexes have no index with this name",
+        actor(f"""{NAME} {ACCEPTS} int best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;
+                                void on(const Deposit&, GlobalQuery& q) const {{ std::ignore = q.by<Bank, «"bets"|"best"»>(); }}"""),
+    ),
+    "no_name": (
+        "actor type has no name; add `static constexpr auto name",
+        f"struct Bank {{ «|{NAME}» {ACCEPTS} {HANDLER} }}; constexpr ActorType type = actor_type<Bank>;",
+    ),
 }
 
 
 @pytest.fixture(scope="module")
 def compile_source(module_work):
-    command = [*compiler.split(), "-std=c++23", "-fsigned-char", f"-I{root}/base/include", f"-I{root}/actors", f"-I{build}/actors"]
+    command = [
+        *compiler.split(),
+        "-std=c++23",
+        "-fsigned-char",
+        f"-I{root}/base/include",
+        f"-I{root}/actors",
+        f"-I{build}/actors",
+    ]
     header = f"{module_work}/prelude.hpp"
     with open(header, "w") as file:
         file.write(PRELUDE)
     subprocess.run([*command, "-c", header, "-o", f"{header}.gch"], check=True)
-    return lambda source: subprocess.run([*command, "-include", header, "-fsyntax-only", "-xc++", "-"], input=source,
-                                         capture_output=True, text=True)
+    return lambda source: subprocess.run(
+        [*command, "-include", header, "-fsyntax-only", "-xc++", "-"], input=source, capture_output=True, text=True
+    )
 
 
 def version(source, is_wrong):
@@ -152,7 +245,9 @@ def version(source, is_wrong):
 
 
 def test_right_versions_compile(compile_source):
-    done = compile_source("".join(f"namespace {name}_case {{ {version(source, False)} }}\n" for name, (_, source) in CASES.items()))
+    done = compile_source(
+        "".join(f"namespace {name}_case {{ {version(source, False)} }}\n" for name, (_, source) in CASES.items())
+    )
     assert done.returncode == 0, done.stderr
 
 

@@ -29,9 +29,12 @@ def pytest_configure():
     os.environ.update(
         # Snapshots and checkpoints that depend on the machine's speed, or on earlier runs, would make the tests depend on
         # them too. See the fixture `idle_checkpoints`.
-        LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS="0", LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS="86400000", LOCKSTEP_CACHE="",
+        LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS="0",
+        LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS="86400000",
+        LOCKSTEP_CACHE="",
         # A command gives up just before the harness does, so that a failure shows the command's own error.
-        LOCKSTEP_TIMEOUT_MS=str((timeout_s - 10) * 1000))
+        LOCKSTEP_TIMEOUT_MS=str((timeout_s - 10) * 1000),
+    )
 
     def remember(process):
         exited = [each for each in processes if each.process.returncode is not None]
@@ -95,6 +98,7 @@ def module_work():
 @pytest.fixture
 def new_cluster(work):
     """A function that creates a Cluster in `work`. Its `settings` override cluster_settings."""
+
     def create(program, settings=None, tool=lockstep, **options):
         return Cluster(program, work, cluster_settings | (settings or {}), tool=tool, **options)
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks that the links, paths, metrics, alerts and log messages in the documentation exist, and that the SDK
 reference is complete."""
+
 import re
 
 from layers_test import LAYERS, ROOT, is_test_code
@@ -10,8 +11,13 @@ ALERTS = ROOT / "deploy/prometheus/alerts.yml"
 
 
 def files(*patterns):
-    return sorted(path for folder in FOLDERS for pattern in patterns for path in (ROOT / folder).rglob(pattern)
-                  if "node_modules" not in path.parts)
+    return sorted(
+        path
+        for folder in FOLDERS
+        for pattern in patterns
+        for path in (ROOT / folder).rglob(pattern)
+        if "node_modules" not in path.parts
+    )
 
 
 def read(path):
@@ -20,8 +26,9 @@ def read(path):
 
 PAGES = sorted(ROOT.glob("*.md")) + files("*.md")
 # The production sources, with adjacent string literals joined.
-CODE = "".join(re.sub(r'"\s+"', "", read(path)) for path in files("*.[ch]pp")
-               if not is_test_code(str(path.relative_to(ROOT))))
+CODE = "".join(
+    re.sub(r'"\s+"', "", read(path)) for path in files("*.[ch]pp") if not is_test_code(str(path.relative_to(ROOT)))
+)
 
 
 def anchors(page):
@@ -63,15 +70,20 @@ def test_sources_name_existing_files():
 
 
 def test_references_from_sources():
-    sources = [ROOT / "dev", *files("*.[ch]pp", "*.py", "*.sh", "*.yml", "*.yaml", "*.toml", "*.service", "Containerfile",
-                                    "meson.build")]
+    sources = [
+        ROOT / "dev",
+        *files("*.[ch]pp", "*.py", "*.sh", "*.yml", "*.yaml", "*.toml", "*.service", "Containerfile", "meson.build"),
+    ]
     check(sources, r"(?<![\w/])docs/[\w/-]+\.\w+(?:#[\w-]+)?", path_exists)
 
 
 def test_metrics():
     # lockstep_add_schema is a CMake function.
-    check([*PAGES, ALERTS], r"(?<![\w/])lockstep_(?!add_schema)\w+",
-               lambda _, name: f'"{name.removesuffix("_bucket")}"' in CODE)
+    check(
+        [*PAGES, ALERTS],
+        r"(?<![\w/])lockstep_(?!add_schema)\w+",
+        lambda _, name: f'"{name.removesuffix("_bucket")}"' in CODE,
+    )
 
 
 def test_alerts():
@@ -81,16 +93,22 @@ def test_alerts():
 
 def test_log_messages():
     # The log messages are quoted in the first column of the two-column tables.
-    check([ROOT / "docs/guides/troubleshooting.md"], r"(?m)^\| (`[^|]+`) \|[^|\n]+\|$",
-               lambda _, cell: all(quote in CODE for quote in re.findall(r"`(.+?)`", cell)))
+    check(
+        [ROOT / "docs/guides/troubleshooting.md"],
+        r"(?m)^\| (`[^|]+`) \|[^|\n]+\|$",
+        lambda _, cell: all(quote in CODE for quote in re.findall(r"`(.+?)`", cell)),
+    )
 
 
 def test_sdk_reference():
     reference = read(ROOT / "docs/reference/sdk.md")
     headers = [*(ROOT / "actors/lockstep").glob("*.hpp"), *(ROOT / "clients/cpp/include/lockstep").glob("*.hpp")]
     wanted = [rf"[`/]{header.name}" for header in headers]
-    for header, name, variable in (("context", "Context", "cx"), ("query", "Query", "q"),
-                                   ("test_kit", "TestKitCore", "kit")):
+    for header, name, variable in (
+        ("context", "Context", "cx"),
+        ("query", "Query", "q"),
+        ("test_kit", "TestKitCore", "kit"),
+    ):
         public = re.search(rf"(?s)\nclass {name} {{(.*?)\n private:", read(ROOT / f"actors/lockstep/{header}.hpp"))[1]
         functions = re.findall(r"(?m)^  (?![ /])[^(\n]* ([a-z_]+)\(", public)
         assert "now" in functions

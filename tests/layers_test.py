@@ -5,6 +5,7 @@ A folder may include its own headers and those of earlier layers. Folders in the
 Test code (*_test.cpp and testing/) may include anything, and only test code may include it.
 The precompiled headers may include anything.
 """
+
 import pathlib
 import re
 
@@ -13,13 +14,35 @@ INCLUDE_PATH = [ROOT, ROOT / "actors", ROOT / "base/include", ROOT / "clients/cp
 
 # For each parent folder: the layers of its subfolders, lowest first.
 LAYERS = {
-    "": ["base schemas", "actors journal consensus", "clients runtime", "protocols", "replay", "backup test_kit", "server",
-         "tools", "examples", "tests bench"],
+    "": [
+        "base schemas",
+        "actors journal consensus",
+        "clients runtime",
+        "protocols",
+        "replay",
+        "backup test_kit",
+        "server",
+        "tools",
+        "examples",
+        "tests bench",
+    ],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
     "replay": ["core", "debugger", "checks export releases"],
     "protocols": ["json", "http redis"],
-    "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "crash", "perimeter", "executor", "storage", "upgrade",
-                "cluster"],
+    "runtime": [
+        "ring",
+        "memory",
+        "io",
+        "log",
+        "core",
+        "sequencer",
+        "crash",
+        "perimeter",
+        "executor",
+        "storage",
+        "upgrade",
+        "cluster",
+    ],
     "server": ["config", "host", "startup", "upgrade", "admin", "node"],
 }
 
@@ -67,8 +90,9 @@ def types_in(text):
             namespaces.append(opened[1])
         elif line.startswith("}  // namespace"):
             namespaces.pop()
-        elif (defined := re.match(r"(?:class|struct|enum class) (\w+)(?: final)? (?:\{|:(?![^{]*;))", line)) \
-                and all(namespaces):
+        elif (defined := re.match(r"(?:class|struct|enum class) (\w+)(?: final)? (?:\{|:(?![^{]*;))", line)) and all(
+            namespaces
+        ):
             yield "::".join([*namespaces, defined[1]])
 
 

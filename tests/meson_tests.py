@@ -15,12 +15,16 @@ SUITES = {"node", "unit", "simulation", "source", "readme", "end_to_end", "campa
 
 
 def print_targets(build, *suites):
-    tests, targets = (json.loads(Path(build, f"meson-info/intro-{name}.json").read_text()) for name in ("tests", "targets"))
+    tests, targets = (
+        json.loads(Path(build, f"meson-info/intro-{name}.json").read_text()) for name in ("tests", "targets")
+    )
     needed = set()
     for test in tests:
         test_suites = {suite.partition(":")[2] for suite in test["suite"]} - {""}
         if not test_suites & SUITES:
-            sys.exit(f"./dev would never run the test {test['name']}; give it one of the suites {', '.join(sorted(SUITES))}")
+            sys.exit(
+                f"./dev would never run the test {test['name']}; give it one of the suites {', '.join(sorted(SUITES))}"
+            )
         if test_suites & set(suites):
             needed.update(test["depends"])
     for target in targets:

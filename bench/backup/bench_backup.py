@@ -22,7 +22,11 @@ Cost = collections.namedtuple("Cost", "rate cpu_ns lag_ms")
 
 
 def cpu_ns(processes):
-    return sum(int(path.read_text().split()[0]) for each in processes for path in Path(f"/proc/{each.process.pid}/task").glob("*/schedstat"))
+    return sum(
+        int(path.read_text().split()[0])
+        for each in processes
+        for path in Path(f"/proc/{each.process.pid}/task").glob("*/schedstat")
+    )
 
 
 def follow(run, work):
@@ -49,7 +53,9 @@ def follow(run, work):
 
     peak = measure(False, 2_000_000).rate
     half = int(peak) * 10, "--rate", int(peak / 2), "--depth", 1024
-    plain, backed_up = run.alternate([lambda: measure(False, *half), lambda: measure(True, *half)], key=lambda cost: cost.cpu_ns)
+    plain, backed_up = run.alternate(
+        [lambda: measure(False, *half), lambda: measure(True, *half)], key=lambda cost: cost.cpu_ns
+    )
     status = run_json(bank, "backup", "status", location)
     run.compare("rate with a backup", "/s", backed_up.rate, "half the peak", peak / 2, at_least=0.98)
     run.compare("lag when the load ends", " ms", backed_up.lag_ms, "limit", 2000, at_most=1)
@@ -97,7 +103,11 @@ def export(run, work):
         load(server, 1, "--connections", "1")  # The end is not at the snapshot, so the commands load the whole state.
 
     def peak_mib(*arguments):
-        child = subprocess.Popen([program, "state", *arguments, "--data", f"{work}/data"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        child = subprocess.Popen(
+            [program, "state", *arguments, "--data", f"{work}/data"],
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
         _, status, usage = os.wait4(child.pid, 0)
         return usage.ru_maxrss / 1024 if status == 0 else fatal(f"state {' '.join(arguments)} failed")
 
@@ -111,5 +121,11 @@ def export(run, work):
 
 
 if __name__ == "__main__":
-    Run("backup", __doc__, [follow, restore, export],
-        lambda parser: parser.add_argument("--mib", type=int, default=1024, help="state size of the restore (default: 1024)")).execute()
+    Run(
+        "backup",
+        __doc__,
+        [follow, restore, export],
+        lambda parser: parser.add_argument(
+            "--mib", type=int, default=1024, help="state size of the restore (default: 1024)"
+        ),
+    ).execute()

@@ -29,13 +29,25 @@ WORKLOADS = {
     "refused-transaction": ("refused-transaction", "replay", "the same transfer, refused by the payee"),
     "call": ("call", "replay", "the same transfer, by call"),
     "refused-call": ("refused-call", "replay", "the same call, refused by the payee"),
-    "remote-call": ("remote-call", "replay", "a transfer by a call to another group: both executors, with the relay's queries"),
+    "remote-call": (
+        "remote-call",
+        "replay",
+        "a transfer by a call to another group: both executors, with the relay's queries",
+    ),
     "top-ten": ("top-ten", "replay", "a query that reads the first ten of a million actors in an index"),
     "leader": (None, "leader 1024", "a leader that serves the bank's requests, with 1,024 in flight"),
     "follower": (None, "follower 1024", "its follower"),
     "leader-lone": (None, "leader 1", "a leader with one request in flight"),
-    "sequencer": (None, "sequencer 1024", "the first thread of a leader with dedicated threads, for requests from a second perimeter"),
-    "shared-memory": (None, "shared-memory 1", "a lone deposit with durability none, from the poll that finds it to its reply"),
+    "sequencer": (
+        None,
+        "sequencer 1024",
+        "the first thread of a leader with dedicated threads, for requests from a second perimeter",
+    ),
+    "shared-memory": (
+        None,
+        "shared-memory 1",
+        "a lone deposit with durability none, from the poll that finds it to its reply",
+    ),
 }
 
 # An instruction belongs to the first component that matches the name of its source file, or else the name of its
@@ -63,8 +75,12 @@ REPORTED = [*list(COMPONENTS)[1:], OTHER]
 RECORDED = pathlib.Path(__file__).with_name("recorded.json")
 TOLERANCE = 0.03
 # (workload, limit, other workload): the count may be at most the limit, times that of the other workload if there is one.
-LIMITS = [("transaction", 0.7, "call"), ("refused-transaction", 1.3, "transaction"), ("refused-call", 1.3, "call"),
-          ("top-ten", 50_000, None)]
+LIMITS = [
+    ("transaction", 0.7, "call"),
+    ("refused-transaction", 1.3, "transaction"),
+    ("refused-call", 1.3, "call"),
+    ("top-ten", 50_000, None),
+]
 SKIPPED = 77  # The exit status of a check that had nothing to compare with.
 
 
@@ -128,19 +144,27 @@ class Profile:
                         counter.update({event: count * share for event, count in cost.items()})
 
         def divided(cost):
-            return {"instructions": round(cost["instructions"] / requests, 1), "misses": round(cost["misses"] / requests, 2)}
+            return {
+                "instructions": round(cost["instructions"] / requests, 1),
+                "misses": round(cost["misses"] / requests, 2),
+            }
 
         ranked = sorted(functions, key=lambda name: -functions[name]["instructions"])[:top]
-        return {"requests": requests, **divided(total),
-                "components": {name: divided(cost) for name, cost in components.items()},
-                "functions": [{"name": name, **divided(functions[name])} for name in ranked]}
+        return {
+            "requests": requests,
+            **divided(total),
+            "components": {name: divided(cost) for name, cost in components.items()},
+            "functions": [{"name": name, **divided(functions[name])} for name in ranked],
+        }
 
 
 def run(*command):
     # The environment is empty because its size moves the stack, and its variables can configure malloc.
     result = subprocess.run(command, env={}, capture_output=True, text=True)
     if result.returncode != 0:
-        sys.exit(f"instructions: {' '.join(map(str, command))} failed with status {result.returncode}:\n{result.stderr}")
+        sys.exit(
+            f"instructions: {' '.join(map(str, command))} failed with status {result.returncode}:\n{result.stderr}"
+        )
     return result.stdout.strip()
 
 
@@ -153,9 +177,20 @@ def count(options, name):
             counted = options.program, command, journal, f"{work}/data"
         else:
             counted = "--collect-atstart=no", options.program.with_name("served_cluster"), *command.split()
-        requests = run(shutil.which("valgrind"), "--quiet", "--tool=callgrind", "--instr-atstart=no", "--cache-sim=yes",
-                       "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64", "--compress-strings=no",
-                       "--compress-pos=no", f"--callgrind-out-file={work}/out", *counted)
+        requests = run(
+            shutil.which("valgrind"),
+            "--quiet",
+            "--tool=callgrind",
+            "--instr-atstart=no",
+            "--cache-sim=yes",
+            "--I1=32768,8,64",
+            "--D1=32768,8,64",
+            "--LL=1048576,16,64",
+            "--compress-strings=no",
+            "--compress-pos=no",
+            f"--callgrind-out-file={work}/out",
+            *counted,
+        )
         os.replace(f"{work}/out.1", profile)
     return Profile(profile).per_request(int(requests), options.functions)
 
@@ -196,25 +231,51 @@ def check(results, recorded):
         value = results[name]["instructions"] / (results[other]["instructions"] if other else 1)
         if value > limit:
             statuses.add(1)
-            print(f"{name}: {value:,.2f}{f' times {other}' if other else ''} is over the limit of {limit:,}", file=sys.stderr)
+            print(
+                f"{name}: {value:,.2f}{f' times {other}' if other else ''} is over the limit of {limit:,}",
+                file=sys.stderr,
+            )
     return min(statuses, default=0)
 
 
 def parse_options():
     parser = argparse.ArgumentParser(
-        prog="./dev bench instructions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog="workloads:\n" + "\n".join(f"  {name:22}{row[2]}" for name, row in WORKLOADS.items()))
-    parser.add_argument("--program", type=pathlib.Path, default="build/main/bench/instructions/fixed_journal",
-                        metavar="FILE", help="the build of fixed_journal to measure, with served_cluster beside it (default: %(default)s)")
-    parser.add_argument("--out", type=pathlib.Path, default="build/bench-results/instructions", metavar="DIR",
-                        help="where to keep WORKLOAD.callgrind, for callgrind_annotate (default: %(default)s)")
-    parser.add_argument("--only", nargs="+", choices=WORKLOADS, default=list(WORKLOADS), metavar="WORKLOAD",
-                        help="the workloads to count (default: all)")
+        prog="./dev bench instructions",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog="workloads:\n" + "\n".join(f"  {name:22}{row[2]}" for name, row in WORKLOADS.items()),
+    )
+    parser.add_argument(
+        "--program",
+        type=pathlib.Path,
+        default="build/main/bench/instructions/fixed_journal",
+        metavar="FILE",
+        help="the build of fixed_journal to measure, with served_cluster beside it (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--out",
+        type=pathlib.Path,
+        default="build/bench-results/instructions",
+        metavar="DIR",
+        help="where to keep WORKLOAD.callgrind, for callgrind_annotate (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        choices=WORKLOADS,
+        default=list(WORKLOADS),
+        metavar="WORKLOAD",
+        help="the workloads to count (default: all)",
+    )
     parser.add_argument("--functions", type=int, default=0, metavar="N", help="list the N most expensive functions")
     parser.add_argument("--json", action="store_true", help="print the results as JSON")
     mode = parser.add_mutually_exclusive_group()
-    mode.add_argument("--check", action="store_true", help=f"exit with 1 if a count is over {TOLERANCE:.0%}% above its "
-                      f"recorded value, or with {SKIPPED} if this compiler has no recorded value")
+    mode.add_argument(
+        "--check",
+        action="store_true",
+        help=f"exit with 1 if a count is over {TOLERANCE:.0%}% above its "
+        f"recorded value, or with {SKIPPED} if this compiler has no recorded value",
+    )
     mode.add_argument("--record", action="store_true", help=f"store the counts for this compiler in {RECORDED.name}")
     return parser.parse_args()
 
@@ -237,7 +298,9 @@ def main():
     else:
         print_tables(platform, results)
     if options.record:
-        recorded.setdefault(platform, {}).update({name: round(result["instructions"]) for name, result in results.items()})
+        recorded.setdefault(platform, {}).update(
+            {name: round(result["instructions"]) for name, result in results.items()}
+        )
         RECORDED.write_text(json.dumps(recorded, indent=2, sort_keys=True) + "\n")
     return check(results, recorded[platform]) if options.check else 0
 

@@ -55,16 +55,20 @@ def measure(series, program, cases, rounds):
 
 
 def command_cases(data, messages):
-    commands = [Case("replay verify", ["replay", "verify"]),
-                Case("replay blame of one account", ["replay", "blame", "bank.Branch/0.accounts[0]"], goal=1.5),
-                Case("state show, from the nearest snapshot", ["state", "show", "--at", str(messages)]),
-                *(Case(f"replay verify --jobs {jobs}", ["replay", "verify", "--jobs", str(jobs)]) for jobs in (1, 2, 4))]
+    commands = [
+        Case("replay verify", ["replay", "verify"]),
+        Case("replay blame of one account", ["replay", "blame", "bank.Branch/0.accounts[0]"], goal=1.5),
+        Case("state show, from the nearest snapshot", ["state", "show", "--at", str(messages)]),
+        *(Case(f"replay verify --jobs {jobs}", ["replay", "verify", "--jobs", str(jobs)]) for jobs in (1, 2, 4)),
+    ]
     return [case._replace(arguments=[*case.arguments, "--data", data]) for case in commands]
 
 
 def commands(options, work):
     bank, data, parts = f"{options.build}/examples/bank/bank", f"{work}/bank", 8
-    config = write_config(f"{work}/bank.toml", {"snapshots.every_bytes": 0, "snapshots.keep": parts, "snapshots.journal_bytes": 1 << 50})
+    config = write_config(
+        f"{work}/bank.toml", {"snapshots.every_bytes": 0, "snapshots.keep": parts, "snapshots.journal_bytes": 1 << 50}
+    )
     rows, messages = [], 0
     for new_parts in (parts // 4, parts - parts // 4):
         with node.Node(bank, data, "--config", config, "--durability", "write") as server:
@@ -85,21 +89,33 @@ def history(options, work):
     positions = run_json(bank, "journal", "info", "--quick", data)["positions"]
     first, last = positions["first"]["seq"], positions["last"]["seq"]
     series = f"bank, seq {first:,} to {last:,}, {len(positions['snapshots'])} snapshots"
-    rows = measure(series, bank, [Case("replay verify --jobs 1", ["replay", "verify", "--jobs", "1", "--data", data])], 1)
+    rows = measure(
+        series, bank, [Case("replay verify --jobs 1", ["replay", "verify", "--jobs", "1", "--data", data])], 1
+    )
     os.environ["LOCKSTEP_CACHE"] = f"{work}/cache"
 
     def show(seq):
         return sample(bank, Case("", ["state", "show", "bank.Branch/3", "--at", str(seq), "--data", data]))
 
     chosen = random.Random(1)
-    pairs = [(show(seq), show(seq + chosen.randint(-nearby, nearby)))
-             for seq in chosen.sample(range(first + nearby, last - nearby), questions)]
+    pairs = [
+        (show(seq), show(seq + chosen.randint(-nearby, nearby)))
+        for seq in chosen.sample(range(first + nearby, last - nearby), questions)
+    ]
     for name, goal, taken in zip(("at a random position", f"within {nearby} requests of it"), (0.1, 0.01), zip(*pairs)):
         for summary in statistics.median, max:
             seconds = summary(each[0] for each in taken)
             ratio = seconds / rows[0].seconds
-            rows.append(Row(series, f"state show {name}, {summary.__name__} of {questions}", seconds, ratio,
-                            max(each[1] for each in taken), f"{goal}: {'met' if ratio <= goal else 'missed'}"))
+            rows.append(
+                Row(
+                    series,
+                    f"state show {name}, {summary.__name__} of {questions}",
+                    seconds,
+                    ratio,
+                    max(each[1] for each in taken),
+                    f"{goal}: {'met' if ratio <= goal else 'missed'}",
+                )
+            )
     print_table([series, "seconds", "x replay", "peak MiB", "goal"], [row[1:] for row in rows[1:]])
     os.environ["LOCKSTEP_CACHE"] = ""
     return rows
@@ -110,8 +126,10 @@ def bisect(options, work):
     with Cluster(cards, work, {"cluster.election_ms": 5000}, start=False) as cluster:
         good, bad = diverge(cluster, options.messages)
     print("\n" + node.run(cards, "journal", "info", good), end="")
-    cases = [Case("replay verify of one bundle", ["replay", "verify", "--data", good]),
-             Case("replay bisect", ["replay", "bisect", good, bad], status=1, goal=3)]
+    cases = [
+        Case("replay verify of one bundle", ["replay", "verify", "--data", good]),
+        Case("replay bisect", ["replay", "bisect", good, bad], status=1, goal=3),
+    ]
     return measure(f"cards, diverged after {options.messages:,} messages", cards, cases, options.rounds)
 
 

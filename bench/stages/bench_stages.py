@@ -32,14 +32,35 @@ def stage_of(thread, stack):
 
 def measure(bank, work, seconds):
     """Returns the nanoseconds per request of each stage. Threads do not spin, so waiting is not counted."""
-    settings = {"threads.perimeters": 4, "threads.executors": 1, "threads.layout": "dedicated",
-                "threads.spin_us": 0, "cluster.election_ms": 1000}
+    settings = {
+        "threads.perimeters": 4,
+        "threads.executors": 1,
+        "threads.layout": "dedicated",
+        "threads.spin_us": 0,
+        "cluster.election_ms": 1000,
+    }
     with Cluster(bank, work, settings) as cluster:
         leader = cluster.leader()
         load = (bank, "bench", "--connect", cluster.address(leader), "--connections", "16", "--depth", "256", "--json")
         requests = int(json.loads(run(*load, "--requests", "500000"))["rate"] * seconds)
-        done = capture("perf", "record", "-g", "-N", "-e", "cpu-clock", "-c", str(SAMPLE_NS), "-o", f"{work}/samples",
-                       "-p", str(cluster.nodes[leader].process.pid), "--", *load, "--requests", str(requests))
+        done = capture(
+            "perf",
+            "record",
+            "-g",
+            "-N",
+            "-e",
+            "cpu-clock",
+            "-c",
+            str(SAMPLE_NS),
+            "-o",
+            f"{work}/samples",
+            "-p",
+            str(cluster.nodes[leader].process.pid),
+            "--",
+            *load,
+            "--requests",
+            str(requests),
+        )
     if done.returncode != 0 or json.loads(done.stdout)["replied"] != requests:
         sys.exit(f"bench_stages: the profiled run failed:\n{done.stdout}{done.stderr}")
     samples = run("perf", "script", "-i", f"{work}/samples", "-F", "comm,ip,sym", "--no-inline")
@@ -53,9 +74,11 @@ def measure(bank, work, seconds):
 
 
 def print_model(cost_ns):
-    print("\nMODEL, not measured: ceilings in million requests per second. It assumes evenly loaded shards and\n"
-          "connections, no extra cost for more executors, and a disk and a network that keep up.\n\n"
-          "cores  perimeters  executors  sequencer's thread  all executors  ceiling")
+    print(
+        "\nMODEL, not measured: ceilings in million requests per second. It assumes evenly loaded shards and\n"
+        "connections, no extra cost for more executors, and a disk and a network that keep up.\n\n"
+        "cores  perimeters  executors  sequencer's thread  all executors  ceiling"
+    )
     for cores, perimeters, executors in HOSTS:
         serial = 1000 / (cost_ns["sequencer"] + cost_ns["journal and replicator"] + cost_ns["perimeter"] / perimeters)
         parallel = 1000 * executors / cost_ns["executor"]
@@ -69,11 +92,15 @@ def main():
     parser.add_argument("--seconds", type=float, default=5, help="duration of the profiled run, at most 20")
     options, _ = parser.parse_known_args()
     if not shutil.which("perf") or capture("perf", "stat", "-e", "cpu-clock", "true").returncode != 0:
-        return print("skipped: perf cannot run; install linux-perf, and run as root or lower kernel.perf_event_paranoid")
+        return print(
+            "skipped: perf cannot run; install linux-perf, and run as root or lower kernel.perf_event_paranoid"
+        )
     with tempfile.TemporaryDirectory(dir=options.build) as work:
         cost_ns = measure(f"{options.build}/examples/bank/bank", work, min(options.seconds, 20))
     print("Measured CPU time per request on the leader, with 4,096 requests in flight:")
-    Report(options.out).table("stages", ("stage", "ns_per_request"), [(stage, round(ns)) for stage, ns in cost_ns.items()])
+    Report(options.out).table(
+        "stages", ("stage", "ns_per_request"), [(stage, round(ns)) for stage, ns in cost_ns.items()]
+    )
     print_model(cost_ns)
 
 

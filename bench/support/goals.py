@@ -16,12 +16,17 @@ class Run:
     def __init__(self, name, description, workloads, add_options=lambda parser: None):
         self._name, self._workloads = name, {workload.__name__.replace("_", "-"): workload for workload in workloads}
         parser = argparse.ArgumentParser(
-            prog=f"./dev bench {name} --", description=description, formatter_class=argparse.RawDescriptionHelpFormatter,
-            epilog="workloads:\n" + "\n".join(f"  {key:16}{value.__doc__}" for key, value in self._workloads.items()))
+            prog=f"./dev bench {name} --",
+            description=description,
+            formatter_class=argparse.RawDescriptionHelpFormatter,
+            epilog="workloads:\n" + "\n".join(f"  {key:16}{value.__doc__}" for key, value in self._workloads.items()),
+        )
         parser.add_argument("build", help=argparse.SUPPRESS)
         parser.add_argument("--out", required=True, help=argparse.SUPPRESS)
         parser.add_argument("--only", nargs="+", choices=self._workloads, metavar="WORKLOAD", help="default: all")
-        parser.add_argument("--rounds", type=int, default=3, help="samples per case; the median is reported (default: 3)")
+        parser.add_argument(
+            "--rounds", type=int, default=3, help="samples per case; the median is reported (default: 3)"
+        )
         add_options(parser)
         self.options = parser.parse_args()
         if self.options.rounds < 1:
@@ -45,8 +50,14 @@ class Run:
         else:
             ratio = measured / reference
             met = ratio >= at_least if at_least else ratio <= at_most
-            row = (workload, f"{measured:,.0f}{unit}", f"{label}: {reference:,.0f}{unit}", f"{ratio:.2f}", goal,
-                   "met" if met else "missed")
+            row = (
+                workload,
+                f"{measured:,.0f}{unit}",
+                f"{label}: {reference:,.0f}{unit}",
+                f"{ratio:.2f}",
+                goal,
+                "met" if met else "missed",
+            )
         self._rows.append(row)
         print("    " + "; ".join(filter(None, row)), file=sys.stderr)
 

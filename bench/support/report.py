@@ -53,7 +53,15 @@ class Report:
         """Plots {name: [(x, y)]}. The y axis is logarithmic if the values span more than a factor of 100."""
         values = [y for points in lines.values() for _, y in points]
         is_wide = values and 0 < 100 * min(values) < max(values)
-        self._plot(subject, title, x_label, y_label, lines, "set logscale x 2\n" + "set logscale y\n" * bool(is_wide), "linespoints")
+        self._plot(
+            subject,
+            title,
+            x_label,
+            y_label,
+            lines,
+            "set logscale x 2\n" + "set logscale y\n" * bool(is_wide),
+            "linespoints",
+        )
 
     def percentiles(self, subject, title, curves):
         """Plots {name: [(microseconds, quantile, cumulative count)]}, and saves each curve for HdrHistogram's plotter."""
@@ -63,16 +71,28 @@ class Report:
                 for us, share, count in curve:
                     inverse = f" {1 / (1 - share):14.2f}" if share < 1 else ""
                     file.write(f"{us:12.3f} {share:.12f} {count:10}{inverse}\n")
-        lines = {name: [(1 / (1 - share), us) for us, share, _ in curve if share < 1 and us > 0] for name, curve in curves.items()}
-        self._plot(subject, title, "percentile", "microseconds", lines,
-                   "set logscale xy\nset xtics ('0' 1, '90' 10, '99' 100, '99.9' 1000, '99.99' 10000, '99.999' 100000)\n", "lines")
+        lines = {
+            name: [(1 / (1 - share), us) for us, share, _ in curve if share < 1 and us > 0]
+            for name, curve in curves.items()
+        }
+        self._plot(
+            subject,
+            title,
+            "percentile",
+            "microseconds",
+            lines,
+            "set logscale xy\nset xtics ('0' 1, '90' 10, '99' 100, '99.9' 1000, '99.99' 10000, '99.999' 100000)\n",
+            "lines",
+        )
 
     def _plot(self, subject, title, x_label, y_label, lines, settings, style):
         """Keeps the gnuplot script, which can be edited and drawn again without measuring."""
         if not (lines := {name: points for name, points in lines.items() if points}):
             return print(f'bench: skipping the empty plot "{title}"', file=sys.stderr)
-        script = ("set terminal svg size 900,520 dynamic noenhanced background rgb 'white'\nset grid\nset key below\n"
-                  f"set title {quoted(title)}\nset xlabel {quoted(x_label)}\nset ylabel {quoted(y_label)}\n{settings}")
+        script = (
+            "set terminal svg size 900,520 dynamic noenhanced background rgb 'white'\nset grid\nset key below\n"
+            f"set title {quoted(title)}\nset xlabel {quoted(x_label)}\nset ylabel {quoted(y_label)}\n{settings}"
+        )
         for index, points in enumerate(lines.values()):
             script += f"$line{index} << EOD\n" + "".join(f"{x:.6g} {y:.6g}\n" for x, y in points) + "EOD\n"
         plots = [f"$line{index} using 1:2 with {style} title {quoted(name)}" for index, name in enumerate(lines)]
@@ -115,7 +135,9 @@ def fit_usl(points):
         solution = dict.fromkeys(range(3), 0) | dict(zip(used, least_squares(rows)))
         least = min((1, 2), key=solution.get)
         if solution[least] >= 0:
-            return Usl(1 / solution[0], solution[1] / solution[0], solution[2] / solution[0]) if solution[0] > 0 else None
+            return (
+                Usl(1 / solution[0], solution[1] / solution[0], solution[2] / solution[0]) if solution[0] > 0 else None
+            )
         used.remove(least)
 
 
@@ -133,8 +155,11 @@ def usl_lines(points):
     if not (fit := fit_usl(points)):
         return {"measured": points}
     top = 1.2 * max(rate for _, rate in points)
-    return {"measured": points, "fit": [(n, fit.rate(n)) for n, _ in points],
-            "linear": [(n, fit.gamma * n) for n, _ in points if fit.gamma * n <= top]}
+    return {
+        "measured": points,
+        "fit": [(n, fit.rate(n)) for n, _ in points],
+        "linear": [(n, fit.gamma * n) for n, _ in points if fit.gamma * n <= top],
+    }
 
 
 def grouped(rows, *columns):
@@ -146,6 +171,7 @@ def grouped(rows, *columns):
 
 def report_table(report, title, rows):
     """Prints one column per figure, as "median (best)". Plots a table that has an x axis."""
+
     def cell(found):
         median, best = (number(float(found[column])) for column in ("median", "best"))
         return median if found["samples"] == "1" else f"{median} ({best})"
@@ -153,15 +179,24 @@ def report_table(report, title, rows):
     x_label, figures, lines = rows[0]["x_label"], grouped(rows, "figure"), []
     for cells in grouped(rows, "row", "x").values():
         by_figure = {each["figure"]: cell(each) for each in cells}
-        lines.append([cells[0]["row"], *[float(cells[0]["x"])] * bool(x_label), *(by_figure.get(name, "") for name in figures),
-                      "/".join(grouped(cells, "samples")), max(int(each["dropped"]) for each in cells)])
+        lines.append(
+            [
+                cells[0]["row"],
+                *[float(cells[0]["x"])] * bool(x_label),
+                *(by_figure.get(name, "") for name in figures),
+                "/".join(grouped(cells, "samples")),
+                max(int(each["dropped"]) for each in cells),
+            ]
+        )
     print_table([title, *[x_label] * bool(x_label), *figures, "samples", "dropped"], lines)
     if not x_label:
         return
-    curves = {name: [(float(each["x"]), float(each["median"])) for each in points]
-              for name, points in grouped(rows, "row", *["figure"] * (len(figures) > 1)).items()}
+    curves = {
+        name: [(float(each["x"]), float(each["median"])) for each in points]
+        for name, points in grouped(rows, "row", *["figure"] * (len(figures) > 1)).items()
+    }
     if title.startswith("scalability"):
-        points, = curves.values()
+        (points,) = curves.values()
         print("universal scalability law:", describe_usl(points))
         curves = usl_lines(points)
     if any(len(points) > 1 for points in curves.values()):
@@ -178,9 +213,14 @@ def main(directory):
     for title, rows in grouped(read("figures"), "table").items():
         report_table(report, title, rows)
     for title, rows in grouped(read("latencies"), "plot").items():
-        report.percentiles(title, title, {
-            name: [(float(each["microseconds"]), float(each["quantile"]), int(each["count"])) for each in points]
-            for name, points in grouped(rows, "line").items()})
+        report.percentiles(
+            title,
+            title,
+            {
+                name: [(float(each["microseconds"]), float(each["quantile"]), int(each["count"])) for each in points]
+                for name, points in grouped(rows, "line").items()
+            },
+        )
 
 
 if __name__ == "__main__":

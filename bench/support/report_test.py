@@ -51,10 +51,14 @@ def test_the_plot_cuts_off_linear_scaling():
 
 def test_figures_become_columns(tmp_path, capsys):
     (tmp_path / "latencies.csv").write_text("plot,line,microseconds,quantile,count\n")
-    (tmp_path / "figures.csv").write_text("table,row,x_label,x,figure,median,best,samples,dropped\n"
-                                          '"a, b",ours,,0,p50 us,1.5,1.25,3,1\n"a, b",ours,,0,p99 us,2000,1000,3,1\n'
-                                          '"a, b",other,,0,p99 us,7,7,1,0\n')
+    (tmp_path / "figures.csv").write_text(
+        "table,row,x_label,x,figure,median,best,samples,dropped\n"
+        '"a, b",ours,,0,p50 us,1.5,1.25,3,1\n"a, b",ours,,0,p99 us,2000,1000,3,1\n'
+        '"a, b",other,,0,p99 us,7,7,1,0\n'
+    )
     main(tmp_path)
-    assert capsys.readouterr().out.splitlines()[-3:] == ["a, b       p50 us         p99 us  samples  dropped",
-                                                         "ours   1.5 (1.25)  2,000 (1,000)        3        1",
-                                                         "other                          7        1        0"]
+    assert capsys.readouterr().out.splitlines()[-3:] == [
+        "a, b       p50 us         p99 us  samples  dropped",
+        "ours   1.5 (1.25)  2,000 (1,000)        3        1",
+        "other                          7        1        0",
+    ]

@@ -30,6 +30,7 @@ def fatal(message):
 
 def exit_on_signals():
     """Turns SIGTERM and SIGHUP into SystemExit, so that the servers are stopped and their data is removed."""
+
     def handle(number, _frame):
         for each in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(each, signal.SIG_IGN)
@@ -90,7 +91,9 @@ class Server:
 
 def run_load(command):
     try:
-        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=LOAD_TIMEOUT_S)
+        done = subprocess.run(
+            command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=LOAD_TIMEOUT_S
+        )
     except subprocess.TimeoutExpired:
         fatal(f"{' '.join(command)} timed out after {LOAD_TIMEOUT_S} s")
     if done.returncode != 0:
@@ -110,8 +113,20 @@ def load_sample(figures, hgrm, hgrm_units_per_us=1):
 def native_load(program, address, requests, *arguments):
     """Runs `program bench`, which fails unless every request gets a reply."""
     with tempfile.NamedTemporaryFile() as hgrm:
-        report = run_load([program, "bench", "--connect", address, "--requests", str(requests), "--json",
-                           "--hgrm", hgrm.name, *map(str, arguments)])
+        report = run_load(
+            [
+                program,
+                "bench",
+                "--connect",
+                address,
+                "--requests",
+                str(requests),
+                "--json",
+                "--hgrm",
+                hgrm.name,
+                *map(str, arguments),
+            ]
+        )
         return load_sample(json.loads(report), hgrm.name, hgrm_units_per_us=1000)
 
 
@@ -124,8 +139,25 @@ class RespServer(Server):
         self.process, self.port = process, port
 
     def load(self, test, pipeline, requests):
-        text = run_load(["redis-benchmark", "-p", str(self.port), "-t", test, "-n", str(requests), "-P", str(pipeline),
-                         "-c", str(CONNECTIONS), "-r", str(self.keys), "-d", str(VALUE_BYTES)]).replace("\r", "\n")
+        text = run_load(
+            [
+                "redis-benchmark",
+                "-p",
+                str(self.port),
+                "-t",
+                test,
+                "-n",
+                str(requests),
+                "-P",
+                str(pipeline),
+                "-c",
+                str(CONNECTIONS),
+                "-r",
+                str(self.keys),
+                "-d",
+                str(VALUE_BYTES),
+            ]
+        ).replace("\r", "\n")
         rate = re.search(r"throughput summary: ([\d.]+) requests per second", text)
         lines = re.findall(r"^([\d.]+)% <= ([\d.]+) milliseconds \(cumulative count (\d+)\)", text, re.M)
         summary = re.search(r"avg +min +p50 +p95 +p99 +max\n(.+)", text)
@@ -143,8 +175,9 @@ class RespServer(Server):
         self.resume()
         self.keys = keys
         command = Redis.encode("SET", "key:" + "0" * 12, "x" * VALUE_BYTES).replace(b"0" * 12, b"%012d")
-        with subprocess.Popen(["redis-cli", "-p", str(self.port), "--pipe"], stdin=subprocess.PIPE,
-                              stdout=subprocess.PIPE) as pipe:
+        with subprocess.Popen(
+            ["redis-cli", "-p", str(self.port), "--pipe"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        ) as pipe:
             pipe.stdin.writelines(command % key for key in range(keys))
             summary = pipe.communicate()[0].decode()
         if f"errors: 0, replies: {keys}" not in summary:
@@ -163,8 +196,26 @@ class RespServer(Server):
 class RedisServer(RespServer):
     def __init__(self, work, *arguments):
         port = free_ports(1)[0]
-        super().__init__(start(["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", work,
-                                "--daemonize", "no", *arguments], port), port)
+        super().__init__(
+            start(
+                [
+                    "redis-server",
+                    "--port",
+                    str(port),
+                    "--bind",
+                    "127.0.0.1",
+                    "--save",
+                    "",
+                    "--dir",
+                    work,
+                    "--daemonize",
+                    "no",
+                    *arguments,
+                ],
+                port,
+            ),
+            port,
+        )
 
 
 class LockstepServer(RespServer):

@@ -26,8 +26,10 @@ def stolen_s():
 def tail_latency(run, work):
     """10,000 requests/s on one node, with a snapshot halfway"""
     bank, seconds = run.example("bank"), run.options.seconds
-    floor, = run.alternate([lambda: json.loads(run_load([f"{run.options.build}/bench/workloads/floor_probe", work]))],
-                           key=lambda probe: probe["sync"])
+    (floor,) = run.alternate(
+        [lambda: json.loads(run_load([f"{run.options.build}/bench/workloads/floor_probe", work]))],
+        key=lambda probe: probe["sync"],
+    )
     with Node(bank, f"{work}/data") as node:
         snapshot = threading.Timer(seconds / 2, node.post, ["/snapshot"])
         snapshot.daemon = True
@@ -39,8 +41,14 @@ def tail_latency(run, work):
             fatal("no snapshot finished during the run; increase --seconds")
     label = "Round trip + sync"
     run.compare("One node, 10,000/s, p50", " µs", sample.p50, label, floor["round_trip"] + floor["sync"], at_most=2.0)
-    run.compare("One node, 10,000/s, p99", " µs", sample.p99, label + ", p99", floor["round_trip_p99"] + floor["sync_p99"],
-                at_most=5.0)
+    run.compare(
+        "One node, 10,000/s, p99",
+        " µs",
+        sample.p99,
+        label + ", p99",
+        floor["round_trip_p99"] + floor["sync_p99"],
+        at_most=5.0,
+    )
     run.report.percentiles("tail", "bank, one node, fsync, 10,000 requests/s", {"lockstep": sample.distribution})
 
 
@@ -57,28 +65,45 @@ def three_nodes(bank, work, settings=None):
         key = Path(directory, "key")
         key.write_text("the shared key of the benchmark cluster")
         key.chmod(0o600)
-        shared = {"cluster.name": "bench", "cluster.key_file": str(key), f"cluster.{bootstrap}": True,
-                  "cluster.members": " ".join(f"{i}=127.0.0.1:{port}" for i, port in enumerate(free_ports(3), 1))}
-        configs = [write_config(f"{directory}/{i}.toml", shared, settings or {}, {"cluster.node": i}) for i in (1, 2, 3)]
-        nodes = [stack.enter_context(Node(bank, f"{config}.data", "--config", config, wait=False)) for config in configs]
-        leaders = wait_until("a leader is elected",
-                             lambda: [node for node in nodes if node.try_status().get("cluster", {}).get(leading)])
+        shared = {
+            "cluster.name": "bench",
+            "cluster.key_file": str(key),
+            f"cluster.{bootstrap}": True,
+            "cluster.members": " ".join(f"{i}=127.0.0.1:{port}" for i, port in enumerate(free_ports(3), 1)),
+        }
+        configs = [
+            write_config(f"{directory}/{i}.toml", shared, settings or {}, {"cluster.node": i}) for i in (1, 2, 3)
+        ]
+        nodes = [
+            stack.enter_context(Node(bank, f"{config}.data", "--config", config, wait=False)) for config in configs
+        ]
+        leaders = wait_until(
+            "a leader is elected", lambda: [node for node in nodes if node.try_status().get("cluster", {}).get(leading)]
+        )
         yield leaders[0].addresses["listen"]
 
 
 def replication(run, work):
     """Three nodes, with 1,024 requests in flight and with one"""
+
     def sample(bank, requests, *arguments):
         with three_nodes(bank, work) as leader:
             return native_load(bank, leader, requests, "--warmup", requests // 10, *arguments)
 
     ours, *old = run.alternate([functools.partial(sample, bank, 1_000_000) for bank in programs(run)])
     run.compare("Three nodes, 1,024 in flight", "/s", ours.rate, "Baseline", old[0].rate if old else None, at_least=2.5)
-    ours, *old = run.alternate([functools.partial(sample, bank, 8_000, *ONE_IN_FLIGHT) for bank in programs(run)],
-                               key=lambda result: result.p50)
-    run.compare("Three nodes, one in flight, p50", " µs", ours.p50, "Baseline", old[0].p50 if old else None, at_most=0.6)
-    run.report.percentiles("replication", "bank, three nodes, one request in flight",
-                           {name: result.distribution for name, result in zip(("lockstep", "baseline"), (ours, *old))})
+    ours, *old = run.alternate(
+        [functools.partial(sample, bank, 8_000, *ONE_IN_FLIGHT) for bank in programs(run)],
+        key=lambda result: result.p50,
+    )
+    run.compare(
+        "Three nodes, one in flight, p50", " µs", ours.p50, "Baseline", old[0].p50 if old else None, at_most=0.6
+    )
+    run.report.percentiles(
+        "replication",
+        "bank, three nodes, one request in flight",
+        {name: result.distribution for name, result in zip(("lockstep", "baseline"), (ours, *old))},
+    )
 
 
 def durability(run, work):
@@ -104,8 +129,20 @@ def shared_memory(run, work):
 
     def node_ns():
         with Node(bank, f"{work}/data", "--ipc", f"{work}/socket", "--durability", "none", "--spin-us", "1000000"):
-            return 1000 * native_load(bank, f"ipc:{work}/socket", 1_000_000, "--spin", "--workload", "deposits",
-                                      "--warmup", 10_000, *ONE_IN_FLIGHT).p50
+            return (
+                1000
+                * native_load(
+                    bank,
+                    f"ipc:{work}/socket",
+                    1_000_000,
+                    "--spin",
+                    "--workload",
+                    "deposits",
+                    "--warmup",
+                    10_000,
+                    *ONE_IN_FLIGHT,
+                ).p50
+            )
 
     def cache_line_ns():
         return json.loads(run_load([f"{run.options.build}/bench/workloads/floor_probe", work]))["regime_ns"]
@@ -137,8 +174,11 @@ def executors(run, work):
     """Replay of 2 µs handlers on two executors and on one"""
     run_load([f"{run.options.build}/bench/replay/replay_rates", "--seconds", "6", "--mib", "32", "--out", work])
     with open(f"{work}/figures.csv") as figures:
-        rates = {row["row"]: float(row["median"]) for row in csv.DictReader(figures)
-                 if row["table"] == "replay with 2 us handlers"}
+        rates = {
+            row["row"]: float(row["median"])
+            for row in csv.DictReader(figures)
+            if row["table"] == "replay with 2 us handlers"
+        }
     speedup = rates["2 executors"] / rates["1 executor"]
     run.compare("Replay, 2 µs handlers, two executors", "%", 100 * speedup, "One executor", 100, at_least=1.7)
 
@@ -155,8 +195,14 @@ def journal_size(run, work):
 
     # The first run creates the preallocated segments, whose size does not depend on the number of requests.
     before = size_after(20_000)
-    run.compare("Disk space per request, one in flight", " B", (size_after(requests) - before) / requests, "Limit", 1000,
-                at_most=1.0)
+    run.compare(
+        "Disk space per request, one in flight",
+        " B",
+        (size_after(requests) - before) / requests,
+        "Limit",
+        1000,
+        at_most=1.0,
+    )
 
 
 ALL = [tail_latency, replication, durability, shared_memory, replay, executors, journal_size]

@@ -10,8 +10,11 @@ from goals import Run
 
 def add_options(parser):
     parser.add_argument("--seconds", type=float, default=60, help="duration of tail-latency (default: 60)")
-    parser.add_argument("--baseline", metavar="BANK",
-                        help="an older build of the bank example, for replication and replay; the goals refer to f94c6f9")
+    parser.add_argument(
+        "--baseline",
+        metavar="BANK",
+        help="an older build of the bank example, for replication and replay; the goals refer to f94c6f9",
+    )
 
 
 Run("workloads", __doc__, bank_workloads.ALL + kv_workloads.ALL, add_options).execute()

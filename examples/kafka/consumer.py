@@ -39,8 +39,11 @@ def parse(offset, value):
 
 def is_caused_by_record(error):
     """Returns false for an error that would also hit valid records, such as a full arena or a revoked token."""
-    return (error.code in ("malformed", "invalid_field", "too_large", "refused")
-            or error.trap in ("exception", "assertion", "null_pointer"))
+    return error.code in ("malformed", "invalid_field", "too_large", "refused") or error.trap in (
+        "exception",
+        "assertion",
+        "null_pointer",
+    )
 
 
 class Partition:
@@ -71,7 +74,9 @@ class Partition:
             fields = self.fields | {"start": self.next_offset, "records": records}
             stored = int(worker.call(self.client.request, "accounts.Apply", fields).body["next"])
             if stored < self.next_offset:
-                sys.exit(f"error: the offset of {self.name} went back to {stored}, as after a restore; restart the consumer")
+                sys.exit(
+                    f"error: the offset of {self.name} went back to {stored}, as after a restore; restart the consumer"
+                )
             self.next_offset = stored
             if stored > records[-1]["offset"]:
                 return
@@ -105,8 +110,10 @@ def consume(client, options):
             batches[message.partition()].append(parse(message.offset(), message.value()))
         elif error.code() == KafkaError._AUTO_OFFSET_RESET:
             partition = partitions[message.partition()]
-            sys.exit(f"error: Kafka has no offset {partition.next_offset} in {partition.name}; if retention has deleted "
-                     "the records, pass --accept-loss to continue without them")
+            sys.exit(
+                f"error: Kafka has no offset {partition.next_offset} in {partition.name}; if retention has deleted "
+                "the records, pass --accept-loss to continue without them"
+            )
         elif error.code() != KafkaError._MAX_POLL_EXCEEDED:  # After that error, the consumer rejoins its group.
             raise KafkaException(error)
 
@@ -126,6 +133,9 @@ def consume(client, options):
 
 if __name__ == "__main__":
     parser = worker.argument_parser(__doc__)
-    parser.add_argument("--accept-loss", action="store_true",
-                        help="continue after records that Kafka has deleted, and report them in a Rejected event")
+    parser.add_argument(
+        "--accept-loss",
+        action="store_true",
+        help="continue after records that Kafka has deleted, and report them in a Rejected event",
+    )
     worker.run(consume, parser.parse_args())

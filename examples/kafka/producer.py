@@ -15,8 +15,12 @@ BATCH_EVENTS = 5000
 
 def produce(client, options):
     # With these properties, librdkafka retries without a time limit, and never writes a record after one that failed.
-    required = {"bootstrap.servers": options.brokers, "enable.idempotence": True, "enable.gapless.guarantee": True,
-                "message.timeout.ms": 0}
+    required = {
+        "bootstrap.servers": options.brokers,
+        "enable.idempotence": True,
+        "enable.gapless.guarantee": True,
+        "message.timeout.ms": 0,
+    }
     producer = Producer(dict(options.properties) | required)
     notice = None
     while True:

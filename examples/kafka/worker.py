@@ -16,13 +16,22 @@ ACTOR = ("accounts.Ledger", 0)
 
 def argument_parser(description):
     parser = argparse.ArgumentParser(
-        description=description, fromfile_prefix_chars="@",
-        epilog="@FILE reads arguments from a file, one per line. LOCKSTEP_TOKEN supplies the worker's token.")
+        description=description,
+        fromfile_prefix_chars="@",
+        epilog="@FILE reads arguments from a file, one per line. LOCKSTEP_TOKEN supplies the worker's token.",
+    )
     parser.add_argument("nodes", help="URL of a member, or a comma-separated list")
     parser.add_argument("brokers", help="HOST:PORT of a Kafka broker, or a comma-separated list")
     parser.add_argument("topic", help="name of the Kafka topic")
-    parser.add_argument("-X", dest="properties", metavar="NAME=VALUE", type=kafka_property, action="append", default=[],
-                        help="set a librdkafka property, such as security.protocol=ssl")
+    parser.add_argument(
+        "-X",
+        dest="properties",
+        metavar="NAME=VALUE",
+        type=kafka_property,
+        action="append",
+        default=[],
+        help="set a librdkafka property, such as security.protocol=ssl",
+    )
     return parser
 
 

@@ -13,7 +13,8 @@ from support import contents, fails, load, record_corpus, run_json, serve, with_
 examples = [bank, kv, matching_engine]
 pytestmark = pytest.mark.skipif(
     platform.machine() != "x86_64" or not {"avx2", "fma"} <= set(Path("/proc/cpuinfo").read_text().split()),
-    reason="some variations require x86-64 with AVX2 and FMA")
+    reason="some variations require x86-64 with AVX2 and FMA",
+)
 
 # The compiler options of the SDK prevent Fma.
 DETERMINISTIC = ["Control", "Harmless", "Fma"]
@@ -42,8 +43,12 @@ VARIATIONS = {
     "build": {"Fee"},
 }
 # These causes differ only with another compiler or standard library.
-LINT_RULES = {"ArgumentOrder": "argument-order", "ErrorText": "compiler-text", "HashOrder": "hash-order",
-              "SortTies": "unstable-sort"}
+LINT_RULES = {
+    "ArgumentOrder": "argument-order",
+    "ErrorText": "compiler-text",
+    "HashOrder": "hash-order",
+    "SortTies": "unstable-sort",
+}
 
 
 def record(work, name, causes, rounds=4):
@@ -82,7 +87,9 @@ def test_builds_agree_on_a_null_dereference_or_the_matrix_reports_it(work):
     data = record(work, "null", ["UnusedNull"])
     assert run_json(corpus, "replay", "verify", "--data", data)["traps"] == 4
     if capture(second, "replay", "verify", "--data", data).returncode != 0:
-        assert by_cause(matrix(corpus, data, "--with", second, *only("build"), status=1)["build"]).keys() == {"UnusedNull"}
+        assert by_cause(matrix(corpus, data, "--with", second, *only("build"), status=1)["build"]).keys() == {
+            "UnusedNull"
+        }
 
 
 def test_deterministic_programs_give_no_finding(work):
@@ -96,7 +103,9 @@ def test_deterministic_programs_give_no_finding(work):
         with serve(program, data, *(with_resp if is_kv else ())) as node:
             for _ in range(2):
                 if is_kv:
-                    run("redis-benchmark", "-p", str(node.port("resp")), "-t", "set,incr,mset", "-n", "200", "-r", "500")
+                    run(
+                        "redis-benchmark", "-p", str(node.port("resp")), "-t", "set,incr,mset", "-n", "200", "-r", "500"
+                    )
                 else:
                     load(node, 600)
             node.stop()
@@ -110,7 +119,9 @@ def test_checked_mode_prints_a_backtrace(work):
         run(corpus, "kit", cause)
     fails(1, ["corpus.UninitialisedStack"], corpus, "kit", "UninitialisedStack")
     data = record(work, "checked", ["Control", "CycleCounter"])
-    call = run_json(second, "replay", "verify", "--checked", "--executors", "2", "--data", data, status=1)["forbidden_call"]
+    call = run_json(second, "replay", "verify", "--checked", "--executors", "2", "--data", data, status=1)[
+        "forbidden_call"
+    ]
     assert call["actor"] == "corpus.Actor/1" and "causes.cpp:" in call["backtrace"][0], call
 
 
@@ -125,7 +136,11 @@ def test_a_variation_that_fails_is_not_equal(work):
     crashed = matrix(corpus, data, *only("heap-fill"), status=1)["heap-fill"]
     assert "corpus.CrashOnGarbage" in crashed["reason"] and "segmentation fault" in crashed["reason"], crashed
     assert matrix(corpus, data, *only("restore"), status=5)["restore"]["verdict"] == "incomplete"
-    for other, status, reason in [("/bin/true", 4, "did not replay"), (examples[0], 4, "corpus.Actor"), ("/none", 7, "ENOENT")]:
+    for other, status, reason in [
+        ("/bin/true", 4, "did not replay"),
+        (examples[0], 4, "corpus.Actor"),
+        ("/none", 7, "ENOENT"),
+    ]:
         assert reason in matrix(corpus, data, *only("build"), "--with", other, status=5)["build"]["reason"]
         fails(status, [reason], corpus, "replay", "diff", "--data", data, "--with", other)
     fails(2, ["heap-order"], corpus, "replay", "verify", "--matrix", "--skip", "heap", "--data", data)
@@ -136,7 +151,7 @@ def test_diff_lists_replies_and_fields(work):
     diff = (corpus, "replay", "diff", "--data", record(work, "fee", ["Control", "Fee"]), "--with", second)
     report = run_json(*diff, "--limit", "1", status=1)
     assert report["differing_results"] == {"field": 2, "reply": 2} and report["not_listed"] == 1, report
-    first, = report["differences"]
+    (first,) = report["differences"]
     reply, field = first["results"]
     assert field == {"kind": "field", "name": "sum", "baseline": "30", "other": "27"} and "27" in reply["other"], first
     assert run_json(*diff, "--replies", status=1)["differences"][0]["results"] == [reply]

@@ -20,8 +20,9 @@ class Writer(threading.Thread):
         with contextlib.suppress(OSError):
             while True:
                 first = self.acknowledged
-                self.redis.send(b"".join(Redis.encode("SET", f"{self.name}:{i}", i)
-                                         for i in range(first, first + pipeline)))
+                self.redis.send(
+                    b"".join(Redis.encode("SET", f"{self.name}:{i}", i) for i in range(first, first + pipeline))
+                )
                 for _ in range(pipeline):
                     if self.redis.read() != "OK":
                         return

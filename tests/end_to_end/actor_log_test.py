@@ -18,7 +18,7 @@ def lines(data, path):
     added = run(poison, "journal", "dump", data, "--type", "Add", "--json").splitlines()
     journaled = [json.loads(line)["seq"] for line in added]
     numbers = sorted({int(seq) for seq, _ in logged})
-    assert numbers == journaled[:len(numbers)], (numbers, journaled)
+    assert numbers == journaled[: len(numbers)], (numbers, journaled)
     return [text for _, text in logged]
 
 
@@ -42,8 +42,14 @@ def test_each_line_is_logged_once(work):
         assert node.metrics()['lockstep_traps_total{kind="exception"}'] == 1
         node.stop()
         assert node.log_text().count(trap) == 1, node.log_text()
-    expected = ["adder/1 adds 1 to 0", "adder/1 adds 2 to 1", "adder/1 adds 3 to 3", "adder/1 adds 665 to 6",
-                trap, "adder/1 adds 4 to 6"]
+    expected = [
+        "adder/1 adds 1 to 0",
+        "adder/1 adds 2 to 1",
+        "adder/1 adds 3 to 3",
+        "adder/1 adds 665 to 6",
+        trap,
+        "adder/1 adds 4 to 6",
+    ]
     assert lines(data, live) == expected, lines(data, live)
 
     with start(data, live) as node:  # Recovery re-executes the journal without logging.

@@ -20,9 +20,13 @@ def configure(cluster, addresses):
 
 
 def check_serves(cluster):
-    cluster.wait("every log has the configured addresses", lambda: all(
-        [member["address"] for member in cluster.status(i)["members"]] == list(cluster.peers.values())
-        for i in cluster.running()))
+    cluster.wait(
+        "every log has the configured addresses",
+        lambda: all(
+            [member["address"] for member in cluster.status(i)["members"]] == list(cluster.peers.values())
+            for i in cluster.running()
+        ),
+    )
     load(cluster.nodes[cluster.leader()], 20, "--warmup", "0")
     cluster.wait_converged()
 
@@ -41,7 +45,7 @@ def test_members_move(new_cluster):
         fails(5, ["wildcard"], lockstep, "cluster", "add", "4", "0.0.0.0:1", "--admin", cluster.admin(cluster.leader()))
         cluster.change("add", 4, cluster.peers[3])
         check_serves(cluster)
-        cluster.peers[3], = on("127.0.0.4")
+        (cluster.peers[3],) = on("127.0.0.4")
         cluster.restart(3, {})
         check_serves(cluster)
         cluster.stop_and_verify(replay=False)
@@ -50,7 +54,7 @@ def test_members_move(new_cluster):
 def test_advertised_address_is_not_local(new_cluster):
     with new_cluster(bank, start=False) as cluster:
         configure(cluster, on("192.0.2.1", "127.0.0.1", "127.0.0.1"))
-        listen, = on("127.0.0.1")
+        (listen,) = on("127.0.0.1")
         cluster.overrides[0] = {"cluster.listen": listen}
         cluster.start(0, 1)
         cluster.wait_log("needs all initial members for its first election; start node 3", 0)

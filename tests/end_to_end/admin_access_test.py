@@ -44,14 +44,21 @@ def test_local_requests(work):
         for request in ("POST /snapshot", "POST /cluster/remove?node=1", "GET /hash/actors?after=0&last=1", "GET /new"):
             for wrong in ("", "Bearer ", bearer[:-1], bearer[:20] + "x" + bearer[21:]):
                 assert status(port, request, Authorization=wrong) == 401, (request, wrong)
-        for page in ({"Origin": "http://other.example"}, {"Origin": "null"}, {"Host": f"other.example:{port}"},
-                     {"Host": "127.0.0.1.other.example"}, {"Host": "localhost.other.example"}):
+        for page in (
+            {"Origin": "http://other.example"},
+            {"Origin": "null"},
+            {"Host": f"other.example:{port}"},
+            {"Host": "127.0.0.1.other.example"},
+            {"Host": "localhost.other.example"},
+        ):
             assert status(port, "POST /snapshot", Authorization=bearer, **page) == 403, page
             assert status(port, "GET /status", **page) == status(monitoring, "GET /metrics", **page) == 403, page
         assert status(port, "POST /snapshot", Authorization=bearer) == status(port, "GET /status") == 200
         run(program, "snapshot", "take", f"localhost:{port}")
         for path in monitoring_paths:
-            node.wait(f"{path} succeeds", lambda: status(port, "GET " + path) == status(monitoring, "GET " + path) == 200)
+            node.wait(
+                f"{path} succeeds", lambda: status(port, "GET " + path) == status(monitoring, "GET " + path) == 200
+            )
         for request in ("GET /status", "GET /hash", "POST /snapshot"):
             assert status(monitoring, request, Authorization=bearer) == 404
     with serve(program, work + "/data") as node:
@@ -72,15 +79,39 @@ def test_impostor_gets_no_token(work):
             server = http.server.HTTPServer(address, Impostor)
             threading.Thread(target=server.serve_forever, daemon=True).start()
             for named in (work + "/data/admin.token", secret, "/etc/passwd"):
-                fails(2, ["needs the admin token"], "env", "LOCKSTEP_ADMIN_TOKEN_FILE=" + secret,
-                      program, "snapshot", "take", "%s:%d" % server.server_address)
+                fails(
+                    2,
+                    ["needs the admin token"],
+                    "env",
+                    "LOCKSTEP_ADMIN_TOKEN_FILE=" + secret,
+                    program,
+                    "snapshot",
+                    "take",
+                    "%s:%d" % server.server_address,
+                )
     assert received == [None] * 6, received
 
 
 def issue_certificate(work, name):
     """Replaces the node's certificate by a new self-signed one, and returns the path of a copy."""
-    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=" + name,
-        "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", work + "/node.key", "-out", work + "/node.pem")
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:P-256",
+        "-nodes",
+        "-subj",
+        "/CN=" + name,
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-keyout",
+        work + "/node.key",
+        "-out",
+        work + "/node.pem",
+    )
     return write_secret(work, name, Path(work, "node.pem").read_text())
 
 
@@ -89,6 +120,7 @@ def test_command_survives_a_reset_tls_connection(work):
     ca, context = issue_certificate(work, "resetting"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(work + "/node.pem", work + "/node.key")
     with context.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True) as server:
+
         def reset():
             with server.accept()[0] as connection:
                 connection.recv(4096)
@@ -102,7 +134,10 @@ def check_other_host(work, node, ca, token):
     port = node.port("admin")
     assert status(port, "GET /status", source=other_host, Authorization="Bearer " + token) == 426
     for presented, expected in ((token, 200), ("", 401), (Path(work, "data/admin.token").read_text(), 401)):
-        assert status(port, "GET /status", ca, other_host, Host="node.example", Authorization="Bearer " + presented) == expected
+        assert (
+            status(port, "GET /status", ca, other_host, Host="node.example", Authorization="Bearer " + presented)
+            == expected
+        )
     run(program, "snapshot", "take", f"{other_host[0]}:{port}")  # A local command may use any address of the host.
     idle = [socket.create_connection(("127.0.0.1", port), source_address=other_host) for _ in range(100)]
     assert node.status() and idle[-1].recv(1) == b""
@@ -121,7 +156,11 @@ def test_remote_requests(work, is_isolated, wildcard):
     if wildcard == "[::]:0" and not (is_isolated and socket.has_dualstack_ipv6()):
         pytest.skip("needs a network namespace and IPv6")
     first, token = issue_certificate(work, "first"), write_secret(work, "token", "a" * 32)
-    settings = {"admin.token_file": token, "admin.certificate": work + "/node.pem", "admin.certificate_key": work + "/node.key"}
+    settings = {
+        "admin.token_file": token,
+        "admin.certificate": work + "/node.pem",
+        "admin.certificate_key": work + "/node.key",
+    }
     with serve(program, work + "/data", settings=settings, admin=wildcard if is_isolated else "127.0.0.1:0") as node:
         port = node.port("admin")
         take = (program, "snapshot", "take", f"https://127.0.0.1:{port}")

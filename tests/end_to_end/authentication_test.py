@@ -24,15 +24,39 @@ no_session, unauthenticated = 13, 19
 
 def issue(name, *options):
     """Writes NAME.pem and NAME.key. The certificate is self-signed unless `options` name a CA."""
-    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=" + name,
-        "-addext", "subjectAltName=IP:127.0.0.1,DNS:bank.test", "-keyout", name + ".key", "-out", name + ".pem", *options)
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:P-256",
+        "-nodes",
+        "-subj",
+        "/CN=" + name,
+        "-addext",
+        "subjectAltName=IP:127.0.0.1,DNS:bank.test",
+        "-keyout",
+        name + ".key",
+        "-out",
+        name + ".pem",
+        *options,
+    )
     return name
 
 
 def add(principal, certificate=None):
     """Returns the `id` of the new credential and its `token`, if any."""
-    return run_json(bank, "credentials", "add", "credentials", "--principal", str(principal),
-                    *(["--certificate", certificate + ".pem"] if certificate else []))
+    return run_json(
+        bank,
+        "credentials",
+        "add",
+        "credentials",
+        "--principal",
+        str(principal),
+        *(["--certificate", certificate + ".pem"] if certificate else []),
+    )
 
 
 def connect(port, certificate=None):
@@ -131,7 +155,9 @@ def test_native_protocol(token):
         node.stop()
     for name, data in contents("native").items():
         assert token.encode() not in data and struct.pack("<Q", secret) not in data, name
-    records = [json.loads(line) for line in run(bank, "journal", "dump", "native", "--type", "Deposit", "--json").splitlines()]
+    records = [
+        json.loads(line) for line in run(bank, "journal", "dump", "native", "--type", "Deposit", "--json").splitlines()
+    ]
     assert {record["principal"] for record in records} == {1}
     assert "principal 1" in run(bank, "replay", "trace", "--data", "native", str(records[0]["seq"]))
     run(bank, "replay", "verify", "--data", "native")
@@ -163,8 +189,18 @@ def test_http_protocol(token):
         assert http_admits(shared, token) and not http_admits(shared, "")
         other = add(2)["token"]
         reload(node)
-        deposit = ("curl", "-sS", "--cacert", "node.pem", "--json", '{"account": 19, "amount": 5}',
-                   f"https://{node.addresses['http']}/v1/bank.Branch/3/bank.Deposit", "-H", "Idempotency-Key: a", "-H")
+        deposit = (
+            "curl",
+            "-sS",
+            "--cacert",
+            "node.pem",
+            "--json",
+            '{"account": 19, "amount": 5}',
+            f"https://{node.addresses['http']}/v1/bank.Branch/3/bank.Deposit",
+            "-H",
+            "Idempotency-Key: a",
+            "-H",
+        )
         assert "Balance" in run(*deposit, "Authorization: Bearer " + token)
         assert "NotOwner" in run(*deposit, "Authorization: Bearer " + other)
         node.stop()
@@ -207,7 +243,9 @@ def test_handshakes_count_against_the_limits():
         silent = [socket.create_connection(("127.0.0.1", node.port("resp")), timeout_s) for _ in range(200)]
         for connection in silent:
             wait_closed(connection)
-        assert node.metrics()["lockstep_slow_clients_closed_total"] > 0 < node.metrics()["lockstep_client_timeouts_total"]
+        assert (
+            node.metrics()["lockstep_slow_clients_closed_total"] > 0 < node.metrics()["lockstep_client_timeouts_total"]
+        )
 
 
 def test_exposed_ports_need_a_flag(token):
@@ -226,9 +264,14 @@ def test_no_certificate_is_both_client_and_peer(new_cluster):
     signed = ("-CA", issue("authority") + ".pem", "-CAkey", "authority.key")
     add(4, issue("member", *signed))
     add(5, issue("user", *signed, "-addext", "extendedKeyUsage=clientAuth"))
-    settings = {"cluster.certificate": "member.pem", "cluster.certificate_key": "member.key",
-                "cluster.authority": "authority.pem", "clients.credentials": "credentials",
-                "clients.certificate": "node.pem", "clients.certificate_key": "node.key"}
+    settings = {
+        "cluster.certificate": "member.pem",
+        "cluster.certificate_key": "member.key",
+        "cluster.authority": "authority.pem",
+        "clients.credentials": "credentials",
+        "clients.certificate": "node.pem",
+        "clients.certificate_key": "node.key",
+    }
     with new_cluster(bank, settings) as cluster:
         port = cluster.port(cluster.leader())
         assert handshake(connect(port, "user"))[2] == 5

@@ -29,11 +29,28 @@ def remote(directory):
     """Serves `directory` as the remote "dav:"."""
     os.makedirs(directory, exist_ok=True)
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    os.environ |= {"RCLONE_CONFIG": os.devnull, "RCLONE_CONFIG_DAV_TYPE": "webdav", "RCLONE_CONFIG_DAV_URL": f"http://{address}",
-                   "NO_PROXY": "127.0.0.1"}
-    with Process("setpriv", "--pdeathsig", "KILL", "rclone", "serve", "webdav", directory, "--addr", address,
-                 "--dir-cache-time", "0") as server:
-        server.wait("the remote answers", lambda: capture("rclone", "lsf", "--low-level-retries", "1", "dav:").returncode == 0)
+    os.environ |= {
+        "RCLONE_CONFIG": os.devnull,
+        "RCLONE_CONFIG_DAV_TYPE": "webdav",
+        "RCLONE_CONFIG_DAV_URL": f"http://{address}",
+        "NO_PROXY": "127.0.0.1",
+    }
+    with Process(
+        "setpriv",
+        "--pdeathsig",
+        "KILL",
+        "rclone",
+        "serve",
+        "webdav",
+        directory,
+        "--addr",
+        address,
+        "--dir-cache-time",
+        "0",
+    ) as server:
+        server.wait(
+            "the remote answers", lambda: capture("rclone", "lsf", "--low-level-retries", "1", "dav:").returncode == 0
+        )
         yield server
 
 
@@ -86,7 +103,10 @@ def test_two_processes_follow_a_cluster_through_failovers(new_cluster):
             first.wait_for_seq(end_of(lockstep, cluster.data(cluster.leader()))["seq"])
             cluster.start(i)
         cluster.wait_converged()
-        cluster.wait("no member sees a lag", lambda: all(node.metrics().get("lockstep_backup_lag_seconds") == 0 for node in cluster.nodes))
+        cluster.wait(
+            "no member sees a lag",
+            lambda: all(node.metrics().get("lockstep_backup_lag_seconds") == 0 for node in cluster.nodes),
+        )
         second.stop()
         check_restores_all(first, cluster.data(0))
 
@@ -99,8 +119,19 @@ def test_kill_at_each_step_of_a_directory(call):
         for count in 1, 2:
             calls = "/^" + call
             traced = ["-f", "-o", os.devnull, "-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL:when={count}"]
-            doomed = Process("strace", *traced, lockstep, "backup", "run", "--admin", node.addresses["admin"], "--to",
-                             "store/bank", "--keep-days", "1e-9")
+            doomed = Process(
+                "strace",
+                *traced,
+                lockstep,
+                "backup",
+                "run",
+                "--admin",
+                node.addresses["admin"],
+                "--to",
+                "store/bank",
+                "--keep-days",
+                "1e-9",
+            )
             doomed.wait("the process is killed", lambda: not doomed.running() or (load(node, 2000) and snapshot(node)))
             if "PTRACE" in doomed.log_text():
                 pytest.skip("ptrace is not permitted")
@@ -120,7 +151,9 @@ def test_kill_at_each_step_of_a_remote(work, verb):
     os.chmod("rclone", 0o700)
     with remote("store"), serve(bank, "data") as node:
         for when in "before", "after":
-            doomed = start_backup(node, "dav:bank", "--keep-days", "1e-9", env={"WHEN": when, "PATH": f"{work}:{os.environ['PATH']}"})
+            doomed = start_backup(
+                node, "dav:bank", "--keep-days", "1e-9", env={"WHEN": when, "PATH": f"{work}:{os.environ['PATH']}"}
+            )
             doomed.wait("the process is killed", lambda: not doomed.running() or (load(node, 2000) and snapshot(node)))
             assert doomed.process.returncode == -signal.SIGKILL
         load(node, 2000)
@@ -154,7 +187,10 @@ def test_bucket_is_created_only_if_it_is_missing(has_bucket):
             self.wfile.write(b"" if self.command == "HEAD" else body)
 
         def do_PUT(self):
-            path, content = self.path.split("?")[0].rstrip("/"), self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            path, content = (
+                self.path.split("?")[0].rstrip("/"),
+                self.rfile.read(int(self.headers.get("Content-Length", 0))),
+            )
             if (path == "/bucket") == ("/bucket" in stored):
                 return self.answer(403, b"<Error><Code>AccessDenied</Code></Error>")
             stored[path] = content
@@ -171,8 +207,13 @@ def test_bucket_is_created_only_if_it_is_missing(has_bucket):
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), S3) as server, serve(bank, "data") as node:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         os.environ.pop("AWS_CA_BUNDLE", None)
-        settings = {"RCLONE_CONFIG": os.devnull, "RCLONE_CONFIG_S3_TYPE": "s3", "RCLONE_CONFIG_S3_PROVIDER": "Other",
-                    "RCLONE_CONFIG_S3_ENDPOINT": f"http://127.0.0.1:{server.server_port}", "NO_PROXY": "127.0.0.1"}
+        settings = {
+            "RCLONE_CONFIG": os.devnull,
+            "RCLONE_CONFIG_S3_TYPE": "s3",
+            "RCLONE_CONFIG_S3_PROVIDER": "Other",
+            "RCLONE_CONFIG_S3_ENDPOINT": f"http://127.0.0.1:{server.server_port}",
+            "NO_PROXY": "127.0.0.1",
+        }
         backup = start_backup(node, "s3:bucket/bank", env=settings)
         backup.wait("an upload has ended", lambda: len(stored) > 1 or "cannot store" in backup.log_text())
         assert any(path.startswith("/bucket/bank/log-") for path in stored)
@@ -264,8 +305,13 @@ def record_three_parts(location):
             backup.wait_for_seq(end_of(lockstep, "data")["seq"])
             logs.append(objects("log")[-1])
             if part < 2:
-                backup.wait("a later snapshot is stored", lambda: max(map(last_seq, objects("snapshot")), default=0) > last_seq(logs[-1])
-                            or (load(node, 1000) and snapshot(node)))
+                backup.wait(
+                    "a later snapshot is stored",
+                    lambda: (
+                        max(map(last_seq, objects("snapshot")), default=0) > last_seq(logs[-1])
+                        or (load(node, 1000) and snapshot(node))
+                    ),
+                )
         backup.stop()
     return logs
 
@@ -277,7 +323,7 @@ def test_damage_is_named_and_never_restored(location):
     expected = exported("data", end["time"])
 
     def flip(path, data):
-        path.write_bytes(data[:len(data) // 2] + bytes([data[len(data) // 2] ^ 1]) + data[len(data) // 2 + 1:])
+        path.write_bytes(data[: len(data) // 2] + bytes([data[len(data) // 2] ^ 1]) + data[len(data) // 2 + 1 :])
 
     def truncate(path, data):
         path.write_bytes(data[:-1])
@@ -286,12 +332,23 @@ def test_damage_is_named_and_never_restored(location):
         path.unlink()
 
     newest_snapshot = objects("snapshot")[-1]
-    for name, harm, phrase, is_needed in ((middle, flip, "altered", False), (middle, truncate, "truncated", False),
-                                          (middle, remove, "MISSING", False), (newest_snapshot, flip, "altered", False),
-                                          (last, flip, "altered", True)):
+    for name, harm, phrase, is_needed in (
+        (middle, flip, "altered", False),
+        (middle, truncate, "truncated", False),
+        (middle, remove, "MISSING", False),
+        (newest_snapshot, flip, "altered", False),
+        (last, flip, "altered", True),
+    ):
         path, intact = Path(name), Path(name).read_bytes()
         harm(path, intact)
-        fails(3, [path.name[:16 if harm is remove else None], phrase, "restores   the start of the journal to"], bank, "backup", "verify", location)
+        fails(
+            3,
+            [path.name[: 16 if harm is remove else None], phrase, "restores   the start of the journal to"],
+            bank,
+            "backup",
+            "verify",
+            location,
+        )
         if is_needed:
             fails(3, [path.name, "the backup can restore"], bank, "restore", location, "--data", "restored")
             assert not os.path.exists("restored")
@@ -315,10 +372,16 @@ def test_damage_is_named_and_never_restored(location):
 def test_debugging_commands_fetch_only_what_they_need(location):
     first, _, _ = record_three_parts(location)
     seq = run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--last", "500").split()[0]
-    commands = (["state", "show", "--at", seq], ["state", "diff", str(int(seq) - 5), seq], ["replay", "trace", seq],
-                ["journal", "dump", seq], ["journal", "dump", seq, "--actor", "bank.Branch"], ["journal", "dump", "--last", "3"],
-                ["replay", "blame", "bank.Branch/3", "--from", str(int(seq) - 99), "--to", seq],
-                ["state", "export", "--requests", "--from", str(int(seq) - 99), "--to", seq])
+    commands = (
+        ["state", "show", "--at", seq],
+        ["state", "diff", str(int(seq) - 5), seq],
+        ["replay", "trace", seq],
+        ["journal", "dump", seq],
+        ["journal", "dump", seq, "--actor", "bank.Branch"],
+        ["journal", "dump", "--last", "3"],
+        ["replay", "blame", "bank.Branch/3", "--from", str(int(seq) - 99), "--to", seq],
+        ["state", "export", "--requests", "--from", str(int(seq) - 99), "--to", seq],
+    )
     assert run_json(bank, "replay", "verify", "--data", location)["data"] == location
     run(bank, "journal", "cut", location, "100..200", "-o", "slice")
     for unneeded in first, objects("snapshot")[0]:
@@ -327,7 +390,10 @@ def test_debugging_commands_fetch_only_what_they_need(location):
     os.mkdir("scratch")
     for command in commands:
         original, fetched = (capture(bank, *command, "--data", data) for data in ("data", location))
-        assert (fetched.returncode, fetched.stdout) == (original.returncode, re.sub(r"\bdata$", location, original.stdout, flags=re.M)), fetched.stderr
+        assert (fetched.returncode, fetched.stdout) == (
+            original.returncode,
+            re.sub(r"\bdata$", location, original.stdout, flags=re.M),
+        ), fetched.stderr
         assert fetched.stdout and not os.listdir("scratch")
     at_snapshot = str(last_seq(objects("snapshot")[-1]))
     assert run(lockstep, "state", "export", "--data", location, "--at", at_snapshot) == exported("data", at_snapshot)
@@ -343,7 +409,7 @@ def test_retention_keeps_a_snapshot_and_the_later_logs():
         backup = start_backup(node, "store/bank", "--keep-days", "1e-9")
         backup.wait_log("removed")
         check_restores_all(backup, "data")
-    only, = run_json(lockstep, "backup", "status", "store/bank")["ranges"]
+    (only,) = run_json(lockstep, "backup", "status", "store/bank")["ranges"]
     assert only["first"]["batch"] >= before["snapshots"][-1]["batch"]
 
 
@@ -357,5 +423,7 @@ def test_backup_token_only_reads():
         fails(2, ["rejected"], lockstep, "snapshot", "take", node.addresses["admin"], "--token-file", "backup.token")
         for path in "/backup", "/backup/log?from=1":
             with pytest.raises(urllib.error.HTTPError, match="401"):
-                urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{node.addresses['admin']}{path}")
+                urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+                    f"http://{node.addresses['admin']}{path}"
+                )
         check_restores_all(start_backup(node, "store/bank", "--token-file", "backup.token"), "data")

@@ -57,8 +57,16 @@ def expect(report, cause, name, values, fault=None):
 
 
 def flip(cluster, index):
-    run(cards, "query", "cards.Faults/1", "cards.FlipBit", json.dumps({"index": index}), "--stale",
-        "--connect", cluster.address(2))
+    run(
+        cards,
+        "query",
+        "cards.Faults/1",
+        "cards.FlipBit",
+        json.dumps({"index": index}),
+        "--stale",
+        "--connect",
+        cluster.address(2),
+    )
 
 
 @pytest.fixture
@@ -81,7 +89,9 @@ def test_only_a_reply_differs_under_load(cluster):
     bundles = [wait_bundle(cluster, i) for i in range(3)]
     assert any(glob.glob(f"{path}/*.snp") for path in bundles)
     compared = run_json(cards, "hash", "compare", cluster.admin(0), cluster.data(1), cluster.data(2), status=1)
-    assert compared["differences"][0]["actors"] == [{"actor": "cards.Faults/1", "state": False, "effects": True}], compared
+    assert compared["differences"][0]["actors"] == [{"actor": "cards.Faults/1", "state": False, "effects": True}], (
+        compared
+    )
     assert "equal up to" in run(cards, "replay", "bisect", *bundles[:2])
     values = [f'cards.Number {{"value": {n}}} to the client' for n in (0, 3)]
     for paths in ([cluster.data(0), cluster.data(2)], bundles[1:]):
@@ -111,8 +121,9 @@ def test_the_writes_exceed_a_record(cluster):
 scrubber_finding = "the memory of cards.Faults/1 changed"
 
 
-@pytest.mark.parametrize("access, index", [("write", 1010), ("read", 1001), (None, 150_000)],
-                         ids=["beside_a_write", "only_read", "idle"])
+@pytest.mark.parametrize(
+    "access, index", [("write", 1010), ("read", 1001), (None, 150_000)], ids=["beside_a_write", "only_read", "idle"]
+)
 @pytest.mark.usefixtures("idle_checkpoints")
 def test_a_bit_flips(cluster, access, index):
     leader = prepare(cluster)
@@ -128,7 +139,9 @@ def test_a_bit_flips(cluster, access, index):
     load(leader, 2000)
     report = bisect(take_bundles(cluster))
     expect(report, "memory", f"cards.Faults/1.values[{index}]", ("0", "64"))
-    assert ("invocation" in report) == (access == "read") and "what changed the memory" in report["undetermined"][0], report
+    assert ("invocation" in report) == (access == "read") and "what changed the memory" in report["undetermined"][0], (
+        report
+    )
 
 
 def test_a_standalone_node_keeps_its_hashes_after_a_flipped_bit(work):

@@ -16,9 +16,19 @@ class Browser:
     def __init__(self, work):
         options = webdriver.ChromeOptions()
         options.binary_location = shutil.which("chromium")
-        for argument in ("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-                         "--disable-component-update", "--disable-sync", "--disable-dev-shm-usage", "--window-size=1280,1000",
-                         "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", f"--user-data-dir={work}/browser"):
+        for argument in (
+            "--headless",
+            "--disable-gpu",
+            "--disable-quic",
+            "--no-first-run",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--disable-sync",
+            "--disable-dev-shm-usage",
+            "--window-size=1280,1000",
+            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+            f"--user-data-dir={work}/browser",
+        ):
             options.add_argument(argument)
         if os.geteuid() == 0:
             options.add_argument("--no-sandbox")  # Chromium's sandbox does not support root.
@@ -36,14 +46,19 @@ class Browser:
 
     def go(self, fragment):
         """Clicks a link of the page."""
-        self.driver.execute_script("const link = Object.assign(document.createElement('a'), {href: arguments[0]});"
-                                   "document.body.appendChild(link).click(); link.remove()", "#" + fragment.lstrip("#"))
+        self.driver.execute_script(
+            "const link = Object.assign(document.createElement('a'), {href: arguments[0]});"
+            "document.body.appendChild(link).click(); link.remove()",
+            "#" + fragment.lstrip("#"),
+        )
 
     def texts(self, selector):
         """Returns the text of each matching element, except in a result that is being replaced."""
         return self.driver.execute_script(
             "return [...document.querySelectorAll(arguments[0])].filter(e => !e.closest('[aria-busy=true] .result'))"
-            ".map(e => e.innerText)", selector)
+            ".map(e => e.innerText)",
+            selector,
+        )
 
     def wait(self, description, condition):
         return wait_until(description, condition, lambda: f"{self.driver.current_url}\n{self.texts('body')[0]}")

@@ -14,16 +14,45 @@ new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 class Authority:
     def __init__(self, directory):
         self.path = directory + "/authority"
-        run("openssl", "req", "-x509", *new_key, "-keyout", self.path + ".key", "-out", self.path + ".pem",
-            "-days", "3650", "-subj", "/CN=test authority")
+        run(
+            "openssl",
+            "req",
+            "-x509",
+            *new_key,
+            "-keyout",
+            self.path + ".key",
+            "-out",
+            self.path + ".pem",
+            "-days",
+            "3650",
+            "-subj",
+            "/CN=test authority",
+        )
 
     def issue(self, path, days):
         """Issues a certificate and returns the settings that use it."""
         run("openssl", "req", *new_key, "-keyout", path + ".key", "-out", path + ".csr", "-subj", "/CN=test member")
-        run("openssl", "x509", "-req", "-in", path + ".csr", "-CA", self.path + ".pem", "-CAkey", self.path + ".key",
-            "-CAcreateserial", "-days", str(days), "-out", path + ".pem")
-        return {"cluster.certificate": path + ".pem", "cluster.certificate_key": path + ".key",
-                "cluster.authority": self.path + ".pem"}
+        run(
+            "openssl",
+            "x509",
+            "-req",
+            "-in",
+            path + ".csr",
+            "-CA",
+            self.path + ".pem",
+            "-CAkey",
+            self.path + ".key",
+            "-CAcreateserial",
+            "-days",
+            str(days),
+            "-out",
+            path + ".pem",
+        )
+        return {
+            "cluster.certificate": path + ".pem",
+            "cluster.certificate_key": path + ".key",
+            "cluster.authority": self.path + ".pem",
+        }
 
 
 def test_renewal_and_rejected_peers(work, new_cluster):

@@ -14,8 +14,19 @@ import pytest
 
 from node import Redis, run
 from programs import poison
-from support import (any_ports, contents, fails, flip_bit, patched_build, poison_add, poison_probe, poison_total, run_json,
-                     serve, with_resp)
+from support import (
+    any_ports,
+    contents,
+    fails,
+    flip_bit,
+    patched_build,
+    poison_add,
+    poison_probe,
+    poison_total,
+    run_json,
+    serve,
+    with_resp,
+)
 
 host_value, crash_value = 664, 666
 total = 3 * host_value
@@ -177,7 +188,7 @@ def test_changed_message(work, changed, renamed):
     fails(4, [difference], renamed, "replay", "verify", "--data", data)
     assert contents(data) == before
 
-    snapshot, = glob.glob(data + "/*.snp")
+    (snapshot,) = glob.glob(data + "/*.snp")
     for path in (data, snapshot):
         assert run_json(renamed, "manifest", path) == run_json(poison, "manifest")
         assert difference in run_json(renamed, "manifest", "--diff", path, status=4)["changes"]
@@ -199,7 +210,9 @@ def test_cluster_member(new_cluster, rebuilt, changed):
         cluster.start(member)
         cluster.wait_converged()
         cluster.stop(member)
-        fails_to_start(changed, cluster.data(member), 1, "computes different results", "--config", cluster.config(member))
+        fails_to_start(
+            changed, cluster.data(member), 1, "computes different results", "--config", cluster.config(member)
+        )
         cluster.program = rebuilt
         cluster.start(member)
         cluster.wait_converged()

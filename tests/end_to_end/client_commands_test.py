@@ -16,14 +16,19 @@ def on(cluster, i, *arguments):
 
 
 def items(cluster, *arguments):
-    return [json.loads(line) for line in run(*on(cluster, cluster.leader(), *subscribe, "--json", *arguments)).splitlines()]
+    return [
+        json.loads(line) for line in run(*on(cluster, cluster.leader(), *subscribe, "--json", *arguments)).splitlines()
+    ]
 
 
 def commands_work_on_every_member(cluster):
     for i in range(3):
         reply = {"type": "bank.Balance", "body": {"account": 3, "amount": 5 * (i + 1)}}
         assert run_json(*on(cluster, i, *deposit)) == reply | {"schema": "lockstep.send/1"}
-        assert run_json(*on(cluster, i, "query", "bank.Branch/3", "bank.GetBalance", '{"account": 3}'))["body"] == reply["body"]
+        assert (
+            run_json(*on(cluster, i, "query", "bank.Branch/3", "bank.GetBalance", '{"account": 3}'))["body"]
+            == reply["body"]
+        )
     first, *rest = items(cluster, "--from", "oldest", "--count", "3")
     assert (first["kind"], first["type"], first["body"]["balance"]) == ("event", "bank.Posted", 5), first
     assert items(cluster, "--from", first["position"], "--count", "2") == rest
@@ -50,7 +55,7 @@ def subscriber_leaves_a_frozen_member(cluster):
 
 
 def bench_finds_the_leader_and_causes_a_gap(cluster):
-    first, = items(cluster, "--from", "oldest", "--count", "1")
+    (first,) = items(cluster, "--from", "oldest", "--count", "1")
     load(cluster.nodes[(cluster.leader() + 1) % 3], 160_000, "--connections", "2")
     # 5000 events exceed the subscriber's initial flow-control credit, so the client must grant more.
     gap, *events = items(cluster, "--from", first["position"], "--count", "5000")

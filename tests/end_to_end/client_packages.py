@@ -38,6 +38,16 @@ class TypeScriptPackage:
         """Compiles test/NAME.ts with the types of `programs`, and returns the path of the script."""
         for document in map(self.write_document, programs):
             self.tool("openapi-typescript", document, "--output", document.removesuffix("json") + "d.ts")
-        self.tool("tsc", "--strict", "--skipLibCheck", "--module", "NodeNext", "--target", "ES2022", "--typeRoots",
-                  f"{self.path}/node_modules/@types", f"{self.path}/test/{name}.ts")
+        self.tool(
+            "tsc",
+            "--strict",
+            "--skipLibCheck",
+            "--module",
+            "NodeNext",
+            "--target",
+            "ES2022",
+            "--typeRoots",
+            f"{self.path}/node_modules/@types",
+            f"{self.path}/test/{name}.ts",
+        )
         return f"{self.path}/test/{name}.js"

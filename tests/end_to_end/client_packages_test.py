@@ -28,8 +28,15 @@ def test_python_package_installs(work):
 
 def test_typescript_package_installs(work, typescript):
     run("npm", "install", "--offline", "--install-links", "--prefix", f"{work}/app", typescript.path)
-    run("env", "-C", f"{work}/app", "node", "--input-type=module", "--eval",
-        'import { Client } from "lockstep-client"; import { tlsFetch } from "lockstep-client/node";')
+    run(
+        "env",
+        "-C",
+        f"{work}/app",
+        "node",
+        "--input-type=module",
+        "--eval",
+        'import { Client } from "lockstep-client"; import { tlsFetch } from "lockstep-client/node";',
+    )
     assert '"resolved"' not in (root / "clients/typescript/package-lock.json").read_text(), "the lock file has URLs"
 
 

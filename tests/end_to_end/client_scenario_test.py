@@ -16,11 +16,29 @@ from support import run_json
 
 
 def start_cluster(work, new_cluster, authority):
-    run("openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=node", "-addext",
-        "subjectAltName=IP:127.0.0.1", "-keyout", f"{work}/node.key", "-out", authority)
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "ed25519",
+        "-nodes",
+        "-subj",
+        "/CN=node",
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-keyout",
+        f"{work}/node.key",
+        "-out",
+        authority,
+    )
     os.environ["LOCKSTEP_TOKEN"] = run(bank, "credentials", "add", f"{work}/credentials", "--principal", "7").strip()
-    settings = {"cluster.election_ms": 300, "clients.credentials": f"{work}/credentials",
-                "clients.certificate": authority, "clients.certificate_key": f"{work}/node.key"}
+    settings = {
+        "cluster.election_ms": 300,
+        "clients.credentials": f"{work}/credentials",
+        "clients.certificate": authority,
+        "clients.certificate_key": f"{work}/node.key",
+    }
     cluster = new_cluster(bank, settings, start=False)
     for i in range(3):
         cluster.overrides[i] = {"http.listen": cluster.network.address(i, 8080)}
@@ -31,9 +49,11 @@ def start_cluster(work, new_cluster, authority):
 
 def start_clients(cluster, authority, script):
     urls = [f"https://{cluster.network.address(i, 8080)}" for i in range(3)]
-    commands = [(bank_client, "scenario", str(cluster.port(0)), "16"),
-                (sys.executable, f"{root}/tests/end_to_end/bank_clients/scenario_client.py", urls[1], "32"),
-                ("node", script, urls[2], "48")]
+    commands = [
+        (bank_client, "scenario", str(cluster.port(0)), "16"),
+        (sys.executable, f"{root}/tests/end_to_end/bank_clients/scenario_client.py", urls[1], "32"),
+        ("node", script, urls[2], "48"),
+    ]
     env = python_env | {"NODE_EXTRA_CA_CERTS": authority}
     return [Process(*command, authority, env=env) for command in commands]
 
@@ -49,8 +69,9 @@ def wait_for_progress(cluster, clients):
 
 
 def ask(cluster, authority, command, message, fields):
-    return run_json(bank, command, "bank.Branch/0", message, fields, "--connect", cluster.address(0), "--tls-ca",
-                    authority)["body"]
+    return run_json(
+        bank, command, "bank.Branch/0", message, fields, "--connect", cluster.address(0), "--tls-ca", authority
+    )["body"]
 
 
 def test_clients_survive_failovers(work, new_cluster, rounds):

@@ -37,6 +37,7 @@ def test_standalone_clock_jumps(work):
 def test_standalone_starts_with_wrong_clock(work):
     def start(offset):
         return serve(kv, f"{work}/data", *with_resp, env=set_clock(work, offset))
+
     with start("+0") as node:
         write_key(node)
     for _ in range(2):
@@ -60,8 +61,12 @@ def test_leader_clock_jumps(work, new_cluster):
         assert key_survives(cluster.nodes[cluster.leader(among=[1, 2])])
         assert "CLOCK" in capture(lockstep, "cluster", "status", "--admin", *cluster.admins()).stdout
         status = (lockstep, "cluster", "status", "--admin")
-        cluster.wait("the leader alone shows the alarm and a quorum", lambda: (
-            done := capture(*status, cluster.admin(cluster.leader()))).returncode == 0 and "CLOCK" in done.stdout)
+        cluster.wait(
+            "the leader alone shows the alarm and a quorum",
+            lambda: (
+                (done := capture(*status, cluster.admin(cluster.leader()))).returncode == 0 and "CLOCK" in done.stdout
+            ),
+        )
         fails(5, [], *status, *cluster.admins(), "--strict")
         fails(5, ["the clock of node 1"], lockstep, "cluster", "transfer", "1", "--admin", *cluster.admins())
         fails(2, ["leader"], lockstep, "clock", "accept", "--admin", cluster.admin(0))

@@ -105,17 +105,29 @@ class Cluster:
     def launch(self, i):
         """Starts a member without waiting until it is ready."""
         members = self.initial_members | {self.ids[i]: self.peers[i]}
-        identity = {"cluster.node": self.ids[i], "cluster.name": "test", "cluster.key_file": f"{self.work}/key",
-                    "cluster.members": " ".join(f"{node}={address}" for node, address in members.items()),
-                    "cluster.bootstrap" if self.ids[i] in self.initial_members else "cluster.join": True}
+        identity = {
+            "cluster.node": self.ids[i],
+            "cluster.name": "test",
+            "cluster.key_file": f"{self.work}/key",
+            "cluster.members": " ".join(f"{node}={address}" for node, address in members.items()),
+            "cluster.bootstrap" if self.ids[i] in self.initial_members else "cluster.join": True,
+        }
         arguments = ["--config", write_config(self.config(i), identity, self._settings, self.overrides[i])]
         if not self.address(i).startswith("127."):
             arguments += ["--allow-anonymous"]
         if self._resp:
             arguments += ["--resp", self.network.address(i, resp_port)]
-        self.nodes[i] = Node(self.program, self.data(i), *arguments, listen=self.address(i), env=self.env.get(i),
-                             admin=self.admin_to_bind(i), wait=False, namespace=lambda: self.network.inside(i),
-                             launcher=self.launchers.get(i, ()))
+        self.nodes[i] = Node(
+            self.program,
+            self.data(i),
+            *arguments,
+            listen=self.address(i),
+            env=self.env.get(i),
+            admin=self.admin_to_bind(i),
+            wait=False,
+            namespace=lambda: self.network.inside(i),
+            launcher=self.launchers.get(i, ()),
+        )
 
     def start(self, *hosts):
         for i in hosts:
@@ -160,6 +172,7 @@ class Cluster:
     def wait_halted(self):
         """Restarts crashing members until a majority has halted. Returns their hosts. The remaining member may never
         learn that the crashing request was committed, because halted members do not lead."""
+
         def halted():
             self.restart_exited()
             statuses = {i: self.nodes[i].try_status() for i in self.running()}
@@ -200,8 +213,12 @@ class Cluster:
         def attempt():
             nonlocal done
             leader = self.leader()
-            with self.network.inside(leader):  # If the leader changes, the command times out, and the next attempt follows.
-                done = capture(self.tool, "cluster", *map(str, arguments), "--timeout-ms", "20000", "--admin", self.admin(leader))
+            with self.network.inside(
+                leader
+            ):  # If the leader changes, the command times out, and the next attempt follows.
+                done = capture(
+                    self.tool, "cluster", *map(str, arguments), "--timeout-ms", "20000", "--admin", self.admin(leader)
+                )
             assert done.returncode in (0, 5), f"{done}\n{self.logs()}"
             return done.returncode == 0
 
@@ -230,14 +247,19 @@ class Cluster:
 
     def wait(self, description, condition, seconds=timeout_s):
         """Like wait_until, but fails at once if a member exits without the condition being met."""
-        return wait_until(description, lambda: condition() or self.check_running(),
-                          lambda: f"{[self.nodes[i].try_status() for i in self.running()]}\n{self.logs()}", seconds)
+        return wait_until(
+            description,
+            lambda: condition() or self.check_running(),
+            lambda: f"{[self.nodes[i].try_status() for i in self.running()]}\n{self.logs()}",
+            seconds,
+        )
 
     def wait_log(self, text, *hosts):
         self.wait(f"a log contains '{text}'", lambda: any(text in self.nodes[i].log_text() for i in hosts))
 
     def leader(self, among=None, seconds=timeout_s):
         """Waits until a member accepts requests and returns its host. If several do, the highest term wins."""
+
         def leaders():
             statuses = {i: self.nodes[i].try_status().get("cluster") for i in among or self.running()}
             return [(status["term"], i) for i, status in statuses.items() if status and status["accepts_requests"]]
@@ -246,6 +268,7 @@ class Cluster:
 
     def wait_converged(self):
         """Waits until every running member has stored, committed and executed the whole log. Returns the last batch."""
+
         def last_batch():
             batches = set()
             for i in self.running():
@@ -259,12 +282,17 @@ class Cluster:
 
     def wait_healthy(self):
         """Waits until `lockstep cluster status` shows three healthy voters without lag, and returns its report."""
+
         def healthy():
             done = capture(self.tool, "cluster", "status", "--json", "--admin", *self.admins())
             report = json.loads(done.stdout)
-            return (done.returncode == 0 and report["healthy"] and report["voters"] == report["reachable"] == 3
-                    and all(row.get("lag") == 0 and row["applied_batch"] == row["last_batch"]
-                            for row in report["members"]) and report)
+            return (
+                done.returncode == 0
+                and report["healthy"]
+                and report["voters"] == report["reachable"] == 3
+                and all(row.get("lag") == 0 and row["applied_batch"] == row["last_batch"] for row in report["members"])
+                and report
+            )
 
         return self.wait("the cluster is healthy", healthy)
 

@@ -39,10 +39,20 @@ class Rounds:
     def __init__(self, options, network):
         build, example, self.seed = options.build, options.example, options.seed
         # Frequent checkpoints give a short run enough hashes to compare.
-        settings = node_settings | {"genesis.checkpoint_interval": 64, "cluster.election_ms": options.election_ms,
-                                    "node.durability": options.durability}
-        self.cluster = Cluster(f"{build}/examples/{example}/{example}", options.data, settings, network=network,
-                               tool=f"{build}/tools/lockstep", resp=example == "kv", start=False)
+        settings = node_settings | {
+            "genesis.checkpoint_interval": 64,
+            "cluster.election_ms": options.election_ms,
+            "node.durability": options.durability,
+        }
+        self.cluster = Cluster(
+            f"{build}/examples/{example}/{example}",
+            options.data,
+            settings,
+            network=network,
+            tool=f"{build}/tools/lockstep",
+            resp=example == "kv",
+            start=False,
+        )
         self.history = History(f"{options.data}/history.jsonl")
         self.load = {"bank": BankLoad, "kv": KvLoad}[example](network, self.history, options)
         self.plan = plan(options.faults, options.rounds, options.seed)
@@ -74,8 +84,11 @@ class Rounds:
         self.cluster.check_running()
         self.load.check()
         recovery_ms = self.wait_progress(ended_ns, f"after '{description}'")
-        print(f"round {number}: {description} for {(ended_ns - began_ns) / 1e9:.1f} s{observed}; "
-              f"recovered in {recovery_ms:.0f} ms; {self.history.summary()}", flush=True)
+        print(
+            f"round {number}: {description} for {(ended_ns - began_ns) / 1e9:.1f} s{observed}; "
+            f"recovered in {recovery_ms:.0f} ms; {self.history.summary()}",
+            flush=True,
+        )
 
     def hold(self, fault, leader, seconds):
         """Keeps the fault active for `seconds`. Requests must be acknowledged if a quorum remains, and must not be
@@ -100,8 +113,9 @@ class Rounds:
 
     def wait_progress(self, from_ns, when):
         """Returns the milliseconds from `from_ns` to the first acknowledgement of a request sent after it."""
-        operations = self.cluster.wait(f"a request is acknowledged {when}",
-                                       lambda: self.history.acknowledged(from_ns) or self.load.check())
+        operations = self.cluster.wait(
+            f"a request is acknowledged {when}", lambda: self.history.acknowledged(from_ns) or self.load.check()
+        )
         return (min(operation.completed_ns for operation in operations) - from_ns) / 1e6
 
     def verify(self):
@@ -114,8 +128,10 @@ class Rounds:
         objects = linearizable.check(self.load.operations(), self.load.model)
         print(f"{self.history.summary()}; the histories of {objects} objects are linearizable")
         if times := sorted(self.failovers_ms):
-            print(f"{len(times)} failovers: min {times[0]:.0f} ms, median {times[len(times) // 2]:.0f} ms, "
-                  f"max {times[-1]:.0f} ms")
+            print(
+                f"{len(times)} failovers: min {times[0]:.0f} ms, median {times[len(times) // 2]:.0f} ms, "
+                f"max {times[-1]:.0f} ms"
+            )
 
     def clean_up(self, failed):
         self.load.end()
@@ -171,9 +187,12 @@ def main():
         rounds.run()
         failed = False
     except BaseException as error:
-        print(f"FAIL: {type(error).__name__}: {error}\n  repeat with: {sys.executable} {' '.join(sys.argv)}"
-              + ("" if "--seed" in sys.argv else f" --seed {options.seed}")
-              + f"\n  data, logs and history: {options.data}", flush=True)
+        print(
+            f"FAIL: {type(error).__name__}: {error}\n  repeat with: {sys.executable} {' '.join(sys.argv)}"
+            + ("" if "--seed" in sys.argv else f" --seed {options.seed}")
+            + f"\n  data, logs and history: {options.data}",
+            flush=True,
+        )
         raise
     finally:
         rounds.clean_up(failed)

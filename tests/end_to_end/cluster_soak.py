@@ -50,11 +50,18 @@ class Soak:
 
     def settle(self):
         """Waits until every member can vote and has applied nearly all committed batches."""
+
         def has_settled():
             statuses = [self.status(i) for i in range(3)]
-            if not all(status.get("leader") and not status["recovering"] and not status["disk_full"] for status in statuses):
+            if not all(
+                status.get("leader") and not status["recovering"] and not status["disk_full"] for status in statuses
+            ):
                 return False
-            return max(status["committed_batch"] for status in statuses) - min(status["applied_batch"] for status in statuses) < 50
+            return (
+                max(status["committed_batch"] for status in statuses)
+                - min(status["applied_batch"] for status in statuses)
+                < 50
+            )
 
         self.cluster.wait("all members have caught up", has_settled, seconds=600)
 
@@ -65,7 +72,9 @@ class Soak:
                 with contextlib.suppress(OSError):
                     files = (path for path in Path(self.cluster.data(i)).rglob("*") if path.name != "filler")
                     self.peak_disk = max(self.peak_disk, sum(path.stat().st_blocks * 512 for path in files))
-                    if node and (peak := re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())):
+                    if node and (
+                        peak := re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())
+                    ):
                         self.peak_memory = max(self.peak_memory, int(peak[1]) << 10)
             time.sleep(0.5)
 
@@ -74,7 +83,10 @@ class Soak:
             metrics = self.cluster.nodes[self.cluster.leader()].metrics()
             self.state_bytes = max(self.state_bytes, metrics["lockstep_state_bytes"])
             assert metrics['lockstep_arena_live_bytes{type="kv.Database"}'] >= self.keys * value_bytes, metrics
-            return all(metrics[f"lockstep_{stage}_duration_seconds_count"] for stage in ("request", "sync", "commit", "execution"))
+            return all(
+                metrics[f"lockstep_{stage}_duration_seconds_count"]
+                for stage in ("request", "sync", "commit", "execution")
+            )
 
     def check_writes(self, first):
         acknowledged = self.writer.acknowledged
@@ -83,7 +95,11 @@ class Soak:
         self.checked = acknowledged
 
     def targets(self):
-        return [node.addresses | {"peer": self.cluster.peers[i]} for i, node in enumerate(self.cluster.nodes) if node and node.addresses]
+        return [
+            node.addresses | {"peer": self.cluster.peers[i]}
+            for i, node in enumerate(self.cluster.nodes)
+            if node and node.addresses
+        ]
 
     def run_round(self, name):
         self.hold()
@@ -95,8 +111,11 @@ class Soak:
         self.check_writes(self.checked)
         self.cluster.wait("the leader reports its latencies", self.read_metrics)
         self.rounds += 1
-        print(f"longest wait {self.waits[name][-1]:5.2f} s, {self.checked} writes checked, "
-              f"peak memory {self.peak_memory // mib} MiB, peak disk {self.peak_disk // mib} MiB", flush=True)
+        print(
+            f"longest wait {self.waits[name][-1]:5.2f} s, {self.checked} writes checked, "
+            f"peak memory {self.peak_memory // mib} MiB, peak disk {self.peak_disk // mib} MiB",
+            flush=True,
+        )
 
     def run(self):
         threading.Thread(target=self.measure, daemon=True).start()
@@ -122,10 +141,18 @@ class Soak:
         """Prints the results, and returns whether all of them are within their bounds."""
         # The memory bound allows for a snapshot, which may copy a quarter of the state. The 768 MiB cover client
         # buffers, the record of recent handler calls and the queues between threads.
-        rows = [("peak memory, MiB", self.peak_memory / mib, 1.25 * self.state_bytes / mib + 768),
-                ("peak disk, MiB", self.peak_disk / mib, 0.95 * self.volume_bytes / mib)]
-        rows += [(f"longest wait, ms: {name} ({len(waits)}x)", max(waits) * 1000, 1000 * (timeout_s if name == "crashing_request" else 10 * election_s))
-                 for name, waits in sorted(self.waits.items())]
+        rows = [
+            ("peak memory, MiB", self.peak_memory / mib, 1.25 * self.state_bytes / mib + 768),
+            ("peak disk, MiB", self.peak_disk / mib, 0.95 * self.volume_bytes / mib),
+        ]
+        rows += [
+            (
+                f"longest wait, ms: {name} ({len(waits)}x)",
+                max(waits) * 1000,
+                1000 * (timeout_s if name == "crashing_request" else 10 * election_s),
+            )
+            for name, waits in sorted(self.waits.items())
+        ]
         print(f"\n{'':48}{'result':>9}{'bound':>9}\n{'state, MiB':48}{self.state_bytes / mib:9.0f}")
         print(f"{'acknowledged writes checked':48}{self.checked:9}")
         for title, value, bound in rows:
@@ -136,12 +163,27 @@ class Soak:
 def parse_options():
     parser = argparse.ArgumentParser(prog="./dev torture --soak", description=__doc__)
     parser.add_argument("--build", default="build/main", help="build directory (default: %(default)s)")
-    parser.add_argument("--minutes", type=float, default=30, help="duration; each fault runs at least once (default: %(default)s)")
+    parser.add_argument(
+        "--minutes", type=float, default=30, help="duration; each fault runs at least once (default: %(default)s)"
+    )
     parser.add_argument("--state-mib", type=int, default=1024, help="size of the stored values (default: %(default)s)")
-    parser.add_argument("--durability", choices=("fsync", "write"), default="fsync", help="of all members (default: %(default)s)")
-    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="chooses the faults and keys (default: random)")
-    parser.add_argument("--hostility", type=float, default=0.25, help="scales the number of misbehaving clients (default: %(default)s)")
-    parser.add_argument("--faults", nargs="+", choices=faults.kinds, default=list(faults.kinds), metavar="FAULT", help="any of %(choices)s (default: all)")
+    parser.add_argument(
+        "--durability", choices=("fsync", "write"), default="fsync", help="of all members (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--seed", type=int, default=random.randrange(10**6), help="chooses the faults and keys (default: random)"
+    )
+    parser.add_argument(
+        "--hostility", type=float, default=0.25, help="scales the number of misbehaving clients (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--faults",
+        nargs="+",
+        choices=faults.kinds,
+        default=list(faults.kinds),
+        metavar="FAULT",
+        help="any of %(choices)s (default: all)",
+    )
     return parser.parse_args()
 
 
@@ -155,10 +197,15 @@ def main():
         signal.signal(number, signal.default_int_handler)
     work = tempfile.mkdtemp(prefix="lockstep-soak-")
     print(f"--seed {options.seed}; after a failure, the logs are in {work}", flush=True)
-    cluster = Cluster(f"{options.build}/tests/end_to_end/faulty_kv", work,
-                      {"http.listen": "127.0.0.1:0", "node.durability": options.durability},
-                      tool=f"{options.build}/tools/lockstep",
-                      network=NamedHosts(work), resp=True, start=False)
+    cluster = Cluster(
+        f"{options.build}/tests/end_to_end/faulty_kv",
+        work,
+        {"http.listen": "127.0.0.1:0", "node.durability": options.durability},
+        tool=f"{options.build}/tools/lockstep",
+        network=NamedHosts(work),
+        resp=True,
+        start=False,
+    )
     soak = Soak(options, cluster)
     if shutil.disk_usage(work).free < 3 * soak.volume_bytes:
         sys.exit(f"{work} has less than {3 * soak.volume_bytes // mib} MiB free; set TMPDIR or lower --state-mib")

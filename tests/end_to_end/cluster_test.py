@@ -19,8 +19,10 @@ def shutdown_transfers_leadership(cluster):
         term = cluster.status(cluster.leader(seconds=50))["term"]
         cluster.wait("the member rejoins", lambda: cluster.status(i)["term"] >= term and cluster.status(i)["leader"])
         # The next election may need this member's vote, so it must also be connected to the other follower.
-        cluster.wait("the member reaches both peers",
-                     lambda: sum(member.get("connected", False) for member in cluster.status(i)["members"]) == 2)
+        cluster.wait(
+            "the member reaches both peers",
+            lambda: sum(member.get("connected", False) for member in cluster.status(i)["members"]) == 2,
+        )
 
 
 def status_reports_quorum(cluster):
@@ -48,8 +50,13 @@ def followers_serve_only_stale_queries(cluster):
     for follower in followers:
         assert run(*query, follower, "--stale") == total
     # Retry, because on a loaded machine the 300 ms timeout can expire before the follower replies.
-    cluster.wait("a follower names the leader", lambda: f"not the leader; the leader is node {leader + 1}"
-                 in capture(*query, followers[0], "--no-discover", "--timeout-ms", "300", status=7).stderr)
+    cluster.wait(
+        "a follower names the leader",
+        lambda: (
+            f"not the leader; the leader is node {leader + 1}"
+            in capture(*query, followers[0], "--no-discover", "--timeout-ms", "300", status=7).stderr
+        ),
+    )
 
 
 def metrics_agree(cluster):
@@ -57,8 +64,10 @@ def metrics_agree(cluster):
     for i, node in enumerate(cluster.nodes):
         for peer in range(3):
             labels = f'{{node="{peer + 1}"}}'
-            cluster.wait("the peers are connected", lambda: node.metrics().get(
-                "lockstep_cluster_peer_connected" + labels) == (None if peer == i else 1))
+            cluster.wait(
+                "the peers are connected",
+                lambda: node.metrics().get("lockstep_cluster_peer_connected" + labels) == (None if peer == i else 1),
+            )
             metrics = node.metrics()
             assert ("lockstep_cluster_peer_lag_batches" + labels in metrics) == (i == leader and peer != i), metrics
         assert metrics["lockstep_cluster_accepts_requests"] == (i == leader), metrics

@@ -52,7 +52,9 @@ def test_usage_and_help(work):
     fails(2, ["is not an address"], lockstep, "clock", "accept", "--admin", "127.0.0.1:1,127.0.0.1:2")
     fails(2, ["'sevre'", "serve, cluster"], bank, "sevre")
     fails(2, ["show"], lockstep, "hash", "show", "x")
-    assert not re.search("stream|boundary|--part", run(bank, "replay", "--help") + run(bank, "replay", "verify", "--help"))
+    assert not re.search(
+        "stream|boundary|--part", run(bank, "replay", "--help") + run(bank, "replay", "verify", "--help")
+    )
     fails(2, ["'dmp'", "dump"], lockstep, "journal", "dmp", "x")
     fails(2, ["'--durabilty'", "serve --help"], bank, "serve", "--data", "x", "--durabilty", "none")
     fails(2, ["unexpected option '--bogus'", "journal, state"], lockstep, "--bogus")
@@ -75,13 +77,18 @@ def test_usage_and_help(work):
 def test_versions():
     root = Path(__file__).resolve().parents[2]
     report = run_json(bank, "--version")
-    numbers = (re.search(rf"VERSION_{part} (\d+)", (root / "actors/lockstep/version.hpp").read_text())[1]
-               for part in ("MAJOR", "MINOR", "PATCH"))
+    numbers = (
+        re.search(rf"VERSION_{part} (\d+)", (root / "actors/lockstep/version.hpp").read_text())[1]
+        for part in ("MAJOR", "MINOR", "PATCH")
+    )
     assert report["version"] == ".".join(numbers) and report["application_release"] == 1, report
     assert run_json(lockstep, "--version").keys() == report.keys() - {"application_release"}
-    for name, line in {"CHANGELOG.md": "## {}\n", "deploy/debian/changelog": "lockstep ({})",
-                       "clients/python/pyproject.toml": 'version = "{}"',
-                       "clients/typescript/package.json": '"version": "{}"'}.items():
+    for name, line in {
+        "CHANGELOG.md": "## {}\n",
+        "deploy/debian/changelog": "lockstep ({})",
+        "clients/python/pyproject.toml": 'version = "{}"',
+        "clients/typescript/package.json": '"version": "{}"',
+    }.items():
         assert line.format(report["version"]) in (root / name).read_text(), f"{name} has another version"
     page = (root / "docs/reference/compatibility.md").read_text()
     for line in run(bank, "--version").splitlines():
@@ -92,10 +99,17 @@ def test_numbers(work):
     """Numbers must be plain decimals in range. They are never wrapped, clamped or read as octal."""
     too_large = str(2**64)
     bench = ["bench", "--connect", "127.0.0.1:1"]
-    for option in (["replay", "verify", "--data", "x", "--executors"], ["journal", "dump", "x", "--limit"],
-                   ["journal", "dump", "--follow", "x", "--last"], ["hash", "compare", "--last=1", "x", "--at"],
-                   ["hash", "compare", "x", "y", "--timeout-ms"], ["snapshot", "take", "127.0.0.1:1", "--timeout-ms"],
-                   [*bench, "--requests"], [*bench, "--connections"], [*bench, "--warmup"]):
+    for option in (
+        ["replay", "verify", "--data", "x", "--executors"],
+        ["journal", "dump", "x", "--limit"],
+        ["journal", "dump", "--follow", "x", "--last"],
+        ["hash", "compare", "--last=1", "x", "--at"],
+        ["hash", "compare", "x", "y", "--timeout-ms"],
+        ["snapshot", "take", "127.0.0.1:1", "--timeout-ms"],
+        [*bench, "--requests"],
+        [*bench, "--connections"],
+        [*bench, "--warmup"],
+    ):
         for number in ("-1", too_large, "010", "0x10", "1e3", "+1"):
             fails(2, [f"not '{number}'"], bank, *option, number)
         if option[-1] not in ("--last", "--warmup"):
@@ -123,8 +137,19 @@ def test_timeout_variable():
 def test_config_file(work):
     path = work + "/node.toml"
     with open(path, "w") as file:
-        file.write(run(bank, "serve", "--data", work + "/configured", "--durability", "write", "--executors", "2",
-                       "--dump-config"))
+        file.write(
+            run(
+                bank,
+                "serve",
+                "--data",
+                work + "/configured",
+                "--durability",
+                "write",
+                "--executors",
+                "2",
+                "--dump-config",
+            )
+        )
     assert 'durability = "write"' in run(bank, "serve", "--config", path, "--dump-config")
     assert 'durability = "none"' in run(bank, "serve", "--config", path, "--durability", "none", "--dump-config")
     with open(path, "a") as file:
@@ -132,23 +157,29 @@ def test_config_file(work):
     fails(2, [path, "node2", "--dump-config"], bank, "serve", "--config", path)
     fails(2, [work, "Is a directory"], bank, "serve", "--config", work)
     # --dump-config validates like `serve`, and its output round-trips.
-    for words, flags in ((["'two'"], ["--threads", "two"]), (["HOST:PORT"], ["--listen", "nonsense"]),
-                         (["HOST:PORT"], ["--resp", "nonsense"]), (["UTF-8"], ["--data", os.fsdecode(b"bad\xff")])):
+    for words, flags in (
+        (["'two'"], ["--threads", "two"]),
+        (["HOST:PORT"], ["--listen", "nonsense"]),
+        (["HOST:PORT"], ["--resp", "nonsense"]),
+        (["UTF-8"], ["--data", os.fsdecode(b"bad\xff")]),
+    ):
         fails(2, words, kv, "serve", *flags, "--dump-config")
-    for words, line in ((["handler_effect_bytes", "one message"], "[genesis]\nhandler_effect_bytes = 4096"),
-                        (["segment_bytes", "multiple of 4096"], "[journal]\nsegment_bytes = 16777217"),
-                        (["segment_bytes", "16777216 to"], "[journal]\nsegment_bytes = 65536")):
+    for words, line in (
+        (["handler_effect_bytes", "one message"], "[genesis]\nhandler_effect_bytes = 4096"),
+        (["segment_bytes", "multiple of 4096"], "[journal]\nsegment_bytes = 16777217"),
+        (["segment_bytes", "16777216 to"], "[journal]\nsegment_bytes = 65536"),
+    ):
         with open(path, "w") as file:
             file.write(line)
         for more in (["--dump-config"], ["--data", work + "/never4"]):
             fails(2, words, bank, "serve", "--config", path, *more)
-    for data in ("a\'\'\'b \"c\" \\d", "one\n[two]", "17", "true", "\"\"\"", "tab\t\x01"):
+    for data in ("a'''b \"c\" \\d", "one\n[two]", "17", "true", '"""', "tab\t\x01"):
         dumped = run(bank, "serve", "--data", data, "--dump-config")
         with open(path, "w") as file:
             file.write(dumped)
         assert run(bank, "serve", "--config", path, "--dump-config") == dumped, data
         other = run(bank, "serve", "--data", "x", "--dump-config")
-        assert dumped.endswith(other[other.index("\nlisten = "):]), dumped
+        assert dumped.endswith(other[other.index("\nlisten = ") :]), dumped
 
 
 def test_genesis_is_immutable(work):
@@ -186,7 +217,10 @@ def test_compare_live_nodes(work):
     shutil.copytree(first, copy)
     run(lockstep, "hash", "compare", first, copy)
     # The thread layout and the I/O backend must not affect the hashes.
-    with serve(bank, first) as node, serve(bank, copy, "--executors", "3", "--perimeters", "2", "--io", "epoll") as other:
+    with (
+        serve(bank, first) as node,
+        serve(bank, copy, "--executors", "3", "--perimeters", "2", "--io", "epoll") as other,
+    ):
         verdict = run_json(lockstep, "hash", "compare", node.addresses["admin"], other.addresses["admin"], copy)
         assert verdict["verdict"] == "equal" and verdict["batch"] > 0, verdict
         fails(5, ["INCOMPLETE", "127.0.0.1:1"], lockstep, "hash", "compare", node.addresses["admin"], "127.0.0.1:1")
@@ -194,8 +228,13 @@ def test_compare_live_nodes(work):
         load(node, 3000)
         load(other, 3000, "--connections", "3")
         for data in (first, copy):
-            node.wait("new hashes are recorded",
-                      lambda: run_json(lockstep, "hash", "compare", "--last=1", data)["checkpoints"][0]["batch"] > verdict["batch"])
+            node.wait(
+                "new hashes are recorded",
+                lambda: (
+                    run_json(lockstep, "hash", "compare", "--last=1", data)["checkpoints"][0]["batch"]
+                    > verdict["batch"]
+                ),
+            )
         compare_needs_two_sources(work, node.addresses["admin"])
         fails(1, ["DIVERGED"], lockstep, "hash", "compare", node.addresses["admin"], other.addresses["admin"])
         node.stop()
@@ -213,8 +252,14 @@ def path_aliases(path):
     link = path + "-link"
     if not os.path.islink(link):
         os.symlink(path, link)
-    return [path + "/", path + "/.", f"{os.path.dirname(path)}/./{os.path.basename(path)}", os.path.relpath(path), link,
-            link + "/"]
+    return [
+        path + "/",
+        path + "/.",
+        f"{os.path.dirname(path)}/./{os.path.basename(path)}",
+        os.path.relpath(path),
+        link,
+        link + "/",
+    ]
 
 
 def compare_needs_two_sources(work, *nodes):
@@ -225,11 +270,21 @@ def compare_needs_two_sources(work, *nodes):
         for other in [":" + source.rsplit(":", 1)[1]] if source in nodes else path_aliases(source):
             fails(2, ["listed twice", f"also as {other}"], lockstep, "hash", "compare", source, other)
         listed = run_json(lockstep, "hash", "compare", "--last=1", "--admin" if source in nodes else "--data", source)
-        shown, = ({**row, **row["hashes"][0]} for row in listed["checkpoints"])
+        (shown,) = ({**row, **row["hashes"][0]} for row in listed["checkpoints"])
         assert shown["batch"] > 0 and len(shown["root"]) == len(shown["effects"]) == len(shown["chain"]) == 32, shown
         assert "verdict" not in listed and "equal" not in run(lockstep, "hash", "compare", "--last=1", source)
         assert shown["root"][:16] in run(lockstep, "hash", "compare", "--last=1", source, "--at", str(shown["batch"]))
-        fails(2, ["is not a checkpoint"], lockstep, "hash", "compare", "--last=1", source, "--at", str(shown["batch"] + 100000))
+        fails(
+            2,
+            ["is not a checkpoint"],
+            lockstep,
+            "hash",
+            "compare",
+            "--last=1",
+            source,
+            "--at",
+            str(shown["batch"] + 100000),
+        )
 
 
 @pytest.mark.usefixtures("first_directory")
@@ -260,8 +315,14 @@ def test_replay_and_dump(work):
     lines = run(lockstep, "journal", "dump", first, "2..300", "--json").splitlines()
     assert [json.loads(line)["seq"] for line in lines] == list(range(2, 300))
     types = {json.loads(line)["type"] for line in lines}
-    assert types - {"checkpoint"} == {"membership", "barrier", "session_open", "bank.Deposit", "bank.Withdraw",
-                                      "bank.Transfer"}, types
+    assert types - {"checkpoint"} == {
+        "membership",
+        "barrier",
+        "session_open",
+        "bank.Deposit",
+        "bank.Withdraw",
+        "bank.Transfer",
+    }, types
     assert all("secret" not in line for line in lines)
     only = run(lockstep, "journal", "dump", first, "--type", "Transfer", "--limit", "3", "--json").splitlines()
     assert [json.loads(line)["type"] for line in only] == ["bank.Transfer"] * 3
@@ -342,7 +403,9 @@ def test_lost_durable_tail_is_corruption(work):
             load(node, 20000)
             node.wait("hashes are recorded", lambda: os.path.getsize(killed + "/hashlog") > 6 * 128)
             sealed = node.status()["batch_sealed"]
-            node.wait("the journal is written", lambda: run_json(lockstep, "journal", "info", killed)["last_batch"] >= sealed)
+            node.wait(
+                "the journal is written", lambda: run_json(lockstep, "journal", "info", killed)["last_batch"] >= sealed
+            )
             node.kill()
         # The hard state may also record durable batches. Restore its early copy, so that only the hash log shows that
         # the lost batches were durable.
@@ -425,7 +488,9 @@ def test_corrupt_journal_is_rejected(work):
 
 
 def valid_records_remain_readable(work, corrupt, segment):
-    whole = [json.loads(line)["seq"] for line in run(lockstep, "journal", "dump", work + "/first", "--json").splitlines()]
+    whole = [
+        json.loads(line)["seq"] for line in run(lockstep, "journal", "dump", work + "/first", "--json").splitlines()
+    ]
     for selection in ([], ["1..end"], [f"--range=-{len(whole)}..end"]):
         done = capture(lockstep, "journal", "dump", corrupt, *selection, "--json")
         assert done.returncode == 3 and segment in done.stderr, done
@@ -462,15 +527,25 @@ def test_invalid_data_directories(work):
     partial = work + "/partial"
     shutil.copytree(work + "/first", partial)
     os.unlink(partial + "/hardstate")
-    reading = [[bank, "replay", "verify", "--data"], [lockstep, "journal", "info", "--quick"],
-               [bank, "replay", "verify", "--to", "5", "--data"], [lockstep, "journal", "info"], [lockstep, "journal", "verify"],
-               [lockstep, "journal", "dump"], [lockstep, "journal", "dump", "--follow"], [lockstep, "journal", "repair"],
-               [lockstep, "journal", "cut", "-o", work + "/never-cut"], [lockstep, "skip", "5.0.1", "--data"]]
+    reading = [
+        [bank, "replay", "verify", "--data"],
+        [lockstep, "journal", "info", "--quick"],
+        [bank, "replay", "verify", "--to", "5", "--data"],
+        [lockstep, "journal", "info"],
+        [lockstep, "journal", "verify"],
+        [lockstep, "journal", "dump"],
+        [lockstep, "journal", "dump", "--follow"],
+        [lockstep, "journal", "repair"],
+        [lockstep, "journal", "cut", "-o", work + "/never-cut"],
+        [lockstep, "skip", "5.0.1", "--data"],
+    ]
     for command in reading:
         fails(7, [f"{missing} is not a data directory", "No such file", "specify a node's"], *command, missing)
         fails(7, [f"{a_file} is not a data directory", "Not a directory", "specify a node's"], *command, a_file)
         for directory in (empty, foreign):
-            fails(2, [f"{directory} contains no journal", "hardstate is missing", "specify a node's"], *command, directory)
+            fails(
+                2, [f"{directory} contains no journal", "hardstate is missing", "specify a node's"], *command, directory
+            )
         fails(3, [partial, "no hardstate", "interrupted", "backup"], *command, partial)
     assert os.listdir(empty) == [] and os.listdir(foreign) == ["notes.txt"]
     fails(7, [missing + ".snp", "No such file"], lockstep, "journal", "verify", missing + ".snp")
@@ -485,7 +560,15 @@ def test_invalid_data_directories(work):
     first = work + "/first"
     fails(5, ["/nonexistent", "admin address"], lockstep, "hash", "compare", "/nonexistent/journal", first)
     fails(5, ["127.0.0.1:1  ", "not compared: cannot connect"], lockstep, "hash", "compare", "127.0.0.1:1", first)
-    fails(5, ["INCOMPLETE: /nonexistent", "admin address"], lockstep, "hash", "compare", "--last=1", "/nonexistent/journal")
+    fails(
+        5,
+        ["INCOMPLETE: /nonexistent", "admin address"],
+        lockstep,
+        "hash",
+        "compare",
+        "--last=1",
+        "/nonexistent/journal",
+    )
     fails(5, ["127.0.0.1:1  not compared: cannot connect"], lockstep, "hash", "compare", "--last=1", "127.0.0.1:1")
 
 
@@ -503,10 +586,23 @@ def test_failed_commands_leave_no_files(work):
         port = node.addresses["listen"]
         for at in (["--listen", port, "--admin", "127.0.0.1:0"], ["--listen", "127.0.0.1:0", "--admin", port]):
             fails(7, ["listen"], bank, "serve", "--data", created, *at)
-        fails(2, ["assigned to this host"], bank, "serve", "--data", created, "--listen", "192.0.2.1:1", "--allow-anonymous",
-              "--admin", "127.0.0.1:0")
+        fails(
+            2,
+            ["assigned to this host"],
+            bank,
+            "serve",
+            "--data",
+            created,
+            "--listen",
+            "192.0.2.1:1",
+            "--allow-anonymous",
+            "--admin",
+            "127.0.0.1:0",
+        )
         node.stop()
-    fails(7, ["No such file"], lockstep, "snapshot", "restore", snapshot, "--data", created, "--journal", work + "/never")
+    fails(
+        7, ["No such file"], lockstep, "snapshot", "restore", snapshot, "--data", created, "--journal", work + "/never"
+    )
     fails(2, ["Redis"], *with_resp_variable, bank, "serve", "--data", created, *any_ports)
     fails(2, ["no batch"], lockstep, "journal", "cut", first, "99999999..999999999", "-o", created)
     assert not os.path.exists(work + "/created")
@@ -570,13 +666,19 @@ def test_queries(work):
         assert total["body"]["accounts"] > 0, total
         reply = run(*query("bank.Branch/3", "bank.GetBalance", '{"account": 1000003}', "--stale"))
         assert reply == 'bank.Balance {"account": 1000003,"amount": 0}\n', reply
-        for words, *command in ((["'bank.Brunch'", "bank.Branch"], "bank.Brunch/3", "bank.GetTotal"),
-                                (["bank.Branch/0"], "bank.Branch", "bank.GetTotal"),
-                                (["bank.Branch/0"], "bank.Branch/-1", "bank.GetTotal"),
-                                (["is not a query", "bank.GetBalance, bank.GetTotal"], "bank.Branch/3", "bank.GetMoney"),
-                                (["a request", "bank.GetBalance"], "bank.Branch/3", "bank.Deposit"),
-                                (["acount is not a field", "expected fields: account"], "bank.Branch/3", "bank.GetBalance",
-                                 '{"acount": 1}')):
+        for words, *command in (
+            (["'bank.Brunch'", "bank.Branch"], "bank.Brunch/3", "bank.GetTotal"),
+            (["bank.Branch/0"], "bank.Branch", "bank.GetTotal"),
+            (["bank.Branch/0"], "bank.Branch/-1", "bank.GetTotal"),
+            (["is not a query", "bank.GetBalance, bank.GetTotal"], "bank.Branch/3", "bank.GetMoney"),
+            (["a request", "bank.GetBalance"], "bank.Branch/3", "bank.Deposit"),
+            (
+                ["acount is not a field", "expected fields: account"],
+                "bank.Branch/3",
+                "bank.GetBalance",
+                '{"acount": 1}',
+            ),
+        ):
             fails(2, words, *query(*command))
         node.stop()
     fails(7, [node.addresses["listen"]], *query("bank.Branch/3", "bank.GetTotal", "--timeout-ms", "500"))

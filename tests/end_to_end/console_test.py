@@ -42,7 +42,9 @@ def open_console(browser, node):
 
 
 def check_page(browser):
-    assert browser.driver.execute_script("return [window.attacked, document.querySelectorAll('main script, main img').length]") == [None, 0]
+    assert browser.driver.execute_script(
+        "return [window.attacked, document.querySelectorAll('main script, main img').length]"
+    ) == [None, 0]
     origin = browser.driver.execute_script("return location.origin + '/'")
     loaded = browser.driver.execute_script("return performance.getEntriesByType('resource').map(each => each.name)")
     assert loaded and all(url.startswith(origin) for url in loaded), loaded
@@ -100,7 +102,15 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
         browser.see(".events", "Node 2 is reachable again")
         cluster.change("transfer", 2)
 
-        capture(cards, "send", "cards.Faults/1", "cards.Fault", json.dumps({"name": attack}), "--connect", cluster.address(1))
+        capture(
+            cards,
+            "send",
+            "cards.Faults/1",
+            "cards.Fault",
+            json.dumps({"name": attack}),
+            "--connect",
+            cluster.address(1),
+        )
         browser.click(".top a", "Journal")
         browser.submit("type", "Fault")
         browser.wait("the filter leaves one message", lambda: len(browser.texts(".records tbody tr")) == 1)
@@ -152,6 +162,7 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
 
 def test_a_message_leads_to_its_tree_state_and_history(work, browser):
     with serve(bank, f"{work}/bank") as node:
+
         def send(actor, message, **fields):
             run(bank, "send", actor, message, json.dumps(fields), "--connect", node.addresses["listen"])
 
@@ -201,10 +212,20 @@ def test_a_message_leads_to_its_tree_state_and_history(work, browser):
 
 def test_operators_find_failures_events_and_backups(work, browser):
     with serve(bank, f"{work}/bank", "--http", "127.0.0.1:0") as node:
-        run("curl", "-f", node.addresses["http"] + "/v1/Branch/3/Deposit", "-H", "Idempotency-Key: order-17",
-            "-d", '{"account": 1000003, "amount": 777777}')
+        run(
+            "curl",
+            "-f",
+            node.addresses["http"] + "/v1/Branch/3/Deposit",
+            "-H",
+            "Idempotency-Key: order-17",
+            "-d",
+            '{"account": 1000003, "amount": 777777}',
+        )
         load(node, 60_000)
-        wait_until("the node has sampled its traffic", lambda: any(each["rate"] for each in json.loads(node.get("/traffic"))["seconds"]))
+        wait_until(
+            "the node has sampled its traffic",
+            lambda: any(each["rate"] for each in json.loads(node.get("/traffic"))["seconds"]),
+        )
         with Process(bank, "backup", "run", "--admin", node.addresses["admin"], "--to", f"{work}/backup"):
             open_console(browser, node)
             browser.see(".backups .badge", "s behind")
@@ -212,8 +233,13 @@ def test_operators_find_failures_events_and_backups(work, browser):
 
         for search in "field=amount%3D777777", "idempotency-key=order-17":
             browser.go("/journal?" + search)
-            browser.wait("one record matches", lambda: [row for row in browser.texts(".records tbody tr") if "1000003" in row] and
-                         len(browser.texts(".records tbody tr")) == 1)
+            browser.wait(
+                "one record matches",
+                lambda: (
+                    [row for row in browser.texts(".records tbody tr") if "1000003" in row]
+                    and len(browser.texts(".records tbody tr")) == 1
+                ),
+            )
         browser.shot("search")
         run("curl", node.addresses["http"] + "/v1/Branch/3/Deposit", "-d", '{"account": 1000003, "amount": 0}')
         browser.go("/journal?field=account%3D1000003")
@@ -231,14 +257,19 @@ def test_operators_find_failures_events_and_backups(work, browser):
         browser.shot("streams")
         newest = browser.texts(".stream tbody tr")
         browser.click(".pager a", "Older")
-        browser.wait("older events appear", lambda: (rows := browser.texts(".stream tbody tr")) and not set(rows) & set(newest))
+        browser.wait(
+            "older events appear", lambda: (rows := browser.texts(".stream tbody tr")) and not set(rows) & set(newest)
+        )
         browser.submit("text", "777777")  # The event is older than the first range that is searched.
         browser.see(".stream", "account: 1000003")
 
         browser.click(".top a", "SQL")
         browser.click(".rows a", "Branch_accounts")
         browser.see(".result .note", "100 rows")
-        browser.go("/sql?query=" + quote("select actor, value, 9007199254740993 as exact from Branch_accounts where key = 1000003"))
+        browser.go(
+            "/sql?query="
+            + quote("select actor, value, 9007199254740993 as exact from Branch_accounts where key = 1000003")
+        )
         browser.wait("the row appears", lambda: browser.texts(".rows td") == ["3", "777777", "9007199254740993"])
         browser.shot("sql")
         browser.go("/sql?query=" + quote("attach 'written' as other"))
@@ -264,8 +295,15 @@ def test_operators_find_failures_events_and_backups(work, browser):
 
     with serve(tickets := f"{build}/tests/explore/tickets", f"{work}/tickets") as node:
         for message, fields in ("Pay", {"hold": 1, "contact": {"name": attack}}), ("Hold", {"seat": 999}):
-            capture(tickets, "send", "tickets.Show/1", f"tickets.{message}", json.dumps(fields), "--connect",
-                    node.addresses["listen"])
+            capture(
+                tickets,
+                "send",
+                "tickets.Show/1",
+                f"tickets.{message}",
+                json.dumps(fields),
+                "--connect",
+                node.addresses["listen"],
+            )
         open_console(browser, node)
         browser.click(".top a", "Failures")
         browser.wait("both refusals appear", lambda: len(browser.texts(".failures tbody tr")) == 2)
@@ -273,8 +311,13 @@ def test_operators_find_failures_events_and_backups(work, browser):
         browser.see(".failures .nested li", attack)
         browser.shot("failures")
         browser.submit("text", "INVALID request")
-        browser.wait("one refusal matches", lambda: [row for row in browser.texts(".failures tbody tr") if "999" in row] and
-                     len(browser.texts(".failures tbody tr")) == 1)
+        browser.wait(
+            "one refusal matches",
+            lambda: (
+                [row for row in browser.texts(".failures tbody tr") if "999" in row]
+                and len(browser.texts(".failures tbody tr")) == 1
+            ),
+        )
         browser.submit("text", "it's absent")
         browser.see(".empty", "No failed requests")
         browser.click(".top a", "Journal")
@@ -289,7 +332,9 @@ def test_records_appear_as_grids_and_times_as_dates(browser):
         open_console(browser, node)
         browser.go("/state?path=matching.OrderBook")
         browser.click(".grid td a", "elements")
-        browser.wait("the table appears", lambda: browser.texts(".grid th")[:4] == ["Row", "key.account", "key.order", "side"])
+        browser.wait(
+            "the table appears", lambda: browser.texts(".grid th")[:4] == ["Row", "key.account", "key.order", "side"]
+        )
         browser.click(".pager a", "Next")
         browser.see(".grid td:first-child", "51")
         assert len(browser.texts(".grid tbody tr")) <= 50 and set(browser.texts(".grid td:nth-child(4)")) == {"Buy"}
@@ -300,13 +345,23 @@ def test_records_appear_as_grids_and_times_as_dates(browser):
     with serve(shop := f"{build}/tests/explore/shop", "shop") as node:
         customer = 2**64 - 1
         for message, fields in ("Restock", {"units": 1, "price": 5}), ("Place", {"customer": customer, "units": 1}):
-            run(shop, "send", "shop.Shop/1", f"shop.{message}", json.dumps(fields), "--connect", node.addresses["listen"])
+            run(
+                shop,
+                "send",
+                "shop.Shop/1",
+                f"shop.{message}",
+                json.dumps(fields),
+                "--connect",
+                node.addresses["listen"],
+            )
         placed_ns = run_json(lockstep, "journal", "dump", "shop", "--type", "Place")["time_ns"]
         deadline = date_of(placed_ns + 15 * 60 * 10**9)
         open_console(browser, node)
         browser.go("/journal?type=Place")
         see_outcomes(browser, "reply")
-        assert browser.driver.execute_script("return document.querySelector('.records time').title") == date_of(placed_ns)
+        assert browser.driver.execute_script("return document.querySelector('.records time').title") == date_of(
+            placed_ns
+        )
         browser.click(".records .type")
         browser.see(".change", f"deadline: {deadline}")
         browser.click(".card header a")
@@ -344,7 +399,9 @@ def test_lists_are_paged_and_a_replay_can_be_cancelled(work, browser):
         def pages(rows, button):
             seen = []
             while True:
-                seen.append(browser.wait("a new page appears", lambda: (now := browser.texts(rows)) not in seen and now))
+                seen.append(
+                    browser.wait("a new page appears", lambda: (now := browser.texts(rows)) not in seen and now)
+                )
                 if not any(button in text for text in browser.texts(".pager a")):
                     return seen
                 browser.click(".pager a", button)
@@ -360,7 +417,7 @@ def test_lists_are_paged_and_a_replay_can_be_cancelled(work, browser):
         assert len(set(entries)) == 122 and sum(entry.count(attack) for entry in entries) == 2
 
         # Stop the replay process to simulate a long replay.
-        replay, = wait_until("only the paused replay remains", lambda: len(now := children(node)) == 1 and now)
+        (replay,) = wait_until("only the paused replay remains", lambda: len(now := children(node)) == 1 and now)
         os.kill(replay, signal.SIGSTOP)
         browser.click(".pager a", "First")
         browser.see(".loading progress")
@@ -370,7 +427,7 @@ def test_lists_are_paged_and_a_replay_can_be_cancelled(work, browser):
         browser.click(".notice button", "Try again")
         browser.see(".pager", "1–50 of 122")
 
-        replay, = wait_until("only the paused replay remains", lambda: len(now := children(node)) == 1 and now)
+        (replay,) = wait_until("only the paused replay remains", lambda: len(now := children(node)) == 1 and now)
         os.kill(replay, signal.SIGSTOP)
         browser.click(".pager a", "Next")
         browser.see(".loading progress")
@@ -388,7 +445,9 @@ def request(address, path, method="GET", **headers):
 
 def query(node, text):
     """Polls a query, and returns the finished job."""
-    return wait_until("the job ends", lambda: not (job := json.loads(node.get(f"/ui/api/{text}&job=test")))["running"] and job)
+    return wait_until(
+        "the job ends", lambda: not (job := json.loads(node.get(f"/ui/api/{text}&job=test")))["running"] and job
+    )
 
 
 def test_a_link_from_elsewhere_waits_for_a_click(work, browser):
@@ -399,22 +458,38 @@ def test_a_link_from_elsewhere_waits_for_a_click(work, browser):
         browser.open(f"http://{node.addresses['admin']}/ui/#/sql?query={quote('select 40 + 2')}")
         browser.see("main", "Open this link?")
         assert not browser.driver.execute_script(
-            "return performance.getEntriesByType('resource').filter(each => each.name.includes('/api/sql')).length")
+            "return performance.getEntriesByType('resource').filter(each => each.name.includes('/api/sql')).length"
+        )
         browser.click(".open-link")
         browser.see(".result", "42")
 
 
 def test_queries_need_the_token_and_only_read(work):
     with serve(bank, f"{work}/access") as node:
-        admin, token = node.addresses["admin"], {"Authorization": "Bearer " + Path(f"{work}/access/admin.token").read_text()}
+        admin, token = (
+            node.addresses["admin"],
+            {"Authorization": "Bearer " + Path(f"{work}/access/admin.token").read_text()},
+        )
         assert "default-src 'self'" in request(admin, "/ui/").getheader("Content-Security-Policy")
-        for path in "/ui/api/info", "/ui/api/messages?job=1", "/ui/api%2Finfo", "/ui//api/info", "/bundle", "/bundle/evidence":
+        for path in (
+            "/ui/api/info",
+            "/ui/api/messages?job=1",
+            "/ui/api%2Finfo",
+            "/ui//api/info",
+            "/bundle",
+            "/bundle/evidence",
+        ):
             assert request(admin, path).status == 401, path
         assert request(admin, "/ui/..").status == 404
         assert request(admin, "/ui/api/info", Origin="http://other.example", **token).status == 403
         assert request(admin, "/ui/api/info", Host="other.example", **token).status == 403
         assert request(admin, "/ui/api/info", "POST", **token).status == 405
-        for text in "serve?job=1", "trace?job=1&at=1&perfetto=x", "messages?job=1&data=/", "bisect?job=1&other=127.0.0.1:1":
+        for text in (
+            "serve?job=1",
+            "trace?job=1&at=1&perfetto=x",
+            "messages?job=1&data=/",
+            "bisect?job=1&other=127.0.0.1:1",
+        ):
             node.get(f"/ui/api/{text}", status=400)
         load(node, 10)
         job = query(node, f"trace?at=--perfetto={work}/written")
@@ -453,7 +528,15 @@ def test_a_trace_shows_the_participants_of_a_transaction(browser):
     with serve(market, "data") as node:
         for message, fields in ("Pay", '{"to": "bob", "cents": 7}'), ("Enter", "{}"):
             run(market, "send", "market.Player/ann", f"market.{message}", fields, "--connect", node.addresses["listen"])
-        capture(market, "send", "market.Player/ann", "market.Pay", '{"to": "bob", "fault": "null"}', "--connect", node.addresses["listen"])
+        capture(
+            market,
+            "send",
+            "market.Player/ann",
+            "market.Pay",
+            '{"to": "bob", "fault": "null"}',
+            "--connect",
+            node.addresses["listen"],
+        )
         open_console(browser, node)
         browser.click(".top a", "Journal")
         see_outcomes(browser, "reply", "reply", "trap")

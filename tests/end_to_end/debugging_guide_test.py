@@ -36,6 +36,7 @@ def output_of(command):
 def check_section(section, results):
     """Runs the commands of a section and appends to `results` whether each output matched. Returns the section with
     each mismatching output replaced by the actual output."""
+
     def check_command(found):
         command, expected = found.groups()
         output = output_of(command)

@@ -51,18 +51,26 @@ class LocalBank:
         print("$ bank dev --nodes 3")
         # The data goes into the build directory because /tmp may be a tmpfs, where syncs cost nothing.
         command = [self.program, "dev", "--nodes", "3", *(["--free-ports"] if free_ports else [])]
-        self.process = subprocess.Popen(command, env=os.environ | {"TMPDIR": build},
-                                        stdin=subprocess.DEVNULL, stdout=self._output, stderr=self._output,
-                                        start_new_session=True, preexec_fn=None if outlives_demo else end_with_parent)
+        self.process = subprocess.Popen(
+            command,
+            env=os.environ | {"TMPDIR": build},
+            stdin=subprocess.DEVNULL,
+            stdout=self._output,
+            stderr=self._output,
+            start_new_session=True,
+            preexec_fn=None if outlives_demo else end_with_parent,
+        )
 
     def read_until(self, pattern):
         """Returns the new output of `dev`, up to the end of the first line that matches."""
+
         def find():
             is_running = self.process.poll() is None
             text = os.pread(self._output.fileno(), 1 << 20, self._shown).decode()
             found = re.search(f"{pattern}.*\n", text)
             assert found or is_running, f"`bank dev` has exited:\n{text}"
-            return found and text[:found.end()]
+            return found and text[: found.end()]
+
         text = wait_for(f"'{pattern}' from `bank dev`", find)
         self._shown += len(text.encode())
         return text
@@ -82,11 +90,15 @@ class LocalBank:
 
     def wait_caught_up(self):
         """Waits until all nodes have executed the same batches."""
+
         def is_caught_up():
-            done = subprocess.run([self.program, "cluster", "status", "--strict", "--json", "--admin",
-                                   *self.addresses("admin")], capture_output=True)
+            done = subprocess.run(
+                [self.program, "cluster", "status", "--strict", "--json", "--admin", *self.addresses("admin")],
+                capture_output=True,
+            )
             page = done.returncode == 0 and json.loads(done.stdout)
             return page and len({member["applied_batch"] for member in page["members"]}) == 1
+
         wait_for("the nodes to catch up", is_caught_up)
 
     def stop(self):
@@ -110,11 +122,19 @@ def kill_leader(bank):
     clients, is_done = [[] for _ in range(4)], False
     with ThreadPoolExecutor(len(clients)) as pool:
         # `bench` uses the accounts below 100,000.
-        running = [pool.submit(deposit_until, bank, 100_000 + i, times, lambda: is_done) for i, times in enumerate(clients)]
+        running = [
+            pool.submit(deposit_until, bank, 100_000 + i, times, lambda: is_done) for i, times in enumerate(clients)
+        ]
 
         def wait_for_replies(after):
-            wait_for("replies", lambda: any(client.done() for client in running)
-                     or all(len(times) > 50 and times[-50][0] > after for times in clients))
+            wait_for(
+                "replies",
+                lambda: (
+                    any(client.done() for client in running)
+                    or all(len(times) > 50 and times[-50][0] > after for times in clients)
+                ),
+            )
+
         try:
             wait_for_replies(0)
             pid = int((bank.data / "leader.pid").read_text())
@@ -129,7 +149,9 @@ def kill_leader(bank):
             client.result()
     times = sum(clients, [])
     slowest = max(replied - sent for sent, replied in times)
-    print(bold(f"The slowest request took {slowest * 1000:.0f} ms") + ", including the election and the client's retries.")
+    print(
+        bold(f"The slowest request took {slowest * 1000:.0f} ms") + ", including the election and the client's retries."
+    )
     print(f"The clients checked every balance: none of their {len(times):,} deposits was lost or executed twice.")
     return [node["pid"] for node in bank.nodes].index(pid) + 1
 

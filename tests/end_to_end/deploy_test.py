@@ -41,14 +41,19 @@ class Kubernetes(contextlib.ExitStack):
         super().__init__()
         self.work, self.network, self.pods = work, Loopback(), {}
         self.stored = {("configmap", objects["ConfigMap"]["metadata"]["name"]): objects["ConfigMap"]["data"]}
-        self.ordinals = range(stateful_set["ordinals"]["start"], stateful_set["ordinals"]["start"] + stateful_set["replicas"])
+        self.ordinals = range(
+            stateful_set["ordinals"]["start"], stateful_set["ordinals"]["start"] + stateful_set["replicas"]
+        )
 
     def localize(self, text, ordinal):
         mounts = {mount["mountPath"]: f"{self.work}/{ordinal}/{mount['name']}" for mount in container["volumeMounts"]}
         text = re.sub(rf'(?<![^"])({"|".join(mounts)})\b', lambda found: mounts[found[1]], text)
         text = re.sub(r"0\.0\.0\.0:(\d+)", lambda found: self.network.address(ordinal, int(found[1])), text)
-        return re.sub(rf"{objects['StatefulSet']['metadata']['name']}-(\d)\.{stateful_set['serviceName']}\.default\.svc:(\d+)",
-                      lambda found: self.network.address(int(found[1]), int(found[2])).replace("127.0.0.1", "localhost"), text)
+        return re.sub(
+            rf"{objects['StatefulSet']['metadata']['name']}-(\d)\.{stateful_set['serviceName']}\.default\.svc:(\d+)",
+            lambda found: self.network.address(int(found[1]), int(found[2])).replace("127.0.0.1", "localhost"),
+            text,
+        )
 
     def environment(self, ordinal):
         fields = {"metadata.namespace": "default", "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal)}
@@ -66,8 +71,13 @@ class Kubernetes(contextlib.ExitStack):
             directory = Path(self.work, str(ordinal), volume["name"])
             shutil.rmtree(directory, ignore_errors=True)
             directory.mkdir(parents=True)
-            files = self.stored["secret", volume["secret"]["secretName"]] if "secret" in volume else \
-                self.stored["configmap", volume["configMap"]["name"]] if "configMap" in volume else {}
+            files = (
+                self.stored["secret", volume["secret"]["secretName"]]
+                if "secret" in volume
+                else self.stored["configmap", volume["configMap"]["name"]]
+                if "configMap" in volume
+                else {}
+            )
             for name, text in files.items():
                 (directory / name).write_text(self.localize(text, ordinal))
                 # Drop the group read permission. A pod needs it because root owns the file, but here the node is the
@@ -111,8 +121,11 @@ class Kubernetes(contextlib.ExitStack):
                 variables = map("=".join, self.environment(int(name[-1])).items())
                 command = ["env", *variables, lockstep, *(self.localize(word, 0) for word in arguments)]
                 # Status 5 means that the command should be repeated, for example after an election.
-                wait_until(f"{arguments} succeeds", lambda: capture(*command).returncode == 0, lambda: f"{capture(*command)}"
-                           + "".join(each.log_text() for each in self.pods.values()))
+                wait_until(
+                    f"{arguments} succeeds",
+                    lambda: capture(*command).returncode == 0,
+                    lambda: f"{capture(*command)}" + "".join(each.log_text() for each in self.pods.values()),
+                )
             case _:
                 raise AssertionError(f"the test does not know `kubectl {' '.join(words)}`")
 
@@ -124,24 +137,56 @@ class Kubernetes(contextlib.ExitStack):
             if command.startswith("kubectl "):
                 self.kubectl(*shlex.split(run("bash", "-c", f"{assignment}; echo {command}"))[1:])
             else:
-                run("env", "-C", self.work, f"PATH={os.path.dirname(lockstep)}:{os.environ['PATH']}", "bash", "-ec", command)
+                run(
+                    "env",
+                    "-C",
+                    self.work,
+                    f"PATH={os.path.dirname(lockstep)}:{os.environ['PATH']}",
+                    "bash",
+                    "-ec",
+                    command,
+                )
 
     def deposit(self, ordinal):
         """Adds 50 to an account, and returns its balance."""
-        return json.loads(run(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account": 3, "amount": 50}', "--json",
-                              "--connect", self.network.address(ordinal, ports["native"]),
-                              "--token-file", f"{self.work}/client.token", "--tls-ca", f"{self.work}/tls.crt",
-                              "--tls-server-name", "localhost"))["body"]["amount"]
+        return json.loads(
+            run(
+                bank,
+                "send",
+                "bank.Branch/3",
+                "bank.Deposit",
+                '{"account": 3, "amount": 50}',
+                "--json",
+                "--connect",
+                self.network.address(ordinal, ports["native"]),
+                "--token-file",
+                f"{self.work}/client.token",
+                "--tls-ca",
+                f"{self.work}/tls.crt",
+                "--tls-server-name",
+                "localhost",
+            )
+        )["body"]["amount"]
 
 
 def check_metrics(pages):
-    named = set(re.findall(r"lockstep_\w+", "".join((deploy / name).read_text() for name in (
-        "prometheus/alerts.yml", "grafana/dashboard.json"))))
+    named = set(
+        re.findall(
+            r"lockstep_\w+",
+            "".join((deploy / name).read_text() for name in ("prometheus/alerts.yml", "grafana/dashboard.json")),
+        )
+    )
     # These metrics exist only with an actor log or a backup, during a repair, or with TLS between members. docs_test.py checks that
     # the source code defines them.
-    named -= {"lockstep_actor_log_failed", "lockstep_backup_lag_seconds",
-              "lockstep_repairing", "lockstep_certificate_expiry_timestamp_seconds"}
-    named = {name for name in named if not name.startswith(("lockstep_link_", "lockstep_shadow_"))}  # Nodes do not serve these.
+    named -= {
+        "lockstep_actor_log_failed",
+        "lockstep_backup_lag_seconds",
+        "lockstep_repairing",
+        "lockstep_certificate_expiry_timestamp_seconds",
+    }
+    named = {
+        name for name in named if not name.startswith(("lockstep_link_", "lockstep_shadow_"))
+    }  # Nodes do not serve these.
     exported = set(re.findall(r"(?m)^lockstep_\w+", "".join(pages)))
     assert named and named <= exported, named - exported
 
@@ -150,13 +195,21 @@ def check_backups(cluster):
     """Runs the commands of the backup's pod and unit against the Kubernetes cluster."""
     _, deployment = yaml.safe_load_all((deploy / "kubernetes/backup.yaml").read_text())
     unit = (deploy / "systemd/bank-backup.service").read_text().replace("\\\n", "")
-    commands = " ".join(deployment["spec"]["template"]["spec"]["containers"][0]["command"]), re.search("ExecStart=(.*)", unit)[1]
+    commands = (
+        " ".join(deployment["spec"]["template"]["spec"]["containers"][0]["command"]),
+        re.search("ExecStart=(.*)", unit)[1],
+    )
     os.environ |= {"RCLONE_CONFIG": os.devnull, "RCLONE_CONFIG_STORE_TYPE": "local"}
     for command in commands:
         command = re.sub(r"10\.0\.0\.(\d)", r"bank-\1.bank.default.svc", command).replace("$(NAMESPACE)", "default")
-        command = re.sub(r"(%d|/etc/backup)/", f"{cluster.work}/", re.sub(r"ca\.crt|authority\.pem", "tls.crt", command))
+        command = re.sub(
+            r"(%d|/etc/backup)/", f"{cluster.work}/", re.sub(r"ca\.crt|authority\.pem", "tls.crt", command)
+        )
         with Process(lockstep, *cluster.localize(command, 0).split()[1:]) as backup:
-            backup.wait("the backup can restore", lambda: capture(lockstep, "backup", "status", "store:bucket/bank").returncode == 0)
+            backup.wait(
+                "the backup can restore",
+                lambda: capture(lockstep, "backup", "status", "store:bucket/bank").returncode == 0,
+            )
             backup.stop()
         shutil.rmtree("bucket")
 
@@ -191,7 +244,11 @@ def test_unit_starts_reloads_and_stops_a_node(work):
         network = Loopback()
 
         def localize(text):
-            text = text.replace("/etc/bank", work).replace("/usr/local/lib/bank", work).replace(f"/var/lib/{unit['StateDirectory']}/", f"{work}/")
+            text = (
+                text.replace("/etc/bank", work)
+                .replace("/usr/local/lib/bank", work)
+                .replace(f"/var/lib/{unit['StateDirectory']}/", f"{work}/")
+            )
             return re.sub(r"([\d.]+):(\d+)", lambda found: network.address(*found.groups()), text)
 
         def wait_for(notification):
@@ -203,12 +260,19 @@ def test_unit_starts_reloads_and_stops_a_node(work):
         assert str(capture(*command, status=2).returncode) not in unit["RestartPreventExitStatus"].split()
         config = (deploy / "systemd/bank.toml").read_text()
         Path(work, "bank.toml").write_text(localize(config))
-        run("env", "-C", work, "sh", "-ec", f"""umask 077
+        run(
+            "env",
+            "-C",
+            work,
+            "sh",
+            "-ec",
+            f"""umask 077
             openssl rand -hex 32 >cluster.key; openssl rand -hex 32 >token; openssl rand -hex 32 >backup.token
             {lockstep} credentials add credentials --principal 1
             for name in node admin; do
                 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bank -keyout $name.key -out $name.pem
-            done""")
+            done""",
+        )
         manager.bind(f"{work}/notify")
         manager.settimeout(timeout_s)
         variables = {"NOTIFY_SOCKET": f"{work}/notify", "WATCHDOG_USEC": f"{unit['WatchdogSec']}000000"}

@@ -47,8 +47,13 @@ def test_busy_ports_are_replaced(private_network):
 
 def test_exec_and_errors(work):
     dev = (bank, "dev", "--free-ports", "--data", f"{work}/exec")
-    fails(42, ["bank.Balance", "stopped"], *dev, "--exec",
-          f"""{bank} send bank.Branch/1 bank.Deposit '{{"account": 1, "amount": 1}}' --connect $DEV_CONNECT && exit 42""")
+    fails(
+        42,
+        ["bank.Balance", "stopped"],
+        *dev,
+        "--exec",
+        f"""{bank} send bank.Branch/1 bank.Deposit '{{"account": 1, "amount": 1}}' --connect $DEV_CONNECT && exit 42""",
+    )
     fails(2, ["has the data of 1 node"], *dev, "--nodes", "3")
     fails(4, ["node 1 exited with status 4 during startup", "to discard the data"], kv, *dev[1:])
     fails(2, ["did not create"], bank, "dev", "--free-ports", "--data", f"{work}/exec/node1")

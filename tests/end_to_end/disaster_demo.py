@@ -28,6 +28,7 @@ class BackupRun(Process):
 
     def wait_for_seq(self, seq):
         """Waits until the backup can restore up to `seq`."""
+
         def has_seq():
             status = capture(self.program, "backup", "status", self.location).stdout
             return max(map(int, re.findall(r"(?m)^restores .* to seq (\d+)", status)), default=-1) >= seq
@@ -51,7 +52,16 @@ def lose_all_disks(bank, work, location):
     heading("1. Run three members and a backup under load")
     with Cluster(bank, work, cluster_settings, tool=bank) as cluster:
         print(f"$ bank backup run --admin {','.join(cluster.admins())} --to {location} &")
-        bench = [bank, "bench", "--connect", cluster.address(cluster.leader()), "--rate", "20000", "--requests", "100000000"]
+        bench = [
+            bank,
+            "bench",
+            "--connect",
+            cluster.address(cluster.leader()),
+            "--rate",
+            "20000",
+            "--requests",
+            "100000000",
+        ]
         with BackupRun(bank, cluster.admins(), location) as backup, Process(*bench) as load:
             backup.wait_for_seq(40_000)
             run(bank, "snapshot", "take", cluster.admin(cluster.leader()))
@@ -86,7 +96,15 @@ def drill(bank, work, location):
         heading("4. Copy the directory to each member, and start them with the new cluster ID as their name")
         start_restored_cluster(cluster, run_json(bank, "journal", "info", cluster.data(0))["cluster"])
         show(bank, "cluster", "status", "--admin", ",".join(cluster.admins()))
-        show(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account":3,"amount":50}', "--connect", cluster.address(cluster.leader()))
+        show(
+            bank,
+            "send",
+            "bank.Branch/3",
+            "bank.Deposit",
+            '{"account":3,"amount":50}',
+            "--connect",
+            cluster.address(cluster.leader()),
+        )
         run(bank, "snapshot", "take", cluster.admin(cluster.leader()))
         cluster.wait_converged()
         cluster.stop_and_verify()
@@ -98,12 +116,16 @@ def drill(bank, work, location):
         show(bank, "state", "sql", *position, "select count(*), sum(value) from Branch_accounts")
     exports = [run(bank, "state", "export", *position).splitlines() for position in positions]
     assert exports[0] == exports[1], "the restored state must equal the original"
-    print(f"All {len(exports[0]):,} rows of `state export` are equal at seq {restored['seq']:,}, and the new members "
-          "have equal hashes.")
+    print(
+        f"All {len(exports[0]):,} rows of `state export` are equal at seq {restored['seq']:,}, and the new members "
+        "have equal hashes."
+    )
     lost_at, restored_at = (datetime.fromisoformat(each["time"][:26]) for each in (original, restored))
     seconds = (lost_at - restored_at).total_seconds()
-    print(bold(f"The last {seconds:.2f} s of writes were lost") + f" ({original['seq'] - restored['seq']:,} requests). "
-          "The target is at most 2 s.")
+    print(
+        bold(f"The last {seconds:.2f} s of writes were lost") + f" ({original['seq'] - restored['seq']:,} requests). "
+        "The target is at most 2 s."
+    )
 
 
 def main():

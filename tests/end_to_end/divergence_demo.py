@@ -29,8 +29,17 @@ def start(cluster, environments):
 
 def send_event(leader, event, requests=2000, status=0):
     """Sends purchases, with one special request among them (see cards/cards.cpp)."""
-    capture("env", f"EVENT={event}", leader.process.args[0], "bench", "--connect", leader.addresses["listen"],
-            "--requests", str(requests), status=status)
+    capture(
+        "env",
+        f"EVENT={event}",
+        leader.process.args[0],
+        "bench",
+        "--connect",
+        leader.addresses["listen"],
+        "--requests",
+        str(requests),
+        status=status,
+    )
 
 
 def wait_bundle(cluster, i):
@@ -65,8 +74,10 @@ def show_divergence(program, *arguments):
 def main():
     build = os.path.abspath(sys.argv[1])
     cards = f"{build}/tests/end_to_end/cards/cards"
-    with (tempfile.TemporaryDirectory(prefix="demo-", dir=build) as work,
-          Cluster(cards, work, cluster_settings, start=False) as cluster):
+    with (
+        tempfile.TemporaryDirectory(prefix="demo-", dir=build) as work,
+        Cluster(cards, work, cluster_settings, start=False) as cluster,
+    ):
         os.chdir(work)
         heading("1. Run a card issuer on three nodes")
         print("Nodes 1 and 2 use UTC, and node 3 has UTC_OFFSET=9. Clients send 52,000 purchases.")
@@ -83,8 +94,12 @@ def main():
 
         heading("4. Find the line")
         output = show_divergence(cards, "replay", "bisect", *bundles)
-        assert "A: 20260107\n    B: 20260108" in output and "issuer.hpp:41 " in output, "bisect must name the faulty line"
-    heading("Success: a purchase at 15:30 UTC has the next day's date on node 3, because local_date() reads UTC_OFFSET.")
+        assert "A: 20260107\n    B: 20260108" in output and "issuer.hpp:41 " in output, (
+            "bisect must name the faulty line"
+        )
+    heading(
+        "Success: a purchase at 15:30 UTC has the next day's date on node 3, because local_date() reads UTC_OFFSET."
+    )
     print("See docs/guides/debugging.md for the other replay commands.")
 
 

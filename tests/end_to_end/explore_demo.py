@@ -33,7 +33,9 @@ def main():
         show("replay", "blame", f"{actor}.available", "--data", "explore/1")
 
         heading("3. Find the line")
-        stop = show("replay", "gdb", "--at", invocation, "--watch", f"{actor}.available", "--data", "explore/1", "--", "-batch")
+        stop = show(
+            "replay", "gdb", "--at", invocation, "--watch", f"{actor}.available", "--data", "explore/1", "--", "-batch"
+        )
         assert re.search(r"stored by broker::Trader::failed at .*broker.cpp:\d+", stop), "gdb must name the faulty line"
 
         heading("4. Search the fixed broker")

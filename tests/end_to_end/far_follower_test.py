@@ -32,7 +32,9 @@ class Relay:
                 dialer = hello[node_offset] - 1
                 from_host, to_host = await asyncio.open_connection("127.0.0.1", port)
                 to_host.write(hello)
-                await asyncio.gather(self.copy(reader, to_host, dialer, host), self.copy(from_host, writer, host, dialer))
+                await asyncio.gather(
+                    self.copy(reader, to_host, dialer, host), self.copy(from_host, writer, host, dialer)
+                )
 
         server = asyncio.start_server(accept, *address.split(":"), reuse_address=True)
         asyncio.run_coroutine_threadsafe(server, self.loop).result()

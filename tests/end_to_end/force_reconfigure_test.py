@@ -23,8 +23,10 @@ def test_survivor_leads_and_new_members_join(new_cluster):
     assert report["node"] == 1 and report["removed"] == [2, 3], report
     cluster.start(0)
     assert cluster.leader() == 0
-    cluster.wait("the survivor is healthy",
-                 lambda: capture(lockstep, "cluster", "status", "--admin", cluster.admin(0)).returncode == 0)
+    cluster.wait(
+        "the survivor is healthy",
+        lambda: capture(lockstep, "cluster", "status", "--admin", cluster.admin(0)).returncode == 0,
+    )
 
     cluster.add_voter(1, node_id=4)
     cluster.add_voter(2, node_id=5)

@@ -98,15 +98,21 @@ def test_node_pauses_and_resumes():
             assert adder.drain() == expected
             adder.send(1)
             assert adder.drain() == expected + 1
-            node.wait("the node reports free space",
-                      lambda: not node.status()["disk_full"] and "disk space is available again" in node.log_text())
+            node.wait(
+                "the node reports free space",
+                lambda: not node.status()["disk_full"] and "disk space is available again" in node.log_text(),
+            )
 
             fill(filler)
             adder.add_until_paused()
             node.stop()
-            counts = re.search(r"(\d+) requests unanswered and (\d+) batches unwritten because the disk is full",
-                               node.log_text())
-            assert counts and 0 < int(counts[1]) <= adder.pending and int(counts[2]) > 0, (adder.pending, node.log_text())
+            counts = re.search(
+                r"(\d+) requests unanswered and (\d+) batches unwritten because the disk is full", node.log_text()
+            )
+            assert counts and 0 < int(counts[1]) <= adder.pending and int(counts[2]) > 0, (
+                adder.pending,
+                node.log_text(),
+            )
 
         with serve(poison, data, *with_resp, settings=settings) as node:  # The disk is still full.
             recovered = poison_total(node)
@@ -128,7 +134,9 @@ def write_100_mib(node, before, when_stalled):
     for i in range(1, 801):
         for command, expected in (("SET", i % 32, bytes(128 << 10)), "OK"), (("INCR", "writes"), before + i):
             redis.send(Redis.encode(*command))
-            node.wait("the write is answered", lambda: select.select([redis.socket], [], [], 0.2)[0] or when_stalled(node))
+            node.wait(
+                "the write is answered", lambda: select.select([redis.socket], [], [], 0.2)[0] or when_stalled(node)
+            )
             assert redis.read() == expected
 
 
@@ -155,8 +163,11 @@ def test_state_outgrows_the_disk():
         node.stop()
 
 
-@pytest.mark.parametrize("own_settings, when_stalled", [({}, lambda _: None), (settings, take_snapshot_if_full)],
-                         ids=["automatic_snapshots", "requested_snapshots"])
+@pytest.mark.parametrize(
+    "own_settings, when_stalled",
+    [({}, lambda _: None), (settings, take_snapshot_if_full)],
+    ids=["automatic_snapshots", "requested_snapshots"],
+)
 def test_journal_outgrows_the_disk(own_settings, when_stalled):
     with small_disk(80) as mount:
         for writes in 0, 800:

@@ -17,7 +17,7 @@ long_key = "longer than twelve bytes"
 
 
 def store(label):
-    line = source[:source.index(f"// store: {label}")].count("\n") + 1
+    line = source[: source.index(f"// store: {label}")].count("\n") + 1
     return f"stored by inspected::Store::on at ...inspected.cpp:{line}\n"
 
 
@@ -25,12 +25,18 @@ def check(program, options, first_output, *steps):
     """Each step is a gdb command and the text that it must print. `...` matches any text."""
     commands = [word for command, _ in steps for word in ("-ex", "echo (gdb)\\n", "-ex", command)]
     commands += ["-iex", "set auto-solib-add off"]  # Reading the symbols of libc is the slowest part of a restart.
-    output = subprocess.run([program, "replay", "gdb", *options, "--", "-nx", "-batch", *commands], text=True,
-                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=240).stdout
+    output = subprocess.run(
+        [program, "replay", "gdb", *options, "--", "-nx", "-batch", *commands],
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        timeout=240,
+    ).stdout
     assert "Python Exception" not in output and output.count("(gdb)\n") == len(steps), output
     for (command, expected), printed in zip([("start", first_output), *steps], output.split("(gdb)\n")):
         assert re.search(".*".join(map(re.escape, expected.split("..."))), printed, re.DOTALL), (
-            f"{output}\n{program}: `{command}` must print {expected}")
+            f"{output}\n{program}: `{command}` must print {expected}"
+        )
 
 
 @pytest.fixture(scope="module")
@@ -50,35 +56,43 @@ def data(module_work):
 
 @pytest.mark.parametrize("program", builds, ids=["O0", "O3"])
 def test_navigate_and_print(program, data):
-    check(program, ["--data", data], 'store/1 request inspected.Put {"key": "a"...Store::on...inspected.cpp',
-          ("print last", "= none"),
-          ("lockstep previous", 'no earlier handler..."key": "a"'),
-          ("lockstep next 2", '"value": 100000'),
-          ("print values", f'Map of size 2 = {{["a"] = 2, ["{long_key}"] = 1}}'),
-          ("print runs", "HashMap of size 2 = {[1] = lockstep::Vector of size 1 = {0}, [2] = ...{0, 0}}"),
-          ("print keys", f'Ring of size 2 = {{"a", "{long_key}"}}'),
-          ("print items", "Pool of size 2 = {[0] = {value = 2, sign = inspected::Sign::positive}, [1] = {value = 1"),
-          ("print *this", "total = 3, price = 1.50, last = {value = 1, ...parity = {1, 1}"),
-          ('lockstep watch values["b"]', f"none -> 100000\n{store('put')}"),
-          ("lockstep state values", '"b": 100000'),  # The entry is in the arena's overflow.
-          ("lockstep previous", long_key),  # The previous handler call ran before the snapshot was taken.
-          ("lockstep goto end", "inspected.Erase...Store::on...inspected.cpp"),
-          ("print m", '= inspected.Erase {"key": "a"}'),
-          ("lockstep next", "the journal ends...inspected.Erase"),
-          ("lockstep goto 999999", "available positions"),
-          ("lockstep state sum", "total, price"))
+    check(
+        program,
+        ["--data", data],
+        'store/1 request inspected.Put {"key": "a"...Store::on...inspected.cpp',
+        ("print last", "= none"),
+        ("lockstep previous", 'no earlier handler..."key": "a"'),
+        ("lockstep next 2", '"value": 100000'),
+        ("print values", f'Map of size 2 = {{["a"] = 2, ["{long_key}"] = 1}}'),
+        ("print runs", "HashMap of size 2 = {[1] = lockstep::Vector of size 1 = {0}, [2] = ...{0, 0}}"),
+        ("print keys", f'Ring of size 2 = {{"a", "{long_key}"}}'),
+        ("print items", "Pool of size 2 = {[0] = {value = 2, sign = inspected::Sign::positive}, [1] = {value = 1"),
+        ("print *this", "total = 3, price = 1.50, last = {value = 1, ...parity = {1, 1}"),
+        ('lockstep watch values["b"]', f"none -> 100000\n{store('put')}"),
+        ("lockstep state values", '"b": 100000'),  # The entry is in the arena's overflow.
+        ("lockstep previous", long_key),  # The previous handler call ran before the snapshot was taken.
+        ("lockstep goto end", "inspected.Erase...Store::on...inspected.cpp"),
+        ("print m", '= inspected.Erase {"key": "a"}'),
+        ("lockstep next", "the journal ends...inspected.Erase"),
+        ("lockstep goto 999999", "available positions"),
+        ("lockstep state sum", "total, price"),
+    )
 
 
 @pytest.mark.parametrize("program", builds, ids=["O0", "O3"])
 def test_watch(program, data):
-    check(program, ["--data", data, "--watch", "store/1.total"], store("total"),
-          ("lockstep watch", f"store/1.total: 2 -> 3\n{store('total')}"),
-          ('lockstep watch values["b"]', "none -> 100000"),
-          # The watch must still work after the arena has moved in memory.
-          ("lockstep watch", f"100000 -> 200000\n{store('put')}"),
-          ("lockstep watch", "does not change again"),
-          ("lockstep next", "inspected.Erase"),
-          ("lockstep watch values", f'values["a"]: 2 -> none\n{store("erase")}'))
+    check(
+        program,
+        ["--data", data, "--watch", "store/1.total"],
+        store("total"),
+        ("lockstep watch", f"store/1.total: 2 -> 3\n{store('total')}"),
+        ('lockstep watch values["b"]', "none -> 100000"),
+        # The watch must still work after the arena has moved in memory.
+        ("lockstep watch", f"100000 -> 200000\n{store('put')}"),
+        ("lockstep watch", "does not change again"),
+        ("lockstep next", "inspected.Erase"),
+        ("lockstep watch values", f'values["a"]: 2 -> none\n{store("erase")}'),
+    )
 
 
 def test_debug_skipped_crash(work):
@@ -90,11 +104,15 @@ def test_debug_skipped_crash(work):
     invocation = re.search(r"invocation (\S+) .* crashed", node.log_text())[1]
     run(poison, "serve", "--data", data, "--listen", "127.0.0.1:0", status=-SIGSEGV)
     run(poison, "skip", invocation, "--data", data)
-    check(poison, ["--data", data, "--at", invocation], "poison::Faulty::answered",
-          ("continue", "SIGSEGV...poison::misbehave"),
-          ("lockstep state", "{beats: 0, skipped_calls: 0}"),
-          ("lockstep previous", "faulty/2...poison.Work"),
-          (f"lockstep goto {invocation}0", "no handler runs"))
+    check(
+        poison,
+        ["--data", data, "--at", invocation],
+        "poison::Faulty::answered",
+        ("continue", "SIGSEGV...poison::misbehave"),
+        ("lockstep state", "{beats: 0, skipped_calls: 0}"),
+        ("lockstep previous", "faulty/2...poison.Work"),
+        (f"lockstep goto {invocation}0", "no handler runs"),
+    )
 
 
 def test_report_errors(work, data):

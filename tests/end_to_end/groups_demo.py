@@ -41,7 +41,9 @@ class Region:
         self.request(payer, "Transfer", {"from": payer, "region": region, "to": payee, "cents": cents})
 
     def balance(self, account):
-        return int(self.client.query("regions.Branch", account % 4, "regions.GetBalance", {"account": account}).body["cents"])
+        return int(
+            self.client.query("regions.Branch", account % 4, "regions.GetBalance", {"account": account}).body["cents"]
+        )
 
     def total(self, field):
         return sum(int(self.client.query("regions.Branch", key, "regions.GetTotal").body[field]) for key in range(4))
@@ -52,7 +54,9 @@ def region_of(dev, name):
 
 
 def records(program, data, message):
-    return [json.loads(line) for line in run(program, "journal", "dump", data, "--type", message, "--json").splitlines()]
+    return [
+        json.loads(line) for line in run(program, "journal", "dump", data, "--type", message, "--json").splitlines()
+    ]
 
 
 def lone_transfers(program, dev, count=200):
@@ -96,15 +100,26 @@ def kill_under_load(dev, regions):
         try:
             for victim in "us", "relay", "eu", "relay":
                 goals = {name: sent[name] + 300 for name in names}
-                wait_for("transfers", lambda: any(sender.done() for sender in senders)
-                         or all(regions[name].total("completed") >= goals[name] for name in names))
+                wait_for(
+                    "transfers",
+                    lambda: (
+                        any(sender.done() for sender in senders)
+                        or all(regions[name].total("completed") >= goals[name] for name in names)
+                    ),
+                )
                 pid = relay if victim == "relay" else int(wait_for("a leader", lambda: leader_pid(dev, victim)))
                 os.kill(pid, signal.SIGKILL)
-                print(f"$ kill -9 {pid}  # {'the relay' if victim == 'relay' else f'the leader of {victim}'}, "
-                      f"after {sum(sent.values()):,} transfers")
+                print(
+                    f"$ kill -9 {pid}  # {'the relay' if victim == 'relay' else f'the leader of {victim}'}, "
+                    f"after {sum(sent.values()):,} transfers"
+                )
                 if victim == "relay":
-                    relay = dev.event("restarted", lambda event: event.get("relay") and os.path.exists(f"/proc/{event['pid']}")
-                                      and event["pid"] != pid)["pid"]
+                    relay = dev.event(
+                        "restarted",
+                        lambda event: (
+                            event.get("relay") and os.path.exists(f"/proc/{event['pid']}") and event["pid"] != pid
+                        ),
+                    )["pid"]
         finally:
             done.set()
         changes = collections.Counter()
@@ -129,8 +144,10 @@ def drill(program):
             for account in range(accounts):
                 region.deposit(account, opening_cents)
         latency_ns, lone = lone_transfers(program, dev)
-        print(f"The outcome of a lone transfer from us to eu arrives after {latency_ns / 1e6:.2f} ms "
-              f"(median of {lone}, by the journal of us).")
+        print(
+            f"The outcome of a lone transfer from us to eu arrives after {latency_ns / 1e6:.2f} ms "
+            f"(median of {lone}, by the journal of us)."
+        )
 
         heading("2. Transfer money in both directions, and kill both leaders and the relay")
         changes, transfers = kill_under_load(dev, regions)
@@ -140,7 +157,9 @@ def drill(program):
         wait_for("the open calls", lambda: all(region.total("unsettled_cents") == 0 for region in regions.values()))
         for name, region in regions.items():
             for account in range(accounts):
-                assert region.balance(account) == opening_cents + changes[name, account], f"account {account} of {name} is wrong"
+                assert region.balance(account) == opening_cents + changes[name, account], (
+                    f"account {account} of {name} is wrong"
+                )
             print(f"{name} has {region.total('cents'):,} cents.")
         print(bold(f"All {transfers + lone:,} transfers ran exactly once."))
         dev.stop()

@@ -40,15 +40,34 @@ class Groups(contextlib.ExitStack):
             add_token(name)
 
     def start(self, name, data=None):
-        self.nodes[name] = self.enter_context(serve(regions, data or name, "--credentials", "credentials", "--allow-anonymous",
-                                                    "--http", "127.0.0.1:0", listen=self.addresses[name]))
+        self.nodes[name] = self.enter_context(
+            serve(
+                regions,
+                data or name,
+                "--credentials",
+                "credentials",
+                "--allow-anonymous",
+                "--http",
+                "127.0.0.1:0",
+                listen=self.addresses[name],
+            )
+        )
         self.clients[name] = Region("http://" + self.nodes[name].addresses["http"])
 
     def link(self):
         for name in names:
             self.start(name)
-        self.relay = self.enter_context(Process(lockstep, "link", *map("=".join, self.addresses.items()), "--token-file",
-                                                "{group}.token", "--monitoring", "127.0.0.1:0"))
+        self.relay = self.enter_context(
+            Process(
+                lockstep,
+                "link",
+                *map("=".join, self.addresses.items()),
+                "--token-file",
+                "{group}.token",
+                "--monitoring",
+                "127.0.0.1:0",
+            )
+        )
         self.relay.wait_log("all groups are linked")
         self.clients["us"].deposit(1, 1000)
 
@@ -58,7 +77,9 @@ class Groups(contextlib.ExitStack):
         return float(re.search(rf'lockstep_link_{name}{{from="{source}",to="{destination}"}} (.+)', page)[1])
 
     def settle(self):
-        wait_until("the transfers are settled", lambda: self.clients["us"].total("unsettled_cents") == 0, self.relay.log_text)
+        wait_until(
+            "the transfers are settled", lambda: self.clients["us"].total("unsettled_cents") == 0, self.relay.log_text
+        )
 
 
 def test_a_group_serves_while_the_other_is_stopped_and_its_calls_complete_later():
@@ -70,8 +91,10 @@ def test_a_group_serves_while_the_other_is_stopped_and_its_calls_complete_later(
             us.transfer(1, "eu", 2, 10)
         us.transfer(1, "us", 3, 5)
         wait_until("the local transfer arrives", lambda: us.balance(3) == 5)
-        wait_until("the relay reports the lag", lambda: groups.metric("lag_seconds", "us", "eu") > 1
-                   and groups.metric("open_calls", "us", "eu") == 20)
+        wait_until(
+            "the relay reports the lag",
+            lambda: groups.metric("lag_seconds", "us", "eu") > 1 and groups.metric("open_calls", "us", "eu") == 20,
+        )
         groups.start("eu")
         groups.settle()
         assert (us.balance(1), groups.clients["eu"].balance(2)) == (795, 200)
@@ -112,12 +135,25 @@ def test_the_relay_names_its_mistakes():
         add_token(name, principal)
     Path("wrong.token").touch(0o600)
     Path("wrong.token").write_text("wrong")
-    with serve(regions, "us", "--credentials", "credentials") as us, serve(bank, "eu", "--credentials", "credentials") as eu:
+    with (
+        serve(regions, "us", "--credentials", "credentials") as us,
+        serve(bank, "eu", "--credentials", "credentials") as eu,
+    ):
         group = "us=" + us.addresses["listen"]
-        fails(2, ["us does not accept this client as its relay"], lockstep, "link", group, "--token-file", "other.token")
+        fails(
+            2, ["us does not accept this client as its relay"], lockstep, "link", group, "--token-file", "other.token"
+        )
         fails(2, ["us: ", "token"], lockstep, "link", group, "--token-file", "wrong.token")
-        fails(2, ["the program of eu has no GroupLink"], lockstep, "link", group, "eu=" + eu.addresses["listen"],
-              "--token-file", "relay.token")
+        fails(
+            2,
+            ["the program of eu has no GroupLink"],
+            lockstep,
+            "link",
+            group,
+            "eu=" + eu.addresses["listen"],
+            "--token-file",
+            "relay.token",
+        )
         fails(2, ["repeats the name or an address"], lockstep, "link", group, "eu=" + us.addresses["listen"])
     fails(2, ["use NAME=HOST:PORT"], lockstep, "link", "127.0.0.1:7070")
     fails(2, ["needs a program with a GroupLink"], bank, "dev", "--groups", "us,eu")
@@ -126,17 +162,48 @@ def test_the_relay_names_its_mistakes():
 def test_the_deployment_files_link_groups_over_tls():
     (deployment,) = yaml.safe_load_all((root / "deploy/kubernetes/link.yaml").read_text())
     unit = (root / "deploy/systemd/bank-link.service").read_text().replace("\\\n", "")
-    commands = " ".join(deployment["spec"]["template"]["spec"]["containers"][0]["command"]), re.search("ExecStart=(.*)", unit)[1]
+    commands = (
+        " ".join(deployment["spec"]["template"]["spec"]["containers"][0]["command"]),
+        re.search("ExecStart=(.*)", unit)[1],
+    )
     with contextlib.ExitStack() as stack:
         nodes = {}
         for name in names:
             add_token(name)
-            run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=" + name,
-                "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", f"{name}.key", "-out", f"{name}.pem")
-            nodes[name] = stack.enter_context(serve(regions, name, "--credentials", "credentials", "--tls-cert", f"{name}.pem",
-                                                    "--tls-key", f"{name}.key"))
+            run(
+                "openssl",
+                "req",
+                "-x509",
+                "-newkey",
+                "ec",
+                "-pkeyopt",
+                "ec_paramgen_curve:P-256",
+                "-nodes",
+                "-subj",
+                "/CN=" + name,
+                "-addext",
+                "subjectAltName=IP:127.0.0.1",
+                "-keyout",
+                f"{name}.key",
+                "-out",
+                f"{name}.pem",
+            )
+            nodes[name] = stack.enter_context(
+                serve(
+                    regions,
+                    name,
+                    "--credentials",
+                    "credentials",
+                    "--tls-cert",
+                    f"{name}.pem",
+                    "--tls-key",
+                    f"{name}.key",
+                )
+            )
         for command in commands:
-            command = re.sub(r"\b(us|eu)=\S+", lambda group: f"{group[1]}={nodes[group[1]].addresses['listen']}", command)
+            command = re.sub(
+                r"\b(us|eu)=\S+", lambda group: f"{group[1]}={nodes[group[1]].addresses['listen']}", command
+            )
             command = re.sub(r"%d/|/etc/link/", "", command).replace("0.0.0.0:9100", "127.0.0.1:0")
             with Process(lockstep, *command.split()[1:]) as relay:
                 relay.wait_log("all groups are linked")
@@ -156,9 +223,14 @@ def test_dev_restarts_the_relay_and_a_trace_crosses_the_journals():
     trace = regions, "replay", "trace", str(transfer["seq"]), "--data", "dev/us/node1"
     assert "add --group eu=DIR" in run(*trace)
     (tree,) = run_json(*trace, "--group", "eu=dev/eu/node1")["trees"]
-    branches = [(each.get("group"), each["actor"], each["kind"]) for each in tree["invocations"] if "Branch" in each["actor"]]
-    assert branches == [(None, "regions.Branch/1", "request"), ("eu", "regions.Branch/2", "message"),
-                        (None, "regions.Branch/1", "answered")]
+    branches = [
+        (each.get("group"), each["actor"], each["kind"]) for each in tree["invocations"] if "Branch" in each["actor"]
+    ]
+    assert branches == [
+        (None, "regions.Branch/1", "request"),
+        ("eu", "regions.Branch/2", "message"),
+        (None, "regions.Branch/1", "answered"),
+    ]
     assert not any("note" in each for each in tree["invocations"])
     assert "has no record of this entry" in run(*trace, "--group", "eu=dev/us/node1")
     run(*trace, "--group", "eu=dev/eu/node1", "--perfetto", "trace.json")

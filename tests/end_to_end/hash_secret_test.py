@@ -14,10 +14,10 @@ from support import serve, with_resp
 
 def secret_in(genesis):
     """Returns field 26 of an encoded lockstep.control.Genesis."""
-    table, = struct.unpack_from("<I", genesis)
+    (table,) = struct.unpack_from("<I", genesis)
     vtable = table - struct.unpack_from("<i", genesis, table)[0]
     at = table + struct.unpack_from("<H", genesis, vtable + 4 + 2 * 26)[0]
-    return genesis[at:at + 16]
+    return genesis[at : at + 16]
 
 
 def secret_of(data):
@@ -92,10 +92,11 @@ def test_a_new_member_keeps_its_ports_open_after_its_ready_file(new_cluster):
 
 def test_members_share_one_secret(work, new_cluster):
     with new_cluster(kv, resp=True, start=False) as cluster:
+
         def write_and_read_secret():
             assert Redis(cluster.nodes[cluster.leader()].port("resp")).ask("SET", "key", "value") == "OK"
             cluster.wait_converged()
-            secret, = {secret_of(cluster.data(i)) for i in cluster.running()}
+            (secret,) = {secret_of(cluster.data(i)) for i in cluster.running()}
             assert_hidden(secret, cluster.logs())
             return secret
 

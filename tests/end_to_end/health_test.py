@@ -23,6 +23,7 @@ def wait_status(cluster, phrase, status):
     def is_shown():
         done = capture(lockstep, "cluster", "status", "--admin", *cluster.admins())
         return done.returncode == status and phrase in done.stdout + done.stderr
+
     cluster.wait(f"cluster status shows '{phrase}'", is_shown)
 
 
@@ -133,7 +134,7 @@ def test_stalled_follower_ends_its_subscriptions(new_cluster):
 def saved_batch(cluster, member):
     """Returns the last batch that all executors have completed, as recorded in the member's file `crashmarkers`."""
     markers = Path(cluster.data(member), "crashmarkers").read_bytes()[128:]
-    return min(batch for batch, in struct.iter_unpack("<64xQ56x", markers) if batch) - 1
+    return min(batch for (batch,) in struct.iter_unpack("<64xQ56x", markers) if batch) - 1
 
 
 def test_loss_known_to_one_member(work, cluster):
@@ -153,4 +154,6 @@ def test_loss_known_to_one_member(work, cluster):
     for _ in range(2):
         cluster.launch(0)
         node = cluster.wait_exit(0)
-        assert node.process.returncode == 1 and "the cluster has lost committed batches" in node.log_text(), node.log_text()
+        assert node.process.returncode == 1 and "the cluster has lost committed batches" in node.log_text(), (
+            node.log_text()
+        )

@@ -29,7 +29,9 @@ def add(node, value):
 def test_cpu_set(work):
     cpu = max(os.sched_getaffinity(0))
     for layout, expected in (("auto", "shared"), ("dedicated", "dedicated")):
-        with start(work, "--threads", layout, settings={"threads.pin": True}, launcher=("taskset", "-c", str(cpu))) as node:
+        with start(
+            work, "--threads", layout, settings={"threads.pin": True}, launcher=("taskset", "-c", str(cpu))
+        ) as node:
             assert add(node, 1) == 1
             for thread, name in threads(node).items():
                 with contextlib.suppress(ProcessLookupError):
@@ -46,13 +48,30 @@ def test_io_uring_features(work):
         pytest.skip("io_uring is unavailable")
     limit = resource.getrlimit(resource.RLIMIT_MEMLOCK)[0]
     assert status["registered_buffers"] or 0 <= limit < 1 << 30 and "ulimit -l" in node.log_text(), node.log_text()
-    polled = {"threads.sqpoll_cpu": max(cpus), "threads.executors": 1, "threads.perimeters": 1, "threads.layout": "shared"}
-    fails(2, ["needs a dedicated CPU"], "taskset", "-c", str(max(cpus)), program, "serve", "--data", work + "/never",
-          *any_ports, "--config", write_config(work + "/polled.toml", polled))
+    polled = {
+        "threads.sqpoll_cpu": max(cpus),
+        "threads.executors": 1,
+        "threads.perimeters": 1,
+        "threads.layout": "shared",
+    }
+    fails(
+        2,
+        ["needs a dedicated CPU"],
+        "taskset",
+        "-c",
+        str(max(cpus)),
+        program,
+        "serve",
+        "--data",
+        work + "/never",
+        *any_ports,
+        "--config",
+        write_config(work + "/polled.toml", polled),
+    )
     if len(cpus) > 1:
         with start(work, settings=polled) as node:
             assert add(node, 1) == 1
-            poller, = (thread for thread, name in threads(node).items() if name.startswith("iou-sqp"))
+            (poller,) = (thread for thread, name in threads(node).items() if name.startswith("iou-sqp"))
             assert os.sched_getaffinity(poller) == {max(cpus)}
             node.stop()
 
@@ -95,8 +114,18 @@ def test_fresh_volumes(work):
 def test_environment(work):
     config = Path(work, "node.toml")
     config.write_text("[threads]\nexecutors = 2\nperimeters = 2\nspin_us = 2\n")
-    text = run("env", f"LOCKSTEP_CONFIG={config}", "LOCKSTEP_THREADS_EXECUTORS=3", "LOCKSTEP_THREADS_PERIMETERS=3",
-               "LOCKSTEP_THREADS_PIN=true", program, "serve", "--executors", "4", "--dump-config")
+    text = run(
+        "env",
+        f"LOCKSTEP_CONFIG={config}",
+        "LOCKSTEP_THREADS_EXECUTORS=3",
+        "LOCKSTEP_THREADS_PERIMETERS=3",
+        "LOCKSTEP_THREADS_PIN=true",
+        program,
+        "serve",
+        "--executors",
+        "4",
+        "--dump-config",
+    )
     assert all(line in text for line in ("executors = 4", "perimeters = 3", "spin_us = 2", "pin = true")), text
     fails(2, ["LOCKSTEP_LOG_LEVEL: must be one of"], "env", "LOCKSTEP_LOG_LEVEL=loud", program, "serve")
     links = ("PORT", "SERVICE_HOST", "ADMIN_PORT", "NODE_PORT_7070_TCP_ADDR", "CLUSTER_SERVICE_PORT")
@@ -128,11 +157,16 @@ def test_log_rotation(work):
 def node_with_full_pipe(work):
     path = tempfile.mktemp(dir=work)
     os.mkfifo(path)
-    with open(os.open(path, os.O_RDWR | os.O_NONBLOCK), "r+b", buffering=0) as pipe, \
-            start(work, "--log-level", "debug", launcher=("sh", "-c", f'exec "$0" "$@" >{path} 2>&1')) as node:
+    with (
+        open(os.open(path, os.O_RDWR | os.O_NONBLOCK), "r+b", buffering=0) as pipe,
+        start(work, "--log-level", "debug", launcher=("sh", "-c", f'exec "$0" "$@" >{path} 2>&1')) as node,
+    ):
         while pipe.write(b"\n" * 8):
             pass
-        node.wait("lines are dropped", lambda: node.get("/" + "x" * 8000, 404) or node.metrics()["lockstep_log_dropped_lines_total"])
+        node.wait(
+            "lines are dropped",
+            lambda: node.get("/" + "x" * 8000, 404) or node.metrics()["lockstep_log_dropped_lines_total"],
+        )
         assert add(node, 1) == 1
         yield node, pipe
 
@@ -171,7 +205,7 @@ def test_systemd(work):
         manager.settimeout(timeout_s)
         # This FIFO is the actor log. Opening it blocks recovery until the test opens it for reading.
         os.mkfifo(fifo := work + "/fifo")
-        port, = free_ports(1)
+        (port,) = free_ports(1)
         variables = {"NOTIFY_SOCKET": "@" + work, "WATCHDOG_USEC": "2000000", "LOCKSTEP_LOG_ACTOR_FILE": fifo}
         with Node(program, work + "/notifies", "--monitoring", f"127.0.0.1:{port}", env=variables, wait=False) as node:
             expect("STATUS=recovering", "EXTEND_TIMEOUT_USEC=")

@@ -23,7 +23,9 @@ def name_id(name):
 
 def hello(session=0, secret=0, token=b""):
     """Returns the native frame that opens or resumes a session (lockstep/wire.hpp)."""
-    return struct.pack("<IB27x8sHHIQQ8xI4x", 48 + len(token), 1, b"LOCKSTEP", 2, 2, 3, session, secret, len(token)) + token
+    return (
+        struct.pack("<IB27x8sHHIQQ8xI4x", 48 + len(token), 1, b"LOCKSTEP", 2, 2, 3, session, secret, len(token)) + token
+    )
 
 
 def get_request(number, key):
@@ -31,16 +33,28 @@ def get_request(number, key):
     replies cached."""
     vtable = struct.pack("<8H", 16, 16, 4, 8, 0, 0, 12, 13)
     payload = struct.pack("<I16siIIBB2xI", 20, vtable, 16, 12, 8, 1, 1, len(key)) + key + bytes(4 - len(key) % 4)
-    return struct.pack("<IBBHQIIQ", len(payload), 3, 0, number - 1, number, name_id("kv.Set"), name_id("kv.Database"),
-                       15) + payload
+    return (
+        struct.pack("<IBBHQIIQ", len(payload), 3, 0, number - 1, number, name_id("kv.Set"), name_id("kv.Database"), 15)
+        + payload
+    )
 
 
 class Attacker:
     """Attacks one node. `addresses` maps "listen", "resp", "http", "admin" and "peer" to HOST:PORT; each is optional.
     `scale` multiplies the number of connections. Connections stay open until the `with` block ends."""
 
-    kinds = ("slow_readers", "partial_frames", "open_transactions", "idle_connections", "abandoned_sessions",
-             "unacknowledged_replies", "command_flood", "other_protocols", "pooled_readers", "endless_chunks")
+    kinds = (
+        "slow_readers",
+        "partial_frames",
+        "open_transactions",
+        "idle_connections",
+        "abandoned_sessions",
+        "unacknowledged_replies",
+        "command_flood",
+        "other_protocols",
+        "pooled_readers",
+        "endless_chunks",
+    )
 
     def __init__(self, addresses, rng, scale=1.0):
         self._addresses, self._rng, self._scale, self._sockets = addresses, rng, scale, []
@@ -97,7 +111,11 @@ class Attacker:
         self._send_to_all(b"GET large\r\n" * 200)
 
     def endless_chunks(self):
-        self._open("http", 20, b"POST /v1 HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n1" + b";a" * 1_000_000)
+        self._open(
+            "http",
+            20,
+            b"POST /v1 HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n1" + b";a" * 1_000_000,
+        )
         for _ in range(200):
             self._send_to_all(b"a")
 
@@ -145,7 +163,9 @@ class Hostile:
 
     def __init__(self, targets, seed=1, kinds=None, scale=1.0):
         self.rounds, self._stop = collections.Counter(), threading.Event()
-        self._thread = threading.Thread(target=self._run, args=(targets, random.Random(seed), kinds or Attacker.kinds, scale))
+        self._thread = threading.Thread(
+            target=self._run, args=(targets, random.Random(seed), kinds or Attacker.kinds, scale)
+        )
 
     def __enter__(self):
         self._thread.start()

@@ -13,13 +13,21 @@ from programs import kv
 from support import serve, with_resp
 
 memory_bytes = 16 << 20
-limits = {"limits.max_connections": 128, "limits.client_memory_bytes": memory_bytes, "genesis.max_sessions": 256,
-          "genesis.session_expiry_ms": 600_000, "genesis.shards": 4}
+limits = {
+    "limits.max_connections": 128,
+    "limits.client_memory_bytes": memory_bytes,
+    "genesis.max_sessions": 256,
+    "genesis.session_expiry_ms": 600_000,
+    "genesis.shards": 4,
+}
 # For each attack, the metric that increases when the node enforces a limit against it.
-evidence = {"slow_readers": "lockstep_slow_clients_closed_total", "partial_frames": "lockstep_slow_clients_closed_total",
-            "open_transactions": "lockstep_slow_clients_closed_total",
-            "unacknowledged_replies": "lockstep_slow_clients_closed_total",
-            "idle_connections": "lockstep_connections_rejected_total"}
+evidence = {
+    "slow_readers": "lockstep_slow_clients_closed_total",
+    "partial_frames": "lockstep_slow_clients_closed_total",
+    "open_transactions": "lockstep_slow_clients_closed_total",
+    "unacknowledged_replies": "lockstep_slow_clients_closed_total",
+    "idle_connections": "lockstep_connections_rejected_total",
+}
 
 
 class GoodClient:

@@ -92,17 +92,38 @@ def script(module_work):
 @pytest.fixture(params=["python", "typescript"])
 def call(request, script):
     """A function that returns a list of the reply's body or the received items, followed by the error if there is one."""
+
     def make_call(urls, method="request", name="bank.Deposit", **options):
-        arguments = {"urls": urls, "method": method, "name": name, "fields": {}, "start": "end", "count": 0, "timeout": 100,
-                     "silence_timeout": 1000, "with_seq": False} | options
-        return python_driver(**arguments) if request.param == "python" else json.loads(run("node", script, json.dumps(arguments)))
+        arguments = {
+            "urls": urls,
+            "method": method,
+            "name": name,
+            "fields": {},
+            "start": "end",
+            "count": 0,
+            "timeout": 100,
+            "silence_timeout": 1000,
+            "with_seq": False,
+        } | options
+        return (
+            python_driver(**arguments)
+            if request.param == "python"
+            else json.loads(run("node", script, json.dumps(arguments)))
+        )
 
     return make_call
 
 
 def test_retries_keep_the_key(call):
-    member = Member(disconnect, ok[:-3], error(503, "interrupted", "unknown"), error(429, "idempotency_full"),
-                    "HTTP/1.0 502 Bad Gateway\r\n\r\n<html>", hang, ok)
+    member = Member(
+        disconnect,
+        ok[:-3],
+        error(503, "interrupted", "unknown"),
+        error(429, "idempotency_full"),
+        "HTTP/1.0 502 Bad Gateway\r\n\r\n<html>",
+        hang,
+        ok,
+    )
     assert call(member.url, silence_timeout=0.3) == ["done"]
     assert len(set(member.keys)) == 1
     assert call(member.url) == ["done"] and len(set(member.keys)) == 2
@@ -150,15 +171,20 @@ def test_a_refusal_belongs_to_its_call(call):
 
 
 def test_subscription_resumes_after_the_last_complete_item(call):
-    member = Member(stream + notice("start", "a"), stream + event("b") + event("c")[:-1],
-                    stream + notice("gap", "d") + ":\nid: e\n\n" + error(None, "not_leader"),
-                    stream + notice("reset", "f") + event("g") + error(None, "forbidden"))
+    member = Member(
+        stream + notice("start", "a"),
+        stream + event("b") + event("c")[:-1],
+        stream + notice("gap", "d") + ":\nid: e\n\n" + error(None, "not_leader"),
+        stream + notice("reset", "f") + event("g") + error(None, "forbidden"),
+    )
     assert call(member.url, "subscribe") == ["b", "gap", "reset", "g", "forbidden"]
     assert member.starts == ["", "a", "b", "e"]
 
 
 def test_subscription_passes_an_event_that_is_too_large(call):
-    member = Member(stream + notice("start", "a") + "id: b\n" + error(None, "too_large") + event("c") + error(None, "forbidden"))
+    member = Member(
+        stream + notice("start", "a") + "id: b\n" + error(None, "too_large") + event("c") + error(None, "forbidden")
+    )
     assert call(member.url, "subscribe") == ["gap", "c", "forbidden"]
 
 
@@ -192,7 +218,10 @@ def test_python_client_across_fork(work):
         client = lockstep.Client("http://" + node.addresses["http"], silence_timeout=100)
         postings = client.subscribe("Branch", 1, "postings")
         client.request("Branch", 1, "Deposit", {"account": 1, "amount": 1})
-        children = [multiprocessing.get_context("fork").Process(target=deposit, args=(16 * i + 1,), daemon=True) for i in (1, 2, 3)]
+        children = [
+            multiprocessing.get_context("fork").Process(target=deposit, args=(16 * i + 1,), daemon=True)
+            for i in (1, 2, 3)
+        ]
         for child in children:
             child.start()
         deposit(65)

@@ -78,7 +78,7 @@ def test_outcomes_and_streams():
         stream = events(Client(node).open(actor + "streams/drawings"))
         kind, start, _ = next(stream)
         assert kind == "start"
-        for number in range(2 ** 60, 2 ** 60 + 100):
+        for number in range(2**60, 2**60 + 100):
             drawing = {"options": {"limit": str(number)}}
             assert client.call(actor + "Drawing", drawing) == drawing == next(stream)[2]["body"]
         assert next(events(Client(node).open(actor + "streams/drawings?from=" + start)))[0] == "gap"
@@ -88,7 +88,9 @@ def test_outcomes_and_streams():
 
 
 def test_principals_have_their_own_keys_and_streams():
-    first, second = (run_json(bank, "credentials", "add", "credentials", "--principal", n)["token"] for n in ("7", "13"))
+    first, second = (
+        run_json(bank, "credentials", "add", "credentials", "--principal", n)["token"] for n in ("7", "13")
+    )
     with serve(canvas, "private", *with_http, "--credentials", "credentials") as node:
         path, feed = "/v1/Canvas/1/Drawing", "/v1/Canvas/1/streams/drawings"
         client = Client(node, first)
@@ -129,12 +131,19 @@ def test_the_sequence_number_leads_to_the_trace():
         return seq
 
     def send_all(use_keys):
-        return [seq_of(path, fields, f"key {i}" if use_keys else None, status) for i, (path, fields, status) in enumerate(requests)]
+        return [
+            seq_of(path, fields, f"key {i}" if use_keys else None, status)
+            for i, (path, fields, status) in enumerate(requests)
+        ]
 
     origin = {"Origin": "https://shop.example"}
     arguments = *with_http, "--http-origins", origin["Origin"]
-    requests = [("Shelf/a/catalog.Item", {"from": "reply"}, 200), ("Shelf/a/catalog.Item", {"from": "refusal", "price": -1}, 409),
-                ("Canvas/1/Entry", {"name": "trap"}, 500), ("Shelf/a/catalog.old.Item", {"code": 5}, 200)]
+    requests = [
+        ("Shelf/a/catalog.Item", {"from": "reply"}, 200),
+        ("Shelf/a/catalog.Item", {"from": "refusal", "price": -1}, 409),
+        ("Canvas/1/Entry", {"name": "trap"}, 500),
+        ("Shelf/a/catalog.old.Item", {"code": 5}, 200),
+    ]
     with serve(canvas, "traced", *arguments) as node:
         plain, keyed = send_all(use_keys=False), send_all(use_keys=True)
         assert send_all(use_keys=True) == keyed and len({*plain, *keyed}) == 2 * len(requests)
@@ -151,7 +160,9 @@ def test_the_sequence_number_leads_to_the_trace():
     for seq, (path, fields, _) in zip(plain + keyed, 2 * requests):
         trace = run(canvas, "replay", "trace", seq, "--data", "traced")
         name, value = next(iter(fields.items()))
-        assert trace.startswith(f"seq {seq} ") and f'{path.split("/")[2]} {{"{name}": {json.dumps(value)}' in trace, trace
+        assert trace.startswith(f"seq {seq} ") and f'{path.split("/")[2]} {{"{name}": {json.dumps(value)}' in trace, (
+            trace
+        )
     assert "ran no handler" in run(canvas, "replay", "trace", mismatch, "--data", "traced")
 
 
@@ -169,8 +180,12 @@ def test_a_retry_that_waits_beyond_the_window_does_not_run():
         assert client.deposit(3, "key") == 1
         node.process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WNOWAIT)
-        client = Client(node)  # The interrupted poll uses the time before the stop. Only a later poll reads a new connection.
-        client.connection.request("POST", "/v1/Branch/3/Deposit", '{"account": 3, "amount": 1}', {"Idempotency-Key": "key"})
+        client = Client(
+            node
+        )  # The interrupted poll uses the time before the stop. Only a later poll reads a new connection.
+        client.connection.request(
+            "POST", "/v1/Branch/3/Deposit", '{"account": 3, "amount": 1}', {"Idempotency-Key": "key"}
+        )
         time.sleep(1.5)
         node.process.send_signal(signal.SIGCONT)
         assert json.load(client.connection.getresponse())["error"]["executed"] == "unknown"
@@ -184,11 +199,15 @@ def test_keys_and_connections_survive_an_upgrade():
             balance += 1
             assert (Client(node) if account == 1 else client).deposit(account) == balance
 
-    with Node(ledger, "upgraded", *with_http, "--releases", os.path.dirname(ledger), env={"LEDGER_PATIENT": "1"}) as node:
+    with Node(
+        ledger, "upgraded", *with_http, "--releases", os.path.dirname(ledger), env={"LEDGER_PATIENT": "1"}
+    ) as node:
         idle = Client(node)
         assert idle.deposit(3, "key") == 1
-        with (ThreadPoolExecutor() as pool,
-              Process(ledger, "upgrade", "2", "--max-pause", "100", "--admin", node.addresses["admin"]) as upgrade):
+        with (
+            ThreadPoolExecutor() as pool,
+            Process(ledger, "upgrade", "2", "--max-pause", "100", "--admin", node.addresses["admin"]) as upgrade,
+        ):
             list(pool.map(deposit, (1, 2)))
             upgrade.finish()
         assert json.load(idle.open("/v1"))["release"] == 2 and idle.deposit(3, "key") == 1
@@ -200,8 +219,22 @@ def test_keys_and_connections_survive_an_upgrade():
 def test_followers_redirect_and_keys_survive_a_failover(new_cluster):
     def deposit(member, key):
         url = cluster.nodes[member].addresses["http"] + "/v1/Branch/3/Deposit"
-        return json.loads(run("curl", "-fL", "--retry", "60", "--retry-delay", "1", "--retry-all-errors", url,
-                              "-H", "Idempotency-Key: " + key, "-d", '{"account": 3, "amount": 1}'))["body"]["amount"]
+        return json.loads(
+            run(
+                "curl",
+                "-fL",
+                "--retry",
+                "60",
+                "--retry-delay",
+                "1",
+                "--retry-all-errors",
+                url,
+                "-H",
+                "Idempotency-Key: " + key,
+                "-d",
+                '{"account": 3, "amount": 1}',
+            )
+        )["body"]["amount"]
 
     with new_cluster(bank, {"http.listen": "127.0.0.1:0"}, tool=bank) as cluster:
         leader, feed = cluster.leader(), "/v1/Branch/3/streams/postings?from=oldest"

@@ -40,7 +40,7 @@ class RawClient(contextlib.ExitStack):
     def send(self, data, written=None):
         """Writes the first bytes of the connection, once the node sleeps."""
         self.node.wait("the node asks for a wakeup", lambda: self.load(node_wake_on))
-        self.memory[to_node:to_node + len(data)] = data
+        self.memory[to_node : to_node + len(data)] = data
         struct.pack_into("<Q", self.memory, client_written, written or len(data))
         struct.pack_into("<I", self.memory, node_wake_on, 0)
         with contextlib.suppress(ConnectionError):
@@ -60,8 +60,9 @@ def bench(requests, *arguments):
 def test_requests_queries_and_streams():
     for io, spin_us in ("auto", "0"), ("epoll", "200"):
         with serve(bank, io, *ipc, "--io", io, "--spin-us", spin_us, "--perimeters", "2") as other:
-            with Process(bank, "subscribe", "bank.Branch/3", "postings", *connect, "--from", "oldest", "--count", "2",
-                         "--json") as subscriber:
+            with Process(
+                bank, "subscribe", "bank.Branch/3", "postings", *connect, "--from", "oldest", "--count", "2", "--json"
+            ) as subscriber:
                 assert [run_json(bank, *deposit)["body"]["amount"] for _ in range(2)] == [5, 10]
                 assert [json.loads(line)["body"]["balance"] for line in subscriber.finish().splitlines()] == [5, 10]
             assert run_json(bank, "query", "bank.Branch/3", "bank.GetTotal", *connect)["body"]["amount"] == 10
@@ -124,10 +125,26 @@ def test_sessions_survive_a_failover_and_restarts(work, new_cluster):
 
 
 def test_credentials_apply_without_tls():
-    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=node",
-        "-keyout", "node.key", "-out", "node.pem")
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:P-256",
+        "-nodes",
+        "-subj",
+        "/CN=node",
+        "-keyout",
+        "node.key",
+        "-out",
+        "node.pem",
+    )
     Path("token").write_text(run_json(bank, "credentials", "add", "credentials", "--principal", "7")["token"])
     os.chmod("token", 0o600)
-    with serve(bank, "secured", *ipc, "--credentials", "credentials", "--tls-cert", "node.pem", "--tls-key", "node.key"):
+    with serve(
+        bank, "secured", *ipc, "--credentials", "credentials", "--tls-cert", "node.pem", "--tls-key", "node.key"
+    ):
         fails(2, ["credential"], bank, *deposit)
         assert run_json(bank, *deposit, "--token-file", "token")["body"]["amount"] == 5

@@ -35,7 +35,7 @@ def hash64(data, seed=0):
 def payload_digest(payload):
     result = bytes(16)
     for at in range(0, len(payload), sector):
-        result = digest(result + digest(payload[at:at + sector]))
+        result = digest(result + digest(payload[at : at + sector]))
     return result
 
 
@@ -50,7 +50,7 @@ def hard_state(directory):
     assert len(content) == 69632
     found = []
     for copy, at in enumerate((0, 65536)):
-        page = bytearray(content[at:at + sector])
+        page = bytearray(content[at : at + sector])
         assert page[16:24] == b"LKSTHARD" and page[26] == copy
         page[26] = 0
         assert digest(bytes(page[16:])) == page[:16], "a copy of the hard state is corrupt"
@@ -62,16 +62,16 @@ def hard_state(directory):
 def records(payload):
     at = 0
     while at < len(payload):
-        header = payload[at:at + 64]
-        length, = struct.unpack_from("<I", header, 0)
+        header = payload[at : at + 64]
+        (length,) = struct.unpack_from("<I", header, 0)
         seq, time_ns = struct.unpack_from("<Qq", header, 48)
-        body = payload[at + 64:at + 64 + length]
+        body = payload[at + 64 : at + 64 + length]
         yield {"kind": header[4], "seq": seq, "time_ns": time_ns, "body": body}
         at += 64 + (length + 15) // 16 * 16
 
 
 def is_packed(content):
-    return content[sector + 8:sector + 16] == b"LKSTPACK"
+    return content[sector + 8 : sector + 16] == b"LKSTPACK"
 
 
 def runs(content):
@@ -81,8 +81,8 @@ def runs(content):
         checksum, magic, version, count, own_offset, nonce, offset = struct.unpack_from("<Q8sHHI8sI", content, page)
         at = page + 40 + 4 * count
         assert (magic, version, own_offset, nonce) == (b"LKSTPACK", 1, page, content[64:72])
-        assert checksum == hash64(content[page + 8:at])
-        for data, padding in struct.iter_unpack("<HH", content[page + 40:at]):
+        assert checksum == hash64(content[page + 8 : at])
+        for data, padding in struct.iter_unpack("<HH", content[page + 40 : at]):
             yield offset, at, data, padding
             offset, at = offset + data + padding, at + data
 
@@ -90,7 +90,9 @@ def runs(content):
 def unpack(content):
     if not is_packed(content):
         return content
-    return content[:sector] + b"".join(content[at:at + data] + b"\xa5" * padding for _, at, data, padding in runs(content))
+    return content[:sector] + b"".join(
+        content[at : at + data] + b"\xa5" * padding for _, at, data, padding in runs(content)
+    )
 
 
 def stored_offset(content, offset):
@@ -98,7 +100,11 @@ def stored_offset(content, offset):
     last stored byte before that padding."""
     if offset < sector or not is_packed(content):
         return offset
-    return next(at + min(offset - start, data - 1) for start, at, data, padding in runs(content) if offset < start + data + padding)
+    return next(
+        at + min(offset - start, data - 1)
+        for start, at, data, padding in runs(content)
+        if offset < start + data + padding
+    )
 
 
 def blocks(segment):
@@ -106,18 +112,20 @@ def blocks(segment):
     segment = unpack(segment)
     assert segment[16:24] == b"LKSTSEG1" and digest(segment[16:sector]) == segment[:16]
     at, number, previous_digest = sector, 1, segment[:16]
-    while segment[at + 16:at + 24] == b"LKSTBLK1":
-        header_bytes, = struct.unpack_from("<I", segment, at + 28)
+    while segment[at + 16 : at + 24] == b"LKSTBLK1":
+        (header_bytes,) = struct.unpack_from("<I", segment, at + 28)
         own_offset, block_no, flags, total, length = struct.unpack_from("<QIIII", segment, at + 64)
-        if digest(segment[at + 16:at + header_bytes]) != segment[at:at + 16]:
+        if digest(segment[at + 16 : at + header_bytes]) != segment[at : at + 16]:
             return
-        assert (own_offset, block_no) == (at, number) and segment[at + 56:at + 64] == segment[64:72]
-        assert segment[at + 208:at + 224] == previous_digest
+        assert (own_offset, block_no) == (at, number) and segment[at + 56 : at + 64] == segment[64:72]
+        assert segment[at + 208 : at + 224] == previous_digest
         start, end = (at + 256, at + sector) if flags & 1 else (at + header_bytes, at + total)
-        payload = segment[start:start + length]
-        assert payload_digest(payload) == segment[at + 160:at + 176] and set(segment[start + length:end]) <= {0xA5}
-        yield Block(at, segment[at + 26], struct.unpack_from("<Q", segment, at + 88)[0], segment[at:at + 256], payload)
-        at, number, previous_digest = at + total, number + 1, segment[at:at + 16]
+        payload = segment[start : start + length]
+        assert payload_digest(payload) == segment[at + 160 : at + 176] and set(segment[start + length : end]) <= {0xA5}
+        yield Block(
+            at, segment[at + 26], struct.unpack_from("<Q", segment, at + 88)[0], segment[at : at + 256], payload
+        )
+        at, number, previous_digest = at + total, number + 1, segment[at : at + 16]
 
 
 def batches_of(kind, header, payload):
@@ -128,7 +136,7 @@ def batches_of(kind, header, payload):
     at = 0
     for _ in range(group_size):
         length, count = struct.unpack_from("<II", payload, at)
-        yield payload[at + 8:at + 32], count, payload[at + 32:at + 32 + length]
+        yield payload[at + 8 : at + 32], count, payload[at + 32 : at + 32 + length]
         at += 32 + length
 
 
@@ -156,8 +164,13 @@ def read(directory):
             assert block_index == index + len(batches) and header[176:192] == chain
             for times_and_schema, count, batch in batches:
                 index += 1
-                chain = digest(chain + struct.pack("<Q", seq + 1) + times_and_schema + struct.pack("<II", count, len(batch))
-                               + payload_digest(batch))
+                chain = digest(
+                    chain
+                    + struct.pack("<Q", seq + 1)
+                    + times_and_schema
+                    + struct.pack("<II", count, len(batch))
+                    + payload_digest(batch)
+                )
                 content = list(records(batch))
                 assert [record["seq"] for record in content] == list(range(seq + 1, seq + 1 + count))
                 seq += count

@@ -37,15 +37,23 @@ def blocks(path):
 def load_until_marked(node, data, requests):
     """Sends requests, then waits until the node has nothing more to write: the end of the sessions, a checkpoint, and
     the MARK block that records the last batch as durable. The node must run with idle_checkpoints_only."""
+
     def is_marked():
         try:
             found = blocks(first_segment(data))
         except AssertionError:  # The node is writing a block.
             return False
-        kinds = [record["kind"] for block in found if block.kind == batch_block
-                 for record in journal_reader.records(block.payload)]
-        return (found[-1].kind == mark_block and kinds[-1] == checkpoint
-                and kinds.count(session_open) == kinds.count(session_close))
+        kinds = [
+            record["kind"]
+            for block in found
+            if block.kind == batch_block
+            for record in journal_reader.records(block.payload)
+        ]
+        return (
+            found[-1].kind == mark_block
+            and kinds[-1] == checkpoint
+            and kinds.count(session_open) == kinds.count(session_close)
+        )
 
     load(node, requests)
     node.wait("the sessions are closed and the journal ends with a MARK block", is_marked)
@@ -99,7 +107,18 @@ def test_python_reader_agrees(data):
 
 def test_python_reader_agrees_on_groups(work):
     with serve(bank, work + "/data", "--durability", "none") as node:
-        run(bank, "bench", "--connect", node.addresses["listen"], "--requests", "2000", "--connections", "1", "--depth", "1")
+        run(
+            bank,
+            "bench",
+            "--connect",
+            node.addresses["listen"],
+            "--requests",
+            "2000",
+            "--connections",
+            "1",
+            "--depth",
+            "1",
+        )
         node.stop()
     segment = Path(work, "data", "seg-0000000000000001.jnl").read_bytes()
     assert any(block.kind == journal_reader.group_block for block in journal_reader.blocks(segment))

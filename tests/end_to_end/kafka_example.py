@@ -59,7 +59,9 @@ class MockCluster:
         self._library.rd_kafka_destroy(self._client)
 
     def fail_next_write(self, error):
-        self.call("push_request_errors_array", ctypes.c_int16(produce_api_key), ctypes.c_size_t(1), (ctypes.c_int * 1)(error))
+        self.call(
+            "push_request_errors_array", ctypes.c_int16(produce_api_key), ctypes.c_size_t(1), (ctypes.c_int * 1)(error)
+        )
 
     def write_commit_marker(self, topic, partition):
         """Appends a control batch, which takes an offset that no consumer sees. The mock cluster writes none by itself.
@@ -85,12 +87,21 @@ class Pipeline:
         self.kafka.call("topic_create", b"in", partitions, 1)
         self.kafka.call("topic_create", b"out", 2, 1)
         self._writer = Producer({"bootstrap.servers": self.kafka.address, "enable.idempotence": True})
-        self._reader = Consumer({"bootstrap.servers": self.kafka.address, "group.id": "test", "enable.auto.commit": False,
-                                 "auto.offset.reset": "error", "fetch.wait.max.ms": 50})
+        self._reader = Consumer(
+            {
+                "bootstrap.servers": self.kafka.address,
+                "group.id": "test",
+                "enable.auto.commit": False,
+                "auto.offset.reset": "error",
+                "fetch.wait.max.ms": 50,
+            }
+        )
         self._reader.assign([TopicPartition("out", 0, OFFSET_BEGINNING)])
         self.balances = collections.defaultdict(Decimal)
         self.ends = [0] * partitions
-        self.expected = [[] for _ in range(partitions)]  # Each has an offset, and the fields of Posted or a part of an error.
+        self.expected = [
+            [] for _ in range(partitions)
+        ]  # Each has an offset, and the fields of Posted or a part of an error.
         self.output, self.duplicates = {}, 0  # The events by key, in the order of their first appearance.
 
     def __enter__(self):
@@ -104,13 +115,27 @@ class Pipeline:
     # Workers.
 
     def start(self, script, topic, *arguments):
-        return Process(sys.executable, "-B", f"{root}/examples/kafka/{script}", self.urls, self.kafka.address, topic,
-                       *arguments, env=python_env)
+        return Process(
+            sys.executable,
+            "-B",
+            f"{root}/examples/kafka/{script}",
+            self.urls,
+            self.kafka.address,
+            topic,
+            *arguments,
+            env=python_env,
+        )
 
     def start_consumer(self, *arguments, group):
         """The mock cluster needs 3 seconds to form a new group, and about a session timeout to rebalance one."""
-        return self.start("consumer.py", "in", f"-Xgroup.id={group}", "-Xsession.timeout.ms=6000",
-                          "-Xheartbeat.interval.ms=500", *arguments)
+        return self.start(
+            "consumer.py",
+            "in",
+            f"-Xgroup.id={group}",
+            "-Xsession.timeout.ms=6000",
+            "-Xheartbeat.interval.ms=500",
+            *arguments,
+        )
 
     def start_producer(self):
         return self.start("producer.py", "out", "-Xcompression.type=lz4")
@@ -157,7 +182,10 @@ class Pipeline:
         return self._reader.get_watermark_offsets(TopicPartition("in", partition), timeout_s)[0]
 
     def offsets(self):
-        replies = (self.client.query(*actor, "accounts.GetOffset", {"topic": "in", "partition": each}) for each in range(partitions))
+        replies = (
+            self.client.query(*actor, "accounts.GetOffset", {"topic": "in", "partition": each})
+            for each in range(partitions)
+        )
         return [int(reply.body["next"]) for reply in replies]
 
     def oldest_event(self):
@@ -175,6 +203,7 @@ class Pipeline:
 
     def check(self, *workers):
         """Waits for the output, and requires the expected balances and one event for each record, in order."""
+
         def is_complete():
             for each in workers:
                 each.check_running()

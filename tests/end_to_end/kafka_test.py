@@ -34,7 +34,9 @@ def pipeline(node, address):
 def apply(client, start, *offsets):
     """Deposits 1 into account 0 for each offset, and returns the next offset."""
     records = [{"offset": offset, "entry": {"account": 0, "amount": "1"}} for offset in offsets]
-    return int(client.request(*actor, "accounts.Apply", {"topic": "in", "start": start, "records": records}).body["next"])
+    return int(
+        client.request(*actor, "accounts.Apply", {"topic": "in", "start": start, "records": records}).body["next"]
+    )
 
 
 def test_rejected_records_and_offset_gaps_do_not_block_a_partition(pipeline):
@@ -46,7 +48,11 @@ def test_rejected_records_and_offset_gaps_do_not_block_a_partition(pipeline):
         pipeline.write_gap(0)
         pipeline.write_entry(account, Decimal(amount))
     pipeline.flush()
-    workers = [pipeline.start_consumer(group="first"), pipeline.start_consumer(group="second"), pipeline.start_producer()]
+    workers = [
+        pipeline.start_consumer(group="first"),
+        pipeline.start_consumer(group="second"),
+        pipeline.start_producer(),
+    ]
     pipeline.check(*workers)
     for each in workers:
         each.stop()
@@ -118,7 +124,9 @@ def test_restore_skips_no_record_and_no_event(node, address, pipeline):
 
 
 def test_only_the_worker_applies_reads_and_releases(address):
-    tokens = [run(accounts, "credentials", "add", "credentials", "--principal", principal).strip() for principal in "12"]
+    tokens = [
+        run(accounts, "credentials", "add", "credentials", "--principal", principal).strip() for principal in "12"
+    ]
     serve(accounts, "data", "--http", address, settings={"clients.credentials": "credentials"})
     worker, other = (lockstep.Client(f"http://{address}", token=token) for token in tokens)
     assert apply(worker, 0, 0, 1) == 2

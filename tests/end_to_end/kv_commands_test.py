@@ -65,8 +65,13 @@ def commands(redis):
 
 
 def pipelines_keep_their_order(redis):
-    redis.send(b"".join(Redis.encode(*words) for i in range(500)
-                        for words in (("SET", "p", i), ("GET", "p"), ("PING",), ("INCR", "p"))))
+    redis.send(
+        b"".join(
+            Redis.encode(*words)
+            for i in range(500)
+            for words in (("SET", "p", i), ("GET", "p"), ("PING",), ("INCR", "p"))
+        )
+    )
     for i in range(500):
         replies = [redis.read() for _ in range(4)]
         assert replies == ["OK", str(i).encode(), "PONG", i + 1], replies
@@ -87,8 +92,12 @@ def a_long_ttl_does_not_delay_the_sweep(redis):
 
 def a_failed_transaction_writes_nothing(redis):
     large = ("SET", "large", b"x" * 600_000)
-    for error, *rest in (("EXECABORT", ("NOSUCHCOMMAND",)), ("EXECABORT", ("SELECT", 1)), ("message_bytes", large, large),
-                         ("output exceeds [genesis] message_bytes", large, ("GET", "large"), ("GET", "large"))):
+    for error, *rest in (
+        ("EXECABORT", ("NOSUCHCOMMAND",)),
+        ("EXECABORT", ("SELECT", 1)),
+        ("message_bytes", large, large),
+        ("output exceeds [genesis] message_bytes", large, ("GET", "large"), ("GET", "large")),
+    ):
         replies = [redis.ask(*words) for words in (("MULTI",), ("INCR", "unset"), *rest, ("EXEC",))]
         assert error in str(replies[-1]), replies
         expect(redis, 0, "EXISTS", "unset", "large")
@@ -113,9 +122,11 @@ def clients_do_not_share_a_reply_limit(node):
     assert all(client.read() == value for client in clients for _ in range(16))
 
 
-@pytest.mark.parametrize("arguments", [(), ("--perimeters", "2", "--executors", "2"),
-                                       ("--io", "epoll", "--threads", "shared", "--executors", "2")],
-                         ids=["default", "two_perimeters", "epoll"])
+@pytest.mark.parametrize(
+    "arguments",
+    [(), ("--perimeters", "2", "--executors", "2"), ("--io", "epoll", "--threads", "shared", "--executors", "2")],
+    ids=["default", "two_perimeters", "epoll"],
+)
 def test_commands(work, arguments):
     data = work + "/data"
     with serve(kv, data, *with_resp, *arguments) as node:
@@ -129,8 +140,20 @@ def test_commands(work, arguments):
         clients_do_not_share_a_reply_limit(node)
         cli = run("redis-cli", "-p", str(node.port("resp")), "--no-raw", "MGET", "y", "nothing")
         assert cli == '1) "2"\n2) (nil)\n', cli
-        bench = run("redis-benchmark", "-p", str(node.port("resp")), "-t", "set,get,incr,mset", "-n", "200000", "-P", "16",
-                    "-c", "50", "-q")
+        bench = run(
+            "redis-benchmark",
+            "-p",
+            str(node.port("resp")),
+            "-t",
+            "set,get,incr,mset",
+            "-n",
+            "200000",
+            "-P",
+            "16",
+            "-c",
+            "50",
+            "-q",
+        )
         assert bench.count("requests per second") >= 4, bench
         node.stop()
     for executors in ("1", "2", "4"):

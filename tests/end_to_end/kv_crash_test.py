@@ -19,8 +19,20 @@ def test_acknowledged_writes_survive(work, rounds):
         with serve(kv, data, *with_resp, settings=settings) as node:
             port = node.port("resp")
             check(port, latest)  # Earlier rounds are checked again at the end.
-            with Process("redis-benchmark", "-p", str(port), "-t", "set,get,incr,mset", "-n", "2000000", "-P", "16",
-                         "-c", "50", "-q"):
+            with Process(
+                "redis-benchmark",
+                "-p",
+                str(port),
+                "-t",
+                "set,get,incr,mset",
+                "-n",
+                "2000000",
+                "-P",
+                "16",
+                "-c",
+                "50",
+                "-q",
+            ):
                 writers = start_writers(node, f"round{number}", 200 + random.randrange(800))
                 if number == rounds - 1:
                     node.wait("a snapshot exists", lambda: glob.glob(data + "/snap-*.snp"))

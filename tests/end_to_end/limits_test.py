@@ -68,8 +68,10 @@ def test_one_setting_allows_large_messages(work):
     data = work + "/large"
     with serve(echo, data, *with_resp, "--executors", "3", settings=large) as node:
         # The first connection ends during the reply, so the client retries and must get the cached reply.
-        with socket.create_server(("127.0.0.1", 0)) as listener, \
-                Process(echo, "send", str(listener.getsockname()[1]), str(large_bytes)) as client:
+        with (
+            socket.create_server(("127.0.0.1", 0)) as listener,
+            Process(echo, "send", str(listener.getsockname()[1]), str(large_bytes)) as client,
+        ):
             listener.settimeout(timeout_s)
             proxy(listener, node.port("listen"), 1000)
             proxy(listener, node.port("listen"), 1 << 30)
@@ -100,7 +102,9 @@ def test_cluster_replicates_large_messages(new_cluster):
 
 
 def test_one_setting_allows_large_fan_out(work):
-    with serve(echo, work + "/fan", *with_resp, "--executors", "2", settings={"genesis.handler_effects": 100_000}) as node:
+    with serve(
+        echo, work + "/fan", *with_resp, "--executors", "2", settings={"genesis.handler_effects": 100_000}
+    ) as node:
         redis = Redis(node.port("resp"))
         assert redis.ask("FANOUT", 100_000) == b"done"
         assert "too_many_effects" in str(redis.ask("FANOUT", 100_001))
@@ -117,20 +121,33 @@ def test_default_limits_need_little_address_space(work):
 
 def random_settings(keys, seed):
     """Sets every integer key. Seed 0 takes the lowest values, and seed 1 the highest that a small host can afford."""
-    affordable = {"threads.executors": 4, "threads.perimeters": 3, "threads.spin_us": 100, "batches.slabs": 16,
-                  "journal.segment_bytes": 32 << 20, "limits.max_connections": 10_000, "cluster.node": 0,
-                  "threads.sqpoll_cpu": -1}
+    affordable = {
+        "threads.executors": 4,
+        "threads.perimeters": 3,
+        "threads.spin_us": 100,
+        "batches.slabs": 16,
+        "journal.segment_bytes": 32 << 20,
+        "limits.max_connections": 10_000,
+        "cluster.node": 0,
+        "threads.sqpoll_cpu": -1,
+    }
     rng, settings = random.Random(seed), {}
     for key, (default, lowest, highest) in keys.items():
         highest = affordable.get(key, highest)
         if key.endswith(("timeout_ms", "expiry_ms")):  # Short timeouts would make the test depend on timing.
             lowest = 60_000
         between = min(highest, max(lowest, int(2 ** rng.uniform(0, highest.bit_length()))))
-        value = (lowest, highest)[seed] if seed < 2 else rng.choice([lowest, highest, default, between, between & -4096])
+        value = (
+            (lowest, highest)[seed] if seed < 2 else rng.choice([lowest, highest, default, between, between & -4096])
+        )
         if validate(settings | {key: value}).returncode == 0:
             settings[key] = value
-    for key, values in {"node.durability": ["fsync", "write", "none"], "node.io": ["auto", "epoll"],
-                        "threads.layout": ["auto", "shared", "dedicated"], "threads.pin": [False, True]}.items():
+    for key, values in {
+        "node.durability": ["fsync", "write", "none"],
+        "node.io": ["auto", "epoll"],
+        "threads.layout": ["auto", "shared", "dedicated"],
+        "threads.pin": [False, True],
+    }.items():
         if validate(changed := settings | {key: rng.choice(values)}).returncode == 0:
             settings = changed
     return settings
@@ -163,7 +180,7 @@ def test_reference_page_matches_the_code(keys):
     required = {key for key in keys if key.startswith(("genesis.", "limits.")) or key.endswith("timeout_ms")}
     for key in (required | documented.keys()) - {"genesis.seed"}:
         assert documented.get(key) == keys[key], f"{key}: the page has {documented.get(key)}, the program {keys[key]}"
-    fixed = re.findall(r'\| \[([^]]+)\]\(\.\./\.\./(\S+)\) <!-- (\w+) --> \|', page)
+    fixed = re.findall(r"\| \[([^]]+)\]\(\.\./\.\./(\S+)\) <!-- (\w+) --> \|", page)
     assert len(fixed) == page.count("<!--") > 0
     for value, path, name in fixed:
         initialiser = re.search(rf"\b{name} = (.+?);", (root / path).read_text())[1]

@@ -89,16 +89,23 @@ def test_random_histories_pass_until_a_reply_is_changed():
         rng = random.Random(seed)
         operations = random_history(rng, 60)
         check(operations, register)
-        increments = [at for at, operation in enumerate(operations) if operation.kind == "incr" and operation.outcome == ok]
+        increments = [
+            at for at, operation in enumerate(operations) if operation.kind == "incr" and operation.outcome == ok
+        ]
         at = rng.choice(increments)
         wrong = op("incr", operations[at].invoked_ns, operations[at].completed_ns, result=operations[at].result + 1000)
         with pytest.raises(Violation):
-            check([*operations[:at], wrong, *operations[at + 1:]], register)
+            check([*operations[:at], wrong, *operations[at + 1 :]], register)
 
 
 def test_balances_reflect_earlier_operations():
-    accepts(op("deposit", 0, 1, 5, 5), op("withdraw", 2, 3, 2, 3), op("credit", 4, 5, 4), op("balance", 6, 7, result=7),
-              model=account)
+    accepts(
+        op("deposit", 0, 1, 5, 5),
+        op("withdraw", 2, 3, 2, 3),
+        op("credit", 4, 5, 4),
+        op("balance", 6, 7, result=7),
+        model=account,
+    )
     rejects(op("deposit", 0, 1, 5, 5), op("deposit", 2, 3, 2, 5), model=account)
     rejects(op("deposit", 0, 1, 5, 5), op("credit", 2, 3, 4), op("balance", 4, 5, result=5), model=account)
 
@@ -124,6 +131,7 @@ def random_history(rng, count):
         if takes_effect and kind != "get":
             state = value if kind == "set" else (state or 0) + 1
             result = state
-        operations.append(lost(kind, called, value) if no_reply
-                          else op(kind, called, moment + rng.randrange(1, 40), value, result))
+        operations.append(
+            lost(kind, called, value) if no_reply else op(kind, called, moment + rng.randrange(1, 40), value, result)
+        )
     return operations

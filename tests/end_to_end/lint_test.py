@@ -15,8 +15,11 @@ pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="lint rea
 
 lists = ("findings", "accepted", "not_followed")
 source = Path(__file__).parent / "inspected/linted.hpp"
-marked = {(match[1], match[2], source.name, number) for number, line in enumerate(source.read_text().splitlines(), 1)
-          if (match := re.search(rf"// ({'|'.join(lists)}): (\S+)", line))}
+marked = {
+    (match[1], match[2], source.name, number)
+    for number, line in enumerate(source.read_text().splitlines(), 1)
+    if (match := re.search(rf"// ({'|'.join(lists)}): (\S+)", line))
+}
 
 
 @pytest.mark.parametrize("program", [*inspected, bank, kv, matching_engine], ids=lambda path: Path(path).name)
@@ -30,7 +33,10 @@ def test_findings(program):
         assert by_subject["rand"]["handlers"] == ["linted start()"]
         assert by_subject["getppid"]["handlers"] == ["linted on inspected.Run"]
         assert [frame["function"] for frame in by_subject["getppid"]["chain"]] == [
-            "inspected::Linted::on", "inspected::Linted::indirect", "inspected::parent_process"]
+            "inspected::Linted::on",
+            "inspected::Linted::indirect",
+            "inspected::parent_process",
+        ]
         assert by_subject["inspected::calls"]["reason"] == "only a debugger reads it"
 
 

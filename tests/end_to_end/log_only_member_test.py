@@ -58,10 +58,19 @@ def test_fenced_member_votes(new_cluster):
     assert cluster.nodes[faulty].metrics()["lockstep_cluster_fenced"] == 1
     assert cluster.status(faulty)["applied_batch"] == cluster.nodes[faulty].status()["fenced"]["at_batch"] > 0
     assert "the node is fenced" in cluster.nodes[faulty].get("/readyz", 503)
-    cluster.wait("the leader reports the divergence",
-                 lambda: cluster.nodes[cluster.leader()].metrics().get('lockstep_cluster_peer_diverged{node="3"}') == 1)
-    fails(1, [f"lockstep cluster unfence --data {cluster.data(faulty)}"],
-          lockstep, "cluster", "status", "--admin", ",".join(cluster.admins()))
+    cluster.wait(
+        "the leader reports the divergence",
+        lambda: cluster.nodes[cluster.leader()].metrics().get('lockstep_cluster_peer_diverged{node="3"}') == 1,
+    )
+    fails(
+        1,
+        [f"lockstep cluster unfence --data {cluster.data(faulty)}"],
+        lockstep,
+        "cluster",
+        "status",
+        "--admin",
+        ",".join(cluster.admins()),
+    )
     killed = kill_leader(cluster)
     assert poison_add(cluster, 1, 40) == 40 * host_value + 40
     report = unfence(cluster)

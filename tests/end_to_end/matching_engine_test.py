@@ -31,8 +31,12 @@ def levels_of(path):
             if direction == side and size > 0:
                 quantity, count = levels.get(price, (0, 0))
                 levels[price] = (quantity + size, count + 1)
-        sides.append([{"price": f"{Decimal(price).scaleb(-4)}", "quantity": levels[price][0], "orders": levels[price][1]}
-                      for price in sorted(levels, key=lambda price: best_first * price)])
+        sides.append(
+            [
+                {"price": f"{Decimal(price).scaleb(-4)}", "quantity": levels[price][0], "orders": levels[price][1]}
+                for price in sorted(levels, key=lambda price: best_first * price)
+            ]
+        )
     return sides
 
 
@@ -56,8 +60,17 @@ def test_bad_arguments_and_files(work):
     with open(bad, "w") as file:
         file.write(open(sample).read() + "34212.0,9,1,1,1,1\n34212.0,1,1,1,1\n")
     lines = len(open(sample).readlines())
-    fails(2, [f"{bad}:{lines + 1}: type 9", f"{bad}:{lines + 2}: expected six"], engine, "import", bad, "--symbol", "A", "--connect",
-            "127.0.0.1:1")
+    fails(
+        2,
+        [f"{bad}:{lines + 1}: type 9", f"{bad}:{lines + 2}: expected six"],
+        engine,
+        "import",
+        bad,
+        "--symbol",
+        "A",
+        "--connect",
+        "127.0.0.1:1",
+    )
 
 
 def incomplete_files(work, listen):
@@ -75,7 +88,10 @@ def incomplete_files(work, listen):
         book = ("--connect", listen, "--symbol", str(symbol))
         run(engine, "import", file.name, *book)
         depth = run_json(engine, "depth", *book)
-        assert [[(Decimal(level["price"]).scaleb(4), level["quantity"]) for level in depth[side]] for side in ("bids", "asks")] == expected, depth
+        assert [
+            [(Decimal(level["price"]).scaleb(4), level["quantity"]) for level in depth[side]]
+            for side in ("bids", "asks")
+        ] == expected, depth
 
 
 @pytest.mark.parametrize("arguments", [(), ("--io", "epoll", "--threads", "shared")], ids=["default", "epoll"])
@@ -118,7 +134,16 @@ def test_string_keys_in_clients_and_tools(work):
 
         def http(path, body=None, *options):
             sent = ("--json", json.dumps(body)) if body is not None else ()
-            output = run("curl", "-s", "--path-as-is", "-w", "\n%{http_code}", f"http://{node.addresses['http']}/v1/{path}", *sent, *options)
+            output = run(
+                "curl",
+                "-s",
+                "--path-as-is",
+                "-w",
+                "\n%{http_code}",
+                f"http://{node.addresses['http']}/v1/{path}",
+                *sent,
+                *options,
+            )
             text, _, status = output.rpartition("\n")
             return int(status), json.loads(text)
 
@@ -137,13 +162,19 @@ def test_string_keys_in_clients_and_tools(work):
         assert http("Account/2/PlaceOrder", buy)[1]["body"]["symbol"] == "BRK.B"
         assert http("Account/2/GetHoldings")[1]["body"]["available"] == "297.5000"
         page = http("Exchange/0/ListTickers?limit=2")[1]["body"]
-        assert [ticker["symbol"] for ticker in page["tickers"]] == ["BRK.B", "BTC/USD"] and page["next"] == "Zürich", page
+        assert [ticker["symbol"] for ticker in page["tickers"]] == ["BRK.B", "BTC/USD"] and page["next"] == "Zürich", (
+            page
+        )
         assert page["tickers"][0]["last"] == "101.2500", page
 
         for name in ("BRK.B", '"BRK.B"', "BTC/USD"):
-            assert "101.2500" in run(engine, "query", f"matching.OrderBook/{name}", "matching.GetDepth", '{"levels": 1}', *connect)
+            assert "101.2500" in run(
+                engine, "query", f"matching.OrderBook/{name}", "matching.GetDepth", '{"levels": 1}', *connect
+            )
         fails(2, ["1 to 12 bytes"], engine, "query", "matching.OrderBook/", "matching.GetDepth", *connect)
-        assert "matching.Trade" in run(engine, "subscribe", "matching.OrderBook/BRK.B", "feed", "--from", "oldest", "--count", "3", *connect)
+        assert "matching.Trade" in run(
+            engine, "subscribe", "matching.OrderBook/BRK.B", "feed", "--from", "oldest", "--count", "3", *connect
+        )
         run(engine, "snapshot", "take", node.addresses["admin"])
         node.stop()
 
@@ -160,17 +191,33 @@ def test_string_keys_in_clients_and_tools(work):
 
 def test_string_keys_and_global_queries_in_a_cluster(work, new_cluster):
     def tickers(*addresses):
-        reply = run_json(engine, "query", "matching.Exchange/0", "matching.ListTickers", '{"limit": 10}', "--connect",
-                         ",".join(addresses))
+        reply = run_json(
+            engine,
+            "query",
+            "matching.Exchange/0",
+            "matching.ListTickers",
+            '{"limit": 10}',
+            "--connect",
+            ",".join(addresses),
+        )
         return [ticker["symbol"] for ticker in reply["body"]["tickers"]]
 
     with new_cluster(engine) as cluster:
         nodes, symbols = [cluster.address(i) for i in range(3)], ["AAPL", "BRK.B", "Zürich"]
         with Process(engine, "backup", "run", "--admin", ",".join(cluster.admins()), "--to", "backup"):
             for symbol in reversed(symbols):
-                run(engine, "send", f"matching.OrderBook/{symbol}", "matching.NewOrder",
-                    '{"account": 1, "order": 1, "side": "Sell", "price": "1.5", "quantity": 5}', "--connect", ",".join(nodes))
-            wait_until("the backup has the last order", lambda: "AAPL" in capture(engine, "journal", "dump", "backup").stdout)
+                run(
+                    engine,
+                    "send",
+                    f"matching.OrderBook/{symbol}",
+                    "matching.NewOrder",
+                    '{"account": 1, "order": 1, "side": "Sell", "price": "1.5", "quantity": 5}',
+                    "--connect",
+                    ",".join(nodes),
+                )
+            wait_until(
+                "the backup has the last order", lambda: "AAPL" in capture(engine, "journal", "dump", "backup").stdout
+            )
         cluster.kill(leader := cluster.leader())
         assert tickers(*nodes) == symbols
         cluster.start(leader)

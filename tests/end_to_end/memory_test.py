@@ -22,7 +22,11 @@ class Cgroup:
         own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
         self.is_v2 = "memory" not in own
         parent = Path("/sys/fs/cgroup" + (own[""] if self.is_v2 else "/memory" + own["memory"]))
-        if not os.access(parent, os.W_OK) or self.is_v2 and "memory" not in (parent / "cgroup.subtree_control").read_text():
+        if (
+            not os.access(parent, os.W_OK)
+            or self.is_v2
+            and "memory" not in (parent / "cgroup.subtree_control").read_text()
+        ):
             pytest.skip("cannot create a memory cgroup; ./dev test --vm runs this test")
         self.path = Path(tempfile.mkdtemp(prefix="lockstep-", dir=parent))
         self.launcher = ("sh", "-c", f'echo $$ >{self.path}/cgroup.procs && exec "$@"', "sh")
@@ -59,8 +63,19 @@ def fill(cluster, is_enough):
     def has_filled():
         nonlocal load
         if load is None or not load.running():
-            load = Process(cluster.program, "bench", "--connect", cluster.address(cluster.leader()), "--requests", "1000000",
-                           "--connections", "2", "--depth", "8", env={"LEDGER_FILL": "1000"})
+            load = Process(
+                cluster.program,
+                "bench",
+                "--connect",
+                cluster.address(cluster.leader()),
+                "--requests",
+                "1000000",
+                "--connections",
+                "2",
+                "--depth",
+                "8",
+                env={"LEDGER_FILL": "1000"},
+            )
         return is_enough()
 
     cluster.wait("the state has grown", has_filled, seconds=1200)
@@ -106,7 +121,12 @@ def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
     assert response.status == 503 and b"memory is full" in response.read()
     assert "memory is full" in capture(*deposit, "--timeout-ms", "5000").stderr
     assert leader.status()["batch_sealed"] < last_batch + 100, "the client must pause between its attempts"
-    assert int(run_json(cluster.program, "query", "ledger.Branch/1", "ledger.GetTotal", "{}", *connect)["body"]["accounts"]) > 0
+    assert (
+        int(
+            run_json(cluster.program, "query", "ledger.Branch/1", "ledger.GetTotal", "{}", *connect)["body"]["accounts"]
+        )
+        > 0
+    )
 
     cluster.cgroups[small].limit(600)
     assert int(run_json(*deposit)["body"]["amount"]) == 5

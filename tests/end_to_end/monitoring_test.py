@@ -22,8 +22,14 @@ def test_metrics_and_arena_warning(work):
         for _ in range(100):
             redis.send(Redis.encode("ADD", 1))
         assert [redis.read() for _ in range(100)][-1] == 100
-        node.wait("every batch is timed", lambda: (now := node.metrics())["lockstep_batch_sealed"]
-                  == now["lockstep_commit_duration_seconds_count"] == now["lockstep_execution_duration_seconds_count"])
+        node.wait(
+            "every batch is timed",
+            lambda: (
+                (now := node.metrics())["lockstep_batch_sealed"]
+                == now["lockstep_commit_duration_seconds_count"]
+                == now["lockstep_execution_duration_seconds_count"]
+            ),
+        )
         metrics = node.metrics()
         assert metrics["lockstep_request_duration_seconds_count"] == 101, metrics
         for stage in "request", "sync", "commit", "execution":
@@ -33,7 +39,12 @@ def test_metrics_and_arena_warning(work):
             assert 1e-6 < metrics[name + "_sum"] / buckets[-1] < 120, metrics
 
         assert poison_total(node) == 100
-        assert of_adder(node, "actors", "actor_messages_total", "actor_traps_total", "actor_queries_total") == [1, 101, 1, 1]
+        assert of_adder(node, "actors", "actor_messages_total", "actor_traps_total", "actor_queries_total") == [
+            1,
+            101,
+            1,
+            1,
+        ]
         assert of_adder(node, "arena_fullest_ratio") == [0] and metrics['lockstep_actors{type="faulty"}'] == 0
         redis.ask("ADD", growth_value)
         node.wait_log("adder/1 has used 50% of its arena")

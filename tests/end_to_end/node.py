@@ -43,7 +43,8 @@ def capture(*command, status=None):
     """Runs a command and returns its CompletedProcess. Checks the exit status if one is given."""
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout_s)
     assert status in (None, done.returncode), (
-        f"{' '.join(command)}: exit status {done.returncode}, expected {status}\n{done.stdout}\n{done.stderr}")
+        f"{' '.join(command)}: exit status {done.returncode}, expected {status}\n{done.stdout}\n{done.stderr}"
+    )
     return done
 
 
@@ -61,13 +62,16 @@ class Process:
     """A background process. Its output goes to temporary files, so it never blocks on a pipe.
     Leaving the `with` block kills it."""
 
-    on_start = staticmethod(lambda process: None)  # tests/conftest.py replaces this, to kill each process and show its log.
+    on_start = staticmethod(
+        lambda process: None
+    )  # tests/conftest.py replaces this, to kill each process and show its log.
 
     def __init__(self, *command, env=None):
         self.name = os.path.basename(command[0])
         self._stdout, self._stderr = tempfile.TemporaryFile("a+"), tempfile.TemporaryFile("a+")
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=self._stdout, stderr=self._stderr,
-                                        env=os.environ | (env or {}))
+        self.process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=self._stdout, stderr=self._stderr, env=os.environ | (env or {})
+        )
         self.on_start(self)
 
     def __enter__(self):
@@ -104,7 +108,8 @@ class Process:
         self.process.stdin.close()
         wait_until(f"{self.name} exits", lambda: not self.running(), self.log_text)
         assert self.process.returncode == status, (
-            f"{self.name} exited with status {self.process.returncode}, expected {status}:\n{self.log_text()}")
+            f"{self.name} exited with status {self.process.returncode}, expected {status}:\n{self.log_text()}"
+        )
         return self.output()
 
     def stop(self):
@@ -122,8 +127,18 @@ class Node(Process):
     `namespace()` returns a context manager that enters the node's network namespace.
     `launcher` is a command, such as prlimit, that executes the program."""
 
-    def __init__(self, program, data, *arguments, listen="127.0.0.1:0", admin="127.0.0.1:0", env=None, wait=True,
-                 namespace=contextlib.nullcontext, launcher=()):
+    def __init__(
+        self,
+        program,
+        data,
+        *arguments,
+        listen="127.0.0.1:0",
+        admin="127.0.0.1:0",
+        env=None,
+        wait=True,
+        namespace=contextlib.nullcontext,
+        launcher=(),
+    ):
         self._token_file = os.path.join(os.fsdecode(data), "admin.token")
         self.addresses = None  # Set once the node is ready.
         self._namespace, self._ready_file = namespace, tempfile.mktemp(prefix="lockstep-ready-")
@@ -131,8 +146,21 @@ class Node(Process):
         for suffix in "", ".tmp":
             atexit.register(Path(self._ready_file + suffix).unlink, missing_ok=True)
         with namespace():
-            super().__init__(*launcher, program, "serve", "--data", data, "--listen", listen, "--admin", admin,
-                             "--ready-file", self._ready_file, *arguments, env=env)
+            super().__init__(
+                *launcher,
+                program,
+                "serve",
+                "--data",
+                data,
+                "--listen",
+                listen,
+                "--admin",
+                admin,
+                "--ready-file",
+                self._ready_file,
+                *arguments,
+                env=env,
+            )
         if wait:
             self.wait_ready()
 

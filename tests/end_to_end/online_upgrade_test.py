@@ -48,8 +48,10 @@ def fault(cluster, host, name):
 
 
 def wait_release(cluster, release):
-    cluster.wait(f"all members run release {release}",
-                 lambda: all(cluster.nodes[i].try_status().get("release") == release for i in cluster.running()))
+    cluster.wait(
+        f"all members run release {release}",
+        lambda: all(cluster.nodes[i].try_status().get("release") == release for i in cluster.running()),
+    )
 
 
 @pytest.fixture(autouse=True)
@@ -100,8 +102,10 @@ def test_failures_leave_the_old_release():
 def kill_at(cluster, release, step, kills_all):
     """Kills the leader or all members when the upgrade reaches `step`, which is the name of a fault or a line of the
     leader's log. Returns the outcome."""
-    cluster.wait("all members are connected", lambda: all(
-        member.get("connected", True) for member in cluster.status(cluster.leader())["members"]))
+    cluster.wait(
+        "all members are connected",
+        lambda: all(member.get("connected", True) for member in cluster.status(cluster.leader())["members"]),
+    )
     leader = cluster.leader()
     node, victims = cluster.nodes[leader], [0, 1, 2] if kills_all else [leader]
     with fault(cluster, leader, step) as reached:
@@ -121,8 +125,10 @@ def kill_at(cluster, release, step, kills_all):
 
 
 def kill_at_each_step(kills_all):
-    for early, *late in (("hang-rehearsal", "activating release {}", "switching to release {}"),
-                         ("hang-migration", "hang-start", "release {} is serving")):
+    for early, *late in (
+        ("hang-rehearsal", "activating release {}", "switching to release {}"),
+        ("hang-migration", "hang-start", "release {} is serving"),
+    ):
         with loaded_cluster() as (cluster, client):
             cluster.install(3)
             assert kill_at(cluster, 2, early, kills_all) == "abandoned"
@@ -164,16 +170,28 @@ def upgrade_under_redis_load(port, command):
 
 def test_standalone_node_keeps_its_connections():
     for options in (("--io", "auto"), ("--io", "epoll", "--perimeters", "2")):
-        with (tempfile.TemporaryDirectory() as data,
-              Node(f"{programs}/ledger-1", data, "--releases", programs, *options, *with_resp,
-                   "--ipc", data + "/ipc.sock") as node,
-              OldClient(programs, [node.port("listen")]) as client):
-            upgrade_under_redis_load(node.port("resp"), [f"{programs}/ledger-1", "upgrade", "2", "--max-pause", "100",
-                                                         "--admin", node.addresses["admin"]])
+        with (
+            tempfile.TemporaryDirectory() as data,
+            Node(
+                f"{programs}/ledger-1", data, "--releases", programs, *options, *with_resp, "--ipc", data + "/ipc.sock"
+            ) as node,
+            OldClient(programs, [node.port("listen")]) as client,
+        ):
+            upgrade_under_redis_load(
+                node.port("resp"),
+                [f"{programs}/ledger-1", "upgrade", "2", "--max-pause", "100", "--admin", node.addresses["admin"]],
+            )
             client.wait_rounds()
             client.finish()
             assert node.status()["release"] == 2
-            run(f"{programs}/ledger-2", "query", "ledger.Branch/4", "ledger.GetTotal", "--connect", f"ipc:{data}/ipc.sock")
+            run(
+                f"{programs}/ledger-2",
+                "query",
+                "ledger.Branch/4",
+                "ledger.GetTotal",
+                "--connect",
+                f"ipc:{data}/ipc.sock",
+            )
             node.stop()
 
 

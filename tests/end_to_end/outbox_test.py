@@ -58,8 +58,16 @@ class Shop:
         threading.Thread(target=self.service.serve_forever, daemon=True).start()
 
     def start_worker(self, kill_at_line=-1):
-        return Process(sys.executable, "-c", launcher, self.url, f"http://127.0.0.1:{self.service.server_port}",
-                       f"{root}/examples/outbox/worker.py", str(kill_at_line), env=python_env)
+        return Process(
+            sys.executable,
+            "-c",
+            launcher,
+            self.url,
+            f"http://127.0.0.1:{self.service.server_port}",
+            f"{root}/examples/outbox/worker.py",
+            str(kill_at_line),
+            env=python_env,
+        )
 
     def request(self, message, **fields):
         return self.client.request("shop.Payments", 0, message, fields).body

@@ -44,22 +44,44 @@ def small_journal(work):
 
 def test_dump_is_lossless(work):
     data = work + "/bytes"
-    values = [b"plain", every_byte, b"\xff", b"quote\" \\x41 \\ \x00\x01\x7f", "Grüße, 🙂".encode(), "🙂".encode() + b"\x80",
-              b"\xed\xa0\x80", b""]
+    values = [
+        b"plain",
+        every_byte,
+        b"\xff",
+        b'quote" \\x41 \\ \x00\x01\x7f',
+        "Grüße, 🙂".encode(),
+        "🙂".encode() + b"\x80",
+        b"\xed\xa0\x80",
+        b"",
+    ]
     with serve(kv, data, *with_resp) as node:
         client = Redis(node.port("resp"))
         for number, value in enumerate(values):
             client.send(Redis.encode("SET", b"key%d" % number, value) + Redis.encode("SET", b"\xfe" + value, "v"))
             assert client.read() == "OK" and client.read() == "OK"
-        followed = run(lockstep, "journal", "dump", "--follow", data, "--type", "kv.Set", "--last", "1000", "--limit",
-                       str(2 * len(values)), "--json")
+        followed = run(
+            lockstep,
+            "journal",
+            "dump",
+            "--follow",
+            data,
+            "--type",
+            "kv.Set",
+            "--last",
+            "1000",
+            "--limit",
+            str(2 * len(values)),
+            "--json",
+        )
         node.stop()
     dumped = run(lockstep, "journal", "dump", data, "--type", "kv.Set", "--json")
     assert followed == dumped
     bodies = [json.loads(line)["body"] for line in dumped.splitlines()]
     assert [decode_field(body["value"]) for body in bodies[::2]] == values, bodies
     assert [decode_field(body["key"]) for body in bodies[1::2]] == [b"\xfe" + value for value in values], bodies
-    assert bodies[0]["value"] == "plain" and bodies[8]["value"] == "Grüße, 🙂" and "base64" in bodies[2]["value"], bodies
+    assert bodies[0]["value"] == "plain" and bodies[8]["value"] == "Grüße, 🙂" and "base64" in bodies[2]["value"], (
+        bodies
+    )
     assert base64.b64encode(every_byte).decode() in run(lockstep, "journal", "dump", data)
 
 
@@ -70,9 +92,15 @@ def test_no_command_prints_a_client_s_control_characters(work):
         node.stop()
     seq = str(json.loads(run(lockstep, "journal", "dump", data, "--type", "kv.Set", "--json"))["seq"])
     actor = re.search(r"kv\.Database/\d+", run(kv, "replay", "trace", seq, "--data", data))[0]
-    for command in (("journal", "dump"), ("state", "export"), ("state", "sql", "select * from Database_entries"),
-                    ("state", "sql", "--requests", "select * from requests"), ("state", "show", f"{actor}.entries"),
-                    ("replay", "trace", seq), ("replay", "blame", f"{actor}.entries")):
+    for command in (
+        ("journal", "dump"),
+        ("state", "export"),
+        ("state", "sql", "select * from Database_entries"),
+        ("state", "sql", "--requests", "select * from requests"),
+        ("state", "show", f"{actor}.entries"),
+        ("replay", "trace", seq),
+        ("replay", "blame", f"{actor}.entries"),
+    ):
         text = run_on_terminal(kv, *command, "--data", data)
         assert "[1m" in text and not set(text) & set("\x1b\x00\x07\x7f\u009b"), (command, text)
         text = run(kv, *command, "--data", data, *(() if "export" in command else ("--json",)))
@@ -87,16 +115,24 @@ def test_json_is_valid_for_any_path(work):
     shutil.copytree(os.fsencode(work + "/bytes"), binary, ignore=shutil.ignore_patterns(b"snap-*"))
     missing = binary + b"/none"
     for status, command in (
-            (0, [lockstep, "journal", "info", binary]), (0, [lockstep, "journal", "verify", binary]),
-            (0, [lockstep, "hash", "compare", "--last=1", binary]), (0, [lockstep, "hash", "compare", binary, work + "/bytes"]),
-            (5, [lockstep, "hash", "compare", missing, binary]), (0, [kv, "replay", "verify", "--data", binary]),
-            (0, [lockstep, "journal", "info", "--quick", binary]), (0, [lockstep, "journal", "repair", binary]),
-            (0, [lockstep, "journal", "cut", binary, "1..end", "-o", binary + b"/cut"]),
-            (0, [lockstep, "doctor", "--data", binary]), (7, [kv, "replay", "verify", "--data", missing])):
+        (0, [lockstep, "journal", "info", binary]),
+        (0, [lockstep, "journal", "verify", binary]),
+        (0, [lockstep, "hash", "compare", "--last=1", binary]),
+        (0, [lockstep, "hash", "compare", binary, work + "/bytes"]),
+        (5, [lockstep, "hash", "compare", missing, binary]),
+        (0, [kv, "replay", "verify", "--data", binary]),
+        (0, [lockstep, "journal", "info", "--quick", binary]),
+        (0, [lockstep, "journal", "repair", binary]),
+        (0, [lockstep, "journal", "cut", binary, "1..end", "-o", binary + b"/cut"]),
+        (0, [lockstep, "doctor", "--data", binary]),
+        (7, [kv, "replay", "verify", "--data", missing]),
+    ):
         done = subprocess.run([*command, "--json"], capture_output=True, timeout=timeout_s)
         assert done.returncode == status, (command, done)
         report = json.loads(done.stdout.decode("utf-8"))
-        assert command[1] == "doctor" or "bad\N{REPLACEMENT CHARACTER}" in json.dumps(report, ensure_ascii=False), report
+        assert command[1] == "doctor" or "bad\N{REPLACEMENT CHARACTER}" in json.dumps(report, ensure_ascii=False), (
+            report
+        )
     with serve(kv, os.fsdecode(binary)) as node:
         for path in ("/status", "/snapshot", "/hash"):
             assert json.loads(node.get(path)), path
@@ -106,11 +142,20 @@ def test_json_is_valid_for_any_path(work):
 @pytest.mark.usefixtures("small_journal")
 def test_write_errors_are_reported(work):
     data = work + "/bytes"
-    commands = ([lockstep, "journal", "dump", data], [lockstep, "journal", "dump", data, "1", "--json"],
-                [lockstep, "journal", "info", data], [lockstep, "journal", "verify", data, "--json"],
-                [lockstep, "journal", "dump", "--follow", data, "--limit", "1"], [lockstep, "journal", "dump", "--follow", data],
-                [lockstep, "hash", "compare", "--last=1", data], [kv, "replay", "verify", "--data", data], [kv, "--help"],
-                [kv, "serve", "--data", data, "--dump-config"], [lockstep, "--version"], [lockstep, "doctor"])
+    commands = (
+        [lockstep, "journal", "dump", data],
+        [lockstep, "journal", "dump", data, "1", "--json"],
+        [lockstep, "journal", "info", data],
+        [lockstep, "journal", "verify", data, "--json"],
+        [lockstep, "journal", "dump", "--follow", data, "--limit", "1"],
+        [lockstep, "journal", "dump", "--follow", data],
+        [lockstep, "hash", "compare", "--last=1", data],
+        [kv, "replay", "verify", "--data", data],
+        [kv, "--help"],
+        [kv, "serve", "--data", data, "--dump-config"],
+        [lockstep, "--version"],
+        [lockstep, "doctor"],
+    )
     for command in commands:
         with open("/dev/full", "w") as full:
             done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, timeout=timeout_s)

@@ -40,7 +40,18 @@ def connection_limit_covers_the_node(cluster):
 
 
 def another_node_cannot_share_the_port(cluster):
-    fails(7, ["in use"], bank, "serve", "--data", cluster.work + "/other", "--perimeters", "2", "--listen", cluster.address(0))
+    fails(
+        7,
+        ["in use"],
+        bank,
+        "serve",
+        "--data",
+        cluster.work + "/other",
+        "--perimeters",
+        "2",
+        "--listen",
+        cluster.address(0),
+    )
 
 
 def test_members_with_different_thread_counts(new_cluster):

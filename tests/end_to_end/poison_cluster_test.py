@@ -35,7 +35,9 @@ def queries_fail_alone(cluster):
         list(pool.map(attack, cluster.nodes))
     assert poison_add(cluster, 1) == 1
     node = cluster.nodes[0]
-    cluster.wait("the leak is detected", lambda: poison_probe(node, "leak") and "until the node restarts" in node.log_text())
+    cluster.wait(
+        "the leak is detected", lambda: poison_probe(node, "leak") and "until the node restarts" in node.log_text()
+    )
     assert "suspended" in poison_probe(node)
     cluster.wait("other queries work", lambda: poison_total(node) == 1)
 
@@ -46,7 +48,7 @@ def halt(cluster):
     redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
     redis.send(Redis.encode("ADD", crash_value))
     halted = cluster.wait_halted()
-    invocation, = {cluster.nodes[i].status()["halted"]["invocation"] for i in halted}
+    (invocation,) = {cluster.nodes[i].status()["halted"]["invocation"] for i in halted}
     return invocation, cluster.admin(halted[0])
 
 
@@ -86,8 +88,12 @@ def absent_members_agree(cluster):
 
 
 def test_queries_and_crashes(new_cluster):
-    settings = {"genesis.checkpoint_interval": 1, "threads.query_timeout_ms": 300, "cluster.election_ms": 500,
-                "node.on_crash": "halt"}
+    settings = {
+        "genesis.checkpoint_interval": 1,
+        "threads.query_timeout_ms": 300,
+        "cluster.election_ms": 500,
+        "node.on_crash": "halt",
+    }
     members = new_cluster(poison, settings, resp=True)
     queries_fail_alone(members)
     halted_cluster_resumes(members)
@@ -103,8 +109,10 @@ def test_a_burst_is_skipped_without_an_operator(new_cluster):
     assert poison_add(cluster, 1) == 1
     cluster.wait_converged()
     redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
-    redis.send(Redis.encode("FAULTAT", 100, "request", "work") +
-               b"".join(Redis.encode("FAULTAT", 100 + i, "request", "wild") for i in range(500)))
+    redis.send(
+        Redis.encode("FAULTAT", 100, "request", "work")
+        + b"".join(Redis.encode("FAULTAT", 100 + i, "request", "wild") for i in range(500))
+    )
     processes = [set() for _ in range(3)]
 
     def serves_again():
@@ -119,8 +127,10 @@ def test_a_burst_is_skipped_without_an_operator(new_cluster):
     assert poison_add(cluster, 1) == 2
     for i in range(3):
         cluster.change("transfer", i + 1)
-        cluster.wait("the new leader rejects a repeat", lambda: "crashed the program" in str(
-            Redis(cluster.nodes[i].port("resp")).ask("FAULT", "request", "wild")))
+        cluster.wait(
+            "the new leader rejects a repeat",
+            lambda: "crashed the program" in str(Redis(cluster.nodes[i].port("resp")).ask("FAULT", "request", "wild")),
+        )
     cluster.stop_and_verify()
 
 
@@ -145,7 +155,9 @@ def test_a_confirmed_skip_ends_a_halt_while_a_member_awaits_repair(new_cluster):
 
 
 def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
-    cluster = new_cluster(poison, {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}, resp=True, start=False)
+    cluster = new_cluster(
+        poison, {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}, resp=True, start=False
+    )
     cluster.env = dict.fromkeys(range(3), fixed)
     cluster.start(0, 1, 2)
     assert poison_add(cluster, crash_value) == crash_value
@@ -157,8 +169,10 @@ def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
         cluster.launch(i)
     wait_until("all members halt", lambda: len(cluster.wait_halted()) == 3, cluster.logs)
     invocation = cluster.nodes[0].status()["halted"]["invocation"]
-    cluster.wait("the skip is rejected", lambda: "cannot rule that out" in capture(
-        lockstep, "skip", invocation, "--admin", cluster.admin(0)).stderr)
+    cluster.wait(
+        "the skip is rejected",
+        lambda: "cannot rule that out" in capture(lockstep, "skip", invocation, "--admin", cluster.admin(0)).stderr,
+    )
     skip(cluster, invocation, cluster.admin(0), "--confirm")
     assert poison_add(cluster, 1) == 1
     cluster.stop_and_verify()

@@ -21,9 +21,16 @@ fixed = {"POISON_FIXED": "1"}
 
 
 def serve(data, executors=2, timeout_ms=100_000, on_crash="halt", program=poison, **options):
-    config = write_config(data + ".toml", node_settings, {
-        "node.on_crash": on_crash, "threads.handler_timeout_ms": timeout_ms, "threads.executors": executors,
-        "threads.layout": "dedicated" if executors > 1 else "shared"})
+    config = write_config(
+        data + ".toml",
+        node_settings,
+        {
+            "node.on_crash": on_crash,
+            "threads.handler_timeout_ms": timeout_ms,
+            "threads.executors": executors,
+            "threads.layout": "dedicated" if executors > 1 else "shared",
+        },
+    )
     return Node(program, data, *with_resp, "--config", config, **options)
 
 
@@ -38,7 +45,7 @@ def blamed(node, signal, *phrases):
     node.finish(status=-signal)
     log = node.log_text()
     assert all(phrase in log for phrase in phrases) and re.search(r"#\d+ poison::(misbehave|recurse)", log), log
-    invocation, = re.findall(r"invocation (\S+) .* crashed the program", log)
+    (invocation,) = re.findall(r"invocation (\S+) .* crashed the program", log)
     return invocation
 
 
@@ -84,8 +91,12 @@ def test_null_and_assertion_are_traps(data):
         for where in ("request", "message", "timer"):
             for how in ("null", "assert"):
                 reply = send_fault(node, where, how).read()
-                assert where != "request" or re.search("null_pointer" if how == "null" else "assertion", str(reply)), reply
-        fails(5, ["null_pointer"], poison, "send", "faulty/1", "poison.Fault", "{}", "--connect", node.addresses["listen"])
+                assert where != "request" or re.search("null_pointer" if how == "null" else "assertion", str(reply)), (
+                    reply
+                )
+        fails(
+            5, ["null_pointer"], poison, "send", "faulty/1", "poison.Fault", "{}", "--connect", node.addresses["listen"]
+        )
         node.wait_log("the message has no where, how")
         node.wait("the timers have fired", lambda: node.metrics().get('lockstep_traps_total{kind="assertion"}') == 3)
         assert "null pointer" in poison_probe(node, "null")
@@ -111,7 +122,7 @@ def test_a_crash_is_skipped_and_its_request_is_banned(data):
             assert "crashed the program" in str(send_fault(node, "request", "wild").read())
             assert isinstance(Redis(node.port("resp")).ask("ADD", 1), int)
             assert node.metrics()["lockstep_skipped_crashes"] == 1
-            alert, = node.status()["alerts"]
+            (alert,) = node.status()["alerts"]
             assert invocation in alert and "faulty/1" not in alert
             assert "faulty/1" in run(lockstep, "cluster", "status", "--admin", node.addresses["admin"])
             node.stop()
@@ -126,7 +137,9 @@ def test_an_acknowledged_request_is_never_skipped(data, executors):
     """The first request is slow but correct. It times out only in the replays, which have a lower limit."""
     with serve(data, executors) as node:
         redis = Redis(node.port("resp"))
-        redis.send(Redis.encode("FAULT", "request", "none") * 2000)  # This widens the window, so that one batch follows.
+        redis.send(
+            Redis.encode("FAULT", "request", "none") * 2000
+        )  # This widens the window, so that one batch follows.
         assert not any(redis.read() for _ in range(2000))
         redis.send(b"".join(Redis.encode("FAULT", "request", how) for how in ("work", *["none"] * 40, "nap", "wild")))
         replies = read_until_closed(redis)
@@ -190,11 +203,21 @@ def test_a_request_that_exhausts_memory_is_skipped(data, how, signal):
 def test_a_cgroup_limit_makes_only_a_greedy_handler_fail(data):
     """The node sees a false limit, so the kernel never kills it."""
     group = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
-    real = (f"/sys/fs/cgroup/memory{group['memory']}/memory.limit_in_bytes" if "memory" in group else
-            f"/sys/fs/cgroup{group['']}/memory.max")
+    real = (
+        f"/sys/fs/cgroup/memory{group['memory']}/memory.limit_in_bytes"
+        if "memory" in group
+        else f"/sys/fs/cgroup{group['']}/memory.max"
+    )
     Path(data + ".limit").write_text(f"{256 << 20}\n")
     hide_other_processes = f"mount --bind /dev/null {Path(real).parent}/memory.stat"
-    launcher = ("unshare", "--mount", "sh", "-c", f'mount --bind {data}.limit {real} && {hide_other_processes} && exec "$@"', "sh")
+    launcher = (
+        "unshare",
+        "--mount",
+        "sh",
+        "-c",
+        f'mount --bind {data}.limit {real} && {hide_other_processes} && exec "$@"',
+        "sh",
+    )
     if is_sanitized() or capture(*launcher, "true").returncode != 0:
         pytest.skip("this test needs root, a memory cgroup and a build without sanitizers")
     with serve(data, 1, launcher=launcher) as node:
@@ -232,13 +255,15 @@ def test_every_handler_can_be_skipped(data):
     with serve(data) as node:
         assert send_fault(node, "beat", "none").read() == 0
         node.stop()
-    for case in (("request", "loop", SIGABRT, "(request poison.Fault to faulty/1, seq", "handler_timeout_ms"),
-                 ("message", "recurse", SIGSEGV, "(actor message poison.Strike to faulty/2)", "stack overflow"),
-                 ("timer", "divide", SIGFPE, "(timer poison.Strike to faulty/1)", "division by zero"),
-                 ("start", "exit", SIGABRT, "start(), run before actor message poison.Strike to faulty/13", "exit()"),
-                 ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()", "exception:  [31mred"),
-                 ("answered", "quick_exit", SIGABRT, "(answer for call poison.Work to faulty/1)", "exit()"),
-                 ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault")):
+    for case in (
+        ("request", "loop", SIGABRT, "(request poison.Fault to faulty/1, seq", "handler_timeout_ms"),
+        ("message", "recurse", SIGSEGV, "(actor message poison.Strike to faulty/2)", "stack overflow"),
+        ("timer", "divide", SIGFPE, "(timer poison.Strike to faulty/1)", "division by zero"),
+        ("start", "exit", SIGABRT, "start(), run before actor message poison.Strike to faulty/13", "exit()"),
+        ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()", "exception:  [31mred"),
+        ("answered", "quick_exit", SIGABRT, "(answer for call poison.Work to faulty/1)", "exit()"),
+        ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault"),
+    ):
         run(lockstep, "skip", crash_twice(data, *case), "--data", data)
     with serve(data) as node:
         counts = poison_probe(node)
@@ -293,7 +318,9 @@ def test_killed_invocation_is_not_blamed(data):
     for attempt, signal in enumerate((SIGKILL, SIGKILL, SIGABRT, SIGABRT)):
         with serve(data, 1, wait=attempt == 0) as node:
             _connection = attempt == 0 and send_fault(node, "request", "sleep")
-            node.wait("the handler runs", lambda: "the handler sleeps" in node.log_text() or "halting" in node.log_text())
+            node.wait(
+                "the handler runs", lambda: "the handler sleeps" in node.log_text() or "halting" in node.log_text()
+            )
             node.process.send_signal(signal)
             node.finish(status=-signal)
     with serve(data, env=fixed) as node:

@@ -38,14 +38,21 @@ def upgrade(cluster):
     stop_at_snapshot(cluster)
     # Patch the executable to read PATH, which is always set, instead of this variable. That changes its results.
     variable = b"POISON_HOST_DIFFERS"
-    cluster.program = patched_build(poison, build, cluster.work + "/new", (variable, b"PATH".ljust(len(variable), b"\0")))
+    cluster.program = patched_build(
+        poison, build, cluster.work + "/new", (variable, b"PATH".ljust(len(variable), b"\0"))
+    )
     cluster.start(0, 1, 2)
     assert poison_add(cluster, host_value) == 41 * host_value + 1
 
 
 def back_up(cluster, i, backup):
-    with Process(sys.executable, "-c", "import socket, sys\nnode = socket.create_connection(('127.0.0.1', sys.argv[1]))\n"
-                 "while node.send(b'ADD 0\\r\\n') and node.recv(64): pass", str(cluster.nodes[cluster.leader()].port("resp"))):
+    with Process(
+        sys.executable,
+        "-c",
+        "import socket, sys\nnode = socket.create_connection(('127.0.0.1', sys.argv[1]))\n"
+        "while node.send(b'ADD 0\\r\\n') and node.recv(64): pass",
+        str(cluster.nodes[cluster.leader()].port("resp")),
+    ):
         before = cluster.status(i)["last_batch"]
         cluster.wait("the journal grows", lambda: cluster.status(i)["last_batch"] > before + 10)
         run(lockstep, "journal", "cut", cluster.data(i), "--range=-1..end", "-o", backup + "-busy")
@@ -126,13 +133,35 @@ def test_grow_and_shrink(new_cluster, has_snapshot):
         shutil.rmtree(data)
         shutil.move(data + "-cut", data)
     cluster.initial_members = {1: cluster.peers[0]}
-    founder = {"cluster.node": 1, "cluster.name": cluster_id, "cluster.key_file": cluster.work + "/key",
-               "cluster.members": f"1={cluster.peers[0]}"}
+    founder = {
+        "cluster.node": 1,
+        "cluster.name": cluster_id,
+        "cluster.key_file": cluster.work + "/key",
+        "cluster.members": f"1={cluster.peers[0]}",
+    }
     for mistake in ({"cluster.name": "other"}, {"cluster.members": f"1={cluster.peers[0]} 2={cluster.peers[1]}"}):
-        fails(4, ["belongs to a standalone node", cluster_id], poison, "serve", "--data", data, *any_ports,
-              "--config", write_config(cluster.config(0), founder, mistake))
-    fails(2, ["node is not"], poison, "serve", "--data", data, *any_ports,
-          "--config", write_config(cluster.config(0), founder, {"cluster.node": 0}))
+        fails(
+            4,
+            ["belongs to a standalone node", cluster_id],
+            poison,
+            "serve",
+            "--data",
+            data,
+            *any_ports,
+            "--config",
+            write_config(cluster.config(0), founder, mistake),
+        )
+    fails(
+        2,
+        ["node is not"],
+        poison,
+        "serve",
+        "--data",
+        data,
+        *any_ports,
+        "--config",
+        write_config(cluster.config(0), founder, {"cluster.node": 0}),
+    )
     for i in range(3):
         cluster.overrides[i] = {"cluster.name": cluster_id, "cluster.bootstrap": False}
     cluster.start(0)

@@ -9,10 +9,14 @@ build = Path(os.environ.get("TEST_BUILD", root / "build/main")).resolve()
 compiler = os.environ.get("CXX", "g++")
 
 lockstep = f"{build}/tools/lockstep"
-bank, kv, matching_engine, outbox = (f"{build}/examples/{name}/{name}" for name in ("bank", "kv", "matching_engine", "outbox"))
+bank, kv, matching_engine, outbox = (
+    f"{build}/examples/{name}/{name}" for name in ("bank", "kv", "matching_engine", "outbox")
+)
 wallets, regions = f"{build}/examples/bank/wallets", f"{build}/examples/bank/regions"
 accounts = f"{build}/examples/kafka/accounts"
-canvas, cards, echo, market, poison = (f"{build}/tests/end_to_end/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison"))
+canvas, cards, echo, market, poison = (
+    f"{build}/tests/end_to_end/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison")
+)
 bank_client = f"{build}/tests/end_to_end/bank_clients/bank_client"
 sample_journal = f"{build}/tests/end_to_end/bank_clients/sample_journal"
 inspected = [f"{build}/tests/end_to_end/inspected/inspected_O{level}" for level in (0, 3)]

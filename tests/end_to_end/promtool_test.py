@@ -12,12 +12,16 @@ import pytest
 from node import run
 
 deploy = Path(__file__).resolve().parents[2] / "deploy"
-pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is missing; install the package prometheus")
+pytestmark = pytest.mark.skipif(
+    not shutil.which("promtool"), reason="promtool is missing; install the package prometheus"
+)
 
 
 def test_each_alert_fires_in_a_test():
     rules, tests = deploy / "prometheus/alerts.yml", deploy / "prometheus/alerts_test.yml"
-    untested = set(re.findall(r"alert: (\w+)", rules.read_text())) - set(re.findall(r'alertname="(\w+)"', tests.read_text()))
+    untested = set(re.findall(r"alert: (\w+)", rules.read_text())) - set(
+        re.findall(r'alertname="(\w+)"', tests.read_text())
+    )
     assert not untested, untested
     run("promtool", "check", "rules", str(rules))
     run("promtool", "test", "rules", str(tests))
@@ -25,7 +29,9 @@ def test_each_alert_fires_in_a_test():
 
 def test_dashboard_queries_parse():
     panels = json.loads((deploy / "grafana/dashboard.json").read_text())["panels"]
-    queries = [target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel.get("targets", [])]
+    queries = [
+        target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel.get("targets", [])
+    ]
     assert queries
     rules = [{"record": f"query{number}", "expr": query} for number, query in enumerate(queries)]
     with tempfile.NamedTemporaryFile("w") as file:

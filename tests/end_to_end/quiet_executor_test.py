@@ -16,8 +16,18 @@ requests = 1_000_000
 
 def test_busy_executor_makes_no_system_calls(work):
     # Spinning threads never sleep, so no system calls are needed to wake them.
-    with Node(bank, work + "/data", "--durability", "none", "--threads", "dedicated", "--executors", "1", "--spin-us",
-              "1000000") as node:
+    with Node(
+        bank,
+        work + "/data",
+        "--durability",
+        "none",
+        "--threads",
+        "dedicated",
+        "--executors",
+        "1",
+        "--spin-us",
+        "1000000",
+    ) as node:
         counts = work + "/counts"
         thread = wait_until("the executor starts", lambda: thread_named(node, "executor-0"))
         load(node, requests // 4)  # Warm up first, because an arena makes system calls while it grows.
@@ -31,7 +41,10 @@ def test_busy_executor_makes_no_system_calls(work):
             strace.process.wait(timeout=timeout_s)
         node.stop()
     summary = Path(counts).read_text()
-    calls = sum(int(line.split()[3]) for line in summary.splitlines() if re.match(r"\s*[\d.]+\s+[\d.]+\s+\d+\s+\d+", line)
-                and not line.rstrip().endswith("total"))
+    calls = sum(
+        int(line.split()[3])
+        for line in summary.splitlines()
+        if re.match(r"\s*[\d.]+\s+[\d.]+\s+\d+\s+\d+", line) and not line.rstrip().endswith("total")
+    )
     print(f"{calls} system calls over {requests} messages")
     assert calls < 100, f"an executor made {calls} system calls over {requests} messages:\n{summary}"

@@ -26,12 +26,22 @@ def run_demo(script, *arguments):
 
 
 def deposit(node, amount):
-    run(bank, "send", "bank.Branch/3", "bank.Deposit", json.dumps({"account": 3, "amount": amount}),
-        "--connect", node.addresses["listen"])
+    run(
+        bank,
+        "send",
+        "bank.Branch/3",
+        "bank.Deposit",
+        json.dumps({"account": 3, "amount": amount}),
+        "--connect",
+        node.addresses["listen"],
+    )
 
 
 def deposit_seqs(data):
-    return [json.loads(line)["seq"] for line in run(bank, "journal", "dump", data, "--type", "Deposit", "--json").splitlines()]
+    return [
+        json.loads(line)["seq"]
+        for line in run(bank, "journal", "dump", data, "--type", "Deposit", "--json").splitlines()
+    ]
 
 
 def balance(data, at="end"):
@@ -114,8 +124,19 @@ def compile_actor(further_fields="", status=0):
     (code,) = re.findall(r"```cpp\n(.*?)```", (root / "README.md").read_text(), re.DOTALL)
     Path("bank.cpp").write_text(code.replace("struct Wallet {", "struct Wallet {" + further_fields))
     run(f"{root}/schemas/lockstep-flatc", f"{root}/examples/bank/wallets.fbs")
-    return capture(*compiler.split(), "-std=c++23", "-fsigned-char", "-Wall", "-Wextra", "-Werror", "-fsyntax-only",
-                   f"-I{root}/actors", f"-I{root}/base/include", "bank.cpp", status=status).stderr
+    return capture(
+        *compiler.split(),
+        "-std=c++23",
+        "-fsigned-char",
+        "-Wall",
+        "-Wextra",
+        "-Werror",
+        "-fsyntax-only",
+        f"-I{root}/actors",
+        f"-I{root}/base/include",
+        "bank.cpp",
+        status=status,
+    ).stderr
 
 
 def test_the_actor_compiles():

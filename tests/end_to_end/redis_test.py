@@ -12,8 +12,8 @@ from node import Process, Redis, free_ports, run
 from programs import kv
 from support import serve, with_resp
 
-malformed = ["", "x", "007", "-0", "+1", " 1", "1 ", "1.0", "1e3", "0x10", b"1\0", 2**63, -2**63 - 1]
-numbers = [0, 1, -1, 7, 2**31, 2**63 - 1, 2**63 - 2, -2**63, 1 - 2**63]
+malformed = ["", "x", "007", "-0", "+1", " 1", "1 ", "1.0", "1e3", "0x10", b"1\0", 2**63, -(2**63) - 1]
+numbers = [0, 1, -1, 7, 2**31, 2**63 - 1, 2**63 - 2, -(2**63), 1 - 2**63]
 choices = {
     "key": ["a", "b", "c", "", b"\0\r\n\xff", "k" * 300],
     "value": numbers * 2 + malformed + [b"\r\n$-1\r\n", "v" * 5000],
@@ -24,7 +24,7 @@ choices = {
     "when": ["NX", "XX", "gt", "LT", "GT", "lt", "b\r\nad"],
     "mode": ["SYNC", "async", "bad"],
 }
-edge_times = [0, -1, 2**63 - 1, -2**63, 2**63 // 1000 + 1, -2**63 // 1000, "01", "x", 2**63]
+edge_times = [0, -1, 2**63 - 1, -(2**63), 2**63 // 1000 + 1, -(2**63) // 1000, "01", "x", 2**63]
 # In these command templates, each lower-case word is replaced by a random value of that kind.
 templates = """GET key; SET key value; SET key value flag; SET key value flag flag flag; SET key value unit time;
     SET key value flag unit time; SET key value unit time flag; SET key value unit time unit time; SETNX key value;
@@ -86,7 +86,7 @@ def test_sentinel_names_the_advertised_address(node):
 
 
 def test_random_commands_match_redis_server(work, node):
-    port, = free_ports(1)
+    (port,) = free_ports(1)
     with Process("redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--dir", work) as server:
         server.wait("redis-server is ready", lambda: "Ready to accept" in server.output())
         for seed in range(int(os.environ.get("LOCKSTEP_SEEDS", 4))):
@@ -114,16 +114,25 @@ def test_node_redis_runs_a_transaction(node):
 def test_redis_py_follows_a_failover(new_cluster, fault):
     with new_cluster(kv, resp=True) as cluster:
         ports = [member.port("resp") for member in cluster.nodes]
-        client = redis.sentinel.Sentinel([("127.0.0.1", port) for port in ports], socket_timeout=2).master_for("mymaster")
+        client = redis.sentinel.Sentinel([("127.0.0.1", port) for port in ports], socket_timeout=2).master_for(
+            "mymaster"
+        )
 
         def attempt(*words):
             with contextlib.suppress(redis.ConnectionError, redis.TimeoutError):
                 return client.execute_command(*words)
 
         cluster.wait("the client finds the leader", lambda: attempt("SET", "a", "kept"))
-        cluster.wait("one member is the master", lambda: ["master", "slave", "slave"] == sorted(
-            redis.Redis(port=port).info("replication")["role"] for port in ports))
-        cluster.wait("followers reject commands", lambda: 2 == sum(
-            str(Redis(port).ask("GET", "a")).startswith("READONLY") for port in ports))
+        cluster.wait(
+            "one member is the master",
+            lambda: (
+                ["master", "slave", "slave"]
+                == sorted(redis.Redis(port=port).info("replication")["role"] for port in ports)
+            ),
+        )
+        cluster.wait(
+            "followers reject commands",
+            lambda: 2 == sum(str(Redis(port).ask("GET", "a")).startswith("READONLY") for port in ports),
+        )
         getattr(cluster, fault)(cluster.leader())
         assert cluster.wait("the client finds the new leader", lambda: attempt("GET", "a")) == b"kept"

@@ -46,12 +46,15 @@ def copy_of_history(work, history, with_snapshots=True):
 
 def rebuild(work, program, *replacements):
     """Returns a copy of the program with another build ID."""
-    return patched_build(program, re.search(r"Build ID: (\w{12})", run("readelf", "-n", program))[1], work + "/rebuilt",
-                         *replacements)
+    return patched_build(
+        program, re.search(r"Build ID: (\w{12})", run("readelf", "-n", program))[1], work + "/rebuilt", *replacements
+    )
 
 
 def records(history, kind):
-    return [json.loads(line) for line in run(lockstep, "journal", "dump", history, "--type", kind, "--json").splitlines()]
+    return [
+        json.loads(line) for line in run(lockstep, "journal", "dump", history, "--type", kind, "--json").splitlines()
+    ]
 
 
 @pytest.fixture(scope="module")
@@ -65,8 +68,13 @@ def history(module_work):
     fails_to_start(second, history, "rejected was added", f"{second} upgrade --data {history}")
     rehearsal = run_json(second, "upgrade", "--data", history, "--dry-run")
     assert run_json(second, "upgrade", "--data", history) == rehearsal | {"outcome": "upgraded"}
-    fails_to_start(first, history, "executable of release 2", "to roll back, build the old handlers with `.release = 3`",
-            "reverses each hook")
+    fails_to_start(
+        first,
+        history,
+        "executable of release 2",
+        "to roll back, build the old handlers with `.release = 3`",
+        "reverses each hook",
+    )
     assert served_balance(second, history, deposit=True) == 200
     assert "release 2 to release 3" in run(third, "upgrade", "--data", history)
     run(third, "replay", "verify", "--data", history, *installed)
@@ -87,7 +95,10 @@ def test_verify_across_releases(work, history):
     to_second, to_third = (record["seq"] for record in records(history, "activate"))
     result = run_json(third, "replay", "verify", "--data", history, status=5)
     assert (result["verdict"], result["equal_up_to_batch"], result["handlers"]) == ("incomplete", 0, 1), result
-    assert [(gap["first_seq"], gap["last_seq"]) for gap in result["not_run"]] == [(1, to_second - 1), (to_second, to_third - 1)]
+    assert [(gap["first_seq"], gap["last_seq"]) for gap in result["not_run"]] == [
+        (1, to_second - 1),
+        (to_second, to_third - 1),
+    ]
     run(third, "replay", "verify", "--data", history, "--from", str(to_third))
 
 
@@ -100,7 +111,10 @@ def test_trace_and_blame_across_releases(work, history):
     migrations = run_json(third, "replay", "blame", account, "--data", history, *installed)["migrations"]
     assert [each["value_text"] for each in migrations] == ["{cents: 100}", "{micros: 2000000}"], migrations
     assert run_json(third, "replay", "blame", account + ".cents", "--data", history, *installed)["value_text"] == "200"
-    assert run_json(third, "replay", "blame", account, "--data", history, status=5)["verification"]["verdict"] == "incomplete"
+    assert (
+        run_json(third, "replay", "blame", account, "--data", history, status=5)["verification"]["verdict"]
+        == "incomplete"
+    )
     fails(5, ["of release 1 did not run"], third, "replay", "trace", str(deposits[0]), "--data", history)
 
 
@@ -113,8 +127,13 @@ def test_other_commands(work, history):
     fails(0, ["covers only release 2"], second, "replay", "diff", "--data", history, "--with", second)
     run(third, "manifest", "--diff", history)
     copy = copy_of_history(work, history)
-    for command in (("journal", "verify"), ("journal", "repair"), ("hash", "compare", history), ("state", "diff", history),
-                    ("replay", "bisect", history)):
+    for command in (
+        ("journal", "verify"),
+        ("journal", "repair"),
+        ("hash", "compare", history),
+        ("state", "diff", history),
+        ("replay", "bisect", history),
+    ):
         run(third, *command, copy)
     run(lockstep, "journal", "cut", history, "--range=1..end", "-o", work + "/whole")
     run(third, "replay", "verify", "--data", work + "/whole", *installed)
@@ -148,7 +167,9 @@ def test_activation_snapshots_are_kept(work, history):
     with serve(third, data, settings={"snapshots.history_bytes": 0}) as node:
         for _ in range(2):
             run(third, "snapshot", "take", node.addresses["admin"])
-    assert [int(path[-20:-4], 16) for path in snapshots(data)[:-2]] == [record["batch"] for record in records(history, "activate")]
+    assert [int(path[-20:-4], 16) for path in snapshots(data)[:-2]] == [
+        record["batch"] for record in records(history, "activate")
+    ]
 
 
 def test_same_manifest(work, history):
@@ -160,7 +181,9 @@ def test_same_manifest(work, history):
     write_config(work + "/raised.toml", raised)
     assert run_json(third, "upgrade", "--data", data, "--config", work + "/raised.toml")["to"] == 5
     assert served_balance(third, data, settings=raised) == 300
-    assert [gap["release"] for gap in run_json(third, "replay", "verify", "--data", data, *installed, status=5)["not_run"]] == [4]
+    assert [
+        gap["release"] for gap in run_json(third, "replay", "verify", "--data", data, *installed, status=5)["not_run"]
+    ] == [4]
 
 
 def test_data_number_ahead_of_declared_number(work):
@@ -180,7 +203,17 @@ def test_data_number_ahead_of_declared_number(work):
     assert "only the code changed" in run(rebuilt, "upgrade", "--data", data)
     assert served_balance(rebuilt, data) == 100
     os.symlink(os.path.abspath(second), releases + "/ledger-5")
-    fails(4, ["ledger-5 is installed under the wrong number"], second, "serve", "--data", data, "--releases", releases, *any_ports)
+    fails(
+        4,
+        ["ledger-5 is installed under the wrong number"],
+        second,
+        "serve",
+        "--data",
+        data,
+        "--releases",
+        releases,
+        *any_ports,
+    )
 
 
 def test_check_before_shipping(work, history):
@@ -189,7 +222,14 @@ def test_check_before_shipping(work, history):
     run(second, "manifest", "--diff", manifest)
     plan = run_json(third, "upgrade", "--check", manifest)
     assert plan["migrated_actors"] == ["ledger.Branch"] and not plan["tried_migration"], plan
-    fails(4, ["counters.rejected would be lost", "no longer send the query ledger.GetRejected"], first, "upgrade", "--check", manifest)
+    fails(
+        4,
+        ["counters.rejected would be lost", "no longer send the query ledger.GetRejected"],
+        first,
+        "upgrade",
+        "--check",
+        manifest,
+    )
     assert run_json(third, "upgrade", "--check", snapshots(history)[-1])["tried_migration"]
     os.truncate(manifest, os.path.getsize(manifest) - len("release\t2\n"))
     fails(4, ["no release number"], third, "upgrade", "--check", manifest)
@@ -201,7 +241,17 @@ def test_untrusted_executables(work, history):
     executable = Path(shutil.copy(third, releases))
     for path in executable, releases, releases.parent:
         path.chmod(0o777)
-        fails(2, ["all users can write", str(path)], first, "serve", "--data", data, "--releases", str(releases), *any_ports)
+        fails(
+            2,
+            ["all users can write", str(path)],
+            first,
+            "serve",
+            "--data",
+            data,
+            "--releases",
+            str(releases),
+            *any_ports,
+        )
         path.chmod(0o755)
     if os.geteuid() == 0:
         releases.parent.chmod(0o1777)
@@ -215,9 +265,11 @@ def test_untrusted_executables(work, history):
 
 def test_faulty_hooks(work):
     data, hook = work + "/faulty", Path(work, "hook")
-    faults = {"pid": ["not deterministic"],
-              "exit": ["cannot migrate ledger.Branch/0", "call to exit()"],
-              "crash": ["cannot migrate ledger.Branch/0", "segmentation fault", "misbehave"]}
+    faults = {
+        "pid": ["not deterministic"],
+        "exit": ["cannot migrate ledger.Branch/0", "call to exit()"],
+        "crash": ["cannot migrate ledger.Branch/0", "segmentation fault", "misbehave"],
+    }
     write_config(work + "/faulty.toml", node_settings)
     with Node(second, data, "--config", work + "/faulty.toml", *installed, env={"LEDGER_HOOK": str(hook)}) as node:
         load(node, 1)
@@ -237,7 +289,15 @@ def test_faulty_hooks(work):
         for form in (check, ("--data", data, "--dry-run"), ("--data", data)):
             fails(4, phrases, *env, third, "upgrade", *form)
     hook.write_text("hang")
-    fails(4, ["ledger.Branch/0", "ran for more than"], *env, "LOCKSTEP_THREADS_HANDLER_TIMEOUT_MS=100", third, "upgrade", *check)
+    fails(
+        4,
+        ["ledger.Branch/0", "ran for more than"],
+        *env,
+        "LOCKSTEP_THREADS_HANDLER_TIMEOUT_MS=100",
+        third,
+        "upgrade",
+        *check,
+    )
     hook.write_text("_exit")
     fails(5, ["exited with status 0 before it finished the migration\n"], *env, third, "upgrade", "--data", data)
     assert served_balance(second, data) == 100
@@ -245,7 +305,9 @@ def test_faulty_hooks(work):
 
 def test_state_across_releases(work, history):
     deposits = [str(record["seq"]) for record in records(history, "ledger.Deposit")]
-    assert "= 100" in run(third, "state", "show", account + ".cents", "--at", deposits[0], "--data", history, *installed)
+    assert "= 100" in run(
+        third, "state", "show", account + ".cents", "--at", deposits[0], "--data", history, *installed
+    )
     hints = re.findall(r"next: (.*)", run(third, "replay", "blame", "ledger.Branch/9", "--data", history, *installed))
     assert len({run(*hint.split()) for hint in hints}) == 3, hints
     before = str(records(history, "activate")[0]["seq"] - 1)
@@ -256,8 +318,19 @@ def test_state_across_releases(work, history):
     renamed = rebuild(work, third, (b"\t\0\0\0period_ms\0", b"\t\0\0\0period_MS\0"))
     upgrade = run_json(renamed, "upgrade", "--data", data)
     assert upgrade["changes"] and served_balance(renamed, data, deposit=True) == 400
-    fails(1, ["micros: 3000000 -> 4000000"], renamed, "state", "diff", str(upgrade["seq"] - 1), "end", "--data", data,
-          "--releases", releases)
+    fails(
+        1,
+        ["micros: 3000000 -> 4000000"],
+        renamed,
+        "state",
+        "diff",
+        str(upgrade["seq"] - 1),
+        "end",
+        "--data",
+        data,
+        "--releases",
+        releases,
+    )
 
 
 def test_cluster_member(new_cluster):

@@ -44,7 +44,9 @@ def test_restore_stops_inside_a_batch():
     with serve(bank, "data") as node:
         load(node, 20_000)
         back_up(node)
-    records = [json.loads(line) for line in run(lockstep, "journal", "dump", "backup", "5000..15000", "--json").splitlines()]
+    records = [
+        json.loads(line) for line in run(lockstep, "journal", "dump", "backup", "5000..15000", "--json").splitlines()
+    ]
     bad = next(b["seq"] for a, b, c in zip(records, records[20:], records[40:]) if a["batch"] == c["batch"])
     result = run_json(bank, "restore", "backup", "--before", str(bad), "--data", "by_seq")
     assert result["end"]["seq"] == end_of(lockstep, "by_seq")["seq"] == bad - 1
@@ -52,10 +54,12 @@ def test_restore_stops_inside_a_batch():
 
     # The money is what the earlier requests paid in and out, so no transfer was left half done.
     paid = "select sum(iif(type = 'bank.Deposit', 1, -1) * (fields ->> 'amount')) from requests where reply_type = 'bank.Balance'"
-    assert sql("select sum(value) from Branch_accounts", "--data", "by_seq") == sql(paid, "--requests", "--to", str(bad - 1), "--data", "data")
+    assert sql("select sum(value) from Branch_accounts", "--data", "by_seq") == sql(
+        paid, "--requests", "--to", str(bad - 1), "--data", "data"
+    )
 
-    (time,), = sql("select time from requests", "--requests", "--from", str(bad), "--to", str(bad), "--data", "data")
-    (last,), = sql(f"select max(seq) from requests where time < '{time}'", "--requests", "--data", "data")
+    ((time,),) = sql("select time from requests", "--requests", "--from", str(bad), "--to", str(bad), "--data", "data")
+    ((last,),) = sql(f"select max(seq) from requests where time < '{time}'", "--requests", "--data", "data")
     assert run_json(bank, "restore", "backup", "--before", time, "--data", "by_time")["end"]["seq"] >= last
     assert end_of(lockstep, "by_time")["seq"] < bad
 
@@ -82,7 +86,11 @@ def test_without_lists_the_replies_that_change():
     _, (bad,), (transfer,), _ = sql("select seq from requests", "--requests", "--data", "backup")
     left_out, changed = run_json(bank, "restore", "backup", "--without", str(bad), "--data", "restored")["differences"]
     assert (left_out["seq"], left_out["now"]) == (bad, {"outcome": "left_out"})
-    assert (changed["seq"], changed["told"]["reply"]["type"], changed["now"]["reply"]["type"]) == (transfer, "bank.Transferred", "bank.Rejected")
+    assert (changed["seq"], changed["told"]["reply"]["type"], changed["now"]["reply"]["type"]) == (
+        transfer,
+        "bank.Transferred",
+        "bank.Rejected",
+    )
     assert sql("select key, value from Branch_accounts", "--data", "restored") == [(3, 10), (19, 7)]
     assert end_of(lockstep, "restored")["seq"] == run_json(lockstep, "backup", "status", "backup")["end"]["seq"]
 
@@ -115,7 +123,9 @@ def test_restored_node_has_a_new_identity():
         assert (kind, error[0]) == (6, 13), "the error is no_session"
         assert first_item(node, position).kind == "reset"
         send(node, "bank.Deposit", account=3, amount=5)
-        fails(4, ["needs a new location"], lockstep, "backup", "run", "--admin", node.addresses["admin"], "--to", "backup")
+        fails(
+            4, ["needs a new location"], lockstep, "backup", "run", "--admin", node.addresses["admin"], "--to", "backup"
+        )
         assert contents("backup") == stored
         back_up(node, "restored", "second")
         node.wait("the backup has a snapshot", lambda: capture(lockstep, "backup", "status", "second").returncode == 0)
@@ -130,10 +140,17 @@ def test_old_member_cannot_join(new_cluster):
         cluster.stop()
         os.rename(cluster.data(0), "lost")
         cluster_id = run_json(bank, "restore", "backup", "--data", cluster.data(0))["cluster"]
-        cluster.overrides[0] = {"cluster.name": cluster_id, "cluster.bootstrap": False, "cluster.members": f"1={cluster.peers[0]}"}
+        cluster.overrides[0] = {
+            "cluster.name": cluster_id,
+            "cluster.bootstrap": False,
+            "cluster.members": f"1={cluster.peers[0]}",
+        }
         cluster.start(0, 1)
         cluster.change("add", 2, cluster.peers[1])
-        cluster.wait("the members reject each other", lambda: re.search("another cluster|other cluster|belongs to cluster", cluster.logs()))
+        cluster.wait(
+            "the members reject each other",
+            lambda: re.search("another cluster|other cluster|belongs to cluster", cluster.logs()),
+        )
         load(cluster.nodes[0], 1000)
 
 
@@ -168,7 +185,10 @@ def test_restore_across_two_upgrades(work, monkeypatch):
         backup.wait_for_seq(end_of(lockstep, cluster.data(0))["seq"])
         backup.stop()
     newest, releases = ledgers[2], ("--releases", cluster.releases)
-    records = [json.loads(line) for line in run(lockstep, "journal", "dump", "backup", "--type", "Deposit", "--json").splitlines()]
+    records = [
+        json.loads(line)
+        for line in run(lockstep, "journal", "dump", "backup", "--type", "Deposit", "--json").splitlines()
+    ]
     first, second, _ = (str(each["seq"]) for each in records if each["body"].get("account") == 1)
 
     def balance(data):
@@ -185,7 +205,9 @@ def test_restore_across_two_upgrades(work, monkeypatch):
     os.mkdir("new")
     with Cluster(newest, f"{work}/new", cluster_settings, tool=lockstep, resp=True, start=False) as restored:
         result = run_json(newest, "restore", "backup", "--without", first, "--data", restored.data(0), *releases)
-        assert [each["seq"] for each in result["differences"]][:2] == [int(first), int(second)] and len(result["differences"]) == 3
+        assert [each["seq"] for each in result["differences"]][:2] == [int(first), int(second)] and len(
+            result["differences"]
+        ) == 3
         start_restored_cluster(restored, result["cluster"])
         assert Redis(restored.nodes[restored.leader()].port("resp")).ask("DEPOSIT", 1, 1) == 502
         run(lockstep, "snapshot", "take", restored.admin(restored.leader()))
@@ -207,7 +229,10 @@ def test_restore_before_an_upgrade_that_ends_the_backup(work):
     os.mkdir("releases")
     for number in 1, 2:
         shutil.copy(ledgers[number - 1], f"releases/ledger-{number}")
-    (deposit,) = (json.loads(line)["seq"] for line in run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--json").splitlines())
+    (deposit,) = (
+        json.loads(line)["seq"]
+        for line in run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--json").splitlines()
+    )
     run(ledgers[1], "restore", "backup", "--before", str(deposit + 1), "--data", "restored", "--releases", "releases")
     assert sql("select * from Branch_accounts", "--data", "restored", program=ledgers[0])[0][-1] == 7000
 
@@ -216,18 +241,33 @@ def test_sql_compares_the_fields_of_messages_by_value():
     with serve(matching_engine, "data") as node:
         for order, price in enumerate(["9.99", "27.27", "1000.00"]):
             fields = json.dumps({"account": 1, "order": 2**64 - 1 - order, "price": price, "quantity": 1})
-            capture(matching_engine, "send", "matching.OrderBook/A", "matching.NewOrder", fields, "--connect", node.addresses["listen"], status=0)
+            capture(
+                matching_engine,
+                "send",
+                "matching.OrderBook/A",
+                "matching.NewOrder",
+                fields,
+                "--connect",
+                node.addresses["listen"],
+                status=0,
+            )
 
     def column(query):
-        return [value for value, in sql(query, "--requests", "--data", "data", program=matching_engine)]
+        return [value for (value,) in sql(query, "--requests", "--data", "data", program=matching_engine)]
 
     assert column("select fields ->> 'price' from requests where fields ->> 'price' > 100") == ["1000.0000"]
     assert column("select max(json_extract(fields, '$.price')) from requests") == ["1000.0000"]
     assert column("select max(json(trim(fields)) ->> 'price') from requests") == ["1000.0000"]
     assert column("select sum(fields ->> 'price' * (fields ->> 'quantity')) from requests") == ["1037.2600"]
     assert column(f"select fields ->> 'price' from requests where fields ->> 'order' = {2**64 - 2}") == ["27.2700"]
-    assert column(f"select count(*) from requests where fields like '%\"27.2700\"%' and fields like '%: {2**64 - 2},%'") == [1]
-    assert [json.loads(fields)["order"] for fields in column("select fields from requests")] == [2**64 - 1, 2**64 - 2, 2**64 - 3]
+    assert column(
+        f"select count(*) from requests where fields like '%\"27.2700\"%' and fields like '%: {2**64 - 2},%'"
+    ) == [1]
+    assert [json.loads(fields)["order"] for fields in column("select fields from requests")] == [
+        2**64 - 1,
+        2**64 - 2,
+        2**64 - 3,
+    ]
 
 
 def test_formats_have_the_same_rows():
@@ -240,7 +280,10 @@ def test_formats_have_the_same_rows():
     accounts = sqlite3.connect("sqlite").execute("select * from Branch_accounts").fetchall()
     lines = [json.loads(line) for line in Path("jsonl").read_text().splitlines()]
     assert [(row["actor"], row["key"], row["value"]) for row in lines if row["table"] == "Branch_accounts"] == accounts
-    assert Path("csv/Branch_accounts.csv").read_text().split() == ["actor,key,value", *(",".join(map(str, row)) for row in accounts)]
+    assert Path("csv/Branch_accounts.csv").read_text().split() == [
+        "actor,key,value",
+        *(",".join(map(str, row)) for row in accounts),
+    ]
     shown = run_json(bank, "state", "show", "bank.Branch", "--data", "data", "--limit", "1000000")["entries"]
     assert sum(len(entry["value"]["accounts"]) for entry in shown) == len(accounts) > 1000
     assert "state export" in run_json(bank, "state", "show", "--data", "data")["entries"][0]["omitted"]
@@ -260,7 +303,9 @@ def test_guide():
         for command, expected in commands:
             if " backup" in command:
                 backup.wait_for_seq(end_of(lockstep, "data")["seq"])
-                shift = sql("select seq - 8 from requests where fields like '%9000%'", "--requests", "--data", "data")[0][0]
+                shift = sql("select seq - 8 from requests where fields like '%9000%'", "--requests", "--data", "data")[
+                    0
+                ][0]
             command = re.sub(r"(--\w+) ([78])\b", lambda found: f"{found[1]} {int(found[2]) + shift}", command)
             expected = re.sub(r"(?m)(\b(?:seq|session|trace|in) |^3,\d,(?=\d+,)|^(?=\d+,bank))\d+", r"\1...", expected)
             assert check_output(command, expected, shell_output(command))

@@ -75,8 +75,16 @@ def test_the_notices_name_every_library(prefix):
 
 def test_project_names(work, prefix):
     (work / "stage").mkdir()
-    for name, reason in {"class": "keyword", "co-await": "keyword", "time": "uses that name", "test": "uses that name",
-                         "Shop": "lower-case", "2go": "lower-case", "a--b": "lower-case", "stage": "exists"}.items():
+    for name, reason in {
+        "class": "keyword",
+        "co-await": "keyword",
+        "time": "uses that name",
+        "test": "uses that name",
+        "Shop": "lower-case",
+        "2go": "lower-case",
+        "a--b": "lower-case",
+        "stage": "exists",
+    }.items():
         fails(2, [name, reason], str(prefix / "bin/lockstep"), "new", str(work / name))
     assert os.listdir(work) == ["stage"]
 
@@ -89,7 +97,9 @@ def test_a_meson_project_finds_a_prefix_with_a_space(work):
 
 def test_cmake_project_and_pkg_config_client(work, pkg_config_path):
     prefix = shutil.copytree(sdk_prefix(), work / "my sdk")
-    folder, (change_directory, configure, test, compile_server, _) = new_project(work, prefix, "shop", "--build", "cmake")
+    folder, (change_directory, configure, test, compile_server, _) = new_project(
+        work, prefix, "shop", "--build", "cmake"
+    )
     assert not (folder / "meson.build").exists()
     run("sh", "-c", f"{change_directory} && {configure} -DCMAKE_BUILD_TYPE=Debug && {test}", CXXFLAGS=STRICT)
     assert not (folder / "build/shop").exists()
@@ -109,16 +119,36 @@ def test_meson_subproject(work, prefix):
     folder, _ = new_project(work, prefix, "corner-shop")
     (folder / "subprojects").mkdir()
     (folder / "subprojects/lockstep").symlink_to(source)
-    run("meson", "setup", folder / "build", folder, "--buildtype=plain", "--force-fallback-for=lockstep",
-        "-Dlockstep:console=disabled")
+    run(
+        "meson",
+        "setup",
+        folder / "build",
+        folder,
+        "--buildtype=plain",
+        "--force-fallback-for=lockstep",
+        "-Dlockstep:console=disabled",
+    )
     run("ninja", "-C", folder / "build", "corner-shop.p/main.cpp.o")
 
 
-@pytest.mark.parametrize("header, macro, library", [("flatbuffers/base.h", "FLATBUFFERS_VERSION_MAJOR", "FlatBuffers"), ("fmt/format.h", "FMT_VERSION", "fmt")])
+@pytest.mark.parametrize(
+    "header, macro, library",
+    [("flatbuffers/base.h", "FLATBUFFERS_VERSION_MAJOR", "FlatBuffers"), ("fmt/format.h", "FMT_VERSION", "fmt")],
+)
 @pytest.mark.parametrize("used", ["actor", "client"])
 def test_another_version_of_a_public_library_stops_the_build(work, prefix, header, macro, library, used):
-    (work / "main.cpp").write_text(f"#include <{header}>\n#undef {macro}\n#define {macro} 1\n#include <lockstep/{used}.hpp>\n")
-    fails(1, [f"lockstep was built with {library} version"], *compiler.split(), "-std=c++23", f"-I{prefix}/include", "-M", "main.cpp")
+    (work / "main.cpp").write_text(
+        f"#include <{header}>\n#undef {macro}\n#define {macro} 1\n#include <lockstep/{used}.hpp>\n"
+    )
+    fails(
+        1,
+        [f"lockstep was built with {library} version"],
+        *compiler.split(),
+        "-std=c++23",
+        f"-I{prefix}/include",
+        "-M",
+        "main.cpp",
+    )
 
 
 def test_another_flatc_stops_the_build(work, prefix):
@@ -154,7 +184,9 @@ def test_actors_guide(work, pkg_config_path):
 
 
 def test_the_options_keep_an_unused_null_dereference(work, pkg_config_path):
-    (work / "null.cpp").write_text("int* volatile null; int main() { int* p = null; [[maybe_unused]] int unused = *p; }")
+    (work / "null.cpp").write_text(
+        "int* volatile null; int main() { int* p = null; [[maybe_unused]] int unused = *p; }"
+    )
     flags = run("pkg-config", "--cflags", "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
     run(*compiler.split(), "-O2", "-Werror", *flags, work / "null.cpp", "-o", work / "null")
     assert subprocess.run(work / "null").returncode < 0
@@ -169,7 +201,10 @@ def test_named_fields_have_the_defaults_of_a_linked_schema(work, pkg_config_path
         constexpr lockstep::Fields<M> m{};
         static_assert(m.big == UINT64_MAX - 1 && m.low == -3 && m.half == 0.5F);
         static_assert(std::same_as<decltype(std::declval<M>().class_()), lockstep::Fixed<2>>);""")
-    flatc, flags = (run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split() for query in ("--variable=flatc", "--cflags"))
+    flatc, flags = (
+        run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
+        for query in ("--variable=flatc", "--cflags")
+    )
     run(*flatc, "-o", work, work / "linked.fbs")
     run(*compiler.split(), *STRICT.split(), "-fsyntax-only", *flags, work / "defaults.cpp")
 
@@ -177,7 +212,9 @@ def test_named_fields_have_the_defaults_of_a_linked_schema(work, pkg_config_path
 def test_readme_example_with_plain_flatc(work, pkg_config_path):
     (code,) = re.findall(r"```cpp\n(.*?)```", (source / "README.md").read_text(), re.DOTALL)
     (work / "bank.cpp").write_text(code)
-    options, flags = (run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
-                      for query in ("--variable=flatc_options", "--cflags"))
+    options, flags = (
+        run("pkg-config", query, "lockstep", PKG_CONFIG_PATH=pkg_config_path).split()
+        for query in ("--variable=flatc_options", "--cflags")
+    )
     run("flatc", *options, "-o", work, source / "examples/bank/wallets.fbs")
     run(*compiler.split(), *STRICT.split(), "-fsyntax-only", *flags, work / "bank.cpp")

@@ -61,8 +61,13 @@ def test_oversized_configuration_is_rejected(work):
     command = [bank, "serve", "--data", work + "/new/too-large", *any_ports]
     if os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < 40 << 30:  # A larger host may have enough memory.
         config = write_config(work + "/node.toml", {"threads.executors": 64, "threads.perimeters": 64})
-        expect_exit(Process(*command, "--config", config), 2, "64 executors and 64 perimeters", r"[0-9.]+ GiB of memory",
-                    "fewer")
+        expect_exit(
+            Process(*command, "--config", config),
+            2,
+            "64 executors and 64 perimeters",
+            r"[0-9.]+ GiB of memory",
+            "fewer",
+        )
     assert not os.path.exists(work + "/new")
 
 

@@ -22,11 +22,15 @@ fatal_amount = -666  # Release 1 throws on this deposit, or crashes if LEDGER_CR
 
 class Shadow(Process):
     def __init__(self, other, *arguments):
-        super().__init__(first, "replay", "diff", "--with", other, "--follow", "--monitoring", "127.0.0.1:0", *arguments)
+        super().__init__(
+            first, "replay", "diff", "--with", other, "--follow", "--monitoring", "127.0.0.1:0", *arguments
+        )
         self.address = re.search(r"monitoring on (\S+)", self.wait_log("comparing the batches after"))[1]
 
     def metric(self, name):
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{self.address}/metrics") as reply:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+            f"http://{self.address}/metrics"
+        ) as reply:
             return float(re.search(rf"(?m)^lockstep_shadow_{re.escape(name)} (\S+)", reply.read().decode())[1])
 
     def wait_metric(self, name, value):
@@ -59,7 +63,7 @@ def test_an_identical_build_shows_nothing_through_a_failover(new_cluster):
         shadow.wait_metric("invocations_total", 1500)
         cluster.kill(leader)
         load(cluster.nodes[cluster.leader()], 500)
-        summary, = shadow.events(0)
+        (summary,) = shadow.events(0)
     assert (summary["verdict"], summary["invocations"], summary["differences"]) == ("equal", 2000, 0), summary
     assert summary["verified_batch"] > 0, summary
 
@@ -114,12 +118,12 @@ def test_a_shadow_applies_the_skips_of_a_node_that_has_crashed():
             deposit(node, fatal_amount)
         node.finish(-signal.SIGABRT)
     shadow.wait_metric("comparing", 0)
-    invocation, = re.findall(r"invocation (\S+) .* crashed the program", node.log_text())
+    (invocation,) = re.findall(r"invocation (\S+) .* crashed the program", node.log_text())
     run(first, "skip", invocation, "--data", "data", "--confirm")
     with serve(first, "data", *with_resp, admin=address) as node:
         assert deposit(node, 1) == 2
         shadow.wait_log("has skipped invocation " + invocation)
-        summary, = shadow.events(0)
+        (summary,) = shadow.events(0)
     assert (summary["verdict"], summary["uncompared_batches"]) == ("equal", 0) and summary["invocations"] >= 2, summary
 
 
@@ -138,8 +142,11 @@ def test_what_cannot_be_compared_is_not_equal():
     follow = (first, "replay", "diff", "--follow", "--with")
     with serve(first, "data") as node:
         assert Shadow(first, *admin_of(node), "--json").events(5)[0]["verdict"] == "incomplete", "no handler has run"
-        for other, status, reason in [("/bin/true", 4, "did not replay"), (third, 4, "different application or release"),
-                                      ("/none", 7, "ENOENT")]:
+        for other, status, reason in [
+            ("/bin/true", 4, "did not replay"),
+            (third, 4, "different application or release"),
+            ("/none", 7, "ENOENT"),
+        ]:
             fails(status, [reason], *follow, other, *admin_of(node))
         fails(2, ["--admin"], *follow, first, "--data", "data")
         fails(2, ["--from"], *follow, first, *admin_of(node), "--from", "5")

@@ -11,14 +11,22 @@ from support import flip_bit, run_json, serve, with_resp
 
 pipeline = 10
 keys = [f"key:{i}" for i in range(500)]
-settings = {"snapshots.every_bytes": 0, "snapshots.on_shutdown": False, "genesis.checkpoint_interval": 64,
-            "genesis.shards": 8}
+settings = {
+    "snapshots.every_bytes": 0,
+    "snapshots.on_shutdown": False,
+    "genesis.checkpoint_interval": 64,
+    "genesis.shards": 8,
+}
 
 
 def load(redis, first, count):
     for start in range(first, first + count, pipeline):
-        redis.send(b"".join(Redis.encode("SET", keys[i % len(keys)], f"value {i} " + "x" * (i % 300))
-                            for i in range(start, start + pipeline)))
+        redis.send(
+            b"".join(
+                Redis.encode("SET", keys[i % len(keys)], f"value {i} " + "x" * (i % 300))
+                for i in range(start, start + pipeline)
+            )
+        )
         assert [redis.read() for _ in range(pipeline)] == ["OK"] * pipeline
 
 

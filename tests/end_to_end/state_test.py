@@ -61,7 +61,10 @@ def data(module_work):
 def test_pages_of_a_running_node_add_up_to_its_reply(work):
     with loaded_node(data := work + "/data") as node:
         total = run_json(bank, "query", "bank.Branch/3", "bank.GetTotal", "--connect", node.addresses["listen"])["body"]
-        pages = [show(data, "bank.Branch/3.accounts", "--offset", str(i), "--limit", "7") for i in range(0, total["accounts"], 7)]
+        pages = [
+            show(data, "bank.Branch/3.accounts", "--offset", str(i), "--limit", "7")
+            for i in range(0, total["accounts"], 7)
+        ]
         balances = {entry["path"]: entry["value"] for page in pages for entry in page["entries"]}
         assert len(pages) > 1 and (len(balances), sum(balances.values())) == (total["accounts"], total["amount"]), pages
     actors = show(data, "--offset", "14")
@@ -70,12 +73,18 @@ def test_pages_of_a_running_node_add_up_to_its_reply(work):
     posting = show(data, "bank.Branch/3.postings[1]")["value"]
     assert posting["type"] == "bank.Posted" and posting["fields"]["amount"] == posting["fields"]["balance"], posting
     timer = show(data, "bank.Branch/3")["entries"][-1]["value"]
-    assert (timer["message"], timer["body"], timer["period_ns"]) == ("bank.Accrue", {"rate_ppm": 50}, 86400 * 10**9), timer
+    assert (timer["message"], timer["body"], timer["period_ns"]) == ("bank.Accrue", {"rate_ppm": 50}, 86400 * 10**9), (
+        timer
+    )
 
 
 def test_errors_say_what_is_available(data):
-    for path, phrase in (("bank.Brunch/3", "bank.Branch"), ("bank.Branch/99", "keys from 0 to 15"),
-                         ("bank.Branch/3.acounts", "accounts"), ("bank.Branch/3.accounts[4]", "bank.Branch/3.accounts is {")):
+    for path, phrase in (
+        ("bank.Brunch/3", "bank.Branch"),
+        ("bank.Branch/99", "keys from 0 to 15"),
+        ("bank.Branch/3.acounts", "accounts"),
+        ("bank.Branch/3.accounts[4]", "bank.Branch/3.accounts is {"),
+    ):
         fails(2, [phrase], bank, "state", "show", path, "--data", data)
     fails(2, ["neither"], bank, "state", "diff", "50", "60", "bank.Branch/3.accounts[4]", "--data", data)
     fails(5, ["snapshots only at seq", "executable"], lockstep, "state", "show", "--data", data, "--at", "50")
@@ -108,16 +117,23 @@ def test_a_forged_snapshot_is_rejected(work):
         Redis(node.port("resp")).ask("ADD", 1)
         node.stop()
     run(lockstep, "journal", "cut", f"{work}/forged", "--range=-1..end", "-o", copy := f"{work}/forged_copy")
-    for command in ((lockstep, "journal", "verify", copy), (poison, "replay", "verify", "--data", copy),
-                    (poison, "state", "show", "adder/1", "--data", copy), (poison, "restore", copy, "--data", f"{work}/restored"),
-                    (lockstep, "snapshot", "restore", snapshot, "--data", f"{work}/restored")):
+    for command in (
+        (lockstep, "journal", "verify", copy),
+        (poison, "replay", "verify", "--data", copy),
+        (poison, "state", "show", "adder/1", "--data", copy),
+        (poison, "restore", copy, "--data", f"{work}/restored"),
+        (lockstep, "snapshot", "restore", snapshot, "--data", f"{work}/restored"),
+    ):
         fails(3, ["adder/1", "capacity"], *command)
 
 
 def test_a_deposit_changes_one_account(data):
     records = dump(data, "200..400")
-    deposit = next(this for this, following in zip(records, records[1:])
-                   if this["type"] == "bank.Deposit" and this["batch"] == following["batch"])
+    deposit = next(
+        this
+        for this, following in zip(records, records[1:])
+        if this["type"] == "bank.Deposit" and this["batch"] == following["batch"]
+    )
     report = run_json(bank, "state", "diff", str(deposit["seq"] - 1), str(deposit["seq"]), "--data", data, status=1)
     (path, (before, after)), (_, (_, posting)) = differences(report).items()
     assert posting["fields"] == {**deposit["body"], "balance": after}, report
@@ -129,7 +145,9 @@ def test_dump_filters_by_actor_and_time(data):
     records = dump(data)
     for arguments in (("--data", data, "start..9"), ("start..9", "--data", data)):
         assert run(lockstep, "journal", "dump", *arguments) == run(lockstep, "journal", "dump", data, "1..9")
-    assert dump(data, "--actor", "bank.Branch/3") == [each for each in records if (each["actor_type"], each["key"]) == ("bank.Branch", 3)]
+    assert dump(data, "--actor", "bank.Branch/3") == [
+        each for each in records if (each["actor_type"], each["key"]) == ("bank.Branch", 3)
+    ]
     assert dump(data, "--actor", "bank.Branch") == [each for each in records if each["type"].startswith("bank.")]
     since, until = (run(lockstep, "journal", "dump", data, seq).split()[1] for seq in ("300", "1200"))
     period = range(records[299]["time_ns"], records[1199]["time_ns"])
@@ -141,12 +159,21 @@ def test_dump_filters_by_actor_and_time(data):
 
 def test_a_cut_with_a_new_snapshot_starts_at_its_range(work, data):
     record, before = dump(data, "--range=-100..end")[0], contents(data)
-    cut = run_json(bank, "journal", "cut", data, f"{record['seq']}..end", "--new-snapshot", "-o", out := f"{work}/incident")
+    cut = run_json(
+        bank, "journal", "cut", data, f"{record['seq']}..end", "--new-snapshot", "-o", out := f"{work}/incident"
+    )
     assert cut["first_batch"] == record["batch"] and contents(data) == before, cut
     run(bank, "replay", "verify", "--data", out)
     run(bank, "state", "diff", data, out)
-    fails(5, ["no position is in both"], bank, "state", "diff", out,
-          run_json(lockstep, "journal", "cut", data, "1..100", "-o", f"{work}/early")["to"])
+    fails(
+        5,
+        ["no position is in both"],
+        bank,
+        "state",
+        "diff",
+        out,
+        run_json(lockstep, "journal", "cut", data, "1..100", "-o", f"{work}/early")["to"],
+    )
 
 
 def test_the_hash_of_the_starting_snapshot_does_not_verify_a_replay(work, data):
@@ -172,7 +199,9 @@ def test_jobs_give_the_result_of_one_replay(work, data):
 
 def test_replicas_are_equal_only_if_the_nodes_were(work):
     bad, bad_journal, good = (f"{work}/{name}" for name in ("bad", "bad-journal", "good"))
-    with serve(poison, bad, *with_resp, env={"POISON_HOST_DIFFERS": "1"}, settings={"genesis.checkpoint_interval": 4}) as node:
+    with serve(
+        poison, bad, *with_resp, env={"POISON_HOST_DIFFERS": "1"}, settings={"genesis.checkpoint_interval": 4}
+    ) as node:
         redis = Redis(node.port("resp"))
         assert redis.ask("ADD", 664) == 665
         take_snapshot(node, lambda: redis.ask("ADD", 0))
@@ -186,7 +215,18 @@ def test_replicas_are_equal_only_if_the_nodes_were(work):
         node.stop()
     assert differences(run_json(poison, "state", "diff", good, bad, status=1)) == {"adder/1.sum": (664, 665)}
     fails(5, ["INCOMPLETE", "replay bisect"], poison, "state", "diff", good, bad_journal)
-    fails(1, ["cannot confirm"], poison, "journal", "cut", bad_journal, "3..end", "--new-snapshot", "-o", f"{work}/unconfirmed")
+    fails(
+        1,
+        ["cannot confirm"],
+        poison,
+        "journal",
+        "cut",
+        bad_journal,
+        "3..end",
+        "--new-snapshot",
+        "-o",
+        f"{work}/unconfirmed",
+    )
     assert not os.path.exists(f"{work}/unconfirmed")
     # Without a hash log, the wrong snapshot is detected only where two parallel jobs meet: the replayed state of the
     # first job must match the snapshot from which the second starts.
@@ -200,14 +240,16 @@ def test_dump_filters_by_field_and_never_returns_nothing_in_silence(data):
     fields = ("--field", f"to={body['to']}", "--field", f"amount={body['amount']}")
     assert dump(data, *fields) == [each for each in transfers if each["body"] | {"from": body["from"]} == body]
     assert dump(data, "--principal", "0", "--type", "Transfer") == transfers
-    for status, phrase, *arguments in ((2, "similar fields: amount", "--field", "amuont=5"),
-                                       (2, "write --field NAME=VALUE", "--field", "amount"),
-                                       (2, "bank.Credit is sent only by actors", "--type", "bank.Credit"),
-                                       (2, "bank.GetTotal is a query", "--type", "GetTotal"),
-                                       (2, "bank.Rejected is not a request", "--type", "Rejected"),
-                                       (0, "no record from seq 1 to", "--field", "amount=-77"),
-                                       (0, "no record from seq 1 to", "--principal", "5", "--last", "3"),
-                                       (0, "no record from seq 1 to", "--idempotency-key", "k")):
+    for status, phrase, *arguments in (
+        (2, "similar fields: amount", "--field", "amuont=5"),
+        (2, "write --field NAME=VALUE", "--field", "amount"),
+        (2, "bank.Credit is sent only by actors", "--type", "bank.Credit"),
+        (2, "bank.GetTotal is a query", "--type", "GetTotal"),
+        (2, "bank.Rejected is not a request", "--type", "Rejected"),
+        (0, "no record from seq 1 to", "--field", "amount=-77"),
+        (0, "no record from seq 1 to", "--principal", "5", "--last", "3"),
+        (0, "no record from seq 1 to", "--idempotency-key", "k"),
+    ):
         fails(status, [phrase], lockstep, "journal", "dump", data, *arguments)
 
 
@@ -222,7 +264,10 @@ def test_the_cache_shortens_a_replay_and_never_changes_an_answer(work):
     assert cached and Path("cache").stat().st_mode & 0o77 == 0
     for _ in range(2):
         nearby = show("data", "bank.Branch/3", "--at", "589000")
-        assert nearby["entries"] == expected["589000"]["entries"] and nearby["source"]["verification"]["verdict"] == "equal"
+        assert (
+            nearby["entries"] == expected["589000"]["entries"]
+            and nearby["source"]["verification"]["verdict"] == "equal"
+        )
         for path in cached:
             flip_bit(path, path.stat().st_size // 2)
 
@@ -235,10 +280,19 @@ def test_snapshots_follow_execution_time(work):
 
 def test_older_snapshots_stay_within_their_budget(work):
     def take(count, history_bytes):
-        with serve(bank, "data", settings={"snapshots.history_bytes": history_bytes, "snapshots.on_shutdown": False}) as node:
+        with serve(
+            bank, "data", settings={"snapshots.history_bytes": history_bytes, "snapshots.on_shutdown": False}
+        ) as node:
             for _ in range(count):
-                run(bank, "send", "bank.Branch/3", "bank.Deposit", '{"account": 3, "amount": 1}', "--connect",
-                    node.addresses["listen"])
+                run(
+                    bank,
+                    "send",
+                    "bank.Branch/3",
+                    "bank.Deposit",
+                    '{"account": 3, "amount": 1}',
+                    "--connect",
+                    node.addresses["listen"],
+                )
                 run(lockstep, "snapshot", "take", node.addresses["admin"])
             node.stop()
         return [os.path.getsize(path) for path in snapshots("data")]

@@ -38,6 +38,7 @@ class Dev(Process):
         def find():
             events = map(json.loads, self.output().split("\n")[:-1])
             return next((event for event in events if event["event"] == name and condition(event)), None)
+
         self.wait(f"dev reports '{name}'", find)
         return find()
 
@@ -88,8 +89,12 @@ def set_clock(work, offset):
         raise unittest.SkipTest("libfaketime is missing")
     Path(work, "next").write_text(offset)
     Path(work, "next").rename(f"{work}/offset")
-    return {"LD_PRELOAD": libraries[0], "FAKETIME_TIMESTAMP_FILE": f"{work}/offset", "FAKETIME_NO_CACHE": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    return {
+        "LD_PRELOAD": libraries[0],
+        "FAKETIME_TIMESTAMP_FILE": f"{work}/offset",
+        "FAKETIME_NO_CACHE": "1",
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+    }
 
 
 def run_json(*command, status=0):
@@ -114,9 +119,12 @@ def load(node, requests, *arguments):
 def wait_idle_checkpoint(node):
     """Waits until the node has hashed its last batch. No checkpoint follows until another record arrives.
     The test must use the fixture `idle_checkpoints`."""
+
     def is_hashed():
         done = capture(node.process.args[0], "hash", "compare", "--last=1", "--json", node.addresses["admin"])
-        return done.returncode == 0 and json.loads(done.stdout)["checkpoints"][0]["batch"] == node.status()["batch_sealed"]
+        return (
+            done.returncode == 0 and json.loads(done.stdout)["checkpoints"][0]["batch"] == node.status()["batch_sealed"]
+        )
 
     node.wait("the last batch is a checkpoint", is_hashed)
 
@@ -129,7 +137,7 @@ def flip_bit(path, offset):
     """Flips one bit of a file. In a packed journal segment, `offset` is the position before the padding was removed."""
     with open(path, "r+b") as file:
         offset = stored_offset(file.read(), offset)
-        byte, = os.pread(file.fileno(), 1, offset)
+        (byte,) = os.pread(file.fileno(), 1, offset)
         os.pwrite(file.fileno(), bytes([byte ^ 1]), offset)
 
 
@@ -141,7 +149,7 @@ def forget_boot(data):
 def change_hard_state(data, offset, value):
     with open(f"{data}/hardstate", "r+b") as file:
         state = bytearray(file.read(4096))
-        state[offset:offset + len(value)] = value
+        state[offset : offset + len(value)] = value
         state[:16] = digest(bytes(state[16:]))
         for copy in (0, 1):
             struct.pack_into("<H", state, 26, copy)
@@ -182,8 +190,17 @@ def poison_add(cluster, value, times=1):
 def poison_probe(node, how="none"):
     """Queries the actor in poison/faulty.hpp on this node, even if it is not the leader. Returns the actor's counters,
     or the text of the error."""
-    done = capture(node.process.args[0], "query", "faulty/1", "poison.Probe", json.dumps({"how": how}), "--stale", "--json",
-                   "--connect", node.addresses["listen"])
+    done = capture(
+        node.process.args[0],
+        "query",
+        "faulty/1",
+        "poison.Probe",
+        json.dumps({"how": how}),
+        "--stale",
+        "--json",
+        "--connect",
+        node.addresses["listen"],
+    )
     assert "(trap " not in done.stderr or done.returncode == 5, done
     return {"beats": 0, "skipped_calls": 0} | json.loads(done.stdout)["body"] if done.returncode == 0 else done.stderr
 

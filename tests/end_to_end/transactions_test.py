@@ -19,12 +19,20 @@ source = (Path(__file__).parent / "market/market.cpp").read_text()
 
 
 def line(label):
-    return source[:source.index(f"// line: {label}")].count("\n") + 1
+    return source[: source.index(f"// line: {label}")].count("\n") + 1
 
 
 def pay(address, payer, payee, cents, fault="", status=0):
-    done = capture(market, "send", f"market.Player/{payer}", "market.Pay", json.dumps({"to": payee, "cents": cents, "fault": fault}),
-                   "--connect", address, status=status)
+    done = capture(
+        market,
+        "send",
+        f"market.Player/{payer}",
+        "market.Pay",
+        json.dumps({"to": payee, "cents": cents, "fault": fault}),
+        "--connect",
+        address,
+        status=status,
+    )
     return done.stdout + done.stderr
 
 
@@ -34,7 +42,10 @@ def look(address, player):
 
 
 def seqs(data):
-    return [str(json.loads(record)["seq"]) for record in run(market, "journal", "dump", data, "--type", "Pay", "--json").splitlines()]
+    return [
+        str(json.loads(record)["seq"])
+        for record in run(market, "journal", "dump", data, "--type", "Pay", "--json").splitlines()
+    ]
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +70,9 @@ def test_trace_shows_the_participants(data):
     payer, payee = invocations(paid)
     assert (payee["kind"], payee["parent"], payee["created"]) == ("invoked", payer["id"], True)
     for each, new in (payer, 900), (payee, 1100):
-        assert any(change["path"].endswith("cents") and change["after_text"] == str(new) for change in each["changes"]), each
+        assert any(
+            change["path"].endswith("cents") and change["after_text"] == str(new) for change in each["changes"]
+        ), each
     for seq, kind in (refused, "refused"), (trapped, "null_pointer"):
         assert [(each["trap"]["kind"], each["changes"]) for each in invocations(seq)] == [(kind, [])] * 2
     assert "cid" not in run(market, "state", "show", "--data", data)
@@ -72,10 +85,14 @@ def test_blame_names_the_line_in_a_participant(data):
 
 
 def test_gdb_steps_through_a_participant(data):
-    check_gdb(market, ["--data", data, "--at", seqs(data)[0]], "market::Player::on",
-              (f"break market.cpp:{line('credit')}", "Breakpoint"),
-              ("continue", "market::Player::on"),
-              ("backtrace", "market::Player::on ...market::Player::on "))
+    check_gdb(
+        market,
+        ["--data", data, "--at", seqs(data)[0]],
+        "market::Player::on",
+        (f"break market.cpp:{line('credit')}", "Breakpoint"),
+        ("continue", "market::Player::on"),
+        ("backtrace", "market::Player::on ...market::Player::on "),
+    )
 
 
 def test_checked_mode_names_the_line_in_a_participant():
@@ -84,7 +101,16 @@ def test_checked_mode_names_the_line_in_a_participant():
             pay(node.addresses["listen"], "ann", "bob", 1, fault)
         node.process.kill()
         node.finish(status=-SIGKILL)
-    fails(1, ['market.Player/bob', "credits[0]", f"market.cpp:{line('untracked')}"], market, "replay", "verify", "--checked", "--data", "data")
+    fails(
+        1,
+        ["market.Player/bob", "credits[0]", f"market.cpp:{line('untracked')}"],
+        market,
+        "replay",
+        "verify",
+        "--checked",
+        "--data",
+        "data",
+    )
 
 
 def test_bisect_names_the_line_in_a_participant(new_cluster):
@@ -96,16 +122,23 @@ def test_bisect_names_the_line_in_a_participant(new_cluster):
     bundles = [wait_bundle(cluster, i) for i in (0, 2)]
     cluster.end()
     report = run_json(market, "replay", "bisect", *bundles, status=1)
-    difference, = report["differences"]
-    assert (difference["name"], difference["a"], difference["b"]) == ('market.Player/bob.cents', "1020", "1023"), report
+    (difference,) = report["differences"]
+    assert (difference["name"], difference["a"], difference["b"]) == ("market.Player/bob.cents", "1020", "1023"), report
     assert [store["line"] for store in difference["stores"]] == [line("credit")], report
 
 
 def test_a_crash_in_a_participant_skips_the_whole_transaction():
     with serve(market, "data") as node:
         pay(node.addresses["listen"], "ann", "bob", 1)
-        with Process(market, "send", "market.Player/ann", "market.Pay", '{"to": "bob", "cents": 5, "fault": "crash"}',
-                     "--connect", node.addresses["listen"]):
+        with Process(
+            market,
+            "send",
+            "market.Player/ann",
+            "market.Pay",
+            '{"to": "bob", "cents": 5, "fault": "crash"}',
+            "--connect",
+            node.addresses["listen"],
+        ):
             node.finish(status=-SIGFPE)
         assert "market.Pay" in node.log_text()
     with Node(market, "data", "--config", write_config("node.toml", node_settings), wait=False) as node:
@@ -121,7 +154,9 @@ def test_restore_without_a_transaction(data):
     with serve(market, data) as node:
         back_up(node, data)
         node.stop()
-    left_out, *changed = run_json(market, "restore", "backup", "--without", seqs(data)[0], "--data", "restored")["differences"]
+    left_out, *changed = run_json(market, "restore", "backup", "--without", seqs(data)[0], "--data", "restored")[
+        "differences"
+    ]
     assert changed[-1]["now"]["reply"]["type"] == "market.Refused", changed
     assert "market.Player/" not in run(market, "state", "show", "--data", "restored")
 
@@ -138,7 +173,9 @@ def test_an_actor_learns_once_that_its_client_has_gone(new_cluster):
         ports = [node.rpartition(":")[2] for node in nodes]
 
         def presence(player):
-            done = capture(market, "query", f"market.Player/{player}", "market.Look", "--json", "--connect", ",".join(nodes))
+            done = capture(
+                market, "query", f"market.Player/{player}", "market.Look", "--json", "--connect", ",".join(nodes)
+            )
             body = json.loads(done.stdout)["body"] if done.returncode == 0 else {}
             return body.get("sessions", 0), body.get("departures", 0)
 
@@ -164,9 +201,22 @@ def test_an_actor_learns_once_that_its_client_has_gone(new_cluster):
 
 def test_the_bank_benchmarks_transactions():
     with serve(bank, "branches") as node:
-        fails(5, ["wallets.Wallet"], bank, "bench", "--workload", "transactions", "--requests", "9", "--connect", node.addresses["listen"])
+        fails(
+            5,
+            ["wallets.Wallet"],
+            bank,
+            "bench",
+            "--workload",
+            "transactions",
+            "--requests",
+            "9",
+            "--connect",
+            node.addresses["listen"],
+        )
     with serve(wallets, "data") as node:
-        report = run_json(bank, "bench", "--workload", "transactions", "--requests", "40000", "--connect", node.addresses["listen"])
+        report = run_json(
+            bank, "bench", "--workload", "transactions", "--requests", "40000", "--connect", node.addresses["listen"]
+        )
         assert (report["replied"], report["trapped"]) == (40000, 0), report
         node.stop()
     assert sql("select sum(cents) from Wallet", "--data", "data", program=wallets) == [(20_000_000,)]

@@ -49,7 +49,10 @@ class Terminals:
             return re.sub(r"(?m)^(\d +)\d+ +", r"\1...      ", summary)  # The padding depends on the process ID.
         if " backup run " in command:
             Process(*self.localize(command).removesuffix(" &").split())
-            wait_until("the backup holds release 2", lambda: capture("build/shop", "state", "show", "--data", "backup").returncode == 0)
+            wait_until(
+                "the backup holds release 2",
+                lambda: capture("build/shop", "state", "show", "--data", "backup").returncode == 0,
+            )
             return ""
         if re.search("data/node1|--admin|leader.pid|curl", command):
             # Let the followers catch up, as they would while a person types the command.
@@ -63,16 +66,30 @@ class Terminals:
     def is_settled(self):
         admins = self.localize("127.0.0.1:9000,127.0.0.1:9001,127.0.0.1:9002")
         done = capture("lockstep", "cluster", "status", "--strict", "--json", "--admin", admins)
-        return done.returncode == 0 and len({member[position] for member in json.loads(done.stdout)["members"]
-                                             for position in ("applied_batch", "last_batch")}) == 1
+        return (
+            done.returncode == 0
+            and len(
+                {
+                    member[position]
+                    for member in json.loads(done.stdout)["members"]
+                    for position in ("applied_batch", "last_batch")
+                }
+            )
+            == 1
+        )
 
 
 def test_tutorial(work):
     Path(".local").symlink_to(sdk_prefix())
     os.environ.pop("PKG_CONFIG_PATH", None)
     # Scheduling delays must not trigger elections, and the project's tests must finish in a fixed order.
-    os.environ.update(HOME=work, CXX=compiler, LOCKSTEP_CLUSTER_ELECTION_MS="1000",
-                      LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20), MESON_TESTTHREADS="1")
+    os.environ.update(
+        HOME=work,
+        CXX=compiler,
+        LOCKSTEP_CLUSTER_ELECTION_MS="1000",
+        LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20),
+        MESON_TESTTHREADS="1",
+    )
     terminals = Terminals()
     for kind, block in re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", GUIDE.read_text()):
         if kind == "diff":

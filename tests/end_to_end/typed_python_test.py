@@ -84,6 +84,8 @@ def test_a_dict_can_hold_a_decimal():
 
 def test_the_generator_rejects_other_input():
     Path("other.json").write_text('{"openapi": "3.1.0"}')
-    fails(1, ["other.json is not an OpenAPI document"], *python, "-m", "lockstep.generate", "other.json", "-o", "api.py")
+    fails(
+        1, ["other.json is not an OpenAPI document"], *python, "-m", "lockstep.generate", "other.json", "-o", "api.py"
+    )
     fails(1, ["missing.json"], *python, "-m", "lockstep.generate", "missing.json", "-o", "api.py")
     assert not Path("api.py").exists()

@@ -45,8 +45,15 @@ class Ledger(Cluster):
         return Redis(self.nodes[self.leader()].port("resp"))
 
     def query(self, branch, message):
-        return run_json(f"{self.programs}/ledger-3", "query", f"ledger.Branch/{branch}", message, "{}",
-                        "--connect", self.address(self.leader()))["body"]
+        return run_json(
+            f"{self.programs}/ledger-3",
+            "query",
+            f"ledger.Branch/{branch}",
+            message,
+            "{}",
+            "--connect",
+            self.address(self.leader()),
+        )["body"]
 
 
 class OldClient(Process):
@@ -99,9 +106,11 @@ def upgrade_twice(cluster, client):
 
 def main():
     build = os.path.abspath(sys.argv[1])
-    with (tempfile.TemporaryDirectory(prefix="demo-", dir=build) as work,
-          Ledger(f"{build}/tests/end_to_end/ledger", work) as cluster,
-          OldClient(cluster.programs, cluster.ports) as client):
+    with (
+        tempfile.TemporaryDirectory(prefix="demo-", dir=build) as work,
+        Ledger(f"{build}/tests/end_to_end/ledger", work) as cluster,
+        OldClient(cluster.programs, cluster.ports) as client,
+    ):
         os.chdir(work)
         upgrade_twice(cluster, client)
 

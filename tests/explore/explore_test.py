@@ -42,7 +42,9 @@ broker, tickets, faulty = map(planted, ("broker", "tickets", "faulty"))
 
 def explore(program, *arguments, runs=20_000, status=0):
     """Has no time limit, because the number of runs that a bug needs differs between builds."""
-    done = subprocess.run([program, "explore", "--seed", "1", "--runs", str(runs), "--json", *arguments], capture_output=True)
+    done = subprocess.run(
+        [program, "explore", "--seed", "1", "--runs", str(runs), "--json", *arguments], capture_output=True
+    )
     assert done.returncode == status, done
     return json.loads(done.stdout)
 
@@ -65,7 +67,9 @@ def test_a_fixed_application_passes(name):
     report = explore(planted(name), runs=900)
     assert report["verdict"] == "passed" and report["coverage_guided"] and report["invariants"], report
     assert {"full memory", "restarts", "shared batches", "ended sessions"} <= report["variations"].keys()
-    assert {"failed calls", "deferred messages"} <= report["variations"].keys() or name == "courier"  # It has only transactions.
+    assert {"failed calls", "deferred messages"} <= report[
+        "variations"
+    ].keys() or name == "courier"  # It has only transactions.
     assert {"deliveries between groups", "repeated deliveries"} <= report["variations"].keys() or name != "agency"
     assert not os.path.exists("explore")
 
@@ -81,9 +85,20 @@ def test_a_seed_gives_the_same_failure_with_any_number_of_jobs():
     assert (one["runs"], one["failure"]) == (three["runs"], three["failure"])
 
 
-@pytest.mark.parametrize("bug, kind", [("crash", "crash"), ("loop", "hang"), ("echo", "hang"), ("stuck", "stuck_call"),
-                                       ("clock", "nondeterminism"), ("global", "nondeterminism"), ("checksum", "trap"),
-                                       ("lost_timer", "lost_message"), ("lost_send", "lost_message")])
+@pytest.mark.parametrize(
+    "bug, kind",
+    [
+        ("crash", "crash"),
+        ("loop", "hang"),
+        ("echo", "hang"),
+        ("stuck", "stuck_call"),
+        ("clock", "nondeterminism"),
+        ("global", "nondeterminism"),
+        ("checksum", "trap"),
+        ("lost_timer", "lost_message"),
+        ("lost_send", "lost_message"),
+    ],
+)
 def test_failures_that_need_no_invariant(bug, kind):
     os.environ["BUG"] = bug
     failure = explore(faulty, status=1)["failure"]
@@ -97,10 +112,18 @@ def test_lost_messages_can_be_allowed():
 
 def test_a_vacuous_search_does_not_pass():
     os.environ["BUG"] = "unreachable"
-    fails(5, ["INCOMPLETE: no request succeeded", "NOT REACHED: Faulty::on(faulty.Poke) never succeeded"],
-          faulty, "explore", "--runs", "64")
+    fails(
+        5,
+        ["INCOMPLETE: no request succeeded", "NOT REACHED: Faulty::on(faulty.Poke) never succeeded"],
+        faulty,
+        "explore",
+        "--runs",
+        "64",
+    )
     del os.environ["BUG"]
-    assert explore(faulty, "--skip", "failed-calls", runs=300)["not_reached"] == ["Faulty::failed(faulty.Ask) never ran"]
+    assert explore(faulty, "--skip", "failed-calls", runs=300)["not_reached"] == [
+        "Faulty::failed(faulty.Ask) never ran"
+    ]
     last_line = run(faulty, "explore", "--skip", "failed-calls", "--runs", "300").splitlines()[-1]
     assert last_line.endswith("but it did not reach Faulty::failed(faulty.Ask)"), last_line
     explore(faulty, "--skip", "failed-calls", "--strict", runs=300, status=5)

@@ -25,15 +25,31 @@ from support import fails, flip_bit, forget_boot, patched_build, run_json, serve
 HERE = Path(__file__).resolve().parent
 OWN = run_json(depot, "--version")
 WRITTEN_AT, DAY = 1_767_225_600, 86_400  # 2026-01-01
-GENESIS = {"genesis.shards": 4, "genesis.seed": 1, "genesis.checkpoint_interval": 16,
-           "genesis.session_expiry_ms": 30 * DAY * 1000, "genesis.idempotency_window_ms": 30 * DAY * 1000}
+GENESIS = {
+    "genesis.shards": 4,
+    "genesis.seed": 1,
+    "genesis.checkpoint_interval": 16,
+    "genesis.session_expiry_ms": 30 * DAY * 1000,
+    "genesis.idempotency_window_ms": 30 * DAY * 1000,
+}
 HTTP = {"http.listen": "127.0.0.1:0"}
 # Item N has the count N. Items 1 to 60 and the removal of item 7 precede the snapshot.
 BEFORE_SNAPSHOT, ITEMS, TAKEN = 60, 80, (7, 70)
 STORED = sum(range(1, ITEMS + 1))
-REPORT = {"items": ITEMS - 2, "total": STORED - sum(TAKEN), "crates": STORED - sum(TAKEN), "labels": STORED,
-          "history": STORED, "recent": 76 + 77 + 78 + 79 + 80, "fine": sum(range(1, ITEMS + 1, 2)), "worth": "810.00",
-          "last_label": "a label that is too long to be stored inline: 80", "receipts": STORED, "reminders": 0, "ticks": 0}
+REPORT = {
+    "items": ITEMS - 2,
+    "total": STORED - sum(TAKEN),
+    "crates": STORED - sum(TAKEN),
+    "labels": STORED,
+    "history": STORED,
+    "recent": 76 + 77 + 78 + 79 + 80,
+    "fine": sum(range(1, ITEMS + 1, 2)),
+    "worth": "810.00",
+    "last_label": "a label that is too long to be stored inline: 80",
+    "receipts": STORED,
+    "reminders": 0,
+    "ticks": 0,
+}
 
 
 def request(node, message, body, key=None, status=200):
@@ -47,8 +63,12 @@ def request(node, message, body, key=None, status=200):
 
 def store(node, item):
     label = f"a label that is too long to be stored inline: {item}" if item % 4 == 0 else f"label {item % 9}"
-    return request(node, "Store", {"item": item, "count": item, "label": label, "grade": ["Plain", "Fine"][item % 2]},
-                   key=f"store-{item}")
+    return request(
+        node,
+        "Store",
+        {"item": item, "count": item, "label": label, "grade": ["Plain", "Fine"][item % 2]},
+        key=f"store-{item}",
+    )
 
 
 def audit(node):
@@ -56,8 +76,19 @@ def audit(node):
 
 
 def events(node, start, count):
-    lines = run(node.process.args[0], "subscribe", "depot.Depot/1", "arrivals", "--connect", node.addresses["listen"],
-                "--from", start, "--count", str(count), "--json")
+    lines = run(
+        node.process.args[0],
+        "subscribe",
+        "depot.Depot/1",
+        "arrivals",
+        "--connect",
+        node.addresses["listen"],
+        "--from",
+        start,
+        "--count",
+        str(count),
+        "--json",
+    )
     return [json.loads(line) for line in lines.splitlines()]
 
 
@@ -71,7 +102,11 @@ def fnv1a(name):
 def take_in_session(node, item, session=bytes(16)):
     """Sends Take as request 1 of a session, as a client of protocol version 2 does. Leaves the session open.
     Returns the session's ID and secret, and the reply."""
-    with socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s) as peer, peer.makefile("rb") as replies:
+    with (
+        socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s) as peer,
+        peer.makefile("rb") as replies,
+    ):
+
         def exchange(kind, payload, number=0, message=0, actor=0, key=0):
             peer.sendall(struct.pack("<IBxxxQIIQ", len(payload), kind, number, message, actor, key) + payload)
             length, reply_kind = struct.unpack_from("<IB", replies.read(32))
@@ -98,6 +133,7 @@ def three_members(new_cluster, program, work, env, settings):
 
 # Writing.
 
+
 def fill(node, all_nodes):
     """Sends the requests, and returns the values that the test cannot compute."""
     sessions = {}
@@ -110,12 +146,30 @@ def fill(node, all_nodes):
         if taken == TAKEN[0]:
             for each in all_nodes:
                 run(tool, "snapshot", "take", each.addresses["admin"])
-    return {"sessions": sessions, "lottery": audit(node)["lottery"], "position": events(node, "oldest", 50)[-1]["position"]}
+    return {
+        "sessions": sessions,
+        "lottery": audit(node)["lottery"],
+        "position": events(node, "oldest", 50)[-1]["position"],
+    }
 
 
 def pack(archive, work, *names):
-    run("tar", "-C", work, "--sort=name", "--owner=0", "--group=0", "--numeric-owner", f"--mtime=@{WRITTEN_AT}",
-        "--exclude=admin.token", "-I", "gzip -9n", "-cf", str(archive), *names)
+    run(
+        "tar",
+        "-C",
+        work,
+        "--sort=name",
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        f"--mtime=@{WRITTEN_AT}",
+        "--exclude=admin.token",
+        "-I",
+        "gzip -9n",
+        "-cf",
+        str(archive),
+        *names,
+    )
 
 
 def write_backup(folder, program, work, env):
@@ -130,7 +184,9 @@ def write_backup(folder, program, work, env):
 
 def write(new_cluster, work):
     folder = HERE / OWN["version"]
-    assert not folder.exists(), f"{folder} exists; raise the version first, because a published archive must never change"
+    assert not folder.exists(), (
+        f"{folder} exists; raise the version first, because a published archive must never change"
+    )
     # Another build ID makes every later start verify the hashes, even if the program is built from the same source.
     build_id = re.search(r"Build ID: (\w+)", run("readelf", "-n", depot))[1]
     program, env = patched_build(depot, build_id, f"{work}/depot"), clock_at(work, 0)
@@ -154,10 +210,13 @@ def write(new_cluster, work):
 def test_this_version_has_an_archive(new_cluster, work, pytestconfig):
     if pytestconfig.getoption("update"):
         write(new_cluster, work)
-    assert (HERE / OWN["version"]).is_dir(), f"version {OWN['version']} has no archive; run `./dev test golden --update`"
+    assert (HERE / OWN["version"]).is_dir(), (
+        f"version {OWN['version']} has no archive; run `./dev test golden --update`"
+    )
 
 
 # Checking.
+
 
 @pytest.fixture(params=sorted({OWN["version"], *(folder.name for folder in HERE.glob("[0-9]*"))}))
 def recorded(work, request):
@@ -228,7 +287,9 @@ def test_upgrade_keeps_state_and_timers(work, recorded):
         node.stop()
     forget_boot(data)
     with serve(depot, data, settings=HTTP, env=clock_at(work, 8 * DAY)) as node:
-        node.wait("the timers fire", lambda: audit(node).items() >= {"reminders": STORED + ITEMS + 1, "ticks": 1}.items())
+        node.wait(
+            "the timers fire", lambda: audit(node).items() >= {"reminders": STORED + ITEMS + 1, "ticks": 1}.items()
+        )
 
 
 def test_backup_restores_at_its_snapshot_and_upgrades(work, recorded):
@@ -239,7 +300,7 @@ def test_backup_restores_at_its_snapshot_and_upgrades(work, recorded):
     else:
         fails(4, ["execution version", "Use the executable of release 1"], depot, "restore", backup, "--data", data)
     run(tool, "journal", "cut", backup, "--range=-1..end", "-o", f"{work}/cut")
-    snapshot, = Path(work, "cut").glob("snap-*.snp")
+    (snapshot,) = Path(work, "cut").glob("snap-*.snp")
     run(tool, "snapshot", "restore", str(snapshot), "--data", data)
     changed_limit = write_config(f"{work}/upgrade.toml", {"genesis.checkpoint_interval": 32})
     run("env", *map("=".join, env.items()), depot, "upgrade", "--data", data, "--config", changed_limit)

@@ -23,7 +23,13 @@ def sh(script):
 
 
 def wait(description, command):
-    wait_until(description, lambda: capture("sh", "-c", command).returncode == 0, lambda: capture("sh", "-c", command), seconds=300, max_interval_s=2)
+    wait_until(
+        description,
+        lambda: capture("sh", "-c", command).returncode == 0,
+        lambda: capture("sh", "-c", command),
+        seconds=300,
+        max_interval_s=2,
+    )
 
 
 def wait_healthy():

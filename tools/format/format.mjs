@@ -11,7 +11,9 @@ const ruff = new Workspace({ "line-length": columns, "target-version": "py39" },
 const onlyChecks = process.argv[2] === "--check";
 
 async function format(path, text) {
-  return /\.(tsx?|mjs)$/.test(path) ? prettier.format(text, { filepath: path, printWidth: columns }) : ruff.format(text);
+  return /\.(tsx?|mjs)$/.test(path)
+    ? prettier.format(text, { filepath: path, printWidth: columns })
+    : ruff.format(text);
 }
 
 for (const path of process.argv.slice(onlyChecks ? 3 : 2)) {

@@ -14,6 +14,21 @@ from ._errors import Error, OutcomeUnknown, RequestFailed, Unavailable
 from ._subscription import StreamItem, Subscription
 from ._typed import Actor, Message, Refused, StreamEvent, StreamNotice, TypedReply, TypedSubscription, UnknownMessage
 
-__all__ = ["Actor", "Client", "Error", "Message", "OutcomeUnknown", "Refused", "Reply", "RequestFailed", "StreamEvent",
-           "StreamItem", "StreamNotice", "Subscription", "TypedReply", "TypedSubscription", "Unavailable",
-           "UnknownMessage"]
+__all__ = [
+    "Actor",
+    "Client",
+    "Error",
+    "Message",
+    "OutcomeUnknown",
+    "Refused",
+    "Reply",
+    "RequestFailed",
+    "StreamEvent",
+    "StreamItem",
+    "StreamNotice",
+    "Subscription",
+    "TypedReply",
+    "TypedSubscription",
+    "Unavailable",
+    "UnknownMessage",
+]

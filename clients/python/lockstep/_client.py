@@ -42,9 +42,17 @@ class Client:
                      heartbeats of a subscription.
     discover         Also use the URLs of other members, which the cluster reports. Turn this off behind a proxy."""
 
-    def __init__(self, urls: str | Iterable[str], *, token: str | Callable[[], str] | None = None,
-                 tls: ssl.SSLContext | None = None, timeout: float = 30, silence_timeout: float = 5,
-                 discover: bool = True, allow_plaintext_token: bool = False):
+    def __init__(
+        self,
+        urls: str | Iterable[str],
+        *,
+        token: str | Callable[[], str] | None = None,
+        tls: ssl.SSLContext | None = None,
+        timeout: float = 30,
+        silence_timeout: float = 5,
+        discover: bool = True,
+        allow_plaintext_token: bool = False,
+    ):
         self._members = Members(urls, token, tls, discover, allow_plaintext_token)
         self._timeout, self._silence_timeout = timeout, silence_timeout
 
@@ -58,16 +66,30 @@ class Client:
         """Closes the idle connections. Subscriptions stay open."""
         self._members.close()
 
-    def request(self, actor: str, key: int | str | uuid.UUID, message: str, fields: dict[str, Any] | None = None, *,
-                idempotency_key: str | None = None) -> Reply:
+    def request(
+        self,
+        actor: str,
+        key: int | str | uuid.UUID,
+        message: str,
+        fields: dict[str, Any] | None = None,
+        *,
+        idempotency_key: str | None = None,
+    ) -> Reply:
         """Executes a request at most once, across retries and failovers. The default idempotency key is random.
 
         Raises RequestFailed, Unavailable or OutcomeUnknown."""
         call = _Call(self._members, _path(actor, key, message), fields, idempotency_key)
         return call.run(self._timeout, self._silence_timeout)
 
-    def query(self, actor: str, key: int | str | uuid.UUID, message: str, fields: dict[str, Any] | None = None, *,
-              stale: bool = False) -> Reply:
+    def query(
+        self,
+        actor: str,
+        key: int | str | uuid.UUID,
+        message: str,
+        fields: dict[str, Any] | None = None,
+        *,
+        stale: bool = False,
+    ) -> Reply:
         """Reads linearizably, or from any member's state if `stale` is set. Raises RequestFailed or Unavailable."""
         call = _Call(self._members, _path(actor, key, message), fields, is_query=True, stale=stale)
         return call.run(self._timeout, self._silence_timeout)
@@ -117,8 +139,16 @@ class _Stopwatch:
 class _Call:
     """Runs one request or query, including its retries."""
 
-    def __init__(self, members: Members, path: str, fields: dict[str, Any] | None, key: str | None = None, *,
-                 is_query: bool = False, stale: bool = False):
+    def __init__(
+        self,
+        members: Members,
+        path: str,
+        fields: dict[str, Any] | None,
+        key: str | None = None,
+        *,
+        is_query: bool = False,
+        stale: bool = False,
+    ):
         self._members, self._path, self._is_query = members, path, is_query
         self._body = json.dumps(fields or {}, default=_encode_value).encode()
         self._key = str(uuid.uuid4()) if key is None else key
@@ -161,8 +191,11 @@ class _Call:
             # The cluster detects duplicates only during the idempotency window. Retry only in its first half, to allow
             # for network delay and for clock differences between leaders.
             if self._in_doubt and self._in_doubt.elapsed() >= self._members.idempotency_window / 2:
-                raise OutcomeUnknown(f"{self._path} was not retried, because a retry could arrive after the "
-                                     "idempotency window and execute twice", self._key)
+                raise OutcomeUnknown(
+                    f"{self._path} was not retried, because a retry could arrive after the "
+                    "idempotency window and execute twice",
+                    self._key,
+                )
             response = self._members.send(connection, "POST", url + self._path, self._headers, self._body)
             message = json.load(response)
         except BaseException as error:

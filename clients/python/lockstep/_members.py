@@ -57,8 +57,14 @@ def _is_closed(connection: http.client.HTTPConnection) -> bool:
 class Members:
     """The known cluster members. Thread-safe. `current` is the URL of the member to try next."""
 
-    def __init__(self, urls: str | Iterable[str], token: str | Callable[[], str] | None, tls: ssl.SSLContext | None,
-                 discover: bool, allow_plaintext_token: bool):
+    def __init__(
+        self,
+        urls: str | Iterable[str],
+        token: str | Callable[[], str] | None,
+        tls: ssl.SSLContext | None,
+        discover: bool,
+        allow_plaintext_token: bool,
+    ):
         self._seeds = [url.strip().rstrip("/") for url in (urls.split(",") if isinstance(urls, str) else urls)]
         schemes = {url.partition("://")[0] for url in self._seeds}
         if schemes not in ({"http"}, {"https"}):
@@ -109,8 +115,14 @@ class Members:
             else:
                 connection.close()
 
-    def send(self, connection: http.client.HTTPConnection, method: str, url: str, headers: dict[str, str],
-             body: bytes | None = None) -> http.client.HTTPResponse:
+    def send(
+        self,
+        connection: http.client.HTTPConnection,
+        method: str,
+        url: str,
+        headers: dict[str, str],
+        body: bytes | None = None,
+    ) -> http.client.HTTPResponse:
         """Returns the response, or raises RequestFailed unless its status is 200."""
         headers = headers | {"Lockstep-Redirect": "no"}
         if token := self._token() if callable(self._token) else self._token:

@@ -31,8 +31,13 @@ import uuid as _uuid
 import lockstep as _lockstep'''
 
 _BUILTINS = {"bool", "bytes", "float", "int", "list", "object", "str"}
-_STRING_FORMATS = {"int64": "int", "uint64": "int", "byte": "bytes", "decimal": "_decimal.Decimal",
-                   "uuid": "_uuid.UUID"}
+_STRING_FORMATS = {
+    "int64": "int",
+    "uint64": "int",
+    "byte": "bytes",
+    "decimal": "_decimal.Decimal",
+    "uuid": "_uuid.UUID",
+}
 
 
 class _Method(NamedTuple):
@@ -54,6 +59,7 @@ _METHODS = {
 
 def _identifiers(wanted: dict[str, str], reserved: Collection[str]) -> dict[str, str]:
     """Replaces each value with a distinct, public identifier. A value that already is one is kept."""
+
     def is_free(name: str) -> bool:
         return not keyword.iskeyword(name) and name not in reserved and name not in chosen.values()
 
@@ -103,18 +109,24 @@ class _Generator:
         reserved = {*_BUILTINS, *_METHODS, "annotations"}
         self._names = _identifiers(_short_names([*self._objects, *self._enums, *self._unions]), reserved)
         reserved.update(self._names.values())
-        actors = {name: short + "Actor" if short in reserved else short
-                  for name, short in _short_names(self._actors).items()}
+        actors = {
+            name: short + "Actor" if short in reserved else short for name, short in _short_names(self._actors).items()
+        }
         self._actor_names = _identifiers(actors, reserved)
 
     def module(self) -> str:
-        blocks = [[_HEADER],
-                  *map(self._enum, self._enums),
-                  *map(self._object, self._objects),
-                  *map(self._union, self._unions),
-                  ["_MESSAGES: _abc.Mapping[str, _builtins.type[_lockstep.Message]] = {",
-                   *(f"    {name!r}: {self._names[name]}," for name in self._objects), "}"],
-                  *map(self._actor, self._actors)]
+        blocks = [
+            [_HEADER],
+            *map(self._enum, self._enums),
+            *map(self._object, self._objects),
+            *map(self._union, self._unions),
+            [
+                "_MESSAGES: _abc.Mapping[str, _builtins.type[_lockstep.Message]] = {",
+                *(f"    {name!r}: {self._names[name]}," for name in self._objects),
+                "}",
+            ],
+            *map(self._actor, self._actors),
+        ]
         return "\n\n\n".join("\n".join(lines) for lines in blocks) + "\n"
 
     def _collect_enums(self, properties: dict[str, Schema]) -> None:
@@ -172,6 +184,7 @@ class _Generator:
 
     def _type(self, schema: Schema, hidden: Collection[str] = ()) -> str:
         """Returns the annotation for a schema, in a class whose fields have the `hidden` names."""
+
         def builtin(name: str) -> str:
             return f"_builtins.{name}" if name in hidden else name
 
@@ -260,12 +273,21 @@ def _method(name: str, overloads: list[tuple[str, str, str]]) -> Iterator[str]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python3 -m lockstep.generate", description=__doc__,
-                                     epilog="example: bank openapi | python3 -m lockstep.generate --output bank_api.py")
-    parser.add_argument("document", nargs="?", type=Path, metavar="DOCUMENT",
-                        help="the output of `APPLICATION openapi` (default: standard input)")
-    parser.add_argument("-o", "--output", type=Path, metavar="FILE",
-                        help="the module to write (default: standard output)")
+    parser = argparse.ArgumentParser(
+        prog="python3 -m lockstep.generate",
+        description=__doc__,
+        epilog="example: bank openapi | python3 -m lockstep.generate --output bank_api.py",
+    )
+    parser.add_argument(
+        "document",
+        nargs="?",
+        type=Path,
+        metavar="DOCUMENT",
+        help="the output of `APPLICATION openapi` (default: standard input)",
+    )
+    parser.add_argument(
+        "-o", "--output", type=Path, metavar="FILE", help="the module to write (default: standard output)"
+    )
     options = parser.parse_args()
     if options.document is None and sys.stdin.isatty():
         parser.error("name an OpenAPI document, or pipe it to this command")
@@ -279,8 +301,10 @@ def main() -> None:
     except OSError as error:
         sys.exit(f"error: {error}")
     except (AttributeError, LookupError, TypeError, ValueError) as error:
-        sys.exit(f"error: {options.document or 'standard input'} is not an OpenAPI document of lockstep 0.3 or later "
-                 f"({type(error).__name__}: {error}); pass the output of `APPLICATION openapi`")
+        sys.exit(
+            f"error: {options.document or 'standard input'} is not an OpenAPI document of lockstep 0.3 or later "
+            f"({type(error).__name__}: {error}); pass the output of `APPLICATION openapi`"
+        )
 
 
 if __name__ == "__main__":

@@ -14,14 +14,20 @@ import lockstep
 
 
 def check_every_kind_of_field(canvas: api.Canvas) -> None:
-    point = api.Point(x=-3, y=-2**63)
+    point = api.Point(x=-3, y=-(2**63))
     drawing = api.Drawing(
         options=api.Options(color=api.Color.Red, limit=2**63 - 1),
         figure=api.Figure(shape=api.Label(text="ä\udcff"), parts=[api.Circle(radius=1), point, None, "caption"]),
         lists=api.Lists(circles=[api.Circle()], names=["", "€"], points=[point], flags=[True], colors=[api.Color.Blue]),
-        numbers=api.Numbers(floats=[0.5], precise=0.1, large=2**64 - 1, style={api.Style.Bold, api.Style.Hidden},
-                            matrix=api.Matrix(cells=[1, 2], corners=[point])),
-        envelope=api.Envelope(inner=api.Drawing(figure=api.Figure(), numbers=api.Numbers()), extra={"a": [1, None]}))
+        numbers=api.Numbers(
+            floats=[0.5],
+            precise=0.1,
+            large=2**64 - 1,
+            style={api.Style.Bold, api.Style.Hidden},
+            matrix=api.Matrix(cells=[1, 2], corners=[point]),
+        ),
+        envelope=api.Envelope(inner=api.Drawing(figure=api.Figure(), numbers=api.Numbers()), extra={"a": [1, None]}),
+    )
     assert canvas.request(drawing).body == drawing
     search = api.Search(text="a", bytes=b"\0\xff", near=point)
     reply = canvas.query(search, stale=True)
@@ -32,9 +38,19 @@ def check_every_kind_of_field(canvas: api.Canvas) -> None:
 
 def check_names_and_decimals(shelf: api.ShelfActor) -> None:
     item = api.catalog_Item(
-        from_="here", id_=2**64 - 1, bytes=b"\1", image=b"\2", price=Decimal("92233720368547758.07"), weight=1.5,
-        list=[Decimal("1.2500"), Decimal("1E+3"), Decimal("-0.000")], rate=Decimal("1E-8"), state=api.catalog_State.None_,
-        old_item=api.catalog_old_Item(code=4), change=api.Note(text="new"), change_type="After")
+        from_="here",
+        id_=2**64 - 1,
+        bytes=b"\1",
+        image=b"\2",
+        price=Decimal("92233720368547758.07"),
+        weight=1.5,
+        list=[Decimal("1.2500"), Decimal("1E+3"), Decimal("-0.000")],
+        rate=Decimal("1E-8"),
+        state=api.catalog_State.None_,
+        old_item=api.catalog_old_Item(code=4),
+        change=api.Note(text="new"),
+        change_type="After",
+    )
     with shelf.subscribe("items", start="1-1-1") as items:
         assert next(items).kind == "reset"
         with decimal.localcontext(prec=3):

@@ -14,7 +14,12 @@ export class Call {
   /** Returns the time since the first attempt that may have executed. */
   private inDoubtMs?: () => number;
 
-  constructor(private members: Members, private path: string, private body: string, private options: CallOptions) {
+  constructor(
+    private members: Members,
+    private path: string,
+    private body: string,
+    private options: CallOptions,
+  ) {
     if (options.key !== undefined && !/^[!-~]{1,255}$/.test(options.key))
       throw new TypeError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces");
   }

@@ -20,7 +20,11 @@ export class Unavailable extends LockstepError {
 export class OutcomeUnknown extends LockstepError {
   name = "OutcomeUnknown";
 
-  constructor(reason: string, readonly idempotencyKey: string, seq?: number) {
+  constructor(
+    reason: string,
+    readonly idempotencyKey: string,
+    seq?: number,
+  ) {
     super(`outcome unknown: the request may or may not have executed: ${reason}`);
     this.seq = seq;
     this.executed = "unknown";
@@ -41,7 +45,11 @@ export class RequestFailed extends LockstepError {
   /** The actor's error, if the code is "refused". Client.refusalOf() returns it with its exact type. */
   readonly refusal?: { type: string; body: any };
 
-  constructor(readonly status: number, body: string, seq?: number) {
+  constructor(
+    readonly status: number,
+    body: string,
+    seq?: number,
+  ) {
     const error = parseError(status, body);
     super(`${error.code}: ${error.message}` + (seq === undefined ? "" : ` (seq ${seq})`));
     this.seq = seq;

@@ -19,7 +19,8 @@ type Names<Paths, Prefix extends string, Methods> = IfTyped<
   Paths,
   { [P in keyof Paths]: [P, Paths[P]] extends [`${Prefix}${infer Name}`, Methods] ? Name : never }[keyof Paths],
   string
-> & string;
+> &
+  string;
 
 export type ActorName<Paths> = IfTyped<Paths, ActorOf<keyof Paths>, string> & string;
 export type RequestName<Paths, Actor extends string> = Names<Paths, `/v1/${Actor}/{key}/`, { get?: never; post: {} }>;
@@ -40,7 +41,9 @@ export type Reply<Paths, Actor extends string, Name extends string> = IfTyped<
 export type Refusal<Paths, Actor extends string, Name extends string> = IfTyped<
   Paths,
   At<Paths, Actor, Name> extends { post: { responses: { 409: infer Response } } }
-    ? Content<Response> extends { error: { refusal: infer Declared } } ? Declared : never
+    ? Content<Response> extends { error: { refusal: infer Declared } }
+      ? Declared
+      : never
     : { type: string; body: unknown },
   Message
 >;

@@ -23,7 +23,11 @@ export class Subscription<Event> implements AsyncIterable<StreamItem<Event>> {
   private connection = new AbortController();
   private isClosed = false;
 
-  private constructor(private members: Members, private path: string, private start: string) {}
+  private constructor(
+    private members: Members,
+    private path: string,
+    private start: string,
+  ) {}
 
   static async open<Event>(members: Members, path: string, start: string): Promise<Subscription<Event>> {
     const subscription = new Subscription<Event>(members, path, start);

@@ -2,8 +2,9 @@
 // Makes one call for tests/end_to_end/http_clients_test.py, and prints the outcome as JSON.
 import { Client, LockstepError, RequestFailed } from "lockstep-client";
 
-const { urls, method, name, fields, start, count, with_seq, timeout, silence_timeout, ...options } =
-  JSON.parse(process.argv[2]);
+const { urls, method, name, fields, start, count, with_seq, timeout, silence_timeout, ...options } = JSON.parse(
+  process.argv[2],
+);
 const client = new Client(urls, { timeoutMs: timeout * 1000, silenceTimeoutMs: silence_timeout * 1000, ...options });
 const outcome: unknown[] = [];
 try {

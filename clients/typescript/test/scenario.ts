@@ -38,4 +38,7 @@ for await (const item of await clients[1].subscribe("bank.Branch", 0, "postings"
   if (lowest() === deposits.length) break;
 }
 const replies = (await Promise.all(deposits)).sort((a, b) => a - b);
-assert.deepEqual(replies, deposits.map((_, index) => index + 1));
+assert.deepEqual(
+  replies,
+  deposits.map((_, index) => index + 1),
+);

@@ -59,8 +59,14 @@ class Commands:
     def message(self, _argument=""):
         """Print the running handler's invocation ID, actor and message."""
         control = running_handler()
-        heading = self._inspector.ask("invocation", read(control.payload, control.payload_bytes), id=str(control.id),
-                                      actor=control.actor, kind=control.kind, message_type=control.message_type)
+        heading = self._inspector.ask(
+            "invocation",
+            read(control.payload, control.payload_bytes),
+            id=str(control.id),
+            actor=control.actor,
+            kind=control.kind,
+            message_type=control.message_type,
+        )
         print(f"seq {control.seq}: {heading}")
 
     def _move(self, move, argument):
@@ -101,8 +107,12 @@ def start(package_directory, replay_command, position, path):
     for name in ("goto", "next", "previous", "watch", "state", "message"):
         Command(f"lockstep {name}", getattr(commands, name))
     gdb.printing.register_pretty_printer(gdb.current_progspace(), Printers(inspector))
-    for setting in ("print static-members off", "print thread-events off", "print inferior-events off",
-                    f"args {shlex.join(replay_command[1:])} --role debuggee"):
+    for setting in (
+        "print static-members off",
+        "print thread-events off",
+        "print inferior-events off",
+        f"args {shlex.join(replay_command[1:])} --role debuggee",
+    ):
         gdb.execute(f"set {setting}")
     print("commands: lockstep next, previous, goto, watch, state, message; see `help lockstep`")
     try:

@@ -27,11 +27,19 @@ def words(names):
 
 
 class Control(ctypes.Structure):
-    _fields_ = [*words("start_batch"), ("unskip", InvocationId), *words("goal"), ("goal_id", InvocationId),
-                *words("goal_seq awaited_offset event"), ("id", InvocationId), ("previous", InvocationId),
-                *words("seq actor_type actor_key message_type kind"), ("string_key", ctypes.c_char * 64),
-                *words("handler payload payload_bytes piece_count"),
-                ("pieces", ctypes.c_uint64 * 2 * 64)]
+    _fields_ = [
+        *words("start_batch"),
+        ("unskip", InvocationId),
+        *words("goal"),
+        ("goal_id", InvocationId),
+        *words("goal_seq awaited_offset event"),
+        ("id", InvocationId),
+        ("previous", InvocationId),
+        *words("seq actor_type actor_key message_type kind"),
+        ("string_key", ctypes.c_char * 64),
+        *words("handler payload payload_bytes piece_count"),
+        ("pieces", ctypes.c_uint64 * 2 * 64),
+    ]
 
     @property
     def actor(self):
@@ -39,7 +47,7 @@ class Control(ctypes.Structure):
 
     def address_of(self, offset):
         """Returns the address of an arena offset, or None if the arena has not grown that far."""
-        for address, size in self.pieces[:self.piece_count]:
+        for address, size in self.pieces[: self.piece_count]:
             if offset < size:
                 return address + offset
             offset -= size
@@ -94,8 +102,9 @@ class Inspector:
 
     def ask(self, method, data=b"", **arguments):
         # In its own session, the process does not receive the user's Ctrl-C.
-        self._process = self._process or subprocess.Popen(self._command, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                                                          start_new_session=True)
+        self._process = self._process or subprocess.Popen(
+            self._command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+        )
         line = b""
         try:
             self._process.stdin.write(json.dumps({"method": method, "bytes": len(data), **arguments}).encode() + b"\n")
@@ -105,8 +114,14 @@ class Inspector:
         finally:
             if not line:
                 self.close()
-        reply = json.loads(line) if line else {"error": "lockstep's helper process ended; if a replayed handler "
-                                                        "crashed it, `continue` stops at that crash"}
+        reply = (
+            json.loads(line)
+            if line
+            else {
+                "error": "lockstep's helper process ended; if a replayed handler "
+                "crashed it, `continue` stops at that crash"
+            }
+        )
         if "error" in reply:
             raise gdb.GdbError(reply["error"])
         return reply["result"]
@@ -115,6 +130,6 @@ class Inspector:
         """Like ask(), but first sends the running actor's arena if it may have changed."""
         if not self._has_image:
             control = running_handler()
-            self.ask("image", b"".join(read(*piece) for piece in control.pieces[:control.piece_count]))
+            self.ask("image", b"".join(read(*piece) for piece in control.pieces[: control.piece_count]))
             self._has_image = True
         return self.ask(method, data, **arguments)

@@ -67,7 +67,9 @@ def handler_frame():
 
 def shows_user_code(frame):
     source = frame.find_sal().symtab
-    return source and (source.filename == frame.function().symtab.filename or not LIBRARY_HEADER.search(source.filename))
+    return source and (
+        source.filename == frame.function().symtab.filename or not LIBRARY_HEADER.search(source.filename)
+    )
 
 
 def handler_block(address):
@@ -128,9 +130,14 @@ class Navigator:
             raise gdb.GdbError("no value is being watched yet; name one, as in `lockstep watch accounts[19]`")
         control = running_handler()
         try:
-            change = self._inspector.ask("next_change", path=path or self._watched, actor=control.actor,
-                                         id=str(control.id), unskip=str(self._unskip),
-                                         reported=self._watched if self._reported == str(control.id) else "")
+            change = self._inspector.ask(
+                "next_change",
+                path=path or self._watched,
+                actor=control.actor,
+                id=str(control.id),
+                unskip=str(self._unskip),
+                reported=self._watched if self._reported == str(control.id) else "",
+            )
         finally:
             self._inspector.close()
         print(change["text"])
@@ -171,7 +178,9 @@ class Navigator:
         self._reported = None
         with user_breakpoints_disabled():
             self._resume("run")
-        write_control(start_batch=max(invocation.batch - 1 if start_batch is None else start_batch, 0), unskip=self._unskip)
+        write_control(
+            start_batch=max(invocation.batch - 1 if start_batch is None else start_batch, 0), unskip=self._unskip
+        )
         return self._advance(goal, invocation, seq)
 
     def _advance(self, goal, invocation, seq=0):
@@ -187,7 +196,7 @@ class Navigator:
 
     def _find_previous(self, control):
         """Replays from older snapshots until some handler precedes the current position, or no snapshot is left."""
-        invocation = InvocationId(2 ** 63) if control.event == Event.end else control.id
+        invocation = InvocationId(2**63) if control.event == Event.end else control.id
         tried = None
         while not control.previous and control.start_batch != tried:
             tried = control.start_batch
@@ -242,7 +251,7 @@ class Navigator:
             # writes zeros.
             if len(final) not in (2, 4, 8):
                 chosen = min(differing, key=lambda i: final[i] == 0)
-                offset, final = offset + chosen, final[chosen:chosen + 1]
+                offset, final = offset + chosen, final[chosen : chosen + 1]
             return self._run_until_equal(offset, bytes(final))
         return False
 

@@ -12,13 +12,24 @@ import gdb.printing
 
 from .debuggee import read, read_control
 
-ELEMENT_TYPES = {"String": 0, "Fixed": 0, "Optional": 1, "Vector": 1, "Ring": 1, "Pool": 1, "Map": 2, "HashMap": 2,
-                 "Set": 1, "HashSet": 1, "Table": 0}
+ELEMENT_TYPES = {
+    "String": 0,
+    "Fixed": 0,
+    "Optional": 1,
+    "Vector": 1,
+    "Ring": 1,
+    "Pool": 1,
+    "Map": 2,
+    "HashMap": 2,
+    "Set": 1,
+    "HashSet": 1,
+    "Table": 0,
+}
 REFERENCES = (gdb.TYPE_CODE_REF, gdb.TYPE_CODE_RVALUE_REF)
 
 
 def element_limit():
-    return gdb.parameter("print elements") or 2 ** 62
+    return gdb.parameter("print elements") or 2**62
 
 
 def sdk_class(value_type):
@@ -68,7 +79,12 @@ class Container:
         for number, (key, offset) in enumerate(self._layout["entries"]):
             if self.display_hint() == "map":
                 yield f"key {number}", key if self._name == "Pool" else self._value_at(key, self._elements[0])
-            yield f"[{number}]", self._value_at(key, self._elements[0]) if self._name.endswith("Set") else self._value_at(offset, self._elements[-1])
+            yield (
+                f"[{number}]",
+                self._value_at(key, self._elements[0])
+                if self._name.endswith("Set")
+                else self._value_at(offset, self._elements[-1]),
+            )
 
     def _value_at(self, offset, element):
         address = self._control.address_of(offset)
@@ -118,15 +134,19 @@ class Printers(gdb.printing.PrettyPrinter):
                 entries = entries.fields()[0].type
             elements = [entries.template_argument(i) for i in range(2)]
         layout = self._inspector.ask_about_arena(
-            "container", data, type=(name.replace("Set", "Map").replace("Table", "Map"), len(data), value_type.alignof), limit=element_limit() + 1,
+            "container",
+            data,
+            type=(name.replace("Set", "Map").replace("Table", "Map"), len(data), value_type.alignof),
+            limit=element_limit() + 1,
             elements=[describe_element(element) for element in elements],
-            parameter=int(value_type.template_argument(0)) if name == "Fixed" else 0)
+            parameter=int(value_type.template_argument(0)) if name == "Fixed" else 0,
+        )
         if not elements:
             return Text(layout["text"])
         if name != "Optional":
             return Container(name, elements, layout)
         for _, offset in layout["entries"]:
-            return Text(gdb.Value(data[offset - layout["object_offset"]:], elements[0]))
+            return Text(gdb.Value(data[offset - layout["object_offset"] :], elements[0]))
         return Text("none")
 
     def _message(self, name, address):

@@ -12,8 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 import lockstep
 
 url, account, authority = sys.argv[1:]
-client = lockstep.Client(url, token=os.environ["LOCKSTEP_TOKEN"], tls=ssl.create_default_context(cafile=authority),
-                         timeout=120)
+client = lockstep.Client(
+    url, token=os.environ["LOCKSTEP_TOKEN"], tls=ssl.create_default_context(cafile=authority), timeout=120
+)
 balances, deposits, is_stopping = {"16": 0, "32": 0, "48": 0}, [], False
 
 

@@ -26,7 +26,9 @@ class BankLoad:
     def start(self):
         arguments = map(str, (self.options.clients, self.options.seed, pause_us))
         with self.network.inside(clients):
-            self.process = subprocess.Popen([self.program, "history", self.nodes, *arguments], stdout=subprocess.PIPE, text=True)
+            self.process = subprocess.Popen(
+                [self.program, "history", self.nodes, *arguments], stdout=subprocess.PIPE, text=True
+            )
         self.reader = threading.Thread(target=self.record, daemon=True)
         self.reader.start()
 
@@ -36,9 +38,17 @@ class BankLoad:
 
     @staticmethod
     def operation(entry):
-        return Operation(entry["client"], entry["kind"], entry["account"], entry["amount"], entry["invoked_ns"],
-                         entry["completed_ns"] if entry["outcome"] == ok else None, entry["outcome"], entry["result"],
-                         entry["to"])
+        return Operation(
+            entry["client"],
+            entry["kind"],
+            entry["account"],
+            entry["amount"],
+            entry["invoked_ns"],
+            entry["completed_ns"] if entry["outcome"] == ok else None,
+            entry["outcome"],
+            entry["result"],
+            entry["to"],
+        )
 
     def check(self):
         assert self.process.poll() is None, f"bank_client exited early with status {self.process.returncode}"
@@ -88,4 +98,5 @@ class BankLoad:
                 least, most = least + min(0, sign * operation.value), most + max(0, sign * operation.value)
         total = sum(operation.result for operation in self.balances)
         assert known + least <= total <= known + most, (
-            f"the accounts hold {total}, expected between {known + least} and {known + most}")
+            f"the accounts hold {total}, expected between {known + least} and {known + most}"
+        )

@@ -41,12 +41,17 @@ class ResizableDisk:
 
     def _mount(self, options):
         # Name a source, because otherwise mount(8) repeats the existing options, which a user namespace rejects.
-        return subprocess.run(["mount", "-t", "tmpfs", "-o", options, "lockstep-rounds", self.directory],
-                              stderr=subprocess.DEVNULL).returncode == 0
+        return (
+            subprocess.run(
+                ["mount", "-t", "tmpfs", "-o", options, "lockstep-rounds", self.directory], stderr=subprocess.DEVNULL
+            ).returncode
+            == 0
+        )
 
 
 class FullDisk(Fault):
     """Fills the ResizableDisk, then frees it. If the disk is the leader's, clients are paused meanwhile."""
+
     weight, hold_seconds, needs_namespaces = 4, (0.5, 2.0), True
     host = 2
 
@@ -54,8 +59,10 @@ class FullDisk(Fault):
         self.member = self.host
         self.test.disk.fill()
         # Keep writing, because the member reports a full disk only after it has used up its preallocated segments.
-        self.cluster.wait("the member reports a full disk",
-                          lambda: self.cluster.status(self.member)["disk_full"] or self.test.load.write_filler(2 << 20))
+        self.cluster.wait(
+            "the member reports a full disk",
+            lambda: self.cluster.status(self.member)["disk_full"] or self.test.load.write_filler(2 << 20),
+        )
         self.may_stall = self.cluster.leader() == self.member
         return f"fill the disk of {self.name()}"
 
@@ -65,6 +72,7 @@ class FullDisk(Fault):
 
 class Corrupt(Kill):
     """Overwrites part of a finished segment while the member is down. The member must repair it from its peers."""
+
     weight, hold_seconds = 4, (0.0, 0.5)
 
     def begin(self):
@@ -80,7 +88,9 @@ class Corrupt(Kill):
             found = list(blocks(content))
             # Leave the segment's final SEAL block intact, because it proves that the corrupted batches were durable.
             end = stored_offset(content, found[-1].offset)
-            offset = stored_offset(content, self.random.choice([block.offset for block in found if block.kind == batch_block]))
+            offset = stored_offset(
+                content, self.random.choice([block.offset for block in found if block.kind == batch_block])
+            )
             if offset < end // 4096 * 4096:  # In a packed segment, also keep the header of that block's page.
                 end -= end % 4096
             size = min(self.random.choice((512, 4096, 20000)), end - offset)
@@ -99,6 +109,7 @@ class Corrupt(Kill):
 
 class Replace(Kill):
     """Erases a member's disk. A new node on the same host is added and promoted, then the old member is removed."""
+
     weight, hold_seconds = 4, (0.0, 0.5)
 
     def begin(self):

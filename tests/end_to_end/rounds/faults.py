@@ -32,6 +32,7 @@ class Fault:
 
 class Kill(Fault):
     """Sends SIGKILL, then restarts the member."""
+
     weight, hold_seconds = 24, (0.0, 1.5)
 
     def begin(self):
@@ -56,6 +57,7 @@ class KillAll(Kill):
 
 class Stop(Fault):
     """Sends SIGSTOP, then SIGCONT."""
+
     weight, hold_seconds = 16, (0.2, 3.0)
 
     def begin(self):
@@ -81,6 +83,7 @@ class LinkFault(Fault):
 
 class Partition(LinkFault):
     """Separates a member from its peers. Clients still reach it."""
+
     weight = 14
 
     def begin(self):
@@ -120,6 +123,7 @@ class CutClients(LinkFault):
 
 class Isolate(LinkFault):
     """Separates a member from peers and clients, as a power failure would."""
+
     may_stall = True  # Its clients wait until their connections time out.
 
     def begin(self):
@@ -130,6 +134,7 @@ class Isolate(LinkFault):
 
 class Flap(Fault):
     """Cuts random peer links, one at a time, for 10 to 150 ms each."""
+
     weight, hold_seconds, needs_namespaces = 4, (1.0, 3.0), True
     may_stall = True  # Elections may keep failing.
 
@@ -153,6 +158,7 @@ class Flap(Fault):
 
 class Slow(Fault):
     """Adds delay and loss to a member's outgoing packets."""
+
     weight, hold_seconds, needs_namespaces = 5, (1.0, 3.0), True
 
     def begin(self):
@@ -166,6 +172,7 @@ class Slow(Fault):
 
 class LoseQuorum(Fault):
     """Makes two members unavailable at once."""
+
     weight, hold_seconds = 10, (0.2, 2.0)
 
     def begin(self):
@@ -179,6 +186,17 @@ class LoseQuorum(Fault):
             part.end()
 
 
-kinds = {"kill": Kill, "stop": Stop, "partition": Partition, "inbound": DropInbound, "outbound": DropOutbound,
-         "link": CutLink, "clients": CutClients, "isolate": Isolate, "flap": Flap, "slow": Slow, "two": LoseQuorum,
-         "all": KillAll}
+kinds = {
+    "kill": Kill,
+    "stop": Stop,
+    "partition": Partition,
+    "inbound": DropInbound,
+    "outbound": DropOutbound,
+    "link": CutLink,
+    "clients": CutClients,
+    "isolate": Isolate,
+    "flap": Flap,
+    "slow": Slow,
+    "two": LoseQuorum,
+    "all": KillAll,
+}

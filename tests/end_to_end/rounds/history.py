@@ -44,8 +44,11 @@ class History:
         for operation in reversed(tuple(self.operations)):
             if operation.completed_ns is not None and operation.completed_ns < from_ns:
                 break  # The list is in completion order, apart from races between client threads.
-            if (operation.outcome == ok and operation.invoked_ns >= from_ns
-                    and (until_ns is None or operation.completed_ns <= until_ns)):
+            if (
+                operation.outcome == ok
+                and operation.invoked_ns >= from_ns
+                and (until_ns is None or operation.completed_ns <= until_ns)
+            ):
                 found.append(operation)
         return found
 

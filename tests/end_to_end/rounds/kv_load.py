@@ -133,6 +133,7 @@ class KvLoad:
         """Reads every key, so that the checker detects any lost write."""
         reader = Client(self, "final")
         for key in (f"{generation}:{key}" for generation in range(self.generation + 1) for key in range(keys)):
+
             def read():
                 reader.connection = reader.connection or connect(self.network, cluster.leader(), timeout_s)
                 reader.ask("get", key, None)

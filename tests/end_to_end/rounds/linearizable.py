@@ -114,13 +114,15 @@ def _check_object(key, operations, model):
 
 def _explain(key, search, furthest):
     done, ahead, used, state = furthest
-    lines = [f"the history of key {key} is not linearizable: after {done} completed operations, in state {state}, "
-             "none of these is valid:"]
+    lines = [
+        f"the history of key {key} is not linearizable: after {done} completed operations, in state {state}, "
+        "none of these is valid:"
+    ]
     found, optional = search.candidates(done, ahead, used)
     lines += [f"  {search.known[at]}" for at in found]
     lines += [f"  (outcome unknown) {search.pending[at]}" for at in optional]
     lines.append("preceding operations:")
-    lines += [f"  {operation}" for operation in search.known[max(0, done - 5):done]]
+    lines += [f"  {operation}" for operation in search.known[max(0, done - 5) : done]]
     return "\n".join(lines)
 
 

@@ -46,7 +46,10 @@ def enable_namespaces():
         return "ip (package iproute2) is missing"
     if os.geteuid() != 0:
         wrap = ["unshare", "--user", "--map-root-user", "--net", "--mount"]
-        if shutil.which("unshare") is None or subprocess.run([*wrap, "true"], stderr=subprocess.DEVNULL).returncode != 0:
+        if (
+            shutil.which("unshare") is None
+            or subprocess.run([*wrap, "true"], stderr=subprocess.DEVNULL).returncode != 0
+        ):
             return "user namespaces are unavailable and the user is not root"
         os.execvp(wrap[0], [*wrap, sys.executable, *sys.argv])
     if not private_mounts():
@@ -67,13 +70,21 @@ class Namespaces:
         self._ip(clients, "link add bridge type bridge", f"link set bridge address {self._mac(clients)}")
         for member in members:
             port = f"/proc/{os.getpid()}/fd/{self.files[member]}"
-            self._ip(clients, f"link add port{member} type veth peer name wire netns {port}",
-                     f"link set port{member} master bridge up")
+            self._ip(
+                clients,
+                f"link add port{member} type veth peer name wire netns {port}",
+                f"link set port{member} master bridge up",
+            )
             self._ip(member, f"link set wire address {self._mac(member)}")
         for host in self.hosts:
             device = self._device(host)
-            self._ip(host, "link set lo up", f"link set {device} up", f"addr add {self._ip_address(host)}/24 dev {device}",
-                     *(self._neighbour(host, other, self._mac(other)) for other in self.hosts if other != host))
+            self._ip(
+                host,
+                "link set lo up",
+                f"link set {device} up",
+                f"addr add {self._ip_address(host)}/24 dev {device}",
+                *(self._neighbour(host, other, self._mac(other)) for other in self.hosts if other != host),
+            )
 
     @staticmethod
     def _ip_address(host):
@@ -116,8 +127,24 @@ class Namespaces:
     def delay(self, member, milliseconds, loss_percent):
         """Adds delay, jitter and loss to the member's outgoing packets."""
         with self.inside(member):
-            subprocess.run(["tc", "qdisc", "replace", "dev", "wire", "root", "netem", "delay", f"{milliseconds}ms",
-                            f"{milliseconds // 2}ms", "loss", f"{loss_percent}%"], check=True, stderr=subprocess.DEVNULL)
+            subprocess.run(
+                [
+                    "tc",
+                    "qdisc",
+                    "replace",
+                    "dev",
+                    "wire",
+                    "root",
+                    "netem",
+                    "delay",
+                    f"{milliseconds}ms",
+                    f"{milliseconds // 2}ms",
+                    "loss",
+                    f"{loss_percent}%",
+                ],
+                check=True,
+                stderr=subprocess.DEVNULL,
+            )
 
     def remove_delay(self, member):
         with self.inside(member):

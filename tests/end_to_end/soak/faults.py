@@ -49,8 +49,12 @@ def frozen_disk(soak):
     try:
         run("fsfreeze", "--freeze", cluster.data(leader))
         cluster.leader(among=others(leader))
-        cluster.wait("`cluster status` reports the fault",
-                     lambda: capture(cluster.tool, "cluster", "status", "--strict", "--admin", *cluster.admins()).returncode != 0)
+        cluster.wait(
+            "`cluster status` reports the fault",
+            lambda: (
+                capture(cluster.tool, "cluster", "status", "--strict", "--admin", *cluster.admins()).returncode != 0
+            ),
+        )
         soak.hold()
     finally:
         capture("fsfreeze", "--unfreeze", cluster.data(leader))
@@ -75,7 +79,9 @@ def wiped_voter(soak):
 
 def clock_jump(soak):
     cluster = soak.cluster
-    with special_leader(soak, "env", *(f"{name}={value}" for name, value in set_clock(cluster.work, "+0").items())) as member:
+    with special_leader(
+        soak, "env", *(f"{name}={value}" for name, value in set_clock(cluster.work, "+0").items())
+    ) as member:
         set_clock(cluster.work, soak.random.choice(("+365d", "-365d")))
         cluster.wait_log("cluster time", member)
         soak.hold()
@@ -89,7 +95,9 @@ def new_address(soak):
 
 
 def host_limits(soak):
-    with special_leader(soak, "prlimit", "--nofile=1024", "--memlock=65536", "taskset", "-c", str(max(os.sched_getaffinity(0)))):
+    with special_leader(
+        soak, "prlimit", "--nofile=1024", "--memlock=65536", "taskset", "-c", str(max(os.sched_getaffinity(0)))
+    ):
         soak.hold()
 
 
@@ -105,7 +113,9 @@ def foreign_requests(soak):
     for port in "admin", "resp":
         with contextlib.suppress(OSError, http.client.HTTPException):
             connection = http.client.HTTPConnection(addresses[port], timeout=10)
-            connection.request("POST", "/cluster/remove?node=3&below_three=1", "FLUSHDB\r\n", {"Origin": "http://other.example"})
+            connection.request(
+                "POST", "/cluster/remove?node=3&below_three=1", "FLUSHDB\r\n", {"Origin": "http://other.example"}
+            )
             assert connection.getresponse().status >= 400
 
 
@@ -132,8 +142,15 @@ def full_disk(soak):
     """Leaves a follower too little space for a journal segment, until it prunes its journal or reports a full disk."""
     cluster, member = soak.cluster, soak.follower()
     data = cluster.data(member)
-    cluster.wait("the disk is filled", lambda: capture(
-        "fallocate", "-l", str(max(1, shutil.disk_usage(data).free - (32 << 20))), data + "/filler").returncode == 0)
+    cluster.wait(
+        "the disk is filled",
+        lambda: (
+            capture(
+                "fallocate", "-l", str(max(1, shutil.disk_usage(data).free - (32 << 20))), data + "/filler"
+            ).returncode
+            == 0
+        ),
+    )
     oldest = min(glob.glob(data + "/seg-*.jnl"))
     cluster.wait("the member reacts", lambda: not os.path.exists(oldest) or soak.status(member).get("disk_full"))
     soak.hold()
@@ -156,7 +173,9 @@ def edge_commands(soak):
 
 def send_fault(cluster, member, fields):
     """Returns the HTTP error of a request to the actor in poison/faulty.hpp, or None."""
-    with contextlib.closing(http.client.HTTPConnection(cluster.nodes[member].addresses["http"], timeout=timeout_s)) as connection:
+    with contextlib.closing(
+        http.client.HTTPConnection(cluster.nodes[member].addresses["http"], timeout=timeout_s)
+    ) as connection:
         connection.request("POST", "/v1/faulty/1/Fault", json.dumps(fields))
         return json.load(connection.getresponse()).get("error")
 
@@ -172,8 +191,11 @@ def careless_client(soak):
     """For a minute, sends a request per second that dereferences null or fails an assertion."""
     cluster, leader = soak.cluster, wait_unbanned(soak.cluster)
     errors = soak.writer.client.errors
-    for fields, trap in 20 * (({}, "null_pointer"), ({"where": "request", "how": "null"}, "null_pointer"),
-                              ({"where": "request", "how": "assert"}, "assertion")):
+    for fields, trap in 20 * (
+        ({}, "null_pointer"),
+        ({"where": "request", "how": "null"}, "null_pointer"),
+        ({"where": "request", "how": "assert"}, "assertion"),
+    ):
         error = send_fault(cluster, leader, fields)
         assert error.get("trap") == trap, error
         time.sleep(1)
@@ -184,8 +206,9 @@ def careless_client(soak):
 def stuck_call(soak):
     cluster, leader = soak.cluster, wait_unbanned(soak.cluster)
     send_fault(cluster, leader, {"where": "answered", "how": "assert"})
-    call, = cluster.wait("the call is stuck", lambda: json.loads(
-        cluster.nodes[leader].get("/status?details=yes")).get("stuck_calls"))["first"]
+    (call,) = cluster.wait(
+        "the call is stuck", lambda: json.loads(cluster.nodes[leader].get("/status?details=yes")).get("stuck_calls")
+    )["first"]
     soak.hold()
     run(cluster.tool, "resolve", call["id"], "--abandon", "--admin", *cluster.admins())
 
@@ -202,7 +225,9 @@ def crashing_request(soak):
         if len(halted) < 2 or not any("repair is waiting for a leader" in node.log_text() for node in starting):
             return False
         invocation = statuses[halted[0]]["halted"]["invocation"]
-        return capture(cluster.tool, "skip", invocation, "--admin", cluster.admin(halted[0]), "--confirm").returncode == 0
+        return (
+            capture(cluster.tool, "skip", invocation, "--admin", cluster.admin(halted[0]), "--confirm").returncode == 0
+        )
 
     def is_rejected():
         cluster.restart_exited()
@@ -221,7 +246,25 @@ def hung_leader(soak):
     soak.cluster.resume(leader)
 
 
-kinds = {fault.__name__: fault for fault in (
-    kill_leader, frozen_disk, unread_log, wiped_voter, clock_jump, new_address, host_limits, sighup, foreign_requests,
-    snapshot_under_load, corrupt_snapshots, full_disk, edge_commands, careless_client, stuck_call, crashing_request,
-    hung_leader)}
+kinds = {
+    fault.__name__: fault
+    for fault in (
+        kill_leader,
+        frozen_disk,
+        unread_log,
+        wiped_voter,
+        clock_jump,
+        new_address,
+        host_limits,
+        sighup,
+        foreign_requests,
+        snapshot_under_load,
+        corrupt_snapshots,
+        full_disk,
+        edge_commands,
+        careless_client,
+        stuck_call,
+        crashing_request,
+        hung_leader,
+    )
+}

@@ -28,8 +28,10 @@ class NamedHosts(Loopback):
 
     def _write(self):
         with self._file.open("r+") as file:  # Overwrite in place, so that readers never see a truncated file.
-            file.write("127.0.0.1 localhost\n" + "".join(
-                f"127.0.{subnet}.{i} db{i}\n" for i, subnet in enumerate(self._subnets, 1)))
+            file.write(
+                "127.0.0.1 localhost\n"
+                + "".join(f"127.0.{subnet}.{i} db{i}\n" for i, subnet in enumerate(self._subnets, 1))
+            )
 
 
 @contextlib.contextmanager

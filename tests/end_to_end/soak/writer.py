@@ -63,7 +63,7 @@ class Client:
     def check(self, prefix, numbers, expected):
         """Requires each key prefix:number to have the value expected(key)."""
         for first in range(0, len(numbers), 250):
-            keys = [f"{prefix}:{number}" for number in numbers[first:first + 250]]
+            keys = [f"{prefix}:{number}" for number in numbers[first : first + 250]]
             lost = [key for key, value in zip(keys, self.ask("MGET", *keys), strict=True) if value != expected(key)]
             assert not lost, f"acknowledged writes were lost: {lost}"
 

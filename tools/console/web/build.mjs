@@ -15,7 +15,8 @@ const read = (...path) => readFileSync(resolve(...path), "utf8");
 const run = (program, ...args) => execFileSync(program, args, { cwd: work, stdio: "inherit" });
 
 function install() {
-  if (existsSync(resolve(work, "installed.json")) && read(work, "installed.json") === read(source("package-lock.json"))) return;
+  if (existsSync(resolve(work, "installed.json")) && read(work, "installed.json") === read(source("package-lock.json")))
+    return;
   for (const name of ["package.json", "package-lock.json"]) copy(name);
   run("npm", "ci", "--include=dev", "--ignore-scripts", "--no-audit", "--no-fund", "--fetch-retries=1");
   copy("package-lock.json", "installed.json");
@@ -33,19 +34,29 @@ function bundle() {
     entryPoints: ["src/app.tsx", "src/index.html", "src/icon.svg"],
     loader: { ".html": "copy", ".svg": "copy" },
     banner: { js: `/*\n${licenses.join("\n")}*/` },
-    bundle: true, minify: true, write: false, outdir: "dist",
+    bundle: true,
+    minify: true,
+    write: false,
+    outdir: "dist",
   });
-  const branches = outputFiles.map(({ path, contents }) => `
+  const branches = outputFiles.map(
+    ({ path, contents }) => `
   if (name == "${path.split("/").pop()}") {
     static const unsigned char bytes[] = {${contents.join()}};
     return {reinterpret_cast<const char*>(bytes), sizeof bytes};
-  }`);
-  writeFileSync(output, `#include "tools/console/assets.hpp"
+  }`,
+  );
+  writeFileSync(
+    output,
+    `#include "tools/console/assets.hpp"
 std::string_view lockstep::console::asset(std::string_view name) {${branches.join("")}
   return {};
 }
-`);
-  const inputs = ["src", "src/views"].flatMap((folder) => readdirSync(source(folder)).map((name) => `${folder}/${name}`));
+`,
+  );
+  const inputs = ["src", "src/views"].flatMap((folder) =>
+    readdirSync(source(folder)).map((name) => `${folder}/${name}`),
+  );
   const paths = [...inputs, "package-lock.json", "tsconfig.json"].map((name) => source(name).replaceAll(" ", "\\ "));
   writeFileSync(`${output}.d`, `${output}: ${paths.join(" ")}\n`);
 }

@@ -7,13 +7,27 @@ import type { Info, NodeStatus } from "./types";
 
 export class Unauthorized extends Error {}
 
-export interface Progress { verb: string; done: number; total: number }
-interface Job { running?: boolean; waiting?: boolean; progress?: Progress; status: number; output: string; errors: string }
+export interface Progress {
+  verb: string;
+  done: number;
+  total: number;
+}
+interface Job {
+  running?: boolean;
+  waiting?: boolean;
+  progress?: Progress;
+  status: number;
+  output: string;
+  errors: string;
+}
 
 export async function get(path: string, signal?: AbortSignal): Promise<Response> {
   if (/[^ -~]/.test(token())) throw new Unauthorized();
   const timeout = AbortSignal.timeout(10_000); // A suspended node accepts connections, but never replies.
-  const options = { headers: { Authorization: `Bearer ${token()}` }, signal: signal ? AbortSignal.any([signal, timeout]) : timeout };
+  const options = {
+    headers: { Authorization: `Bearer ${token()}` },
+    signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
+  };
   const response = await fetch(path, options).catch(() => {
     throw new Error(`cannot reach ${location.host}; check that the node is running`);
   });
@@ -28,17 +42,24 @@ export function parseExactly(text: string) {
   if (!rawJSON) throw new Error("this browser rounds 64-bit integers; use a browser that supports JSON.rawJSON");
   return JSON.parse(text, (_, value, context?: { source: string }) =>
     typeof value === "number" && (!Number.isSafeInteger(value) || String(value) !== context!.source)
-      ? rawJSON(context!.source) : value);
+      ? rawJSON(context!.source)
+      : value,
+  );
 }
 
 /** Returns a job's result. A nonzero exit status can also mean that states differ or the cluster is unhealthy. */
 function resultOf(query: string, { status, output, errors }: Job) {
-  const failure = () => new Error(errors.trim().replace(/^lockstep: /gm, "") || `the command ended with status ${status}`);
+  const failure = () =>
+    new Error(errors.trim().replace(/^lockstep: /gm, "") || `the command ended with status ${status}`);
   if (query === "messages" || query === "sql") {
     // Status 5 means that a replay could not be checked against the node's hashes.
     if (status !== 0 && status !== 5 && !output) throw failure();
     const remarks = errors.trim().replace(/^(lockstep|note): /gm, "");
-    return { rows: output.split("\n").filter(Boolean).map(parseExactly), warning: status === 0 ? "" : remarks, note: status === 0 ? remarks : "" };
+    return {
+      rows: output.split("\n").filter(Boolean).map(parseExactly),
+      warning: status === 0 ? "" : remarks,
+      note: status === 0 ? remarks : "",
+    };
   }
   if (!output.endsWith("}\n")) throw failure();
   const result = parseExactly(output);
@@ -46,7 +67,12 @@ function resultOf(query: string, { status, output, errors }: Job) {
   return result;
 }
 
-export async function run<T>(query: string, parameters: Parameters, signal: AbortSignal, onPoll?: (job: Job) => void): Promise<T> {
+export async function run<T>(
+  query: string,
+  parameters: Parameters,
+  signal: AbortSignal,
+  onPoll?: (job: Job) => void,
+): Promise<T> {
   const job = crypto.getRandomValues(new Uint32Array(2)).join("-");
   const cancel = () => get(`api/cancel?job=${job}`).catch(() => {}); // The server also ends a job that is not polled.
   signal.addEventListener("abort", cancel);
@@ -107,6 +133,11 @@ export function useQuery<T>(query: string, parameters: Parameters | null): Query
 /** Returns this node's /status, as it was when the view opened. */
 export function useStatus({ mode }: Info): NodeStatus | undefined {
   const [status, set] = useState<NodeStatus>();
-  useEffect(() => { if (mode !== "offline") get("../status").then((response) => response.json()).then(set, () => {}); }, []);
+  useEffect(() => {
+    if (mode !== "offline")
+      get("../status")
+        .then((response) => response.json())
+        .then(set, () => {});
+  }, []);
   return status;
 }

@@ -35,8 +35,14 @@ const views = new Map([
 function SignIn() {
   return (
     <Empty title="Enter the admin token">
-      {token() && <p class="alarm" role="alert">The node rejected the token. The token in the data directory changes when the node restarts.</p>}
-      <p>On the node's host, <code>lockstep ui --admin {location.host}</code> prints a link that includes the token.</p>
+      {token() && (
+        <p class="alarm" role="alert">
+          The node rejected the token. The token in the data directory changes when the node restarts.
+        </p>
+      )}
+      <p>
+        On the node's host, <code>lockstep ui --admin {location.host}</code> prints a link that includes the token.
+      </p>
       <Form submit={(values) => setToken(values.token)}>
         <input name="token" type="password" aria-label="Admin token" size={48} autocomplete="off" autofocus />
         <button class="primary">Sign in</button>
@@ -56,7 +62,9 @@ function Invitation({ name, given }: { name: string; given: Given }) {
     <Empty title="Open this link?">
       <p>It runs a read-only command on the node.</p>
       <pre>{[name, ...Object.entries(given).map(([key, value]) => `${key}: ${value}`)].join("\n")}</pre>
-      <button class="open-link" onClick={() => choose(location.hash)}>Open</button>
+      <button class="open-link" onClick={() => choose(location.hash)}>
+        Open
+      </button>
     </Empty>
   );
 }
@@ -70,26 +78,67 @@ function App() {
   const [info, setInfo] = useState<Info>();
   const [error, setError] = useState<Error>();
   useEffect(() => {
-    get("api/info").then(async (response) => { setInfo(await response.json()); setError(undefined); }).catch(setError);
+    get("api/info")
+      .then(async (response) => {
+        setInfo(await response.json());
+        setError(undefined);
+      })
+      .catch(setError);
   }, [useEvent("token"), name]);
   useEvent("choice");
   if (name === "state" && isChosen()) lastState = location.hash;
   const tabLink = (tab: string) => (tab === "state" && name !== "state" ? lastState : link(tab));
-  const title = (tab: string) => (tab === "cluster" && info?.mode === "offline" ? "Overview" : tab === "sql" ? "SQL" : tab[0].toUpperCase() + tab.slice(1));
+  const title = (tab: string) =>
+    tab === "cluster" && info?.mode === "offline"
+      ? "Overview"
+      : tab === "sql"
+        ? "SQL"
+        : tab[0].toUpperCase() + tab.slice(1);
   document.title = [view && title(view.tab), info?.program, "lockstep"].filter(Boolean).join(" · ");
   return (
     <>
       <header class="top">
-        <a class="brand" href={link("cluster")}><img src="icon.svg" alt="" />lockstep</a>
-        <nav>{["cluster", "failures", "journal", "state", "streams", "links", "sql", "divergence"].map((tab) => <a href={tabLink(tab)} aria-current={view?.tab === tab}>{title(tab)}</a>)}</nav>
-        {info && <span class="note" title={info.data}><b>{info.program}</b> · {info.mode === "member" ? `node ${info.node}` : info.mode} · read-only</span>}
+        <a class="brand" href={link("cluster")}>
+          <img src="icon.svg" alt="" />
+          lockstep
+        </a>
+        <nav>
+          {["cluster", "failures", "journal", "state", "streams", "links", "sql", "divergence"].map((tab) => (
+            <a href={tabLink(tab)} aria-current={view?.tab === tab}>
+              {title(tab)}
+            </a>
+          ))}
+        </nav>
+        {info && (
+          <span class="note" title={info.data}>
+            <b>{info.program}</b> · {info.mode === "member" ? `node ${info.node}` : info.mode} · read-only
+          </span>
+        )}
       </header>
       <main>
-        {error instanceof Unauthorized ? <SignIn />
-          : !info ? (error ? <Notice kind="bad">{sentence(error.message)}</Notice> : <div class="loading" role="status">Connecting <progress /></div>)
-          : !view ? <Empty title="No such page"><p><a href={link("cluster")}>Go to the start page</a></p></Empty>
-          : !isChosen() ? <Invitation name={name} given={given} />
-          : <Boundary key={name}><view.View info={info} given={given} /></Boundary>}
+        {error instanceof Unauthorized ? (
+          <SignIn />
+        ) : !info ? (
+          error ? (
+            <Notice kind="bad">{sentence(error.message)}</Notice>
+          ) : (
+            <div class="loading" role="status">
+              Connecting <progress />
+            </div>
+          )
+        ) : !view ? (
+          <Empty title="No such page">
+            <p>
+              <a href={link("cluster")}>Go to the start page</a>
+            </p>
+          </Empty>
+        ) : !isChosen() ? (
+          <Invitation name={name} given={given} />
+        ) : (
+          <Boundary key={name}>
+            <view.View info={info} given={given} />
+          </Boundary>
+        )}
       </main>
     </>
   );

@@ -12,12 +12,15 @@ export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.sl
 
 /** Shows a timestamp of the journal to the millisecond. Its tooltip has the exact value, which is a valid position. */
 export const Time = ({ time }: { time: string }) => (
-  <time dateTime={time} title={time}>{time.replace("T", " ").replace(/(\.\d{3})\d*Z$/, "$1")}</time>
+  <time dateTime={time} title={time}>
+    {time.replace("T", " ").replace(/(\.\d{3})\d*Z$/, "$1")}
+  </time>
 );
 
 /** Converts nanoseconds since 1970 to the form in which the commands print a timestamp. */
 function timestamp(time_ns: Exact): string {
-  const ns = BigInt(valueText(time_ns)), second = 1_000_000_000n;
+  const ns = BigInt(valueText(time_ns)),
+    second = 1_000_000_000n;
   return new Date(Number(ns / second) * 1000).toISOString().replace("000Z", `${String(ns % second).padStart(9, "0")}Z`);
 }
 
@@ -26,15 +29,25 @@ export function valueText(value: Exact): string {
   if (Array.isArray(value)) return `[${value.map(valueText).join(", ")}]`;
   const text = JSON.stringify(value);
   if (!text.startsWith("{")) return text;
-  const field = ([name, each]: [string, Exact]) => `${/^\w+$/.test(name) ? name : JSON.stringify(name)}: ${valueText(each)}`;
-  return `{${Object.entries(value as object).map(field).join(", ")}}`;
+  const field = ([name, each]: [string, Exact]) =>
+    `${/^\w+$/.test(name) ? name : JSON.stringify(name)}: ${valueText(each)}`;
+  return `{${Object.entries(value as object)
+    .map(field)
+    .join(", ")}}`;
 }
 
 /** Shows the start of a long text, with a button for the rest. */
 export function Code({ text, limit = 200 }: { text: string; limit?: number }) {
   const [isOpen, open] = useState(false);
   if (isOpen || text.length <= limit) return <code>{text}</code>;
-  return <><code>{text.slice(0, limit)}</code> <button class="more" onClick={() => open(true)}>{count(text.length - limit)} more</button></>;
+  return (
+    <>
+      <code>{text.slice(0, limit)}</code>{" "}
+      <button class="more" onClick={() => open(true)}>
+        {count(text.length - limit)} more
+      </button>
+    </>
+  );
 }
 
 const isNested = (value: Exact) => /^[[{]/.test(JSON.stringify(value));
@@ -43,48 +56,107 @@ const isNested = (value: Exact) => /^[[{]/.test(JSON.stringify(value));
 export function Value({ value, name }: { value: Exact; name?: string }) {
   const [isOpen, open] = useState(false);
   const label = name !== undefined && <code class="note">{name}: </code>;
-  const text = valueText(value), parts = isNested(value) ? Object.entries(value as object) : [];
-  if (parts.length === 0 || (text.length <= 200 && !parts.some(([, part]) => isNested(part)))) return <>{label}<Code text={text} /></>;
+  const text = valueText(value),
+    parts = isNested(value) ? Object.entries(value as object) : [];
+  if (parts.length === 0 || (text.length <= 200 && !parts.some(([, part]) => isNested(part))))
+    return (
+      <>
+        {label}
+        <Code text={text} />
+      </>
+    );
   return (
     <details class="nested" onToggle={({ currentTarget }) => open(currentTarget.open)}>
-      <summary>{label}<code>{isOpen ? plural(parts.length, Array.isArray(value) ? "element" : "field") : text.length > 200 ? text.slice(0, 200) + " …" : text}</code></summary>
-      {isOpen && <ul>{parts.map(([key, part]) => <li><Value name={Array.isArray(value) ? `[${key}]` : key} value={part} /></li>)}</ul>}
+      <summary>
+        {label}
+        <code>
+          {isOpen
+            ? plural(parts.length, Array.isArray(value) ? "element" : "field")
+            : text.length > 200
+              ? text.slice(0, 200) + " …"
+              : text}
+        </code>
+      </summary>
+      {isOpen && (
+        <ul>
+          {parts.map(([key, part]) => (
+            <li>
+              <Value name={Array.isArray(value) ? `[${key}]` : key} value={part} />
+            </li>
+          ))}
+        </ul>
+      )}
     </details>
   );
 }
 
 /** Shows an SQL column that holds a message as JSON. */
-export const JsonCell = ({ text }: { text: string | null }) => (text === null ? null : <Value value={parseExactly(text)} />);
+export const JsonCell = ({ text }: { text: string | null }) =>
+  text === null ? null : <Value value={parseExactly(text)} />;
 
-export const actorName = (type: string, key: Exact) => `${type}/${typeof key === "string" && !/[ "\\.[#]/.test(key) ? key : valueText(key)}`;
+export const actorName = (type: string, key: Exact) =>
+  `${type}/${typeof key === "string" && !/[ "\\.[#]/.test(key) ? key : valueText(key)}`;
 
 export const MessageText = ({ message }: { message: Message }) => (
-  <><code class="type">{message.type}</code> {message.fields !== undefined && <Value value={message.fields} />}</>
+  <>
+    <code class="type">{message.type}</code> {message.fields !== undefined && <Value value={message.fields} />}
+  </>
 );
 
 export function ChangeText({ actor, at, change }: { actor: string; at: string; change: Change }) {
-  const side = (text: string | undefined) => (text === undefined ? <code><i>none</i></code> : <Code text={text} />);
+  const side = (text: string | undefined) =>
+    text === undefined ? (
+      <code>
+        <i>none</i>
+      </code>
+    ) : (
+      <Code text={text} />
+    );
   const path = change.path === "" || change.path.startsWith("[") ? actor + change.path : `${actor}.${change.path}`;
   return (
     <>
-      <a href={link("history", { path, to: at })} title="What changed this value?"><code>{change.path}</code></a><code>: </code>
+      <a href={link("history", { path, to: at })} title="What changed this value?">
+        <code>{change.path}</code>
+      </a>
+      <code>: </code>
       <span class="before">{side(change.before_text)}</span> → <span class="after">{side(change.after_text)}</span>
     </>
   );
 }
 
-export const Notice = ({ kind = "", children }: { kind?: "" | "good" | "warning" | "bad"; children: ComponentChildren }) => (
-  <div class={`notice ${kind}`} role={kind === "bad" ? "alert" : "status"}>{children}</div>
+export const Notice = ({
+  kind = "",
+  children,
+}: {
+  kind?: "" | "good" | "warning" | "bad";
+  children: ComponentChildren;
+}) => (
+  <div class={`notice ${kind}`} role={kind === "bad" ? "alert" : "status"}>
+    {children}
+  </div>
 );
 
 export const Empty = ({ title, children }: { title: string; children?: ComponentChildren }) => (
-  <div class="empty"><h3>{title}</h3>{children}</div>
+  <div class="empty">
+    <h3>{title}</h3>
+    {children}
+  </div>
 );
 
 export function Verified({ verification: { verdict, reason = "" } }: { verification: Verification }) {
-  if (verdict === "equal") return <p class="note"><span class="check">✓</span> This replay matches the hashes that the node recorded.</p>;
-  if (verdict === "incomplete") return <p class="note">This replay could not be checked against the node's hashes: {reason}.</p>;
-  return <Notice kind="bad"><b>This replay differs from what the node computed.</b> {sentence(reason)}</Notice>;
+  if (verdict === "equal")
+    return (
+      <p class="note">
+        <span class="check">✓</span> This replay matches the hashes that the node recorded.
+      </p>
+    );
+  if (verdict === "incomplete")
+    return <p class="note">This replay could not be checked against the node's hashes: {reason}.</p>;
+  return (
+    <Notice kind="bad">
+      <b>This replay differs from what the node computed.</b> {sentence(reason)}
+    </Notice>
+  );
 }
 
 /** `target` is the sequence number at which a replay ends, if the view knows it. */
@@ -101,8 +173,13 @@ function Loading({ query, target }: { query: Query<unknown>; target?: number }) 
   return (
     <div class="loading" role="status">
       <span>
-        {query.isWaiting ? "Waiting for other replays" : !progress ? (tenths < 20 ? "Loading" : "Reading the snapshot and the journal")
-          : `${sentence(progress.verb).slice(0, -1)}: ${count(progress.done)}${hasShare ? ` of ${count(end)}` : ""}`}
+        {query.isWaiting
+          ? "Waiting for other replays"
+          : !progress
+            ? tenths < 20
+              ? "Loading"
+              : "Reading the snapshot and the journal"
+            : `${sentence(progress.verb).slice(0, -1)}: ${count(progress.done)}${hasShare ? ` of ${count(end)}` : ""}`}
       </span>
       {hasShare ? <progress key="share" max={end - start} value={progress.done - start} /> : <progress key="unknown" />}
       <span class="note">{Math.floor(tenths / 10)} s</span>
@@ -112,46 +189,120 @@ function Loading({ query, target }: { query: Query<unknown>; target?: number }) 
 }
 
 /** Shows a query's progress, error or result. The previous result stays visible, but dimmed, while the next one loads. */
-export function Result<T>({ query, target, children }: { query: Query<T>; target?: number; children: (data: T) => ComponentChildren }) {
+export function Result<T>({
+  query,
+  target,
+  children,
+}: {
+  query: Query<T>;
+  target?: number;
+  children: (data: T) => ComponentChildren;
+}) {
   const retry = <button onClick={query.retry}>Try again</button>;
   return (
     <section aria-busy={query.state === "loading"}>
       {query.state === "loading" && <Loading query={query} target={target} />}
-      {query.state === "failed" && <Notice kind="bad"><span class="error">{query.error}</span>{retry}</Notice>}
-      {query.state === "cancelled" && <Notice><span>Cancelled.</span>{retry}</Notice>}
+      {query.state === "failed" && (
+        <Notice kind="bad">
+          <span class="error">{query.error}</span>
+          {retry}
+        </Notice>
+      )}
+      {query.state === "cancelled" && (
+        <Notice>
+          <span>Cancelled.</span>
+          {retry}
+        </Notice>
+      )}
       {query.data !== undefined && <div class="result">{children(query.data)}</div>}
     </section>
   );
 }
 
 /** A link that looks like a button. It is disabled without `href`. */
-export const Step = ({ href, title, children }: { href: string | false | undefined; title?: string; children: ComponentChildren }) =>
-  href ? <a class="button" href={href} title={title}>{children}</a> : <span class="button" aria-disabled>{children}</span>;
+export const Step = ({
+  href,
+  title,
+  children,
+}: {
+  href: string | false | undefined;
+  title?: string;
+  children: ComponentChildren;
+}) =>
+  href ? (
+    <a class="button" href={href} title={title}>
+      {children}
+    </a>
+  ) : (
+    <span class="button" aria-disabled>
+      {children}
+    </span>
+  );
 
 /** A form whose fields are named after the view's parameters. The `key` resets the fields when the URL changes. */
-export function Form({ submit, children }: { submit: (values: Record<string, string>) => void; children: ComponentChildren }) {
+export function Form({
+  submit,
+  children,
+}: {
+  submit: (values: Record<string, string>) => void;
+  children: ComponentChildren;
+}) {
   const onSubmit = (event: SubmitEvent) => {
     event.preventDefault();
-    submit(Object.fromEntries([...new FormData(event.target as HTMLFormElement)].map(([name, value]) => [name, String(value).trim()])));
+    submit(
+      Object.fromEntries(
+        [...new FormData(event.target as HTMLFormElement)].map(([name, value]) => [name, String(value).trim()]),
+      ),
+    );
   };
-  return <form class="toolbar" key={location.hash} onSubmit={onSubmit}>{children}</form>;
+  return (
+    <form class="toolbar" key={location.hash} onSubmit={onSubmit}>
+      {children}
+    </form>
+  );
 }
 
-export const Field = ({ label, value, ...rest }: { label: string; name: string; value?: string; placeholder?: string; list?: string; size?: number }) => (
-  <label>{label}<input defaultValue={value} autocomplete="off" spellcheck={false} {...rest} /></label>
+export const Field = ({
+  label,
+  value,
+  ...rest
+}: {
+  label: string;
+  name: string;
+  value?: string;
+  placeholder?: string;
+  list?: string;
+  size?: number;
+}) => (
+  <label>
+    {label}
+    <input defaultValue={value} autocomplete="off" spellcheck={false} {...rest} />
+  </label>
 );
 
 export const Principal = ({ id }: { id: Exact }) =>
-  id === 0 ? null : <a class="badge" href={link("journal", { principal: valueText(id) })} title="List this principal's requests">principal {valueText(id)}</a>;
+  id === 0 ? null : (
+    <a class="badge" href={link("journal", { principal: valueText(id) })} title="List this principal's requests">
+      principal {valueText(id)}
+    </a>
+  );
 
 /** Offers the names that `pattern` captures from the lines of the manifest, for an input with list={id}. */
 export function Suggestions({ id, manifest, pattern }: { id: string; manifest?: Manifest; pattern: RegExp }) {
-  return <datalist id={id}>{namesIn(manifest, pattern).map((name) => <option value={name} />)}</datalist>;
+  return (
+    <datalist id={id}>
+      {namesIn(manifest, pattern).map((name) => (
+        <option value={name} />
+      ))}
+    </datalist>
+  );
 }
 
 /** Matches each line "KEY = VALUE" of the manifest. A name consists of the captured groups, joined with dots. */
 export function namesIn(manifest: Manifest | undefined, pattern: RegExp): string[] {
-  const names = Object.entries(manifest?.properties ?? {}).map(([key, value]) => pattern.exec(`${key} = ${value}`)?.slice(1).join("."));
+  const names = Object.entries(manifest?.properties ?? {}).map(([key, value]) =>
+    pattern.exec(`${key} = ${value}`)?.slice(1).join("."),
+  );
   return [...new Set(names)].filter((name) => name !== undefined);
 }
 
@@ -163,22 +314,66 @@ function controlFields({ type, body }: JournalRecord): Exact {
 }
 
 /** `outcomeOf` adds a column with the outcome of each request. */
-export function RecordTable({ records, marked, outcomeOf }: { records: JournalRecord[]; marked?: number; outcomeOf?: (seq: number) => ComponentChildren }) {
+export function RecordTable({
+  records,
+  marked,
+  outcomeOf,
+}: {
+  records: JournalRecord[];
+  marked?: number;
+  outcomeOf?: (seq: number) => ComponentChildren;
+}) {
   const width = outcomeOf ? "half" : "wide";
   return (
     <table class="records">
-      <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Type</th><th class={width}>Fields</th>{outcomeOf && <th class="half">Outcome</th>}</tr></thead>
+      <thead>
+        <tr>
+          <th class="number">Seq</th>
+          <th>Time (UTC)</th>
+          <th>Actor</th>
+          <th>Type</th>
+          <th class={width}>Fields</th>
+          {outcomeOf && <th class="half">Outcome</th>}
+        </tr>
+      </thead>
       <tbody>
         {records.map((record) => {
           const { seq, time_ns, actor_type, key, principal, type, body } = record;
           const actor = actor_type && actorName(actor_type, key);
           return (
             <tr key={seq} class={seq === marked ? "marked" : actor ? "" : "control"}>
-              <td class="number">{actor ? <a href={link("trace", { at: seq })} title="Show what this message caused">{count(seq)}</a> : count(seq)}</td>
-              <td class="note"><Time time={timestamp(time_ns)} /></td>
-              <td>{actor && <a href={link("state", { path: actor, at: seq })} title="Show the actor after this message"><code>{actor}</code></a>}</td>
-              <td>{actor ? <a href={link("trace", { at: seq })}><code class="type">{type}</code></a> : <code>{type}</code>}</td>
-              <td class={width}><Value value={actor ? body : controlFields(record)} /><Principal id={principal} /></td>
+              <td class="number">
+                {actor ? (
+                  <a href={link("trace", { at: seq })} title="Show what this message caused">
+                    {count(seq)}
+                  </a>
+                ) : (
+                  count(seq)
+                )}
+              </td>
+              <td class="note">
+                <Time time={timestamp(time_ns)} />
+              </td>
+              <td>
+                {actor && (
+                  <a href={link("state", { path: actor, at: seq })} title="Show the actor after this message">
+                    <code>{actor}</code>
+                  </a>
+                )}
+              </td>
+              <td>
+                {actor ? (
+                  <a href={link("trace", { at: seq })}>
+                    <code class="type">{type}</code>
+                  </a>
+                ) : (
+                  <code>{type}</code>
+                )}
+              </td>
+              <td class={width}>
+                <Value value={actor ? body : controlFields(record)} />
+                <Principal id={principal} />
+              </td>
               {outcomeOf && <td class="half outcome">{actor && outcomeOf(seq)}</td>}
             </tr>
           );

@@ -29,8 +29,20 @@ let leader = 0;
 async function standaloneStatus(signal: AbortSignal): Promise<ClusterStatus> {
   const status = await (await get("../status", signal)).json();
   const metrics = await (await get("../metrics", signal)).text();
-  const traffic = await get("../traffic", signal).then((response) => response.json(), () => undefined); // A recovering node has none.
-  const member = { node: 0, admin: "", role: "standalone", notes: [], applied_batch: status.batch_executed, build: status.cluster.build, metrics, traffic };
+  const traffic = await get("../traffic", signal).then(
+    (response) => response.json(),
+    () => undefined,
+  ); // A recovering node has none.
+  const member = {
+    node: 0,
+    admin: "",
+    role: "standalone",
+    notes: [],
+    applied_batch: status.batch_executed,
+    build: status.cluster.build,
+    metrics,
+    traffic,
+  };
   return { healthy: status.ready, reason: status.not_ready, alerts: status.alerts, leader: 0, members: [member] };
 }
 
@@ -39,11 +51,13 @@ function noteEvents(status: ClusterStatus) {
   for (const member of status.members) {
     const before = monitor.status?.members.find(({ node }) => node === member.node);
     if (!before || member.node === 0) continue;
-    if (!before.error !== !member.error) note(`Node ${member.node} is ${member.error ? "unreachable" : "reachable again"}.`);
+    if (!before.error !== !member.error)
+      note(`Node ${member.node} is ${member.error ? "unreachable" : "reachable again"}.`);
     if (!before.fenced_at && member.fenced_at) note(`Node ${member.node} diverged and has stopped executing.`);
   }
   const now = status.members.find(({ role, error }) => role === "leader" && !error);
-  if (now && leader !== 0 && now.node !== leader) note(`Leadership moved from node ${leader} to node ${now.node} in term ${now.term}.`);
+  if (now && leader !== 0 && now.node !== leader)
+    note(`Leadership moved from node ${leader} to node ${now.node} in term ${now.term}.`);
   leader = now?.node ?? leader;
 }
 
@@ -55,7 +69,8 @@ function pointsOf({ members }: ClusterStatus): Point[] {
   for (const { node, traffic } of members) {
     for (const { time_s, rate, p50_s, p99_s } of traffic?.seconds ?? []) {
       const point = points.get(number(time_s)) ?? { timeS: number(time_s), rates: new Map(), p50Ms: null, p99Ms: null };
-      if (number(rate) > Math.max(0, ...point.rates.values())) Object.assign(point, { p50Ms: milliseconds(p50_s), p99Ms: milliseconds(p99_s) });
+      if (number(rate) > Math.max(0, ...point.rates.values()))
+        Object.assign(point, { p50Ms: milliseconds(p50_s), p99Ms: milliseconds(p99_s) });
       point.rates.set(node, number(rate));
       points.set(point.timeS, point);
     }
@@ -71,9 +86,13 @@ export async function watch(info: Info, signal: AbortSignal) {
     const pause = new Promise((resolve) => setTimeout(resolve, 1000));
     try {
       if (!document.hidden) {
-        const status = await (info.mode === "member" ? run<ClusterStatus>("cluster", {}, signal) : standaloneStatus(signal));
+        const status = await (info.mode === "member"
+          ? run<ClusterStatus>("cluster", {}, signal)
+          : standaloneStatus(signal));
         monitor.points = pointsOf(status);
-        monitor.metrics = new Map(status.members.flatMap(({ node, metrics }) => (metrics ? [[node, parseMetrics(metrics)] as const] : [])));
+        monitor.metrics = new Map(
+          status.members.flatMap(({ node, metrics }) => (metrics ? [[node, parseMetrics(metrics)] as const] : [])),
+        );
         noteEvents(status);
         monitor.status = status;
         monitor.hashes = await run<HashList>("hashes", {}, signal);

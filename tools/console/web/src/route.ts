@@ -24,10 +24,14 @@ export function choose(hash: string) {
 
 export const isChosen = () => ["", "#", "#/", link("cluster"), ...chosen()].includes(location.hash);
 
-addEventListener("click", ({ target }) => {
-  const anchor = (target as Element).closest("a[href^='#']");
-  if (anchor) choose(new URL(anchor.getAttribute("href")!, location.href).hash);
-}, { capture: true });
+addEventListener(
+  "click",
+  ({ target }) => {
+    const anchor = (target as Element).closest("a[href^='#']");
+    if (anchor) choose(new URL(anchor.getAttribute("href")!, location.href).hash);
+  },
+  { capture: true },
+);
 
 export function navigate(address: string) {
   choose(new URL(address, location.href).hash);

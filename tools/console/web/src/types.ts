@@ -14,15 +14,30 @@ export interface Info {
   has_bundle: boolean;
 }
 
-export interface Position { batch: number; seq: number; time: string; ends_batch: boolean; invocation?: string }
+export interface Position {
+  batch: number;
+  seq: number;
+  time: string;
+  ends_batch: boolean;
+  invocation?: string;
+}
 export interface Range {
   positions: { first: Position; last: Position; snapshots: Position[] };
   releases: { release: number; activated_seq?: number; activated_time?: string }[];
 }
-export interface Manifest { properties: Record<string, string> }
+export interface Manifest {
+  properties: Record<string, string>;
+}
 /** The lines of a command's output. `warning` and `note` are what it wrote to stderr, if it failed or succeeded. */
-export interface Rows<T> { rows: T[]; warning: string; note: string }
-export interface Verification { verdict: "equal" | "diverged" | "incomplete"; reason?: string }
+export interface Rows<T> {
+  rows: T[];
+  warning: string;
+  note: string;
+}
+export interface Verification {
+  verdict: "equal" | "diverged" | "incomplete";
+  reason?: string;
+}
 
 export interface Member {
   node: number;
@@ -40,13 +55,27 @@ export interface Member {
   traffic?: { seconds: { time_s: Exact; rate: Exact; p50_s: Exact; p99_s: Exact }[] };
 }
 export interface NodeStatus {
-  stuck_calls?: { count: number; first: { id: string; request: string; handler: string; trap: string; attempts: number }[] };
+  stuck_calls?: {
+    count: number;
+    first: { id: string; request: string; handler: string; trap: string; attempts: number }[];
+  };
   halted?: { description: string };
   upgrade?: { phase: string; reason: string };
 }
-export interface ClusterStatus { healthy: boolean; reason: string; alerts: string[]; leader: number; members: Member[] }
+export interface ClusterStatus {
+  healthy: boolean;
+  reason: string;
+  alerts: string[];
+  leader: number;
+  members: Member[];
+}
 
-export interface Checkpoint { root: string; effects: string; chain: string; agreement: "equal" | "differs" | "alone" }
+export interface Checkpoint {
+  root: string;
+  effects: string;
+  chain: string;
+  agreement: "equal" | "differs" | "alone";
+}
 export interface HashList {
   /** Why the replicas could not be compared completely. */
   reason?: string;
@@ -66,11 +95,27 @@ export interface JournalRecord {
 }
 
 /** The columns of the table `requests` that tell what became of a request. `reply` is JSON. */
-export interface RequestOutcome { seq: number; outcome: string; reply_type: string | null; reply: string | null }
+export interface RequestOutcome {
+  seq: number;
+  outcome: string;
+  reply_type: string | null;
+  reply: string | null;
+}
 
-export interface Message { type: string; fields?: Exact }
-export interface Change { path: string; before_text?: string; after_text?: string }
-export interface Timer { deadline?: string; session?: number; message: Message }
+export interface Message {
+  type: string;
+  fields?: Exact;
+}
+export interface Change {
+  path: string;
+  before_text?: string;
+  after_text?: string;
+}
+export interface Timer {
+  deadline?: string;
+  session?: number;
+  message: Message;
+}
 export interface Invocation {
   id: string;
   kind: string;
@@ -96,7 +141,11 @@ export interface Trace {
   note?: string;
   verification: Verification;
 }
-export interface Blame { invocations: Invocation[]; to: Position; verification: Verification }
+export interface Blame {
+  invocations: Invocation[];
+  to: Position;
+  verification: Verification;
+}
 
 export interface StatePage {
   source: { position: Position; pending_work: string; verification: Verification };
@@ -109,8 +158,16 @@ export interface StatePage {
   entries: StateEntry[];
   columns?: { name: string; type: string }[];
 }
-export interface StateCell { size: number; text: string }
-export interface StateEntry extends StateCell { name: string; path: string | null; type: string; cells?: StateCell[] }
+export interface StateCell {
+  size: number;
+  text: string;
+}
+export interface StateEntry extends StateCell {
+  name: string;
+  path: string | null;
+  type: string;
+  cells?: StateCell[];
+}
 
 export interface Difference {
   kind: string;
@@ -119,7 +176,11 @@ export interface Difference {
   b: string;
   stores: { function: string; file: string; line: number }[];
 }
-export interface Replica { path: string; node: number; reproduced: boolean }
+export interface Replica {
+  path: string;
+  node: number;
+  reproduced: boolean;
+}
 export interface Bisection {
   cause: "none" | "journal" | "handler" | "memory" | "unknown";
   a: Replica;

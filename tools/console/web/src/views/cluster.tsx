@@ -10,15 +10,19 @@ import type { ClusterStatus, HashList, Info, Member, Position, Range } from "../
 import { HashRows } from "./hashes";
 
 const colors = ["#2f6fde", "#d9822b", "#1f9d6b", "#9a5fd0", "#c94f7c", "#2aa5b8", "#8a8f2c"];
-const nodeName = ({ node, admin, role }: Member) => (node !== 0 ? `Node ${node}` : role === "standalone" ? "This node" : admin);
+const nodeName = ({ node, admin, role }: Member) =>
+  node !== 0 ? `Node ${node}` : role === "standalone" ? "This node" : admin;
 
 function Members({ status, info }: { status: ClusterStatus; info: Info }) {
   return (
     <table class="members">
       <thead>
         <tr>
-          <th>Node</th><th>Role</th>
-          {["Term", "Committed batch", "Applied batch", "Batches not yet stored"].map((title) => <th class="number">{title}</th>)}
+          <th>Node</th>
+          <th>Role</th>
+          {["Term", "Committed batch", "Applied batch", "Batches not yet stored"].map((title) => (
+            <th class="number">{title}</th>
+          ))}
           <th class="wide">Notes</th>
         </tr>
       </thead>
@@ -28,9 +32,19 @@ function Members({ status, info }: { status: ClusterStatus; info: Info }) {
           const role = error && admin ? "unreachable" : fenced_at ? "fenced" : member.role;
           return (
             <tr key={node || admin}>
-              <td>{admin && node !== info.node ? <a href={`${admin.includes("//") ? admin : "http://" + admin}/ui/`}>{nodeName(member)}</a> : <b>{nodeName(member)}</b>}</td>
-              <td><span class={`badge ${role}`}>{role}</span></td>
-              {[member.term, member.committed_batch, member.applied_batch, member.lag].map((n) => <td class="number">{count(n)}</td>)}
+              <td>
+                {admin && node !== info.node ? (
+                  <a href={`${admin.includes("//") ? admin : "http://" + admin}/ui/`}>{nodeName(member)}</a>
+                ) : (
+                  <b>{nodeName(member)}</b>
+                )}
+              </td>
+              <td>
+                <span class={`badge ${role}`}>{role}</span>
+              </td>
+              {[member.term, member.committed_batch, member.applied_batch, member.lag].map((n) => (
+                <td class="number">{count(n)}</td>
+              ))}
               <td class="wide note">{[error, ...notes].map((text) => text && <div>{text}</div>)}</td>
             </tr>
           );
@@ -46,14 +60,29 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
   return (
     <>
       <table>
-        <thead><tr><th class="wide">Type</th>{["Actors", "Messages", "Traps", "Highest memory use"].map((title) => <th class="number">{title}</th>)}</tr></thead>
+        <thead>
+          <tr>
+            <th class="wide">Type</th>
+            {["Actors", "Messages", "Traps", "Highest memory use"].map((title) => (
+              <th class="number">{title}</th>
+            ))}
+          </tr>
+        </thead>
         <tbody>
           {[...samples(metrics, "lockstep_actors")].map(([type, actors]) => (
             <tr>
-              <td class="wide"><a href={link("state", { path: type })}><code>{type}</code></a></td>
+              <td class="wide">
+                <a href={link("state", { path: type })}>
+                  <code>{type}</code>
+                </a>
+              </td>
               <td class="number">{count(actors)}</td>
               <td class="number">{count(of("lockstep_actor_messages_total", type))}</td>
-              <td class={`number ${of("lockstep_actor_traps_total", type) ? "alarm" : ""}`}><a class="value" href={link("failures", { actor: type })}>{count(of("lockstep_actor_traps_total", type))}</a></td>
+              <td class={`number ${of("lockstep_actor_traps_total", type) ? "alarm" : ""}`}>
+                <a class="value" href={link("failures", { actor: type })}>
+                  {count(of("lockstep_actor_traps_total", type))}
+                </a>
+              </td>
               <td class="number">{count(100 * (of("lockstep_arena_fullest_ratio", type) ?? 0))} %</td>
             </tr>
           ))}
@@ -61,8 +90,20 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
       </table>
       <p class="note traps">
         {traps.length === 0 ? "No handler has failed" : "Traps (failed handlers): "}
-        {traps.map(([kind, total], i) => <>{i > 0 && ", "}<a href={link("failures", { text: kind })}>{count(total)} {kind}</a></>)} since the node started.{" "}
-        <a href={link("failures")}>{plural(of("lockstep_calls_stuck", "") ?? 0, "stuck call")}, {plural(of("lockstep_skipped_crashes", "") ?? 0, "skipped crash", "es")}</a>.
+        {traps.map(([kind, total], i) => (
+          <>
+            {i > 0 && ", "}
+            <a href={link("failures", { text: kind })}>
+              {count(total)} {kind}
+            </a>
+          </>
+        ))}{" "}
+        since the node started.{" "}
+        <a href={link("failures")}>
+          {plural(of("lockstep_calls_stuck", "") ?? 0, "stuck call")},{" "}
+          {plural(of("lockstep_skipped_crashes", "") ?? 0, "skipped crash", "es")}
+        </a>
+        .
       </p>
     </>
   );
@@ -72,37 +113,86 @@ function Releases({ releases }: Range) {
   return (
     <ul class="events releases">
       {releases.toReversed().map(({ release, activated_seq, activated_time }) => (
-        <li>Release {release}{activated_seq && <> since <a href={link("journal", { from: activated_seq })}>message {count(activated_seq)}</a> <span class="note"><Time time={activated_time!} /> UTC</span></>}</li>
+        <li>
+          Release {release}
+          {activated_seq && (
+            <>
+              {" "}
+              since <a href={link("journal", { from: activated_seq })}>message {count(activated_seq)}</a>{" "}
+              <span class="note">
+                <Time time={activated_time!} /> UTC
+              </span>
+            </>
+          )}
+        </li>
       ))}
     </ul>
   );
 }
 
-function BackupsAndReleases({ status, metrics, info }: { status: ClusterStatus; metrics: Map<number, Metrics>; info: Info }) {
+function BackupsAndReleases({
+  status,
+  metrics,
+  info,
+}: {
+  status: ClusterStatus;
+  metrics: Map<number, Metrics>;
+  info: Info;
+}) {
   const of = (node: number, name: string) => samples(metrics.get(node), name).get("");
-  const range = useQuery<Range>("range", {}), release = of(info.node, "lockstep_release");
-  useEffect(() => { if (range.data) range.retry(); }, [release]);
+  const range = useQuery<Range>("range", {}),
+    release = of(info.node, "lockstep_release");
+  useEffect(() => {
+    if (range.data) range.retry();
+  }, [release]);
   const upgrade = useStatus(info)?.upgrade;
   const members = status.members.filter(({ node }) => metrics.has(node));
   return (
     <>
       <table class="backups">
-        <thead><tr><th>Node</th><th class="number">Release</th><th>Build</th><th class="number">Newest snapshot</th><th class="wide">Backup</th></tr></thead>
+        <thead>
+          <tr>
+            <th>Node</th>
+            <th class="number">Release</th>
+            <th>Build</th>
+            <th class="number">Newest snapshot</th>
+            <th class="wide">Backup</th>
+          </tr>
+        </thead>
         <tbody>
           {members.map((member) => {
-            const lagS = of(member.node, "lockstep_backup_lag_seconds"), snapshot = of(member.node, "lockstep_snapshot_batch");
+            const lagS = of(member.node, "lockstep_backup_lag_seconds"),
+              snapshot = of(member.node, "lockstep_snapshot_batch");
             return (
               <tr key={member.node}>
-                <td>{nodeName(member)}</td><td class="number">{count(of(member.node, "lockstep_release"))}</td><td><code>{member.build}</code></td>
+                <td>{nodeName(member)}</td>
+                <td class="number">{count(of(member.node, "lockstep_release"))}</td>
+                <td>
+                  <code>{member.build}</code>
+                </td>
                 <td class="number">{snapshot ? `batch ${count(snapshot)}` : "none"}</td>
-                <td class="wide">{lagS === undefined ? <span class="note">none</span> : <span class={`badge ${lagS < 60 ? "good" : "bad"}`}>{lagS.toFixed(1)} s behind</span>}</td>
+                <td class="wide">
+                  {lagS === undefined ? (
+                    <span class="note">none</span>
+                  ) : (
+                    <span class={`badge ${lagS < 60 ? "good" : "bad"}`}>{lagS.toFixed(1)} s behind</span>
+                  )}
+                </td>
               </tr>
             );
           })}
         </tbody>
       </table>
-      {members.every(({ node }) => of(node, "lockstep_backup_lag_seconds") === undefined) && <p class="note">No backup is running. <code>lockstep backup run</code> starts one.</p>}
-      {upgrade && upgrade.phase !== "idle" && <p class="note">The latest upgrade is {upgrade.phase}. {upgrade.reason && sentence(upgrade.reason)}</p>}
+      {members.every(({ node }) => of(node, "lockstep_backup_lag_seconds") === undefined) && (
+        <p class="note">
+          No backup is running. <code>lockstep backup run</code> starts one.
+        </p>
+      )}
+      {upgrade && upgrade.phase !== "idle" && (
+        <p class="note">
+          The latest upgrade is {upgrade.phase}. {upgrade.reason && sentence(upgrade.reason)}
+        </p>
+      )}
       {range.data && range.data.releases.some(({ activated_seq }) => activated_seq) && <Releases {...range.data} />}
     </>
   );
@@ -116,11 +206,30 @@ function LiveCluster({ info }: { info: Info }) {
     return () => controller.abort();
   }, []);
   const { status, hashes, error, points, events, metrics } = monitor;
-  const failure = error && <Notice kind="bad">{sentence(error)} The console keeps trying.{status && " The values below are out of date."}</Notice>;
-  if (!status) return failure || <div class="loading" role="status">Contacting the nodes <progress /></div>;
-  const rates = status.members.filter(({ node, role }) => node !== 0 || role === "standalone").map((member, i): Line => (
-    { label: nodeName(member), color: colors[i % colors.length], value: (point) => point.rates.get(member.node) }));
-  const latencies: Line[] = [{ label: "p50", color: colors[5], value: ({ p50Ms }) => p50Ms }, { label: "p99", color: colors[4], value: ({ p99Ms }) => p99Ms }];
+  const failure = error && (
+    <Notice kind="bad">
+      {sentence(error)} The console keeps trying.{status && " The values below are out of date."}
+    </Notice>
+  );
+  if (!status)
+    return (
+      failure || (
+        <div class="loading" role="status">
+          Contacting the nodes <progress />
+        </div>
+      )
+    );
+  const rates = status.members
+    .filter(({ node, role }) => node !== 0 || role === "standalone")
+    .map((member, i): Line => ({
+      label: nodeName(member),
+      color: colors[i % colors.length],
+      value: (point) => point.rates.get(member.node),
+    }));
+  const latencies: Line[] = [
+    { label: "p50", color: colors[5], value: ({ p50Ms }) => p50Ms },
+    { label: "p99", color: colors[4], value: ({ p99Ms }) => p99Ms },
+  ];
   const nameOf = (source: string) => {
     const member = status.members.find(({ admin, role }) => admin === source || role === "standalone");
     return member ? nodeName(member) : source;
@@ -129,14 +238,39 @@ function LiveCluster({ info }: { info: Info }) {
   const isAlone = info.mode === "member" && info.replicas.length === 0;
   return (
     <>
-      {failure || (isAlone ? <Notice>To see every member, list their admin addresses in <code>[admin] members</code>.</Notice>
-        : !status.healthy ? <Notice kind="bad"><span><b>Unhealthy:</b> {status.reason}.</span></Notice>
-        : status.alerts.length > 0 ? null
-        : info.mode === "standalone" ? <Notice kind="good"><span><b>Ready.</b> This node has no replicas.</span></Notice>
-        : <Notice kind={missing ? "warning" : "good"}>
-            <span><b>{missing ? "Degraded." : "Healthy."}</b> Node {status.leader} leads and has a quorum.{missing > 0 && ` ${plural(missing, "member")} cannot be reached.`}</span>
-          </Notice>)}
-      {status.alerts.map((alert) => <Notice kind="warning"><span><b>Alert:</b> {alert}.</span><a href={link("failures")}>Show the failures</a></Notice>)}
+      {failure ||
+        (isAlone ? (
+          <Notice>
+            To see every member, list their admin addresses in <code>[admin] members</code>.
+          </Notice>
+        ) : !status.healthy ? (
+          <Notice kind="bad">
+            <span>
+              <b>Unhealthy:</b> {status.reason}.
+            </span>
+          </Notice>
+        ) : status.alerts.length > 0 ? null : info.mode === "standalone" ? (
+          <Notice kind="good">
+            <span>
+              <b>Ready.</b> This node has no replicas.
+            </span>
+          </Notice>
+        ) : (
+          <Notice kind={missing ? "warning" : "good"}>
+            <span>
+              <b>{missing ? "Degraded." : "Healthy."}</b> Node {status.leader} leads and has a quorum.
+              {missing > 0 && ` ${plural(missing, "member")} cannot be reached.`}
+            </span>
+          </Notice>
+        ))}
+      {status.alerts.map((alert) => (
+        <Notice kind="warning">
+          <span>
+            <b>Alert:</b> {alert}.
+          </span>
+          <a href={link("failures")}>Show the failures</a>
+        </Notice>
+      ))}
       <div class={error ? "stale" : ""}>
         <Members status={status} info={info} />
         <div class="columns">
@@ -146,11 +280,20 @@ function LiveCluster({ info }: { info: Info }) {
         <h2>Checkpoint hashes</h2>
         {hashes && <HashRows list={hashes} nameOf={nameOf} />}
         <div class="columns">
-          <div><h2>Actors</h2><Actors metrics={metrics.get(status.leader) ?? metrics.get(info.node)} /></div>
+          <div>
+            <h2>Actors</h2>
+            <Actors metrics={metrics.get(status.leader) ?? metrics.get(info.node)} />
+          </div>
           <div>
             <h2>Events</h2>
             {events.length === 0 && <p class="note">No change of leader or member since this page opened.</p>}
-            <ul class="events">{events.map(({ time, text }) => <li><span class="note">{time.toISOString().slice(11, 19)} UTC</span> {text}</li>)}</ul>
+            <ul class="events">
+              {events.map(({ time, text }) => (
+                <li>
+                  <span class="note">{time.toISOString().slice(11, 19)} UTC</span> {text}
+                </li>
+              ))}
+            </ul>
           </div>
         </div>
         <h2>Backups and releases</h2>
@@ -165,26 +308,53 @@ function Directories() {
   const hashes = useQuery<HashList>("hashes", {});
   const row = (name: string, { seq, batch, time }: Position) => (
     <tr>
-      <td>{name}</td><td class="number"><a href={link("state", { at: seq })}>{count(seq)}</a></td>
-      <td class="number">{count(batch)}</td><td class="wide note">{batch > 0 && <Time time={time} />}</td>
+      <td>{name}</td>
+      <td class="number">
+        <a href={link("state", { at: seq })}>{count(seq)}</a>
+      </td>
+      <td class="number">{count(batch)}</td>
+      <td class="wide note">{batch > 0 && <Time time={time} />}</td>
     </tr>
   );
   return (
     <>
       <h2>Journal</h2>
       <Result query={range}>
-        {({ positions: { first, last, snapshots } }) => last.batch === 0 ? <Empty title="The journal is empty" /> : (
-          <table>
-            <thead><tr><th>Position</th><th class="number">Seq</th><th class="number">Batch</th><th class="wide">Time (UTC)</th></tr></thead>
-            <tbody>{row("Start", first)}{snapshots.map((each) => row("Snapshot", each))}{row("End", last)}</tbody>
-          </table>
-        )}
+        {({ positions: { first, last, snapshots } }) =>
+          last.batch === 0 ? (
+            <Empty title="The journal is empty" />
+          ) : (
+            <table>
+              <thead>
+                <tr>
+                  <th>Position</th>
+                  <th class="number">Seq</th>
+                  <th class="number">Batch</th>
+                  <th class="wide">Time (UTC)</th>
+                </tr>
+              </thead>
+              <tbody>
+                {row("Start", first)}
+                {snapshots.map((each) => row("Snapshot", each))}
+                {row("End", last)}
+              </tbody>
+            </table>
+          )
+        }
       </Result>
-      {range.data && <><h2>Releases</h2><Releases {...range.data} /></>}
+      {range.data && (
+        <>
+          <h2>Releases</h2>
+          <Releases {...range.data} />
+        </>
+      )}
       <h2>Checkpoint hashes</h2>
-      <Result query={hashes}>{(list) => <HashRows list={list} nameOf={(path) => path.split("/").filter(Boolean).pop() ?? path} />}</Result>
+      <Result query={hashes}>
+        {(list) => <HashRows list={list} nameOf={(path) => path.split("/").filter(Boolean).pop() ?? path} />}
+      </Result>
     </>
   );
 }
 
-export const Cluster = ({ info }: { info: Info }) => (info.mode === "offline" ? <Directories /> : <LiveCluster info={info} />);
+export const Cluster = ({ info }: { info: Info }) =>
+  info.mode === "offline" ? <Directories /> : <LiveCluster info={info} />;

@@ -19,23 +19,50 @@ function StuckCalls({ info }: { info: Info }) {
   const status = useStatus(info);
   const { count: total = 0, first = [] } = status?.stuck_calls ?? {};
   if (info.mode === "offline")
-    return <p class="note"><a href={link("sql", { query: "select * from lockstep_timers where kind = 'call'" })}>List the stuck calls in the last state</a></p>;
+    return (
+      <p class="note">
+        <a href={link("sql", { query: "select * from lockstep_timers where kind = 'call'" })}>
+          List the stuck calls in the last state
+        </a>
+      </p>
+    );
   if (total === 0) return <p class="note">{status ? "No call is stuck." : "Asking the node."}</p>;
   return (
     <>
       <table class="stuck">
-        <thead><tr><th>Call</th><th>Request</th><th>Handler</th><th class="wide">Trap</th><th class="number">Attempts</th></tr></thead>
+        <thead>
+          <tr>
+            <th>Call</th>
+            <th>Request</th>
+            <th>Handler</th>
+            <th class="wide">Trap</th>
+            <th class="number">Attempts</th>
+          </tr>
+        </thead>
         <tbody>
           {first.map(({ id, request, handler, trap, attempts }) => (
             <tr key={id}>
-              <td><a href={link("state", { path: id.replace(/#\d+$/, "") })}><code>{id}</code></a></td>
-              <td><code class="type">{request}</code></td><td><code>{handler}()</code></td>
-              <td class="wide trap">{trap}</td><td class="number">{count(attempts)}</td>
+              <td>
+                <a href={link("state", { path: id.replace(/#\d+$/, "") })}>
+                  <code>{id}</code>
+                </a>
+              </td>
+              <td>
+                <code class="type">{request}</code>
+              </td>
+              <td>
+                <code>{handler}()</code>
+              </td>
+              <td class="wide trap">{trap}</td>
+              <td class="number">{count(attempts)}</td>
             </tr>
           ))}
         </tbody>
       </table>
-      <p class="note">{total > first.length && `These are ${first.length} of ${count(total)} stuck calls. `}Remove the cause, or see <code>lockstep resolve --help</code>.</p>
+      <p class="note">
+        {total > first.length && `These are ${first.length} of ${count(total)} stuck calls. `}Remove the cause, or see{" "}
+        <code>lockstep resolve --help</code>.
+      </p>
     </>
   );
 }
@@ -46,13 +73,29 @@ function Skips() {
     <Result query={query}>
       {({ rows }) => {
         const skips = rows.filter(({ type }) => type === "skip").toReversed();
-        return skips.length === 0 ? <p class="note">The journal has no skipped handler call.</p> : (
+        return skips.length === 0 ? (
+          <p class="note">The journal has no skipped handler call.</p>
+        ) : (
           <table class="skips">
-            <thead><tr><th class="number">Seq</th><th class="wide">Skipped handler call</th></tr></thead>
+            <thead>
+              <tr>
+                <th class="number">Seq</th>
+                <th class="wide">Skipped handler call</th>
+              </tr>
+            </thead>
             <tbody>
               {skips.map(({ seq, body }) => {
                 const { invocation } = body as { invocation: string };
-                return <tr key={seq}><td class="number">{count(seq)}</td><td class="wide"><a href={link("trace", { at: invocation })}><code>{invocation}</code></a></td></tr>;
+                return (
+                  <tr key={seq}>
+                    <td class="number">{count(seq)}</td>
+                    <td class="wide">
+                      <a href={link("trace", { at: invocation })}>
+                        <code>{invocation}</code>
+                      </a>
+                    </td>
+                  </tr>
+                );
               })}
             </tbody>
           </table>
@@ -73,10 +116,22 @@ export function Failures({ info, given: { actor, text, to, skip } }: { info: Inf
   ];
   return (
     <>
-      {halted && <Notice kind="bad"><span><b>The node is halted:</b> {halted.description} crashes the program.</span></Notice>}
+      {halted && (
+        <Notice kind="bad">
+          <span>
+            <b>The node is halted:</b> {halted.description} crashes the program.
+          </span>
+        </Notice>
+      )}
       <div class="columns">
-        <div><h2>Stuck calls</h2><StuckCalls info={info} /></div>
-        <div><h2>Skips</h2><Skips /></div>
+        <div>
+          <h2>Stuck calls</h2>
+          <StuckCalls info={info} />
+        </div>
+        <div>
+          <h2>Skips</h2>
+          <Skips />
+        </div>
       </div>
       <h2>Failed requests</h2>
       <Form submit={(values) => go("failures", values)}>
@@ -86,27 +141,58 @@ export function Failures({ info, given: { actor, text, to, skip } }: { info: Inf
         {(actor || text) && <a href={link("failures")}>Clear</a>}
         <Suggestions id="actors" manifest={manifest} pattern={/^actor ([^\s:]+) =/} />
       </Form>
-      <Search<FailedRequest> key={location.hash} table={{ requests: "yes" }} page={{ to, skip }} nothing="No failed requests"
+      <Search<FailedRequest>
+        key={location.hash}
+        table={{ requests: "yes" }}
+        page={{ to, skip }}
+        nothing="No failed requests"
         select={`select * from requests where ${conditions.filter(Boolean).join(" and ")} order by seq desc`}
-        linkTo={(page) => link("failures", { actor, text, ...page })}>
+        linkTo={(page) => link("failures", { actor, text, ...page })}
+      >
         {(rows) => (
           <table class="failures">
-            <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Actor</th><th>Request</th><th>Outcome</th></tr></thead>
+            <thead>
+              <tr>
+                <th class="number">Seq</th>
+                <th>Time (UTC)</th>
+                <th>Actor</th>
+                <th>Request</th>
+                <th>Outcome</th>
+              </tr>
+            </thead>
             <tbody>
               {rows.map(({ seq, time, principal, actor_type, actor, type, fields, ...outcome }) => (
                 <tr key={seq}>
-                  <td class="number"><a href={link("trace", { at: seq })} title="Show what this message caused">{count(seq)}</a></td>
-                  <td class="note"><Time time={time} /></td>
-                  <td><a href={link("state", { path: actorName(actor_type, actor), at: seq })}><code>{actorName(actor_type, actor)}</code></a></td>
-                  <td class="half"><code class="type">{type}</code> <JsonCell text={fields} /><Principal id={principal} /></td>
-                  <td class="half"><Outcome {...outcome} /></td>
+                  <td class="number">
+                    <a href={link("trace", { at: seq })} title="Show what this message caused">
+                      {count(seq)}
+                    </a>
+                  </td>
+                  <td class="note">
+                    <Time time={time} />
+                  </td>
+                  <td>
+                    <a href={link("state", { path: actorName(actor_type, actor), at: seq })}>
+                      <code>{actorName(actor_type, actor)}</code>
+                    </a>
+                  </td>
+                  <td class="half">
+                    <code class="type">{type}</code> <JsonCell text={fields} />
+                    <Principal id={principal} />
+                  </td>
+                  <td class="half">
+                    <Outcome {...outcome} />
+                  </td>
                 </tr>
               ))}
             </tbody>
           </table>
         )}
       </Search>
-      <p class="note">Counts of traps also include queries and timers, which are not requests in the journal. The node's log has those.</p>
+      <p class="note">
+        Counts of traps also include queries and timers, which are not requests in the journal. The node's log has
+        those.
+      </p>
     </>
   );
 }

@@ -8,19 +8,41 @@ import { Breadcrumbs } from "./state";
 const pageSize = 25;
 const maxChanges = 10;
 
-function Row({ path, invocation: { id, time, actor, kind, message, changes, request, cause, created, stopped } }: { path: string; invocation: Invocation }) {
+function Row({
+  path,
+  invocation: { id, time, actor, kind, message, changes, request, cause, created, stopped },
+}: {
+  path: string;
+  invocation: Invocation;
+}) {
   return (
     <tr>
-      <td class="number"><a href={link("trace", { at: request?.seq ?? id })} title="Show all handler calls of this request or timer">{request ? count(request.seq) : "timer"}</a></td>
-      <td><a class="note" href={link("state", { path, at: id })} title="Show the value after this change"><Time time={time} /></a></td>
+      <td class="number">
+        <a href={link("trace", { at: request?.seq ?? id })} title="Show all handler calls of this request or timer">
+          {request ? count(request.seq) : "timer"}
+        </a>
+      </td>
+      <td>
+        <a class="note" href={link("state", { path, at: id })} title="Show the value after this change">
+          <Time time={time} />
+        </a>
+      </td>
       <td class="half">
         {(created || stopped) && <div class="note">The actor is {stopped ? "deleted" : "new"}.</div>}
-        {changes.slice(0, maxChanges).map((change) => <div><ChangeText actor={actor} at={id} change={change} /></div>)}
+        {changes.slice(0, maxChanges).map((change) => (
+          <div>
+            <ChangeText actor={actor} at={id} change={change} />
+          </div>
+        ))}
         {changes.length > maxChanges && <div class="note">and {count(changes.length - maxChanges)} more</div>}
       </td>
       <td class="half">
         <MessageText message={message} />
-        {cause && kind !== "request" && kind !== "timer" && <div class="note">started when <code>{cause.actor}</code> received <MessageText message={cause.message} /></div>}
+        {cause && kind !== "request" && kind !== "timer" && (
+          <div class="note">
+            started when <code>{cause.actor}</code> received <MessageText message={cause.message} />
+          </div>
+        )}
       </td>
     </tr>
   );
@@ -39,14 +61,36 @@ export function History({ given: { path = "", to } }: { given: Given }) {
           return (
             <>
               <nav class="toolbar pager">
-                <Step href={newestFirst.length > pageSize && link("history", { path, to: newestFirst[pageSize].id })}>← Older</Step>
+                <Step href={newestFirst.length > pageSize && link("history", { path, to: newestFirst[pageSize].id })}>
+                  ← Older
+                </Step>
                 <Step href={to && link("history", { path })}>Newest</Step>
-                <span class="note">Changes up to {end.invocation ? `invocation ${end.invocation}` : `message ${count(end.seq)}`}, newest first</span>
+                <span class="note">
+                  Changes up to {end.invocation ? `invocation ${end.invocation}` : `message ${count(end.seq)}`}, newest
+                  first
+                </span>
               </nav>
-              {invocations.length === 0 ? <Empty title="No changes found">{verification.verdict === "equal" && <p>No handler changed this value in the part of the journal that the node has kept.</p>}</Empty> : (
+              {invocations.length === 0 ? (
+                <Empty title="No changes found">
+                  {verification.verdict === "equal" && (
+                    <p>No handler changed this value in the part of the journal that the node has kept.</p>
+                  )}
+                </Empty>
+              ) : (
                 <table class="history">
-                  <thead><tr><th class="number">Seq</th><th>Time (UTC)</th><th>Change</th><th>Message</th></tr></thead>
-                  <tbody>{newestFirst.slice(0, pageSize).map((invocation) => <Row key={invocation.id} path={path} invocation={invocation} />)}</tbody>
+                  <thead>
+                    <tr>
+                      <th class="number">Seq</th>
+                      <th>Time (UTC)</th>
+                      <th>Change</th>
+                      <th>Message</th>
+                    </tr>
+                  </thead>
+                  <tbody>
+                    {newestFirst.slice(0, pageSize).map((invocation) => (
+                      <Row key={invocation.id} path={path} invocation={invocation} />
+                    ))}
+                  </tbody>
                 </table>
               )}
               <Verified verification={verification} />

@@ -13,13 +13,20 @@ export function Journal({ given }: { given: Given }) {
   const from = given.from || (since && !before ? "start" : "");
   const filter = { type, actor, field, principal, "idempotency-key": key, since, until };
   // Fetch one extra record, to learn whether there is another page.
-  const page = from ? { range: `${from}..end`, limit: pageSize + 1 } : { range: before && `start..${before}`, last: pageSize + 1 };
+  const page = from
+    ? { range: `${from}..end`, limit: pageSize + 1 }
+    : { range: before && `start..${before}`, last: pageSize + 1 };
   const query = useQuery<Rows<JournalRecord>>("messages", { ...filter, ...page });
   const manifest = useQuery<Manifest>("manifest", {}).data;
   const isFiltered = Object.values(filter).some(Boolean);
   return (
     <>
-      <Form submit={(values) => { go("journal", values); query.retry(); }}>
+      <Form
+        submit={(values) => {
+          go("journal", values);
+          query.retry();
+        }}
+      >
         <Field label="Message type" name="type" value={type} placeholder="any" list="types" />
         <Field label="Actor" name="actor" value={actor} placeholder="TYPE or TYPE/KEY" list="actors" />
         <Field label="Field" name="field" value={field} placeholder="NAME=VALUE" />
@@ -39,19 +46,37 @@ export function Journal({ given }: { given: Given }) {
           const shown = from ? records.slice(0, pageSize) : records.slice(-pageSize);
           const hasOlder = from ? from !== "start" && shown[0]?.seq > 1 : hasMore;
           const hasNewer = from ? hasMore : before;
-          const to = (position: Given | { from: number } | { before: number }) => link("journal", { ...filter, ...position });
+          const to = (position: Given | { from: number } | { before: number }) =>
+            link("journal", { ...filter, ...position });
           return (
             <>
-              {warning && <Notice kind="bad"><span class="error">{warning}</span></Notice>}
+              {warning && (
+                <Notice kind="bad">
+                  <span class="error">{warning}</span>
+                </Notice>
+              )}
               <nav class="toolbar pager">
                 <Step href={from !== "start" && to({ from: "start" })}>Oldest</Step>
                 <Step href={shown.length > 0 && hasOlder && to({ before: shown[0].seq })}>← Older</Step>
                 <Step href={shown.length > 0 && hasNewer && to({ from: shown.at(-1)!.seq + 1 })}>Newer →</Step>
-                {from || before ? <Step href={to({ before: since && "end" })}>Newest</Step> : <button onClick={query.retry}>Refresh</button>}
-                {actor && <span class="note">The journal holds only client requests. An actor's history also shows messages from other actors.</span>}
+                {from || before ? (
+                  <Step href={to({ before: since && "end" })}>Newest</Step>
+                ) : (
+                  <button onClick={query.retry}>Refresh</button>
+                )}
+                {actor && (
+                  <span class="note">
+                    The journal holds only client requests. An actor's history also shows messages from other actors.
+                  </span>
+                )}
               </nav>
-              {shown.length > 0 ? <RecordsWithOutcomes key={records} records={shown} />
-                : <Empty title="No messages"><p>{sentence(note)}</p></Empty>}
+              {shown.length > 0 ? (
+                <RecordsWithOutcomes key={records} records={shown} />
+              ) : (
+                <Empty title="No messages">
+                  <p>{sentence(note)}</p>
+                </Empty>
+              )}
             </>
           );
         }}

@@ -4,11 +4,22 @@ import { Empty, MessageText, Result, Time, actorName, count, namesIn, sentence }
 import { link } from "../route";
 import type { Manifest } from "../types";
 
-const linkType = "lockstep.GroupLink", listedCalls = 20;
+const linkType = "lockstep.GroupLink",
+  listedCalls = 20;
 
-interface Summary { name: string; completed: number; open: number; received: number; unconfirmed: number }
+interface Summary {
+  name: string;
+  completed: number;
+  open: number;
+  received: number;
+  unconfirmed: number;
+}
 /** A link, with one of its oldest open calls if it has any. */
-interface Row extends Summary { number: number | null; time: string | null; fields: string | null }
+interface Row extends Summary {
+  number: number | null;
+  time: string | null;
+  fields: string | null;
+}
 
 /** One query reads all of this at one position. */
 const select = `
@@ -26,31 +37,57 @@ function OpenCall({ row }: { row: Row }) {
   const [[type, fields]] = Object.entries(carried);
   return (
     <tr>
-      <td class="note"><Time time={row.time!} /></td>
-      <td class="number"><a href={link("trace", { at: seq })}>{count(seq)}</a></td>
-      <td><a href={link("state", { path: caller })}><code>{caller}</code></a></td>
-      <td><code>{callee}</code> in {row.name}</td>
-      <td class="wide"><MessageText message={{ type, fields }} /></td>
+      <td class="note">
+        <Time time={row.time!} />
+      </td>
+      <td class="number">
+        <a href={link("trace", { at: seq })}>{count(seq)}</a>
+      </td>
+      <td>
+        <a href={link("state", { path: caller })}>
+          <code>{caller}</code>
+        </a>
+      </td>
+      <td>
+        <code>{callee}</code> in {row.name}
+      </td>
+      <td class="wide">
+        <MessageText message={{ type, fields }} />
+      </td>
     </tr>
   );
 }
 
 function Tables({ rows }: { rows: Row[] }) {
-  const links = rows.filter((row, i) => row.name !== rows[i - 1]?.name), calls = rows.filter((row) => row.fields !== null);
-  if (links.length === 0) return <Empty title="No links"><p>No relay has linked this group yet. Run <code>lockstep link</code>.</p></Empty>;
+  const links = rows.filter((row, i) => row.name !== rows[i - 1]?.name),
+    calls = rows.filter((row) => row.fields !== null);
+  if (links.length === 0)
+    return (
+      <Empty title="No links">
+        <p>
+          No relay has linked this group yet. Run <code>lockstep link</code>.
+        </p>
+      </Empty>
+    );
   return (
     <>
       <table class="links">
         <thead>
           <tr>
-            <th>Group</th><th class="number">Completed calls</th><th class="number">Open calls</th><th class="wide">Oldest open call (UTC)</th>
-            <th class="number">Received calls</th><th class="number">Unconfirmed outcomes</th>
+            <th>Group</th>
+            <th class="number">Completed calls</th>
+            <th class="number">Open calls</th>
+            <th class="wide">Oldest open call (UTC)</th>
+            <th class="number">Received calls</th>
+            <th class="number">Unconfirmed outcomes</th>
           </tr>
         </thead>
         <tbody>
           {links.map((row) => (
             <tr key={row.name}>
-              <td><a href={link("state", { path: actorName(linkType, row.name) })}>{row.name}</a></td>
+              <td>
+                <a href={link("state", { path: actorName(linkType, row.name) })}>{row.name}</a>
+              </td>
               <td class="number">{count(row.completed)}</td>
               <td class="number">{count(row.open)}</td>
               <td class="wide note">{row.time && <Time time={row.time} />}</td>
@@ -64,8 +101,20 @@ function Tables({ rows }: { rows: Row[] }) {
         <>
           <h2>Oldest open calls</h2>
           <table class="calls">
-            <thead><tr><th>Time (UTC)</th><th class="number">Caused by</th><th>Caller</th><th>Callee</th><th class="wide">Request</th></tr></thead>
-            <tbody>{calls.map((row) => <OpenCall key={`${row.name} ${row.number}`} row={row} />)}</tbody>
+            <thead>
+              <tr>
+                <th>Time (UTC)</th>
+                <th class="number">Caused by</th>
+                <th>Caller</th>
+                <th>Callee</th>
+                <th class="wide">Request</th>
+              </tr>
+            </thead>
+            <tbody>
+              {calls.map((row) => (
+                <OpenCall key={`${row.name} ${row.number}`} row={row} />
+              ))}
+            </tbody>
           </table>
         </>
       )}
@@ -77,9 +126,16 @@ function LinkList() {
   const query = useQuery<{ rows: Row[]; warning: string }>("sql", { query: select });
   return (
     <>
-      <div class="toolbar"><button onClick={query.retry}>Latest</button></div>
+      <div class="toolbar">
+        <button onClick={query.retry}>Latest</button>
+      </div>
       <Result query={query}>
-        {({ rows, warning }) => <><Tables rows={rows} />{warning && <p class="note">{sentence(warning)}</p>}</>}
+        {({ rows, warning }) => (
+          <>
+            <Tables rows={rows} />
+            {warning && <p class="note">{sentence(warning)}</p>}
+          </>
+        )}
       </Result>
     </>
   );
@@ -89,8 +145,15 @@ function LinkList() {
 export function Links() {
   return (
     <Result query={useQuery<Manifest>("manifest", {})}>
-      {(manifest) => namesIn(manifest, /^actor (\S+): stream (\S+) =/).includes(`${linkType}.calls`) ? <LinkList />
-        : <Empty title="No links"><p>This application has no GroupLink, so it cannot call other groups.</p></Empty>}
+      {(manifest) =>
+        namesIn(manifest, /^actor (\S+): stream (\S+) =/).includes(`${linkType}.calls`) ? (
+          <LinkList />
+        ) : (
+          <Empty title="No links">
+            <p>This application has no GroupLink, so it cannot call other groups.</p>
+          </Empty>
+        )
+      }
     </Result>
   );
 }

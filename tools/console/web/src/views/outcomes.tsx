@@ -22,8 +22,10 @@ export const failures = Object.keys(outcomes).filter((name) => ["warning", "bad"
 
 export const Outcome = ({ outcome, reply_type, reply }: Omit<RequestOutcome, "seq">) => (
   <>
-    <span class={`badge ${outcomes[outcome]?.tint ?? ""}`} title={outcomes[outcome]?.meaning}>{outcome}</span>
-    {" "}<code class="type">{reply_type}</code> <JsonCell text={reply} />
+    <span class={`badge ${outcomes[outcome]?.tint ?? ""}`} title={outcomes[outcome]?.meaning}>
+      {outcome}
+    </span>{" "}
+    <code class="type">{reply_type}</code> <JsonCell text={reply} />
   </>
 );
 
@@ -52,10 +54,20 @@ export function RecordsWithOutcomes({ records }: { records: JournalRecord[] }) {
   const [results, setResults] = useState<Rows<RequestOutcome>[]>([]);
   const [wantsAll, setWantsAll] = useState(false);
   const group = wantsAll || results.length === 0 ? groups[results.length] : undefined;
-  const query = useQuery<Rows<RequestOutcome>>("sql", !group ? null : {
-    requests: "yes", from: group.at(-1), to: group[0], query: `select seq, outcome, reply_type, reply from requests where seq in (${group})`,
-  });
-  useEffect(() => { if (query.state === "done") setResults([...results, query.data!]); }, [query.state === "done" && query.data]);
+  const query = useQuery<Rows<RequestOutcome>>(
+    "sql",
+    !group
+      ? null
+      : {
+          requests: "yes",
+          from: group.at(-1),
+          to: group[0],
+          query: `select seq, outcome, reply_type, reply from requests where seq in (${group})`,
+        },
+  );
+  useEffect(() => {
+    if (query.state === "done") setResults([...results, query.data!]);
+  }, [query.state === "done" && query.data]);
 
   const known = new Map(results.flatMap(({ rows }) => rows).map((row) => [row.seq, row]));
   const remaining = groups.slice(results.length).flat();
@@ -64,23 +76,50 @@ export function RecordsWithOutcomes({ records }: { records: JournalRecord[] }) {
   const outcomeOf = (seq: number) => {
     if (known.has(seq)) return <Outcome {...known.get(seq)!} />;
     const isPruned = range.data && seq <= range.data.positions.first.seq;
-    if (!isPruned && current && !hasStopped && (!group || wantsAll || group.includes(seq))) return <span class="note">replaying</span>;
-    return <span class="badge unknown" title={isPruned ? "No snapshot precedes this request, so it cannot be replayed." : "This request has not been replayed."}>unknown</span>;
+    if (!isPruned && current && !hasStopped && (!group || wantsAll || group.includes(seq)))
+      return <span class="note">replaying</span>;
+    return (
+      <span
+        class="badge unknown"
+        title={
+          isPruned
+            ? "No snapshot precedes this request, so it cannot be replayed."
+            : "This request has not been replayed."
+        }
+      >
+        unknown
+      </span>
+    );
   };
   const remarks = (field: "warning" | "note") => [...new Set(results.map((result) => result[field]).filter(Boolean))];
   return (
     <>
       {hasStopped && <Result<unknown> query={current}>{() => null}</Result>}
-      {remarks("warning").map((text) => <Notice kind="warning"><span class="error">{text}</span></Notice>)}
+      {remarks("warning").map((text) => (
+        <Notice kind="warning">
+          <span class="error">{text}</span>
+        </Notice>
+      ))}
       {!current && remaining.length > 0 && (
         <Notice>
-          <span>These requests are far apart in the journal. The outcomes of {count(remaining.length)} of them need further replays.</span>
+          <span>
+            These requests are far apart in the journal. The outcomes of {count(remaining.length)} of them need further
+            replays.
+          </span>
           <button onClick={() => setWantsAll(true)}>Find all outcomes</button>
         </Notice>
       )}
       <RecordTable records={records} outcomeOf={outcomeOf} />
-      {current && !hasStopped && <div class="footer"><Result<unknown> query={current} target={group?.[0]}>{() => null}</Result></div>}
-      {remarks("note").map((text) => <p class="note">Outcomes: {sentence(text)}</p>)}
+      {current && !hasStopped && (
+        <div class="footer">
+          <Result<unknown> query={current} target={group?.[0]}>
+            {() => null}
+          </Result>
+        </div>
+      )}
+      {remarks("note").map((text) => (
+        <p class="note">Outcomes: {sentence(text)}</p>
+      ))}
     </>
   );
 }

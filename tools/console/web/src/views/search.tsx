@@ -8,7 +8,8 @@ import type { Parameters } from "../route";
 import type { Range, Rows } from "../types";
 
 const pageSize = 50;
-const firstWindow = 50_000, largestWindow = 5_000_000;
+const firstWindow = 50_000,
+  largestWindow = 5_000_000;
 
 export const sqlText = (text: string) => `'${text.replaceAll("'", "''")}'`;
 
@@ -24,8 +25,18 @@ interface SearchProps<T> {
   children: (rows: T[]) => ComponentChildren;
 }
 
-function Windows<T>({ range: { positions, releases }, table, select, page, linkTo, nothing, children }: SearchProps<T> & { range: Range }) {
-  const oldest = positions.first.seq + 1, newest = Math.min(Number(page.to) || Infinity, positions.last.seq), skip = Number(page.skip) || 0;
+function Windows<T>({
+  range: { positions, releases },
+  table,
+  select,
+  page,
+  linkTo,
+  nothing,
+  children,
+}: SearchProps<T> & { range: Range }) {
+  const oldest = positions.first.seq + 1,
+    newest = Math.min(Number(page.to) || Infinity, positions.last.seq),
+    skip = Number(page.skip) || 0;
   const activations = releases.map(({ activated_seq }) => activated_seq ?? 0);
   const [{ end, size }, setWindow] = useState({ end: newest, size: skip > 0 ? largestWindow : firstWindow });
   // A query cannot span releases.
@@ -33,21 +44,47 @@ function Windows<T>({ range: { positions, releases }, table, select, page, linkT
   const from = Math.max(oldest, to - size + 1, ...activations.filter((seq) => seq < to).map((seq) => seq + 1));
   // Timers can fire after the last record.
   const last = to === positions.last.seq ? positions.last.time : to;
-  const query = useQuery<Rows<T>>("sql", from <= to ? { ...table, from, to: last, query: `${select} limit ${pageSize + 1} offset ${skip}` } : null);
+  const query = useQuery<Rows<T>>(
+    "sql",
+    from <= to ? { ...table, from, to: last, query: `${select} limit ${pageSize + 1} offset ${skip}` } : null,
+  );
   const continues = query.state === "done" && query.data!.rows.length === 0 && from > oldest;
-  useEffect(() => { if (continues) setWindow({ end: from - 1, size: Math.min(4 * size, largestWindow) }); }, [continues, from]);
-  if (from > to) return <Empty title={nothing}><p>This part of the journal is empty.</p></Empty>;
+  useEffect(() => {
+    if (continues) setWindow({ end: from - 1, size: Math.min(4 * size, largestWindow) });
+  }, [continues, from]);
+  if (from > to)
+    return (
+      <Empty title={nothing}>
+        <p>This part of the journal is empty.</p>
+      </Empty>
+    );
   return (
     <Result query={continues ? { ...query, state: "loading" } : query} target={to}>
       {({ rows, warning }) => (
         <>
-          {warning && <Notice kind="warning"><span class="error">{warning}</span></Notice>}
+          {warning && (
+            <Notice kind="warning">
+              <span class="error">{warning}</span>
+            </Notice>
+          )}
           <nav class="toolbar pager">
-            <Step href={rows.length > pageSize ? linkTo({ to, skip: skip + pageSize }) : from > oldest && linkTo({ to: from - 1 })}>← Older</Step>
+            <Step
+              href={
+                rows.length > pageSize
+                  ? linkTo({ to, skip: skip + pageSize })
+                  : from > oldest && linkTo({ to: from - 1 })
+              }
+            >
+              ← Older
+            </Step>
             <Step href={page.to && linkTo({})}>Newest</Step>
-            <span class="note">Searched messages {count(from)} to {count(newest)}</span>
+            <span class="note">
+              Searched messages {count(from)} to {count(newest)}
+            </span>
           </nav>
-          {rows.length > 0 ? children(rows.slice(0, pageSize)) : query.state === "done" && !continues && <Empty title={nothing} />}
+          {rows.length > 0
+            ? children(rows.slice(0, pageSize))
+            : query.state === "done" && !continues && <Empty title={nothing} />}
         </>
       )}
     </Result>

@@ -15,23 +15,39 @@ export function Breadcrumbs({ path, at }: { path: string; at: string | undefined
   const steps = path.match(/^[^/]+|\/(?:"(?:\\.|[^"\\])*"|[^.]+)|\.\w+|\[(?:"(?:\\.|[^"\\])*"|[^\]"])*\]|./gs) ?? [];
   return (
     <h1 class="path">
-      <a href={link("state", { at })}>Actors</a>{steps.length > 0 && " › "}
-      <code>{steps.map((step, i) => <a href={link("state", { path: steps.slice(0, i + 1).join(""), at })}>{step}</a>)}</code>
+      <a href={link("state", { at })}>Actors</a>
+      {steps.length > 0 && " › "}
+      <code>
+        {steps.map((step, i) => (
+          <a href={link("state", { path: steps.slice(0, i + 1).join(""), at })}>{step}</a>
+        ))}
+      </code>
     </h1>
   );
 }
 
 const HistoryLink = ({ path, text, at }: { path: string; text: string; at: string }) => (
-  <a class="value" href={link("history", { path, to: at })} title="What changed this value?"><code>{text}</code></a>
+  <a class="value" href={link("history", { path, to: at })} title="What changed this value?">
+    <code>{text}</code>
+  </a>
 );
 
 const indent = (levels: number) => ({ paddingLeft: `${12 + 18 * levels}px` });
 
 const Fold = ({ name, isOpen, open }: { name: string; isOpen: boolean; open: (isOpen: boolean) => void }) => (
-  <button class="fold" aria-label={`Parts of ${name}`} aria-expanded={isOpen} onClick={() => open(!isOpen)}>{isOpen ? "▾" : "▸"}</button>
+  <button class="fold" aria-label={`Parts of ${name}`} aria-expanded={isOpen} onClick={() => open(!isOpen)}>
+    {isOpen ? "▾" : "▸"}
+  </button>
 );
 
-interface RowProps { entry: StateEntry; at: string; hasType: boolean; depth?: number; hasChanged?: boolean; old?: StateEntry }
+interface RowProps {
+  entry: StateEntry;
+  at: string;
+  hasType: boolean;
+  depth?: number;
+  hasChanged?: boolean;
+  old?: StateEntry;
+}
 
 /** One value. A struct or a container unfolds into further rows, which are loaded then. */
 function Row({ entry: { name, path, type, size, text }, at, hasType, depth = 0, hasChanged, old }: RowProps) {
@@ -43,14 +59,34 @@ function Row({ entry: { name, path, type, size, text }, at, hasType, depth = 0, 
       <tr class={hasChanged ? "changed" : ""}>
         <td style={indent(canOpen ? depth : depth + 1)}>
           {canOpen && <Fold name={name} isOpen={isOpen} open={open} />}
-          {path ? <a href={link("state", { path, at })}><code>{name}</code></a> : <code>{name}</code>}
+          {path ? (
+            <a href={link("state", { path, at })}>
+              <code>{name}</code>
+            </a>
+          ) : (
+            <code>{name}</code>
+          )}
         </td>
         <td class="wide">
-          {isOpen ? <span class="note">{error ?? (!parts && "Loading")}</span>
-            : path ? <HistoryLink path={path} at={at} text={text.length > 300 ? text.slice(0, 300) + " …" : text} /> : <Code text={text} />}
-          {hasChanged && old && size === 0 && <span class="note"> was <Code text={old.text} limit={60} /></span>}
+          {isOpen ? (
+            <span class="note">{error ?? (!parts && "Loading")}</span>
+          ) : path ? (
+            <HistoryLink path={path} at={at} text={text.length > 300 ? text.slice(0, 300) + " …" : text} />
+          ) : (
+            <Code text={text} />
+          )}
+          {hasChanged && old && size === 0 && (
+            <span class="note">
+              {" "}
+              was <Code text={old.text} limit={60} />
+            </span>
+          )}
         </td>
-        {hasType && <td class="note">{type.startsWith("struct") ? "struct" : size > 0 ? `${type}, ${plural(size, "element")}` : type}</td>}
+        {hasType && (
+          <td class="note">
+            {type.startsWith("struct") ? "struct" : size > 0 ? `${type}, ${plural(size, "element")}` : type}
+          </td>
+        )}
       </tr>
       {isOpen && parts && <Parts page={parts} at={at} hasType={hasType} depth={depth + 1} />}
     </>
@@ -62,16 +98,33 @@ function Parts({ page, at, hasType, depth }: { page: StatePage; at: string; hasT
   const { path, entries, total, columns } = page;
   return (
     <>
-      {columns ? <tr><td class="inset" colSpan={3} style={indent(depth + 1)}><Grid page={page} at={at} /></td></tr>
-        : entries.map((entry) => <Row key={entry.name} entry={entry} at={at} hasType={hasType} depth={depth} />)}
+      {columns ? (
+        <tr>
+          <td class="inset" colSpan={3} style={indent(depth + 1)}>
+            <Grid page={page} at={at} />
+          </td>
+        </tr>
+      ) : (
+        entries.map((entry) => <Row key={entry.name} entry={entry} at={at} hasType={hasType} depth={depth} />)
+      )}
       {total > entries.length && (
-        <tr><td colSpan={3} style={indent(depth + 1)}><a href={link("state", { path, at, offset: pageSize })}>{count(total - entries.length)} more</a></td></tr>
+        <tr>
+          <td colSpan={3} style={indent(depth + 1)}>
+            <a href={link("state", { path, at, offset: pageSize })}>{count(total - entries.length)} more</a>
+          </td>
+        </tr>
       )}
     </>
   );
 }
 
-interface GridRowProps { page: StatePage; index: number; at: string; alignments: string[]; previous?: StatePage }
+interface GridRowProps {
+  page: StatePage;
+  index: number;
+  at: string;
+  alignments: string[];
+  previous?: StatePage;
+}
 
 /** One struct or actor in a grid. If it contains further values, it unfolds into a tree. */
 function GridRow({ page, index, at, alignments, previous }: GridRowProps) {
@@ -85,13 +138,30 @@ function GridRow({ page, index, at, alignments, previous }: GridRowProps) {
   return (
     <>
       <tr class={previous && !old ? "changed" : ""}>
-        <td title={name}>{canOpen && <Fold name={name} isOpen={isOpen} open={open} />}<a href={link("state", { path: path!, at })}><code>{label}</code></a></td>
+        <td title={name}>
+          {canOpen && <Fold name={name} isOpen={isOpen} open={open} />}
+          <a href={link("state", { path: path!, at })}>
+            <code>{label}</code>
+          </a>
+        </td>
         {cells!.map(({ text, size }, column) => {
-          const field = `${path}.${page.columns![column].name}`, before = old?.cells?.[column]?.text ?? text;
+          const field = `${path}.${page.columns![column].name}`,
+            before = old?.cells?.[column]?.text ?? text;
           return (
             <td class={`${alignments[column]} ${before === text ? "" : "changed"}`}>
-              {size > 0 ? <a href={link("state", { path: field, at })}><code>{text}</code></a> : <HistoryLink path={field} text={text} at={at} />}
-              {before !== text && size === 0 && <span class="note"> was <Code text={before} limit={60} /></span>}
+              {size > 0 ? (
+                <a href={link("state", { path: field, at })}>
+                  <code>{text}</code>
+                </a>
+              ) : (
+                <HistoryLink path={field} text={text} at={at} />
+              )}
+              {before !== text && size === 0 && (
+                <span class="note">
+                  {" "}
+                  was <Code text={before} limit={60} />
+                </span>
+              )}
             </td>
           );
         })}
@@ -99,7 +169,15 @@ function GridRow({ page, index, at, alignments, previous }: GridRowProps) {
       {isOpen && (
         <tr>
           <td class="inset" colSpan={cells!.length + 1} style={indent(1)}>
-            {parts ? <table><tbody><Parts page={parts} at={at} hasType depth={0} /></tbody></table> : <span class="note">{error ?? "Loading"}</span>}
+            {parts ? (
+              <table>
+                <tbody>
+                  <Parts page={parts} at={at} hasType depth={0} />
+                </tbody>
+              </table>
+            ) : (
+              <span class="note">{error ?? "Loading"}</span>
+            )}
           </td>
         </tr>
       )}
@@ -111,13 +189,34 @@ const isTable = ({ type }: StatePage) => type?.startsWith("table<");
 
 /** Shows structs or actors of one type, with a column for each field. */
 function Grid({ page, previous, at }: { page: StatePage; previous?: StatePage; at: string }) {
-  const alignments = page.columns!.map((_, column) => (page.entries.every(({ cells }) => /^-?[\d.]+$/.test(cells![column].text)) ? "number" : ""));
-  const heading = page.actor_counts ? "Actor" : isTable(page) ? "Row" : /^(hash_)?map</.test(page.type!) ? "Key" : "Index";
+  const alignments = page.columns!.map((_, column) =>
+    page.entries.every(({ cells }) => /^-?[\d.]+$/.test(cells![column].text)) ? "number" : "",
+  );
+  const heading = page.actor_counts
+    ? "Actor"
+    : isTable(page)
+      ? "Row"
+      : /^(hash_)?map</.test(page.type!)
+        ? "Key"
+        : "Index";
   return (
     <div class="scroll">
       <table class="entries grid">
-        <thead><tr><th>{heading}</th>{page.columns!.map(({ name, type }, column) => <th class={alignments[column]} title={type}>{name}</th>)}</tr></thead>
-        <tbody>{page.entries.map(({ path }, index) => <GridRow key={path} page={page} index={index} at={at} alignments={alignments} previous={previous} />)}</tbody>
+        <thead>
+          <tr>
+            <th>{heading}</th>
+            {page.columns!.map(({ name, type }, column) => (
+              <th class={alignments[column]} title={type}>
+                {name}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {page.entries.map(({ path }, index) => (
+            <GridRow key={path} page={page} index={index} at={at} alignments={alignments} previous={previous} />
+          ))}
+        </tbody>
       </table>
     </div>
   );
@@ -126,16 +225,40 @@ function Grid({ page, previous, at }: { page: StatePage; previous?: StatePage; a
 /** Lists a page's values. Highlights those that differ from `previous`, the page at the last viewed position. */
 function Entries({ page, previous, at }: { page: StatePage; previous?: StatePage; at: string }) {
   if (page.total === 0 && page.text !== undefined)
-    return <p class={previous && previous.text !== page.text ? "single changed" : "single"}><HistoryLink path={page.path} text={page.text} at={at} /> <span class="note">{page.type}</span></p>;
-  if (page.total === 0) return <Empty title="No actors"><p>No actor {page.path && "of this type "}exists at this position.</p></Empty>;
+    return (
+      <p class={previous && previous.text !== page.text ? "single changed" : "single"}>
+        <HistoryLink path={page.path} text={page.text} at={at} /> <span class="note">{page.type}</span>
+      </p>
+    );
+  if (page.total === 0)
+    return (
+      <Empty title="No actors">
+        <p>No actor {page.path && "of this type "}exists at this position.</p>
+      </Empty>
+    );
   if (page.columns) return <Grid page={page} previous={previous} at={at} />;
   return (
     <table class="entries">
-      <thead><tr><th>{page.actor_counts ? "Actor" : "Name"}</th><th class="wide">Value</th>{!page.actor_counts && <th>Type</th>}</tr></thead>
+      <thead>
+        <tr>
+          <th>{page.actor_counts ? "Actor" : "Name"}</th>
+          <th class="wide">Value</th>
+          {!page.actor_counts && <th>Type</th>}
+        </tr>
+      </thead>
       <tbody>
         {page.entries.map((entry) => {
           const old = previous?.entries.find(({ name }) => name === entry.name);
-          return <Row key={entry.path ?? entry.name} entry={entry} at={at} hasType={!page.actor_counts} hasChanged={previous && old?.text !== entry.text} old={old} />;
+          return (
+            <Row
+              key={entry.path ?? entry.name}
+              entry={entry}
+              at={at}
+              hasType={!page.actor_counts}
+              hasChanged={previous && old?.text !== entry.text}
+              old={old}
+            />
+          );
         })}
       </tbody>
     </table>
@@ -153,10 +276,16 @@ function Pager({ page: { path, offset, total, entries, actor_counts }, at }: { p
           <Step href={offset > 0 && to(Math.max(0, offset - pageSize))}>← Previous</Step>
           <Step href={hasNext && to(offset + pageSize)}>Next →</Step>
           <Step href={hasNext && to(Math.floor((total - 1) / pageSize) * pageSize)}>Last</Step>
-          <span class="note">{count(offset + 1)}–{count(offset + entries.length)} of {count(total)}</span>
+          <span class="note">
+            {count(offset + 1)}–{count(offset + entries.length)} of {count(total)}
+          </span>
         </>
       )}
-      {Object.entries(actor_counts ?? {}).map(([type, actors]) => <a class="badge" href={link("state", { path: type, at })}>{type}: {plural(actors, "actor")}</a>)}
+      {Object.entries(actor_counts ?? {}).map(([type, actors]) => (
+        <a class="badge" href={link("state", { path: type, at })}>
+          {type}: {plural(actors, "actor")}
+        </a>
+      ))}
     </nav>
   );
 }
@@ -167,9 +296,11 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
   const position = query.state === "done" ? query.data!.source.position : undefined;
   // Take the sequence number from the URL if possible, so that the arrow keys work while the page is still loading.
   const seq = at && /^\d+$/.test(at) ? Number(at) : position?.seq;
-  const first = range.data?.positions.first.seq ?? 0, last = Math.max(range.data?.positions.last.seq ?? 0, position?.seq ?? 0);
+  const first = range.data?.positions.first.seq ?? 0,
+    last = Math.max(range.data?.positions.last.seq ?? 0, position?.seq ?? 0);
   const to = (target: number | string | undefined) => link("state", { path, at: target, offset });
-  const back = seq !== undefined && seq > first && to(seq - 1), forward = seq !== undefined && seq < last && to(seq + 1);
+  const back = seq !== undefined && seq > first && to(seq - 1),
+    forward = seq !== undefined && seq < last && to(seq + 1);
   useEffect(() => {
     const step = ({ key, target, altKey, ctrlKey, metaKey }: KeyboardEvent) => {
       const next = key === "ArrowLeft" ? back : key === "ArrowRight" && forward;
@@ -179,7 +310,8 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
     return () => removeEventListener("keydown", step);
   }, [back, forward]);
   const pages = useRef<{ page: StatePage; at: string }[]>([]);
-  if (position && pages.current[0]?.page !== query.data) pages.current = [{ page: query.data!, at: positionText(at, position) }, ...pages.current.slice(0, 1)];
+  if (position && pages.current[0]?.page !== query.data)
+    pages.current = [{ page: query.data!, at: positionText(at, position) }, ...pages.current.slice(0, 1)];
   const [current, earlier] = pages.current;
   const isSamePage = earlier?.page.path === current?.page.path && earlier?.page.offset === current?.page.offset;
   return (
@@ -190,27 +322,63 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
         <button class="primary">Show</button>
       </Form>
       <div class="toolbar timeline">
-        <Step href={back} title="Left arrow key">← Back</Step>
-        <Step href={forward} title="Right arrow key">Forward →</Step>
+        <Step href={back} title="Left arrow key">
+          ← Back
+        </Step>
+        <Step href={forward} title="Right arrow key">
+          Forward →
+        </Step>
         <span class="note">{count(first)}</span>
-        <input type="range" aria-label="Sequence number" key={`${seq} ${last}`} min={first} max={last} defaultValue={String(seq ?? last)}
-          onChange={({ currentTarget }) => navigate(to(currentTarget.value))} />
+        <input
+          type="range"
+          aria-label="Sequence number"
+          key={`${seq} ${last}`}
+          min={first}
+          max={last}
+          defaultValue={String(seq ?? last)}
+          onChange={({ currentTarget }) => navigate(to(currentTarget.value))}
+        />
         <span class="note">{count(last)}</span>
-        <button onClick={() => { range.retry(); at ? navigate(to(undefined)) : query.retry(); }}>Latest</button>
+        <button
+          onClick={() => {
+            range.retry();
+            at ? navigate(to(undefined)) : query.retry();
+          }}
+        >
+          Latest
+        </button>
       </div>
       <Breadcrumbs path={path} at={position ? current.at : at} />
       <Result query={query} target={seq ?? last}>
         {(page) => {
-          const { position: { seq, batch, time, invocation }, pending_work, verification } = page.source;
+          const {
+            position: { seq, batch, time, invocation },
+            pending_work,
+            verification,
+          } = page.source;
           return (
             <>
               <p class="note position">
-                {batch === 0 ? "Before the first record" : (
-                  <>After {invocation ? <>invocation {invocation}</> : <a href={link("trace", { at: seq })}>message {count(seq)}</a>} · batch {count(batch)} · <Time time={time} /> UTC</>
+                {batch === 0 ? (
+                  "Before the first record"
+                ) : (
+                  <>
+                    After{" "}
+                    {invocation ? (
+                      <>invocation {invocation}</>
+                    ) : (
+                      <a href={link("trace", { at: seq })}>message {count(seq)}</a>
+                    )}{" "}
+                    · batch {count(batch)} · <Time time={time} /> UTC
+                  </>
                 )}
                 {page.total > 0 && " · Click a name to open it, or a value to see what changed it."}
               </p>
-              {pending_work && <p class="note" title={pending_work}>This position is inside a batch, so messages between actors may be in transit.</p>}
+              {pending_work && (
+                <p class="note" title={pending_work}>
+                  This position is inside a batch, so messages between actors may be in transit.
+                </p>
+              )}
               {verification.verdict === "diverged" && <Verified verification={verification} />}
               <Pager page={page} at={current.at} />
               <Entries page={page} previous={isSamePage ? earlier?.page : undefined} at={current.at} />

@@ -5,7 +5,14 @@ import { type Given, go, link } from "../route";
 import type { Exact, Manifest } from "../types";
 import { Search, sqlText } from "./search";
 
-interface StreamEvent { actor: Exact; number: number; seq: number | null; time: string; type: string; fields: string | null }
+interface StreamEvent {
+  actor: Exact;
+  number: number;
+  seq: number | null;
+  time: string;
+  type: string;
+  fields: string | null;
+}
 
 function Events({ stream, given: { key, text, to, skip } }: { stream: string; given: Given }) {
   const [, type, name] = /^(.*)\.(.*)$/s.exec(stream) ?? [];
@@ -16,21 +23,47 @@ function Events({ stream, given: { key, text, to, skip } }: { stream: string; gi
         <Field label="Text in the event" name="text" value={text} size={38} />
         <button class="primary">Search</button>
       </Form>
-      <Search<StreamEvent> key={location.hash} table={{ events: key ? `${actorName(type, key)}.${name}` : stream }} page={{ to, skip }} nothing="No events"
+      <Search<StreamEvent>
+        key={location.hash}
+        table={{ events: key ? `${actorName(type, key)}.${name}` : stream }}
+        page={{ to, skip }}
+        nothing="No events"
         select={`select * from events where instr(lower(printf('%s %s', type, fields)), lower(${sqlText(text ?? "")})) order by rowid desc`}
-        linkTo={(page) => link("streams", { stream, key, text, ...page })}>
+        linkTo={(page) => link("streams", { stream, key, text, ...page })}
+      >
         {(rows) => (
           <table class="stream">
-            <thead><tr><th>Actor</th><th class="number">Event</th><th>Time (UTC)</th><th class="number">Caused by</th><th>Type</th><th class="wide">Fields</th></tr></thead>
+            <thead>
+              <tr>
+                <th>Actor</th>
+                <th class="number">Event</th>
+                <th>Time (UTC)</th>
+                <th class="number">Caused by</th>
+                <th>Type</th>
+                <th class="wide">Fields</th>
+              </tr>
+            </thead>
             <tbody>
               {rows.map((event) => (
                 <tr key={`${actorName(type, event.actor)} ${event.number} ${event.time}`}>
-                  <td><a href={link("state", { path: actorName(type, event.actor), at: event.seq ?? event.time })}><code>{actorName(type, event.actor)}</code></a></td>
+                  <td>
+                    <a href={link("state", { path: actorName(type, event.actor), at: event.seq ?? event.time })}>
+                      <code>{actorName(type, event.actor)}</code>
+                    </a>
+                  </td>
                   <td class="number">{count(event.number)}</td>
-                  <td class="note"><Time time={event.time} /></td>
-                  <td class="number">{event.seq === null ? "timer" : <a href={link("trace", { at: event.seq })}>{count(event.seq)}</a>}</td>
-                  <td><code class="type">{event.type}</code></td>
-                  <td class="wide"><JsonCell text={event.fields} /></td>
+                  <td class="note">
+                    <Time time={event.time} />
+                  </td>
+                  <td class="number">
+                    {event.seq === null ? "timer" : <a href={link("trace", { at: event.seq })}>{count(event.seq)}</a>}
+                  </td>
+                  <td>
+                    <code class="type">{event.type}</code>
+                  </td>
+                  <td class="wide">
+                    <JsonCell text={event.fields} />
+                  </td>
                 </tr>
               ))}
             </tbody>
@@ -46,10 +79,21 @@ export function Streams({ given }: { given: Given }) {
   return (
     <Result query={useQuery<Manifest>("manifest", {})}>
       {(manifest) => {
-        const streams = namesIn(manifest, /^actor (\S+): stream (\S+) =/), stream = given.stream ?? streams[0];
-        return !stream ? <Empty title="No streams"><p>No actor type of this application has a stream.</p></Empty> : (
+        const streams = namesIn(manifest, /^actor (\S+): stream (\S+) =/),
+          stream = given.stream ?? streams[0];
+        return !stream ? (
+          <Empty title="No streams">
+            <p>No actor type of this application has a stream.</p>
+          </Empty>
+        ) : (
           <>
-            <nav class="toolbar">{streams.map((each) => <a class="button" aria-current={each === stream} href={link("streams", { stream: each })}>{each}</a>)}</nav>
+            <nav class="toolbar">
+              {streams.map((each) => (
+                <a class="button" aria-current={each === stream} href={link("streams", { stream: each })}>
+                  {each}
+                </a>
+              ))}
+            </nav>
             <Events stream={stream} given={given} />
           </>
         );

@@ -20,8 +20,8 @@ bool Release::is_run_by(const Application& application) const {
   if (!application.matches(genesis.application)) return false;
   const auto own = own_build_bytes();
   if ((start && start->new_build == own) || (end && end->old_build == own)) return true;
-  if (end && end->to.application == genesis.application) return false;
-  return !start || start->from.application != genesis.application || start->old_build != own;
+  if (end && application.matches(end->to.application)) return false;
+  return !start || !application.matches(start->from.application) || start->old_build != own;
 }
 
 Result<std::optional<Activation>> read_activation(Disk& disk, const std::string& directory, std::uint64_t index) {
@@ -99,7 +99,8 @@ Result<void> write_activation_snapshot(Disk& disk, const std::string& to, Snapsh
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, activation.position.index));
   const SnapshotHeader migrated = LOCKSTEP_TRY(migrate_snapshot(frozen, application, activation.to, &writer));
   LOCKSTEP_TRY(check_new_root(activation, migrated.root));
-  LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, activation.position, application));
+  LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, activation.position,
+                                        application.encoded_as(activation.to.application)));
   return writer.publish();
 }
 

@@ -122,7 +122,7 @@ MemoryUse read_memory_use_in(const std::vector<std::string>& cgroups) {
     const std::uint64_t limit_bytes = cgroup_memory_limit(directory);
     if (limit_bytes > physical_memory_bytes()) continue;
     const MemoryUse use{cgroup_memory_used(directory), limit_bytes};
-    if (use.free_bytes() < tightest.free_bytes()) tightest = use;
+    if (use.safe_bytes() + tightest.used_bytes < tightest.safe_bytes() + use.used_bytes) tightest = use;
   }
   return tightest;
 }

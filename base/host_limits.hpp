@@ -37,14 +37,15 @@ struct MemoryUse {
   std::uint64_t used_bytes = 0;
   std::uint64_t limit_bytes = HostLimits::unlimited;
 
-  [[nodiscard]] std::uint64_t free_bytes() const { return limit_bytes - std::min(limit_bytes, used_bytes); }
   /// Returns the use beyond which a greedy handler or command is stopped. The rest is for the kernel and its caches.
-  [[nodiscard]] std::uint64_t safe_bytes() const { return limit_bytes / 8 * 7; }
+  [[nodiscard]] std::uint64_t safe_bytes() const {
+    return limit_bytes - std::min<std::uint64_t>(limit_bytes / 8, 2ULL << 30);
+  }
 };
 
-/// Returns the current figures of whichever has the least free memory: one of `cgroups`, with all its processes, or the
-/// host. On the host, the use is that of this process, and the limit adds the available memory and swap.
-/// See "Memory Interface Files" in the kernel's cgroup-v2.rst, and proc_meminfo(5).
+/// Returns the current figures of whichever is closest to its safe_bytes(): one of `cgroups`, with all its processes,
+/// or the host. On the host, the use is that of this process, and the limit adds the available memory and swap. See
+/// "Memory Interface Files" in the kernel's cgroup-v2.rst, and proc_meminfo(5).
 [[nodiscard]] MemoryUse read_memory_use_in(const std::vector<std::string>& cgroups);
 /// Does the same for the cgroups of this process.
 [[nodiscard]] MemoryUse read_memory_use();

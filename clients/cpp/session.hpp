@@ -118,7 +118,7 @@ class LeaderSearch {
   SearchOptions options_;
   std::size_t node_ = 0;
   std::size_t tried_ = 0;      ///< Number of nodes tried since the search last started over.
-  std::size_t redirects_ = 0;  ///< Number of not_leader errors since the last reply.
+  std::size_t redirects_ = 0;  ///< Nodes that turned a request away since the last reply. An overload counts for all.
   bool searching_ = false;
   bool has_connected_ = false;
   Instant outage_since_;

@@ -67,6 +67,7 @@ struct TimedAllocation {
 
 TEST_CASE("checked mode detects calls that are in no list of functions") {
   if (!CallTraps::why_unavailable().empty()) return report_skip(std::string(CallTraps::why_unavailable()));
+  if (__libc_single_threaded == 0) report_skip("the check of environ needs a process that never had a second thread");
   if (__libc_single_threaded != 0) require_failure("(environ)", [] { CHECK(std::strlen(*environ) != 0); });
   require_failure("made system call", [] { getpriority(PRIO_PROCESS, 0); });
   require_failure("used a file", [] { CHECK(access("/", F_OK) == 0); });

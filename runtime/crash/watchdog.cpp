@@ -119,7 +119,10 @@ void DataLimit::check() {
   // Set the limit only once, so that the minimum headroom is not granted again and again.
   if (!is_set_) {
     is_set_ = true;
-    limit_data(read_memory_use().safe_bytes());
+    HostLimits current;  // The operator may have raised the limit.
+    apply_cgroup_limits("/proc/self", current);
+    if (current.cgroup_memory_bytes != HostLimits::unlimited)
+      limit_data(MemoryUse{.limit_bytes = current.cgroup_memory_bytes}.safe_bytes());
   }
 }
 

@@ -37,12 +37,6 @@ bool has_serving_node(const std::string& cgroup) {
   return false;
 }
 
-bool would_die_with_a_node() {
-  const std::vector<std::string> cgroups = cgroup_directories("/proc/self");
-  const auto dies_whole = [](const std::string& cgroup) { return io::number_in(cgroup + "/memory.oom.group") == 1; };
-  return std::ranges::any_of(cgroups, dies_whole) && std::ranges::any_of(cgroups, has_serving_node);
-}
-
 [[noreturn]] void exit_before_memory_runs_out(std::uint64_t initial_bytes) {
   constexpr std::uint64_t small_command_bytes = 8 << 20;  // `cluster status` must work on a full node.
   for (;;) {
@@ -51,8 +45,9 @@ bool would_die_with_a_node() {
     if (use.used_bytes > highest_bytes) break;
     std::this_thread::sleep_for(measuring_interval(highest_bytes - use.used_bytes));
   }
-  std::fputs("error: this process needs more memory than the node in its cgroup can spare; raise the memory limit\n",
-             stderr);
+  std::fputs(
+      "error: this process shares a cgroup with a node, and their memory is nearly full; raise the memory limit\n",
+      stderr);
   ::_exit(static_cast<int>(ExitCode::system_error));
 }
 
@@ -106,8 +101,13 @@ void MemoryMonitor::poll(std::int64_t now_ns) {
 }
 
 void yield_memory_to_nodes() {
+  std::vector<std::string> cgroups = cgroup_directories("/proc/self");
+  std::erase_if(cgroups,
+                [](const std::string& cgroup) { return ::access((cgroup + "/memory.stat").c_str(), F_OK) != 0; });
+  if (cgroups.empty() || !has_serving_node(cgroups.front())) return;
   become_first_oom_victim();
-  if (!would_die_with_a_node()) return;
+  const auto dies_whole = [](const std::string& cgroup) { return io::number_in(cgroup + "/memory.oom.group") == 1; };
+  if (std::ranges::none_of(cgroups, dies_whole)) return;
   // The thread must not take the signals that the command waits for.
   sigset_t all, before;
   sigfillset(&all);

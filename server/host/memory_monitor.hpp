@@ -4,7 +4,7 @@
 /// Keeps a node below the memory limit of its cgroup or host, at which the kernel would kill it.
 ///
 ///     0 ─────────────── warning ───── write limit ──────────── safe ─────── limit
-///                       80% of the    requests are rejected;   7/8 of the limit; a greedy handler
+///                       80% of the    requests are rejected;   a greedy handler
 ///                       write limit   an upgrade must fit      or command is stopped
 ///
 /// The gap above the write limit is for what a node allocates without a new request: the batches in flight, a container
@@ -53,8 +53,9 @@ class MemoryMonitor {
   std::atomic<bool> is_full_{false};  // Relaxed: it publishes no data.
 };
 
-/// Makes this process end instead of a node if memory runs out. The kernel kills this process first. If the kernel
-/// would kill a node with it (memory.oom.group, as on Kubernetes), a thread exits with status 7 before that can happen.
+/// Makes this process end instead of a node in its cgroup if memory runs out. The kernel kills this process first. If
+/// the kernel would kill a node with it (memory.oom.group, as on Kubernetes), a thread exits with status 7 before that
+/// can happen.
 void yield_memory_to_nodes();
 
 }  // namespace lockstep

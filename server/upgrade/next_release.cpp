@@ -49,10 +49,12 @@ Result<Digest> migrate_if_storable(const Application& application, const NodeCon
 
 /// Checks that the migration fits beside the running node. It needs a copy of the state, a second one if it converts
 /// actors, and the batch buffers of the new release.
-Result<void> require_memory_for(const UpgradePlan& plan, const NodeConfig& config, std::uint64_t state_bytes) {
+Result<void> require_memory_for(const UpgradePlan& plan, const NodeConfig& config, const MigrationTask& task,
+                                std::uint64_t state_bytes) {
   const std::uint64_t copies = plan.migrated_actors.empty() ? 1 : 2;
   const std::uint64_t buffer_bytes = std::uint64_t{config.batch_slabs} * config.max_batch_bytes;
-  return MemoryBudget{config.read_memory()}.require(copies * state_bytes + buffer_bytes, "the upgrade");
+  const MemoryBudget budget{config.read_memory(), task.reserved_bytes};
+  return budget.require(copies * state_bytes + buffer_bytes, "the upgrade");
 }
 
 /// Does a trial run of an upgrade: checks the configuration, and measures how long migrating and loading the state
@@ -78,7 +80,7 @@ Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConf
                 fmt::format("the next release is {0}; install the executable as NAME-{0} and run `upgrade {0}`",
                             record.to.release));
   derive_sizes(config, record.to, application.schema().size());
-  LOCKSTEP_TRY(require_memory_for(plan, config, image_bytes_of(old)));
+  LOCKSTEP_TRY(require_memory_for(plan, config, task, image_bytes_of(old)));
   auto state = LOCKSTEP_TRY(MemorySnapshot::copy_of(old));
 
   const std::int64_t began_ns = clock.steady_ns();

@@ -19,8 +19,9 @@ namespace lockstep {
 
 struct MigrationTask {
   std::uint32_t release = 0;
-  std::string snapshot_path = {};   ///< The snapshot to migrate in a rehearsal (a trial run).
-  MemorySnapshot* state = nullptr;  ///< A copy of the node's state, migrated in place; null in a rehearsal.
+  std::string snapshot_path = {};    ///< The snapshot to migrate in a rehearsal (a trial run).
+  MemorySnapshot* state = nullptr;   ///< A copy of the node's state, migrated in place; null in a rehearsal.
+  std::uint64_t reserved_bytes = 0;  ///< The node's MemoryBudget::reserved_bytes, which a rehearsal must leave free.
 };
 
 /// Converts the actors' state to the next release and returns the result to report to the leader. `application` and

@@ -80,7 +80,7 @@ class MemberMigration {
   UpgradeMessageHeader order_;
   std::uint64_t snapshot_request_ = 0;
   std::optional<std::uint64_t> previous_snapshot_;
-  std::uint64_t reserved_bytes_ = 0;  // The memory that the trial allocates for copy_.
+  std::uint64_t copy_bytes_ = 0;  // The memory that the trial allocates for copy_.
   bool holds_queries_ = false;
   std::optional<UpgradeMessage> report_;
   std::shared_ptr<NextRelease> next_;
@@ -147,16 +147,17 @@ bool MemberMigration::start_rehearsal() {
     snapshot_request_ = state_.snapshots()->request_snapshot();
     return true;
   }
-  const MigrationTask task{.release = order_.release,
-                           .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
-  reserved_bytes_ = snapshot.last_bytes;
-  task_ = next_->start([this, task]() -> Result<UpgradeMessage> {
+  MigrationTask task{.release = order_.release,
+                     .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
+  copy_bytes_ = snapshot.last_bytes;
+  task_ = next_->start([this, task]() mutable -> Result<UpgradeMessage> {
+    task.reserved_bytes = state_.memory().budget().reserved_bytes;
     UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));
     // Omit the state hash. Each member runs this trial migration at a different batch, so the hashes would differ.
     result.record.new_root = {};
     if (result.header.step != UpgradeStep::rehearsed) return result;
-    LOCKSTEP_TRY(state_.memory().budget().require(reserved_bytes_, "the copy of the state"));
-    copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(reserved_bytes_)));
+    LOCKSTEP_TRY(state_.memory().budget().require(copy_bytes_, "the copy of the state"));
+    copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(copy_bytes_)));
     return result;
   });
   return true;
@@ -188,7 +189,7 @@ bool MemberMigration::start_migration() {
 }
 
 Result<void> MemberMigration::copy_state(const SnapshotHeader& header) {
-  const std::uint64_t grown_bytes = std::max(state_.state_bytes(), reserved_bytes_) - reserved_bytes_;
+  const std::uint64_t grown_bytes = std::max(state_.state_bytes(), copy_bytes_) - copy_bytes_;
   LOCKSTEP_TRY(state_.memory().budget().require(grown_bytes, "the rest of the copy of the state"));
   return copy_->capture(state_.execution(), header, env_.application.schema());
 }

@@ -113,6 +113,8 @@ int parse_and_run(const Application* application, const Program& program, int ar
     print_version_report(application, program, argc > 2 && std::string_view(argv[2]) == "--json");
     return 0;
   }
+  const std::string_view command = argc > 1 ? argv[1] : "";
+  if (command != "serve" && command != "dev") yield_memory_to_nodes();
   // Commands that the application defines parse their own arguments, including --help. They are added to the parser
   // below only so that the help text lists them.
   for (const ProgramCommand& own : program.commands) {
@@ -126,8 +128,6 @@ int parse_and_run(const Application* application, const Program& program, int ar
   }
   if (const auto valid = check_timeout_variable(); !valid) return static_cast<int>(report(valid.error()));
   HandlerEnvironment::prepare_process();
-  const std::string_view command = argc > 1 ? argv[1] : "";
-  if (command != "serve" && command != "dev") yield_memory_to_nodes();
   ReplayCache::enable();
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");

@@ -5,6 +5,7 @@ where memory.oom.group makes the kernel kill a node together with its children."
 import http.client
 import os
 import shutil
+import signal
 import tempfile
 from pathlib import Path
 
@@ -88,8 +89,12 @@ def dry_run(cluster):
 
 
 def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
-    fill(cluster, lambda: cluster.nodes[0].metrics()["lockstep_state_bytes"] > 180 << 20)
-    fails(5, ["the upgrade needs", "of 400 MiB"], *dry_run(cluster))
+    def state_mib():
+        return sum(value for name, value in cluster.nodes[0].metrics().items() if "arena_used_bytes" in name) / 2**20
+
+    for mib in 120, 180:  # Three copies of the first size would fit, if a node needed no other memory.
+        fill(cluster, lambda: state_mib() > mib)
+        fails(5, ["the upgrade needs", "of 400 MiB"], *dry_run(cluster))
     assert cluster.nodes[0].metrics()["lockstep_memory_limit_bytes"] == 400 << 20
 
     # Only a follower runs out of memory.
@@ -100,13 +105,17 @@ def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
     log = cluster.nodes[small].wait_log("memory is full")
     assert log.index("memory is running low") < log.index("memory is full")
 
-    # The member can still take a snapshot, and restart. A lower limit keeps it full, although the restart frees some memory.
+    # The member can still take a snapshot and restart, and it outlives a replay in its cgroup.
     run(lockstep, "snapshot", "take", cluster.admin(small))
     cluster.kill(small)
-    cluster.cgroups[small].limit(340)
     cluster.start(small)
     cluster.wait_converged()
-    capture(*cluster.cgroups[small].launcher, cluster.program, "replay", "verify", "--data", cluster.data(small))
+    cgroup, node = cluster.cgroups[small], cluster.nodes[small]
+    replay = (cluster.program, "replay", "verify", "--from", "end", "--data", cluster.data(small))
+    run(*cgroup.launcher, *replay, status=7 if cgroup.is_v2 else -signal.SIGKILL)
+    # The restart has freed some memory.
+    cgroup.limit(int(node.metrics()["lockstep_memory_used_bytes"] / 2**20) + 50)
+    cluster.wait("the memory is full again", lambda: node.status()["memory_full"])
     cluster.wait_healthy()
     fails(5, ["memory is full"], lockstep, "cluster", "status", "--strict", "--admin", *cluster.admins())
 
@@ -128,7 +137,7 @@ def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
         > 0
     )
 
-    cluster.cgroups[small].limit(600)
+    cgroup.limit(600)
     assert int(run_json(*deposit)["body"]["amount"]) == 5
     cluster.check_running()
 

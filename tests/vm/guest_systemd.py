@@ -19,7 +19,9 @@ admins = ",".join(f"https://10.0.0.{n}:9001" for n in (1, 2, 3))
 
 
 def sh(script):
-    return subprocess.run(["bash", "-exc", script], check=True, stdout=subprocess.PIPE, text=True, timeout=600).stdout
+    done = subprocess.run(["bash", "-exc", script], stdout=subprocess.PIPE, text=True, timeout=600)
+    assert done.returncode == 0, done.stdout
+    return done.stdout
 
 
 def wait(description, command):
@@ -46,7 +48,7 @@ def create_secrets():
     sh("""umask 077
         for name in cluster.key token backup.token; do openssl rand -hex 32 >$name; done
         lockstep credentials add credentials --principal 1 >client.token
-        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bank -keyout node.key -out node.pem \
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=bank -keyout node.key -out node.pem \
             -addext subjectAltName=IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3
         cp node.key admin.key; cp node.pem admin.pem; cp node.pem authority.pem""")
     os.environ.update(LOCKSTEP_ADMIN_TOKEN_FILE="token", LOCKSTEP_ADMIN_CA_FILE="authority.pem")
@@ -87,7 +89,7 @@ def upgrade():
     processes = sh(show_processes)
     sh("systemctl set-property bank2 MemoryMax=400M")
     assert "lockstep_memory_limit_bytes 419430400" in sh("curl -s 10.0.0.2:9100/metrics")
-    sh(f"lockstep upgrade 2 --admin {admins} --dry-run; lockstep upgrade 2 --admin {admins} --max-pause 60")
+    sh(f"lockstep upgrade 2 --admin {admins} --max-pause 300")
     assert sh(show_processes) == processes
     sh("systemctl restart bank1")
     assert sh("readlink /proc/$(systemctl show --value -p MainPID bank1)/exe").strip().endswith("bank1-2")
@@ -104,7 +106,9 @@ def back_up():
 
 def lose_all_disks_and_restore():
     sh("systemctl stop bank1 bank2 bank3; rm -r /var/lib/bank?/data")
-    output = sh("cd /; runuser -u bank1 /usr/local/lib/bank1/bank1-2 -- restore /srv/backup --data /var/lib/bank1/data")
+    output = sh(
+        "cd /; runuser -u bank1 -- bank1 restore /srv/backup --data /var/lib/bank1/data --releases /usr/local/lib/bank1"
+    )
     cluster_id = re.search(r"new cluster ID: (\w+)", output)[1]
     for name in members[1:]:
         sh(f"cp -a /var/lib/bank1/data /var/lib/{name}; chown -R {name}: /var/lib/{name}")

@@ -39,9 +39,17 @@ def run_guest(name, kernel, cpus, programs, script):
     command = f"""qemu-system-x86_64 {processor} -smp {cpus} -m 4G -nodefaults -nic none -display none -no-reboot
         -kernel images/vmlinuz-{kernel} -device nvme,serial=disk
         -drive file=images/root.img,format=raw,if=none,id=root,snapshot=on -device nvme-ns,drive=root
-        -drive file=files.img,format=raw,if=none,id=files,cache=unsafe -device nvme-ns,drive=files
+        -drive file=files.img,format=raw,if=none,id=files,snapshot=on -device nvme-ns,drive=files
         -serial stdio -serial file:images/{log.name}"""
-    subprocess.run([*command.split(), "-append", kernel_options], stdin=subprocess.DEVNULL, check=True, timeout=3000)
+    for _ in range(5):
+        console = subprocess.check_output(
+            [*command.split(), "-append", kernel_options], stdin=subprocess.DEVNULL, errors="replace", timeout=3000
+        )
+        print(console)
+        # While Linux patches its own code, another emulated CPU can run a stale breakpoint instruction.
+        if "int3: 0000" not in console:
+            break
+        print("FLAKY QEMU crashed the guest's kernel with a stale int3, so the guest runs again\nEND OF FLAKY")
     output = log.read_text(errors="replace")
     print(output)
     assert "\njob succeeded" in output

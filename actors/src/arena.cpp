@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/detail/arena.hpp"
 
+#include <sys/mman.h>
+
 #include <algorithm>
 #include <cstring>
 #include <utility>
@@ -313,13 +315,22 @@ template std::byte* Arena::hash_log<true>(std::byte*);
 /// Makes the arena contiguous again, by growing its memory and copying in the blocks that did not fit.
 [[gnu::noinline]] void Arena::absorb_overflow() {
   static constexpr std::byte zero_page[page_bytes] = {};
+  static constexpr std::size_t chunk_bytes = 4 << 20;
+  static constexpr std::size_t largest_host_page_bytes = 64 << 10;
   const std::uint64_t overflow_begin = contiguous_bytes_;
   attach(*owner_, owner_->grow(index_, header().high_water_bytes));
   for_each_fresh([&](std::uint64_t begin, std::uint64_t end) {
     for (begin = std::max(begin, overflow_begin); begin < end;) {
-      const std::span<const std::byte> piece = overflow_.piece_at(begin);
-      const std::size_t bytes = std::min({piece.size(), end - begin, page_bytes});
-      if (std::memcmp(piece.data(), zero_page, bytes) != 0) std::memcpy(base_ + begin, piece.data(), bytes);
+      const std::span<std::byte> piece = overflow_.piece_at(begin);
+      const std::size_t bytes = std::min({piece.size(), end - begin, chunk_bytes});
+      for (std::size_t at = 0; at < bytes; at += page_bytes) {
+        const std::size_t count = std::min(bytes - at, page_bytes);
+        if (std::memcmp(&piece[at], zero_page, count) != 0) std::memcpy(base_ + begin + at, &piece[at], count);
+      }
+      if (bytes == chunk_bytes) {  // Free the pages now, so that a large block is not resident twice.
+        const std::size_t skipped = -reinterpret_cast<std::uintptr_t>(piece.data()) % largest_host_page_bytes;
+        ::madvise(&piece[skipped], bytes - largest_host_page_bytes, MADV_DONTNEED);
+      }
       begin += bytes;
     }
   });

@@ -15,6 +15,7 @@
 #include "base/host_limits.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/query_quarantine.hpp"
+#include "runtime/memory/temporary_data_limit.hpp"
 
 namespace lockstep {
 namespace {
@@ -34,8 +35,7 @@ void limit_data(std::uint64_t resident_bytes) {
   if (!(statistics >> size >> resident >> shared >> text >> library >> data)) return;
   const auto page_bytes = static_cast<std::uint64_t>(::sysconf(_SC_PAGESIZE));
   const std::uint64_t used_bytes = std::min((resident - shared) * page_bytes, resident_bytes);
-  const rlimit limit{data * page_bytes + std::max(resident_bytes - used_bytes, min_headroom_bytes), RLIM_INFINITY};
-  ::setrlimit(RLIMIT_DATA, &limit);
+  TemporaryDataLimit::set(data * page_bytes + std::max(resident_bytes - used_bytes, min_headroom_bytes));
 }
 
 }  // namespace
@@ -127,10 +127,9 @@ void DataLimit::check() {
 }
 
 void DataLimit::lift() {
-  const rlimit none{RLIM_INFINITY, RLIM_INFINITY};
   if (is_set_) {
     is_set_ = false;
-    ::setrlimit(RLIMIT_DATA, &none);
+    TemporaryDataLimit::set(RLIM_INFINITY);
   }
 }
 

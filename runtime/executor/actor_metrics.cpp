@@ -36,10 +36,10 @@ std::uint64_t ActorTypeMetrics::fullest_percent() const {
   return percent;
 }
 
-/// Doubling touches as many new bytes as the container holds. A container that has doubled before has freed about that
-/// many. One that was sized with reserve() is assumed to stay that size.
+/// A container that has doubled before has freed about as many bytes as it holds. One that was sized with reserve() is
+/// assumed to stay that size.
 void ActorTypeMetrics::note_doubling(const ArenaHeader& arena) {
-  const auto bytes = std::min<std::uint64_t>(arena.allocated_bytes, arena.high_water_bytes - arena.allocated_bytes);
+  const auto bytes = 2 * std::min<std::uint64_t>(arena.allocated_bytes, arena.high_water_bytes - arena.allocated_bytes);
   if (bytes > doubling_bytes.value()) doubling_bytes.set(bytes);
 }
 
@@ -74,7 +74,7 @@ void ActorMetrics::count(const Actor& actor, std::uint64_t times) {
   used_bytes.add(after.high_water_bytes - before.high_water_bytes);
   // An actor's estimated usage is at most three times its size, so most actors stay below 1%.
   if (300 * after.high_water_bytes < actor.type->arena_bytes) return;
-  if (after.high_water_bytes - before.high_water_bytes > doubling_bytes.value()) note_doubling(after);
+  if (after.high_water_bytes - before.high_water_bytes > doubling_bytes.value() / 2) note_doubling(after);
   const std::uint64_t percent = percent_of_arena(actor, after);
   by_percent[percent].add();
   by_percent[percent_of_arena(actor, before)].add(UINT64_MAX);

@@ -12,6 +12,7 @@
 #include "base/aligned_buffer.hpp"
 #include "base/log.hpp"
 #include "base/shared_memory.hpp"
+#include "runtime/memory/temporary_data_limit.hpp"
 
 namespace lockstep {
 
@@ -146,18 +147,22 @@ void GrowingBuffer::grow(std::size_t size) {
   size = std::max(size, bytes_.size() + bytes_.size() / 8);
   const bool is_huge = size >= min_huge_buffer_bytes;
   size = round_up(size, is_huge ? huge_buffer_alignment : size > 4096 ? 64 : 16);
-  if (!is_mapped_ && should_map(size)) {
-    bytes_ = {move_to_mapping(bytes_, size), size};
-    is_mapped_ = true;
-    mapped_buffers.fetch_add(1, std::memory_order_relaxed);
-  }
-  if (!is_mapped_) {
+  if (!is_mapped_ && !should_map(size)) {
     bytes_ = {grow_on_heap(bytes_, size), size};
-  } else if (shared_pages_ != 0) {
-    bytes_ = {grow_after_shared_pages(bytes_, shared_bytes(), size), size};
-  } else {
-    bytes_ = {is_huge ? grow_aligned(bytes_, size) : grow_mapping(bytes_, size), size};
+    return;
   }
+  TemporaryDataLimit::exempt(size - bytes_.size(), [&] {
+    if (!is_mapped_) {
+      bytes_ = {move_to_mapping(bytes_, size), size};
+      is_mapped_ = true;
+      mapped_buffers.fetch_add(1, std::memory_order_relaxed);
+    }
+    if (shared_pages_ != 0) {
+      bytes_ = {grow_after_shared_pages(bytes_, shared_bytes(), size), size};
+    } else {
+      bytes_ = {is_huge ? grow_aligned(bytes_, size) : grow_mapping(bytes_, size), size};
+    }
+  });
 }
 
 }  // namespace lockstep

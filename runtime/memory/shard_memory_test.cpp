@@ -16,6 +16,7 @@
 #include "base/testing/results.hpp"
 #include "runtime/core/placement.hpp"
 #include "runtime/memory/frozen_memory.hpp"
+#include "runtime/memory/temporary_data_limit.hpp"
 
 namespace lockstep::shard_memory_test {
 
@@ -193,6 +194,15 @@ struct Fixture {
 /// Returns the smallest undo budget for odd seeds.
 std::size_t budget_for(std::uint64_t seed) {
   return seed % 2 == 1 ? UndoLog::min_budget_bytes : 1U << 16U;
+}
+
+TEST_CASE("an arena grows while the allocations of a slow handler are limited") {
+  GrowingBuffer buffer;
+  TemporaryDataLimit::set(1);
+  buffer.reserve(32 << 20);
+  buffer.reserve(512 << 20);
+  TemporaryDataLimit::set(RLIM_INFINITY);
+  CHECK(buffer.bytes().size() >= 512 << 20);
 }
 
 TEST_CASE("the digest matches a full recomputation while arenas grow, roll back and are removed") {

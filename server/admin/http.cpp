@@ -161,7 +161,9 @@ class HttpStream {
     if (header_bytes_ + (code == error::need_more ? input_.size() : 0) > max_header_bytes) code = error::header_limit;
     if (!code) return {};
     if (code != error::need_more) {
-      const bool is_large = code == error::body_limit || code == error::header_limit;
+      // Newer versions of Beast have their own, lower limit for an unfinished chunk header.
+      const bool is_long_extension = code == error::bad_chunk_extension && input_.find("\r\n", 1) == std::string::npos;
+      const bool is_large = is_long_extension || code == error::body_limit || code == error::header_limit;
       const unsigned too_large = in_header && code == error::header_limit ? 431 : 413;
       return std::unexpected(HttpFailure{"invalid HTTP: " + code.message(), is_large ? too_large : 400});
     }

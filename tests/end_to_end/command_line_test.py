@@ -587,7 +587,7 @@ def test_failed_commands_leave_no_files(work):
         for at in (["--listen", port, "--admin", "127.0.0.1:0"], ["--listen", "127.0.0.1:0", "--admin", port]):
             fails(7, ["listen"], bank, "serve", "--data", created, *at)
         fails(
-            2,
+            7,
             ["assigned to this host"],
             bank,
             "serve",

@@ -117,7 +117,7 @@ def lose_all_disks_and_restore():
 
 @pytest.fixture(autouse=True)
 def journal():
-    assert "systemd.unit=job.service" in Path("/proc/cmdline").read_text(), "run this file only with ./dev test --vm"
+    assert "systemd.unit=guest.service" in Path("/proc/cmdline").read_text(), "run this file only with ./dev test --vm"
     yield
     print(sh("journalctl --no-hostname -n 200 -u 'bank*'"))
 

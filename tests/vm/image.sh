@@ -31,16 +31,6 @@ bootstrap --variant=apt --include="$*" "$suite" "$root"
 echo '127.0.0.1 localhost vm' >"$root/etc/hosts"
 echo vm >"$root/etc/hostname"
 : >"$root/etc/resolv.conf"
-# The guest runs the script `job` of its second disk, writes the output to its second serial port, and powers off.
-cat >"$root/etc/systemd/system/job.service" <<'UNIT'
-[Unit]
-SuccessAction=poweroff-immediate
-FailureAction=poweroff-immediate
-
-[Service]
-Environment=HOME=/root
-ExecStart=sh -c 'mount /dev/nvme0n2 /mnt && cd /mnt && bash -ex job 2>&1 | cat >/dev/ttyS1'
-UNIT
 chroot "$root" systemctl --quiet mask ldconfig tmp.mount timers.target
 rm -f "$output/root.img"
 mkfs.ext4 -q -d "$root" -E lazy_itable_init=0 "$output/root.img" 16G

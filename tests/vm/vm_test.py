@@ -17,7 +17,7 @@ images = root / "build/vm"
 unit_tests = [f"{build}/tests/{name}_test" for name in ("runtime", "seccomp", "threads")]
 # Most options only make the emulation faster.
 kernel_options = (
-    "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 systemd.unit=job.service "
+    "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 systemd.unit=guest.service "
     "mitigations=off tsc=reliable no_timer_check nowatchdog cryptomgr.notests init_on_alloc=0"
 )
 
@@ -29,17 +29,20 @@ def run_guest(name, kernel, cpus, programs, script):
     for folder in "tests", "deploy", "docs", "runtime", "build/package":
         shutil.copytree(root / folder, f"files/{folder}")
     for program in programs:
-        run("install", "-D", program, f"files/build/main/{Path(program).relative_to(build)}")
+        run("install", "-D", "--strip", program, f"files/build/main/{Path(program).relative_to(build)}")
     # An emulated CPU is slow, and can pause for a second.
     Path("files/job").write_text(f"export LOCKSTEP_CLUSTER_ELECTION_MS=3000\nuname -r\n{script}\necho job succeeded\n")
-    run("mkfs.ext4", "-q", "-d", "files", "files.img", "2G")
+    # The guest has only one disk, because Linux 6.12 numbers several in a random order.
+    run("tar", "-cf", "files.tar", "-C", "files", ".")
+    run("cp", "--sparse=always", f"{images}/root.img", "disk.img")
+    run("debugfs", "-w", "-R", "write files.tar /files.tar", "disk.img")
+    run("debugfs", "-w", "-R", "write files/tests/vm/guest.service /etc/systemd/system/guest.service", "disk.img")
     log = images / f"{name}.log"
     os.symlink(images, "images")
     processor = "-accel kvm -cpu host" if os.access("/dev/kvm", os.W_OK) else "-accel tcg -cpu Westmere"
     command = f"""qemu-system-x86_64 {processor} -smp {cpus} -m 4G -nodefaults -nic none -display none -no-reboot
-        -kernel images/vmlinuz-{kernel} -device nvme,serial=disk
-        -drive file=images/root.img,format=raw,if=none,id=root,snapshot=on -device nvme-ns,drive=root
-        -drive file=files.img,format=raw,if=none,id=files,snapshot=on -device nvme-ns,drive=files
+        -kernel images/vmlinuz-{kernel} -device nvme,serial=disk,drive=disk
+        -drive file=disk.img,format=raw,if=none,id=disk,snapshot=on
         -serial stdio -serial file:images/{log.name}"""
     for _ in range(5):
         console = subprocess.check_output(

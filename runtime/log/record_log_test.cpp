@@ -104,16 +104,18 @@ TEST_CASE("flush writes the caller's records while another thread appends") {
         std::this_thread::sleep_for(std::chrono::microseconds(20));
       }
     });
-    std::uint64_t found = 0;
+    // Search the file only at the end. On a slow machine, it would grow faster than it can be searched.
+    std::vector<std::uint64_t> flushed_bytes;
     for (std::uint64_t number = 0; number < 20; ++number) {
       append_records(*log, 0, 1, number);
-      const bool flushed = log->flush().has_value();
-      const Bytes last = record(0, number);
-      const Bytes file = content(options.path);
-      if (flushed && std::ranges::search(file, last)) ++found;
+      flushed_bytes.push_back(log->flush() ? std::filesystem::file_size(options.path) : 0);
     }
     enough = true;
     other.join();
+    const Bytes file = content(options.path);
+    std::uint64_t found = 0;
+    for (std::uint64_t number = 0; number < 20; ++number)
+      if (std::ranges::search(std::span(file).first(flushed_bytes[number]), record(0, number))) ++found;
     CHECK(found == 20);
     REQUIRE(log->close());
   });

@@ -60,14 +60,18 @@ def run_guest(name, kernel, cpus, programs, script):
     assert re.findall("SKIPPED .*", output) == []
 
 
-@pytest.mark.parametrize("kernel, cpus", [("6.1", 2), ("6.12", 8)])
-def test_kernel(kernel, cpus):
+@pytest.mark.parametrize("kernel", ["6.1", "6.12"])
+def test_kernel(kernel):
     script = """
         build/main/tests/seccomp_test
         build/main/tests/threads_test '--source-file=*/io/*,*/log/*'
         build/main/tests/runtime_test '--source-file=*/io/*,*/log/*'
         pytest tests/vm/guest_cluster.py"""
-    run_guest(f"kernel-{kernel}", kernel, cpus, [*unit_tests, bank, bank_client, lockstep], script)
+    run_guest(f"kernel-{kernel}", kernel, 2, [*unit_tests, bank, bank_client, lockstep], script)
+
+
+def test_large_host():
+    run_guest("large-host", "6.12", 8, [bank, bank_client, lockstep], "pytest tests/vm/guest_cluster.py")
 
 
 def test_systemd():

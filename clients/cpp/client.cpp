@@ -120,9 +120,12 @@ void Client::abandon(std::uint64_t request) {
 
 std::unexpected<ClientError> Client::timed_out() const {
   const client::Requester& requester = async_.requester();
-  if (requester.link().is_ready())
-    return std::unexpected(
-        make_error(ClientError::Kind::timeout, "request timed out; it may or may not have executed"));
+  if (requester.link().is_ready()) {
+    std::string message = "request timed out; it may or may not have executed";
+    if (const ClientError& last = requester.session().error(); last.code == wire::WireError::overload)
+      message += "; the previous connection ended with: " + last.message;
+    return std::unexpected(make_error(ClientError::Kind::timeout, std::move(message)));
+  }
   ClientError error = requester.link().error();
   if (requester.session().pending().window_used() != 0)
     error.message += "; pending requests may or may not have executed";

@@ -210,6 +210,16 @@ TEST_CASE_FIXTURE(Fixture, "a query tries the next node on not_leader and backs 
   CHECK((attempt().start_at == now + 5ms));
 }
 
+TEST_CASE_FIXTURE(Fixture, "a client pauses before it returns to a node that had no room for its request") {
+  open();
+  send("a");
+  written();
+  reject(WireError::overload);
+  const ConnectAttempt next = attempt();
+  CHECK(next.node == 0);
+  CHECK((next.start_at == now + 5ms));
+}
+
 TEST_CASE_FIXTURE(Fixture, "the failover timeout starts when the first unanswered request is sent") {
   open();
   for (int i = 0; i < 2; ++i) {

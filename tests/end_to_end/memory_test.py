@@ -3,6 +3,7 @@
 where memory.oom.group makes the kernel kill a node together with its children."""
 
 import http.client
+import json
 import os
 import shutil
 import signal
@@ -11,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from node import Process, Redis, capture, run
+from node import Process, Redis, run
 from programs import ledgers, lockstep
 from support import fails, run_json
 
@@ -122,14 +123,18 @@ def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
     leader = cluster.nodes[cluster.leader()]
     connect = ("--connect", leader.addresses["listen"])
     deposit = (cluster.program, "send", "ledger.Branch/1", "ledger.Deposit", '{"account": 1, "amount": 5}', *connect)
-    last_batch = leader.status()["batch_sealed"]
     assert "memory is full" in str(Redis(leader.port("resp")).ask("DEPOSIT", 1, 5))
     web = http.client.HTTPConnection(leader.addresses["http"])
     web.request("POST", "/v1/Branch/1/Deposit", '{"account": 1, "amount": 5}')
     response = web.getresponse()
     assert response.status == 503 and b"memory is full" in response.read()
-    assert "memory is full" in capture(*deposit, "--timeout-ms", "5000").stderr
-    assert leader.status()["batch_sealed"] < last_batch + 100, "the client must pause between its attempts"
+
+    def rejections():
+        return sum(value for name, value in leader.metrics().items() if '"overload"' in name)
+
+    rejected_before = rejections()
+    client = Process(*deposit, "--json")
+    client.wait("the client has retried", lambda: rejections() >= rejected_before + 3)
     assert (
         int(
             run_json(cluster.program, "query", "ledger.Branch/1", "ledger.GetTotal", "{}", *connect)["body"]["accounts"]
@@ -138,7 +143,7 @@ def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
     )
 
     cgroup.limit(600)
-    assert int(run_json(*deposit)["body"]["amount"]) == 5
+    assert int(json.loads(client.finish())["body"]["amount"]) == 5
     cluster.check_running()
 
 

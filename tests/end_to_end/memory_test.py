@@ -130,7 +130,7 @@ def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
     assert response.status == 503 and b"memory is full" in response.read()
 
     def rejections():
-        return sum(value for name, value in leader.metrics().items() if '"overload"' in name)
+        return sum(value for name, value in leader.metrics().items() if name.startswith("lockstep_rejections_total"))
 
     rejected_before = rejections()
     client = Process(*deposit, "--json")

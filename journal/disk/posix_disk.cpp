@@ -203,8 +203,8 @@ Result<std::vector<std::string>> PosixFiles::list(const std::string& path) {
 }
 
 Result<std::shared_ptr<std::byte[]>> PosixFiles::map_shared(const std::string& path, std::size_t bytes) {
-  const Descriptor file(
-      retry_on_eintr([&] { return ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, file_permissions); }));
+  const Descriptor file(retry_on_eintr(
+      [&] { return ::open(path.c_str(), O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, file_permissions); }));
   if (!file.is_open()) return system_failure("open", path, errno);
   struct stat status{};
   if (::fstat(file.get(), &status) != 0) return system_failure("fstat", path, errno);

@@ -18,8 +18,8 @@
 ///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
-/// The boot clock, the backup index and a boot ID follow, up to offset 2352. The last 512 bytes hold the highest batch
-/// index that each cluster member is known to have stored.
+/// The boot clock, the backup index, the witness ID and the index of a resumption follow, up to offset 2360. The last
+/// 512 bytes hold the highest batch index that each cluster member is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -62,9 +62,6 @@ enum class RecoveryState : std::uint8_t {
   /// unanimous election (consensus/engine.hpp).
   lost_unsynced = 3,
 };
-
-/// A value of HardState::unsynced_boot_id that matches no boot of the host.
-inline constexpr std::uint64_t unmatched_boot_id = UINT64_MAX;
 
 /// Means that a member does not know how far its log must reach before it may vote. A new member starts with this
 /// recovery_target_index, because it cannot know which batches an earlier node with the same id acknowledged.
@@ -127,9 +124,11 @@ struct HardState {
   std::uint64_t activation_index = 0;
   BootClock boot_clock;
   std::uint64_t backup_index = 0;  ///< The first batch that a backup still needed, or 0 if the node has no backup.
-  /// Not 0 while a member may acknowledge batches that are only in the page cache: the Clock::boot_id() of its host.
-  std::uint64_t unsynced_boot_id = 0;
-  std::uint8_t zero2[3584 - 2352] = {};
+  /// Not 0 while the node may acknowledge batches that it has not synced. See journal/write/witness.hpp.
+  std::uint64_t witness_id = 0;
+  /// If not 0, the cluster may have lost acknowledged batches after this one. An operator's shutdown resets it.
+  std::uint64_t resumed_after_index = 0;
+  std::uint8_t zero2[3584 - 2360] = {};
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
@@ -152,7 +151,8 @@ static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, 
 static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, config_bytes) == 224);
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, last_build) == 2280);
 static_assert(offsetof(HardState, activation_index) == 2312 && offsetof(HardState, boot_clock) == 2320);
-static_assert(offsetof(HardState, backup_index) == 2336 && offsetof(HardState, unsynced_boot_id) == 2344);
+static_assert(offsetof(HardState, backup_index) == 2336 && offsetof(HardState, witness_id) == 2344);
+static_assert(offsetof(HardState, resumed_after_index) == 2352);
 
 /// An open hard state file. The destructor closes the file, which releases any lock on it.
 class HardStateFile {

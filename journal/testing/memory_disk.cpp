@@ -272,6 +272,7 @@ Result<void> MemoryDisk::rename(const std::string& from, const std::string& to) 
 }
 
 Result<void> MemoryDisk::remove(const std::string& path) {
+  if (!faults_.dead() && shared_.erase(path) != 0) return {};
   if (const auto names = list(path); names && names->empty()) {
     LOCKSTEP_TRY(step_or_fail("remove", path));
     directories_.erase(without_trailing_slash(path));

@@ -216,6 +216,22 @@ TEST_CASE("a member with durability write is recovering only if it may have lost
     start(0);
     CHECK(is_recovering(0));
   }
+  SUBCASE("if its volume has dropped a batch without a reboot") {
+    const OwnedBatch batch = BatchMaker(1).make({48});
+    auto writer = start(1);
+    MemoryDisk remounted = disk.copy();
+    writer->append(batch.view());
+    while (writer->stored_index() == 0) writer->poll(100);
+    const std::uint64_t id = writer->hard_state().witness_id;
+    must(Witness::open(remounted, id, 1)).set_index(must(Witness::open(disk, id, 1)).index());
+    writer.reset();
+    disk = std::move(remounted);
+    CHECK(is_recovering(1));
+  }
+  SUBCASE("if its witness is gone") {
+    Witness::remove(disk, start(1)->hard_state().witness_id);
+    CHECK(is_recovering(1));
+  }
   SUBCASE("after a failed sync") {
     const OwnedBatch batch = BatchMaker(1).make({48});
     auto writer = start(1);

@@ -7,6 +7,7 @@
 #include <random>
 #include <utility>
 
+#include "base/log.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/format.hpp"
@@ -51,7 +52,9 @@ class Recovery {
   [[nodiscard]] std::string hash_log_advice(const Finding& corrupt) const;
   Result<void> evaluate_findings();
   Result<void> record_gaps();
+  [[nodiscard]] bool may_have_lost_unsynced() const;
   [[nodiscard]] HardState next_incarnation() const;
+  Result<void> store_incarnation(HardState next);
   [[nodiscard]] std::uint64_t last_index_in(std::uint64_t blocks, std::uint64_t after_index) const;
   Result<void> begin_recovering();
   Result<void> drop_preallocated();
@@ -60,6 +63,7 @@ class Recovery {
   Disk& disk_;
   const RecoveryOptions& options_;
   HardStateFile hard_state_;
+  Witness witness_;
   DurabilityEvidence known_;
   BlockStream segment_;
   JournalFiles files_;
@@ -126,14 +130,11 @@ Result<void> Recovery::sync_segments() {
         fmt::format("{} still has an in-flight write from a previous process; retry when the disk responds",
                     path_of(id))));
     const Result<void> synced = disk_.sync(file.id());
-    HardState state = hard_state_.value();
+    const HardState& state = hard_state_.value();
     // After a failed writeback, the page cache may hold blocks that the disk lacks.
     if ((state.flags & hard_state_has_groups) != 0) disk_.drop_cache(file.id());
-    if (!synced && state.unsynced_boot_id != 0) {
-      // The kernel reports a failed writeback only once, so the next startup would not know of it.
-      state.unsynced_boot_id = unmatched_boot_id;
-      static_cast<void>(hard_state_.store(state));
-    }
+    // The kernel reports a failed writeback only once, so the next startup would not know of it.
+    if (!synced) Witness::remove(disk_, state.witness_id);
     LOCKSTEP_TRY(synced);
   }
   return disk_.sync_directory(options_.directory);
@@ -302,20 +303,46 @@ Result<void> Recovery::keep_bad_copies() const {
   return {};
 }
 
+bool Recovery::may_have_lost_unsynced() const {
+  const std::uint64_t id = hard_state_.value().witness_id;
+  return id != 0 && position_.index < Witness::open(disk_, id, options_.boot_id).value_or(Witness()).index();
+}
+
 /// Returns the hard state for the process that starts now.
 HardState Recovery::next_incarnation() const {
   HardState next = hard_state_.value();
   ++next.incarnation;
   if (!options_.durability) return next;
-  if (next.unsynced_boot_id != 0 && next.unsynced_boot_id != options_.boot_id && options_.cluster) {
+  if (options_.durability != Durability::fsync) next.flags |= hard_state_has_groups;
+  if (!may_have_lost_unsynced()) return next;
+  if (options_.cluster) {
     if (next.recovery_state != RecoveryState::recovering) next.recovery_state = RecoveryState::lost_unsynced;
     next.recovery_target_index = unknown_recovery_target;
+  } else {
+    next.resumed_after_index = position_.index;
   }
-  if (options_.durability != Durability::fsync) next.flags |= hard_state_has_groups;
-  next.unsynced_boot_id = 0;
-  if (options_.durability == Durability::write && options_.cluster)
-    next.unsynced_boot_id = options_.boot_id != 0 ? options_.boot_id : unmatched_boot_id;
   return next;
+}
+
+/// Stores the result of next_incarnation(), and replaces the witness. Durability::none gets an ID without a witness,
+/// because any crash can lose its batches.
+Result<void> Recovery::store_incarnation(HardState next) {
+  if (!options_.durability) return hard_state_.store(next);
+  const std::uint64_t previous_id = next.witness_id;
+  std::random_device device;
+  std::uniform_int_distribution<std::uint64_t> any_id(1);
+  next.witness_id = options_.durability == Durability::fsync ? 0 : any_id(device);
+  if (options_.durability == Durability::write) {
+    const auto witness = Witness::open(disk_, next.witness_id, options_.boot_id);
+    if (!witness)
+      log(LogLevel::warning, "journal",
+          "{}; a crash of this process will count as a power loss; make /dev/shm writable", witness.error().message);
+    witness_ = witness.value_or(Witness());
+    witness_.set_index(position_.index);
+  }
+  LOCKSTEP_TRY(hard_state_.store(next));
+  Witness::remove(disk_, previous_id);
+  return {};
 }
 
 /// Returns the highest batch that `blocks` unreadable blocks after batch `after_index` may hold.
@@ -338,7 +365,7 @@ Result<void> Recovery::drop_preallocated() {
   // Set the flag if the scan found a skip record. A hard state restored from a backup may lack the flag, and replay
   // would then execute messages that an operator had skipped.
   if (has_skips_) next.flags |= hard_state_has_skips;
-  LOCKSTEP_TRY(hard_state_.store(next));
+  LOCKSTEP_TRY(store_incarnation(next));
   for (std::size_t i = files_.segments.size(); i > used_; --i) {
     LOCKSTEP_TRY(disk_.remove(path_of(files_.segments[i - 1])));
     LOCKSTEP_TRY(disk_.sync_directory(options_.directory));
@@ -391,7 +418,7 @@ Result<void> Recovery::record_gaps() {
     // This gap has no known end, so acknowledged batches may still be missing after it is filled.
     if (!gap.chain) next.recovery_state = RecoveryState::recovering;
   }
-  return hard_state_.store(next);
+  return store_incarnation(next);
 }
 
 /// Records in the hard state that this member may have lost acknowledged batches. Must run before the corrupt tail is
@@ -436,6 +463,7 @@ Recovered Recovery::take(DirectoryLock lock) {
   result.segments = std::move(starts_);
   result.unpacked = std::move(unpacked_);
   result.gaps = std::move(gaps_);
+  result.witness = std::move(witness_);
   return result;
 }
 

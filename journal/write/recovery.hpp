@@ -24,6 +24,7 @@
 #include "journal/write/durability.hpp"
 #include "journal/write/maintenance.hpp"
 #include "journal/write/packing.hpp"
+#include "journal/write/witness.hpp"
 
 namespace lockstep {
 
@@ -44,7 +45,7 @@ struct RecoveryOptions {
   /// earlier node with the same id may have acknowledged batches that this node lacks.
   bool joins = false;
   /// Set by a node that will append to the journal: how it acknowledges batches. If a member ran with Durability::write
-  /// and the page cache may have lost batches since, it enters RecoveryState::lost_unsynced.
+  /// and its Witness does not vouch for the journal, it enters RecoveryState::lost_unsynced.
   std::optional<Durability> durability = std::nullopt;
   std::uint64_t boot_id = 0;  ///< With `durability`: the Clock::boot_id() of the host.
   /// Called once the journal is verified, before recovery modifies any file. Returning an error aborts recovery.
@@ -72,6 +73,7 @@ struct Recovered {
   bool is_handover = false;
   /// Scanned segments that still contain their padding. The writer may pack them later to save space.
   std::vector<SegmentUsage> unpacked = {};
+  Witness witness = {};  ///< Open with Durability::write.
 };
 
 /// Recovers the directory. `findings`, if given, receives every defect found, even if recovery fails.

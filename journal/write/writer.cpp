@@ -46,6 +46,7 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
     : disk_(&disk),
       lock_(std::move(recovered.lock)),
       maintenance_(std::move(recovered.hard_state), recovered.directory, std::move(recovered.segments)),
+      witness_(std::move(recovered.witness)),
       directory_(std::move(recovered.directory)),
       options_(options),
       seed_(recovered.seed),
@@ -431,6 +432,7 @@ void JournalWriter::finish_write(Slot& slot, std::int64_t result) {
   while (written_ < submitted_ && slot_of(written_ + 1).written) {
     const Slot& next = slot_of(++written_);
     written_index_ = next.index;
+    witness_.set_index(written_index_);
     written_chain_ = next.chain;
   }
 }
@@ -636,6 +638,7 @@ int JournalWriter::truncate() {
   position_ = target;
   seal_.rewind_to(target);
   written_index_ = durable_index_ = borrowed_index_ = target.index;
+  witness_.set_index(written_index_);
   submit(header, {.payload = object_bytes(payload)});
   truncate_block_ = submitted_;
   truncate_target_.reset();
@@ -685,21 +688,22 @@ Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
     if (poll_disk) poll_disk();
     if (poll(idle_since_ns_) == 0) std::this_thread::yield();
   }
-  if (failure_ && durability() == Durability::write && hard_state().is_member()) {
-    // Acknowledged batches may not have reached the disk, so the next startup must not trust the page cache.
-    HardState state = hard_state();
-    state.unsynced_boot_id = unmatched_boot_id;
-    if (!has_hard_state_failed_) static_cast<void>(maintenance_.store(state));
+  if (failure_) {
+    witness_.set_index(Witness::unproven);  // The page cache may hold batches that the disk lacks.
+    return std::unexpected(*failure_);
   }
-  if (failure_) return std::unexpected(*failure_);
   if (has_waiting_blocks()) return std::unexpected(*out_of_space_);
-  return maintenance_.store(closed_hard_state(newest_header_.segment_id));
+  const std::uint64_t witness_id = hard_state().witness_id;
+  LOCKSTEP_TRY(maintenance_.store(closed_hard_state(newest_header_.segment_id)));
+  if (hard_state().witness_id == 0) Witness::remove(*disk_, witness_id);
+  return {};
 }
 
 /// Returns the hard state of a journal whose batches are all durable.
 HardState JournalWriter::closed_hard_state(std::uint64_t newest_segment_id) const {
   HardState state = next_hard_state(newest_segment_id);
-  if (durability() == Durability::write) state.unsynced_boot_id = 0;
+  if (durability() != Durability::fsync) state.witness_id = 0;
+  state.resumed_after_index = 0;
   return state;
 }
 

@@ -116,7 +116,9 @@ class JournalWriter {
   /// Returns the last batch that is as safe as durability() requires.
   [[nodiscard]] std::uint64_t stored_index() const {
     if (durability() == Durability::fsync) return durable_index_;
-    return durability() == Durability::write ? written_index_ : appended_index();
+    if (durability() == Durability::none) return appended_index();
+    // If a truncation were lost, the journal would have other batches without being shorter than its witness says.
+    return truncating() ? durable_index_ : written_index_;
   }
   /// Returns the last batch whose buffer may be reused. Unless durability() is `none`, a reader can find that batch.
   [[nodiscard]] std::uint64_t released_index() const {
@@ -279,6 +281,7 @@ class JournalWriter {
   Disk* disk_;
   DirectoryLock lock_;
   JournalMaintenance maintenance_;
+  Witness witness_;
   std::string directory_;
   JournalOptions options_;
   std::uint64_t seed_;

@@ -108,7 +108,7 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   state.voted_for = stored_vote(self);
   state.recovery_state = RecoveryState::normal;
   state.recovery_target_index = 0;
-  state.unsynced_boot_id = 0;
+  state.witness_id = 0;
   LOCKSTEP_TRY(recovered->hard_state.store(state));
   const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(*recovered), {.kind = RecordKind::membership},
                                                 encode({reconfigured.member}), 0, schema, {}, state.term));

@@ -96,21 +96,23 @@ Result<void> RaftReceiver::on(NodeId peer, const VoteRequest& request, Update& u
   const bool lower_pre_vote = rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_.term();
   const Member* const self = find_member(raft_.membership(), options_.id);
   const bool is_voter = self == nullptr || self->role == MemberRole::voter;
-  if ((below_recovery_target && !(raft_.needs_unanimity() && is_voter)) || lower_pre_vote) {
+  if ((below_recovery_target && !raft_.needs_unanimity()) || lower_pre_vote) {
     update.messages.push_back({peer, VoteReply{raft_.term(), false, request.pre_vote}});
     return {};
   }
-  if (rules.vote_before_promotion && !is_voter) return vote_before_promotion(peer, request, update);
-
-  const bool is_storing = raft_.durable_index() < raft_.last_index();
-  const bool ignores_leader =
-      request.disrupt_leader || (rules.vote_while_storing && is_storing && !has_active_leader());
-  raft_message message{};
-  message.type = RAFT_REQUEST_VOTE;
-  message.request_vote = {newest_message_version, request.term,    peer, request.last_index, request.last_term,
-                          ignores_leader,         request.pre_vote};
   const std::size_t earlier_messages = update.messages.size();
-  LOCKSTEP_TRY(raft_.deliver(peer, message, update));
+  if (rules.vote_before_promotion && !is_voter) {
+    LOCKSTEP_TRY(vote_before_promotion(peer, request, update));
+  } else {
+    const bool is_storing = raft_.durable_index() < raft_.last_index();
+    const bool ignores_leader =
+        request.disrupt_leader || (rules.vote_while_storing && is_storing && !has_active_leader());
+    raft_message message{};
+    message.type = RAFT_REQUEST_VOTE;
+    message.request_vote = {newest_message_version, request.term,    peer, request.last_index, request.last_term,
+                            ignores_leader,         request.pre_vote};
+    LOCKSTEP_TRY(raft_.deliver(peer, message, update));
+  }
   for (Message& sent : std::span(update.messages).subspan(earlier_messages))
     if (auto* const reply = std::get_if<VoteReply>(&sent.body))
       reply->needs_unanimity = reply->granted && below_recovery_target && rules.unanimity_after_loss;

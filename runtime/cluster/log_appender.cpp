@@ -121,6 +121,9 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
     AppendAction action{std::move(append)};
     const consensus::Index first = action.append.first_index;
     roster_.note_entries(action.append);
+    if (context_.writer.durability() == Durability::write && action.append.entries.front().kind != EntryKind::batch &&
+        batches.empty())
+      sync_before_sending_ = first;
     if (first <= committed_ahead_) {
       action.placed = committed_ahead_ + 1 - first;
       action.conflicts_truncated = true;
@@ -374,6 +377,7 @@ consensus::Index LogAppender::agreed_end() const {
 
 consensus::Index LogAppender::sendable_end() const {
   consensus::Index end = log_end().index;
+  if (sync_before_sending_ > context_.writer.durable_index()) end = std::min(end, sync_before_sending_ - 1);
   for (const Action& each : actions_) {
     const auto* const action = std::get_if<AppendAction>(&each);
     if (action != nullptr && !action->batches.empty() && !action->conflicts_truncated)

@@ -145,6 +145,9 @@ class LogAppender {
   /// Last batch that was committed before startup, which must never be truncated. It can exceed committed_before_,
   /// because the node may have executed batches whose commit the journal does not record yet.
   consensus::Index protected_index_ = 0;
+  /// With Durability::write, this leader's latest barrier or membership. It is sent only once it is synced here. After
+  /// a power cut, the most recent log could otherwise be that of a node whose vote is needed, but which cannot lead.
+  consensus::Index sync_before_sending_ = 0;
   consensus::Index truncated_to_ = 0;     ///< Last batch that the latest truncation kept.
   consensus::Index submitted_ = 0;        ///< Index of the last batch added to the Raft log.
   consensus::Index committed_ahead_ = 0;  ///< The last batch that commit_ahead() has taken.

@@ -3,6 +3,8 @@
 
 /// Context holds what the parts of the replicator share. They all run on one thread.
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <atomic>
 #include <cstdint>
@@ -104,7 +106,20 @@ struct Context : Dependencies {
   /// Returns false if peers have asked for more file I/O than the disk has done. They repeat a request that is dropped.
   [[nodiscard]] bool may_read_for_peer() const { return writer.queued_tasks() < 256; }
 
+  /// Stops this member, because the leader's log lacks batches that were committed here.
+  void fail_after_loss(consensus::Index first, consensus::Index last) {
+    lost_index = first;
+    state.fail_with(
+        {ErrorCode::diverged,
+         fmt::format("{}: the cluster has lost committed batches {} to {}: this member executed them, but the leader's "
+                     "log has other batches; other members lost unsynced writes, or a directory was erased or "
+                     "restored; keep this "
+                     "directory, which may hold the only copy, and see \"Lost data directory\" in the operations guide",
+                     directory, first, last)});
+  }
+
   RunState state{leadership};
+  consensus::Index lost_index = 0;  ///< Set by fail_after_loss().
   /// The last batch that this member may treat as committed. A cast vote sets it (skip_agreement.hpp).
   std::uint64_t commit_limit = UINT64_MAX;
 };

@@ -254,12 +254,7 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   action.conflicts_truncated = action.conflicts_truncated || first > writer.appended_index();
   if (action.conflicts_truncated) return true;
   if (first <= protected_index_) {
-    context_.state.fail_with(
-        {ErrorCode::diverged,
-         fmt::format("{}: the cluster has lost committed batches {} to {}: this member executed them, but the leader's "
-                     "log has other batches; another member's directory was probably erased or restored; keep this "
-                     "directory, which may hold the only copy, and see \"Lost data directory\" in the operations guide",
-                     context_.directory, first, protected_index_)});
+    context_.fail_after_loss(first, protected_index_);
     return false;
   }
   if (writer.durable_index() != writer.appended_index() || !placed_.empty()) return false;

@@ -88,6 +88,7 @@ inline bool Replicator::is_idle(const Now& now) {
   } else {
     is_steady_ = false;
   }
+  if (context_.lost_index != 0) progress_.report_loss();
   done += context_.peers.flush();
   // Count a change of leadership as work done. A thread that has done work wakes the other client I/O threads, which
   // then notice the change.
@@ -278,6 +279,7 @@ Result<void> Replicator::on_message(PeerMessage& message) {
   if (!context_.state.is_working()) return {};
   consensus::Index first_batch = 0;
   if (auto* const request = std::get_if<AppendRequest>(&message.message.body); request != nullptr) {
+    if (request->previous_index <= context_.engine.status().commit_index && losses_.reveals_loss(*request)) return {};
     roster_.note_append_request();
     skips_.note_append_request(request->term, request->commit_index);
     upgrades_.drop_other_releases(message.message.peer, *request, message.batches);

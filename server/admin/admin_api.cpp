@@ -207,7 +207,7 @@ NodeStatus::Cluster cluster_status(const NodeView& node) {
       .committed_batch = raft.commit_index,
       .applied_batch = raft.applied_index,
       .recovering = raft.recovering,
-      .resumed_after_batch = raft.resumed_after_index,
+      .resumed_after_batch = replicator.health().resumed_after_index,
       .installing = raft.installing,
       .transferring_to = raft.transferring_to,
       .disk_full = replicator.lacks_space(),

@@ -273,6 +273,10 @@ std::vector<Sample> node_samples(const NodeView& node) {
   gauge("lockstep_memory_write_limit_bytes", "Memory use at which requests are rejected.", memory.write_limit_bytes());
   gauge("lockstep_memory_full", "1 if this node's memory use has reached the write limit.",
         node.state.memory().is_full());
+  const cluster::MemberHealth own_health = node.log.replicator().health();
+  gauge("lockstep_cluster_data_lost",
+        "1 if the cluster may have lost acknowledged batches, or this member lacks some that it had stored.",
+        own_health.has_lost_batches || own_health.resumed_after_index != 0);
   if (const auto lag_ns = node.backup.lag_ns())
     gauge("lockstep_backup_lag_seconds", "Age of the oldest batch that cannot be restored from the backup.",
           static_cast<double>(*lag_ns) / 1e9);
@@ -285,8 +289,6 @@ std::vector<Sample> node_samples(const NodeView& node) {
                    "Times this member found that it had lost acknowledged batches.",
                    static_cast<double>(member->replicator()->counters().losses_total.value()),
                    {}});
-    gauge("lockstep_cluster_data_lost", "1 if this member has lost acknowledged batches and has not caught up.",
-          member->replicator()->health().has_lost_batches ? 1.0 : 0.0);
     cluster::add_member_samples(
         {.self = node.env.config.cluster_node,
          .status = node.member_status(),

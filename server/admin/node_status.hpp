@@ -59,7 +59,7 @@ struct NodeStatus {
     std::uint64_t committed_batch = 0;
     std::uint64_t applied_batch = 0;
     bool recovering = false;
-    /// If not 0, this member was elected after a majority had lost unsynced writes. Later batches may have been lost.
+    /// If not 0, the cluster may have lost acknowledged batches after this one.
     std::uint64_t resumed_after_batch = 0;
     bool installing = false;
     std::uint64_t transferring_to = 0;

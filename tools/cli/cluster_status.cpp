@@ -50,7 +50,8 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
   if (row.notes.empty() && !row.not_ready.empty()) row.notes.push_back("NOT READY: " + row.not_ready);
   if (cluster.resumed_after_batch != 0)
     row.notes.push_back(
-        fmt::format("resumed after a majority lost unsynced writes; any that followed batch {} are lost",
+        fmt::format("resumed after a possible loss of acknowledged writes; any that followed batch {} are lost; check "
+                    "them, and restart this node to clear the report",
                     cluster.resumed_after_batch));
   if (cluster.installing) row.notes.emplace_back("installing a snapshot");
   if (cluster.transferring_to != 0)
@@ -149,6 +150,8 @@ std::string member_problem(const ClusterRow& row) {
   if (row.has_clock_alarm) return "the clock disagrees with cluster time";
   if (row.is_disk_full) return "the disk is full";
   if (row.is_memory_full) return "the memory is full";
+  if (row.resumed_after_batch != 0)
+    return fmt::format("acknowledged writes after batch {} may be lost", row.resumed_after_batch);
   if (row.stuck_calls != 0) return pluralize(row.stuck_calls, "stuck call");
   if (row.role == repairing_role || !row.lag) return "not caught up with the leader";
   return {};
@@ -235,6 +238,7 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.applied_batch = cluster.applied_batch;
   row.members = cluster.members;
   row.alerts = status.alerts;
+  row.resumed_after_batch = cluster.resumed_after_batch;
   if (status.stuck_calls) row.stuck_calls = status.stuck_calls->count;
   if (status.fenced) row.fenced_at = status.fenced->at_batch;
   if (const KnownMember* const listed = find_known(row.members, row.node)) row.address = listed->address;

@@ -43,6 +43,8 @@ struct ClusterRow {
   std::vector<NodeStatus::Member> members;  ///< The cluster membership as this member reports it.
   std::vector<std::string> alerts;          ///< See NodeStatus::alerts.
   std::uint64_t stuck_calls = 0;
+  std::uint64_t resumed_after_batch = 0;
+  std::uint64_t stopped_links = 0;
 };
 
 struct ClusterReport {
@@ -64,7 +66,7 @@ struct ClusterReport {
 [[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);
 
 /// Implements --strict: marks the cluster as unhealthy if any member is unreachable, not ready or lagging, or has a
-/// clock alarm, a full disk or a stuck call.
+/// clock alarm, a full disk, a stuck call, a stopped link or a report of lost writes.
 void require_healthy_members(ClusterReport& summary);
 
 /// Queries every admin address and builds the report.

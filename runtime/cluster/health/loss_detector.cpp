@@ -57,10 +57,43 @@ void LossDetector::report_possible_loss() {
   const consensus::Index index = context_.engine.status().resumed_after_index;
   if (reported_resumption_ == index) return;
   reported_resumption_ = index;
+  resumed_after_index_ = index;
+  context_.writer.store_resumption(index);
   log(LogLevel::error, "cluster",
       "the cluster has resumed after batch {} from the longest surviving log, because a majority of the members lost "
       "their unsynced writes; writes that were acknowledged after that batch are lost, if there were any",
       index);
+}
+
+void LossDetector::log_own_loss() const {
+  log(LogLevel::error, "cluster",
+      "the node has resumed after batch {}, and may have lost its unsynced writes; writes that were acknowledged after "
+      "that batch are lost, if there were any",
+      resumed_after_index_);
+}
+
+void LossDetector::note_lost_batch(consensus::NodeId peer, consensus::Index index) {
+  if (resumed_after_index_ == 0) resumed_after_index_ = index - 1;
+  context_.writer.store_resumption(resumed_after_index_);
+  log(LogLevel::error, "cluster",
+      "node {} has committed batch {}, which the cluster has lost; keep that node's directory, and see \"Lost data "
+      "directory\" in the operations guide",
+      peer, index);
+}
+
+bool LossDetector::reveals_loss(const consensus::AppendRequest& request) {
+  const consensus::Status& status = context_.engine.status();
+  if (request.term < status.term) return false;
+  const consensus::Index first = request.previous_index;
+  const consensus::Index last = std::min(status.commit_index, first + request.entries.size());
+  for (consensus::Index index = first; index <= last; ++index) {
+    const consensus::Term term = index == first ? request.previous_term : request.entries[index - first - 1].term;
+    const consensus::Entry* const own = context_.engine.entry(index);
+    if (own == nullptr || own->term == term) continue;
+    context_.fail_after_loss(index, status.commit_index);
+    return true;
+  }
+  return false;
 }
 
 bool LossDetector::may_be_erased() const {

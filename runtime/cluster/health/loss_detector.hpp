@@ -29,7 +29,10 @@ class LossDetector {
   LossDetector(Context& context, const consensus::StoredState& stored)
       : context_(context),
         founding_index_(founding_index_of(stored)),
-        acknowledged_(context.writer.hard_state().acknowledged) {}
+        acknowledged_(context.writer.hard_state().acknowledged),
+        resumed_after_index_(context.writer.hard_state().resumed_after_index) {
+    if (resumed_after_index_ != 0) log_own_loss();
+  }
 
   /// Merges a peer's report of how far each member has stored the log. Keeps the higher index for each member.
   void merge(consensus::NodeId peer, const AcknowledgedIndexes& reported);
@@ -55,6 +58,12 @@ class LossDetector {
   [[nodiscard]] bool may_be_erased() const;
   /// Logs it if this member has been elected although acknowledged batches may be lost.
   void report_possible_loss();
+  /// Records that a peer has committed batch `index`, which the cluster's log lacks.
+  void note_lost_batch(consensus::NodeId peer, consensus::Index index);
+  /// Returns the batch after which the cluster may have lost acknowledged batches, or 0.
+  [[nodiscard]] consensus::Index resumed_after_index() const { return resumed_after_index_; }
+  /// Returns true, and stops this member, if a leader's request contradicts a committed batch.
+  [[nodiscard]] bool reveals_loss(const consensus::AppendRequest& request);
 
  private:
   [[nodiscard]] static consensus::Index founding_index_of(const consensus::StoredState& stored);
@@ -62,11 +71,13 @@ class LossDetector {
   [[nodiscard]] consensus::NodeId awaited_member() const;
   void log_awaited_member();
   void check_own_log();
+  void log_own_loss() const;
 
   Context& context_;
   const consensus::Index founding_index_;  ///< The end of the log with which each initial member starts.
   consensus::Index reported_resumption_ = 0;
   AcknowledgedIndexes acknowledged_;
+  consensus::Index resumed_after_index_;
   std::set<consensus::NodeId> reporters_;
   std::uint64_t next_warning_ms_ = 0;
   bool has_lost_batches_ = false;

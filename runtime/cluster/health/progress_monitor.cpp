@@ -211,12 +211,19 @@ void ProgressMonitor::send_report(consensus::NodeId peer) {
   context_.peers.send(peer, PeerFrameKind::progress, object_bytes(report));
 }
 
+void ProgressMonitor::report_loss() {
+  if (own_.lost_index != 0) return;
+  own_.lost_index = context_.lost_index;
+  for (const consensus::NodeId peer : context_.peers.connected()) send_report(peer);
+}
+
 void ProgressMonitor::on_progress(consensus::NodeId peer, const ProgressBody& report) {
   if (peer >= report.acknowledged.size()) return;
   PeerReport& known = reports_[peer];
   if (report.has(ProgressBody::has_lost_batches) && !known.body.has(ProgressBody::has_lost_batches))
     log(LogLevel::error, "cluster", "node {} has lost acknowledged batches; it does not vote until it has caught up",
         peer);
+  if (report.lost_index != 0) losses_.note_lost_batch(peer, report.lost_index);
   known = {report, context_.state.now_ms() + 2 * options_.election_ms};
   has_new_report_ = true;
   wrong_clocks_[peer] = report.has(ProgressBody::has_wrong_clock);

@@ -52,6 +52,7 @@ struct MemberHealth {
   std::bitset<64> wrong_clocks = {};  ///< Bit N is set if node N reports that its clock differs from the majority's.
   std::bitset<64> behind = {};        ///< On a leader, bit N is set if node N is behind.
   bool is_stalled = false;            ///< The disk or the executors make no progress.
+  consensus::Index resumed_after_index = 0;  ///< See LossDetector.
 
   [[nodiscard]] bool has_wrong_clock(consensus::NodeId peer) const {
     return peer < wrong_clocks.size() && wrong_clocks[peer];
@@ -71,9 +72,13 @@ class ProgressMonitor {
   /// transfer leadership, or 0.
   [[nodiscard]] consensus::NodeId poll(bool is_clock_off);
   [[nodiscard]] MemberHealth health() const {
-    return {
-        problem_, losses_.has_lost_batches(),        context_.state.now_ms() + 2 * options_.election_ms, wrong_clocks_,
-        behind_,  own_.has(ProgressBody::is_stalled)};
+    return {problem_,
+            losses_.has_lost_batches(),
+            context_.state.now_ms() + 2 * options_.election_ms,
+            wrong_clocks_,
+            behind_,
+            own_.has(ProgressBody::is_stalled),
+            losses_.resumed_after_index()};
   }
   /// Returns true if the peer has recently reported ProgressBody::can_vote.
   [[nodiscard]] bool can_vote(consensus::NodeId peer) const;
@@ -83,6 +88,8 @@ class ProgressMonitor {
     losses_.on_connected();
     send_report(peer);
   }
+  /// Tells the peers once of Context::lost_index, because this member will not be there to raise the alert.
+  void report_loss();
   void on_progress(consensus::NodeId peer, const ProgressBody& report);
 
  private:

@@ -69,7 +69,7 @@
 namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
-inline constexpr std::uint32_t peer_version = 8;
+inline constexpr std::uint32_t peer_version = 9;
 /// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
@@ -171,10 +171,12 @@ struct ProgressBody {
   std::uint64_t disk_ms = 0;
   std::uint64_t execution_ms = 0;  ///< Like disk_ms, for the time its executors take to finish a batch.
   AcknowledgedIndexes acknowledged = {};
+  std::uint64_t lost_index = 0;    ///< If not 0, the sender stops because the cluster has lost this committed batch.
+  std::uint64_t synced_index = 0;  ///< See BatchPool::synced().
 
   [[nodiscard]] bool has(std::uint64_t flag) const { return (flags & flag) != 0; }
 };
-static_assert(sizeof(ProgressBody) == 552 && offsetof(ProgressBody, acknowledged) == 40);
+static_assert(sizeof(ProgressBody) == 568 && offsetof(ProgressBody, acknowledged) == 40);
 
 struct RemovedBody {
   std::uint64_t index = 0;  ///< Index of the membership entry that excludes the receiver.

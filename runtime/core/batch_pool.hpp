@@ -126,6 +126,9 @@ class BatchPool {
 
   [[nodiscard]] std::uint64_t sealed() const { return sealed_.read(); }
   [[nodiscard]] const SharedCursor& durable() const { return durable_; }
+  /// The last committed batch that a quorum is known to have synced, so that no power cut can undo it. It is UINT64_MAX
+  /// if that holds for every committed batch. Relaxed: it guards no data.
+  [[nodiscard]] std::atomic<std::uint64_t>& synced() { return synced_; }
   [[nodiscard]] const SharedCursor& committed() const { return committed_; }
   [[nodiscard]] const SharedCursor& executed(std::uint32_t executor) const { return executed_[executor]; }
 
@@ -176,6 +179,7 @@ class BatchPool {
   SharedCursor sealed_;
   SharedCursor durable_;
   SharedCursor committed_;
+  std::atomic<std::uint64_t> synced_{UINT64_MAX};
   std::vector<SharedCursor> executed_;
 };
 

@@ -57,7 +57,8 @@ class Executor {
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
     std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
     RouteFilter own_routes = {};
-    ReleaseGate* gate = nullptr;  ///< If null, step() releases the replies as it ends.
+    ReleaseGate* gate = nullptr;                         ///< If null, step() releases the replies as it ends.
+    const std::atomic<std::uint64_t>* synced = nullptr;  ///< BatchPool::synced(). If null, no output waits for a sync.
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
@@ -157,6 +158,7 @@ class Executor {
     checkpoint
   };
 
+  [[nodiscard]] bool read_bans(const BatchView& batch);
   int serve_stream_reads(std::int64_t now_ns);
   void begin(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
@@ -221,7 +223,7 @@ class Executor {
   SessionTable sessions_;
   Backlog backlog_;
   EffectRouter router_;
-  StreamServer streams_{host_, options_.replies};
+  StreamServer streams_{host_, options_.replies, options_.synced};
   Scrubber scrubber_{*options_.application, host_, sessions_};
   Prefetcher prefetcher_{*options_.application, host_, options_.genesis.shards};
 

@@ -37,6 +37,7 @@ const StreamReader::Page& StreamReader::read(const Address& address, const Strea
                               .requester = Requester::of_connection(route),
                               .principal = request.principal});
   if (page_.trap != TrapKind::none) page_.header.error = wire::WireError::trapped;
+  page_.needs_sync = stream_->is_held && !page_.events.empty();
   return page_;
 }
 
@@ -107,7 +108,9 @@ void StreamReader::copy_events(const std::byte* root, const Query& query) {
   });
 }
 
-StreamServer::StreamServer(ActorHost& host, std::span<ByteRing* const> replies) : host_(host), reader_(host) {
+StreamServer::StreamServer(ActorHost& host, std::span<ByteRing* const> replies,
+                           const std::atomic<std::uint64_t>* synced)
+    : host_(host), reader_(host), synced_(synced) {
   for (ByteRing* const ring : replies) queues_.push_back({ring});
 }
 
@@ -124,6 +127,7 @@ bool StreamServer::has_ready_reads() const {
 }
 
 void StreamServer::expire(std::int64_t now_ns) {
+  now_ns_ = now_ns;
   if (now_ns < next_expiry_ns_) return;
   next_expiry_ns_ = now_ns + stream_wait_ns;
   for (const auto& [bucket, reads] : waiting_)
@@ -137,7 +141,7 @@ int StreamServer::serve(const ExecutedPoint& executed) {
     for (const Read& read : reads) make_ready(read);
     reads.clear();
   });
-  int handled = 0;
+  int handled = send_synced();
   for (Queue& queue : queues_)
     if (!queue.ready.empty() && queue.ring->is_consumed(queue.turn_end)) handled += serve_queue(queue, executed);
   return handled;
@@ -149,16 +153,49 @@ int StreamServer::serve_queue(Queue& queue, const ExecutedPoint& executed) {
     const Read& read = queue.ready.front();
     const StreamReader::Page& page = reader_.read(read.actor, read.request, executed, read.route);
     bytes += std::max(page.examined_bytes, min_read_bytes);
-    if (must_wait(read, page.header)) {
+    if (must_wait(read, page.header) || (page.needs_sync && held_bytes_ >= max_held_bytes / 2)) {
       waiting_[host_.publishers().watch(address_hash(read.actor))].push_back(read);
       continue;
     }
-    const bool is_sent = send(*queue.ring, read, page);
+    const bool is_sent = send(*queue.ring, read, page, executed.batch);
     queue.turn_end = queue.ring->claimed_position();
     if (!is_sent) break;
     --reads_;
   }
   return handled;
+}
+
+bool StreamServer::hold_reply(const QueryFrame& query, const EffectHeader& reply, std::uint64_t batch) {
+  const ReplyFrame header{
+      .route = query.route, .request = query.request, .message_type = reply.message_type, .length = reply.length};
+  const std::span<std::byte> frame = hold(sizeof header + reply.length, batch);
+  if (frame.empty()) return false;
+  std::memcpy(frame.data(), &header, sizeof header);
+  std::ranges::copy(reply.body(), frame.data() + sizeof header);
+  return true;
+}
+
+/// Returns the space for a frame that is sent once `batch` is synced, or an empty span.
+std::span<std::byte> StreamServer::hold(std::size_t bytes, std::uint64_t batch) {
+  if (held_bytes_ >= max_held_bytes) return {};
+  held_bytes_ += bytes;
+  ++reads_;
+  return held_.emplace_back(batch, std::vector<std::byte>(bytes)).bytes;
+}
+
+int StreamServer::send_synced() {
+  int sent = 0;
+  for (; !held_.empty() && is_synced(held_.front().batch); ++sent) {
+    const std::vector<std::byte>& bytes = held_.front().bytes;
+    ByteRing& ring = *queues_[perimeter_of(frame_at<ReplyFrame>(bytes).route)].ring;
+    const std::span<std::byte> frame = ring.claim(bytes.size());
+    if (frame.empty()) break;
+    std::ranges::copy(bytes, frame.begin());
+    held_bytes_ -= bytes.size();
+    --reads_;
+    held_.pop_front();
+  }
+  return sent;
 }
 
 bool StreamServer::must_wait(const Read& read, const StreamPage& page) const {
@@ -167,14 +204,15 @@ bool StreamServer::must_wait(const Read& read, const StreamPage& page) const {
   return !has_news && !read.request.is_first && read.expiry_ns == next_expiry_ns_;
 }
 
-/// Queues the reply to a stream read, with the events in `page`. Returns false if the ring is full.
-bool StreamServer::send(ByteRing& ring, const Read& read, const StreamReader::Page& page) {
+/// Queues the reply to a stream read, with the events in `page`. Returns false if there is no room.
+bool StreamServer::send(ByteRing& ring, const Read& read, const StreamReader::Page& page, std::uint64_t batch) {
   constexpr std::size_t events_at = sizeof(ReplyFrame) + sizeof(StreamPage);
   StreamPage header = page.header;
   // An upgrade may have lowered message_bytes below the size of a stored event.
   if (events_at + page.events.size() > ring.max_frame_bytes()) header.error = wire::WireError::too_large;
   const std::size_t event_bytes = header.error == wire::WireError{} ? page.events.size() : 0;
-  const std::span<std::byte> frame = ring.claim(events_at + event_bytes);
+  const std::size_t bytes = events_at + event_bytes;
+  const std::span<std::byte> frame = page.needs_sync && !is_synced(batch) ? hold(bytes, batch) : ring.claim(bytes);
   if (frame.empty()) return false;
   const ReplyFrame reply{.route = read.route,
                          .request = read.id,

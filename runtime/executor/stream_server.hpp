@@ -6,7 +6,11 @@
 ///
 /// Reads are served in arrival order between batches. Each client I/O thread (perimeter) is sent a limited number of
 /// bytes at a time, and gets more only after it has consumed them. Stream events therefore cannot fill the ring that
-/// they share with replies. Executor thread only.
+/// they share with replies.
+///
+/// Another system must act only on what this group cannot lose. The events of a HeldStream, and the replies to the
+/// queries of a link, are therefore held here until a quorum has synced the state from which they were read. Executor
+/// thread only.
 
 #include <cstdint>
 #include <deque>
@@ -39,6 +43,7 @@ class StreamReader {
     TrapKind trap = TrapKind::none;
     std::vector<std::byte> events = {};
     std::size_t examined_bytes = 0;  ///< Size of the events read, including those that may_read() rejected.
+    bool needs_sync = false;         ///< It has events of a HeldStream.
   };
 
   explicit StreamReader(ActorHost& host) : host_(host) {}
@@ -64,7 +69,13 @@ class StreamReader {
 class StreamServer {
  public:
   /// Serves the streams of the actors in `host`. Sends the results through `replies`, one ring per client I/O thread.
-  StreamServer(ActorHost& host, std::span<ByteRing* const> replies);
+  StreamServer(ActorHost& host, std::span<ByteRing* const> replies, const std::atomic<std::uint64_t>* synced);
+
+  [[nodiscard]] bool is_synced(std::uint64_t batch) const {
+    return synced_ == nullptr || batch <= synced_->load(std::memory_order_relaxed);
+  }
+  /// Sends the reply to a query once `batch` is synced. Returns false if too much is held already.
+  [[nodiscard]] bool hold_reply(const QueryFrame& query, const EffectHeader& reply, std::uint64_t batch);
 
   /// Queues a subscriber's request for the next events of a stream. `frame` is a QueryFrame that holds a StreamRead.
   void add(std::span<const std::byte> frame);
@@ -77,13 +88,23 @@ class StreamServer {
   /// Serves the stream reads that are ready, up to a byte limit per client I/O thread. Returns the number served.
   int serve(const ExecutedPoint& executed);
   /// Returns the monotonic time at which to call expire().
-  [[nodiscard]] std::int64_t deadline_ns() const { return has_reads() ? next_expiry_ns_ : INT64_MAX; }
+  [[nodiscard]] std::int64_t deadline_ns() const {
+    if (!has_reads()) return INT64_MAX;
+    return held_.empty() ? next_expiry_ns_ : now_ns_ + sync_poll_ns;
+  }
 
  private:
   /// Limits the work of one serve() call to about this many bytes of events per client I/O thread. A read that finds
   /// few or no events still takes time, so it is charged at least `min_read_bytes`.
   static constexpr std::size_t turn_bytes = 64U << 10U;
   static constexpr std::size_t min_read_bytes = 2U << 10U;
+  static constexpr std::size_t max_held_bytes = 16U << 20U;  // Subscribers can take half.
+  static constexpr std::int64_t sync_poll_ns = 500'000;
+
+  struct HeldFrame {
+    std::uint64_t batch = 0;
+    std::vector<std::byte> bytes;  // Starts with a ReplyFrame.
+  };
 
   struct Read {
     RouteId route = RouteId::none;
@@ -102,13 +123,19 @@ class StreamServer {
   void make_ready(const Read& read) { queues_[perimeter_of(read.route)].ready.push_back(read); }
   int serve_queue(Queue& queue, const ExecutedPoint& executed);
   [[nodiscard]] bool must_wait(const Read& read, const StreamPage& page) const;
-  [[nodiscard]] static bool send(ByteRing& ring, const Read& read, const StreamReader::Page& page);
+  [[nodiscard]] bool send(ByteRing& ring, const Read& read, const StreamReader::Page& page, std::uint64_t batch);
+  [[nodiscard]] std::span<std::byte> hold(std::size_t bytes, std::uint64_t batch);
+  int send_synced();
 
   ActorHost& host_;
   StreamReader reader_;
   std::vector<Queue> queues_;
   std::unordered_map<PublisherWatch::Bucket, std::vector<Read>> waiting_;
-  std::size_t reads_ = 0;
+  const std::atomic<std::uint64_t>* synced_;
+  std::deque<HeldFrame> held_;
+  std::size_t held_bytes_ = 0;
+  std::size_t reads_ = 0;  // Includes the held frames.
+  std::int64_t now_ns_ = 0;
   std::int64_t next_expiry_ns_ = 0;
 };
 

@@ -77,6 +77,11 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
   const NodeConfig& config = env.config;
   JournalPosition committed = state.replay_end();
   pool_ = &state.execution().pool();
+  const auto has_held_stream = [](const ActorType& type) {
+    return std::ranges::any_of(type.streams, &StreamType::is_held);
+  };
+  if (config.durability != Durability::fsync && std::ranges::any_of(env.application.actors(), has_held_stream))
+    pool_->synced().store(env.is_member() ? 0 : committed.index, std::memory_order_relaxed);
   // A member that only stores the log needs its own batch pool. The executors' pool would fill up, because no executor
   // would ever release a batch.
   if (is_log_only) {

@@ -11,6 +11,7 @@ namespace lockstep::cluster {
 
 consensus::NodeId ProgressMonitor::poll(bool is_clock_off) {
   measure();
+  if (context_.pool.synced().load(std::memory_order_relaxed) != UINT64_MAX) watch_syncs();
   const consensus::Status& status = context_.engine.status();
   const bool is_due = context_.state.now_ms() >= next_report_ms_;
   const bool has_new_leader = status.term != own_.term || status.leader != own_.leader;
@@ -76,6 +77,41 @@ void ProgressMonitor::watch_followers() {
           member.id, context_.engine.status().commit_index - stored, limit_ms);
   }
   behind_ = behind;
+}
+
+void ProgressMonitor::watch_syncs() {
+  losses_.update();
+  const consensus::Index before = context_.pool.synced().load(std::memory_order_relaxed);
+  own_.synced_index = std::max(before, synced_by_quorum());
+  context_.pool.synced().store(own_.synced_index, std::memory_order_relaxed);
+  const bool has_news = context_.engine.status().role == consensus::Role::leader
+                            ? own_.synced_index != before
+                            : own_.acknowledged[context_.self] != losses_.acknowledged()[context_.self];
+  if (has_news)
+    for (const consensus::NodeId peer : context_.peers.connected()) send_report(peer);
+}
+
+/// Returns a committed batch that a quorum has synced, or 0.
+consensus::Index ProgressMonitor::synced_by_quorum() const {
+  const consensus::Status& status = context_.engine.status();
+  const consensus::Index own = std::min(context_.writer.durable_index(), context_.pool.committed().read());
+  if (context_.is_standalone) return own;
+  if (status.role != consensus::Role::leader) {
+    // Until this member has committed a batch of the leader's term, it may have batches that the cluster has lost.
+    const consensus::Entry* const committed = context_.engine.entry(status.commit_index);
+    const ProgressBody* const leader = recent_report(status.leader);
+    if (leader == nullptr || committed == nullptr || committed->term != status.term) return 0;
+    return std::min(leader->synced_index, status.commit_index);
+  }
+  AcknowledgedIndexes synced = {};
+  for (const consensus::Member& member : context_.engine.membership()) {
+    if (member.role != consensus::MemberRole::voter || member.id >= synced.size()) continue;
+    if (member.id == context_.self) synced[member.id] = own;
+    if (const ProgressBody* const report = recent_report(member.id))
+      synced[member.id] = report->acknowledged[member.id];
+  }
+  std::ranges::sort(synced, std::greater());
+  return std::min(synced[consensus::voter_count(context_.engine.membership()) / 2], status.commit_index);
 }
 
 void ProgressMonitor::watch_memory() {

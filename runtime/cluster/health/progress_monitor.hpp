@@ -14,6 +14,7 @@
 ///   is longer. Writes would stop for as long if the quorum needed it. The leader decides this, and tells the follower.
 /// * During a long batch, executors count as neither stalled nor slow as long as they keep delivering messages.
 /// * Every member executes every request, so a leader rejects requests while the memory of any working voter is full.
+/// * If the executors hold output for a sync, each sync is reported at once. The leader derives BatchPool::synced().
 ///
 /// Runs on the replicator's thread. If that thread is stuck, heartbeats stop and the peers elect another leader.
 
@@ -106,6 +107,8 @@ class ProgressMonitor {
   void watch_executors();
   void watch_followers();
   void watch_memory();
+  void watch_syncs();
+  [[nodiscard]] consensus::Index synced_by_quorum() const;
   [[nodiscard]] bool update_verdict(bool is_clock_off);
   [[nodiscard]] std::string_view find_stall() const;
   [[nodiscard]] std::string_view find_problem() const;

@@ -8,9 +8,9 @@
 
 namespace lockstep {
 
-void ActorCalls::reserve(std::uint64_t units) {
-  if (arena_.header().high_water_bytes + 16 * units > arena_.capacity_bytes())
-    detail::trap(TrapKind::arena_exhausted, "arena_bytes", arena_.capacity_bytes());
+void ActorCalls::shrink_reservation() {
+  const std::uint64_t units = timers().needed_units() + kept_units();
+  if (units >= header_.reserved_units) return;
   header_.reserved_units = static_cast<std::uint32_t>(units);
   arena_.reserve_capacity(16 * units);
 }

@@ -60,10 +60,9 @@ class ActorCalls {
 
   /// Counts a new call. Throws TrapError if the arena has no room to store it.
   void open(const EffectHeader& request) {
-    timers().reserve_slot();
     const std::uint64_t units = header_.call_units + units_for(request.length, request.answer);
-    if (units > header_.reserved_units) reserve(units);
-    header_.call_units = static_cast<std::uint32_t>(units);
+    header_.call_units = static_cast<std::uint32_t>(std::min<std::uint64_t>(units, UINT32_MAX));
+    timers().reserve_slot();
     header_.open_calls += 1;
   }
   /// Ends the open call that has this outcome.
@@ -71,6 +70,11 @@ class ActorCalls {
     const std::size_t request_bytes = outcome.sender.string_key.stored().size() + outcome.call_request.size();
     header_.call_units -= static_cast<std::uint32_t>(units_for(request_bytes, outcome.answer));
     header_.open_calls -= 1;
+  }
+  /// Gives back the room of closed calls. Keeps 1/64 of the arena, so that a steady load need not reserve it again.
+  void release_room() {
+    if (header_.reserved_units - header_.call_units > kept_units()) [[unlikely]]
+      shrink_reservation();
   }
   /// Turns the open call that has this outcome into a stuck call, and returns its id. Cannot fail in a FinalStep.
   [[nodiscard]] TimerId store(const Delivery& outcome);
@@ -101,7 +105,8 @@ class ActorCalls {
     return block_bytes_for(static_cast<std::uint32_t>(bytes)) / 16;
   }
   [[nodiscard]] ActorTimers timers() const { return {arena_, header_}; }
-  void reserve(std::uint64_t units);
+  [[nodiscard]] std::uint64_t kept_units() const { return arena_.capacity_bytes() / 64 / 16; }
+  void shrink_reservation();
   /// Copies `from` to `to`, which points into a call's payload.
   void write(const void* to, std::span<const std::byte> from);
 

@@ -74,11 +74,32 @@ std::optional<DueTimer> ActorTimers::find(TimerId id) const {
   return DueTimer{slot.message_type, {arena_.at(slot.payload), slot.length}};
 }
 
+std::uint64_t ActorTimers::needed_units(std::uint32_t extra_slots) const {
+  const std::uint32_t needed_slots = header_.timer_count + header_.open_calls + extra_slots;
+  std::uint64_t units = header_.call_units;
+  for (std::uint32_t capacity = header_.timer_capacity; capacity < needed_slots; capacity *= 2)
+    units += block_bytes_for(2 * capacity * std::uint32_t{sizeof(TimerSlot)}) / 16;
+  return units;
+}
+
+/// The slot array never shrinks. Open calls therefore enlarge it only while it is small, and then reserve capacity.
+void ActorTimers::make_room() {
+  const std::uint32_t taken_slots = header_.timer_count + header_.open_calls;
+  if (taken_slots == 1U << slot_bits) detail::trap(TrapKind::arena_exhausted, "timers per actor", 1U << slot_bits);
+  const bool is_small = header_.timer_capacity * sizeof(TimerSlot) < arena_.capacity_bytes() / 256;
+  if (header_.timer_count == header_.timer_capacity || (taken_slots >= header_.timer_capacity && is_small)) grow();
+  const std::uint64_t units = needed_units(1);
+  if (units <= header_.reserved_units) return;
+  if (arena_.header().high_water_bytes + 16 * units > arena_.capacity_bytes())
+    detail::trap(TrapKind::arena_exhausted, "arena_bytes", arena_.capacity_bytes());
+  header_.reserved_units = static_cast<std::uint32_t>(units);
+  arena_.reserve_capacity(16 * units);
+}
+
 void ActorTimers::grow() {
   constexpr std::uint32_t first_capacity = 4;
   const std::uint32_t old_capacity = header_.timer_capacity;
   const std::uint32_t capacity = old_capacity == 0 ? first_capacity : 2 * old_capacity;
-  if (capacity > 1U << slot_bits) detail::trap(TrapKind::arena_exhausted, "timers per actor", 1U << slot_bits);
   const Link link = arena_.allocate(capacity * static_cast<std::uint32_t>(sizeof(TimerSlot)));
   auto* const fresh = reinterpret_cast<TimerSlot*>(arena_.at(link));
   arena_.before_write(fresh, capacity * sizeof(TimerSlot));

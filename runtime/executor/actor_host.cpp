@@ -243,6 +243,7 @@ template <Path path>
     } else {
       calls.close(delivery);
     }
+    calls.release_room();
     message = reinterpret_cast<const std::byte*>(&delivery);
   }
   if (path == Path::general && observer_ != nullptr) observer_->prepare_stack();

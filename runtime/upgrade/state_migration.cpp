@@ -195,7 +195,7 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
   std::byte* const block = arena_.at(arena_.allocate(actor.first_block_bytes()));
   auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
   header->set_address(address_in(image), actor.first_block_bytes());
-  header->reserved_units = header->call_units;
+  header->reserved_units = static_cast<std::uint32_t>(ActorTimers(arena_, *header).needed_units());
   header->timer_slots = copy_timers(image);
   guard_.run(entry, [&] {
     environment_.enter_thread();

@@ -26,7 +26,7 @@ struct ActorHeader {
   std::int64_t last_now_ns = 0;  ///< Timestamp of the actor's last successful handler call.
   std::uint64_t invocations = 0;     ///< Number of successful handler calls.
   std::uint32_t call_units = 0;      ///< Room needed to store the open calls, in 16-byte units (see calls.hpp).
-  std::uint32_t reserved_units = 0;  ///< Arena capacity kept for calls. At least `call_units`, and not given back.
+  std::uint32_t reserved_units = 0;  ///< Arena capacity kept for calls. See ActorTimers::needed_units().
   std::uint64_t timers_created = 0;  ///< Number of timers ever set; used to make timer ids unique.
   Link timer_slots = {};             ///< Arena offset of the actor's TimerSlot array.
   std::uint32_t timer_capacity = 0;

@@ -57,10 +57,14 @@ class ActorTimers {
   /// Reserves `spare_bytes` of zeroed space after the stored payload, for the caller to fill later.
   TimerId set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
               std::span<const std::byte> payload, std::uint32_t spare_bytes = 0);
-  /// Ensures that a slot is free, in addition to one for each open call. Throws like set().
+  /// Ensures that there is room for one more timer or call, in addition to that for each open call. Throws like set().
   void reserve_slot() {
-    if (header_.timer_count + header_.open_calls == header_.timer_capacity) grow();
+    if (header_.timer_count + header_.open_calls >= header_.timer_capacity ||
+        header_.call_units > header_.reserved_units)
+      make_room();
   }
+  /// Returns the capacity, in 16-byte units, with which all open calls can be stored, and `extra_slots` stay free.
+  [[nodiscard]] std::uint64_t needed_units(std::uint32_t extra_slots = 0) const;
   /// Changes the deadline of a pending timer.
   void reschedule(TimerId id, std::int64_t deadline_ns);
   /// Records that a due timer fires at `now_ns`. Moves a periodic timer to its first deadline after `now_ns` and
@@ -100,6 +104,7 @@ class ActorTimers {
   }
   [[nodiscard]] TimerSlot* slots() const { return reinterpret_cast<TimerSlot*>(arena_.at(header_.timer_slots)); }
   void save(TimerSlot& slot);
+  void make_room();
   void grow();
 
   Arena& arena_;

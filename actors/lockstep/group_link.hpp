@@ -58,6 +58,12 @@ struct LinkProgress {
   std::uint64_t released_call_hash = 0;  ///< Of the last entry that the stream has dropped.
   std::uint64_t released_outcome_hash = 0;
   Set<std::uint64_t> closed_calls;  ///< The calls that have their outcome, but follow an open one in the stream.
+  std::uint64_t source_born = 0;    ///< See link::End.
+  std::uint64_t calls_born = 0;     ///< This link's `born` when it published its last call.
+  std::uint64_t earlier_calls = 0;  ///< The number of calls that it had published before it had that `born`.
+  /// The number of outcomes minus the number of received calls, after the latest resumption. It may wrap around.
+  std::uint64_t outcome_offset = 0;
+  link::State state = link::State::Running;
 };
 
 /// The fields of every GroupLink without their template arguments, and the code of its handlers.
@@ -71,6 +77,9 @@ struct LinkState {
 
   void fetch(const link::Fetch& request, Query& query) const;
   void deliver(const link::Deliver& delivery, std::uint32_t capacity_bytes, Context& cx);
+  void set_state(link::State state, Context& cx);
+  void inspect(const link::Inspect& request, Query& query) const;
+  void resume(const link::Resume& request, Context& cx);
   /// Handles an application's message, which is a local actor's call or the outcome of one.
   void forward(std::uint32_t capacity_bytes, Context& cx);
   /// Handles the outcome of a call from the other group.
@@ -86,7 +95,10 @@ struct LinkState {
   template <class Entry, class... Fields>
   void publish(EventLog& log, std::uint32_t capacity_bytes, Context& cx, const Fields&... fields);
   [[nodiscard]] bool run_call(const link::Call& call, std::uint32_t capacity_bytes, Context& cx) const;
-  [[nodiscard]] bool close_call(const link::Outcome& outcome, Context& cx);
+  [[nodiscard]] bool close_call(const link::OutcomeHeader& outcome, std::span<const std::byte> answer, Context& cx);
+  [[nodiscard]] bool is_busy() const {
+    return progress.received_calls.number + progress.outcome_offset != outcomes.stored().last;
+  }
   static void return_to_caller(Context& cx);
 };
 
@@ -111,10 +123,10 @@ struct GroupLink {
   static constexpr std::uint64_t arena_bytes = (std::uint64_t{capacity_bytes} / 512 + 256) * 4096;
   static constexpr bool queries_initial_state = true;
   using Keys = StringKeys<>;
-  using Accepts = lockstep::Accepts<link::Deliver, link::Fetch>;
+  using Accepts = lockstep::Accepts<link::Deliver, link::Fetch, link::SetState, link::Inspect, link::Resume>;
   using Receives = lockstep::Receives<link::Undeliverable, typename Cs::RequestType...>;
   using Calls = lockstep::Calls<Call<link::Undeliverable, link::Undeliverable>, Cs...>;
-  using Creates = lockstep::Creates<link::Deliver>;
+  using Creates = lockstep::Creates<link::Deliver, link::SetState>;
   using PublicStreams = lockstep::PublicStreams<"changes">;
   using Schema = link::DeliverBinarySchema;
 
@@ -124,12 +136,19 @@ struct GroupLink {
   detail::LinkProgress progress;
 
   void on(const link::Fetch& request, Query& query) const {
-    if (query.principal() != relay) return query.refuse<link::Refused>(link::Reason::Forbidden, std::int64_t{0});
-    state().fetch(request, query);
+    if (admit(query)) state().fetch(request, query);
   }
   void on(const link::Deliver& delivery, Context& cx) {
-    if (cx.principal() != relay) return cx.refuse<link::Refused>(link::Reason::Forbidden, std::int64_t{0});
-    state().deliver(delivery, capacity_bytes, cx);
+    if (admit(cx)) state().deliver(delivery, capacity_bytes, cx);
+  }
+  void on(const link::SetState& request, Context& cx) {
+    if (admit(cx)) state().set_state(request.state(), cx);
+  }
+  void on(const link::Inspect& request, Query& query) const {
+    if (admit(query)) state().inspect(request, query);
+  }
+  void on(const link::Resume& request, Context& cx) {
+    if (admit(cx)) state().resume(request, cx);
   }
   template <class Request>
     requires detail::is_one_of<Request, typename Cs::RequestType...>
@@ -142,6 +161,11 @@ struct GroupLink {
   bool may_read(std::string_view, const Query& query) const { return query.principal() == relay; }
 
  private:
+  /// Refuses every client but the relay.
+  [[nodiscard]] static bool admit(auto& cx) {
+    if (cx.principal() != relay) cx.template refuse<link::Refused>(link::Reason::Forbidden, std::int64_t{0});
+    return cx.principal() == relay;
+  }
   [[nodiscard]] detail::LinkState& state() { return *reinterpret_cast<detail::LinkState*>(this); }
   [[nodiscard]] const detail::LinkState& state() const {
     static_assert(sizeof(GroupLink) == sizeof(detail::LinkState) &&

@@ -15,30 +15,32 @@ namespace lockstep {
 
 enum class TrapKind : std::uint8_t {
   none = 0,
-  exception = 1,         ///< The handler threw an exception.
-  arena_exhausted = 2,   ///< The actor's arena is full.
-  too_many_effects = 3,  ///< Too many sends, replies or timers in one handler call.
-  effect_bytes = 4,      ///< One message, or the handler's total output, exceeded a size limit.
-  write_budget = 6,      ///< The handler overwrote more state than the undo log can hold.
-  no_handler = 7,        ///< The actor type is unknown or does not receive this message.
-  undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends` or `Calls`.
-  no_actor = 9,          ///< The actor does not exist, and the message does not create it.
-  skipped = 10,          ///< The handler did not run, because it has crashed the program on this message.
-  misuse = 11,           ///< The handler violated a precondition of the SDK, as in random_below(0).
-  shard_full = 12,       ///< The actors of the shard together reached shard_memory_bytes.
-  bad_answer = 13,       ///< The answer to a call was missing, repeated, too large or of the wrong type.
-  invalid_key = 14,      ///< The key is outside the actor type's `Keys`.
-  open_calls = 15,       ///< The actor called stop() while it still awaited the result of a call().
-  query_crashed = 17,    ///< The query handler raised a fatal signal or called exit().
-  query_timeout = 18,    ///< The query handler exceeded its time limit.
-  query_suspended = 19,  ///< The node rejected the query, because its handler has crashed or timed out too often.
-  message_flood = 20,    ///< The undelivered messages caused by one request or timer exceeded cascade_bytes.
-  stream_full = 21,      ///< A HeldStream is full, or one event is larger than its stream.
-  held_events = 22,      ///< The actor called stop() while a HeldStream was not empty.
-  null_pointer = 23,     ///< The handler dereferenced a null pointer, such as an absent field of a message.
-  assertion = 24,        ///< An assert() failed.
-  abandoned = 25,        ///< An operator ended a stuck call. The callee's handler has committed.
-  refused = 26,          ///< The handler called refuse().
+  exception = 1,          ///< The handler threw an exception.
+  arena_exhausted = 2,    ///< The actor's arena is full.
+  too_many_effects = 3,   ///< Too many sends, replies or timers in one handler call.
+  effect_bytes = 4,       ///< One message, or the handler's total output, exceeded a size limit.
+  write_budget = 6,       ///< The handler overwrote more state than the undo log can hold.
+  no_handler = 7,         ///< The actor type is unknown or does not receive this message.
+  undeclared_send = 8,    ///< The actor sent a message that is not listed in its `Sends` or `Calls`.
+  no_actor = 9,           ///< The actor does not exist, and the message does not create it.
+  skipped = 10,           ///< The handler did not run, because it has crashed the program.
+  misuse = 11,            ///< The handler violated a precondition of the SDK, as in random_below(0).
+  shard_full = 12,        ///< The actors of the shard together reached shard_memory_bytes.
+  bad_answer = 13,        ///< The answer to a call was missing, repeated, too large or of the wrong type.
+  invalid_key = 14,       ///< The key is outside the actor type's `Keys`.
+  open_calls = 15,        ///< The actor called stop() while it still awaited the result of a call().
+  query_crashed = 17,     ///< The query handler raised a fatal signal or called exit().
+  query_timeout = 18,     ///< The query handler exceeded its time limit.
+  query_suspended = 19,   ///< The node rejected the query, because its handler has crashed or timed out too often.
+  message_flood = 20,     ///< The undelivered messages caused by one request or timer exceeded cascade_bytes.
+  stream_full = 21,       ///< A HeldStream is full, or one event is larger than its stream.
+  held_events = 22,       ///< The actor called stop() while a HeldStream was not empty.
+  null_pointer = 23,      ///< The handler dereferenced a null pointer, such as an absent field of a message.
+  assertion = 24,         ///< An assert() failed.
+  abandoned = 25,         ///< An operator ended a stuck call. The callee's handler has committed.
+  refused = 26,           ///< The handler called refuse().
+  in_doubt = 27,          ///< A linked group lost the outcome of a call. The call is stuck, so no handler gets this.
+  division_by_zero = 28,  ///< The handler divided an integer by zero.
 };
 
 struct TrapKindInfo {
@@ -73,6 +75,8 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::assertion, "assertion", "assertion failed"},
     {TrapKind::abandoned, "abandoned", "an operator ended the call after its answer"},
     {TrapKind::refused, "refused", "the handler refused the message"},
+    {TrapKind::in_doubt, "in_doubt", "the outcome of a call to another group was lost"},
+    {TrapKind::division_by_zero, "division_by_zero", "integer division by zero"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.

@@ -50,7 +50,13 @@ std::uint16_t ActorCalls::count_failure(TimerId id, TrapKind trap) {
 }
 
 void ActorCalls::abandon(TimerId id) {
-  if (find(id)->failure == TrapKind::none) write(&find(id)->failure, object_bytes(TrapKind::abandoned));
+  const TrapKind& failure = find(id)->failure;
+  if (failure == TrapKind::none || failure == TrapKind::in_doubt) write(&failure, object_bytes(TrapKind::abandoned));
+}
+
+void ActorCalls::fail(TimerId id) {
+  const TrapKind& failure = find(id)->failure;
+  if (failure == TrapKind::in_doubt) write(&failure, object_bytes(TrapKind::refused));
 }
 
 bool ActorCalls::has_any() const {

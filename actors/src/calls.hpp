@@ -84,6 +84,8 @@ class ActorCalls {
   std::uint16_t count_failure(TimerId id, TrapKind trap);
   /// Makes the next attempt run failed() with TrapKind::abandoned, unless the callee itself failed.
   void abandon(TimerId id);
+  /// Makes the next attempt of a call in doubt run failed() with TrapKind::refused.
+  void fail(TimerId id);
   [[nodiscard]] std::int64_t next_attempt_ns(TimerId id) const { return timers().deadline_ns(id); }
   /// Returns true if a call is open or stuck.
   [[nodiscard]] bool has_any() const;

@@ -178,6 +178,8 @@ void LinkState::publish_call(std::uint32_t capacity_bytes, Context& cx) {
   const Address& caller = call.sender;
   const link::CallHeader header(outgoing_calls(*this).last_hash(), cx.seq(), call.principal, caller.key, callee.key,
                                 caller.type, callee.type, call.message_type, call.answer.type, call.answer.max_bytes);
+  if (progress.calls_born != cx.header_->born) progress.earlier_calls = calls.stored().last;
+  progress.calls_born = cx.header_->born;
   publish<link::Call>(calls, capacity_bytes, cx, header, request, string_key_of(caller), string_key_of(callee));
   cx.owes_answer_ = false;
 }
@@ -230,7 +232,8 @@ bool LinkState::has_sent(const link::Receipt& other) const {
 void LinkState::fetch(const link::Fetch& request, Query& query) const {
   const std::int64_t now_ns = query.now().time_since_epoch().count();
   const link::Receipt destination = request.destination() != nullptr ? *request.destination() : link::Receipt();
-  if (!has_sent(destination)) return query.refuse<link::Refused>(link::Reason::Diverged, now_ns);
+  if (progress.state == link::State::Paused || !has_sent(destination))
+    return query.refuse<link::Refused>(link::Reason::Diverged, now_ns);
 
   const auto own_calls = outgoing_calls(*this);
   const auto own_outcomes = outgoing_outcomes(*this);
@@ -247,7 +250,8 @@ void LinkState::fetch(const link::Fetch& request, Query& query) const {
   if (outcome_count != 0) oldest_ns = std::min(oldest_ns, outcomes.at(outcomes_after.number() + 1).time_ns);
   query.reply<link::Deliver>(destination.born(), receipt(now_ns), calls_after,
                              own_calls.entries_after(calls_after, call_count), outcomes_after,
-                             own_outcomes.entries_after(outcomes_after, outcome_count), oldest_ns, open_calls());
+                             own_outcomes.entries_after(outcomes_after, outcome_count), oldest_ns, open_calls(),
+                             progress.state);
 }
 
 // Receiving.
@@ -263,7 +267,8 @@ void LinkState::deliver(const link::Deliver& delivery, std::uint32_t capacity_by
   // The link is new, or the entries were fetched before a restore.
   if (delivery.destination_born() != cx.header_->born) return cx.reply<link::Receipt>(receipt(now_ns));
   if (now_ns < source.time_ns()) return cx.refuse<link::Refused>(link::Reason::Early, now_ns);
-  if (!has_sent(source) || !continues(progress.received_calls, *delivery.calls_after(), *delivery.calls()) ||
+  if (progress.state == link::State::Paused || !has_sent(source) ||
+      !continues(progress.received_calls, *delivery.calls_after(), *delivery.calls()) ||
       !continues(progress.received_outcomes, *delivery.outcomes_after(), *delivery.outcomes()))
     return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
 
@@ -275,11 +280,13 @@ void LinkState::deliver(const link::Deliver& delivery, std::uint32_t capacity_by
       progress.received_outcomes, *delivery.outcomes_after(), *delivery.outcomes(), [&](const link::Outcome& outcome) {
         has_unknown_call =
             !calls.stored().holds(outcome.header()->call()) || progress.closed_calls.contains(outcome.header()->call());
-        return !has_unknown_call && close_call(outcome, cx);
+        return !has_unknown_call && close_call(*outcome.header(), bytes_of(outcome.answer()), cx);
       });
   if (has_unknown_call) return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
+  const std::uint64_t earlier_calls = progress.received_calls.number;
   receive_entries(progress.received_calls, *delivery.calls_after(), *delivery.calls(),
                   [&](const link::Call& call) { return run_call(call, capacity_bytes, cx); });
+  if (progress.received_calls.number != earlier_calls) progress.source_born = source.born();
   cx.reply<link::Receipt>(receipt(now_ns));
 }
 
@@ -341,23 +348,22 @@ void LinkState::fail(const link::Undeliverable& call) {
 
 /// Closes the call, and sends its outcome to this link, for return_to_caller(). Returns false if the outcome must wait
 /// for a later Deliver.
-bool LinkState::close_call(const link::Outcome& outcome, Context& cx) {
-  const auto& call = entry_at<link::Call>(calls, outcome.header()->call());
+bool LinkState::close_call(const link::OutcomeHeader& outcome, std::span<const std::byte> answer, Context& cx) {
+  const auto& call = entry_at<link::Call>(calls, outcome.call());
   const link::CallHeader& header = *call.header();
   // The caller may have declared a larger answer than a link can carry.
   const std::uint32_t max_answer_bytes = std::min(header.answer_bytes(), max_link_message_bytes);
   if (!can_send(cx.stage_, call.message()->size() + max_answer_bytes)) return false;
   const LinkTrailer sent{.actor = callee_of(call), .request_bytes = call.message()->size()};
   LinkTrailer trailer{.actor = caller_of(call),
-                      .hash = outcome.header()->hash(),
+                      .hash = outcome.hash(),
                       .principal = header.principal(),
                       .expected = {header.answer_type(), header.answer_bytes()},
-                      .failure = static_cast<TrapKind>(outcome.header()->failure()),
+                      .failure = static_cast<TrapKind>(outcome.failure()),
                       .request_bytes = sent.request_bytes};
   EffectHeader& message = cx.stage_.add_encoded(header.message_type(), bytes_of(call.message()));
   cx.stage_.append(message, object_bytes(sent));
 
-  const std::span<const std::byte> answer = bytes_of(outcome.answer());
   if (!answer.empty() && answer.size() <= max_answer_bytes) {
     const EffectStage::Mark mark = cx.stage_.mark();
     const std::uint32_t length = message.length;
@@ -374,8 +380,8 @@ bool LinkState::close_call(const link::Outcome& outcome, Context& cx) {
   cx.stage_.append(message, object_bytes(trailer));
   cx.stage_.send_to(message, cx.self(), MessageRole::plain);
 
-  if (outcome.header()->call() != calls.stored().dropped + 1) {
-    progress.closed_calls.insert(outcome.header()->call());
+  if (outcome.call() != calls.stored().dropped + 1) {
+    progress.closed_calls.insert(outcome.call());
     return true;
   }
   do {
@@ -399,6 +405,64 @@ void LinkState::return_to_caller(Context& cx) {
   outcome.answer = trailer.expected;
   cause.payload = cause.payload.first(call_bytes);
   cause.principal = trailer.principal;
+}
+
+// Resuming.
+
+void LinkState::set_state(link::State state, Context& cx) {
+  if (progress.state != link::State::Paused && state <= link::State::Paused) progress.state = state;
+  cx.stage_.note_link_state();
+  cx.reply<link::Receipt>(receipt(cx.delivery_->stamp_ns));
+}
+
+void LinkState::inspect(const link::Inspect& request, Query& query) const {
+  const auto own_calls = outgoing_calls(*this);
+  const link::Position& received = *request.received_calls();
+  std::uint64_t common_calls = std::min(received.number(), calls.stored().last);
+  // A call that was published since a restore is none of those that the other group received before it.
+  const bool has_forked = !own_calls.has_sent(received);
+  const std::uint64_t born = calls.position(0).born;
+  const bool was_restored = request.source_born() != 0 && request.source_born() != born;
+  if (has_forked && was_restored && progress.calls_born == born)
+    common_calls = std::min(common_calls, progress.earlier_calls);
+  // A call that has its outcome must not be delivered again.
+  std::uint64_t resume_after = std::max(common_calls, calls.stored().dropped);
+  for (const std::uint64_t closed : progress.closed_calls) resume_after = std::max(resume_after, closed);
+
+  const link::Position start = own_calls.after(std::clamp(request.after(), calls.stored().dropped, resume_after));
+  const std::uint64_t page_end = start.number() + own_calls.count_after(start, resume_after - start.number());
+  std::vector<const link::Call*> in_doubt;
+  std::vector<std::uint64_t> numbers;
+  for (std::uint64_t number = start.number() + 1; number <= page_end; ++number) {
+    if (progress.closed_calls.contains(number)) continue;
+    in_doubt.push_back(&entry_at<link::Call>(calls, number));
+    numbers.push_back(number);
+  }
+  query.reply<link::End>(receipt(query.now().time_since_epoch().count()), progress.source_born, progress.state,
+                         is_busy(), outgoing_outcomes(*this).after(outcomes.stored().last), common_calls,
+                         own_calls.after(resume_after), in_doubt, page_end, numbers, has_forked && !was_restored);
+}
+
+void LinkState::resume(const link::Resume& request, Context& cx) {
+  const std::int64_t now_ns = cx.delivery_->stamp_ns;
+  if (progress.state != link::State::Paused || request.born() != cx.header_->born || is_busy() ||
+      request.in_doubt_through() > calls.stored().last)
+    return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
+  while (calls.stored().dropped < request.in_doubt_through()) {
+    const link::OutcomeHeader outcome(0, 0, calls.stored().dropped + 1, 0, std::to_underlying(TrapKind::in_doubt));
+    if (!close_call(outcome, {}, cx)) return cx.reply<link::Receipt>(receipt(now_ns));
+  }
+  progress.released_outcome_hash = outgoing_outcomes(*this).last_hash();
+  while (outcomes.size() != 0) outcomes.drop_oldest();
+  progress.received_calls = {request.calls()->number(), request.calls()->hash()};
+  progress.received_outcomes = {request.outcomes()->number(), request.outcomes()->hash()};
+  progress.outcome_offset = outcomes.stored().last - progress.received_calls.number;
+  progress.source_born = 0;
+  progress.state = link::State::Running;
+  if (progress.calls_born == cx.header_->born) ++progress.calls_born;
+  ++cx.header_->born;  // A Deliver that a relay still holds from the lost history then has no effect.
+  cx.stage_.note_link_state();
+  cx.reply<link::Receipt>(receipt(now_ns));
 }
 
 }  // namespace detail

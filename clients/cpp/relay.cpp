@@ -93,10 +93,14 @@ client::Instant Relay::deadline() const {
 
 void Relay::start_step(Direction& direction, client::Instant now) {
   if (direction.is_idle && now >= direction.receipt_expires_at) direction.step = Step::read_receipt;
+  const bool has_diverged = direction.status.fault == LinkFault::diverged;
+  const bool works = direction.status.fault == LinkFault::none && direction.status.has_worked;
+  if (works && direction.source_state == link::State::Diverged) direction.continue_with(Step::report, now);
   direction.is_idle = false;
   direction.sent_at = now;
   RelayClient& client = *groups_[direction.group()].client;
-  const Address link = detail::link_to(direction.step == Step::fetch ? direction.status.to : direction.status.from);
+  const Address link =
+      detail::link_to(direction.group() == direction.from ? direction.status.to : direction.status.from);
   ClientResult<std::uint64_t> sent;
   switch (direction.step) {
     case Step::read_receipt:
@@ -107,6 +111,11 @@ void Relay::start_step(Direction& direction, client::Instant now) {
       sent = client.send(wire::FrameKind::query, link, message_id<link::Fetch>,
                          builder_.encode<link::Fetch>(direction.receipt));
       break;
+    case Step::report:
+      direction.source_state = has_diverged ? link::State::Diverged : link::State::Running;
+      sent = client.send(wire::FrameKind::request, link, message_id<link::SetState>,
+                         builder_.encode<link::SetState>(direction.source_state));
+      break;
     case Step::deliver:
       sent = client.send(wire::FrameKind::request, link, message_id<link::Deliver>, direction.delivery.payload());
   }
@@ -115,6 +124,9 @@ void Relay::start_step(Direction& direction, client::Instant now) {
 }
 
 void Relay::finish_step(Direction& direction, ClientResult<Reply> result, client::Instant now) {
+  // A group of lockstep 0.3 does not know SetState. After any other failure, the next receipt shows the old state.
+  if (direction.step == Step::report)
+    return direction.continue_with(Step::read_receipt, result ? now : now + relay_interval);
   if (!result) return on_error(direction, result.error(), now);
   if (const auto* const refusal = result->as<link::Refused>()) return on_refusal(direction, *refusal, now);
   if (const auto* const receipt = result->as<link::Receipt>(); receipt != nullptr && direction.step == Step::deliver)
@@ -127,6 +139,7 @@ void Relay::finish_step(Direction& direction, ClientResult<Reply> result, client
     return on_fetched(direction, *delivery, now);
   }
   reverse_of(direction).status.open_calls = delivery->open_calls();
+  reverse_of(direction).source_state = delivery->state();
   direction.receipt = *delivery->source();
   direction.receipt_expires_at = now + relay_interval;
   direction.is_receipt_fresh = true;
@@ -170,9 +183,10 @@ void Relay::on_refusal(Direction& direction, const link::Refused& refusal, clien
   } else {
     direction.restart(LinkFault::diverged,
                       fmt::format("{} and {} disagree about the calls between them; check the names and addresses of "
-                                  "the groups, or, if one was restored alone, restore all linked groups to one time",
+                                  "the groups, or, if one was restored alone, run `lockstep link` with --resume",
                                   status.from, status.to),
                       now);
+    if (direction.source_state == link::State::Running) direction.continue_with(Step::report, now);
   }
 }
 
@@ -196,6 +210,91 @@ void Relay::on_delivered(Direction& direction, const link::Receipt& receipt, cli
   // The destination has usually published the outcomes in the same batch.
   reverse_of(direction).has_change |= receipt.calls().number() != before.calls().number();
   direction.continue_with(Step::fetch, has_progressed(before, receipt) ? now : now + full_link_pause);
+}
+
+template <class Request, class Answer, class... Fields>
+Result<Reply> LinkResumption::ask(std::size_t group, const Fields&... fields) {
+  const auto kind = std::is_same_v<Request, link::Inspect> ? wire::FrameKind::query : wire::FrameKind::request;
+  const std::string& name = groups_[group].name;
+  ClientResult<Reply> reply = groups_[group].ask(kind, detail::link_to(groups_[1 - group].name), message_id<Request>,
+                                                 builder_.encode<Request>(fields...));
+  if (!reply && reply.error().code == wire::WireError::unknown_type)
+    return fail(ErrorCode::incompatible, fmt::format("the program of {} has no GroupLink that can resume; build it "
+                                                     "with this version of lockstep, and upgrade it",
+                                                     name));
+  if (!reply)
+    return fail(ErrorCode::incomplete, fmt::format("{}: {}; run the command again", name, reply.error().message));
+  if (reply->as<Answer>() != nullptr) return std::move(*reply);
+  if (const auto* const refusal = reply->as<link::Refused>();
+      refusal != nullptr && refusal->reason() == link::Reason::Forbidden)
+    return fail(ErrorCode::usage, fmt::format("{} does not accept this client; use the relay's credential", name));
+  return fail(ErrorCode::incomplete, fmt::format("the link of {} has changed meanwhile; run the command again", name));
+}
+
+Result<bool> LinkResumption::inspect() {
+  for (const std::size_t group : {0U, 1U}) {
+    pages_[group].clear();
+    pages_[group].push_back(LOCKSTEP_TRY((ask<link::Inspect, link::End>(group, link::Position(), 0U, UINT64_MAX))));
+  }
+  if (end(0).state() == link::State::Running && end(1).state() == link::State::Running) return false;
+  for (const std::size_t group : {0U, 1U}) {
+    const link::End& other = end(1 - group);
+    std::uint64_t after = 0;
+    do {
+      pages_[group].push_back(
+          LOCKSTEP_TRY((ask<link::Inspect, link::End>(group, other.receipt()->calls(), other.source_born(), after))));
+      after = end(group).page_end();
+    } while (after < end(group).resume_after()->number());
+  }
+  return true;
+}
+
+LinkResumption::Doubts LinkResumption::doubts(std::size_t from) const {
+  std::uint64_t next = end(from).common_calls() + 1;
+  Doubts found{{}, {next, end(1 - from).receipt()->calls().number()}, end(from).may_have_forked_earlier(), {}};
+  for (const Reply& reply : pages_[from]) {
+    const link::End& page = *reply.as<link::End>();
+    for (std::uint32_t i = 0; i < std::min(page.numbers()->size(), page.in_doubt()->size()); ++i)
+      found.open[page.numbers()->Get(i)] = page.in_doubt()->Get(i);
+  }
+  const auto add_closed_before = [&](std::uint64_t number) {
+    if (next < number) found.lost_by_callee.push_back({next, number - 1});
+    next = std::max(next, number + 1);
+  };
+  for (const auto& [number, call] : found.open) add_closed_before(number);
+  add_closed_before(end(from).resume_after()->number() + 1);
+  return found;
+}
+
+Result<void> LinkResumption::pause() {
+  for (const std::size_t group : {0U, 1U})
+    LOCKSTEP_TRY((ask<link::SetState, link::Receipt>(group, link::State::Paused)));
+  LOCKSTEP_TRY(inspect());
+  for (const std::size_t group : {0U, 1U}) {
+    const std::string& name = groups_[group].name;
+    if (end(group).state() != link::State::Paused)
+      return fail(ErrorCode::incomplete,
+                  fmt::format("the link of {} has changed meanwhile; run the command again", name));
+    if (end(group).is_busy())
+      return fail(ErrorCode::incomplete, fmt::format("{} is still running a call of the other group; resolve any stuck "
+                                                     "call of its link, and run the command again",
+                                                     name));
+  }
+  return {};
+}
+
+Result<void> LinkResumption::resume() {
+  const std::size_t ends = groups_[0].name == groups_[1].name ? 1 : 2;
+  for (std::size_t group = 0; group != ends; ++group) {
+    const link::End& own = end(group);
+    const link::End& other = end(1 - group);
+    for (std::uint64_t born = own.receipt()->born(); born == own.receipt()->born();) {
+      const Reply reply = LOCKSTEP_TRY((ask<link::Resume, link::Receipt>(
+          group, born, own.resume_after()->number(), *other.resume_after(), *other.last_outcome())));
+      born = reply.as<link::Receipt>()->born();
+    }
+  }
+  return {};
 }
 
 }  // namespace lockstep

@@ -12,7 +12,8 @@
 ///           │   nothing ▼ │ a change
 ///           └── 250 ms ─ idle
 ///
-/// Any failure leads back to the first step. Not thread-safe.
+/// Any failure leads back to the first step. When a direction stops or works again, one more step tells its source, so
+/// that the group's own status shows it. Not thread-safe.
 
 #include <chrono>
 #include <cstdint>
@@ -21,6 +22,8 @@
 #include <string>
 #include <vector>
 
+#include <functional>
+#include "base/result.hpp"
 #include "clients/cpp/session.hpp"
 #include "lockstep/async_client.hpp"
 #include "lockstep/group_link.hpp"
@@ -80,7 +83,7 @@ class Relay {
   [[nodiscard]] const DirectionStatus& status(std::size_t direction) const { return directions_[direction].status; }
 
  private:
-  enum class Step : std::uint8_t { read_receipt, fetch, deliver };
+  enum class Step : std::uint8_t { read_receipt, fetch, deliver, report };
   struct Direction {
     std::size_t from;  ///< This and the next field are indexes in groups_.
     std::size_t to;
@@ -95,10 +98,11 @@ class Relay {
     client::Instant receipt_expires_at = {};
     bool is_receipt_fresh = false;  ///< The direction has neither delivered nor been idle since it read the receipt.
     bool suspects_divergence = false;
+    link::State source_state = link::State::Running;  ///< As last seen.
     Reply delivery = {};
 
     /// Returns the group that the step's request goes to.
-    [[nodiscard]] std::size_t group() const { return step == Step::fetch ? from : to; }
+    [[nodiscard]] std::size_t group() const { return step == Step::fetch || step == Step::report ? from : to; }
     void continue_with(Step next, client::Instant at);
     void succeed();
     void restart(DirectionStatus::Fault fault, std::string problem, client::Instant now);
@@ -114,6 +118,53 @@ class Relay {
 
   std::vector<Group> groups_;
   std::vector<Direction> directions_;  // Ordered by `from`, and then by `to`.
+  MessageBuilder builder_{1024};
+};
+
+/// Resumes the link between two groups that disagree about its history. If it is interrupted, the link stays paused,
+/// and a new LinkResumption finishes the work. Not thread-safe.
+class LinkResumption {
+ public:
+  /// Sends a query or a request to a link of one group, and waits for the reply.
+  using Ask = std::function<ClientResult<Reply>(wire::FrameKind, const Address& link, std::uint32_t message_type,
+                                                std::span<const std::byte> payload)>;
+  struct Group {
+    std::string name;
+    Ask ask;
+  };
+  /// The calls with the numbers from `first` to `last`.
+  struct Range {
+    std::uint64_t first = 1;
+    std::uint64_t last = 0;
+
+    [[nodiscard]] std::uint64_t size() const { return last + 1 - first; }
+  };
+  /// The calls of one group to the other on which the two may disagree.
+  struct Doubts {
+    Range lost_by_callee;  ///< The caller's group has their outcomes, but the callee's group has not run them.
+    Range lost_by_caller;  ///< The callee's group has run them, but the caller's group has not made them.
+    std::vector<const link::Call*> open;  ///< They may have run. Valid until the next inspect().
+  };
+
+  /// Both may be the same group.
+  LinkResumption(Group first, Group second) : groups_{std::move(first), std::move(second)} {}
+
+  /// Reads both ends, and changes nothing. Returns true if the link has stopped.
+  [[nodiscard]] Result<bool> inspect();
+  /// Describes the calls of group 0 or 1, as of the last inspect() or pause().
+  [[nodiscard]] Doubts doubts(std::size_t from) const;
+  /// Stops all deliveries, and inspects the link again. The doubts are then final.
+  [[nodiscard]] Result<void> pause();
+  /// Makes the open calls in doubt stuck calls, and lets all later calls cross. Call after pause().
+  [[nodiscard]] Result<void> resume();
+
+ private:
+  template <class Request, class Answer, class... Fields>
+  [[nodiscard]] Result<Reply> ask(std::size_t group, const Fields&... fields);
+  [[nodiscard]] const link::End& end(std::size_t group) const { return *pages_[group].back().as<link::End>(); }
+
+  Group groups_[2];
+  std::vector<Reply> pages_[2];  // Each holds a link::End.
   MessageBuilder builder_{1024};
 };
 

@@ -8,6 +8,7 @@
 #include <new>
 #include <ranges>
 
+#include <lockstep/group_link.hpp>
 #include "actors/src/calls.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/assert.hpp"
@@ -293,6 +294,7 @@ template <Path path>
   if (delivery.role == MessageRole::retry) stuck_calls_.erase(delivery.target, delivery.timer);
   random_.end_transaction();
   if (stage_.has_invoked()) commit_participants(delivery);
+  if (stage_.has_link_state()) note_link_state(actor_);
   note_changes(actor_, stage_.has_events(), stage_.timers());
 }
 
@@ -316,6 +318,21 @@ inline void ActorHost::schedule(const TimerIndex::Entry& timer, std::int64_t per
   if (session != 0 && services_.sessions->find(session) != nullptr) [[unlikely]]
     return timers_.add_at_session_end(session, timer);
   timers_.add(timer);
+}
+
+[[gnu::noinline]] void ActorHost::note_link_state(const Actor& link) {
+  const std::string group(link.address().string_key.view());
+  const std::lock_guard lock(links_mutex_);
+  if (reinterpret_cast<const detail::LinkState*>(link.root())->progress.state == link::State::Running) {
+    stopped_links_.erase(group);
+  } else {
+    stopped_links_.insert(group);
+  }
+}
+
+std::set<std::string> ActorHost::stopped_links() const {
+  const std::lock_guard lock(links_mutex_);
+  return stopped_links_;
 }
 
 void ActorHost::note_stop(const Actor& actor) {
@@ -400,7 +417,7 @@ void ActorHost::remove_stopped() {
 }
 
 /// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that
-/// was skipped because it crashes the node is not retried automatically.
+/// was skipped because it crashes the node is not retried automatically, nor is a call in doubt.
 [[gnu::noinline]] void ActorHost::postpone(const Delivery& outcome, Shard& shard, TrapKind trap) {
   const std::uint32_t index = shard.memory.find(outcome.target);
   LOCKSTEP_ASSERT(index != ShardMemory::none, "an actor must exist until it has handled the results of all its calls");
@@ -409,7 +426,7 @@ void ActorHost::remove_stopped() {
     const TimerId id = outcome.is_timer() ? outcome.timer : calls.store(outcome);
     const std::uint16_t attempts = calls.count_failure(id, trap);
     stuck_calls_.put({outcome.target, id, *calls.find(id)});
-    const bool is_retried = trap != TrapKind::skipped;
+    const bool is_retried = trap != TrapKind::skipped && trap != TrapKind::in_doubt;
     const std::int64_t deadline_ns =
         is_retried ? outcome.stamp_ns + outcome_retry_delay_ns(attempts) : ActorCalls::never;
     calls.retry_at(id, deadline_ns);
@@ -456,6 +473,7 @@ void ActorHost::resolve(const Address& actor, TimerId id, control::Resolution re
       return;
     }
     if (resolution == control::Resolution::abandon) calls.abandon(id);
+    if (resolution == control::Resolution::fail) calls.fail(id);
     if (calls.next_attempt_ns(id) <= now_ns) return;
     calls.retry_at(id, now_ns);
     timers_.add({now_ns, actor, id, actor_.header().born});
@@ -906,6 +924,7 @@ Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& 
   calls_of(*actor).for_each(
       [&](TimerId id, const CallRecord& call, std::int64_t) { stuck_calls_.put({address, id, call}); });
   if (type->is_listable) listed_.insert(address);
+  if (type->is_link()) note_link_state(*actor);
   metrics_.add(*actor);
   ++actor_count_;
   return {};

@@ -214,6 +214,8 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] InvocationMonitor& monitor() { return monitor_; }
   [[nodiscard]] TrapReporter& traps() { return traps_; }
   [[nodiscard]] const StuckCalls& stuck_calls() const { return stuck_calls_; }
+  /// Returns the names of the groups whose links have stopped. Thread-safe.
+  [[nodiscard]] std::set<std::string> stopped_links() const;
   [[nodiscard]] ActorMetrics& metrics() { return metrics_; }
 
  private:
@@ -244,6 +246,7 @@ class ActorHost final : private detail::Invoker {
   void check_runaway(const Delivery& delivery);
   void note_changes(const Delivery& delivery);
   void note_changes(const Actor& actor, bool has_events, std::span<const StagedTimer> timers);
+  void note_link_state(const Actor& link);
   void note_stop(const Actor& actor);
   void schedule(const TimerIndex::Entry& timer, std::int64_t period_ns);
   void update_indexes(const Actor& actor);
@@ -302,6 +305,8 @@ class ActorHost final : private detail::Invoker {
   ActorDirectory* directory_ = nullptr;
   TrapReporter traps_{application_};
   StuckCalls stuck_calls_;
+  mutable std::mutex links_mutex_;  // Guards stopped_links_.
+  std::set<std::string> stopped_links_;
   sigjmp_buf landing_;
   ActorMetrics metrics_{application_.actors()};
   PublisherWatch publishers_;

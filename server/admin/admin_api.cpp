@@ -242,14 +242,33 @@ void add_stuck_calls(const NodeView& node, bool has_token, NodeStatus& status) {
   for (NodeStatus::StuckCall& call : stuck.first) {
     if (!has_token) call.id.reset();
     if (&call - stuck.first.data() >= std::ptrdiff_t{max_alerts}) continue;
+    const std::string name = call.id ? "call " + *call.id : "a call of " + call.actor_type;
+    if (call.trap == trap_name(TrapKind::in_doubt)) {
+      status.alerts.push_back(
+          fmt::format("{} is in doubt: find out whether the other group has committed its {}, and run `lockstep "
+                      "resolve` with --abandon if it has, or else with --fail",
+                      name, call.request));
+      continue;
+    }
     status.alerts.push_back(fmt::format(
-        "{} is stuck: {}() for {} trapped with {} in {}; remove the cause, or see `lockstep resolve --help`",
-        call.id ? "call " + *call.id : "a call of " + call.actor_type, call.handler, call.request, call.trap,
-        pluralize(call.attempts, "attempt")));
+        "{} is stuck: {}() for {} trapped with {} in {}; remove the cause, or see `lockstep resolve --help`", name,
+        call.handler, call.request, call.trap, pluralize(call.attempts, "attempt")));
   }
   if (stuck.count > max_alerts)
     status.alerts.push_back(fmt::format("{} calls are stuck in total; /status lists more of them", stuck.count));
   status.stuck_calls = std::move(stuck);
+}
+
+void add_stopped_links(Execution& execution, NodeStatus& status) {
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    for (const std::string& group : execution.host(i).stopped_links()) {
+      status.stopped_links.push_back(group);
+      status.alerts.push_back(
+          fmt::format("the link to {} has stopped, because the groups disagree about their calls; run `lockstep link` "
+                      "with --resume",
+                      group));
+    }
+  }
 }
 
 /// Journals an operator's decision about a stuck call, and waits for the call to end.
@@ -264,14 +283,20 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
     return fail(ErrorCode::usage,
                 fmt::format("invalid call '{}'; copy ACTOR/KEY#NUMBER from `lockstep cluster status`", id));
   if (resolution == std::end(control::EnumValuesResolution()) || parameters.size() != 2)
-    return fail(ErrorCode::usage, "resolve takes call=ID and resolution=retry, abandon or discard");
+    return fail(ErrorCode::usage, "resolve takes call=ID and resolution=retry, abandon, discard or fail");
   const auto not_leader = fail(ErrorCode::busy, "this node is not the leader");
   if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed)) return not_leader;
   const Address& actor = path->actor;
   const StuckCalls& stuck = node.state.execution().host(node.state.execution().owner(actor)).stuck_calls();
   const TimerId timer{*number};
-  if (!stuck.find(actor, timer))
-    return fail(ErrorCode::usage, fmt::format("call {} is not stuck; it may have ended by itself", id));
+  const std::optional<StuckCall> found = stuck.find(actor, timer);
+  if (!found) return fail(ErrorCode::usage, fmt::format("call {} is not stuck; it may have ended by itself", id));
+  const bool is_in_doubt = found->record.failure == TrapKind::in_doubt;
+  if (*resolution == (is_in_doubt ? control::Resolution::retry : control::Resolution::fail))
+    return fail(ErrorCode::usage,
+                fmt::format("call {} is {}", id,
+                            is_in_doubt ? "in doubt; use --abandon if the callee has committed, or else --fail"
+                                        : "not in doubt, so --fail cannot change its outcome"));
   if (actor.type == detail::link_type && *resolution == control::Resolution::discard)
     return fail(
         ErrorCode::usage,
@@ -344,6 +369,7 @@ std::string status_page(const NodeView& node, bool has_token) {
   if (const auto& poison = node.state.halted_before())
     status.halted = NodeStatus::Halt{poison->invocation.id.text(), describe(*poison), poison->count};
   add_stuck_calls(node, has_token, status);
+  add_stopped_links(node.state.execution(), status);
   for (const Skip& skip : node.state.recent_skips())
     status.alerts.push_back(describe_skip(node.env.application, skip, has_token));
   // The reason may quote an exception or the output of the migration process.

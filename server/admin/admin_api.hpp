@@ -9,7 +9,8 @@
 ///     POST /cluster/remove?node=2[&below_three=yes]
 ///     POST /cluster/transfer[?to=3]
 ///     POST /cluster/skip?invocation=ID[&confirm=yes]
-///     POST /cluster/resolve?call=ID&resolution=retry|abandon|discard
+///     POST /cluster/resolve?call=ID&resolution=retry|abandon|discard|fail
+///     POST /cluster/unban?invocation=BATCH.SHARD.ORDINAL
 ///
 /// If a membership change returns the outcome `waiting`, poll GET /cluster for the result.
 

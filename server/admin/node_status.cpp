@@ -38,7 +38,7 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incar
                                                 sqpoll_cpu, registered_buffers, perimeters, executors, threads, listen,
                                                 ipc, http, resp, batch_sealed, batch_executed, live, ready, not_ready,
                                                 failed, failure, disk_full, memory_full, clock, cluster, upgrade,
-                                                fenced, halted, stuck_calls, replaying, alerts, redacted)
+                                                fenced, halted, stuck_calls, stopped_links, replaying, alerts, redacted)
 
 namespace {
 

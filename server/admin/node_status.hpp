@@ -140,6 +140,7 @@ struct NodeStatus {
   std::optional<Fence> fenced = {};
   std::optional<Halt> halted = {};
   std::optional<StuckCalls> stuck_calls = {};
+  std::vector<std::string> stopped_links = {};  ///< The names of the other groups.
   std::optional<Replay> replaying = {};
   std::vector<std::string> alerts = {};  ///< Problems of the application that need an operator, each with a remedy.
   /// Actor keys and the output of child processes were left out, because the request had no token.

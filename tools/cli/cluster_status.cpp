@@ -152,6 +152,7 @@ std::string member_problem(const ClusterRow& row) {
   if (row.is_memory_full) return "the memory is full";
   if (row.resumed_after_batch != 0)
     return fmt::format("acknowledged writes after batch {} may be lost", row.resumed_after_batch);
+  if (row.stopped_links != 0) return pluralize(row.stopped_links, "stopped link");
   if (row.stuck_calls != 0) return pluralize(row.stuck_calls, "stuck call");
   if (row.role == repairing_role || !row.lag) return "not caught up with the leader";
   return {};
@@ -238,6 +239,7 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.applied_batch = cluster.applied_batch;
   row.members = cluster.members;
   row.alerts = status.alerts;
+  row.stopped_links = status.stopped_links.size();
   row.resumed_after_batch = cluster.resumed_after_batch;
   if (status.stuck_calls) row.stuck_calls = status.stuck_calls->count;
   if (status.fenced) row.fenced_at = status.fenced->at_batch;

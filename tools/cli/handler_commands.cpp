@@ -97,39 +97,48 @@ struct ResolveOptions {
   bool retry = false;
   bool abandon = false;
   bool discard = false;
+  bool fail = false;
   bool json = false;
 };
 
 /// Tries each address in turn, because only the leader can journal the decision.
-Result<void> resolve_command(const ResolveOptions& options) {
+Result<void> post_decision(const std::vector<std::string>& admins, const std::string& verb, const std::string& query) {
   const int timeout_ms = default_timeout_ms(5000);
-  if (int{options.retry} + int{options.abandon} + int{options.discard} != 1)
-    return fail(ErrorCode::usage, "specify exactly one of --retry, --abandon and --discard");
-  const char* const resolution = options.retry ? "retry" : options.abandon ? "abandon" : "discard";
-  const std::string path =
-      fmt::format("/cluster/resolve?call={}&resolution={}", url_encode(options.call, "-_."), resolution);
+  const std::string path = fmt::format("/cluster/{}?{}", verb, query);
+  const std::string schema = fmt::format("lockstep.cluster.{}/1", verb);
   std::vector<std::string> errors;
-  for (const std::string& admin : options.admins) {
+  for (const std::string& admin : admins) {
     const auto body = admin_post(LOCKSTEP_TRY(parse_admin_address(admin)), path, timeout_ms);
     if (!body && body.error().code == ErrorCode::usage) return std::unexpected(body.error());
     nlohmann::json page = parse_json(body.value_or(""));
-    if (!page.is_object() || page["schema"] != "lockstep.cluster.resolve/1" || !page["message"].is_string()) {
-      errors.push_back(body ? admin + ": the reply is not valid lockstep.cluster.resolve/1 JSON"
-                            : body.error().message);
+    if (!page.is_object() || page["schema"] != schema || !page["message"].is_string()) {
+      errors.push_back(body ? fmt::format("{}: the reply is not valid {} JSON", admin, schema) : body.error().message);
     } else if (page["outcome"] == "not_leader") {
       errors.push_back(fmt::format("{}: {}", admin, page["message"].get<std::string>()));
     } else if (page["outcome"] != "done") {
       return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
                   page["message"].get<std::string>());
     } else {
-      if (options.json)
-        print_json_line({{"schema", "lockstep.resolve/1"}, {"call", options.call}, {"resolution", resolution}});
-      else
-        fmt::print("call {} has ended\n", options.call);
       return {};
     }
   }
   return fail(ErrorCode::incomplete, join(errors, "; ") + "; pass the admin addresses of all members");
+}
+
+Result<void> resolve_command(const ResolveOptions& options) {
+  if (int{options.retry} + int{options.abandon} + int{options.discard} + int{options.fail} != 1)
+    return fail(ErrorCode::usage, "specify exactly one of --retry, --abandon, --discard and --fail");
+  const char* const resolution = options.retry     ? "retry"
+                                 : options.abandon ? "abandon"
+                                 : options.fail    ? "fail"
+                                                   : "discard";
+  LOCKSTEP_TRY(post_decision(options.admins, "resolve",
+                             fmt::format("call={}&resolution={}", url_encode(options.call, "-_."), resolution)));
+  if (options.json)
+    print_json_line({{"schema", "lockstep.resolve/1"}, {"call", options.call}, {"resolution", resolution}});
+  else
+    fmt::print("call {} has ended\n", options.call);
+  return {};
 }
 
 }  // namespace
@@ -142,7 +151,8 @@ void add_resolve(cli::Command parent) {
   add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT), which must include the leader").required();
   command.flag("--retry", &options->retry, "Run the handler again now, even if it was skipped");
   command.flag("--abandon", &options->abandon,
-               "Run failed() with TrapKind::abandoned instead of answered(); it must undo what the callee did");
+               "Run failed() with TrapKind::abandoned instead of answered(), which says that the callee has committed");
+  command.flag("--fail", &options->fail, "Run failed() for a call in doubt that the callee has not committed");
   command.flag("--discard", &options->discard, "Forget the call without running a handler");
   add_admin_options(command);
   command.json_flag(&options->json);

@@ -9,6 +9,10 @@
 #include <map>
 #include <memory>
 
+#include <fstream>
+#include <lockstep/client.hpp>
+#include <set>
+#include <sstream>
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "base/text_file.hpp"
@@ -28,25 +32,101 @@ struct LinkOptions {
   ConnectionFlags connection;
   std::string monitoring;
   std::string ready_file;
+  bool resumes = false;
+  bool is_confirmed = false;
+  bool json = false;
 };
+
+struct NamedGroup {
+  std::string name;
+  ClientOptions options;
+};
+
+/// Reads the token files.
+Result<NamedGroup> parse_group(const ConnectionFlags& flags, const std::string& argument) {
+  const std::string name = argument.substr(0, argument.find('='));
+  if (name.size() + 1 >= argument.size() || !StringKeys<>::rule.contains(name))
+    return fail(ErrorCode::usage,
+                fmt::format("invalid group '{}'; use NAME=HOST:PORT,..., such as eu=eu1:7070,eu2:7070", argument));
+  ClientOptions options = LOCKSTEP_TRY(flags.resolve(argument.substr(name.size() + 1), name));
+  return NamedGroup{name, std::move(options)};
+}
+
+Result<std::vector<NamedGroup>> parse_groups(const LinkOptions& options) {
+  constexpr std::size_t max_groups = 16;
+  if (options.groups.size() > max_groups)
+    return fail(ErrorCode::usage, fmt::format("one relay links at most {} groups; start several", max_groups));
+  std::vector<NamedGroup> groups;
+  std::vector<NodeAddress> nodes;
+  for (const std::string& argument : options.groups) {
+    NamedGroup group = LOCKSTEP_TRY(parse_group(options.connection, argument));
+    std::vector<NodeAddress> own = group.options.others;
+    own.push_back({group.options.host, group.options.port});
+    if (std::ranges::count(groups, group.name, &NamedGroup::name) != 0 ||
+        std::ranges::find_first_of(own, nodes) != own.end())
+      return fail(ErrorCode::usage, fmt::format("'{}' repeats the name or an address of another group", argument));
+    nodes.insert(nodes.end(), own.begin(), own.end());
+    groups.push_back(std::move(group));
+  }
+  return groups;
+}
+
+/// Returns the token and the content of the TLS files, which change when the operator rotates a credential.
+std::string credentials_of(const ClientSecurity& security) {
+  std::ostringstream text;
+  for (const std::string& path : {security.authority, security.certificate, security.key})
+    if (!path.empty()) text << std::ifstream(path).rdbuf();
+  return security.token + text.str();
+}
 
 /// Learns of a link's changes through a subscription.
 class GroupConnection final : public RelayClient {
  public:
-  GroupConnection(ClientOptions options, AsyncClient client)
-      : options_(std::move(options)), client_(std::move(client)) {}
+  GroupConnection(const ClientOptions& options, AsyncClient client)
+      : credentials_(credentials_of(options.security)), client_(std::move(client)) {}
 
   ClientResult<std::uint64_t> send(wire::FrameKind kind, const Address& link, std::uint32_t message_type,
                                    std::span<const std::byte> payload) override {
-    auto sent = client_.send_encoded(kind, link, message_type, payload);
-    if (sent) {
-      subscribe_to(link);
-    } else if (client_.in_flight() == 0) {
-      replace_client();
+    const auto sent = client_.send_encoded(kind, link, message_type, payload);
+    if (!sent) {
+      is_unusable_ |= sent.error().kind != ClientError::Kind::misuse;
+      return sent;
     }
-    return sent;
+    subscribe_to(link);
+    last_request_ = earlier_requests_ + *sent;
+    pending_.insert(last_request_);
+    return last_request_;
   }
-  std::optional<AsyncClient::Completion> next_completion() override { return client_.next_completion(); }
+
+  std::optional<AsyncClient::Completion> next_completion() override {
+    if (!pending_.empty() && *pending_.begin() <= earlier_requests_)
+      return AsyncClient::Completion{pending_.extract(pending_.begin()).value(),
+                                     std::unexpected(ClientError{.message = "the relay is connecting again"})};
+    auto done = client_.next_completion();
+    if (!done) return done;
+    done->request += earlier_requests_;
+    pending_.erase(done->request);
+    // A restored group is a new cluster. The link itself checks that its history fits.
+    is_unusable_ |= !done->result && done->result.error().code == wire::WireError::wrong_cluster;
+    return done;
+  }
+
+  /// Replaces the client if its credentials have changed, or after an error from which it cannot recover.
+  void reload(const Result<NamedGroup>& group) {
+    if (!group) return warn_once(group.error().message);
+    std::string credentials = credentials_of(group->options.security);
+    if (credentials == credentials_ && !is_unusable_) return;
+    auto created = AsyncClient::create(group->options);
+    if (!created) return warn_once(created.error().message);
+    if (credentials != credentials_) log(LogLevel::info, "link", "reloaded the credentials for {}", group->name);
+    credentials_ = std::move(credentials);
+    client_ = std::move(*created);
+    earlier_requests_ = last_request_;
+    is_unusable_ = false;
+    links_.clear();
+    warning_.clear();
+  }
+
   bool take_change(const Address& link) override { return std::exchange(links_[link].has_changed, false); }
 
   void process() {
@@ -71,16 +151,18 @@ class GroupConnection final : public RelayClient {
     std::uint64_t& subscription = links_[link].subscription;
     if (subscription == 0) subscription = client_.subscribe(link, "changes").value_or(0);
   }
-  /// A client stays unusable after some errors, such as a rejected credential, which the operator may have fixed since.
-  void replace_client() {
-    auto created = AsyncClient::create(options_);
-    if (!created) return;
-    client_ = std::move(*created);
-    links_.clear();
+  void warn_once(const std::string& problem) {
+    if (warning_ != problem) log(LogLevel::warning, "link", "{}; keeping the previous credentials", problem);
+    warning_ = problem;
   }
 
-  ClientOptions options_;
+  std::string credentials_;
   AsyncClient client_;
+  bool is_unusable_ = false;
+  std::string warning_;
+  std::uint64_t earlier_requests_ = 0;  // Of the clients that were replaced. Each client numbers its requests from 1.
+  std::uint64_t last_request_ = 0;
+  std::set<std::uint64_t> pending_;
   std::map<Address, WatchedLink> links_;
 };
 
@@ -111,6 +193,8 @@ class LinkCommand {
 
   Result<void> run() {
     const StopSignals signals;
+    const BlockedSignals hangup{SIGHUP};
+    client::Instant reload_at;
     Relay relay(LOCKSTEP_TRY(connect()), std::chrono::steady_clock::now());
     LOCKSTEP_TRY(report_status(relay));
     if (!options_.monitoring.empty()) LOCKSTEP_TRY(monitoring_.listen(options_.monitoring, "link"));
@@ -122,6 +206,11 @@ class LinkCommand {
         check_at = now + std::chrono::milliseconds(100);
         LOCKSTEP_TRY(report_status(relay));
         if (signals.wait(0)) break;
+        if (hangup.wait(0) || now >= reload_at) {
+          reload_at = now + std::chrono::seconds(1);
+          for (std::size_t i = 0; i != connections_.size(); ++i)
+            connections_[i].reload(parse_group(options_.connection, options_.groups[i]));
+        }
       }
       wait(std::min(check_at, relay.deadline()));
     }
@@ -131,26 +220,12 @@ class LinkCommand {
 
  private:
   Result<std::vector<Relay::Group>> connect() {
-    constexpr std::size_t max_groups = 16;
-    if (options_.groups.size() > max_groups)
-      return fail(ErrorCode::usage, fmt::format("one relay links at most {} groups; start several", max_groups));
+    const std::vector<NamedGroup> named = LOCKSTEP_TRY(parse_groups(options_));
     std::vector<Relay::Group> groups;
-    std::vector<NodeAddress> nodes;
-    for (const std::string& argument : options_.groups) {
-      const std::string name = argument.substr(0, argument.find('='));
-      if (name.size() + 1 >= argument.size() || !StringKeys<>::rule.contains(name))
-        return fail(ErrorCode::usage,
-                    fmt::format("invalid group '{}'; use NAME=HOST:PORT,..., such as eu=eu1:7070,eu2:7070", argument));
-      ClientOptions made = LOCKSTEP_TRY(options_.connection.resolve(argument.substr(name.size() + 1), name));
-      std::vector<NodeAddress> own = made.others;
-      own.push_back({made.host, made.port});
-      if (std::ranges::count(groups, name, &Relay::Group::name) != 0 ||
-          std::ranges::find_first_of(own, nodes) != own.end())
-        return fail(ErrorCode::usage, fmt::format("'{}' repeats the name or an address of another group", argument));
-      nodes.insert(nodes.end(), own.begin(), own.end());
+    for (const auto& [name, made] : named) {
       auto client = AsyncClient::create(made);
       if (!client) return fail(ErrorCode::usage, fmt::format("{}: {}", name, client.error().message));
-      groups.push_back({name, &connections_.emplace_back(std::move(made), std::move(*client))});
+      groups.push_back({name, &connections_.emplace_back(made, std::move(*client))});
     }
     return groups;
   }
@@ -165,17 +240,20 @@ class LinkCommand {
     if (timeout_ms != 0) ::poll(sockets.data(), sockets.size(), timeout_ms);
   }
 
-  /// Logs what has changed since the last call. Fails if the relay is misconfigured from its start.
+  /// Logs what has changed since the last call. Fails if every group rejects the relay from its start.
   Result<void> report_status(const Relay& relay) {
     using Fault = DirectionStatus::Fault;
     std::vector<DirectionStatus> current;
     std::string problem = is_ready_ ? "" : "the relay is starting";
     for (std::size_t i = 0; i != relay.directions(); ++i) {
       const DirectionStatus& status = current.emplace_back(relay.status(i));
-      if (status.fault == Fault::misconfigured && !is_ready_) return fail(ErrorCode::usage, status.problem);
       if (status.fault != Fault::none) problem = status.problem;
       if (!reported_.empty() && status.fault != reported_[i].fault) log_change(status);
     }
+    const auto is_rejected = [](const DirectionStatus& status) {
+      return status.fault == Fault::misconfigured && !status.has_worked;
+    };
+    if (std::ranges::all_of(current, is_rejected)) return fail(ErrorCode::usage, current.front().problem);
     reported_ = current;
     monitoring_.publish({[current] { return link_samples(current); }, problem});
     if (is_ready_ || !std::ranges::all_of(current, &DirectionStatus::has_worked)) return {};
@@ -201,20 +279,109 @@ class LinkCommand {
   MonitoringServer monitoring_;
 };
 
+ClientResult<Reply> ask_link(Client& client, wire::FrameKind kind, const Address& link, std::uint32_t message_type,
+                             std::span<const std::byte> payload) {
+  const auto request = client.send_encoded(kind, link, message_type, payload);
+  return request ? client.wait(*request) : std::unexpected(request.error());
+}
+
+std::string link_key_text(std::uint64_t key, const flatbuffers::String* string_key) {
+  return string_key != nullptr ? string_key->str() : std::to_string(key);
+}
+
+void print_doubts(const std::string& from, const std::string& to, const LinkResumption::Doubts& doubts, bool as_json) {
+  nlohmann::json open = nlohmann::json::array();
+  for (const link::Call* const call : doubts.open)
+    open.push_back({{"seq", call->header()->seq()},
+                    {"caller_key", link_key_text(call->header()->caller_key(), call->caller_string_key())},
+                    {"callee_key", link_key_text(call->header()->callee_key(), call->callee_string_key())}});
+  const auto range_json = [](const LinkResumption::Range& range) {
+    return nlohmann::json{{"first", range.first}, {"count", range.size()}};
+  };
+  if (as_json)
+    return print_json_line({{"schema", "lockstep.link.resume/1"},
+                            {"from", from},
+                            {"to", to},
+                            {"lost_by_callee", range_json(doubts.lost_by_callee)},
+                            {"lost_by_caller", range_json(doubts.lost_by_caller)},
+                            {"in_doubt", open}});
+  fmt::print("calls from {} to {}\n", from, to);
+  if (const auto& lost = doubts.lost_by_callee; lost.size() != 0)
+    fmt::print("  lost by the callee: numbers {} to {}; {} has their outcomes, but {} lacks their effects\n",
+               lost.first, lost.last, from, to);
+  if (const auto& lost = doubts.lost_by_caller; lost.size() != 0)
+    fmt::print("  lost by the caller: numbers {} to {}; {} has run them, but {} no longer knows them\n", lost.first,
+               lost.last, to, from);
+  for (const nlohmann::json& call : open)
+    fmt::print("  in doubt: the open call of seq {}, from key {} to key {}\n", json_text(call["seq"]),
+               json_text(call["caller_key"]), json_text(call["callee_key"]));
+  if (doubts.lost_by_callee.size() + doubts.lost_by_caller.size() + open.size() == 0)
+    fmt::print("  none is lost or in doubt\n");
+}
+
+Result<void> resume_links(const LinkOptions& options) {
+  const std::vector<NamedGroup> named = LOCKSTEP_TRY(parse_groups(options));
+  std::deque<Client> clients;
+  std::vector<LinkResumption::Group> groups;
+  for (const auto& [name, made] : named) {
+    auto client = Client::connect(made);
+    if (!client) return fail(ErrorCode::incomplete, fmt::format("{}: {}", name, client.error().message));
+    groups.push_back({name, std::bind_front(ask_link, std::ref(clients.emplace_back(std::move(*client))))});
+  }
+  bool has_stopped_link = false;
+  for (auto first = groups.begin(); first != groups.end(); ++first) {
+    for (auto second = first; second != groups.end(); ++second) {
+      LinkResumption resumption(*first, *second);
+      if (!LOCKSTEP_TRY(resumption.inspect())) continue;
+      has_stopped_link = true;
+      if (options.is_confirmed) LOCKSTEP_TRY(resumption.pause());
+      print_doubts(first->name, second->name, resumption.doubts(0), options.json);
+      if (first != second) print_doubts(second->name, first->name, resumption.doubts(1), options.json);
+      // The groups forget the lost calls as they resume.
+      if (std::fflush(stdout) != 0) return std::unexpected(system_error("write", "the list of calls", errno));
+      if (!options.is_confirmed) continue;
+      LOCKSTEP_TRY(resumption.resume());
+      if (!options.json) fmt::print("the link between {} and {} has resumed\n", first->name, second->name);
+    }
+  }
+  if (!has_stopped_link)
+    return fail(
+        ErrorCode::incomplete,
+        "no link between these groups has stopped; if one should have, wait until a running relay reports that");
+  if (!options.json)
+    std::puts(
+        options.is_confirmed
+            ? "Correct the lost calls with requests of your own. End each call in doubt with `lockstep resolve`."
+            : "Nothing has changed. To resume without running any of these calls, repeat the command with --confirm.");
+  return {};
+}
+
+Result<void> link_command(const LinkOptions& options) {
+  if (options.resumes) return resume_links(options);
+  if (options.is_confirmed || options.json) return fail(ErrorCode::usage, "--confirm and --json need --resume");
+  return LinkCommand(options).run();
+}
+
 }  // namespace
 
 void add_link(cli::Command parent) {
   auto options = std::make_shared<LinkOptions>();
   cli::Command command =
-      parent.add("link", "Relay the calls between groups", [options] { return conclude(LinkCommand(*options).run()); });
+      parent.add("link", "Relay the calls between groups", [options] { return conclude(link_command(*options)); });
   command.list("GROUP", &options->groups, "Name and client addresses of each group, such as eu=eu1:7070,eu2:7070")
       .required();
   options->connection.add_to(command);
   command.text("--monitoring", &options->monitoring, "Serve /metrics, /livez and /readyz at this HOST:PORT");
+  command.flag("--resume", &options->resumes,
+               "List the calls on which the groups of a stopped link disagree, and exit");
+  command.flag("--confirm", &options->is_confirmed, "With --resume, also resume the link");
+  command.json_flag(&options->json);
   command.text("--ready-file", &options->ready_file, "Create this file once all groups are linked").hidden();
   command.set_footer(
-      "In --token-file and the --tls options, {group} stands for the name of each group.\n"
-      "Exit status: 0 stopped by a signal; 2 usage error, or a group rejects the relay at its start; 7 system error.");
+      "In --token-file and the --tls options, {group} stands for the name of each group. The relay reloads these "
+      "files.\n"
+      "Exit status: 0 done, or stopped by a signal; 2 usage error, or every group rejects the relay at its start;\n5 "
+      "--resume found no stopped link, or could not finish; 7 system error.");
 }
 
 }  // namespace lockstep

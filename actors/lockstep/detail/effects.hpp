@@ -234,7 +234,10 @@ class EffectStage {
   [[nodiscard]] bool has_participant_sends() const { return (use_.notes & participant_sent) != 0; }
   /// Records that the handler called Context::random().
   void note_draw() { use_.notes |= drawn; }
-  /// Returns true if any of the five note functions above has been called.
+  /// Records that a GroupLink has changed its link::State.
+  void note_link_state() { use_.notes |= link_changed; }
+  [[nodiscard]] bool has_link_state() const { return (use_.notes & link_changed) != 0; }
+  /// Returns true if any of the six note functions above has been called.
   [[nodiscard]] bool has_notes() const { return use_.notes != 0; }
   [[nodiscard]] bool has_stopped_or_indexed() const { return (use_.notes & (stopped | indexed)) != 0; }
 
@@ -301,7 +304,14 @@ class EffectStage {
   struct EndEncoding {
     void operator()(bool* is_encoding) const { *is_encoding = false; }
   };
-  enum Note : std::uint8_t { stopped = 1, indexed = 2, invoked = 4, participant_sent = 8, drawn = 16 };
+  enum Note : std::uint8_t {
+    stopped = 1,
+    indexed = 2,
+    invoked = 4,
+    participant_sent = 8,
+    drawn = 16,
+    link_changed = 32
+  };
 
   /// Adds the header of a reply, and returns the space for its payload.
   [[gnu::always_inline]] std::byte* open(std::uint32_t message_type, std::size_t payload_bytes) {

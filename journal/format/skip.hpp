@@ -60,4 +60,22 @@ struct Skip {
 static_assert(sizeof(Skip) == 96 && offsetof(Skip, chain) == 16 && offsetof(Skip, last_batch) == 32);
 static_assert(offsetof(Skip, request) == 56 && offsetof(Skip, time_ns) == 72 && offsetof(Skip, build) == 80);
 
+/// An item of a ban record. The requests and calls of one message type to one actor, or to all of its type, are
+/// skipped. The leader repeats the record in each batch while a ban lasts, so executing a batch needs no knowledge of
+/// earlier ones.
+struct HandlerBan {
+  static constexpr std::size_t max_per_record = 64;
+
+  std::uint32_t actor_type = 0;
+  std::uint32_t message_type = 0;
+  std::uint64_t first_key = 0;
+  std::uint64_t last_key = UINT64_MAX;
+
+  [[nodiscard]] static std::span<const HandlerBan> all_in(std::span<const std::byte> payload) {
+    return {reinterpret_cast<const HandlerBan*>(payload.data()), payload.size() / sizeof(HandlerBan)};
+  }
+  friend auto operator<=>(const HandlerBan&, const HandlerBan&) = default;
+};
+static_assert(sizeof(HandlerBan) == 24 && offsetof(HandlerBan, first_key) == 8);
+
 }  // namespace lockstep

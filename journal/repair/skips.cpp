@@ -82,6 +82,11 @@ Result<void> require_unseen(Disk& disk, const std::string& directory, const Hard
 
 }  // namespace
 
+std::optional<InvocationId> unbanned_by(const RecordView& record) {
+  if (record.header->kind != RecordKind::unban || record.payload.size() != sizeof(InvocationId)) return std::nullopt;
+  return *reinterpret_cast<const InvocationId*>(record.payload.data());
+}
+
 Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
   Skips skips{.first_batch = reader.position().index + 1};
@@ -93,6 +98,8 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
+    for (RecordCursor records(batch->payload); const auto record = records.next();)
+      if (const auto id = unbanned_by(*record)) skips.unbanned.push_back(*id);
     if (!is_skip(*batch)) continue;
     const auto skip = skipped_by(*batch);
     if (!skip)

@@ -16,6 +16,7 @@
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
+#include "journal/format/batch.hpp"
 #include "journal/format/skip.hpp"
 
 namespace lockstep {
@@ -24,7 +25,11 @@ struct Skips {
   std::vector<Skip> all = {};         ///< Ordered by invocation.
   std::vector<Skip> unrecorded = {};  ///< Skips stored as a `skip-*` file but not yet in the journal.
   std::uint64_t first_batch = 1;      ///< Oldest batch in the journal. `skip-*` files for older batches are ignored.
+  std::vector<InvocationId> unbanned = {};  ///< From the unban records.
 };
+
+/// Returns nullopt unless the record is a valid unban record.
+[[nodiscard]] std::optional<InvocationId> unbanned_by(const RecordView& record);
 
 /// Returns the skips of a data directory. `force_scan` scans the journal even if the hard state records no skips. Set
 /// `force_scan` if recover() has not run, because a hard state restored from a backup may predate the skips.

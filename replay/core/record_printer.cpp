@@ -13,6 +13,7 @@
 #include "base/json_text.hpp"
 #include "base/text.hpp"
 #include "control_generated.h"
+#include "journal/repair/skips.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "runtime/core/frames.hpp"
@@ -75,6 +76,10 @@ std::string kind_name(RecordKind kind) {
       return "lookup";
     case RecordKind::resolve:
       return "resolve";
+    case RecordKind::ban:
+      return "ban";
+    case RecordKind::unban:
+      return "unban";
   }
   return {};
 }
@@ -130,6 +135,16 @@ nlohmann::json control_fields(const RecordView& record) {
     const auto& resolve = decode<control::Resolve>(payload.data());
     return {{"call", resolve.call()}, {"resolution", control::EnumNameResolution(resolve.resolution())}};
   }
+  if (kind == RecordKind::ban) {
+    nlohmann::json handlers = nlohmann::json::array();
+    for (const HandlerBan& ban : HandlerBan::all_in(payload))
+      handlers.push_back({{"actor_type", ban.actor_type},
+                          {"message_type", ban.message_type},
+                          {"first_key", ban.first_key},
+                          {"last_key", ban.last_key}});
+    return {{"handlers", handlers}};
+  }
+  if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
   if (kind == RecordKind::checkpoint || kind == RecordKind::lookup) return nlohmann::json::object();
   if (std::uint64_t term = 0; kind == RecordKind::barrier && payload.size() == sizeof term) {
     std::memcpy(&term, payload.data(), sizeof term);
@@ -227,7 +242,7 @@ Result<void> RecordPrinter::check_filter() const {
   for (const RecordKind kind :
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::barrier,
         RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
-        RecordKind::lookup, RecordKind::resolve})
+        RecordKind::lookup, RecordKind::resolve, RecordKind::ban, RecordKind::unban})
     types[kind_name(kind)] = "";
   std::vector<std::string> names, reasons;
   for (const auto& [name, reason] : types) {

@@ -163,6 +163,10 @@ const char* why_no_handler(RecordKind kind) {
       return "closes a client session; the timers of at_session_end() fire after it, so trace a range to see them";
     case RecordKind::skip:
       return "is an instruction to skip a handler call";
+    case RecordKind::ban:
+      return "lists the handlers that are banned in its batch";
+    case RecordKind::unban:
+      return "is an operator's decision to end a ban";
     case RecordKind::lookup:
       return "asks for the reply to an earlier attempt of a request";
     case RecordKind::resolve:

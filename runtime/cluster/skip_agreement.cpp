@@ -24,6 +24,7 @@ SkipAgreement::SkipAgreement(Context& context, const PeerRoster& roster, const L
       roster_(roster),
       losses_(losses),
       file_(options.file),
+      quarantine_(*options.quarantine),
       skips_(std::move(options.skips)),
       halt_(options.halt),
       proposal_(options.proposal),
@@ -31,6 +32,11 @@ SkipAgreement::SkipAgreement(Context& context, const PeerRoster& roster, const L
       knows_earlier_commits_(file_ == nullptr) {
   if (file_ != nullptr) stored_vote_ = file_->vote();
   if (stored_vote_.is_cast != 0 && !context_.is_log_only) context_.commit_limit = stored_vote_.first_unseen - 1;
+  update_bans();
+}
+
+void SkipAgreement::update_bans() {
+  if (!skips_.all.empty()) context_.sequencer.set_bans(quarantine_.handler_bans(context_.clock.wall_ns()));
 }
 
 // The log.
@@ -77,6 +83,7 @@ void SkipAgreement::note_committed(std::uint64_t committed) {
 // Votes.
 
 void SkipAgreement::tend() {
+  update_bans();
   if (context_.state.now_ms() >= reopen_at_ms_) context_.state.request_reopening();
   if (file_ == nullptr) return;
   if (losses_.has_lost_batches())

@@ -46,6 +46,8 @@ void InvocationMonitor::select_skips() {
   batch_skips_.clear();
   for (const Skip& skip : options_.skips)
     if (skip.overlaps(batch, batch)) batch_skips_.push_back(skip);
+  bans_ = {};
+  batch_has_skips_ = !batch_skips_.empty();
 }
 
 bool InvocationMonitor::matches_skip(const InvocationId& id, const Delivery& delivery) const {
@@ -54,7 +56,12 @@ bool InvocationMonitor::matches_skip(const InvocationId& id, const Delivery& del
     return notifies_sender(delivery) && delivery.target.type == skip.actor_type &&
            delivery.message_type == skip.message_type;
   };
-  return id != options_.unskip && std::ranges::any_of(batch_skips_, matches);
+  const auto is_banned = [&](const HandlerBan& ban) {
+    return notifies_sender(delivery) && delivery.target.type == ban.actor_type &&
+           delivery.message_type == ban.message_type && ban.first_key <= delivery.target.key &&
+           delivery.target.key <= ban.last_key;
+  };
+  return id != options_.unskip && (std::ranges::any_of(batch_skips_, matches) || std::ranges::any_of(bans_, is_banned));
 }
 
 void InvocationMonitor::measure_heap() {
@@ -75,7 +82,7 @@ void InvocationMonitor::note_abandoned(const Delivery& delivery, const std::opti
   heap_bytes_ = now_bytes;
   measured_batches_ = 64;
   if (!options_.request_quarantine->add_leak(leaked) || !request ||
-      !options_.request_quarantine->ban(*request, delivery.stamp_ns))
+      !options_.request_quarantine->ban(*request, current().id, delivery.stamp_ns))
     return;
   log(LogLevel::error, "executor",
       "handlers have leaked over {} MiB in null dereferences and failed assertions; rejecting {} from principal {} for "

@@ -40,7 +40,7 @@ class InvocationMonitor {
   /// `batch` must stay valid until end_batch().
   void begin_batch(const BatchHeader& batch) {
     context_.batch = &batch;
-    if (!options_.skips.empty() || !batch_skips_.empty()) select_skips();
+    if (!options_.skips.empty() || batch_has_skips_) select_skips();
     if (measured_batches_ != 0) measure_heap();
   }
   /// Call on the thread that will run the next handlers.
@@ -51,9 +51,17 @@ class InvocationMonitor {
   }
   void end_batch() { marker_.next_batch = context_.batch->index + 1; }
 
-  [[nodiscard]] bool batch_has_skips() const { return !batch_skips_.empty(); }
+  [[nodiscard]] bool batch_has_skips() const { return batch_has_skips_; }
+  /// Applies the ban record of the current batch.
+  void set_bans(std::span<const HandlerBan> bans) {
+    bans_ = bans;
+    batch_has_skips_ = true;
+  }
   /// Skips an invocation of the current batch. Only a DeliveryObserver may call this.
-  void add_skip(const InvocationId& id) { batch_skips_.push_back({id}); }
+  void add_skip(const InvocationId& id) {
+    batch_skips_.push_back({id});
+    batch_has_skips_ = true;
+  }
   [[nodiscard]] bool is_skipped(const InvocationId& id, const Delivery& delivery) const {
     return batch_has_skips() && matches_skip(id, delivery);
   }
@@ -104,7 +112,9 @@ class InvocationMonitor {
   Options options_;
   std::unique_ptr<CrashMarker> own_marker_;
   CrashMarker& marker_;
-  std::vector<Skip> batch_skips_;           // The skips that affect the current batch.
+  std::vector<Skip> batch_skips_;  // The skips that affect the current batch.
+  std::span<const HandlerBan> bans_;
+  bool batch_has_skips_ = false;            // One of those two is not empty.
   int measured_batches_ = 0;                // The number of batches for which heap_bytes_ is still kept.
   std::optional<std::int64_t> heap_bytes_;  // At the start of the batch, or after its latest trap.
   std::int64_t measured_leak_bytes_ = 0;

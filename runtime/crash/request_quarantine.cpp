@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "lockstep/actor.hpp"
+
 namespace lockstep {
 
 const RequestQuarantine& RequestQuarantine::none() {
@@ -10,14 +12,65 @@ const RequestQuarantine& RequestQuarantine::none() {
   return empty;
 }
 
-bool RequestQuarantine::ban(const Skip::Request& request, std::int64_t now_ns) {
+bool RequestQuarantine::ban(const Skip::Request& request, const InvocationId& cause, std::int64_t now_ns) {
+  if (rejects(request, now_ns)) return false;
+  renew(request, cause, now_ns);
+  return true;
+}
+
+void RequestQuarantine::ban_after(std::span<const Skip> skips, std::int64_t delay_ns) {
+  struct History {
+    std::set<Skip::Request> requests;
+    std::set<std::uint64_t> banned_keys;
+  };
+  std::map<HandlerBan, History> histories;
+  for (const Skip& skip : skips) {
+    const HandlerBan of_type{skip.actor_type, skip.message_type};
+    History& history = histories[of_type];
+    history.requests.insert(skip.request);
+    // A relay speaks for all clients of all other groups.
+    const bool has_client = skip.request.actor_type != 0 && skip.request.actor_type != detail::link_type;
+    Target target = skip.request;
+    if (!has_client || history.requests.size() > 1) {
+      history.banned_keys.insert(skip.key);
+      const HandlerBan of_actor{skip.actor_type, skip.message_type, skip.key, skip.key};
+      target = history.banned_keys.size() < actors_before_type_ban ? of_actor : of_type;
+    }
+    renew(target, skip.invocation, skip.time_ns + delay_ns);
+  }
+}
+
+void RequestQuarantine::unban(const InvocationId& cause) {
   const std::lock_guard guard(mutex_);
-  Ban& ban = bans_[request];
-  if (now_ns < ban.end_ns) return false;
+  for (auto& [target, ban] : bans_)
+    if (ban.cause == cause) ban.end_ns = INT64_MIN;
+}
+
+std::vector<RequestQuarantine::ActiveBan> RequestQuarantine::active(std::int64_t now_ns) const {
+  std::vector<ActiveBan> found;
+  if (!has_bans(now_ns)) return found;
+  const std::lock_guard guard(mutex_);
+  for (auto& [target, ban] : bans_)
+    if (ban.is_active(now_ns)) found.push_back({target, ban.cause, ban.end_ns - now_ns});
+  return found;
+}
+
+std::vector<HandlerBan> RequestQuarantine::handler_bans(std::int64_t now_ns) const {
+  std::vector<HandlerBan> found;
+  for (const ActiveBan& each : active(now_ns))
+    if (const auto* const ban = std::get_if<HandlerBan>(&each.target);
+        ban != nullptr && found.size() < HandlerBan::max_per_record)
+      found.push_back(*ban);
+  return found;
+}
+
+void RequestQuarantine::renew(const Target& target, const InvocationId& cause, std::int64_t now_ns) {
+  const std::lock_guard guard(mutex_);
+  Ban& ban = bans_[target];
+  ban.cause = cause;
   ban.period_ns = std::clamp(2 * ban.period_ns, first_period_ns, longest_period_ns);
   ban.end_ns = now_ns + ban.period_ns;
   last_end_ns_.store(std::max(ban.end_ns, last_end_ns_.load(std::memory_order_relaxed)), std::memory_order_relaxed);
-  return true;
 }
 
 bool RequestQuarantine::add_leak(std::int64_t bytes) {
@@ -30,10 +83,7 @@ bool RequestQuarantine::add_leak(std::int64_t bytes) {
 bool RequestQuarantine::rejects(const Skip::Request& request, std::int64_t now_ns) const {
   const std::lock_guard guard(mutex_);
   const auto found = bans_.find(request);
-  if (found == bans_.end()) return false;
-  Ban& ban = found->second;
-  ban.end_ns = std::min(ban.end_ns, now_ns + ban.period_ns);  // The ban may have been started by a clock that is ahead.
-  return now_ns < ban.end_ns;
+  return found != bans_.end() && found->second.is_active(now_ns);
 }
 
 }  // namespace lockstep

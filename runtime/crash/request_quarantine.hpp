@@ -1,9 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Keeps a client from harming a cluster with the same request again and again. A *ban* rejects one type of request
-/// from one principal, for a time. It follows the skip of a handler that the request has crashed. It also follows a
-/// trap that leaks memory, once such traps have leaked too much.
+/// Keeps one faulty handler from harming a cluster again and again. A *ban* lasts for a time, and has one of three
+/// targets:
+///
+/// 1. One type of request from one principal, which the perimeter rejects. This follows a crash that such a request has
+///    caused. It also follows a trap that leaks memory, once such traps have leaked too much.
+/// 2. One handler on one actor, if no client caused the crash, or if different clients have crashed that handler.
+/// 3. One handler on all actors of a type, once it has been banned on several.
+///
+/// The last two change the execution, so they take effect only through the leader's ban records (HandlerBan).
 ///
 /// Thread-safe. Without a ban, a request costs one atomic load.
 
@@ -11,6 +17,10 @@
 #include <cstdint>
 #include <map>
 #include <mutex>
+#include <set>
+#include <span>
+#include <variant>
+#include <vector>
 
 #include "journal/format/skip.hpp"
 
@@ -23,11 +33,27 @@ class RequestQuarantine {
   static constexpr std::int64_t longest_period_ns = 3'600'000'000'000;
   static constexpr std::int64_t leak_limit_bytes = 64 << 20;
 
+  static constexpr std::size_t actors_before_type_ban = 3;
+
+  using Target = std::variant<Skip::Request, HandlerBan>;
+  struct ActiveBan {
+    Target target;
+    InvocationId cause;
+    std::int64_t left_ns = 0;
+  };
+
   /// Returns a quarantine that never has a ban.
   [[nodiscard]] static const RequestQuarantine& none();
 
   /// Starts a ban. Returns false, without a change, if the request is banned already.
-  bool ban(const Skip::Request& request, std::int64_t now_ns);
+  bool ban(const Skip::Request& request, const InvocationId& cause, std::int64_t now_ns);
+  /// Starts the bans that follow from the recent automatic skips, oldest first. Each starts `delay_ns` after its skip.
+  void ban_after(std::span<const Skip> skips, std::int64_t delay_ns);
+  /// Ends the bans that `cause` has started. A further ban of the same target still lasts twice as long.
+  void unban(const InvocationId& cause);
+  [[nodiscard]] std::vector<ActiveBan> active(std::int64_t now_ns) const;
+  /// Returns the payload of a ban record.
+  [[nodiscard]] std::vector<HandlerBan> handler_bans(std::int64_t now_ns) const;
   /// Adds the memory that a trap has leaked. Returns true if it has leaked any, and the sum exceeds the limit.
   [[nodiscard]] bool add_leak(std::int64_t bytes);
 
@@ -40,11 +66,19 @@ class RequestQuarantine {
   struct Ban {
     std::int64_t period_ns = 0;
     std::int64_t end_ns = INT64_MIN;
+    InvocationId cause = {};
+
+    [[nodiscard]] bool is_active(std::int64_t now_ns) {
+      end_ns = std::min(end_ns, now_ns + period_ns);  // The ban may have been started by a clock that is ahead.
+      return now_ns < end_ns;
+    }
   };
+
+  void renew(const Target& target, const InvocationId& cause, std::int64_t now_ns);
 
   std::atomic<std::int64_t> last_end_ns_{INT64_MIN};  // Relaxed: the mutex orders the bans.
   mutable std::mutex mutex_;                          // Guards the members below.
-  mutable std::map<Skip::Request, Ban> bans_;
+  mutable std::map<Target, Ban> bans_;
   std::int64_t leaked_bytes_ = 0;
 };
 

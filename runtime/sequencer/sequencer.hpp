@@ -149,6 +149,8 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool has_reached_activation() const;
 
   [[nodiscard]] std::size_t max_payload_bytes() const { return pool_.max_batch_bytes() - sizeof(RecordHeader); }
+  /// Begins each further batch of requests or timers with a ban record, unless `bans` is empty.
+  void set_bans(std::vector<HandlerBan> bans) { bans_ = std::move(bans); }
   [[nodiscard]] std::uint64_t last_seq() const { return seq_; }
   [[nodiscard]] bool has_open_records() const { return record_count_ != 0; }
 
@@ -168,6 +170,8 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool has_grace_ended(std::int64_t due_ns, const Now& now);
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
+  [[nodiscard]] std::byte* claim_in_open_batch(std::size_t payload_bytes);
+  void append_bans(std::size_t next_bytes);
   void pad_slab(std::uint64_t index, std::size_t payload_bytes);
   void seal();
   void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
@@ -208,6 +212,7 @@ class Sequencer final : public Agent {
   bool has_blocked_ring_ = false;  ///< A record is stuck in an inbound ring until a batch buffer is free.
   std::vector<const NextDue*> due_;
   std::atomic<bool> is_stopping_ = false;
+  std::vector<HandlerBan> bans_;
   SessionDirectory sessions_;
   struct Closed {
     std::uint64_t session = 0;

@@ -321,9 +321,53 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   return {};
 }
 
-std::string handle_resolve_request(const NodeView& node, Parameters parameters) {
-  nlohmann::json page{{"schema", "lockstep.cluster.resolve/1"}, {"outcome", "done"}, {"message", ""}};
-  if (const auto resolved = resolve_call(node, parameters); !resolved) {
+std::vector<RequestQuarantine::ActiveBan> active_bans(const NodeView& node) {
+  return node.state.execution().request_quarantine().active(node.log.clock().wall_ns());
+}
+
+std::string describe_ban(const Application& application, const RequestQuarantine::ActiveBan& ban, bool has_token) {
+  const auto [actor_type, message_type] =
+      std::visit([](const auto& each) { return std::pair(each.actor_type, each.message_type); }, ban.target);
+  const ActorType* const actor = application.actor(actor_type);
+  std::string scope;
+  if (const auto* const request = std::get_if<Skip::Request>(&ban.target)) {
+    scope = has_token ? fmt::format("for principal {}", request->principal) : "for one principal";
+  } else {
+    const auto& handler = std::get<HandlerBan>(ban.target);
+    scope = handler.first_key == handler.last_key ? "on the actor that crashed" : "on all actors";
+  }
+  return fmt::format("{} to {} is banned {} for another {} s; to end the ban, run `lockstep unban {}`",
+                     application.message_name(message_type), actor != nullptr ? actor->name : "?", scope,
+                     ban.left_ns / 1'000'000'000 + 1, ban.cause.text());
+}
+
+/// Journals an operator's decision to end a ban, and waits for it to take effect.
+Result<void> end_ban(const NodeView& node, Parameters& parameters) {
+  const auto cause = InvocationId::parse(parameters["invocation"]);
+  if (!cause || parameters.size() != 1)
+    return fail(ErrorCode::usage, "invalid invocation; copy BATCH.SHARD.ORDINAL from `lockstep cluster status`");
+  if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed))
+    return fail(ErrorCode::busy, "this node is not the leader");
+  const auto is_banned = [&] {
+    return std::ranges::count(active_bans(node), *cause, &RequestQuarantine::ActiveBan::cause) != 0;
+  };
+  if (!is_banned())
+    return fail(
+        ErrorCode::usage,
+        fmt::format("invocation {} has no ban; `lockstep cluster status` lists the current ones", cause->text()));
+  const auto payload = object_bytes(*cause);
+  static_cast<void>(node.log.replicator().append_record({.kind = RecordKind::unban}, {payload.begin(), payload.end()}));
+  log(LogLevel::info, "admin", "an operator ends the ban of invocation {}", cause->text());
+  constexpr int max_wait_ms = 1500;  // The HTTP server closes the connection after 2 s.
+  for (int ms = 0; ms < max_wait_ms && is_banned(); ms += 5) std::this_thread::sleep_for(std::chrono::milliseconds(5));
+  if (is_banned()) return fail(ErrorCode::incomplete, "the ban has not ended yet; run the command again");
+  return {};
+}
+
+/// Handles the verbs "resolve" and "unban".
+std::string handle_decision(const NodeView& node, const std::string& verb, Parameters parameters) {
+  nlohmann::json page{{"schema", fmt::format("lockstep.cluster.{}/1", verb)}, {"outcome", "done"}, {"message", ""}};
+  if (const auto resolved = verb == "unban" ? end_ban(node, parameters) : resolve_call(node, parameters); !resolved) {
     const ErrorCode code = resolved.error().code;
     page["outcome"] = code == ErrorCode::usage ? "rejected" : code == ErrorCode::busy ? "not_leader" : "incomplete";
     page["message"] = resolved.error().message;
@@ -372,6 +416,7 @@ std::string status_page(const NodeView& node, bool has_token) {
   add_stopped_links(node.state.execution(), status);
   for (const Skip& skip : node.state.recent_skips())
     status.alerts.push_back(describe_skip(node.env.application, skip, has_token));
+  for (const auto& ban : active_bans(node)) status.alerts.push_back(describe_ban(node.env.application, ban, has_token));
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
   status.redacted = !has_token && (status.halted || !status.alerts.empty() || !reason.empty());
@@ -432,7 +477,7 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
           .snapshot = std::bind_front(snapshot_page, node),
           .cluster =
               [node, &member](const std::string& verb, const Parameters& parameters) {
-                if (verb == "resolve") return handle_resolve_request(node, parameters);
+                if (verb == "resolve" || verb == "unban") return handle_decision(node, verb, parameters);
                 return verb == "skip" ? handle_skip_request(*member.replicator(), parameters)
                                       : handle_membership_request(member.changer(), verb, parameters);
               },

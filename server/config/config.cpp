@@ -22,6 +22,7 @@
 #include "base/text.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/record.hpp"
+#include "journal/format/skip.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/config/client_ports.hpp"
@@ -526,8 +527,9 @@ void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema
   if (config.snapshot_quota_bytes == 0)
     config.snapshot_quota_bytes = std::max<std::uint64_t>(64U << 20U, eight_messages_each);
   config.snapshot_quota_bytes = std::max<std::uint64_t>(config.snapshot_quota_bytes, 1U << 20U);
-  const std::size_t largest =
-      round_up_to_block(std::max(record_bytes(sizeof(RecordPrefix) + config.max_frame_bytes), schema_bytes));
+  constexpr std::size_t ban_bytes = record_bytes(HandlerBan::max_per_record * sizeof(HandlerBan));
+  const std::size_t largest = round_up_to_block(
+      std::max(ban_bytes + record_bytes(sizeof(RecordPrefix) + config.max_frame_bytes), schema_bytes));
   config.max_batch_bytes = std::max(config.max_batch_bytes, static_cast<std::uint32_t>(largest));
   config.segment_bytes = std::max(config.segment_bytes, std::uint64_t{3} * block_total_bytes(config.max_batch_bytes));
 }

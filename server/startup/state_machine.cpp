@@ -26,8 +26,9 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
   LOCKSTEP_TRY(state->restore(plan));
   // A ban must not run out while the node replays its journal.
   const std::int64_t replay_ns = env.clock.steady_ns() - began_ns;
-  for (const Skip& skip : state->recent_skips())
-    state->execution_->request_quarantine().ban(skip.request, skip.time_ns + replay_ns);
+  RequestQuarantine& quarantine = state->execution_->request_quarantine();
+  quarantine.ban_after(state->recent_skips(), replay_ns);
+  for (const InvocationId& cause : state->skips_.unbanned) quarantine.unban(cause);
   LOCKSTEP_TRY(state->crash_file_->begin_serving(!state->is_log_only()));
   return state;
 }
@@ -202,7 +203,8 @@ cluster::SkipAgreement::Options StateMachine::skip_options() const {
           .skips = skips_,
           .halt = halted_before_,
           .proposal = skip_proposal_,
-          .is_automatic = config_.skips_crashes()};
+          .is_automatic = config_.skips_crashes(),
+          .quarantine = &execution_->request_quarantine()};
 }
 
 ExecutorActivity StateMachine::activity() {

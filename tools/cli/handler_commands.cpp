@@ -141,7 +141,26 @@ Result<void> resolve_command(const ResolveOptions& options) {
   return {};
 }
 
+Result<void> unban_command(const SkipOptions& options) {
+  LOCKSTEP_TRY(post_decision(options.admins, "unban", "invocation=" + url_encode(options.invocation, ".")));
+  if (options.json)
+    print_json_line({{"schema", "lockstep.unban/1"}, {"invocation", options.invocation}});
+  else
+    fmt::print("the ban of invocation {} has ended\n", options.invocation);
+  return {};
+}
+
 }  // namespace
+
+void add_unban(cli::Command parent) {
+  auto options = std::make_shared<SkipOptions>();
+  cli::Command command = parent.add("unban", "End the ban that a crashing handler has caused",
+                                    [options] { return conclude(unban_command(*options)); });
+  command.text("INVOCATION", &options->invocation, "ID from `cluster status`, such as 812.5.1").required();
+  add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT), which must include the leader").required();
+  add_admin_options(command);
+  command.json_flag(&options->json);
+}
 
 void add_resolve(cli::Command parent) {
   auto options = std::make_shared<ResolveOptions>();

@@ -21,11 +21,13 @@ endif
 
 # The SDK compiles actor code with these options. `lint`, `replay gdb` and crash reports need debug information. The
 # others make a null dereference trap at every optimisation level. clang checks each pointer. With g++, such checks cost
-# a third more instructions, so it keeps every load in its place instead.
+# a third more instructions, so it keeps every load in its place instead. Both check each divisor.
 actor_args = ['-g', '-UNDEBUG']
 null_args = {
-  'clang': ['-fsanitize=null', '-fsanitize-undefined-trap-on-error'],
+  'clang': ['-fsanitize=null', '-fsanitize=integer-divide-by-zero', '-fsanitize-undefined-trap-on-error'],
   'gcc': ['-fno-delete-null-pointer-checks', '-fnon-call-exceptions', '-fno-delete-dead-exceptions', '-fno-tree-sink',
+    '-fsanitize=integer-divide-by-zero', '-fno-sanitize-recover=integer-divide-by-zero',
+    '-Dno_sanitize_undefined=',  # That attribute would keep the accessors of FlatBuffers from being inlined.
     '-fno-ipa-icf'],  # If two handlers shared their code, the debugger would name the wrong one.
 }
 own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? null_args[cpp.get_id()] : [])

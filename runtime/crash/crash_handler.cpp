@@ -92,7 +92,7 @@ namespace {
 constexpr std::pair<int, const char*> crash_causes[] = {
     {SIGSEGV, "segmentation fault"},
     {SIGBUS, "bus error"},
-    {SIGFPE, "arithmetic fault, such as a division by zero"},
+    {SIGFPE, "arithmetic fault"},
     {SIGILL, "illegal instruction"},
     {SIGTRAP, "trap instruction"},
     {SIGABRT, "call to abort() or std::terminate()"},
@@ -238,6 +238,21 @@ bool is_null_check([[maybe_unused]] int signal, [[maybe_unused]] const void* ins
 #endif
 }
 
+/// Returns true for the fault of a division on x86, and for the instruction that ends clang's failed check of a
+/// divisor.
+bool is_division_by_zero(int signal, const siginfo_t& info) {
+  if (info.si_code <= 0 || info.si_code == SI_KERNEL) return false;
+  if (signal == SIGFPE) return info.si_code == FPE_INTDIV;
+#if defined(__x86_64__)
+  const auto* const code = static_cast<const std::uint8_t*>(info.si_addr);
+  return signal == SIGILL && code[0] == 0x67 && code[1] == 0x0F && code[2] == 0xB9 && code[4] == 0x03;  // ud1 3(%eax)
+#elif defined(__aarch64__)
+  return signal == SIGTRAP && *static_cast<const std::uint32_t*>(info.si_addr) == 0xD42AA060;  // brk #0x5503
+#else
+  return false;
+#endif
+}
+
 /// Returns true if a signal reports a null dereference, and nothing suggests that memory is corrupt.
 bool is_null_dereference(int signal, const siginfo_t& info, [[maybe_unused]] const ucontext_t& registers) {
   constexpr std::uintptr_t null_region_end = 2U << 20U;  // Linkers place no program below this address.
@@ -271,6 +286,7 @@ void on_crash_signal(int signal, siginfo_t* info, void* registers) {
     if (nested_fault != nullptr) siglongjmp(*nested_fault, 1);
     if (can_trap() && is_null_dereference(signal, *info, *static_cast<ucontext_t*>(registers)))
       jump_to_landing(TrapKind::null_pointer, "");
+    if (can_trap() && is_division_by_zero(signal, *info)) jump_to_landing(TrapKind::division_by_zero, "");
     const bool is_external = info->si_code <= 0 && info->si_pid != getpid();
     if (context == nullptr || is_handling_signal || is_external)
       return pass_to_previous_handler(signal, info, registers);
@@ -406,8 +422,15 @@ extern "C" void exit(int status) noexcept {
   std::abort();
 }
 
-// Override the functions behind assert() and the assertions of libstdc++.
 // NOLINTBEGIN(bugprone-reserved-identifier)
+// Code from g++ calls this function when it finds a zero divisor. The runtime of a sanitizer may replace it.
+extern "C" [[gnu::weak]] void __ubsan_handle_divrem_overflow_abort(void*, void*, void*) {
+  if (lockstep::can_trap()) lockstep::jump_to_landing(lockstep::TrapKind::division_by_zero, "");
+  raise(SIGFPE);
+  std::abort();
+}
+
+// Override the functions behind assert() and the assertions of libstdc++.
 extern "C" void __assert_fail(const char* condition, const char* file, unsigned line, const char* function) noexcept {
   lockstep::trap_assertion(condition, file, line);
   reinterpret_cast<decltype(&__assert_fail)>(dlsym(RTLD_NEXT, "__assert_fail"))(condition, file, line, function);

@@ -87,8 +87,10 @@ class Sequencer final : public Agent {
   /// publish(), so the caller then sees that checkpoint in the pool.
   [[nodiscard]] bool is_hashed() const { return is_hashed_.load(std::memory_order_acquire); }
   /// Registers a recovered session. Call before do_work().
-  void add_session(std::uint64_t session, std::int64_t last_activity_ns, std::uint32_t expiry_ms = 0) {
+  void add_session(std::uint64_t session, std::int64_t last_activity_ns, std::uint32_t expiry_ms = 0,
+                   const SessionDirectory::Owner& owner = {}) {
     sessions_.touch(session, last_activity_ns, expiry_ms);
+    if (SessionDirectory::Owner* const stored = sessions_.owner_of(session)) *stored = owner;
   }
 
   /// If the record `next` would open a session beyond the session limit, closes idle sessions first. Call before
@@ -166,7 +168,7 @@ class Sequencer final : public Agent {
   int work(const Now& now);
   void note_activation();
   void note_open(const RecordHeader& record);
-  void note_close(std::uint64_t session);
+  void note_close(const RecordHeader& record);
   [[nodiscard]] bool has_grace_ended(std::int64_t due_ns, const Now& now);
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
@@ -215,6 +217,7 @@ class Sequencer final : public Agent {
   std::vector<HandlerBan> bans_;
   SessionDirectory sessions_;
   struct Closed {
+    SessionDirectory::Owner owner;
     std::uint64_t session = 0;
     std::int64_t last_activity_ns = 0;
     std::uint64_t batch = 0;

@@ -30,7 +30,17 @@ std::size_t SessionDirectory::find(std::uint64_t session) const {
   return at;
 }
 
-void SessionDirectory::touch_slowly(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms) {
+/// Makes a session the cached one. Returns false if it is unknown.
+bool SessionDirectory::select(std::uint64_t session) {
+  const std::size_t at = find(session);
+  if (slots_[at].session == 0) return false;
+  last_session_ = session;
+  last_slot_ = at;
+  return true;
+}
+
+void SessionDirectory::touch(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms) {
+  if (expiry_ns_ == 0) return;
   std::size_t at = find(session);
   if (slots_[at].session == 0) {
     if (2 * (size_ + 1) > slots_.size()) {

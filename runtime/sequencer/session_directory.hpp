@@ -11,6 +11,7 @@
 #include <optional>
 #include <vector>
 
+#include "journal/format/record.hpp"
 #include "lockstep/detail/siphash.hpp"
 
 namespace lockstep {
@@ -21,16 +22,24 @@ class SessionDirectory {
   /// stay open.
   explicit SessionDirectory(std::int64_t expiry_ns, const HashSecret& hash_secret = test_hash_secret);
 
+  /// What tells the records of a session's owner from others. The executors apply the same rules.
+  struct Owner {
+    std::uint64_t secret = 0;       ///< A record needs this to resume the session.
+    RouteId route = RouteId::none;  ///< Only this connection can close it.
+  };
+
   /// Records activity, adding the session if it is new. A nonzero `expiry_ms` shortens a new session's idle time.
-  void touch(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms = 0) {
-    if (session == last_session_) {
-      slots_[last_slot_].last_activity_ns = stamp_ns;
-      ++slots_[last_slot_].uses;
-      return;
-    }
-    if (expiry_ns_ != 0) touch_slowly(session, stamp_ns, expiry_ms);
+  void touch(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms = 0);
+  /// Records activity, unless the session is unknown.
+  void extend(std::uint64_t session, std::int64_t stamp_ns) {
+    if (session != last_session_ && !select(session)) return;
+    slots_[last_slot_].last_activity_ns = stamp_ns;
+    ++slots_[last_slot_].uses;
   }
-  /// Records which client uses a session, which helps to choose the sessions to evict. Call directly after touch().
+  /// Returns null if the session is unknown.
+  [[nodiscard]] Owner* owner_of(std::uint64_t session) { return select(session) ? &slots_[last_slot_].owner : nullptr; }
+  /// Records which client uses a session, which helps to choose the sessions to evict. Call directly after touch() or
+  /// extend().
   void set_principal(std::uint64_t session, std::uint64_t principal) {
     if (session == last_session_) slots_[last_slot_].principal = principal;
   }
@@ -62,6 +71,7 @@ class SessionDirectory {
     std::uint64_t uses = 0;  ///< Number of records, including the one that opened the session.
     std::uint64_t principal = 0;
     std::uint32_t expiry_ms = 0;
+    Owner owner = {};
   };
   /// An entry of the expiry heap, one per session. Activity does not update the entry. Instead, its deadline is
   /// recomputed when it reaches the top of the heap.
@@ -71,7 +81,7 @@ class SessionDirectory {
     friend auto operator<=>(const Due&, const Due&) = default;
   };
 
-  void touch_slowly(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms);
+  [[nodiscard]] bool select(std::uint64_t session);
   [[nodiscard]] std::size_t find(std::uint64_t session) const;
   [[nodiscard]] std::size_t home_of(std::uint64_t session) const;
   [[nodiscard]] std::int64_t due_ns(const Slot& slot) const;

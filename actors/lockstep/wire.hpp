@@ -88,9 +88,11 @@ struct Hello {
   /// With capability_heartbeats, the idle time after which a new session expires. The node raises it to
   /// min_session_expiry_ms, and lowers it to its own limit.
   std::uint32_t session_expiry_ms = 0;
+  /// If not 0, the HelloOk::cluster_tag that the node must have. A client of lockstep 0.3 omits this field.
+  std::uint64_t cluster_tag = 0;
 };
 inline constexpr std::uint32_t min_session_expiry_ms = 300;
-static_assert(sizeof(Hello) == 48 && offsetof(Hello, token_bytes) == 40);
+static_assert(sizeof(Hello) == 56 && offsetof(Hello, cluster_tag) == 48 && offsetof(Hello, token_bytes) == 40);
 static_assert(offsetof(Hello, version_min) == 8 && offsetof(Hello, capabilities) == 12);
 static_assert(offsetof(Hello, resume_session) == 16 && offsetof(Hello, schema_id) == 32);
 
@@ -108,8 +110,11 @@ struct HelloOk {
   std::uint32_t reply_window = 0;
   std::uint32_t session_expiry_ms = 0;  ///< Idle time after which the session expires.
   std::uint64_t principal = 0;          ///< Id of the authenticated client, or 0 if it is anonymous.
+  /// Identifies the cluster, and changes with a restore. It is 0 while a new member does not know it. A node of
+  /// lockstep 0.3 omits this field.
+  std::uint64_t cluster_tag = 0;
 };
-static_assert(sizeof(HelloOk) == 64 && offsetof(HelloOk, principal) == 56);
+static_assert(sizeof(HelloOk) == 72 && offsetof(HelloOk, cluster_tag) == 64 && offsetof(HelloOk, principal) == 56);
 static_assert(offsetof(HelloOk, version) == 8 && offsetof(HelloOk, capabilities) == 12);
 static_assert(offsetof(HelloOk, session) == 16 && offsetof(HelloOk, schema_id) == 32);
 static_assert(offsetof(HelloOk, max_payload_bytes) == 40 && offsetof(HelloOk, max_in_flight) == 44);
@@ -160,10 +165,11 @@ enum class WireError : std::uint32_t {
   unknown_stream = 20,   ///< The actor type is unknown or does not list this stream in PublicStreams.
   forbidden = 21,        ///< The actor's may_read() denies this client the stream.
   pending = 22,  ///< The request has begun and may still complete: one of its calls is stuck. `detail` is the TrapKind.
-  quarantined = 23,  ///< Not executed: this type of request is banned for a time.
-  behind = 24,       ///< The member is not keeping up with the cluster. Subscribe on another member.
+  quarantined = 23,    ///< Not executed: this type of request is banned for a time.
+  behind = 24,         ///< The member is not keeping up with the cluster. Subscribe on another member.
+  wrong_cluster = 25,  ///< The node belongs to another cluster than the client expects. Closes the connection.
 };
-inline constexpr std::size_t wire_error_count = 25;
+inline constexpr std::size_t wire_error_count = 26;
 
 /// Returns true if the error's `detail` is a TrapKind.
 [[nodiscard]] constexpr bool reports_trap(WireError error) {

@@ -128,6 +128,10 @@ std::uint64_t AsyncClient::session() const {
   return requester().session().id();
 }
 
+std::chrono::steady_clock::time_point AsyncClient::session_confirmed_until() const {
+  return requester().session().confirmed_until();
+}
+
 const wire::HelloOk& AsyncClient::node() const {
   return requester().session().node();
 }

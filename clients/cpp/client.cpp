@@ -81,7 +81,22 @@ ClientResult<void> Client::flush() {
 
 ClientResult<void> Client::keep_alive(std::chrono::milliseconds duration) {
   LOCKSTEP_TRY(async_.require_owner());
-  if (!run_until(duration, [&] { return session() == 0; })) return {};
+  constexpr std::chrono::seconds election_grace(5);
+  const auto has_ended = [&] { return session() == 0; };
+  const auto is_in_doubt = [&] {
+    return async_.requester().session().needs_heartbeats() &&
+           std::chrono::steady_clock::now() >= session_confirmed_until();
+  };
+  const client::Instant end = client::deadline_after(std::chrono::steady_clock::now(), duration);
+  do {
+    const auto left = std::chrono::ceil<std::chrono::milliseconds>(end - std::chrono::steady_clock::now());
+    static_cast<void>(run_until(std::min(left, std::chrono::milliseconds(100)), has_ended));
+    if (!run_until(election_grace, std::not_fn(is_in_doubt)))
+      return std::unexpected(client::make_error(ClientError::Kind::unknown,
+                                                "the client's session may have ended, because the cluster has not "
+                                                "confirmed its heartbeats; stop using what the session holds"));
+  } while (!has_ended() && std::chrono::steady_clock::now() < end);
+  if (!has_ended()) return {};
   return std::unexpected(
       ClientError{.kind = ClientError::Kind::rejected,
                   .code = wire::WireError::no_session,

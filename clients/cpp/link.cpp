@@ -51,6 +51,7 @@ Link::Link(Shared& shared, OnResponse on_response)
 }
 
 bool Link::process(Instant now, bool is_needed) {
+  if (shared_.cluster_tag != 0) session_.expect_cluster(shared_.cluster_tag);
   deliver_responses();
   if (!socket_ && !attempt_ && is_needed && now >= retry_at_) plan_attempt(now);
   if (!socket_ && attempt_ && now >= attempt_->start_at) dial(now);
@@ -61,6 +62,7 @@ bool Link::process(Instant now, bool is_needed) {
   } else if (attempt_ && session_.is_connected()) {
     attempt_.reset();
     ++handshakes_;
+    foreign_nodes_.clear();
   }
   if (session_.is_connected())
     watch(socket_->descriptor(), EPOLLIN | (socket_->wants_write(is_write_blocked_) ? std::uint32_t{EPOLLOUT} : 0U));
@@ -91,7 +93,10 @@ void Link::close(Instant now) {
 ClientError Link::error() const {
   if (has_failed()) return session_.error();
   if (errors_.empty()) return make_error(ClientError::Kind::closed, "timed out waiting for a reply from the node");
-  return make_error(ClientError::Kind::closed, join(errors_, "; ", [](const auto& entry) { return entry.second; }));
+  ClientError error =
+      make_error(ClientError::Kind::closed, join(errors_, "; ", [](const auto& entry) { return entry.second; }));
+  if (2 * foreign_nodes_.size() > 1 + shared_.options.others.size()) error.code = wire::WireError::wrong_cluster;
+  return error;
 }
 
 void Link::plan_attempt(Instant now) {
@@ -135,11 +140,14 @@ void Link::deliver_responses() {
     if (response->kind != Response::Kind::error) errors_.clear();
     on_response_(*response);
   }
+  if (shared_.cluster_tag == 0) shared_.cluster_tag = session_.cluster_tag();
   shared_.nodes.learn(session_.take_members());
   session_.set_nodes(shared_.nodes.size());
 }
 
 void Link::drop_socket() {
+  if (session_.error().code == wire::WireError::wrong_cluster && node_ <= shared_.options.others.size())
+    foreign_nodes_.insert(node_);
   const auto& [host, port] = shared_.nodes[node_].address;
   errors_[node_] = fmt::format("{} {} failed: {}", attempt_ ? "handshake with" : "connection to",
                                address_text(host, port), session_.error().message);

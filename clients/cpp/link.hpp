@@ -10,6 +10,7 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
@@ -80,6 +81,7 @@ class Link {
     TlsContext tls;
     NodeList nodes;
     Descriptor epoll;
+    std::uint64_t cluster_tag = 0;  ///< Of the first cluster that any link has reached.
   };
   using OnResponse = std::function<void(const Response&)>;
 
@@ -125,6 +127,8 @@ class Link {
   Instant retry_at_;      ///< When to try all nodes again. Set only while no node has ever been reached.
   std::uint64_t handshakes_ = 0;
   std::map<std::size_t, std::string> errors_;  ///< The latest error of each node since the last reply.
+  std::set<std::size_t>
+      foreign_nodes_;  ///< The configured nodes that have named another cluster since the last handshake.
   bool has_more_input_ = false;
   bool is_write_blocked_ = false;
   int watched_ = -1;

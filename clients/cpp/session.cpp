@@ -72,7 +72,7 @@ void Session::prepare_request(Instant now) {
   if (id_ == 0) last_heartbeat_at_ = now;
   if (state_ != State::ready || session_requested_) return;
   silent_since_ = now;
-  send_hello(State::opening_session);
+  send_hello(State::opening_session, now);
 }
 
 std::uint64_t Session::send(const wire::FrameHeader& header, std::span<const std::byte> payload) {
@@ -142,7 +142,7 @@ void Session::send_heartbeat(Instant now) {
   last_heartbeat_at_ = now;
   if (awaits_heartbeat_) return fail_over("timed out waiting for the reply to a heartbeat");
   awaits_heartbeat_ = true;
-  send_hello(State::ready);
+  send_hello(State::ready, now);
 }
 
 void Session::close() {
@@ -152,12 +152,19 @@ void Session::close() {
 }
 
 std::optional<ConnectAttempt> Session::next_attempt(Instant now, Instant deadline) {
-  return state_ == State::failed ? std::nullopt : search_.next(now, deadline);
+  if (state_ == State::failed) return std::nullopt;
+  // A new leader waits one idle time for this client, which must not spend it on a frozen node.
+  const Instant::duration heartbeat = std::chrono::milliseconds(node_.session_expiry_ms / 3);
+  search_.limit_attempts(needs_heartbeats() ? std::max(heartbeat, 2 * fastest_handshake_) : Instant::duration::max());
+  const auto attempt = search_.next(now, deadline);
+  if (attempt) attempt_at_ = attempt->start_at;
+  return attempt;
 }
 
 void Session::on_connected() {
   reader_.clear();
-  send_hello(State::handshaking);
+  hellos_.clear();
+  send_hello(State::handshaking, attempt_at_);
 }
 
 void Session::on_disconnected(std::string reason) {
@@ -191,7 +198,8 @@ void Session::on_read(std::size_t bytes, Instant now) {
   reader_.added(bytes);
 }
 
-void Session::send_hello(State next) {
+void Session::send_hello(State next, Instant now) {
+  hellos_.push_back(now);
   wire::Hello hello{.capabilities = wire::capability_queries,
                     .resume_session = id_,
                     .resume_secret = id_ == 0 ? 0 : node_.session_secret};
@@ -199,6 +207,7 @@ void Session::send_hello(State next) {
   if (needs_session_) hello.capabilities |= wire::capability_sessions;
   if (expiry_ms_ != 0) hello.capabilities |= wire::capability_heartbeats;
   hello.session_expiry_ms = expiry_ms_;
+  hello.cluster_tag = cluster_tag_;
   hello.token_bytes = static_cast<std::uint32_t>(token_.size());
   const std::string payload = std::string(reinterpret_cast<const char*>(&hello), sizeof hello) + token_;
   append_frame(output_, {.kind = FrameKind::hello}, std::as_bytes(std::span(payload)));
@@ -223,15 +232,27 @@ void Session::on_control_frame(const Frame& frame) {
 }
 
 void Session::on_hello_ok(std::span<const std::byte> payload) {
+  if (hellos_.empty()) return;
+  const Instant sent_at = hellos_.front();
+  hellos_.erase(hellos_.begin());
   if (state_ == State::ready) {  // The reply to a heartbeat.
+    confirmed_until_ = sent_at + std::chrono::milliseconds(node_.session_expiry_ms);
     awaiting_reply_ = awaiting_reply_ && !pending_.empty();
     return;
   }
   const std::uint64_t previous_schema = node_.schema_id;
-  if (payload.size() >= sizeof node_) std::memcpy(&node_, payload.data(), sizeof node_);
-  if (payload.size() < sizeof node_ || node_.magic != wire::protocol_magic)
+  wire::HelloOk node{.magic = 0};
+  if (payload.size() >= offsetof(wire::HelloOk, cluster_tag))
+    std::memcpy(&node, payload.data(), std::min(payload.size(), sizeof node));
+  if (node.magic != wire::protocol_magic)
     return end_connection(State::failed, make_error(ClientError::Kind::unreachable, "server is not a lockstep node"));
+  if (cluster_tag_ != 0 && node.cluster_tag != cluster_tag_)
+    return on_connection_error({.code = WireError::wrong_cluster, .message = "the node belongs to another cluster"});
+  node_ = node;
+  cluster_tag_ = node_.cluster_tag;
   id_ = node_.session;
+  confirmed_until_ = sent_at + std::chrono::milliseconds(node_.session_expiry_ms);
+  if (state_ == State::handshaking) fastest_handshake_ = std::min(fastest_handshake_, silent_since_ - sent_at);
   if (node_.schema_id != previous_schema) first_request_of_release_ = first_unsent_;
   // Disconnect and retry instead of failing, because other members may already run the required release.
   if (node_.release < min_release_)
@@ -242,7 +263,7 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
     for (const std::uint64_t number : pending_.numbers())
       if (was_sent(number)) pending_.append_to(output_, number);
   transmit();
-  if (needs_session_ && !session_requested_) send_hello(State::opening_session);
+  if (needs_session_ && !session_requested_) send_hello(State::opening_session, silent_since_);
 }
 
 void Session::on_connection_error(ClientError cause) {
@@ -260,6 +281,7 @@ void Session::on_connection_error(ClientError cause) {
       if (state_ == State::ready && !search_.is_active()) search_.on_overload(silent_since_);
       break;
     case WireError::stopping:
+    case WireError::wrong_cluster:
       break;
     default:
       return end_connection(State::failed, std::move(cause));

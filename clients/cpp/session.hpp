@@ -74,7 +74,8 @@ class LeaderSearch {
     }
     Instant start = now;
     if (tried_ == options_.nodes) {
-      start += std::clamp<Instant::duration>((now - outage_since_) / 8, shortest_pause, longest_pause);
+      start += std::clamp<Instant::duration>((now - outage_since_) / 8, shortest_pause,
+                                             std::min<Instant::duration>(longest_pause, attempt_limit_ / 2));
       tried_ = 0;
       searching_ = has_connected_ && start < deadline;
       if (!searching_) return std::nullopt;
@@ -84,11 +85,17 @@ class LeaderSearch {
     // share, because the node must commit a journal record to resume the session.
     const Instant share = start + (round_end_ - start) / static_cast<int>(options_.nodes - tried_++);
     const Instant resume_by = std::max(share, std::min(deadline, start + options_.silence_timeout));
-    return ConnectAttempt{node_, start, share, has_connected_ ? resume_by : share};
+    if (!has_connected_) return ConnectAttempt{node_, start, share, share};
+    const Instant limit = options_.nodes == 1 ? resume_by : start + std::min(resume_by - start, attempt_limit_);
+    return ConnectAttempt{node_, start, std::min(share, limit), limit};
   }
 
   /// Updates the number of nodes to try. The number must not decrease.
   void set_nodes(std::size_t nodes) { options_.nodes = nodes; }
+  /// Bounds the time that one silent node can take from a search.
+  void limit_attempts(Instant::duration limit) {
+    attempt_limit_ = std::max<Instant::duration>(limit, 2 * shortest_pause);
+  }
   void skip_node() { node_ = (node_ + 1) % options_.nodes; }
   void on_handshake() {
     searching_ = false;
@@ -123,6 +130,7 @@ class LeaderSearch {
   bool has_connected_ = false;
   Instant outage_since_;
   Instant round_end_;
+  Instant::duration attempt_limit_ = Instant::duration::max();
 };
 
 /// Appends an encoded frame to `output`.
@@ -330,6 +338,14 @@ class Session {
   [[nodiscard]] Instant heartbeat_deadline() const;
   /// Queues a heartbeat. Fails over instead if the node has sent nothing since the previous one.
   void send_heartbeat(Instant now);
+  /// See AsyncClient::session_confirmed_until().
+  [[nodiscard]] Instant confirmed_until() const { return id_ != 0 ? confirmed_until_ : Instant{}; }
+
+  /// Returns the wire::HelloOk::cluster_tag of the only cluster that this object talks to, or 0 before it has reached
+  /// one.
+  [[nodiscard]] std::uint64_t cluster_tag() const { return cluster_tag_; }
+  /// Adopts the cluster that another connection of the same client has reached.
+  void expect_cluster(std::uint64_t tag) { cluster_tag_ = tag; }
 
   // Sending requests and receiving responses.
 
@@ -405,7 +421,7 @@ class Session {
   }
   void transmit();
   void drop(std::uint64_t request, Response::Kind why);
-  void send_hello(State next);
+  void send_hello(State next, Instant now);
   void on_control_frame(const Frame& frame);
   void on_hello_ok(std::span<const std::byte> payload);
   void on_connection_error(ClientError cause);
@@ -432,8 +448,13 @@ class Session {
   Instant last_request_at_;
   Instant last_heartbeat_at_;  ///< A request does not count, because it may never reach the journal.
   ClientError error_;
+  Instant confirmed_until_;
+  std::uint64_t cluster_tag_ = 0;
+  Instant::duration fastest_handshake_ = Instant::duration::max();
 
   // State of the current connection.
+  Instant attempt_at_;
+  std::vector<Instant> hellos_;  ///< For each unanswered hello, a time before it was sent.
   FrameReader reader_;
   std::string output_;
   std::size_t written_ = 0;  ///< Bytes of output_ already sent.

@@ -74,6 +74,8 @@ std::string_view rejection_text(wire::WireError error) {
       return "one of the request's calls got stuck, so it may complete later or not at all; query its result";
     case wire::WireError::quarantined:
       return "this type of request is banned for a time, because it crashed the program or leaked memory; retry later";
+    case wire::WireError::wrong_cluster:
+      return "this node is not in the cluster that the client first reached; after a restore, create a new client";
     case wire::WireError::behind:
       return "this member is not keeping up with the cluster; use another member";
     case wire::WireError::stopping:

@@ -49,6 +49,7 @@ struct CodecLimits {
   std::uint32_t max_in_flight = 4096;  ///< Reading from a connection pauses at this many outstanding requests.
   std::uint32_t reply_window = 1024;   ///< Number of recent requests that a client may retry.
   std::uint32_t session_expiry_ms = 60'000;
+  std::uint64_t cluster_tag = 0;  ///< See wire::HelloOk.
 
   /// Returns the limit on in-flight requests per native-protocol connection. It never exceeds the number of replies
   /// cached per session (`reply_window`), so every in-flight request can be retried.

@@ -117,7 +117,10 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   if (hello.magic != wire::protocol_magic) return end(connection, 0, WireError::malformed);
   if (hello.version_min > wire::protocol_version || hello.version_max < wire::protocol_version)
     return end(connection, 0, WireError::version, wire::protocol_version);
-  if (payload.size() < sizeof hello + hello.token_bytes) return end(connection, 0, WireError::malformed);
+  if (payload.size() < offsetof(wire::Hello, cluster_tag) + hello.token_bytes)
+    return end(connection, 0, WireError::malformed);
+  const bool has_tag = payload.size() >= sizeof hello + hello.token_bytes && hello.cluster_tag != 0;
+  if (has_tag && hello.cluster_tag != limits_.cluster_tag) return end(connection, 0, WireError::wrong_cluster);
   if (connection.session != 0 && hello.resume_session != connection.session)
     return end(connection, 0, WireError::malformed);
   const auto token = payload.last(hello.token_bytes);
@@ -182,6 +185,7 @@ void NativeCodec::send_handshake(Connection& connection) {
   ok.release = static_cast<std::uint16_t>(std::min<std::uint32_t>(intake_.release(), UINT16_MAX));
   ok.principal = connection.principal;
   ok.schema_id = schema_id_;
+  ok.cluster_tag = limits_.cluster_tag;
   ok.max_payload_bytes = static_cast<std::uint32_t>(intake_.max_payload_bytes());
   ok.max_in_flight = limits_.native_in_flight();
   ok.reply_window = limits_.reply_window;

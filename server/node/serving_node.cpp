@@ -418,6 +418,9 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.max_payload_bytes = config_.max_frame_bytes;
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
+  // The secret tells two clusters with one name apart. The ID tells a restored cluster from its original.
+  if (const HashSecret& secret = state_->genesis().hash_secret; secret != unknown_hash_secret)
+    options.codec.cluster_tag = siphash13(secret, object_bytes(state_->identity().cluster_id));
   // Make connection IDs unique across members. Every member computes every reply, and sends it if it has a connection
   // with the request's connection ID. With equal IDs, another member could send the reply to the wrong client.
   options.incarnation = state_->identity().incarnation * 64 + member_.self();

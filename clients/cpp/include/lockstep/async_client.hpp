@@ -110,6 +110,11 @@ class AsyncClient {
   /// Returns the number that handlers see as Context::session(). It is 0 until a request has opened a session, and
   /// after the node has reported that session's end. The next request then opens a session with another number.
   [[nodiscard]] std::uint64_t session() const;
+  /// Returns the time until which the session cannot have expired: one idle time after this client sent the last
+  /// heartbeat that the cluster has confirmed. After it, at_session_end() handlers may have run, so stop using what the
+  /// session holds. A later heartbeat moves the time again if the session has survived. It is in the past if session()
+  /// is 0.
+  [[nodiscard]] std::chrono::steady_clock::time_point session_confirmed_until() const;
   /// Returns the node's latest handshake reply. Its limits are 0 before the first handshake.
   [[nodiscard]] const wire::HelloOk& node() const;
 

@@ -83,6 +83,8 @@ class Client {
   [[nodiscard]] ClientResult<void> flush();
   /// Waits for `duration`, and meanwhile sends the heartbeats that ClientOptions::session_timeout needs. With a zero
   /// duration, it only sends a heartbeat that is due. Fails with the code `no_session` as soon as session() is 0.
+  /// It succeeds only before session_confirmed_until(). After that time it waits up to five seconds for the cluster,
+  /// which may be electing a leader, and then fails with Kind::unknown.
   [[nodiscard]] ClientResult<void> keep_alive(std::chrono::milliseconds duration = {});
   /// Waits for the reply to `request`. Each reply can be collected once. Returns an error if the request was rejected
   /// or its handler failed. The call can be retried after a `timeout` or `closed` error.
@@ -113,6 +115,10 @@ class Client {
   [[nodiscard]] std::size_t in_flight() const { return async_.in_flight() + arrived_.size(); }
   /// See AsyncClient::session().
   [[nodiscard]] std::uint64_t session() const { return async_.session(); }
+  /// See AsyncClient::session_confirmed_until().
+  [[nodiscard]] std::chrono::steady_clock::time_point session_confirmed_until() const {
+    return async_.session_confirmed_until();
+  }
   /// Returns the node's handshake reply, which includes its limits.
   [[nodiscard]] const wire::HelloOk& node() const { return async_.node(); }
 

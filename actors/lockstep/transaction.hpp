@@ -90,9 +90,9 @@ class Transaction : public Context {
     if constexpr (!detail::check_invocable<To, M>()) {
       return {};
     } else {
+      stage_.note_invocation();  // Also after a failure, so that a loop that ignores the result ends.
       if (detail::pending_trap() != TrapKind::none) return {};
       const Address target = address_of(to);
-      stage_.note_invocation();
       std::span<std::byte> request;
       stage_.write<M>([&](std::size_t bytes) { return (request = {invoker_.allocate(bytes), bytes}).data(); },
                       fields...);

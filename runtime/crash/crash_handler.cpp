@@ -216,6 +216,8 @@ bool should_time_out(CrashContext& context) {
 }
 
 [[noreturn]] void jump_to_landing(TrapKind kind, const char* what) {
+  // A refusal is an ordinary result, so it must not hide a fault.
+  if (detail::pending_trap() == TrapKind::refused) detail::clear_trap();
   detail::note_trap(kind, what);
   detail::Uninterruptible::reset();
   siglongjmp(*std::exchange(TrapLanding::current, nullptr), 1);

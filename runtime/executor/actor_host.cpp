@@ -8,11 +8,11 @@
 #include <new>
 #include <ranges>
 
-#include <lockstep/group_link.hpp>
 #include "actors/src/calls.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/timers.hpp"
+#include "lockstep/group_link.hpp"
 #include "lockstep/query.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/effect_router.hpp"
@@ -69,7 +69,7 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
       stage_(genesis),
       context_(application, arena_, stage_, random_, *this),
       monitor_(application, std::move(monitor), &context_.delivery_),
-      random_(genesis.cluster_seed, context_.delivery_, monitor_.current(), stage_),
+      random_(genesis, context_.delivery_, monitor_.current(), stage_),
       shards_(genesis.shards),
       empty_actor_(UINT64_MAX, genesis.hash_secret) {
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
@@ -514,7 +514,7 @@ template std::span<const std::byte> ActorHost::deliver<Path::general>(const Invo
   if (index == ShardMemory::none) [[unlikely]]
     return invoke_new_actor(frame, shard, dispatch);
   const auto& header = frame_at<ActorHeader>(shard.memory.image(index).subspan(sizeof(ArenaHeader)));
-  if ((header.stopped | header.stopping) != 0 && target != cause.target) [[unlikely]]
+  if ((header.stopped | header.stopping) != 0 && (header.stopped != 0 || target != cause.target)) [[unlikely]]
     return reject(frame, TrapKind::no_actor);
   frame.participant = participants_.find(shard, index);
   if (frame.participant != nullptr || &header == &this->header()) [[unlikely]]

@@ -214,6 +214,11 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] InvocationMonitor& monitor() { return monitor_; }
   [[nodiscard]] TrapReporter& traps() { return traps_; }
   [[nodiscard]] const StuckCalls& stuck_calls() const { return stuck_calls_; }
+  /// Frees memory that only an unusual batch has needed. Call between handlers.
+  void trim() {
+    committed_ = {};
+    participants_.trim();
+  }
   /// Returns the names of the groups whose links have stopped. Thread-safe.
   [[nodiscard]] std::set<std::string> stopped_links() const;
   [[nodiscard]] ActorMetrics& metrics() { return metrics_; }

@@ -3,7 +3,10 @@
 
 /// The actors that the running transaction has invoked, other than that of its first handler. Each has its own Arena
 /// handle, whose step stays open until the transaction ends. Memory is kept for later transactions, so only the largest
-/// transaction so far, or one that overwrites a large part of an actor, allocates. Executor thread only.
+/// transaction so far, a very wide one, or one that overwrites a large part of an actor, allocates. Executor thread
+/// only.
+
+#include <malloc.h>
 
 #include <array>
 #include <cstddef>
@@ -84,27 +87,45 @@ class Participants {
     count_ = 0;
   }
 
+  /// Frees the memory of a very wide transaction. Call between transactions. It invalidates every `actor`.
+  void trim() {
+    if (bucket_mask_ < kept_participants) return;
+    *this = Participants(undo_budget_bytes_);
+    ::malloc_trim(0);
+  }
+
  private:
   /// The bitmap of an undo log grows to 1/128 of the largest arena that it has covered. Large arenas therefore have
   /// their own handles, of which a transaction rarely needs many.
   static constexpr std::size_t large_arena_bytes = 1U << 20U;
+  static constexpr std::size_t kept_participants = 4096;
   static constexpr std::size_t kept_undo_bytes = 256U << 10U;
 
   [[nodiscard]] Participant*& bucket_of(const Shard& shard, std::uint32_t index) {
-    return buckets_[(index + 17 * shard.number) % buckets_.size()];
+    return buckets_[(index + 0x9E3779B1 * shard.number) & bucket_mask_];
   }
   [[gnu::noinline]] Participant* allocate(bool is_large) {
     Participant& added = *owned_.emplace_back(std::make_unique<Participant>(undo_budget_bytes_));
     added.is_large_ = is_large;
     in_order_.resize(owned_.size());
+    if (owned_.size() > buckets_.size()) grow_buckets();
     return &added;
+  }
+  void grow_buckets() {
+    buckets_.assign(4 * buckets_.size(), nullptr);
+    bucket_mask_ = static_cast<std::uint32_t>(buckets_.size() - 1);
+    for (Participant* const each : all()) {
+      each->bucket_ = &bucket_of(*each->shard, each->arena.index());
+      each->next_ = std::exchange(*each->bucket_, each);
+    }
   }
 
   std::size_t undo_budget_bytes_;
   std::size_t count_ = 0;
   std::vector<Participant*> in_order_;
   std::array<Participant*, 2> unused_ = {};  // For small and for large arenas.
-  std::array<Participant*, 256> buckets_ = {};
+  std::uint32_t bucket_mask_ = 255;
+  std::vector<Participant*> buckets_ = std::vector<Participant*>(bucket_mask_ + 1);
   std::vector<std::unique_ptr<Participant>> owned_;
 };
 

@@ -26,7 +26,7 @@ struct Genesis : Limits {
   Genesis(const Limits& limits, std::uint64_t application_digest, std::uint64_t seed = 1);
 
   std::uint64_t application = 0;   ///< Identifies the application; see Application::digest().
-  std::uint64_t cluster_seed = 1;  ///< Seed for the actors' random numbers.
+  std::uint64_t cluster_seed = 1;  ///< Seed for the actors' random numbers, or 0 to derive them from the hash secret.
   std::uint32_t release = 1;       ///< Version number of the stored state. Each upgrade increases it.
   /// The batch after which the state was migrated to this release, or 0 if there has been no upgrade.
   std::uint64_t frozen_batch = 0;

@@ -18,6 +18,7 @@
 #include <utility>
 
 #include "lockstep/context.hpp"
+#include "runtime/core/genesis.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 
 namespace lockstep {
@@ -25,15 +26,19 @@ namespace lockstep {
 class RandomNumbers final : public detail::RandomSource {
  public:
   /// `delivery` and `invocation` describe the first handler of the running transaction.
-  RandomNumbers(std::uint64_t cluster_seed, const Delivery* const& delivery, const InvocationInfo& invocation,
+  RandomNumbers(const Genesis& genesis, const Delivery* const& delivery, const InvocationInfo& invocation,
                 EffectStage& stage)
-      : cluster_seed_(cluster_seed), delivery_(delivery), invocation_(invocation), stage_(stage) {}
+      : cluster_seed_(genesis.cluster_seed),
+        key_(key_of(genesis.hash_secret)),
+        delivery_(delivery),
+        invocation_(invocation),
+        stage_(stage) {}
 
   [[nodiscard]] std::uint64_t draw() override {
     if (draws_ == 0) choose_sequence();
     const std::uint64_t input[] = {cause_.low, cause_.high, repeats_, draws_};
     ++draws_;
-    return xxh3_64(object_bytes(input), cluster_seed_);
+    return cluster_seed_ == 0 ? siphash13(key_, object_bytes(input)) : xxh3_64(object_bytes(input), cluster_seed_);
   }
 
   /// Call when a transaction that may have drawn has ended, even if it has failed.
@@ -46,6 +51,12 @@ class RandomNumbers final : public detail::RandomSource {
   }
 
  private:
+  /// Clients choose the inputs of the hash tables, so random() must not use the same key.
+  [[nodiscard]] static HashSecret key_of(const HashSecret& secret) {
+    return {siphash13(secret, std::as_bytes(std::span("random 0"))),
+            siphash13(secret, std::as_bytes(std::span("random 1")))};
+  }
+
   /// A client's request is delivered once, so it needs no count.
   [[nodiscard]] bool is_request() const { return delivery_->sender.type == 0; }
 
@@ -66,6 +77,7 @@ class RandomNumbers final : public detail::RandomSource {
   Digest cause_;
   std::uint64_t repeats_ = 0;
   const std::uint64_t cluster_seed_;
+  const HashSecret key_;
   const Delivery* const& delivery_;
   const InvocationInfo& invocation_;
   EffectStage& stage_;

@@ -266,7 +266,7 @@ std::vector<Key> make_config_keys() {
            "File with a token for `backup run`. It can read all data, but change nothing."),
       integer("backup", "keep_bytes", &NodeConfig::backup_kept_bytes, 0, any,
               "Journal bytes to retain beyond journal_bytes while a backup needs them. 0 forgets the backup."),
-      integer("genesis", "seed", &NodeConfig::seed, 0, any, "Seed for random(). 0 generates a seed."),
+      integer("genesis", "seed", &NodeConfig::seed, 0, any, "Seed for random(). 0 selects a secret one."),
   };
   for (const LimitField& field : limit_fields()) keys.push_back(limit_key(field));
   return keys;

@@ -25,12 +25,11 @@ namespace {
 
 /// Builds the first record of a new journal. In a cluster it depends only on the configuration and on the hash secret
 /// that the members have agreed on, so all members build the same record.
-Genesis first_genesis(const NodeEnvironment& env, const ClusterId& cluster) {
+Genesis first_genesis(const NodeEnvironment& env) {
   Genesis first(env.config.genesis, env.application.digest(), env.config.seed);
   first.release = env.application.release();
   first.hash_secret = env.config.hash_secret;
   if (first.hash_secret == unknown_hash_secret && !env.is_member()) first.hash_secret = generate_hash_secret();
-  if (env.config.seed == 0) first.cluster_seed = cluster.low;
   return first;
 }
 
@@ -200,8 +199,7 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Re
   if (!has_gaps)
     if (auto start = LOCKSTEP_TRY(find_local_start(env, releases))) replay_start.emplace(std::move(*start));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
-  genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data))
-                .value_or(first_genesis(env, state.cluster_id));
+  genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data)).value_or(first_genesis(env));
   if (!replay_start) {
     LOCKSTEP_TRY(releases.require({.genesis = genesis}));
     return validate(genesis);

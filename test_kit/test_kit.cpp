@@ -294,6 +294,10 @@ void TestKitCore::close_batch() {
   core_->run_requests();
 }
 
+void TestKitCore::fail_check(const char* name) const {
+  core_->fail(fmt::format("lockstep test kit: the check of the reply {} returned false", name));
+}
+
 const std::byte* TestKitCore::take_reply(std::uint32_t message_type, const char* name, bool is_refusal) {
   const bool is_expected =
       core_->take(fmt::format("{}{}", is_refusal ? "the refusal " : "", name), [&](const ReplyFrame& frame) {
@@ -414,6 +418,12 @@ void TestKitCore::on_failure(std::function<void(const std::string&)> handler) {
 }
 
 TestRelay::TestRelay(std::vector<Group> groups, bool creates_links) : groups_(std::move(groups)) {
+  const auto names_of = [&](const Group& group) {
+    return std::ranges::count(groups_, &group.kit, [](const Group& each) { return &each.kit; });
+  };
+  for (const Group& group : groups_)
+    if (names_of(group) != 1 && names_of(group) != std::ssize(groups_))
+      throw TestFailure("lockstep test kit: give each group of a relay its own kit, or give one kit every name");
   if (!creates_links) return;
   for (const Group& from : groups_) {
     for (const Group& to : groups_)
@@ -425,6 +435,11 @@ TestKitCore::Core& TestRelay::core_of(std::string_view name) const {
   const auto group = std::ranges::find(groups_, name, &Group::name);
   if (group == groups_.end()) throw TestFailure(fmt::format("lockstep test kit: the relay has no group '{}'", name));
   return *group->kit.core_;
+}
+
+/// If one kit has both names, its link to `to` is paired with itself, because a link can have only one other end.
+std::string_view TestRelay::source_name(std::string_view from, std::string_view to) const {
+  return &core_of(from) == &core_of(to) ? to : from;
 }
 
 void TestRelay::run() {
@@ -442,6 +457,7 @@ void TestRelay::run() {
 }
 
 bool TestRelay::deliver(std::string_view from, std::string_view to) {
+  from = source_name(from, to);
   std::vector<std::byte> delivery = core_of(to).simulation.fetch_from(core_of(from).simulation, from, to);
   if (delivery.empty()) return false;
   deliveries_[{std::string(from), std::string(to)}] = std::move(delivery);
@@ -450,6 +466,7 @@ bool TestRelay::deliver(std::string_view from, std::string_view to) {
 }
 
 void TestRelay::repeat(std::string_view from, std::string_view to) {
+  from = source_name(from, to);
   TestKitCore::Core& destination = core_of(to);
   const auto delivery = deliveries_.find({std::string(from), std::string(to)});
   if (delivery == deliveries_.end()) return;

@@ -153,13 +153,12 @@ class TestKitCore {
     detail::with_arguments<M>(named, [&](const auto&... fields) { query<M>(to, fields...); });
   }
 
-  /// Consumes the oldest pending reply, which must be an M, and passes it to `check`. Returns true if it was an M.
+  /// Consumes the oldest pending reply, which must be an M, and passes it to `check`. If `check` returns a
+  /// value, false fails the test. Returns true unless the test has failed.
   template <Message M, class Check>
   bool expect(Check&& check) {
     const std::byte* const payload = take_reply(message_id<M>, M::GetFullyQualifiedName());
-    if (payload == nullptr) return false;
-    check(decode<M>(payload));
-    return true;
+    return payload != nullptr && passes<M>(check, payload);
   }
   template <Message M>
   bool expect() {
@@ -169,8 +168,7 @@ class TestKitCore {
   template <Message M, class Check>
   bool expect_refusal(Check&& check) {
     const std::byte* const payload = take_reply(message_id<M>, M::GetFullyQualifiedName(), true);
-    if (payload != nullptr) check(decode<M>(payload));
-    return payload != nullptr;
+    return payload != nullptr && passes<M>(check, payload);
   }
   template <Message M>
   bool expect_refusal() {
@@ -254,6 +252,17 @@ class TestKitCore {
   void open_batch();
   void close_batch();
   [[nodiscard]] const std::byte* take_reply(std::uint32_t message_type, const char* name, bool is_refusal = false);
+  template <class M, class Check>
+  bool passes(Check& check, const std::byte* payload) {
+    if constexpr (std::is_void_v<decltype(check(decode<M>(payload)))>) {
+      check(decode<M>(payload));
+    } else if (!check(decode<M>(payload))) {
+      fail_check(M::GetFullyQualifiedName());
+      return false;
+    }
+    return true;
+  }
+  void fail_check(const char* name) const;
   [[nodiscard]] StateView state_of(const Address& address, const char* type) const;
 
   std::unique_ptr<Core> core_;
@@ -292,6 +301,7 @@ class TestRelay {
 
  private:
   [[nodiscard]] TestKitCore::Core& core_of(std::string_view name) const;
+  [[nodiscard]] std::string_view source_name(std::string_view from, std::string_view to) const;
 
   std::vector<Group> groups_;
   std::map<std::pair<std::string, std::string>, std::vector<std::byte>> deliveries_;

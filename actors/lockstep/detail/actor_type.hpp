@@ -15,6 +15,7 @@
 
 #include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
+#include "lockstep/detail/declares.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/padding.hpp"
 #include "lockstep/detail/stream_type.hpp"
@@ -363,6 +364,55 @@ consteval bool check_actor() {
   return HasName<A> && (HasAccepts<A> || HasReceives<A>);
 }
 
+LOCKSTEP_DECLARES(Accepts);
+LOCKSTEP_DECLARES(Receives);
+LOCKSTEP_DECLARES(Sends);
+LOCKSTEP_DECLARES(Calls);
+LOCKSTEP_DECLARES(Creates);
+LOCKSTEP_DECLARES(Replies);
+LOCKSTEP_DECLARES(Keys);
+LOCKSTEP_DECLARES(Indexes);
+LOCKSTEP_DECLARES(Prefetches);
+LOCKSTEP_DECLARES(PublicStreams);
+LOCKSTEP_DECLARES(arena_bytes);
+LOCKSTEP_DECLARES(listable);
+LOCKSTEP_DECLARES(queries_initial_state);
+LOCKSTEP_DECLARES(start);
+LOCKSTEP_DECLARES(invariants);
+LOCKSTEP_DECLARES(idle_invariants);
+
+/// Rejects the optional members that the SDK cannot see, and would therefore ignore.
+template <class A>
+consteval void check_hooks() {
+  static_assert(!std::is_final_v<A>,
+                "lockstep: an actor type cannot be final, because its hooks could not be checked; remove `final`");
+  static_assert(
+      Starts<A> || !Declares_start<A>,
+      "lockstep: start() would never be called; declare it as public `void start(lockstep::Context&)`, or rename it");
+#define LOCKSTEP_REQUIRE_PUBLIC(Name, use) \
+  static_assert(requires { use; } || !Declares_##Name<A>, "lockstep: " #Name " would be ignored; make it public")
+  LOCKSTEP_REQUIRE_PUBLIC(Accepts, typename A::Accepts);
+  LOCKSTEP_REQUIRE_PUBLIC(Receives, typename A::Receives);
+  LOCKSTEP_REQUIRE_PUBLIC(Sends, typename A::Sends);
+  LOCKSTEP_REQUIRE_PUBLIC(Calls, typename A::Calls);
+  LOCKSTEP_REQUIRE_PUBLIC(Creates, typename A::Creates);
+  LOCKSTEP_REQUIRE_PUBLIC(Replies, typename A::Replies);
+  LOCKSTEP_REQUIRE_PUBLIC(Keys, typename A::Keys);
+  LOCKSTEP_REQUIRE_PUBLIC(Indexes, typename A::Indexes);
+  LOCKSTEP_REQUIRE_PUBLIC(Prefetches, typename A::Prefetches);
+  LOCKSTEP_REQUIRE_PUBLIC(PublicStreams, typename A::PublicStreams);
+  LOCKSTEP_REQUIRE_PUBLIC(arena_bytes, A::arena_bytes);
+  LOCKSTEP_REQUIRE_PUBLIC(listable, A::listable);
+  LOCKSTEP_REQUIRE_PUBLIC(queries_initial_state, A::queries_initial_state);
+#undef LOCKSTEP_REQUIRE_PUBLIC
+}
+
+/// An argument that is ambiguous if invariants() has both overloads, even if one is private.
+struct AnyInvariants {
+  operator Invariants&() const;
+  operator GlobalInvariants&() const;
+};
+
 template <class A>
 consteval std::uint64_t arena_bytes_of() {
   if constexpr (requires { A::arena_bytes; }) {
@@ -393,9 +443,11 @@ consteval void find_invariants(ActorType& type) {
           has_global == requires(A& actor, GlobalInvariants& check) { actor.invariants(check); } &&
           has_idle_own == requires(A& actor, Invariants& check) { actor.idle_invariants(check); } &&
           has_idle_global == requires(A& actor, GlobalInvariants& check) { actor.idle_invariants(check); } &&
-          (has_own || has_global || !requires { &A::invariants; }) &&
-          (has_idle_own || has_idle_global || !requires { &A::idle_invariants; }),
-      "lockstep: invariants() or idle_invariants() has a wrong signature; declare it as `void "
+          (has_own || has_global || !Declares_invariants<A>) &&
+          (has_own == has_global || requires(A& actor) { actor.invariants(AnyInvariants{}); }) &&
+          (has_idle_own == has_idle_global || requires(A& actor) { actor.idle_invariants(AnyInvariants{}); }) &&
+          (has_idle_own || has_idle_global || !Declares_idle_invariants<A>),
+      "lockstep: invariants() or idle_invariants() is private or has a wrong signature; declare it as `void "
       "NAME(lockstep::Invariants&) const` or as `static void NAME(lockstep::GlobalInvariants&)`");
   if constexpr (has_own) type.invariants.of_actor = check_invariants<A, static_cast<OfActor>(&A::invariants)>;
   if constexpr (has_idle_own)
@@ -413,6 +465,7 @@ template <class A>
 consteval ActorType make_actor_type() {
   ActorType result;
   if constexpr (check_actor<A>()) {
+    check_hooks<A>();
     result.id = name_id(A::name);
     result.root_bytes = static_cast<std::uint32_t>(sizeof(A));
     result.name = A::name;

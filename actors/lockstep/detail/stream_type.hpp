@@ -9,6 +9,7 @@
 #include <span>
 #include <string_view>
 
+#include "lockstep/detail/declares.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/stream.hpp"
 
@@ -50,22 +51,30 @@ template <class A, class Subject>
 concept ChecksRead = requires(const A& actor, const Subject& subject, const Query& query) {
   { actor.may_read(subject, query) } -> std::same_as<bool>;
 };
+/// Converts to Subject. If `to_others`, it also converts to each type for which the SDK would not call may_read().
+template <class A, class Subject, bool to_others>
+struct ReadProbe {
+  template <class Qualified, class T = std::remove_const_t<Qualified>>
+    requires std::same_as<T, Subject> ||
+             (to_others && !((std::same_as<T, std::string_view> || Message<T>) && ChecksRead<A, T>))
+  operator Qualified&() const;
+};
+/// True if A has a may_read() for Subject, and another that would be ignored. Overload resolution precedes the access
+/// check, so even a private overload makes the second call ambiguous.
+template <class A, class Subject>
+concept HidesRead =
+    ChecksRead<A, ReadProbe<A, Subject, false>> &&
+    !requires(A& actor, const ReadProbe<A, Subject, true>& subject, Query& query) { actor.may_read(subject, query); };
 /// True if A has a may_read() with a slightly wrong signature, such as a missing const. That must be a compile error,
 /// because ignoring the function would let every client read the stream.
 template <class A, class Subject>
-concept MisdeclaresRead = !ChecksRead<A, Subject> &&
-                          (requires(A& actor, Subject& subject, Query& query) { actor.may_read(subject, query); } ||
-                           requires(A& actor, Subject& subject, Context& cx) { actor.may_read(subject, cx); });
+concept MisdeclaresRead = HidesRead<A, Subject> || (!ChecksRead<A, Subject> &&
+   (requires(A& actor, Subject& subject, Query& query) { actor.may_read(subject, query); } ||
+    requires(A& actor, Subject& subject, Context& cx) { actor.may_read(subject, cx); } ||
+    requires(A& actor, Subject& subject, Principal principal) { actor.may_read(subject, principal); } ||
+    requires(A& actor, Subject& subject) { actor.may_read(subject); }));
 
-struct MayReadName {
-  int may_read;
-};
-/// Detects whether A has any member named `may_read`, even a private or overloaded one: the name is then ambiguous in
-/// this struct.
-template <class A>
-struct MayReadProbe : A, MayReadName {};
-template <class A>
-concept NamesMayRead = requires { &A::may_read; } || (!std::is_final_v<A> && !requires { &MayReadProbe<A>::may_read; });
+LOCKSTEP_DECLARES(may_read);
 
 template <class A>
 bool may_read_stream(const std::byte* root, std::string_view stream, const Query& query) {
@@ -168,7 +177,7 @@ struct StreamTable {
                 "lockstep: an actor's streams exceed half of its arena; raise `static constexpr std::uint64_t "
                 "arena_bytes`, which is 16 MiB by default");
   static_assert(
-      all.count == 0 || ((all.is_checked || !NamesMayRead<A>) && !all.is_misdeclared),
+      all.count == 0 || ((all.is_checked || !Declares_may_read<A>) && !all.is_misdeclared),
       "lockstep: may_read() would never be called; declare it as public `bool may_read(std::string_view "
       "stream, const lockstep::Query&) const` or `bool may_read(const Event&, const lockstep::Query&) const`");
 };

@@ -10,6 +10,7 @@
 #include <span>
 #include <vector>
 
+#include "lockstep/detail/declares.hpp"
 #include "lockstep/detail/padding.hpp"
 #include "lockstep/migrate.hpp"
 
@@ -113,6 +114,10 @@ consteval std::uint32_t next_hook(std::uint32_t after, std::integer_sequence<std
   return 0;
 }
 
+LOCKSTEP_DECLARES(migrate);
+LOCKSTEP_DECLARES(Retires);
+LOCKSTEP_DECLARES(Renames);
+
 template <class T, std::uint32_t After = 0>
 void add_overloaded_hooks(TypeCode& code) {
   constexpr auto release = next_hook<T>(After, std::make_integer_sequence<std::uint32_t, max_overloaded_release>{});
@@ -125,18 +130,6 @@ void add_overloaded_hooks(TypeCode& code) {
     add_overloaded_hooks<T, release>(code);
   }
 }
-
-struct MigrateName {
-  int migrate;
-};
-/// Detects whether T has any member named `migrate`, even a private or overloaded one: the name is then ambiguous in
-/// this struct.
-template <class T>
-struct MigrateNameProbe : T, MigrateName {};
-
-template <class T>
-concept LacksMigrateFunction = std::is_member_object_pointer_v<decltype(&T::migrate)> ||
-                               (!std::is_final_v<T> && requires { &MigrateNameProbe<T>::migrate; });
 
 template <class T>
 void fill_type_code(TypeCode& code) {
@@ -152,11 +145,14 @@ void fill_type_code(TypeCode& code) {
   } else if constexpr (std::is_class_v<T>) {
     code.construct = [](std::byte* zeros) { clear_padding_of(*::new (static_cast<void*>(zeros)) T{}); };
     code.is_cursor = is_cursor_type<T>;
+    static_assert((requires { typename T::Retires; } || !Declares_Retires<T>) && (requires {
+                    typename T::Renames;
+                  } || !Declares_Renames<T>), "lockstep: Retires or Renames would be ignored; make it public");
     if constexpr (requires { typename T::Retires; }) code.retires = T::Retires::names;
     if constexpr (requires { typename T::Renames; }) code.renames = T::Renames::names;
     if constexpr (requires { single_hook(&T::migrate); }) {
       code.hooks.push_back(single_hook(&T::migrate));
-    } else if constexpr (!LacksMigrateFunction<T>) {
+    } else if constexpr (Declares_migrate<T> || std::is_final_v<T>) {
       add_overloaded_hooks<T>(code);
       code.has_overloaded_hooks = !std::is_final_v<T> || !code.hooks.empty();
     }

@@ -17,13 +17,14 @@
 
 #include <chrono>
 #include <cstdint>
+#include <functional>
+#include <map>
 #include <optional>
 #include <span>
 #include <string>
 #include <vector>
 
-#include <functional>
-#include "base/result.hpp"
+#include "base/error.hpp"
 #include "clients/cpp/session.hpp"
 #include "lockstep/async_client.hpp"
 #include "lockstep/group_link.hpp"
@@ -141,9 +142,12 @@ class LinkResumption {
   };
   /// The calls of one group to the other on which the two may disagree.
   struct Doubts {
-    Range lost_by_callee;  ///< The caller's group has their outcomes, but the callee's group has not run them.
+    std::vector<Range>
+        lost_by_callee;    ///< The caller's group has their outcomes, but the callee's group has not run them.
     Range lost_by_caller;  ///< The callee's group has run them, but the caller's group has not made them.
-    std::vector<const link::Call*> open;  ///< They may have run. Valid until the next inspect().
+    bool may_have_lost_more =
+        false;  ///< The caller may also have lost calls before `lost_by_caller`, and reused their numbers.
+    std::map<std::uint64_t, const link::Call*> open;  ///< By number. They may have run. Valid until the next inspect().
   };
 
   /// Both may be the same group.

@@ -660,7 +660,6 @@ int JournalWriter::start_maintenance() {
 void JournalWriter::finish_maintenance() {
   maintenance_running_ = false;
   auto fatal = maintenance_.finish();
-  has_hard_state_failed_ = has_hard_state_failed_ || fatal;
   if (fatal && !failure_) failure_ = std::move(fatal);
   preallocate_after_ns_ = INT64_MIN;  // Pruning may have freed space, so allow preallocation to retry now.
   if (failure_ || preallocation_ != Preallocation::recording) return;
@@ -688,10 +687,7 @@ Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
     if (poll_disk) poll_disk();
     if (poll(idle_since_ns_) == 0) std::this_thread::yield();
   }
-  if (failure_) {
-    witness_.set_index(Witness::unproven);  // The page cache may hold batches that the disk lacks.
-    return std::unexpected(*failure_);
-  }
+  if (failure_) return std::unexpected(*failure_);
   if (has_waiting_blocks()) return std::unexpected(*out_of_space_);
   const std::uint64_t witness_id = hard_state().witness_id;
   LOCKSTEP_TRY(maintenance_.store(closed_hard_state(newest_header_.segment_id)));
@@ -703,7 +699,6 @@ Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
 HardState JournalWriter::closed_hard_state(std::uint64_t newest_segment_id) const {
   HardState state = next_hard_state(newest_segment_id);
   if (durability() != Durability::fsync) state.witness_id = 0;
-  state.resumed_after_index = 0;
   return state;
 }
 
@@ -736,6 +731,7 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
 
 // `what` follows "cannot ", as in "write block 7 at offset 8192 of PATH: REASON".
 void JournalWriter::fail_with(const std::string& what) {
+  std::exchange(witness_, {}).set_index(Witness::unproven);  // The page cache may hold batches that the disk lacks.
   const char* const outcome = syncs_each_write() ? "will not be acknowledged" : "may be lost";
   failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after batch {} are not durable and {}; the node is "
                                               "stopping; check the disk before restarting",

@@ -158,6 +158,8 @@ class JournalWriter {
   void store_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
     maintenance_.request_acknowledged(indexes, is_urgent);
   }
+  /// Stores HardState::resumed_after_index, in the background.
+  void store_resumption(std::uint64_t index) { maintenance_.request_resumption(index); }
   /// Saves `clock` with the next hard state update.
   void store_boot_clock(const BootClock& clock) { maintenance_.set_boot_clock(clock); }
   /// Stores HardState::backup_index with the next update of the hard state.
@@ -342,8 +344,7 @@ class JournalWriter {
   std::uint64_t small_segment_id_ = 0;
   /// A background task is updating the hard state and pruning segments. At most one runs at a time.
   bool maintenance_running_ = false;
-  bool has_hard_state_failed_ = false;  ///< It must not be stored again.
-  Segment preallocation_result_;        ///< The new segment. Read only after the preallocation task completes.
+  Segment preallocation_result_;  ///< The new segment. Read only after the preallocation task completes.
   Preallocation preallocation_ = Preallocation::idle;
   std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
   Pacer preallocation_pacer_;

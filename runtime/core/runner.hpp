@@ -22,6 +22,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <thread>
@@ -71,6 +72,9 @@ class Runner {
   int poll() { return iterate(Role::runner, true); }
   /// Like poll(), for a thread that will poll again at once.
   int poll_while_spinning() { return iterate(Role::runner, false); }
+  /// Runs one iteration of the thread's loop, unless that thread would be asleep. `has_io` tells whether its reactor
+  /// has a completion, which would wake it.
+  void poll_unless_asleep(bool has_io);
   /// Like poll(), but omits the executors, as the standby thread does.
   int poll_as_standby() { return iterate(Role::standby, true); }
   /// Returns the monotonic time at which the latest poll began or, if the runner sleeps, at which it should wake
@@ -90,6 +94,7 @@ class Runner {
   static constexpr std::uint64_t polling = 0, taken_over = UINT64_MAX;
 
   void loop(Role role);
+  [[nodiscard]] std::optional<std::int64_t> poll_before_sleep(Role role);
   [[nodiscard]] bool continues(Role role) const;
   int iterate(Role role, bool may_sleep);
   int execute(Now& now);

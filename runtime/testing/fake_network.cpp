@@ -87,6 +87,14 @@ Result<io::ConnectionId> FakeNetwork::connect(const io::Endpoint& to) {
   return fail(ErrorCode::unsupported, "cannot connect to " + to.text() + ": this FakeNetwork has no PeerFabric");
 }
 
+bool FakeNetwork::may_have_events() const {
+  return !accepted_.empty() || std::ranges::any_of(sockets_, [](const auto& socket) {
+    const bool is_connecting = socket->remote != nullptr && !socket->established;
+    const bool has_input = !socket->paused && (socket->inbox_bytes != 0 || socket->peer_gone);
+    return socket->closing || !socket->sending.empty() || is_connecting || has_input;
+  });
+}
+
 std::span<const io::NetworkEvent> FakeNetwork::poll() {
   if (!events_.empty()) {
     events_.clear();

@@ -45,6 +45,8 @@ class FakeNetwork final : public io::Network {
   void set_reading(io::ConnectionId id, bool reading);
   [[nodiscard]] bool is_open(io::ConnectionId id) const { return find(id) != nullptr; }
   [[nodiscard]] bool is_paused(io::ConnectionId id) const;
+  /// Returns false if poll() would report nothing, so that a sleeping thread would not be woken.
+  [[nodiscard]] bool may_have_events() const;
   [[nodiscard]] bool is_listening() const { return listening_; }
   [[nodiscard]] std::size_t open_count() const { return sockets_.size(); }
 

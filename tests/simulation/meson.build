@@ -10,8 +10,8 @@ sanitized = get_option('b_sanitize') != 'none'
 simulations = ['kv_simulation', 'session_simulation']
 simulation_sources = sim_tests + files('crash_campaign.cpp')
 wraps = []
-simulations += ['backup_simulation', 'cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'crash_simulation',
-  'fenced_members', 'link_simulation', 'member_health', 'membership_simulation', 'redis_reads', 'shadow_simulation',
+simulations += ['backup_simulation', 'cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'combined_simulation',
+  'crash_simulation', 'fenced_members', 'link_simulation', 'member_health', 'membership_simulation', 'redis_reads', 'shadow_simulation',
   'stream_simulation', 'upgrade_simulation']
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if not sanitized
@@ -39,14 +39,18 @@ endforeach
 simulation_test = executable('simulation_test', simulation_sources,
   dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, regions_dep, wraps, doctest_dep, cold_pch_dep], override_options: cold_code)
 
-long_simulations = ['cluster_mutants', 'cluster_repair', 'cluster_simulation', 'kv_simulation', 'link_simulation',
-  'shadow_simulation', 'upgrade_simulation']
+long_simulations = ['cluster_mutants', 'cluster_repair', 'cluster_simulation', 'combined_simulation', 'kv_simulation',
+  'link_simulation', 'shadow_simulation', 'upgrade_simulation']
 test('sim', simulation_test, args: '-sf=*tests/simulator/*', suite: 'simulation')
 foreach name : simulations
   env = name in ['cluster_mutants', 'crash_simulation'] ? [] : fill_heap
   # Run fewer seeds under sanitizers, which make the simulation about fifty times slower.
-  if sanitized and name in ['cluster_simulation', 'link_simulation', 'shadow_simulation', 'upgrade_simulation']
+  if sanitized and name in ['cluster_simulation', 'combined_simulation', 'link_simulation',
+      'shadow_simulation', 'upgrade_simulation']
     env += 'LOCKSTEP_SEEDS=5'
+  endif
+  if sanitized and name == 'combined_simulation'
+    env += 'LOCKSTEP_SECONDS=300'
   endif
   test(name, simulation_test, args: '-sf=*/@0@_test.cpp'.format(name), timeout: 600, env: env,
     suite: name in long_simulations ? 'campaign' : 'simulation')

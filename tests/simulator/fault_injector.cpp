@@ -58,8 +58,9 @@ std::string remove_segment(MemoryDisk& disk, const std::string& path) {
 
 void FaultInjector::step() {
   if (below(300) == 0) inject_fault();
-  if (members_.durability() == Durability::write && below(4000) == 0) crash_all_processes();
-  if (below(3000) == 0) {
+  if (kinds_.volumes && below(1000) == 0) fail_volume(target());
+  if (kinds_.kills && members_.durability() == Durability::write && below(4000) == 0) crash_all_processes();
+  if (kinds_.clocks && below(3000) == 0) {
     const auto member = static_cast<std::uint32_t>(below(members_.size()));
     members_.trace("node {} pauses all client I/O threads but the first", member + 1);
     members_.pause_perimeters(member, static_cast<std::int64_t>(below(500'000'000)));
@@ -106,6 +107,13 @@ void FaultInjector::crash_member(std::uint32_t member) {
   members_.kill(member, how == 0 ? Crash::silent_cut : how < 3 ? Crash::process_crash : Crash::power_cut);
 }
 
+void FaultInjector::fail_volume(std::uint32_t member) {
+  if (!members_.is_up(member) || !members_.tolerates_power_cut(member)) return;
+  ++stats_.crashes;
+  before_crash_(member);
+  members_.kill(member, Crash::volume_failure);
+}
+
 void FaultInjector::crash_all_processes() {
   for (std::uint32_t i = 0; i < members_.size(); ++i) {
     if (!members_.is_up(i) || members_.may_fail(i)) continue;
@@ -119,7 +127,10 @@ void FaultInjector::crash_all_processes() {
 void FaultInjector::inject_fault() {
   const std::uint32_t member = target();
   const auto other = static_cast<std::uint32_t>((member + 1 + below(members_.size() - 1)) % members_.size());
-  switch (below(6)) {
+  const bool is_enabled[] = {kinds_.kills, kinds_.network, kinds_.network, kinds_.disks, kinds_.clocks, true};
+  const std::uint64_t kind = below(std::size(is_enabled));
+  if (!is_enabled[kind]) return;
+  switch (kind) {
     case 0:
       return below(3) == 0 ? start_all() : members_.is_up(member) ? crash_member(member) : start_all();
     case 1:
@@ -141,7 +152,7 @@ void FaultInjector::start_all() {
 }
 
 void FaultInjector::start(std::uint32_t member) {
-  if (below(2) == 0 && members_.others_have_all(member)) return start_corrupt(member);
+  if (kinds_.disks && below(2) == 0 && members_.others_have_all(member)) return start_corrupt(member);
   members_.start(member);
 }
 

@@ -39,11 +39,20 @@ struct FaultStats {
   std::uint64_t corrupt = 0;   ///< Number of times a member was started with a corrupt disk.
 };
 
+struct FaultKinds {
+  bool kills = true;
+  bool network = true;
+  bool disks = true;
+  bool clocks = true;    ///< Includes pauses.
+  bool volumes = false;  ///< A volume fails without a reboot.
+};
+
 class FaultInjector {
  public:
   /// Calls `before_crash` with a member's index just before killing it, so that clients can read its last replies.
-  FaultInjector(SimulatedMembers& members, std::uint64_t seed, std::function<void(std::uint32_t)> before_crash)
-      : members_(members), random_(seed), before_crash_(std::move(before_crash)) {}
+  FaultInjector(SimulatedMembers& members, std::uint64_t seed, std::function<void(std::uint32_t)> before_crash,
+                const FaultKinds& kinds = {})
+      : members_(members), kinds_(kinds), random_(seed), before_crash_(std::move(before_crash)) {}
 
   /// Occasionally injects a fault, and kills members that have failed. Call before each SimulatedMembers::step().
   void step();
@@ -64,6 +73,7 @@ class FaultInjector {
   void crash_all_processes();
 
   void inject_fault();
+  void fail_volume(std::uint32_t member);
   void start_all();
   void start(std::uint32_t member);
 
@@ -76,6 +86,7 @@ class FaultInjector {
   void start_corrupt(std::uint32_t member);
 
   SimulatedMembers& members_;
+  FaultKinds kinds_;
   std::mt19937_64 random_;
   std::function<void(std::uint32_t)> before_crash_;
   FaultStats stats_;

@@ -11,6 +11,7 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
+#include "journal/write/witness.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
@@ -29,10 +30,12 @@ SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t
       snapshot_every_bytes_(snapshot_every_bytes),
       resp_(resp),
       durability_(durability) {
-  found(size, seed);
+  if (size != 0) found(size, seed);
 }
 
 void SimulatedMembers::found(std::uint32_t size, std::uint64_t seed) {
+  is_standalone_ = size == 0;
+  size = std::max(size, 1U);
   for (std::uint32_t i = 1; i <= size; ++i) members_.push_back({.disk = MemoryDisk(seed * 100 + i)});
   for (std::uint32_t i = 0; i < size; ++i) start(i);
 }
@@ -84,24 +87,27 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
   NodeConfig config;
   config.executors = 1 + static_cast<std::uint32_t>(random_() % 3);
   config.perimeters = 1 + static_cast<std::uint32_t>(random_() % 3);
-  config.cluster_node = member + 1;
-  config.cluster_name = "simulated";
-  config.cluster_bootstrap = !it.joins;
-  config.cluster_join = it.joins;
   config.durability = durability_;
   config.snapshot_every_bytes = snapshot_every_bytes_;
-  for (std::uint32_t i = 1; i <= size(); ++i)
-    if (it.joins || !members_[i - 1].joins)
-      config.cluster_members += fmt::format("{}={} ", i, members_[i - 1].moved_to.value_or(address(i - 1)));
-  config.make_engine = [this, seed = static_cast<std::uint32_t>(random_())](const consensus::RaftOptions& options) {
-    return make_engine(options, seed);
-  };
-  open(member, resp_, std::move(config), &fabric_.plug_in(member, it.moved_to.value_or(address(member))));
+  if (!is_standalone_) {
+    config.cluster_node = member + 1;
+    config.cluster_name = "simulated";
+    config.cluster_bootstrap = !it.joins;
+    config.cluster_join = it.joins;
+    for (std::uint32_t i = 1; i <= size(); ++i)
+      if (it.joins || !members_[i - 1].joins)
+        config.cluster_members += fmt::format("{}={} ", i, members_[i - 1].moved_to.value_or(address(i - 1)));
+    config.make_engine = [this, seed = static_cast<std::uint32_t>(random_())](const consensus::RaftOptions& options) {
+      return make_engine(options, seed);
+    };
+  }
+  open(member, resp_, std::move(config),
+       is_standalone_ ? nullptr : &fabric_.plug_in(member, it.moved_to.value_or(address(member))));
   if (it.ended) {
     kill(member);
     return false;
   }
-  LOCKSTEP_ASSERT(it.is_watched || !is_up(member) || !at(member).node().consensus_status(),
+  LOCKSTEP_ASSERT(is_standalone_ || it.is_watched || !is_up(member) || !at(member).node().consensus_status(),
                   "a member must create its engine with NodeConfig::make_engine");
   const std::string& rejection = at(member).rejection();
   trace("node {} starts{}{}", member + 1, rejection.empty() ? "" : " and fails: ", rejection);
@@ -109,7 +115,23 @@ bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
     oracle_.report_violation(invariant::members_start, fmt::format("node {}: {}", member + 1, rejection));
   if (rejection.empty() && at(member).node().is_fenced()) oracle_.fenced(member + 1);
   if (!rejection.empty() && it.is_leaving) it.is_retired = true;
+  if (rejection.empty()) check_known_loss(member);
   return rejection.empty();
+}
+
+void SimulatedMembers::check_known_loss(std::uint32_t member) {
+  const consensus::Index stored = std::exchange(members_[member].stored_at_volume_failure, 0);
+  if (stored == 0) return;
+  MemoryDisk disk = at(member).disk().copy();
+  auto reader = JournalReader::open(disk, "/node", 0);
+  if (!reader || reader->hard_state().recovery_state != RecoveryState::normal ||
+      reader->hard_state().resumed_after_index != 0)
+    return;
+  while (reader->next().value_or(std::nullopt)) continue;
+  if (reader->position().index < stored)
+    oracle_.report_violation(invariant::losses_are_known,
+                             fmt::format("node {} had acknowledged batch {}, and trusts a log that ends at {}",
+                                         member + 1, stored, reader->position().index));
 }
 
 void SimulatedMembers::set_disk(std::uint32_t member, Pace pace) {
@@ -146,12 +168,24 @@ void SimulatedMembers::save_disk(std::uint32_t member, Crash how, std::optional<
   members_[member].disk = how == Crash::process_crash ? disk.copy() : disk.after_power_cut(seed ? *seed : random_());
   members_[member].was_intact = is_intact(member);
   if (how == Crash::process_crash) return;
-  ++members_[member].power_cuts;
   note_loss(member);
+  Member& it = members_[member];
+  if (how != Crash::volume_failure) {
+    ++it.power_cuts;
+    return;
+  }
+  const consensus::Status last = status(member).value_or(consensus::Status{});
+  it.stored_at_volume_failure = std::min(last.durable_index, last.commit_index);
+  // The witness is in the host's memory.
+  MemoryDisk host = disk.copy();
+  const std::string path = Witness::path_of(load_hard_state(it.disk, "/node").value().witness_id);
+  std::copy_n(host.map_shared(path, sizeof(WitnessRecord))->get(), sizeof(WitnessRecord),
+              it.disk.map_shared(path, sizeof(WitnessRecord))->get());
 }
 
 void SimulatedMembers::replace_disk(std::uint32_t member, MemoryDisk disk) {
   members_[member].disk = std::move(disk);
+  members_[member].stored_at_volume_failure = 0;
   note_loss(member);
 }
 
@@ -450,7 +484,7 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
     may_stall_ = std::ranges::none_of(members_, [](const Member& each) { return each.stalled_runner.has_value(); });
     const bool runs_executors = clock_.steady_ns() >= it.executors_paused_until_ns && it.stalled_runner != i;
     if (runs_executors) {
-      runners[i]->poll();
+      poll_runner(member, i);
     } else {
       runners[i]->poll_as_standby();
     }
@@ -467,6 +501,19 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
     oracle_.report_violation(invariant::equal_states, text);
   else if (!members_[member].may_fail && !(members_[member].is_leaving && text.contains("was removed")))
     oracle_.report_violation(invariant::members_stay_up, text);
+}
+
+void SimulatedMembers::poll_runner(std::uint32_t member, std::size_t index) {
+  SimulatedNode& node = at(member);
+  Runner& runner = *node.node().runners()[index];
+  if (idling_ == Idling::sleep) {
+    const bool has_input = index < node.config().perimeters && node.network(index).may_have_events();
+    runner.poll_unless_asleep(has_input || (index == 0 && node.disk().in_flight() != 0));
+  } else if (idling_ == Idling::spin) {
+    runner.poll_while_spinning();
+  } else {
+    runner.poll();
+  }
 }
 
 void SimulatedMembers::read_roots(std::uint32_t member) {

@@ -110,7 +110,8 @@ class SimulatedMembers {
                    std::uint64_t snapshot_every_bytes = 0, const resp::Application* resp = nullptr,
                    Durability durability = Durability::fsync);
 
-  /// Starts the members of a cluster that was created with none, so that its hooks apply from the first start.
+  /// Starts the members of a cluster that was created with none, so that its hooks apply from the first start. A `size`
+  /// of 0 selects a standalone node.
   void found(std::uint32_t size, std::uint64_t seed);
 
   /// Simulates a standalone node as member 0, which is down until start_standalone().
@@ -192,9 +193,10 @@ class SimulatedMembers {
   void before_migrations(MigrationHook call) { before_migration_ = std::move(call); }
 
   enum class Crash {
-    power_cut,      ///< Each unsynced 512-byte sector may be lost.
-    silent_cut,     ///< Like power_cut, but peers see no connection reset.
-    process_crash,  ///< All written data survives.
+    power_cut,       ///< Each unsynced 512-byte sector may be lost.
+    silent_cut,      ///< Like power_cut, but peers see no connection reset.
+    process_crash,   ///< All written data survives.
+    volume_failure,  ///< Like power_cut, but the host keeps running.
   };
   /// Crashes the member. `seed` selects the unsynced sectors that survive a power cut, and defaults to a random value.
   void kill(std::uint32_t member, Crash how = Crash::power_cut, std::optional<std::uint64_t> seed = {});
@@ -247,6 +249,10 @@ class SimulatedMembers {
     members_[member].perimeters_paused_until_ns = clock_.steady_ns() + for_ns;
   }
 
+  /// What the threads of the members do while they have no work.
+  enum class Idling { poll, spin, sleep };
+  void set_idling(Idling idling) { idling_ = idling; }
+
   /// Polls each member up to twice and advances time by 20 to 220 microseconds.
   void step();
   /// Steps until `holds` is true. Returns false on timeout or invariant violation.
@@ -295,7 +301,8 @@ class SimulatedMembers {
     std::uint64_t power_cuts = 0;
     /// The cluster's commit index when this member last lost data.
     consensus::Index committed_at_loss = 0;
-    bool was_intact = true;  ///< The value of is_intact() while the member is down.
+    consensus::Index stored_at_volume_failure = 0;  ///< A committed batch that the member had acknowledged.
+    bool was_intact = true;                         ///< The value of is_intact() while the member is down.
     std::int64_t clock_off_ns = 0;
     std::int64_t max_clock_off_ns = 0;
     std::optional<std::string> moved_to = {};
@@ -319,6 +326,8 @@ class SimulatedMembers {
   [[nodiscard]] bool is_intact(std::uint32_t member) const;
   void note_loss(std::uint32_t member);
   void poll_once(std::uint32_t member);
+  void poll_runner(std::uint32_t member, std::size_t index);
+  void check_known_loss(std::uint32_t member);
   void save_disk(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed);
   Result<void> switch_release(std::uint32_t member);
 
@@ -348,6 +357,8 @@ class SimulatedMembers {
   std::optional<std::uint32_t> running_;  // The member that is being opened, polled or stopped.
   std::size_t running_runner_ = 0;
   bool may_stall_ = false;
+  bool is_standalone_ = false;
+  Idling idling_ = Idling::poll;
 };
 
 }  // namespace lockstep::testing

@@ -6,18 +6,18 @@
 
 #include <algorithm>
 #include <deque>
+#include <fstream>
 #include <map>
 #include <memory>
-
-#include <fstream>
-#include <lockstep/client.hpp>
 #include <set>
 #include <sstream>
+
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "base/text_file.hpp"
 #include "clients/cpp/relay.hpp"
 #include "clients/cpp/socket.hpp"
+#include "lockstep/client.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/connection_flags.hpp"
@@ -282,7 +282,7 @@ class LinkCommand {
 ClientResult<Reply> ask_link(Client& client, wire::FrameKind kind, const Address& link, std::uint32_t message_type,
                              std::span<const std::byte> payload) {
   const auto request = client.send_encoded(kind, link, message_type, payload);
-  return request ? client.wait(*request) : std::unexpected(request.error());
+  return request ? client.collect(*request) : std::unexpected(request.error());
 }
 
 std::string link_key_text(std::uint64_t key, const flatbuffers::String* string_key) {
@@ -291,31 +291,38 @@ std::string link_key_text(std::uint64_t key, const flatbuffers::String* string_k
 
 void print_doubts(const std::string& from, const std::string& to, const LinkResumption::Doubts& doubts, bool as_json) {
   nlohmann::json open = nlohmann::json::array();
-  for (const link::Call* const call : doubts.open)
-    open.push_back({{"seq", call->header()->seq()},
+  for (const auto& [number, call] : doubts.open)
+    open.push_back({{"number", number},
+                    {"seq", call->header()->seq()},
                     {"caller_key", link_key_text(call->header()->caller_key(), call->caller_string_key())},
                     {"callee_key", link_key_text(call->header()->callee_key(), call->callee_string_key())}});
   const auto range_json = [](const LinkResumption::Range& range) {
     return nlohmann::json{{"first", range.first}, {"count", range.size()}};
   };
+  nlohmann::json lost_by_callee = nlohmann::json::array();
+  for (const LinkResumption::Range& range : doubts.lost_by_callee) lost_by_callee.push_back(range_json(range));
   if (as_json)
     return print_json_line({{"schema", "lockstep.link.resume/1"},
                             {"from", from},
                             {"to", to},
-                            {"lost_by_callee", range_json(doubts.lost_by_callee)},
+                            {"lost_by_callee", lost_by_callee},
                             {"lost_by_caller", range_json(doubts.lost_by_caller)},
+                            {"may_have_lost_more", doubts.may_have_lost_more},
                             {"in_doubt", open}});
   fmt::print("calls from {} to {}\n", from, to);
-  if (const auto& lost = doubts.lost_by_callee; lost.size() != 0)
+  for (const LinkResumption::Range& lost : doubts.lost_by_callee)
     fmt::print("  lost by the callee: numbers {} to {}; {} has their outcomes, but {} lacks their effects\n",
                lost.first, lost.last, from, to);
   if (const auto& lost = doubts.lost_by_caller; lost.size() != 0)
     fmt::print("  lost by the caller: numbers {} to {}; {} has run them, but {} no longer knows them\n", lost.first,
                lost.last, to, from);
   for (const nlohmann::json& call : open)
-    fmt::print("  in doubt: the open call of seq {}, from key {} to key {}\n", json_text(call["seq"]),
-               json_text(call["caller_key"]), json_text(call["callee_key"]));
-  if (doubts.lost_by_callee.size() + doubts.lost_by_caller.size() + open.size() == 0)
+    fmt::print("  in doubt: number {}, made at seq {}, from key {} to key {}\n", json_text(call["number"]),
+               json_text(call["seq"]), json_text(call["caller_key"]), json_text(call["callee_key"]));
+  if (doubts.may_have_lost_more)
+    fmt::print("  {} may have lost further calls before number {}, and reused their numbers; compare the journals\n",
+               from, doubts.lost_by_caller.first);
+  else if (doubts.lost_by_callee.size() + doubts.lost_by_caller.size() + open.size() == 0)
     fmt::print("  none is lost or in doubt\n");
 }
 

@@ -1,0 +1,403 @@
+// SPDX-License-Identifier: Apache-2.0
+// Each seed draws a subset of the features, durability modes and faults, and all oracles always run. A run that omits
+// some features goes deeper into the others (Groce et al., "Swarm Testing", ISSTA 2012).
+#include <bitset>
+
+#include "tests/simulation/linked_groups.hpp"
+#include "tests/simulator/simulated_operator.hpp"
+
+namespace lockstep::combined_simulation_test {
+
+using namespace lockstep::linked_groups;
+using Crash = SimulatedMembers::Crash;
+using wire::FrameKind;
+
+enum Feature : std::size_t {
+  transactions,
+  calls,
+  timers,
+  hostile_sessions,
+  streams,
+  links,
+  snapshots,
+  late_syncs,
+  standalone,
+  sleeping,
+  kills,
+  network_faults,
+  disk_faults,
+  clock_faults,
+  volume_failures,
+  site_power_cuts,
+  maintenance,
+  crashing_handler,
+  feature_count
+};
+constexpr const char* feature_names[feature_count] = {
+    "transactions", "calls",        "timers",          "hostile_sessions", "streams",     "links",
+    "snapshots",    "late_syncs",   "standalone",      "sleeping",         "kills",       "network_faults",
+    "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance", "crashing_handler"};
+using Features = std::bitset<feature_count>;
+
+void inject_relay_fault(LinkedGroups& linked) {
+  const std::size_t index = linked.below(linked.relays.size());
+  std::unique_ptr<RelayProcess>& process = linked.relays[index];
+  if (process == nullptr) return linked.start_relay(index);
+  switch (linked.below(8)) {
+    case 0:
+    case 1:
+      return process.reset();
+    case 2:
+      process->clients[linked.below(2)].is_partitioned = true;
+      return;
+    case 3:
+      process->paused_until = linked.now() + 1ms * linked.below(700);
+      return;
+    case 4:
+      process->clients[linked.below(2)].change_percent = linked.below(3) * 30;
+      return;
+    default:
+      for (GroupClient& client : process->clients) client.is_partitioned = false;
+  }
+}
+
+/// A connection that speaks the native protocol without the client library.
+class RawConnection {
+ public:
+  explicit RawConnection(SimulatedMembers& members) : members_(members) {}
+
+  [[nodiscard]] bool is_open() const {
+    return members_.is_up(member_) && members_.starts(member_) == start_ && network_->is_open(id_);
+  }
+  void open(std::uint32_t member, std::uint64_t perimeter) {
+    if (is_open()) network_->client_closes(id_);
+    start_ = 0;
+    if (!members_.is_up(member) || !members_.status(member)) return;
+    member_ = member;
+    start_ = members_.starts(member);
+    network_ = &members_.at(member).network(perimeter);
+    id_ = network_->connect();
+  }
+  void send(const std::string& bytes) {
+    if (is_open()) network_->client_sends(id_, bytes);
+  }
+  [[nodiscard]] std::vector<ReadFrame> read() {
+    const std::string input = is_open() ? network_->client_reads(id_) : "";
+    return input.empty() ? std::vector<ReadFrame>() : frames_of(input);
+  }
+
+ private:
+  SimulatedMembers& members_;
+  std::uint32_t member_ = 0;
+  std::uint64_t start_ = 0;
+  FakeNetwork* network_ = nullptr;
+  io::ConnectionId id_{};
+};
+
+std::string_view text_in(std::span<const std::byte> bytes) {
+  return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
+}
+
+/// Opens, moves, uses and closes short sessions on several connections, in any order.
+class HostileClient {
+ public:
+  HostileClient(LinkedGroups& linked, std::size_t group)
+      : linked_(linked), group_(group), connections_(3, RawConnection(linked.groups[group])) {}
+
+  /// Once the load has ended, the owner is dead. Only a stranger, who lacks the secret, then asks for the session.
+  void step() {
+    const auto leader = linked_.below(linked_.has_load ? 6 : 400) == 0 ? linked_.groups[group_].leader() : std::nullopt;
+    if (!leader) return;
+    for (RawConnection& each : connections_)
+      for (const ReadFrame& received : each.read())
+        if (received.header.kind == FrameKind::hello_ok) std::memcpy(&latest_, received.payload.data(), sizeof latest_);
+    RawConnection& connection = connections_[linked_.below(connections_.size())];
+    const auto greet = [&](std::uint64_t session, std::uint64_t secret) {
+      connection.open(*leader, linked_.below(3));
+      connection.send(hello_frame({.capabilities = wire::capability_sessions | wire::capability_heartbeats,
+                                   .resume_session = session,
+                                   .resume_secret = secret}));
+    };
+    switch (linked_.has_load ? linked_.below(8) : 0) {
+      case 0:
+        return greet(latest_.session, ~latest_.session_secret);
+      case 1:
+        return greet(0, 0);
+      case 2:
+        return greet(latest_.session, latest_.session_secret);
+      case 3:
+        return connection.send(frame({.kind = FrameKind::goodbye}, ""));
+      case 4:
+        return connection.send(frame({.kind = FrameKind::unsubscribe, .request = 1}, ""));
+      default:
+        connection.send(frame({.kind = FrameKind::request,
+                               .request = ++requests_,
+                               .message_type = message_id<regions::Transfer>,
+                               .actor_type = name_id(Office::name)},
+                              text_in(linked_.new_transfer(group_, 0, "session"))));
+    }
+  }
+
+ private:
+  LinkedGroups& linked_;
+  std::size_t group_;
+  std::vector<RawConnection> connections_;
+  wire::HelloOk latest_;
+  std::uint64_t requests_ = 0;
+};
+
+/// Follows both streams of one office, on any member.
+class Subscriber {
+ public:
+  Subscriber(LinkedGroups& linked, std::size_t group)
+      : linked_(linked), members_(linked.groups[group]), results_(linked.results[group]), connection_(members_) {}
+
+  void step() {
+    if (!connection_.is_open() && linked_.below(100) == 0) subscribe();
+    for (const ReadFrame& received : connection_.read()) {
+      if (received.header.message_type != message_id<regions::Credited>) continue;
+      std::uint64_t digest = 0;
+      std::memcpy(&digest, received.payload.data() + sizeof(wire::StreamItem), sizeof digest);
+      (received.header.request == name_id("outbox") ? results_.held : results_.acknowledged).insert(digest);
+    }
+  }
+
+ private:
+  void subscribe() {
+    connection_.open(static_cast<std::uint32_t>(linked_.below(members_.size())), 0);
+    connection_.send(hello_frame({}));
+    const wire::Subscribe body{{}, StreamStart::oldest, 1U << 30U};
+    for (const std::uint32_t stream : {name_id("feed"), name_id("outbox")})
+      connection_.send(frame({.kind = FrameKind::subscribe,
+                              .request = stream,
+                              .message_type = stream,
+                              .actor_type = name_id(Office::name)},
+                             text_in(object_bytes(body))));
+  }
+
+  LinkedGroups& linked_;
+  SimulatedMembers& members_;
+  Results& results_;
+  RawConnection connection_;
+};
+
+Setup setup_of(const Features& has, std::uint64_t seed) {
+  Setup setup{.has_transactions = has[transactions], .payments = {"note"}};
+  for (const auto& [feature, payment] : {std::pair(transactions, "invoke"), {calls, "call"}, {timers, "timer"}})
+    if (has[feature]) setup.payments.push_back(payment);
+  if (has[links]) setup.payments.resize(3 * setup.payments.size(), "link");
+  for (GroupSetup& group : setup.groups) {
+    group.durability = has[late_syncs] ? Durability::write : Durability::fsync;
+    group.snapshot_every_bytes = has[snapshots] ? 600'000 : 0;
+  }
+  if (has[standalone]) setup.groups[1].size = 0;
+  if (seed % 2 == 0) setup.groups[1].durability = has[standalone] ? Durability::none : Durability::fsync;
+  return setup;
+}
+
+/// The clients, faults and operator of one group.
+class Site {
+ public:
+  Site(LinkedGroups& linked, std::size_t group, const Features& has)
+      : linked_(linked),
+        group_(group),
+        members_(linked.groups[group]),
+        has_(has),
+        hostile_(linked, group),
+        subscriber_(linked, group),
+        injector_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {},
+                  {has[kills], has[network_faults], has[disk_faults], has[clock_faults], has[volume_failures]}),
+        operator_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {}) {
+    members_.set_idling(has[sleeping] ? SimulatedMembers::Idling::sleep : SimulatedMembers::Idling::spin);
+    if (is_standalone()) members_.oracle().disable_state_checks();  // The final replay compares its hashes.
+  }
+
+  void step() {
+    if (has_[hostile_sessions]) hostile_.step();
+    if (has_[streams]) subscriber_.step();
+    if (linked_.below(200) == 0) supervise();
+  }
+
+  void inject_faults() {
+    if (has_[site_power_cuts] && linked_.below(2000) == 0) cut_power();
+    if (!is_standalone()) {
+      injector_.step();
+      if (has_[maintenance]) operator_.step();
+    } else if (members_.is_up(0) && linked_.below(1500) == 0) {
+      const bool fails_volume = linked_.below(2) == 0;
+      if (has_[fails_volume ? volume_failures : kills])
+        members_.kill(0, fails_volume ? Crash::volume_failure : Crash::process_crash);
+    }
+  }
+
+  void stop_faults() {
+    has_faults_ = false;
+    injector_.stop();
+  }
+  void finish_maintenance() {
+    if (!linked_.run_until([&] { return operator_.finish(); }))
+      members_.oracle().report_violation(invariant::convergence, "a membership change or shutdown did not complete");
+  }
+
+  /// Crashes the running member, if it belongs to this group.
+  void on_poison(const Context& cx) {
+    if (!members_.running_member() || cx.now() <= fixed_until_) return;
+    crashed_at_ = std::max(crashed_at_, cx.now());
+    // The crash handler lets the journal store what the node has acknowledged.
+    if (members_.durability() == Durability::none) members_.stall_in_handler(30'000'000, [] {});
+    members_.crash_in_handler(Crash::process_crash);
+  }
+
+  void check_outages() {
+    constexpr std::size_t max_skips = 4;  // A jump of the clocks can end a ban early.
+    MemoryDisk disk = linked_.leader_disk(group_);
+    const std::size_t skips = must(read_skips(disk, "/node")).all.size();
+    if (skips > max_skips) members_.oracle().report_violation(invariant::few_outages, pluralize(skips, "skip"));
+  }
+
+ private:
+  using Time = decltype(std::declval<Context>().now());
+
+  [[nodiscard]] bool is_standalone() const { return members_.size() == 1; }
+
+  void supervise() {
+    bool is_halted = false;
+    for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      if (!members_.is_up(i) && !members_.is_retired(i) && (!has_faults_ || is_standalone() || linked_.below(8) == 0))
+        members_.start(i);
+      is_halted |= has_halted(i);
+    }
+    if (!is_halted) working_at_ = linked_.now();
+    if (linked_.now() - working_at_ > 1s) deploy_fix();
+    if (is_standalone() && members_.is_up(0))
+      linked_.may_have_lost[group_] |= must(load_hard_state(members_.at(0).disk(), "/node")).resumed_after_index != 0;
+  }
+
+  [[nodiscard]] bool has_halted(std::uint32_t member) {
+    return members_.is_up(member) && members_.at(member).node().health().not_ready.contains("halted");
+  }
+
+  /// A halt lasts if a member cannot prove that it has released nothing. The fix covers only the calls so far.
+  void deploy_fix() {
+    members_.trace("the operator deploys a fix");
+    fixed_until_ = crashed_at_;
+    working_at_ = linked_.now();
+    for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      members_.raise_handler_timeout(i);
+      if (has_halted(i) && !members_.may_fail(i)) members_.kill(i, Crash::process_crash);
+    }
+  }
+
+  /// Does nothing while a member recovers, because its own loss and that of all others could need an operator.
+  void cut_power() {
+    for (std::uint32_t i = 0; i != members_.size(); ++i)
+      if (!members_.tolerates_power_cut(i)) return;
+    if (members_.durability() != Durability::fsync) members_.oracle().allow_reported_loss();
+    for (std::uint32_t i = 0; i != members_.size(); ++i)
+      if (members_.is_up(i)) members_.kill(i, Crash::power_cut);
+  }
+
+  LinkedGroups& linked_;
+  std::size_t group_;
+  SimulatedMembers& members_;
+  Features has_;
+  HostileClient hostile_;
+  Subscriber subscriber_;
+  FaultInjector injector_;
+  SimulatedOperator operator_;
+  bool has_faults_ = true;
+  client::Instant working_at_;
+  Time crashed_at_;
+  Time fixed_until_;
+};
+
+/// Adds the run's work to `totals`. Returns the first violation, or an empty string.
+std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals) {
+  constexpr std::chrono::nanoseconds skews[] = {0ms, 3ms, -3ms, 60ms, -200ms};
+  constexpr std::uint64_t steps = 8000;
+  LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup_of(has, seed));
+  Site sites[] = {{linked, 0, has}, {linked, 1, has}};
+  linked.run_until([&] { return std::min(linked.replies[0], linked.replies[1]) > 50; });
+  linked.before_step = [&] { std::ranges::for_each(sites, &Site::step); };
+  before_credit = [&](const regions::Credit& credit, const Context& cx) {
+    if (credit.cents() != poison_cents) return;
+    for (Site& site : sites) site.on_poison(cx);
+  };
+  const std::uint64_t poison_step = has[crashing_handler] ? linked.below(steps) : steps;
+  for (std::uint64_t step = 0; step != steps && linked.violation().empty(); ++step) {
+    // Both groups need a leader for a call to cross, so each then gets half of the usual faults.
+    sites[step % 2].inject_faults();
+    if (!has[links]) sites[1 - step % 2].inject_faults();
+    if (has[links] && linked.below(300) == 0) inject_relay_fault(linked);
+    if (step == poison_step) linked.send_transfer(linked.below(2), "poison");
+    linked.step();
+  }
+  linked.has_load = false;
+  std::ranges::for_each(sites, &Site::stop_faults);
+  linked.align_clocks();
+  std::ranges::for_each(sites, &Site::finish_maintenance);
+  if (has[links]) linked.start_relay(0);
+  for (const auto& [field, value] : linked.drain()) totals[field] += value;
+  if (linked.violation().empty()) std::ranges::for_each(sites, &Site::check_outages);
+  for (std::size_t group = 0; group != 2; ++group) {
+    totals["held_events"] += std::ssize(linked.results[group].held);
+    totals["lost_batches"] += static_cast<std::int64_t>(linked.groups[group].oracle().lost_entries());
+  }
+  return linked.violation();
+}
+
+/// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED.
+TEST_CASE("the guarantees hold when features meet") {
+  const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
+  const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
+  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 40);
+  Totals totals;
+  std::vector<std::uint64_t> meetings(feature_count * feature_count);
+  for (std::uint64_t seed = first; seed != first + seeds; ++seed) {
+    const Features has(xxh3_64_of(seed, 0));
+    std::string names;
+    for (std::size_t i = 0; i != feature_count; ++i) {
+      if (!has[i]) continue;
+      names += fmt::format(" {}", feature_names[i]);
+      for (std::size_t j = 0; j != feature_count; ++j) meetings[i * feature_count + j] += has[j] ? 1U : 0U;
+    }
+    INFO("LOCKSTEP_SEED=", seed, " with", names);
+    const std::string violation = run_seed(seed, has, totals);
+    CHECK_MESSAGE(violation.empty(), violation);
+  }
+  MESSAGE(seeds, " seeds: ", text_of(totals), "; each pair of features met in at least ", std::ranges::min(meetings));
+  if (seeds < 40) return;
+  CHECK(std::ranges::min(meetings) >= seeds / 20);
+  CHECK(totals["answers"] > 100 * seeds);
+  for (const char* count : {"full_links", "skips", "held_events"}) CHECK(totals[count] > 0);
+}
+
+TEST_CASE("a call from a timer that crashes each second leaves most of an hour to other requests") {
+  LinkedGroups linked(1, 0ms, 0, {.groups = {GroupSetup(), GroupSetup{.size = 0}}});
+  SimulatedMembers& members = linked.groups[0];
+  linked.has_load = false;
+  std::uint64_t crashes = 0;
+  before_credit = [&](const regions::Credit&, const Context&) {
+    if (!members.running_member()) return;
+    ++crashes;
+    members.crash_in_handler(Crash::process_crash);
+  };
+  linked.before_step = [&] {
+    for (SimulatedMembers& each : linked.groups) each.clock().advance(8'000'000);
+  };
+  REQUIRE(linked.run_until([&] { return members.all_caught_up(); }));
+  linked.send_transfer(0, "forever");
+  const std::uint64_t seconds = from_environment("LOCKSTEP_SECONDS", 3600);
+  for (std::uint64_t second = 0; second != seconds && crashes < 200; ++second) {
+    for (std::uint32_t i = 0; i != members.size(); ++i)
+      if (!members.is_up(i)) members.start(i);
+    linked.send_transfer(0, "note");
+    linked.run_for(1s);
+  }
+  MESSAGE(linked.replies[0], " of ", seconds + 1, " requests were served, with ", crashes, " crashes");
+  REQUIRE_MESSAGE(linked.violation().empty(), linked.violation());
+  CHECK(crashes > 12);  // The bans expire.
+  CHECK(linked.replies[0] > seconds * 9 / 10);
+}
+
+}  // namespace lockstep::combined_simulation_test

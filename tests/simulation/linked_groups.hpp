@@ -1,0 +1,575 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Runs two groups and their relays, with one application that uses transactions, calls, timers, session ends, streams
+/// and links. Once the faults stop, all work must complete. A replay of each group must then show that every request
+/// and call ran once, that no money was lost, and that each result that a client saw is in the history.
+
+#include <doctest/doctest.h>
+
+#include <deque>
+#include <filesystem>
+#include <set>
+
+#include "backup/restore.hpp"
+#include "base/temporary_directory.hpp"
+#include "base/testing/results.hpp"
+#include "base/text.hpp"
+#include "base/text_file.hpp"
+#include "clients/cpp/link.hpp"
+#include "clients/cpp/relay.hpp"
+#include "journal/repair/skips.hpp"
+#include "regions.hpp"
+#include "replay/core/record_printer.hpp"
+#include "replay/core/replayer.hpp"
+#include "runtime/perimeter/authenticator.hpp"
+#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/testing/perimeter_fixture.hpp"
+#include "tests/simulation/cluster_checks.hpp"
+#include "tests/simulator/fault_injector.hpp"
+
+namespace lockstep::linked_groups {
+
+using namespace lockstep::testing;
+using namespace std::chrono_literals;
+using Fault = DirectionStatus::Fault;
+
+constexpr Principal relay_principal = 9;
+constexpr const char* relay_token = "the relay's token";
+constexpr const char* group_names[] = {"us", "eu"};
+constexpr std::uint64_t offices = 3;
+
+/// If set, an office calls this with each Credit.
+inline std::function<void(const regions::Credit&, const Context&)> before_credit;
+/// The amount of the calls that a "poison" Transfer repeats. An office refuses them, unless before_credit crashes.
+constexpr std::uint32_t poison_cents = 5000;
+
+/// Transfer::from names the office in its group. Credit::from does the same, and Credit::to numbers its calls.
+/// Transfer::region is a group or a way to pay inside this one. Transfer::to is unique, and its remainder is the payee.
+/// Each reply and event is a Credited with the digest of the office's history.
+template <class Cx>
+struct OfficeWith {
+  static constexpr auto name = "office";
+  static constexpr bool queries_initial_state = true;
+  using Accepts = lockstep::Accepts<regions::Transfer, regions::GetTotal>;
+  using Receives = lockstep::Receives<regions::Credit, regions::Deposit, regions::Settled>;
+  using PublicStreams = lockstep::PublicStreams<"feed", "outbox">;
+  using Calls = lockstep::Calls<Call<regions::Credit, regions::Credited>>;
+  using Sends = lockstep::Sends<regions::Deposit>;
+  using Schema = regions::DepositBinarySchema;
+
+  std::int64_t cents = 0;  // May be negative, so the sum over all groups is 0.
+  std::uint64_t calls = 0;
+  Set<std::uint64_t> open_calls;
+  Map<std::uint64_t, std::uint64_t> last_call_of;
+  std::int64_t credited = 0, answers = 0, refunds = 0, full_links = 0, skips = 0;
+  std::int64_t repeated_calls = 0, wrong_outcomes = 0;
+
+  std::uint64_t timers = 0;  // Includes those that await the end of a session.
+  Set<std::uint64_t> transfers;
+  Vector<std::uint64_t> digests;
+  Stream<4096, regions::Credited> feed;
+  HeldStream<1U << 20U, regions::Credited> outbox;
+
+  void on(const regions::Transfer& m, Cx& cx) {
+    if (transfers.contains(m.to())) ++repeated_calls;
+    transfers.insert(m.to());
+    if constexpr (std::is_same_v<Cx, Transaction>) {
+      if (m.region()->string_view() == "invoke") {
+        cents -= m.cents();
+        if (cx.template invoke<regions::Deposit>(ref<OfficeWith>(m.to() % offices), 0U, m.cents())) report(m, cx);
+        return;
+      }
+    }
+    pay(m, cx);
+    report(m, cx);
+  }
+  void pay(const regions::Transfer& m, Context& cx) {
+    const std::string_view how = m.region()->string_view();
+    const auto payee = ref<OfficeWith>(m.to() % offices);
+    if (how == "timer" || how == "poison") {
+      ++timers;
+      cx.after<regions::Settled>(20ms, m.from(), how == "poison" ? 30U : 1U, m.cents(), false);
+    } else if (how == "forever") {
+      cx.every<regions::Settled>(1s, m.from(), 0U, m.cents(), false);
+    } else if (how == "session") {
+      ++timers;
+      cx.at_session_end<regions::Settled>(m.from(), 1U, m.cents(), false);
+    } else if (how == "call") {
+      call(payee, 100 + m.from(), m.cents(), cx);
+    } else if (how != "note") {
+      call(payee.in(m.region()), m.from(), m.cents(), cx);
+    }
+  }
+  void call(const auto& payee, std::uint64_t from, std::uint32_t amount, Context& cx) {
+    cents -= amount;
+    open_calls.insert(++calls);
+    cx.call<regions::Credit>(payee, from, calls, amount);
+  }
+  void report(const regions::Transfer& m, Context& cx) {
+    const std::uint64_t digest = xxh3_64_of(digests.empty() ? 0 : digests.back(), m.to());
+    digests.push_back(digest);
+    cx.publish<regions::Credited>(feed, digest);
+    cx.publish<regions::Credited>(outbox, digest);
+    cx.reply<regions::Credited>(digest);
+  }
+  /// A timer that calls office 0. Settled::to is the number of calls that are left, or 0 if the timer is periodic.
+  void on(const regions::Settled& m, Context& cx) {
+    call(ref<OfficeWith>(0), 100 + m.from(), m.cents(), cx);
+    if (m.to() == 1) --timers;
+    if (m.to() > 1) cx.after<regions::Settled>(10ms, m.from(), m.to() - 1, m.cents(), false);
+  }
+  void on(const regions::GetTotal&, Query& query) const { query.reply<regions::Balance>(timers); }
+  void on(const regions::Credit& m, Context& cx) {
+    if (before_credit) before_credit(m, cx);
+    if (m.cents() % 10 == 0) return cx.refuse<regions::Refused>(regions::Reason::TooRich);
+    if (std::exchange(last_call_of[m.from()], m.to()) >= m.to()) ++repeated_calls;
+    ++credited;
+    // The money arrives in a later round, which a restore must not cut off.
+    cx.send<regions::Deposit>(ref<OfficeWith>(m.to() % offices), 0U, m.cents());
+    cx.answer<regions::Credited>(m.to());
+  }
+  void on(const regions::Deposit& m, Context&) { cents += m.cents(); }
+  void answered(const regions::Credit& m, const regions::Credited& answer, Context& cx) {
+    if (open_calls.erase(m.to()) == 0 || answer.balance() != m.to() || cx.principal() != anonymous) ++wrong_outcomes;
+    ++answers;
+  }
+  void failed(const regions::Credit& m, TrapKind why, Context&) {
+    if (open_calls.erase(m.to()) == 0) ++wrong_outcomes;
+    if (why == TrapKind::abandoned) {
+      ++answers;
+      return;
+    }
+    cents += m.cents();
+    ++refunds;
+    if (why == TrapKind::stream_full) ++full_links;
+    if (why == TrapKind::skipped) ++skips;
+  }
+};
+
+using Office = OfficeWith<Context>;
+
+inline const Application& program(bool has_transactions = false) {
+  using Link = GroupLink<relay_principal, 8192, Call<regions::Credit, regions::Credited>>;
+  return has_transactions ? application<OfficeWith<Transaction>, Link>() : application<Office, Link>();
+}
+
+/// Does for a simulated group what AsyncClient does for a real one.
+class GroupClient final : public RelayClient {
+ public:
+  GroupClient(SimulatedMembers& members, std::string token, std::uint64_t seed)
+      : members_(members), token_(std::move(token)), random_(seed) {
+    reset_session();
+  }
+  ~GroupClient() { disconnect(); }
+
+  bool is_partitioned = false;  ///< No bytes move while this is set.
+  std::uint64_t change_percent = 10;
+
+  ClientResult<std::uint64_t> send(wire::FrameKind kind, const Address& to, std::uint32_t message_type,
+                                   std::span<const std::byte> payload) override {
+    wire::FrameHeader header{.kind = kind, .message_type = message_type};
+    std::vector<std::byte> scratch;
+    payload = client::address_frame(header, to, payload, scratch);
+    if (kind == wire::FrameKind::request) session_.prepare_request(now());
+    const std::uint64_t request = session_.send(header, payload);
+    deadlines_[request] = now() + 4 * timeout;
+    return request;
+  }
+  std::optional<AsyncClient::Completion> next_completion() override { return client::take_front(completions_); }
+  bool take_change(const Address&) override { return random_() % 100 < change_percent; }
+  [[nodiscard]] std::size_t in_flight() const { return deadlines_.size(); }
+
+  void step() {
+    session_.set_nodes(members_.size());
+    if (session_.is_connected() && !is_same_process()) session_.on_disconnected("the member has crashed");
+    if (!session_.is_connected()) connect();
+    if (session_.is_connected() && !is_partitioned) transfer();
+    const bool is_silent = session_.is_established()
+                               ? !session_.pending().empty() && now() > session_.silence_deadline()
+                               : now() > handshake_by_;
+    if (session_.is_connected() && is_silent) {
+      disconnect();
+      session_.fail_over("timed out");
+    }
+    const bool has_failed =
+        session_.state() == client::Session::State::failed || session_.error().code == wire::WireError::wrong_cluster;
+    while (!deadlines_.empty() && (has_failed || deadlines_.begin()->second < now())) {
+      const std::uint64_t request = deadlines_.begin()->first;
+      session_.abandon(request);
+      complete(request, std::unexpected(has_failed ? session_.error() : ClientError{.message = "timed out"}));
+    }
+    if (has_failed && completions_.empty()) reset_session();
+  }
+
+ private:
+  static constexpr std::chrono::milliseconds timeout{300};
+
+  [[nodiscard]] client::Instant now() const { return client::Instant(1ns * members_.clock().steady_ns()); }
+  [[nodiscard]] bool is_same_process() const { return members_.is_up(member_) && members_.starts(member_) == start_; }
+  [[nodiscard]] FakeNetwork& network() const { return members_.at(member_).network(perimeter_); }
+
+  void reset_session() {
+    session_ = client::Session({members_.size(), timeout, timeout});
+    session_.set_token(token_);
+    attempt_.reset();
+  }
+  void connect() {
+    if (!attempt_) attempt_ = session_.next_attempt(now(), client::Instant::max());
+    if (!attempt_ || now() < attempt_->start_at) return;
+    member_ = static_cast<std::uint32_t>(attempt_->node);
+    handshake_by_ = std::exchange(attempt_, std::nullopt)->handshake_by;
+    if (!members_.is_up(member_)) return session_.on_disconnected("the member is down");
+    start_ = members_.starts(member_);
+    ++perimeter_;
+    connection_ = network().connect();
+    session_.on_connected();
+  }
+  void disconnect() {
+    if (session_.is_connected() && is_same_process()) network().client_closes(connection_);
+  }
+  void transfer() {
+    write_all(session_, network(), connection_, now());
+    read_all(session_, network(), connection_, now(), [this](const client::Response& response) {
+      if (!response.was_pending) return;
+      if (response.kind != client::Response::Kind::reply)
+        return complete(response.request, std::unexpected(response.to_error()));
+      complete(response.request, Reply(response.request, response.message_type, response.payload, response.is_refusal));
+    });
+  }
+  void complete(std::uint64_t request, ClientResult<Reply> result) {
+    if (deadlines_.erase(request) != 0) completions_.push_back({request, std::move(result)});
+  }
+
+  SimulatedMembers& members_;
+  std::string token_;
+  std::mt19937_64 random_;
+  client::Session session_;
+  std::optional<client::ConnectAttempt> attempt_;
+  client::Instant handshake_by_;
+  std::uint32_t member_ = 0;
+  std::uint64_t start_ = 0;
+  std::uint64_t perimeter_ = 0;
+  io::ConnectionId connection_{};
+  std::map<std::uint64_t, client::Instant> deadlines_;  // By request.
+  std::deque<AsyncClient::Completion> completions_;
+};
+
+struct RelayProcess {
+  RelayProcess(std::deque<SimulatedMembers>& groups, std::uint64_t seed, client::Instant now, const char* token)
+      : clients{{groups[0], token, seed}, {groups[1], token, ~seed}},
+        relay({{group_names[0], &clients[0]}, {group_names[1], &clients[1]}}, now) {}
+
+  [[nodiscard]] std::size_t count(Fault fault) const {
+    std::size_t found = 0;
+    for (std::size_t i = 0; i != relay.directions(); ++i) found += relay.status(i).fault == fault ? 1U : 0U;
+    return found;
+  }
+
+  GroupClient clients[2];
+  Relay relay;
+  client::Instant paused_until = {};
+};
+
+/// The sums of the offices' fields.
+using Totals = std::map<std::string, std::int64_t>;
+
+inline std::string text_of(const Totals& totals) {
+  return join(totals, ", ", [](const auto& each) { return fmt::format("{} {}", each.second, each.first); });
+}
+
+struct GroupSetup {
+  std::uint32_t size = 3;  ///< 0 for a standalone node.
+  Durability durability = Durability::fsync;
+  std::uint64_t snapshot_every_bytes = 0;
+};
+
+struct Setup {
+  std::array<GroupSetup, 2> groups = {GroupSetup(), GroupSetup()};
+  bool has_transactions = false;
+  std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
+};
+
+/// The digests that the clients of one group have seen.
+struct Results {
+  std::set<std::uint64_t> acknowledged;  ///< Only a loss that the durability permits may undo them.
+  std::set<std::uint64_t> held;          ///< Nothing may undo them.
+};
+
+class LinkedGroups {
+ public:
+  /// The clock of `eu` is `skew` ahead of that of `us`.
+  LinkedGroups(std::uint64_t seed, std::chrono::nanoseconds skew, std::size_t relay_count = 1, Setup setup = Setup())
+      : relays(relay_count), setup_(std::move(setup)), random_(seed), skew_(skew) {
+    REQUIRE(write_text_file(scratch_ + "/credentials", fmt::format("{} {}\n", relay_principal, token_id(relay_token)),
+                            0600));
+    access_ = must(ClientAccess::open({.credentials = scratch_ + "/credentials", .allows_anonymous = true}));
+    const std::uint32_t max_rounds = below(3) == 0 ? 1 : 64;
+    for (std::size_t group = 0; group != 2; ++group) {
+      const GroupSetup& own = setup_.groups[group];
+      groups.emplace_back(program(setup_.has_transactions), 0, 2 * seed + group, EngineFaults{},
+                          own.snapshot_every_bytes, nullptr, own.durability);
+      groups.back().before_starts([this, group, max_rounds](NodeConfig& config) {
+        config.client_access = access_;
+        if (setup_.has_transactions) config.executors = 1;
+        config.genesis.max_rounds = max_rounds;
+        // Most of a run would otherwise go into clearing the memory of starting nodes.
+        config.max_connections = 256;
+        config.evidence_bytes = 1U << 20U;
+        config.genesis.message_bytes = config.genesis.handler_write_bytes = 512U << 10U;
+        config.genesis.reply_bytes = 16U << 20U;
+        if (restored_ids_[group].empty()) return;
+        config.cluster_name = restored_ids_[group];
+        config.cluster_bootstrap = false;
+      });
+    }
+    groups[skew > 0ns ? 1 : 0].clock().advance(std::chrono::abs(skew).count());
+    for (SimulatedMembers& members : groups) {
+      members.found(setup_.groups[customers_.size()].size, random_());
+      customers_.emplace_back(members, "", random_());
+    }
+    for (std::size_t i = 0; i != relays.size(); ++i) start_relay(i);
+  }
+  ~LinkedGroups() {
+    before_credit = nullptr;
+    std::filesystem::remove_all(scratch_);
+  }
+
+  std::uint64_t below(std::uint64_t bound) { return random_() % bound; }
+  [[nodiscard]] client::Instant now() { return client::Instant(1ns * groups[0].clock().steady_ns()); }
+  void start_relay(std::size_t index, const char* token = relay_token) {
+    relays[index] = std::make_unique<RelayProcess>(groups, random_(), now(), token);
+  }
+  [[nodiscard]] std::string violation() const {
+    for (std::size_t group = 0; group != 2; ++group)
+      if (!groups[group].violation().empty())
+        return fmt::format("{}: {}", group_names[group], groups[group].describe());
+    return "";
+  }
+
+  void step() {
+    if (before_step) before_step();
+    for (std::size_t group = 0; group != 2; ++group) {
+      for (std::uint32_t i = 0; i != groups[group].size(); ++i)
+        if (groups[group].wants_reopening(i)) groups[group].reopen(i);
+      if (has_load && customers_[group].in_flight() < 30 && below(8) == 0) send_transfer(group);
+      customers_[group].step();
+      while (const auto done = customers_[group].next_completion()) {
+        if (!done->result) continue;
+        ++replies[group];
+        results[group].acknowledged.insert(done->result->as<regions::Credited>()->balance());
+      }
+    }
+    for (const auto& process : relays) {
+      if (process == nullptr || now() < process->paused_until) continue;
+      for (GroupClient& client : process->clients) client.step();
+      process->relay.poll(now());
+      has_diverged |= process->count(Fault::diverged) != 0;
+    }
+    groups[0].step();
+    while (groups[1].clock().steady_ns() < groups[0].clock().steady_ns() + skew_.count()) groups[1].step();
+  }
+  bool run_until(const std::function<bool()>& holds, std::chrono::nanoseconds at_most = 60s) {
+    for (const client::Instant until = now() + at_most; now() < until && violation().empty(); step())
+      if (holds()) return true;
+    return false;
+  }
+  void run_for(std::chrono::nanoseconds duration) {
+    run_until([] { return false; }, duration);
+  }
+
+  /// If two wrong clocks may have pushed a group's time far ahead, moves all clocks past that time. The group's
+  /// deliveries would otherwise wait for up to an hour each.
+  void align_clocks() {
+    std::chrono::nanoseconds ahead = 0s;
+    for (SimulatedMembers& members : groups)
+      ahead = std::max(ahead, 1ns * (members.latest_plausible_ns() - members.clock().real_ns()));
+    if (ahead < 15s) return;
+    for (SimulatedMembers& members : groups)
+      for (std::uint32_t i = 0; i != members.size(); ++i) members.set_clock(i, ahead.count(), 0);
+  }
+
+  /// Stops the load, and waits until the first relay reports no open calls. Returns the totals of both groups.
+  Totals drain() {
+    has_load = false;
+    const auto is_quiet = [&] {
+      return std::ranges::all_of(groups, &SimulatedMembers::all_caught_up) &&
+             std::ranges::none_of(customers_, &GroupClient::in_flight);
+    };
+    run_until(is_quiet);
+    for (std::size_t group = 0; group != 2; ++group) await_timers(group);
+    run_for(20ms);  // Deferred messages reach the links.
+    const client::Instant quiet_at = now();
+    const auto is_drained = [&] {
+      if (relays.empty()) return true;
+      const Relay& relay = relays[0]->relay;
+      for (std::size_t i = 0; i != relay.directions(); ++i)
+        if (relay.status(i).complete_at < quiet_at || relay.status(i).open_calls != 0) return false;
+      return true;
+    };
+    if (!violation().empty()) return {};
+    if (!run_until(is_drained) || has_diverged) violate(invariant::links_drain, problems());
+    run_for(20ms);
+    if (!run_until(is_quiet)) violate(invariant::convergence, "some members did not apply the whole log");
+    return violation().empty() ? check_totals() : Totals{};
+  }
+
+  /// Returns the directory of a node that has the state of `disk` just before `time_ns`.
+  std::pair<MemoryDisk, ClusterId> restore(MemoryDisk disk, std::int64_t time_ns) {
+    const auto directory = must(DataDirectory::open(disk, "/node"));
+    const std::string target = scratch_ + "/restored";
+    std::filesystem::remove_all(target);
+    std::filesystem::create_directory(target);
+    REQUIRE(disk.make_directory("/scratch"));
+    const RestorePlan plan = must(RestorePlan::make(directory, time_text(time_ns), {}));
+    const auto ignore = [](const LoggedRequest&, const RequestOutcome&) {};
+    const ClusterId id = *must(restore_release(directory, program(), plan, {target, "/scratch", ignore})).cluster_id;
+    return {node_disk_from(target), id};
+  }
+  void stop_group(std::size_t group) {
+    for (std::uint32_t i = 0; i != 3; ++i)
+      if (groups[group].is_up(i)) groups[group].kill(i, SimulatedMembers::Crash::process_crash);
+  }
+  void start_group(std::size_t group) {
+    for (std::uint32_t i = 0; i != 3; ++i) groups[group].start(i);
+  }
+  /// Starts a stopped group from the state of `history` just before `time_ns`.
+  void start_restored(std::size_t group, const MemoryDisk& history, std::int64_t time_ns) {
+    const auto [disk, id] = restore(history.copy(), time_ns);
+    for (std::uint32_t i = 0; i != 3; ++i) groups[group].replace_disk(i, disk.copy());
+    groups[group].oracle() = ClusterOracle();
+    restored_ids_[group] = id.hex();
+    may_have_lost[group] = true;
+    start_group(group);
+  }
+  [[nodiscard]] MemoryDisk leader_disk(std::size_t group) {
+    return groups[group].at(*groups[group].leader()).disk().copy();
+  }
+
+  /// Replays one group alone, compares its hashes, and adds its offices to `totals`.
+  /// Returns the digests of their histories.
+  std::set<std::uint64_t> add_totals(MemoryDisk disk, Totals& totals) const {
+    std::set<std::uint64_t> digests;
+    const auto directory = must(DataDirectory::open(disk, "/node"));
+    const auto replayer =
+        must(Replayer::open(directory, program(setup_.has_transactions),
+                            directory.first().batch == 0 ? 0 : directory.last().batch, {.stop_at_mismatch = true}));
+    REQUIRE(replayer->run_through(UINT64_MAX));
+    for (std::uint64_t key = 0; key != offices; ++key) {
+      const Actor* const office = replayer->execution().host(0).find(ref<Office>(key).address());
+      if (office == nullptr) continue;
+      const StateView state(*directory.descriptor_of(office->type->id), office->arena->image());
+      for (const char* field : {"cents", "calls", "credited", "answers", "refunds", "full_links", "skips",
+                                "repeated_calls", "wrong_outcomes"})
+        totals[field] += state[field].as<std::int64_t>();
+      totals["open_calls"] += static_cast<std::int64_t>(state["open_calls"].size());
+      for (std::size_t i = 0; i != state["digests"].size(); ++i)
+        digests.insert(state[fmt::format("digests[{}]", i)].as<std::uint64_t>());
+    }
+    return digests;
+  }
+
+  /// Sends one frame, and steps until it has its result.
+  ClientResult<Reply> ask(GroupClient& client, wire::FrameKind kind, const Address& to, std::uint32_t message_type,
+                          std::span<const std::byte> payload) {
+    REQUIRE(client.send(kind, to, message_type, payload));
+    for (;; step()) {
+      client.step();
+      if (auto done = client.next_completion()) return std::move(done->result);
+    }
+  }
+
+  /// Returns the payload of a new Transfer to `office`. It is valid until the next call.
+  std::span<const std::byte> new_transfer(std::size_t group, std::uint64_t office, const char* how) {
+    const bool is_poison = how == std::string_view("poison") || how == std::string_view("forever");
+    const auto cents = is_poison ? poison_cents : static_cast<std::uint32_t>(1 + below(1000));
+    return builder_.encode<regions::Transfer>(group * offices + office, how, random_(), cents);
+  }
+
+  void send_transfer(std::size_t group, const char* how) {
+    const std::uint64_t office = below(offices);
+    REQUIRE(customers_[group].send(wire::FrameKind::request, ref<Office>(office).address(),
+                                   message_id<regions::Transfer>, new_transfer(group, office, how)));
+  }
+
+ private:
+  const std::string scratch_ = must(make_temporary_directory("lockstep-test"));
+  std::shared_ptr<ClientAccess> access_;
+
+ public:
+  std::deque<SimulatedMembers> groups;
+  std::vector<std::unique_ptr<RelayProcess>> relays;  ///< Null while a relay is down.
+  bool has_load = true;
+  bool has_diverged = false;  ///< A relay has reported that.
+  std::uint64_t replies[2] = {};
+  Results results[2];
+  bool may_have_lost[2] = {};  ///< The group has reported a possible loss of acknowledged writes, or was restored.
+  bool checks_totals = true;
+  std::function<void()> before_step;
+
+ private:
+  void violate(std::string_view invariant, std::string text) {
+    groups[0].oracle().report_violation(invariant, std::move(text));
+  }
+
+  [[nodiscard]] std::string problems() const {
+    std::string text = has_diverged ? "a relay has reported a divergence" : "";
+    for (std::size_t i = 0; i != relays[0]->relay.directions(); ++i) {
+      const DirectionStatus& status = relays[0]->relay.status(i);
+      text += fmt::format("\n{} to {}: {} open calls; {}", status.from, status.to, status.open_calls, status.problem);
+    }
+    return text;
+  }
+
+  void send_transfer(std::size_t group) {
+    const char* how = setup_.payments[below(setup_.payments.size())];
+    if (how == std::string_view("link")) how = below(50) == 0 ? "mars" : group_names[below(8) == 0 ? group : 1 - group];
+    send_transfer(group, how);
+  }
+
+  void await_timers(std::size_t group) {
+    GroupClient client(groups[group], "", 0);
+    const client::Instant until = now() + 60s;
+    for (std::uint64_t office = 0; office != offices && violation().empty();) {
+      const auto reply = ask(client, wire::FrameKind::query, ref<Office>(office).address(),
+                             message_id<regions::GetTotal>, builder_.encode<regions::GetTotal>());
+      if (reply && reply->as<regions::Balance>()->cents() == 0) {
+        ++office;
+      } else if (now() < until) {
+        run_for(10ms);
+      } else {
+        groups[group].oracle().report_violation(reply ? invariant::sessions_end : invariant::convergence,
+                                                reply ? "a timer has not fired" : "a query got no reply");
+      }
+    }
+  }
+
+  Totals check_totals() {
+    Totals totals;
+    for (std::size_t group = 0; group != 2; ++group) {
+      const std::set<std::uint64_t> history = add_totals(leader_disk(group), totals);
+      ClusterOracle& oracle = groups[group].oracle();
+      if (!std::ranges::includes(history, results[group].held))
+        oracle.report_violation(invariant::results_are_final, "an event of a held stream was undone");
+      if (!may_have_lost[group] && oracle.loss_reports() == 0 &&
+          !std::ranges::includes(history, results[group].acknowledged))
+        oracle.report_violation(invariant::results_are_final,
+                                "a reply or an event was undone, and no node has reported a loss");
+    }
+    const bool is_valid = totals["cents"] == 0 && totals["open_calls"] == 0 &&
+                          totals["credited"] == totals["answers"] &&
+                          totals["calls"] == totals["answers"] + totals["refunds"] && totals["repeated_calls"] == 0 &&
+                          totals["wrong_outcomes"] == 0;
+    if (!is_valid && checks_totals) violate(invariant::calls_run_once, text_of(totals));
+    return totals;
+  }
+
+  Setup setup_;
+  std::mt19937_64 random_;
+  std::chrono::nanoseconds skew_;
+  std::string restored_ids_[2];  // The cluster ID of each group that has been restored.
+  std::deque<GroupClient> customers_;
+  MessageBuilder builder_{1024};
+};
+
+}  // namespace lockstep::linked_groups

@@ -89,27 +89,39 @@ class Partition:
             self.send([rejected(oldest - 1, f"offsets {self.next_offset} to {oldest - 1} were deleted from Kafka")])
 
 
+def is_cooperative(properties):
+    """Returns true if a rebalance adds and removes single partitions, instead of replacing the assignment."""
+    strategy = properties.get("partition.assignment.strategy", "")
+    return "cooperative" in strategy or properties.get("group.protocol") == "consumer"
+
+
 def consume(client, options):
+    required = {"bootstrap.servers": options.brokers, "auto.offset.reset": "error", "enable.partition.eof": False}
+    properties = {"group.id": "accounts"} | dict(options.properties) | required
     partitions = {}
     batches = collections.defaultdict(list)
 
     def on_assign(consumer, assigned):
-        batches.clear()  # Kafka delivers these records again.
         for each in assigned:
-            partition = partitions[each.partition] = Partition(client, each.topic, each.partition)
+            # Kafka delivers these records again. It does not repeat those of a partition that the consumer has kept.
+            batches.pop((each.topic, each.partition), None)
+            partition = partitions[each.topic, each.partition] = Partition(client, each.topic, each.partition)
             if options.accept_loss:
                 oldest, _ = consumer.get_watermark_offsets(each)
                 partition.skip_to(oldest)
             each.offset = partition.next_offset
             logging.info("reading %s from offset %d", partition.name, each.offset)
-        consumer.assign(assigned)
+        if is_cooperative(properties):
+            consumer.incremental_assign(assigned)
+        else:
+            consumer.assign(assigned)
 
     def take(message):
         error = message.error()
         if not error:
-            batches[message.partition()].append(parse(message.offset(), message.value()))
+            batches[message.topic(), message.partition()].append(parse(message.offset(), message.value()))
         elif error.code() == KafkaError._AUTO_OFFSET_RESET:
-            partition = partitions[message.partition()]
+            partition = partitions[message.topic(), message.partition()]
             sys.exit(
                 f"error: Kafka has no offset {partition.next_offset} in {partition.name}; if retention has deleted "
                 "the records, pass --accept-loss to continue without them"
@@ -117,8 +129,7 @@ def consume(client, options):
         elif error.code() != KafkaError._MAX_POLL_EXCEEDED:  # After that error, the consumer rejoins its group.
             raise KafkaException(error)
 
-    required = {"bootstrap.servers": options.brokers, "auto.offset.reset": "error"}
-    with contextlib.closing(Consumer({"group.id": "accounts"} | dict(options.properties) | required)) as consumer:
+    with contextlib.closing(Consumer(properties)) as consumer:
         consumer.subscribe([options.topic], on_assign=on_assign)
         while True:
             for count in range(BATCH_RECORDS):
@@ -126,8 +137,8 @@ def consume(client, options):
                 if message is None:
                     break
                 take(message)
-            for number, records in batches.items():
-                partitions[number].apply(records)
+            for key, records in batches.items():
+                partitions[key].apply(records)
             batches.clear()
 
 

@@ -1,17 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the Kafka example on one node, with bad records, kills, a full stream, lost offsets and a restore."""
 
+import importlib
 import shutil
 from decimal import Decimal
 from random import Random
+from unittest.mock import Mock
 
 import pytest
-from confluent_kafka import KafkaError
+from confluent_kafka import KafkaError, TopicPartition
 
 from client_packages import lockstep
 from kafka_example import Pipeline, actor, bad_values, largest_amount
 from node import free_ports, run
-from programs import accounts
+from programs import accounts, root
 from support import serve
 
 
@@ -56,6 +58,32 @@ def test_rejected_records_and_offset_gaps_do_not_block_a_partition(pipeline):
     pipeline.check(*workers)
     for each in workers:
         each.stop()
+
+
+def test_consumer_accepts_cooperative_rebalancing_and_end_of_partition_events(pipeline):
+    pipeline.write_random(Random(1), 20)
+    properties = "-Xpartition.assignment.strategy=cooperative-sticky", "-Xenable.partition.eof=true"
+    pipeline.check(pipeline.start_consumer(*properties, group="first"), pipeline.start_producer())
+
+
+@pytest.mark.parametrize("added", [("in", 1), ("other", 0)])
+def test_a_new_assignment_keeps_the_batch_of_another_partition(pipeline, monkeypatch, added):
+    def polls():
+        on_assign = kafka.subscribe.call_args.kwargs["on_assign"]
+        on_assign(kafka, [TopicPartition("in", 0)])
+        fields = {"error": None, "topic": "in", "partition": 0, "offset": 0, "value": b"", "timestamp": (1, 1)}
+        yield Mock(**{f"{name}.return_value": value for name, value in fields.items()})
+        on_assign(kafka, [TopicPartition(*added)])
+        yield None
+
+    monkeypatch.syspath_prepend(f"{root}/examples/kafka")
+    consumer = importlib.import_module("consumer")
+    kafka = Mock(poll=Mock(side_effect=polls()))
+    monkeypatch.setattr(consumer, "Consumer", lambda _: kafka)
+    options = Mock(properties={"partition.assignment.strategy": "cooperative-sticky"}, accept_loss=False)
+    with pytest.raises(StopIteration):
+        consumer.consume(pipeline.client, options)
+    assert pipeline.offsets() == [1, 0, 0, 0]
 
 
 def test_kills_and_a_full_stream_lose_nothing(node, address, pipeline):

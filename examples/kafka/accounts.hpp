@@ -29,6 +29,11 @@ struct TopicPartition {
   auto operator<=>(const TopicPartition&) const = default;
 };
 
+struct Progress {
+  std::uint64_t next = 0;         ///< The offset from which to continue.
+  std::uint64_t fingerprint = 0;  ///< Identifies the last record, so that the consumer can detect a replaced topic.
+};
+
 struct Ledger {
   static constexpr auto name = "accounts.Ledger";
   static constexpr bool queries_initial_state = true;
@@ -41,14 +46,14 @@ struct Ledger {
   static constexpr std::uint64_t max_event_bytes = 1024;
 
   lockstep::Map<std::uint64_t, Money> balances;
-  lockstep::Map<TopicPartition, std::uint64_t> next_offsets;
+  lockstep::Map<TopicPartition, Progress> partitions;
   lockstep::HeldStream<1U << 20U, Posted, Rejected> events;
 
   /// Applies the records that are new, until the stream is full. Replies with the offset from which to continue.
   void on(const Apply& m, lockstep::Context& cx) {
     if (!is_worker(cx.principal())) return cx.refuse<Refused>(Reason::NotWorker);
-    std::uint64_t& next = next_offsets[{m.topic()->string_view(), m.partition()}];
-    if (m.start() > next) return cx.reply<Offset>(next);  // Earlier records are missing.
+    auto& [next, fingerprint] = partitions[{m.topic()->string_view(), m.partition()}];
+    if (m.start() > next) return cx.reply<Offset>(next, fingerprint);  // Earlier records are missing.
     for (const Record* record : *m.records()) {
       if (record->offset() < next) continue;
       if (!events.has_room(max_event_bytes)) break;
@@ -58,8 +63,9 @@ struct Ledger {
         return;
       }
       next = record->offset() + 1;
+      fingerprint = record->fingerprint();
     }
-    cx.reply<Offset>(next);
+    cx.reply<Offset>(next, fingerprint);
   }
 
   /// Drops the events up to a position. Replies with the number of events after that position.
@@ -76,7 +82,8 @@ struct Ledger {
   }
 
   void on(const GetOffset& m, lockstep::Query& q) const {
-    q.reply<Offset>(next_offsets.get({m.topic()->string_view(), m.partition()}, 0));
+    const Progress progress = partitions.get({m.topic()->string_view(), m.partition()}, Progress{});
+    q.reply<Offset>(progress.next, progress.fingerprint);
   }
 
   void on(const GetBalance& m, lockstep::Query& q) const { q.reply<Balance>(balances.get(m.account(), Money{})); }

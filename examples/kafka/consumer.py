@@ -4,18 +4,20 @@
 
 import collections
 import contextlib
+import hashlib
 import json
 import logging
 import sys
 import time
 
 import lockstep
-from confluent_kafka import Consumer, KafkaError, KafkaException
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 import worker
 
 BATCH_RECORDS = 500
 MAX_VALUE_BYTES = 1024
+CHECK_INTERVAL_S = 5
 
 
 def rejected(offset, error):
@@ -37,6 +39,28 @@ def parse(offset, value):
     return {"offset": offset, "entry": entry}
 
 
+def fingerprint(message):
+    """Returns a 64-bit hash of a Kafka record's timestamp, key and value."""
+    _, timestamp = message.timestamp()
+    text = repr((timestamp, message.key(), message.value()))
+    return int.from_bytes(hashlib.sha256(text.encode()).digest()[:8])
+
+
+def read_record(reader, position):
+    """Returns the record at a TopicPartition's offset, or None if Kafka has none there. Waits through an outage."""
+    reader.assign([position])
+    message = None
+    while message is None:
+        message = reader.poll(1)
+    reader.unassign()
+    error = message.error()
+    if not error:
+        return message if message.offset() == position.offset else None
+    if error.code() in (KafkaError._AUTO_OFFSET_RESET, KafkaError._PARTITION_EOF):
+        return None
+    raise KafkaException(error)
+
+
 def is_caused_by_record(error):
     """Returns false for an error that would also hit valid records, such as a full arena or a revoked token."""
     return error.code in ("malformed", "invalid_field", "too_large", "refused") or error.trap in (
@@ -53,6 +77,24 @@ class Partition:
         self.client, self.name = client, f"{topic}[{number}]"
         self.fields = {"topic": topic, "partition": number}
         self.next_offset = int(worker.call(client.query, "accounts.GetOffset", self.fields).body["next"])
+        self.check_at = 0
+
+    def check_history(self, reader):
+        """Exits if Kafka has another record in place of the last applied one. Does nothing after a recent check."""
+        if time.monotonic() < self.check_at:
+            return
+        stored = worker.call(self.client.query, "accounts.GetOffset", self.fields).body
+        offset, expected = int(stored["next"]) - 1, int(stored["fingerprint"])
+        if expected:
+            message = read_record(reader, TopicPartition(offset=offset, **self.fields))
+            if message is None:
+                logging.warning("cannot check whether %s was created again: record %d is gone", self.name, offset)
+            elif fingerprint(message) != expected:
+                sys.exit(
+                    f"error: offset {offset} of {self.name} is not the record that was applied, so the topic was "
+                    "created again or truncated; copy the new records to a topic with a new name, and consume that"
+                )
+        self.check_at = time.monotonic() + CHECK_INTERVAL_S
 
     def apply(self, records):
         """Applies the records. If one of them fails the request, finds it by bisection and has it rejected."""
@@ -62,7 +104,8 @@ class Partition:
             if not is_caused_by_record(error):
                 raise
             if len(records) == 1:
-                self.send([rejected(records[0]["offset"], worker.describe(error))])
+                rejection = rejected(records[0]["offset"], worker.describe(error))
+                self.send([rejection | {"fingerprint": records[0]["fingerprint"]}])
             else:
                 middle = len(records) // 2
                 self.apply(records[:middle])
@@ -106,6 +149,7 @@ def consume(client, options):
             # Kafka delivers these records again. It does not repeat those of a partition that the consumer has kept.
             batches.pop((each.topic, each.partition), None)
             partition = partitions[each.topic, each.partition] = Partition(client, each.topic, each.partition)
+            partition.check_history(reader)
             if options.accept_loss:
                 oldest, _ = consumer.get_watermark_offsets(each)
                 partition.skip_to(oldest)
@@ -119,7 +163,8 @@ def consume(client, options):
     def take(message):
         error = message.error()
         if not error:
-            batches[message.topic(), message.partition()].append(parse(message.offset(), message.value()))
+            record = parse(message.offset(), message.value()) | {"fingerprint": fingerprint(message)}
+            batches[message.topic(), message.partition()].append(record)
         elif error.code() == KafkaError._AUTO_OFFSET_RESET:
             partition = partitions[message.topic(), message.partition()]
             sys.exit(
@@ -129,7 +174,9 @@ def consume(client, options):
         elif error.code() != KafkaError._MAX_POLL_EXCEEDED:  # After that error, the consumer rejoins its group.
             raise KafkaException(error)
 
-    with contextlib.closing(Consumer(properties)) as consumer:
+    # The reader fetches single records for check_history(). It does not join the group.
+    reading = properties | {"enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
+    with contextlib.closing(Consumer(reading)) as reader, contextlib.closing(Consumer(properties)) as consumer:
         consumer.subscribe([options.topic], on_assign=on_assign)
         while True:
             for count in range(BATCH_RECORDS):
@@ -138,6 +185,7 @@ def consume(client, options):
                     break
                 take(message)
             for key, records in batches.items():
+                partitions[key].check_history(reader)
                 partitions[key].apply(records)
             batches.clear()
 

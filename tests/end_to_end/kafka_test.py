@@ -12,7 +12,7 @@ from confluent_kafka import KafkaError, TopicPartition
 
 from client_packages import lockstep
 from kafka_example import Pipeline, actor, bad_values, largest_amount
-from node import free_ports, run
+from node import free_ports, run, wait_until
 from programs import accounts, root
 from support import serve
 
@@ -126,6 +126,33 @@ def test_records_lost_to_retention_stop_the_consumer(pipeline):
 
     pipeline.expected[0][:oldest] = [(oldest - 1, f"offsets 0 to {oldest - 1} were deleted")]
     pipeline.check(pipeline.start_consumer("--accept-loss", group="second"), pipeline.start_producer())
+
+
+def test_a_topic_that_was_created_again_stops_the_consumer(pipeline):
+    pipeline.write_entry(0, Decimal(1))
+    pipeline.write_entry(0, Decimal(0))  # A refused record has a fingerprint too.
+    pipeline.flush()
+    with pipeline.start_consumer(group="first") as consumer:
+        consumer.wait("the records are applied", lambda: pipeline.offsets() == pipeline.ends)
+    with Pipeline(pipeline.urls) as recreated:
+        for amount in 1, 0, 1:
+            recreated.write_entry(0, Decimal(amount))
+        recreated.flush()
+        consumer = recreated.start_consumer("--accept-loss", group="first")
+        wait_until("the consumer reaches the partition", lambda: "in[0]" in consumer.log_text())
+        assert "offset 1 of in[0] is not the record that was applied" in consumer.log_text()
+        consumer.finish(1)
+    assert pipeline.offsets() == pipeline.ends
+
+
+def test_consumer_continues_if_the_last_applied_record_is_gone(pipeline):
+    pipeline.write_gap(0)
+    pipeline.write_entry(0, Decimal(1))
+    pipeline.flush()
+    pipeline.client.request(*actor, "accounts.Apply", {"topic": "in", "records": [{"offset": 0, "fingerprint": 1}]})
+    consumer = pipeline.start_consumer(group="first")
+    consumer.wait("the record is applied", lambda: pipeline.offsets() == pipeline.ends)
+    assert "cannot check whether in[0] was created again" in consumer.log_text()
 
 
 def test_restore_skips_no_record_and_no_event(node, address, pipeline):

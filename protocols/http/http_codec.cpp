@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <charconv>
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -228,6 +229,24 @@ Checked<bool> read_staleness(const Request& request, bool is_query) {
                 "Lockstep-Read");
 }
 
+/// Rejects a request whose Lockstep-Cluster header is not `own_tag`. No error reveals that tag, because the client is
+/// not authenticated yet.
+Checked<void> check_cluster(const Request& request, std::uint64_t own_tag) {
+  constexpr std::size_t tag_digits = 16;
+  const std::string_view text = request[Header::cluster];
+  const char* const end = text.data() + text.size();
+  std::uint64_t expected_tag = 0;
+  const auto parsed = std::from_chars(text.data(), end, expected_tag, 16);
+  if (text.size() != tag_digits || parsed.ptr != end)
+    return reject(problems::invalid_header, "Lockstep-Cluster must be the value of 'cluster' from GET /v1",
+                  "Lockstep-Cluster");
+  if (own_tag == 0) return reject(problems::unavailable, "this node has not joined a cluster yet; try another member");
+  if (expected_tag == own_tag) return {};
+  return reject(problems::wrong_cluster,
+                "this node is not in the cluster that the client first reached; check the client's addresses, or "
+                "create a new client if the cluster was restored");
+}
+
 std::string preflight_headers(const Request& request) {
   if (!request.has(Header::origin)) return "Allow: GET, HEAD, POST\r\n";
   return fmt::format(
@@ -269,6 +288,7 @@ HttpCodec::HttpCodec(const CodecContext& context, Options options)
       outbox_(context.outbox),
       authenticator_(context.authenticator),
       metrics_(context.metrics),
+      limits_(context.limits),
       options_(std::move(options)),
       router_(context.application),
       bodies_(context.application.message_types(), intake_.max_payload_bytes()),
@@ -325,6 +345,8 @@ Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) 
     exchange.respond(outbox_.open(connection), "204 No Content", "", preflight_headers(exchange.request));
     return {};
   }
+  // Check the cluster first. Another cluster may reject the token, and a client does not retry after that error.
+  if (exchange.request.has(Header::cluster)) LOCKSTEP_TRY(check_cluster(exchange.request, limits_.cluster_tag));
   LOCKSTEP_TRY(authenticate(connection));
   if (exchange.lookup == nullptr) {
     const Checked<void> served = serve_resource(connection, arrival_ns);
@@ -462,7 +484,10 @@ std::string HttpCodec::describe_node() const {
   for (const MemberAddresses& member : intake_.members())
     if (!member.http.empty()) members.push_back(member.http);
   const std::string leader = leader_url();
+  nlohmann::json cluster;
+  if (limits_.cluster_tag != 0) cluster = fmt::format("{:016x}", limits_.cluster_tag);
   return json_object_text({{"release", intake_.release()},
+                           {"cluster", cluster},
                            {"idempotency_window_ms", options_.idempotency_window_ms},
                            {"leader", leader.empty() ? nlohmann::json() : nlohmann::json(leader)},
                            {"members", members}});

@@ -88,6 +88,7 @@ class HttpCodec final : public Codec {
   Outbox& outbox_;
   Authenticator& authenticator_;
   PerimeterMetrics& metrics_;
+  const CodecLimits& limits_;  ///< A reference, because a new member learns its cluster tag later.
   Options options_;
   Router router_;
   MessageBodies bodies_;

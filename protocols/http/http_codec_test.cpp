@@ -51,6 +51,32 @@ TEST_CASE("pipelined requests are answered in order, however they are fragmented
   }
 }
 
+TEST_CASE("a node runs nothing that is meant for another cluster") {
+  HttpFixture node(nullptr, 0xab);
+  CHECK(node.ask(http_request("GET /v1")).contains(R"("cluster":"00000000000000ab")"));
+  const std::string other = "Lockstep-Cluster: 00000000000000ac\r\n";
+  for (const std::string& request :
+       {rank(1, other), rank(1, other + "Idempotency-Key: a\r\n"), rank(1, other + "Authorization: wrong\r\n"),
+        http_request("GET /v1", "", other), http_request("GET /v1/Canvas/1/Search", "", other),
+        http_request("GET /v1/Canvas/1/streams/drawings", "", other)}) {
+    const std::string output = node.ask(request);
+    CHECK(statuses(output) == "421");
+    CHECK(output.contains(R"("code":"wrong_cluster")"));
+    CHECK(output.contains(R"("executed":"no")"));
+  }
+  for (const std::string tag : {"", "ab", "0000000000000abx"})
+    CHECK(statuses(node.ask(rank(1, "Lockstep-Cluster: " + tag + "\r\n"))) == "400");
+  CHECK(node.stamped() == 0);
+  CHECK(statuses(node.ask(rank(1, "Lockstep-Cluster: 00000000000000ab\r\n") + rank(2))) == "200 200");
+}
+
+TEST_CASE("a node that does not know its cluster is unavailable to a client that names one") {
+  HttpFixture node;
+  CHECK(node.ask(http_request("GET /v1")).contains(R"("cluster":null)"));
+  CHECK(statuses(node.ask(rank(1, "Lockstep-Cluster: 00000000000000ab\r\n"))) == "503");
+  CHECK(node.stamped() == 0);
+}
+
 TEST_CASE("an invalid request names its fault and is not journaled") {
   HttpFixture node;
   const std::string search = "GET /v1/Canvas/1/Search";

@@ -119,8 +119,9 @@ constexpr std::string_view common_parts = R"json({
 "security": [{}, {"token": []}],
 "paths": {"/v1": {"get": {"operationId": "node", "summary": "Describe the node and its cluster", "responses": {
   "200": {"description": "The node and the members that it knows.", "content": {"application/json": {"schema": {
-    "type": "object", "required": ["release", "idempotency_window_ms", "leader", "members"], "properties": {
+    "type": "object", "required": ["release", "cluster", "idempotency_window_ms", "leader", "members"], "properties": {
       "release": {"type": "integer"},
+      "cluster": {"type": ["string", "null"], "description": "The cluster's tag. Null until a new member has joined."},
       "idempotency_window_ms": {"type": "integer"},
       "leader": {"type": ["string", "null"]},
       "members": {"type": "array", "items": {"type": "string"}}}}}}},
@@ -135,6 +136,8 @@ constexpr std::string_view common_parts = R"json({
       "description": "The value stale lets any member reply from its own state."},
     "redirect": {"name": "Lockstep-Redirect", "in": "header", "schema": {"type": "string", "enum": ["no"]},
       "description": "Makes a follower respond with status 503 instead of 307."},
+    "cluster": {"name": "Lockstep-Cluster", "in": "header", "schema": {"type": "string", "pattern": "^[0-9a-f]{16}$"},
+      "description": "The cluster's tag from GET /v1. A node of another cluster responds with status 421."},
     "from": {"name": "from", "in": "query", "schema": {"type": "string", "default": "end"},
       "description": "A stream position, oldest or end."},
     "resume": {"name": "Last-Event-ID", "in": "header", "schema": {"type": "string"},
@@ -191,6 +194,7 @@ Json operation(const ActorType& actor, std::string_view verb, std::string_view n
                                 {"description", fmt::format("The actor's key: {}.", actor.keys.describe())},
                                 {"schema", key}});
   for (const std::string& parameter : parameters) made["parameters"].push_back(component("parameters/" + parameter));
+  made["parameters"].push_back(component("parameters/cluster"));
   return made;
 }
 

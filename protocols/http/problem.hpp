@@ -35,6 +35,7 @@ inline constexpr ProblemKind wrong_method{"405 Method Not Allowed", "method_not_
 inline constexpr ProblemKind refused{"409 Conflict", "refused", WireError::trapped};
 inline constexpr ProblemKind reply_lost{"410 Gone", "reply_lost", WireError::reply_lost, "yes"};
 inline constexpr ProblemKind too_large{"413 Content Too Large", "too_large", WireError::too_large};
+inline constexpr ProblemKind wrong_cluster{"421 Misdirected Request", "wrong_cluster", WireError::wrong_cluster};
 inline constexpr ProblemKind key_mismatch{"422 Unprocessable Content", "idempotency_mismatch", WireError::stale};
 inline constexpr ProblemKind quarantined{"422 Unprocessable Content", "quarantined", WireError::quarantined};
 inline constexpr ProblemKind keys_full{"429 Too Many Requests", "idempotency_full", WireError::window};

@@ -27,12 +27,13 @@ enum class Header : std::uint8_t {
   last_event_id,
   read,
   redirect,
+  cluster,
   expect,
   transfer_encoding,
 };
 inline constexpr auto header_names = std::to_array<std::string_view>(
     {"Host", "Origin", "Sec-Fetch-Site", "Access-Control-Request-Headers", "Authorization", "Idempotency-Key",
-     "Last-Event-ID", "Lockstep-Read", "Lockstep-Redirect", "Expect", "Transfer-Encoding"});
+     "Last-Event-ID", "Lockstep-Read", "Lockstep-Redirect", "Lockstep-Cluster", "Expect", "Transfer-Encoding"});
 
 struct Request {
   Method method = Method::other;

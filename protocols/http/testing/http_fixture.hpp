@@ -4,6 +4,7 @@
 /// A test fixture in which the client I/O layer serves the Canvas test actor over HTTP and echoes every message. The
 /// unit tests and the fuzzer share it.
 
+#include <cstdint>
 #include <string>
 #include <string_view>
 
@@ -22,7 +23,8 @@ inline std::string http_request(const std::string& line, const std::string& body
 }
 
 struct HttpFixture : PerimeterFixture {
-  explicit HttpFixture(Leadership* leadership = nullptr) : PerimeterFixture(http_options(leadership)) {
+  explicit HttpFixture(Leadership* leadership = nullptr, std::uint64_t cluster_tag = 0)
+      : PerimeterFixture(http_options(leadership, cluster_tag)) {
     auto codec = std::make_unique<http::HttpCodec>(
         perimeter.codec_context(),
         http::HttpCodec::Options{
@@ -66,11 +68,12 @@ struct HttpFixture : PerimeterFixture {
   }
 
  private:
-  static Options http_options(Leadership* leadership) {
+  static Options http_options(Leadership* leadership, std::uint64_t cluster_tag) {
     Options made{.leadership = leadership, .application = &application<drawing::Canvas>()};
     made.pool.max_batch_bytes = 8192;
     made.perimeter.max_payload_bytes = 2048;
     made.perimeter.max_connections = 64;
+    made.perimeter.codec.cluster_tag = cluster_tag;
     return made;
   }
 

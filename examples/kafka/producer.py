@@ -32,7 +32,7 @@ def produce(client, options):
 def copy_events(client, producer, topic):
     """Copies from the oldest event until the stream reports a gap or a reset. Returns the position of that notice.
 
-    The usual causes are another producer that has released events, and a restore."""
+    The usual cause is another producer that has released events."""
     errors = []
 
     def on_delivery(error, _):

@@ -43,6 +43,8 @@ def main():
         except (OSError, http.client.HTTPException, lockstep.Unavailable, lockstep.OutcomeUnknown) as error:
             print(f"retrying from the oldest pending charge: {error}", file=sys.stderr)
             time.sleep(1)
+        except lockstep.RequestFailed as error:  # For example, the token was revoked or the cluster was restored.
+            sys.exit(f"error: {error}")
 
 
 if __name__ == "__main__":

@@ -35,12 +35,13 @@ def notice(kind, position):
 
 class Member(ThreadingHTTPServer):
     """A fake cluster member. Sends the scripted responses in order, and then repeats the last one. After a response
-    that ends with `hang`, the connection stays open."""
+    that ends with `hang`, the connection stays open. The member moves to `next_cluster` with its first response."""
 
-    def __init__(self, *script, window_ms=300_000, members=()):
+    def __init__(self, *script, window_ms=300_000, members=(), next_cluster=None, **description):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url, self.script, self.keys, self.starts = f"http://127.0.0.1:{self.server_port}", script, [], []
-        self.description = json.dumps({"idempotency_window_ms": window_ms, "members": members})
+        self.description = {"idempotency_window_ms": window_ms, "members": members} | description
+        self.next_cluster = next_cluster
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def handle_error(self, *_):
@@ -50,12 +51,17 @@ class Member(ThreadingHTTPServer):
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         member = self.server
-        if self.path == "/v1":
-            return self.wfile.write((stream + member.description).encode())
         self.rfile.read(int(self.headers["Content-Length"] or 0))
+        cluster = member.description.get("cluster")
+        if cluster and self.headers.get("Lockstep-Cluster", cluster) != cluster:
+            return self.wfile.write(error(421, "wrong_cluster").encode())
+        if self.path == "/v1":
+            return self.wfile.write((stream + json.dumps(member.description)).encode())
         response = member.script[min(len(member.keys), len(member.script) - 1)]
         member.keys.append(self.headers["Idempotency-Key"])
         member.starts.append(self.path.partition("?from=")[2])
+        if member.next_cluster:
+            member.description["cluster"] = member.next_cluster
         if response == late_disconnect:
             return time.sleep(0.3)
         self.wfile.write(response.removesuffix(hang).encode())
@@ -137,6 +143,43 @@ def test_client_finds_other_members(call):
     assert call(Member(disconnect, members=[closed_port, leader.url]).url) == ["done"]
 
 
+@pytest.mark.parametrize("discover", [True, False])
+def test_client_skips_another_cluster(call, discover):
+    for method, response in ("request", ok), ("query", ok), ("subscribe", stream + event("done") + hang):
+        own, other = Member(disconnect, response, cluster="a"), Member(response, cluster="b")
+        assert call([own.url, other.url], method, count=1, discover=discover) == ["done"]
+        assert not other.keys
+
+
+def test_client_fails_if_only_another_cluster_responds(call):
+    def restored(first):
+        return Member(first, error(403, "forbidden"), cluster="a", next_cluster="b").url
+
+    assert call([restored(error(503, "unavailable")), Member(ok, cluster="b").url]) == ["wrong_cluster"]
+    assert call(restored(disconnect)) == ["OutcomeUnknown"]
+    assert call(restored(stream + event("a")), "subscribe") == ["a", "wrong_cluster"]
+    assert call([restored(stream + event("a")), closed_port], "subscribe", timeout=0.05) == ["a", "wrong_cluster"]
+
+
+def test_client_skips_a_node_that_has_no_cluster_yet(call):
+    joining = Member(ok, cluster=None)
+    assert call([joining.url, Member(ok, cluster="a").url]) == ["done"]
+    assert not joining.keys
+
+
+def test_client_uses_a_cluster_of_mixed_versions(call):
+    assert call([Member(disconnect, cluster="a").url, Member(ok).url]) == ["done"]
+    assert call([Member(disconnect).url, Member(ok, cluster="a").url]) == ["done"]
+
+
+def test_client_forgets_a_member_that_left_the_cluster(call):
+    removed = Member(ok)
+    first = Member(disconnect, ok, members=[removed.url])
+    second = Member(disconnect, members=[first.url], leader=first.url)
+    assert call([first.url, second.url]) == ["done"]
+    assert not removed.keys
+
+
 def test_retries_end_within_the_window(call):
     member = Member(late_disconnect, ok, window_ms=400)
     assert call(member.url) == ["OutcomeUnknown"] and len(member.keys) == 1
@@ -205,6 +248,23 @@ def test_real_node(work, call):
         assert call(url, "query", "bank.GetBalance", token=token, fields=account) == [deposit]
         items = call(url, "subscribe", "postings", token=token, start="1-1-1", count=2)
         assert items == ["reset", deposit | {"balance": "5"}], items
+
+
+def test_python_client_survives_a_restart_but_not_a_restore(work):
+    def deposit(client):
+        return client.request("Branch", 1, "Deposit", {"account": 1, "amount": 1}).body["amount"]
+
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    client = lockstep.Client(f"http://{address}")
+    for balance in "12":
+        node = serve(bank, f"{work}/data", "--http", address)
+        assert deposit(client) == balance
+        node.stop()
+    run(bank, "restore", f"{work}/data", "--data", f"{work}/restored")
+    with serve(bank, f"{work}/restored", "--http", address):
+        with pytest.raises(lockstep.RequestFailed, match="wrong_cluster.*create a new client"):
+            deposit(client)
+        assert deposit(lockstep.Client(f"http://{address}")) == "3"
 
 
 def test_python_client_across_fork(work):

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, Self
 from urllib.parse import quote
 
-from ._errors import ATTEMPT_ERRORS, OutcomeUnknown, RequestFailed, Unavailable, is_final
+from ._errors import ATTEMPT_ERRORS, OutcomeUnknown, RequestFailed, Unavailable
 from ._members import Members, retry_pause, seq_of
 from ._subscription import Subscription
 
@@ -31,7 +31,7 @@ class Reply(_TypeAndBody):
 
 class Client:
     """A client of one node or cluster. Safe to share between threads, and across fork(). It connects on first use.
-    Times are in seconds.
+    It stays with the cluster that it first reaches, so create a new client after a restore. Times are in seconds.
 
     urls             The URL of one or more members, as a list or separated by commas.
     token            A bearer token, or a function that returns the current token. Sending it to a non-loopback
@@ -169,7 +169,7 @@ class _Call:
                 return self._attempt(url, min(left, silence_timeout))
             except ATTEMPT_ERRORS as error:
                 reason = f"{url}{self._path}: {error}"
-                if isinstance(error, RequestFailed) and is_final(error):
+                if isinstance(error, RequestFailed) and self._members.is_final(url, error):
                     # This attempt was rejected, but an earlier attempt may still have executed.
                     is_outcome = error.executed == "yes" or error.trap or error.code == "refused"
                     if error.code == "pending" or (self._in_doubt and not is_outcome):
@@ -181,7 +181,7 @@ class _Call:
                     silence_timeout *= 1.5  # Wait longer next time, in case the handler is just slow.
                 self._members.fail_over(url, error)
             time.sleep(retry_pause(time.monotonic() - started))
-        reason = f"no reply within {timeout:g} s; last error: {reason}"
+        reason = f"no reply within {timeout:g} s; last error: {reason}{self._members.timeout_advice()}"
         raise OutcomeUnknown(reason, self._key) if self._in_doubt else Unavailable(reason)
 
     def _attempt(self, url: str, timeout: float) -> Reply:

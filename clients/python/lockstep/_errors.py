@@ -68,10 +68,5 @@ class RequestFailed(Error):
 ATTEMPT_ERRORS = (RequestFailed, OSError, http.client.HTTPException, ValueError)
 
 
-def is_final(error: BaseException) -> bool:
-    """Returns true if neither waiting nor trying another member can help."""
-    return (
-        isinstance(error, RequestFailed)
-        and error.status not in (429, 502, 503, 504)
-        and error.code not in ("not_leader", "unavailable", "interrupted")
-    )
+def is_wrong_cluster(error: BaseException) -> bool:
+    return isinstance(error, RequestFailed) and error.code == "wrong_cluster"

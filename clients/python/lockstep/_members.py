@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 from urllib.parse import urlsplit
 
-from ._errors import RequestFailed
+from ._errors import RequestFailed, is_wrong_cluster
 
 _REFRESH_INTERVAL_S = 10
 
@@ -78,6 +78,8 @@ class Members:
         self._token, self._discover = token, discover
         self._lock = threading.Lock()
         self._urls = self._seeds
+        self._cluster: str | None = None  # The tag of the cluster that the client first reached.
+        self._foreign: set[str] = set()  # The URLs at which another cluster has responded since the last refresh.
         self._idle: list[http.client.HTTPConnection] = []  # Connections to `current`.
         self._refresh_at = -math.inf
         self.current = self._seeds[0]
@@ -125,6 +127,8 @@ class Members:
     ) -> http.client.HTTPResponse:
         """Returns the response, or raises RequestFailed unless its status is 200."""
         headers = headers | {"Lockstep-Redirect": "no"}
+        if self._cluster:
+            headers["Lockstep-Cluster"] = self._cluster
         if token := self._token() if callable(self._token) else self._token:
             headers["Authorization"] = f"Bearer {token.strip()}"
         connection.request(method, urlsplit(url)._replace(scheme="", netloc="").geturl(), body, headers)
@@ -135,9 +139,28 @@ class Members:
             raise error
         return response
 
+    def is_final(self, url: str, error: BaseException) -> bool:
+        """Returns true if neither waiting nor trying another member can help after `error` from `url`."""
+        if is_wrong_cluster(error):
+            with self._lock:
+                return all(each == url or each in self._foreign for each in self._urls)
+        return (
+            isinstance(error, RequestFailed)
+            and error.status not in (429, 502, 503, 504)
+            and error.code not in ("not_leader", "unavailable", "interrupted")
+        )
+
+    def timeout_advice(self) -> str:
+        """Returns the end of a timeout's message, which names the URLs of other clusters."""
+        with self._lock:
+            urls = ", ".join(sorted(self._foreign))
+        return f"; another cluster responds at {urls}; create a new client if the cluster was restored" if urls else ""
+
     def fail_over(self, url: str, error: BaseException) -> None:
         """Switches from `url` to the leader named in `error`, or else to the least recently tried member."""
         with self._lock:
+            if is_wrong_cluster(error):
+                self._foreign.add(url)
             if url != self.current:  # Another thread has already switched to a different member.
                 return
             self._urls = sorted(self._urls, key=lambda each: each == url)
@@ -156,6 +179,15 @@ class Members:
 
     def _refresh(self, description: dict[str, Any]) -> None:
         with self._lock:
+            if "cluster" in description:  # A node of an earlier version reports no tag.
+                if description["cluster"] is None:
+                    raise ConnectionError("the node has not joined a cluster yet")
+                self._cluster = self._cluster or description["cluster"]
+                if description["cluster"] != self._cluster:  # Another thread has reached a different cluster first.
+                    return
+            self._foreign.clear()
+            if description.get("leader"):  # A member without a leader may have an outdated list.
+                self._urls = [url for url in self._urls if url in self._seeds or url in description["members"]]
             self.idempotency_window = description["idempotency_window_ms"] / 1000
             new = [url for url in description["members"] if url not in self._urls and self._may_use(url)]
             self._urls = self._urls + new

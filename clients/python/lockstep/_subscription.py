@@ -10,7 +10,7 @@ from collections.abc import Generator, Iterable, Iterator
 from typing import Any, Literal, NamedTuple, Self
 from urllib.parse import quote
 
-from ._errors import ATTEMPT_ERRORS, RequestFailed, Unavailable, is_final
+from ._errors import ATTEMPT_ERRORS, RequestFailed, Unavailable, is_wrong_cluster
 from ._members import Members, connection_owners, retry_pause
 
 
@@ -43,10 +43,12 @@ def _blocks(response: Iterable[bytes]) -> Iterator[dict[str, str]]:
 class Subscription:
     """An iterator of StreamItem that reconnects without a time limit, and resumes where it stopped.
 
-    Iteration raises RequestFailed if access is denied. Only close() may be called from another thread."""
+    Iteration raises RequestFailed if access is denied, or if only another cluster responds. Only close() may be called
+    from another thread."""
 
     def __init__(self, members: Members, path: str, start: str, timeout: float, silence_timeout: float):
         self._members, self._path, self._start, self._silence_timeout = members, path, start, silence_timeout
+        self._timeout = timeout
         self._closed = threading.Event()
         self._socket: socket.socket | None = None
         self._inherited: object = None
@@ -100,11 +102,14 @@ class Subscription:
             except ATTEMPT_ERRORS as error:
                 if self._closed.is_set():
                     return
-                if is_final(error):
+                if self._members.is_final(url, error):
+                    raise
+                if is_wrong_cluster(error) and timeout is None and time.monotonic() - heard_at >= self._timeout:
                     raise
                 self._members.fail_over(url, error)
                 if timeout is not None and time.monotonic() - heard_at >= timeout:
-                    raise Unavailable(f"cannot subscribe within {timeout:g} s: {url}{self._path}: {error}") from error
+                    reason = f"{url}{self._path}: {error}{self._members.timeout_advice()}"
+                    raise Unavailable(f"cannot subscribe within {timeout:g} s: {reason}") from error
             self._closed.wait(retry_pause(time.monotonic() - heard_at))
 
     def _read(self, url: str) -> Iterator[StreamItem | None]:

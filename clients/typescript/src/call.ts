@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-import { OutcomeUnknown, RequestFailed, Unavailable, causeOf, isFinal } from "./errors.js";
+import { OutcomeUnknown, RequestFailed, Unavailable, causeOf } from "./errors.js";
 import { type Members, seqOf } from "./members.js";
 import { retryPause, stopwatch, within } from "./time.js";
 
@@ -37,7 +37,7 @@ export class Call {
       } catch (error) {
         reason = `${url}${this.path}: ${causeOf(error).message}`;
         if (error instanceof OutcomeUnknown) throw error;
-        if (error instanceof RequestFailed && isFinal(error)) {
+        if (error instanceof RequestFailed && this.members.isFinal(url, error)) {
           // This attempt was rejected, but an earlier attempt may still have executed.
           const isOutcome = error.executed === "yes" || error.trap || error.code === "refused";
           const isCertain = error.code !== "pending" && (!this.inDoubtMs || isOutcome);
@@ -49,7 +49,7 @@ export class Call {
       }
       await retryPause(elapsedMs());
     } while (elapsedMs() < timeoutMs);
-    reason = `no reply within ${timeoutMs} ms; last error: ${reason}`;
+    reason = `no reply within ${timeoutMs} ms; last error: ${reason}${this.members.timeoutAdvice()}`;
     throw this.inDoubtMs ? new OutcomeUnknown(reason, this.options.key!) : new Unavailable(reason);
   }
 

@@ -10,6 +10,7 @@ type Key = number | bigint | string;
 
 /**
  * A client of one node or cluster. It connects on first use, and calls may overlap.
+ * It stays with the cluster that it first reaches, so create a new client after a restore.
  * `Paths` is the `paths` type that openapi-typescript generates from the application's OpenAPI document.
  */
 export class Client<Paths = any> {

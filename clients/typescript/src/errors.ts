@@ -73,10 +73,8 @@ function parseError(status: number, body: string) {
   return { code: "unexpected_response", message: `HTTP status ${status} without a lockstep error body`, executed };
 }
 
-/** Returns true if neither waiting nor trying another member can help. */
-export function isFinal(error: RequestFailed): boolean {
-  const retryableCodes = ["not_leader", "unavailable", "interrupted"];
-  return ![429, 502, 503, 504].includes(error.status) && !retryableCodes.includes(error.code);
+export function isWrongCluster(error: unknown): boolean {
+  return error instanceof RequestFailed && error.code === "wrong_cluster";
 }
 
 /** Returns the underlying error. The fetch() of Node.js wraps every network error in "fetch failed". */

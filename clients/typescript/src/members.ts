@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-import { RequestFailed } from "./errors.js";
+import { RequestFailed, isWrongCluster } from "./errors.js";
 
 type Headers = Record<string, string>;
 
@@ -45,7 +45,10 @@ export class Members {
   readonly silenceTimeoutMs: number;
   readonly #options: ClientOptions;
   readonly #scheme: string;
+  readonly #seeds: string[];
   readonly #urls: Set<string>; // The least recently tried member comes first.
+  readonly #foreign = new Set<string>(); // The URLs at which another cluster has responded since the last refresh.
+  #cluster?: string; // The tag of the cluster that the client first reached.
   #refreshAt = -Infinity;
 
   constructor(urls: string | readonly string[], options: ClientOptions) {
@@ -58,15 +61,26 @@ export class Members {
     this.silenceTimeoutMs = options.silenceTimeoutMs ?? 5_000;
     this.#options = options;
     this.#scheme = scheme;
+    this.#seeds = seeds;
     this.#urls = new Set(seeds);
     if (!seeds.every((url) => this.#isSafe(url)))
       throw new TypeError("the token would cross the network in plaintext; use https:// or allowPlaintextToken");
   }
 
-  /** Asks the member at `url` for the other members and the idempotency window, unless the last reply is recent. */
+  /** Asks the member at `url` to describe its cluster, unless the last reply is recent. */
   async refresh(url: string, signal: AbortSignal): Promise<void> {
     if (performance.now() < this.#refreshAt) return;
     const description = await (await this.send(`${url}/v1`, {}, signal)).json();
+    if (description.cluster === null) throw new Error("the node has not joined a cluster yet");
+    this.#cluster ??= description.cluster; // A node of an earlier version reports no tag.
+    // Another call may have reached a different cluster first.
+    if (description.cluster && description.cluster !== this.#cluster) return;
+    this.#foreign.clear();
+    // A member without a leader may have an outdated list.
+    if (description.leader) {
+      const kept = new Set([...this.#seeds, ...description.members]);
+      for (const known of this.#urls) if (!kept.has(known)) this.#urls.delete(known);
+    }
     for (const member of description.members) if (this.#mayUse(member)) this.#urls.add(member);
     this.idempotencyWindowMs = description.idempotency_window_ms;
     this.#refreshAt = performance.now() + refreshIntervalMs;
@@ -79,14 +93,29 @@ export class Members {
     // Ask for an error instead of a redirect to the leader, because fetch() drops the Authorization header on redirects
     // to another origin.
     headers = { ...headers, "Lockstep-Redirect": "no" };
+    if (this.#cluster) headers["Lockstep-Cluster"] = this.#cluster;
     if (bearer) headers.Authorization = `Bearer ${bearer.trim()}`;
     const response = await fetch(url, { method: body ? "POST" : "GET", headers, body, signal });
     if (response.status !== 200) throw new RequestFailed(response.status, await response.text(), seqOf(response));
     return response;
   }
 
+  /** Returns true if neither waiting nor trying another member can help after `error` from `url`. */
+  isFinal(url: string, error: RequestFailed): boolean {
+    if (isWrongCluster(error)) return [...this.#urls].every((each) => each === url || this.#foreign.has(each));
+    const retryableCodes = ["not_leader", "unavailable", "interrupted"];
+    return ![429, 502, 503, 504].includes(error.status) && !retryableCodes.includes(error.code);
+  }
+
+  /** Returns the end of a timeout's message, which names the URLs of other clusters. */
+  timeoutAdvice(): string {
+    const urls = [...this.#foreign].join(", ");
+    return urls ? `; another cluster responds at ${urls}; create a new client if the cluster was restored` : "";
+  }
+
   /** Switches from `url` to the leader named in `error`, or else to the least recently tried member. */
   failOver(url: string, error: unknown): void {
+    if (isWrongCluster(error)) this.#foreign.add(url);
     if (url !== this.current) return; // Another call has already switched to a different member.
     this.#urls.delete(url);
     const [next] = this.#urls.add(url);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Follows a stream as server-sent events: https://html.spec.whatwg.org/multipage/server-sent-events.html
 // The standard EventSource is not used, because it cannot send a token, change servers or detect a dead connection.
-import { RequestFailed, Unavailable, causeOf, isFinal } from "./errors.js";
+import { RequestFailed, Unavailable, causeOf, isWrongCluster } from "./errors.js";
 import type { Members } from "./members.js";
 import { retryPause, stopwatch, within } from "./time.js";
 
@@ -14,8 +14,8 @@ import { retryPause, stopwatch, within } from "./time.js";
 export type StreamItem<Event> = { position: string } & (({ kind: "event" } & Event) | { kind: "gap" | "reset" });
 
 /**
- * Reconnects without a time limit, and resumes where it stopped. Iteration throws RequestFailed if access is denied.
- * Leaving a `for await` loop closes the subscription.
+ * Reconnects without a time limit, and resumes where it stopped. Iteration throws RequestFailed if access is denied,
+ * or if only another cluster responds. Leaving a `for await` loop closes the subscription.
  */
 export class Subscription<Event> implements AsyncIterable<StreamItem<Event>> {
   private readonly items = this.follow();
@@ -67,9 +67,10 @@ export class Subscription<Event> implements AsyncIterable<StreamItem<Event>> {
       } catch (error) {
         this.connection.abort();
         if (this.isClosed) return;
-        if (error instanceof RequestFailed && isFinal(error)) throw error;
+        if (error instanceof RequestFailed && this.members.isFinal(url, error)) throw error;
+        if (isWrongCluster(error) && timeoutMs === Infinity && outageMs() >= this.members.timeoutMs) throw error;
         this.members.failOver(url, error);
-        const reason = `${url}${this.path}: ${causeOf(error).message}`;
+        const reason = `${url}${this.path}: ${causeOf(error).message}${this.members.timeoutAdvice()}`;
         if (outageMs() >= timeoutMs) throw new Unavailable(`cannot subscribe within ${timeoutMs} ms: ${reason}`);
       }
       await retryPause(outageMs());

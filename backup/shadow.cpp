@@ -22,7 +22,7 @@ constexpr std::int64_t seconds_to_ns(std::int64_t seconds) {
   return std::chrono::nanoseconds(std::chrono::seconds(seconds)).count();
 }
 
-/// Bounds the names of handlers and the kinds of results, which the other build chooses.
+/// Bounds the kinds of results, which the other build chooses.
 constexpr std::size_t max_distinct_names = 1000;
 
 }  // namespace
@@ -346,13 +346,11 @@ void Shadow::report(InvocationDifference&& difference) {
   if (policy_.only_replies && difference.results.empty()) return;
   status_.differences += 1;
   for (const DifferingResult& result : difference.results)
-    if (status_.results.size() < max_distinct_names || status_.results.contains(result.kind))
-      status_.results[result.kind] += 1;
+    if (status_.results.size() < max_distinct_names || status_.results.contains(result.counted_kind()))
+      status_.results[result.counted_kind()] += 1;
 
   if (listed_ + omitted_ == 0) period_end_ns_ = now_ns_ + seconds_to_ns(60);
-  const std::string handler = difference.actor.substr(0, difference.actor.find('/')) + ' ' + difference.handler;
-  const bool is_first = listed_handlers_.size() < max_distinct_names && listed_handlers_.insert(handler).second;
-  if (listed_ >= policy_.limit && !is_first) {
+  if (!selector_.select(difference)) {
     omitted_ += 1;
     return;
   }
@@ -362,6 +360,7 @@ void Shadow::report(InvocationDifference&& difference) {
 
 void Shadow::end_period() {
   if (omitted_ != 0) env_.listener.on_omitted(omitted_);
+  selector_.renew_limit();
   listed_ = 0;
   omitted_ = 0;
 }

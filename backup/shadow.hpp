@@ -21,7 +21,6 @@
 #include <map>
 #include <memory>
 #include <optional>
-#include <set>
 #include <span>
 #include <string>
 #include <utility>
@@ -65,7 +64,7 @@ struct ShadowEnvironment {
 };
 
 struct ShadowPolicy {
-  /// The number of invocations to list per minute. The first difference in each handler is listed in any case.
+  /// The number of invocations to list per minute. See DifferenceSelector.
   std::uint64_t limit = 20;
   bool only_replies = false;             ///< Ignores all results except replies and traps.
   std::int64_t period_ns = 500'000'000;  ///< Between two reads at the end of the feed.
@@ -167,7 +166,7 @@ class Shadow {
   std::optional<std::int64_t> other_deadline_ns_;  // Set while only the other build's results are missing.
   std::span<const Chunk::Batch> unfinished_;       // The part of read_ that the replays are running.
 
-  std::set<std::string> listed_handlers_;
+  DifferenceSelector selector_{policy_.limit};
   std::int64_t period_end_ns_ = INT64_MIN;
   std::uint64_t listed_ = 0;  // In the current period, like the next field.
   std::uint64_t omitted_ = 0;

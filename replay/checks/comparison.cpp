@@ -22,6 +22,8 @@ Result<void> compare_invocation(const StreamedInvocation* baseline, const Stream
   auto results = LOCKSTEP_TRY(
       compare_results(baseline != nullptr ? baseline->results : "", other != nullptr ? other->results : ""));
   if (same_digest && results.empty()) return {};
+  // The text shows only the first results.
+  std::ranges::stable_partition(results, std::not_fn(&DifferingResult::only_adds_fields));
   const StreamedInvocation& line = baseline != nullptr ? *baseline : *other;
   sink({InvocationId::parse(line.id).value_or(InvocationId{}), std::string(line.actor), std::string(line.handler),
         parse_decimal<std::uint64_t>(line.seq).value_or(0), ran, std::string(line.message), std::move(results)});
@@ -42,6 +44,14 @@ Result<void> compare_up_to(const ReplayProcess& baseline, std::string_view body,
                          process.batch() == baseline.batch() ? process.take_body() : "", other.sink);
 }
 
+/// Returns a path or a target without its keys: `accounts[19].cents` becomes `accounts.cents`.
+std::string name_without_keys(std::string_view name) {
+  std::string general(name.substr(0, name.find_first_of("/[")));
+  const bool is_path = name.substr(general.size()).starts_with('[');
+  if (is_path) general += name.substr(name.rfind(']') + 1);
+  return general;
+}
+
 }  // namespace
 
 std::string InvocationDifference::heading() const {
@@ -55,7 +65,7 @@ std::string InvocationDifference::text(std::string_view ours, std::string_view t
   if (ran != Ran::both) lines += fmt::format("\n  runs only in: {}", ran == Ran::only_baseline ? ours : theirs);
   const std::size_t shown = std::min(results.size(), max_results);
   const std::size_t width = std::max(ours.size(), theirs.size());
-  for (const auto& [kind, name, baseline, other] : std::span(results).first(shown)) {
+  for (const auto& [kind, name, baseline, other, parts] : std::span(results).first(shown)) {
     const char* const missing = kind == "field" ? "(not changed)" : "(none)";
     lines += fmt::format("\n  {}{}{}", kind, name.empty() ? "" : " ", name);
     lines += fmt::format("\n    {:{}}  {}\n    {:{}}  {}", ours, width, baseline.value_or(missing), theirs, width,
@@ -66,7 +76,32 @@ std::string InvocationDifference::text(std::string_view ours, std::string_view t
 }
 
 void InvocationDifference::keep_only_replies() {
-  std::erase_if(results, [](const DifferingResult& result) { return result.kind != "reply" && result.kind != "trap"; });
+  std::erase_if(results, [](const DifferingResult& result) {
+    return result.kind != "reply" && result.kind != "refuse" && result.kind != "trap";
+  });
+}
+
+bool DifferenceSelector::select(const InvocationDifference& difference) {
+  constexpr std::size_t max_parts = 10'000;  // The other build chooses the names.
+  const std::size_t known_parts = listed_parts_.size();
+  if (known_parts < max_parts) {
+    const std::string handler = name_without_keys(difference.actor) + ' ' + difference.handler;
+    listed_parts_.insert(handler);
+    for (const DifferingResult& result : difference.results)
+      for (const std::string& part : result.parts)
+        listed_parts_.insert(fmt::format("{} {} {} {}", handler, result.kind, name_without_keys(result.name), part));
+  }
+  const bool only_adds =
+      !difference.results.empty() && std::ranges::all_of(difference.results, &DifferingResult::only_adds_fields);
+  std::uint64_t& listed = only_adds ? additions_ : changes_;
+  if (listed >= limit_ && listed_parts_.size() == known_parts) return false;
+  listed += 1;
+  return true;
+}
+
+void DifferenceSelector::renew_limit() {
+  additions_ = 0;
+  changes_ = 0;
 }
 
 void to_json(nlohmann::json& out, const InvocationDifference& difference) {
@@ -81,7 +116,7 @@ void to_json(nlohmann::json& out, const InvocationDifference& difference) {
   const auto or_null = [](const std::optional<std::string>& text) {
     return text ? nlohmann::json(*text) : nlohmann::json();
   };
-  for (const auto& [kind, name, baseline, other] : difference.results)
+  for (const auto& [kind, name, baseline, other, parts] : difference.results)
     out["results"].push_back(
         {{"kind", kind}, {"name", name}, {"baseline", or_null(baseline)}, {"other", or_null(other)}});
 }
@@ -187,14 +222,15 @@ Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOpt
   auto settings = LOCKSTEP_TRY(settings_for_range(directory, options.from, options.to));
   settings.describe_all = true;
   BuildDiff diff;
+  DifferenceSelector selector(options.limit);
   const auto collect = [&](InvocationDifference&& found) {
     diff.invocations += 1;
-    for (const DifferingResult& result : found.results) diff.counts[result.kind] += 1;
+    for (const DifferingResult& result : found.results) diff.counts[result.counted_kind()] += 1;
     if (options.only_replies) {
       found.keep_only_replies();
       if (found.results.empty()) return;
     }
-    if (diff.listed.size() < options.limit) return diff.listed.push_back(std::move(found));
+    if (selector.select(found)) return diff.listed.push_back(std::move(found));
     diff.not_listed += 1;
   };
   ComparedReplay other{options.other_build, "build", collect};

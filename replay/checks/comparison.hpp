@@ -5,6 +5,7 @@
 
 #include <functional>
 #include <map>
+#include <set>
 #include <span>
 
 #include "replay/checks/replay_stream.hpp"
@@ -27,11 +28,28 @@ struct InvocationDifference {
   [[nodiscard]] std::string heading() const;
   /// Returns the heading and the first results, without a final newline. The arguments name the two replays.
   [[nodiscard]] std::string text(std::string_view ours, std::string_view theirs) const;
-  /// Removes all results except replies and traps.
+  /// Removes all results except replies, refusals and traps.
   void keep_only_replies();
 };
 
 void to_json(nlohmann::json& out, const InvocationDifference& difference);
+
+/// Chooses the differences to list, so that a frequent one cannot hide a rare one. The first difference in each part of
+/// a handler's results is always listed. Invocations that only add fields do not use up the limit of the others.
+class DifferenceSelector {
+ public:
+  explicit DifferenceSelector(std::uint64_t limit) : limit_(limit) {}
+
+  /// Returns true if the difference is to be listed, and then counts it against the limit.
+  [[nodiscard]] bool select(const InvocationDifference& difference);
+  void renew_limit();
+
+ private:
+  std::uint64_t limit_;
+  std::uint64_t additions_ = 0;
+  std::uint64_t changes_ = 0;
+  std::set<std::string> listed_parts_;
+};
 
 using DifferenceSink = std::function<void(InvocationDifference&&)>;
 
@@ -76,7 +94,7 @@ struct BuildDiffOptions {
   std::string from = "start";  ///< `from` and `to` are the journal range to replay; see settings_for_range().
   std::string to = "end";
   bool only_replies = false;  ///< Lists only replies and traps. The counts still include all results.
-  std::uint64_t limit = 20;   ///< Maximum number of listed invocations.
+  std::uint64_t limit = 20;   ///< See DifferenceSelector.
   ComparisonProgress progress = {};
 };
 

@@ -36,6 +36,39 @@ TEST_CASE("values are compared in full, and the text of a trap is not compared")
   CHECK(found.at(0).results.at(0).other == "[1,3]");
 }
 
+InvocationDifference difference_of(const EffectRecord& ours, const EffectRecord& theirs) {
+  return differences(line("2.0.1", "a/1", {.effects = {ours}}), line("2.0.1", "a/1", {.effects = {theirs}})).at(0);
+}
+
+TEST_CASE("a field that is added to a reply does not hide a changed value") {
+  const auto reply = [](const char* json) { return EffectRecord{"reply", "", {"Balance", json}}; };
+  const auto old = reply(R"({"memo": "\"1","cents": 90071992547409.921})");
+  const auto added = difference_of(old, reply(R"({"memo": "\"1","cents": 90071992547409.921,"unit": "EUR"})"));
+  const auto wrong = difference_of(old, reply(R"({"memo": "\"1","cents": 90071992547409.922,"unit": "EUR"})"));
+  CHECK(added.results.at(0).counted_kind() == "added");
+  CHECK(wrong.results.at(0).counted_kind() == "reply");
+  DifferenceSelector selector(2);
+  for (const InvocationDifference& each : {added, wrong})
+    for (const bool is_listed : {true, true, false}) CHECK(selector.select(each) == is_listed);
+}
+
+TEST_CASE("the first difference in each field of the state is listed beyond the limit") {
+  const auto writes = [](const char* path) {
+    const InvocationRecord record{.changes = {{path, {}, FieldValue{"1", "1"}}}};
+    return differences(line("2.0.1", "a/1"), line("2.0.1", "a/1", record)).at(0);
+  };
+  DifferenceSelector selector(1);
+  CHECK(selector.select(writes("accounts[1].visits")));
+  CHECK_FALSE(selector.select(writes("accounts[2].visits")));
+  CHECK(selector.select(writes("accounts[2].cents")));
+}
+
+TEST_CASE("a changed refusal counts as a changed reply") {
+  auto found = difference_of({"refuse", "", {"Overdrawn"}}, {"refuse", "", {"Frozen"}});
+  found.keep_only_replies();
+  CHECK(found.results.size() == 1);
+}
+
 TEST_CASE("a malformed batch frame is an error") {
   CHECK_FALSE(compare_batches("", "2.0.1\ta/1\n", {}));
   CHECK_FALSE(compare_batches("", "2.0.1\ta/1\trequest Do\t7\t0.0\t{}\t[[1]]\n", {}));

@@ -8,6 +8,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <array>
 #include <cerrno>
 #include <filesystem>
@@ -52,6 +53,55 @@ Result<void> decode_values(std::string_view what, std::string_view text, Values&
   } catch (const nlohmann::json::exception&) {
     return malformed_stream(what);
   }
+}
+
+/// Parses JSON, and keeps each number as a string, because the parser would round decimals and 128-bit integers.
+nlohmann::json parse_without_rounding(std::string_view text) {
+  std::string quoted;
+  bool is_in_string = false;
+  while (!text.empty()) {
+    const bool is_number = !is_in_string && std::string_view("-0123456789").contains(text.front());
+    const std::size_t character_bytes = text.front() == '\\' ? 2 : 1;
+    const std::string_view token = text.substr(0, is_number ? text.find_first_of(",]}") : character_bytes);
+    if (token == "\"") is_in_string = !is_in_string;
+    quoted += is_number ? fmt::format("\"{}\"", token) : std::string(token);
+    text.remove_prefix(token.size());
+  }
+  return parse_json(quoted);
+}
+
+void collect_differing_parts(const nlohmann::json& ours, const nlohmann::json& theirs, const std::string& path,
+                             std::set<std::string>& parts) {
+  if (ours.is_object() && theirs.is_object()) {
+    for (const auto& [name, value] : ours.items()) {
+      if (theirs.contains(name))
+        collect_differing_parts(value, theirs.at(name), fmt::format("{}.{}", path, name), parts);
+      else
+        parts.insert(fmt::format("-{}.{}", path, name));
+    }
+    for (const auto& [name, value] : theirs.items())
+      if (!ours.contains(name)) parts.insert(fmt::format("+{}.{}", path, name));
+  } else if (ours.is_array() && theirs.is_array() && ours.size() == theirs.size()) {
+    for (std::size_t i = 0; i != ours.size(); ++i) collect_differing_parts(ours[i], theirs[i], path, parts);
+  } else if (ours != theirs) {
+    parts.insert('~' + path);
+  }
+}
+
+/// Compares two unequal values. Each may have JSON between other text, such as a message's type and a timer's deadline.
+std::set<std::string> differing_parts(std::string_view ours, std::string_view theirs) {
+  const auto parse = [](std::string_view text) -> nlohmann::json {
+    const std::size_t first = text.find_first_of("{[");
+    const std::size_t last = text.find_last_of("}]");
+    if (last == std::string_view::npos || last < first) return text;
+    const nlohmann::json fields = parse_without_rounding(text.substr(first, last + 1 - first));
+    if (fields.is_discarded()) return text;
+    return nlohmann::json::array({text.substr(0, first), fields, text.substr(last + 1)});
+  };
+  std::set<std::string> parts;
+  collect_differing_parts(parse(ours), parse(theirs), "", parts);
+  if (parts.empty()) parts.insert("~");
+  return parts;
 }
 
 constexpr std::string_view crash_report_phrase = " crashed the program: ";  // See crash_handler.cpp.
@@ -274,6 +324,10 @@ std::string encode_forbidden_call(const std::string& report) {
   return encode_values(std::vector{StreamedResult{"forbidden_call", "", report, ""}});
 }
 
+bool DifferingResult::only_adds_fields() const {
+  return !parts.empty() && std::ranges::all_of(parts, [](const std::string& part) { return part.starts_with("+."); });
+}
+
 Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, std::string_view other) {
   std::vector<StreamedResult> ours;
   std::vector<StreamedResult> theirs;
@@ -285,16 +339,18 @@ Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, 
   for (const auto& [kind, name, text, exact] : ours) {
     const auto [match, end] = unmatched.equal_range(kind + ' ' + name);
     if (match == end) {
-      differing.push_back({kind, name, text});
+      differing.push_back({kind, name, text, {}, {"-"}});
       continue;
     }
     const auto& [same_kind, same_name, other_text, other_exact] = *match->second;
     const bool is_abbreviated = text == other_text;
     if (exact != other_exact)
-      differing.push_back({kind, name, is_abbreviated ? exact : text, is_abbreviated ? other_exact : other_text});
+      differing.push_back({kind, name, is_abbreviated ? exact : text, is_abbreviated ? other_exact : other_text,
+                           differing_parts(exact, other_exact)});
     unmatched.erase(match);
   }
-  for (const auto& [key, result] : unmatched) differing.push_back({(*result)[0], (*result)[1], {}, (*result)[2]});
+  for (const auto& [key, result] : unmatched)
+    differing.push_back({(*result)[0], (*result)[1], {}, (*result)[2], {"+"}});
   return differing;
 }
 

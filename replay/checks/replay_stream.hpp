@@ -108,6 +108,13 @@ struct DifferingResult {
   std::string name;  ///< The path of a field, or the target of a message.
   std::optional<std::string> baseline = {};
   std::optional<std::string> other = {};
+  /// The parts that differ, such as `~.cents`. `+` marks a part that only the other replay has, and `-` the reverse.
+  std::set<std::string> parts = {};
+
+  /// Returns true if both replays have the result, and it differs only by further fields in the other replay.
+  [[nodiscard]] bool only_adds_fields() const;
+  /// Returns the name under which a summary counts the result.
+  [[nodiscard]] std::string counted_kind() const { return only_adds_fields() ? "added" : kind; }
 };
 
 /// Encodes the results of an invocation, such as changed fields and sent messages, as JSON. Each has a kind, name, text

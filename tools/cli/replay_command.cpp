@@ -183,7 +183,7 @@ void add_replay_diff(cli::Command group, const Application& application) {
   command.text("--to", &diff->options.to, "Stop after the batch that contains this sequence number or time");
   command.flag("--replies", &diff->options.only_replies,
                "List only replies and traps; with --follow, compare only those");
-  command.integer("--limit", &diff->options.limit, "Maximum number of invocations to list; with --follow, per minute")
+  command.integer("--limit", &diff->options.limit, "Limit on repeated differences to list; with --follow, per minute")
       .show_default();
   command.flag("--follow", &diff->follows,
                "Keep comparing the new batches of a cluster (--admin) or a backup (--data)");

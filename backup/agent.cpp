@@ -251,6 +251,12 @@ void BackupAgent::note_reply(std::size_t member, const Result<void>& result) {
 
 // Reports.
 
+/// Returns the journal time after which the backup needs another snapshot.
+std::int64_t BackupAgent::snapshot_period_ns() const {
+  if (policy_.keep_days == 0 || policy_.keep_days >= 1) return day_ns;
+  return static_cast<std::int64_t>(policy_.keep_days * static_cast<double>(day_ns));
+}
+
 bool BackupAgent::poll_report(std::size_t index) {
   Member& member = members_[index];
   if (member.is_asking) {
@@ -268,6 +274,12 @@ bool BackupAgent::poll_report(std::size_t index) {
     path += fmt::format("?client={}&stored={}&time={}&restorable={:d}", client, complete.batch, complete.time_ns,
                         is_restorable_);
     member.has_reported = true;
+    // Objects expire only up to a snapshot, and a member with little traffic may take none for years.
+    const bool is_snapshot_old = stored_->time_ns - member.offer->snapshot_time_ns > snapshot_period_ns();
+    if (policy_.keep_days != 0 && is_snapshot_old && now_ns_ >= member.snapshot_request_due_ns) {
+      path += "&take_snapshot=1";
+      member.snapshot_request_due_ns = now_ns_ + std::clamp(snapshot_period_ns(), 10 * second_ns, 60 * minute_ns);
+    }
   }
   member.reported_batch = stored_ ? stored_->batch : 0;
   member.is_asking = true;
@@ -705,7 +717,7 @@ bool BackupAgent::is_snapshot_due(const BackupOffer& offer) const {
   if (offer.snapshot_batch <= newest.last.batch) return false;
   const bool is_upgraded = offer.frozen_batch >= newest.last.batch && offer.snapshot_batch > offer.frozen_batch;
   return is_upgraded || log_bytes_ >= newest.bytes || offer.snapshot_batch - newest.last.batch >= max_batches ||
-         offer.snapshot_time_ns - newest.last.time_ns >= day_ns;
+         offer.snapshot_time_ns - newest.last.time_ns >= snapshot_period_ns();
 }
 
 /// Starts the job of the current step of a copy. Returns false if it has to wait.

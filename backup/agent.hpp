@@ -105,6 +105,7 @@ class BackupAgent {
     bool has_reported = false;
     std::uint64_t reported_batch = 0;
     std::int64_t due_ns = INT64_MIN;
+    std::int64_t snapshot_request_due_ns = INT64_MIN;
     BackupOffer reply = {};  ///< Lent.
     std::unique_ptr<BackupWorker> worker = {};
   };
@@ -189,6 +190,7 @@ class BackupAgent {
   [[nodiscard]] std::function<Result<std::string>()> request(std::size_t member, std::string path) const;
   void note_reply(std::size_t member, const Result<void>& result);
 
+  [[nodiscard]] std::int64_t snapshot_period_ns() const;
   bool poll_report(std::size_t member);
   void take_offer(std::size_t member, const Result<void>& result);
   [[nodiscard]] Result<void> check_members();

@@ -37,6 +37,7 @@ Result<std::string> BackupSource::answer(std::string_view path, std::map<std::st
     if (const auto client = number("client"), stored = number("stored"); client && stored)
       note_progress(*client, {*stored, parse_decimal<std::int64_t>(parameters["time"]).value_or(0),
                               number("restorable") != 0U, node_.clock.steady_ns()});
+    if (number("take_snapshot") == 1U && node_.snapshots != nullptr) node_.snapshots->request_snapshot();
     const BackupOffer offered = LOCKSTEP_TRY(offer());
     if (number("keep_snapshot") == 1U) LOCKSTEP_TRY(keep_snapshot(offered.snapshot_batch));
     return json_text(offered);

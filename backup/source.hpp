@@ -4,6 +4,7 @@
 /// threads, so a commit never waits for them. Thread-safe.
 ///
 ///     GET /backup?client=ID&stored=BATCH&time=NS&restorable=0|1    reports a backup's progress; returns a BackupOffer
+///     GET /backup?take_snapshot=1                                  returns a BackupOffer, and starts a new snapshot
 ///     GET /backup?keep_snapshot=1                                  returns a BackupOffer, and keeps its snapshot
 ///     GET /backup/log?from=BATCH[&to=BATCH]                        returns a chunk (backup/chunk.hpp)
 ///     GET /backup/snapshot?batch=BATCH&offset=BYTES                returns a part of a snapshot file
@@ -25,6 +26,7 @@
 #include "journal/repair/skips.hpp"
 #include "runtime/executor/execution.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
 
 namespace lockstep {
 
@@ -63,6 +65,7 @@ class BackupSource {
     const Skips& skips;
     Execution& execution;
     CheckpointAgent* checkpoints;  ///< Null if the node executes no more batches.
+    SnapshotAgent* snapshots;      ///< Null if the node takes no snapshots.
   };
 
   explicit BackupSource(Node node);

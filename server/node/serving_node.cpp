@@ -311,7 +311,8 @@ class ServingNode final : public Node {
                                 .manifest = env_.application.schema(),
                                 .skips = state_->skips(),
                                 .execution = state_->execution(),
-                                .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints()}};
+                                .checkpoints = state_->is_log_only() ? nullptr : &state_->checkpoints(),
+                                .snapshots = state_->snapshots()}};
   std::optional<FileSaver> files_;                 // Set while the threads run.
   std::optional<PeriodicThread> snapshot_closer_;  // Closing a deleted snapshot can block for long.
   std::optional<PeriodicThread> memory_thread_;
@@ -480,8 +481,10 @@ void ServingNode::make_runners() {
 void ServingNode::close_journal() {
   JournalWriter& writer = log_->writer();
   const auto poll_disk = [this] { env_.reactor().run_once(); };
+  const bool is_shutdown = !is_switching_ && !wants_reopening() && !failed();
+  if (is_shutdown) writer.store_resumption(0);
   journal_closed_ = writer.close(poll_disk);
-  if (journal_closed_ && !is_switching_ && !wants_reopening() && !failed()) journal_closed_ = writer.shrink(poll_disk);
+  if (journal_closed_ && is_shutdown) journal_closed_ = writer.shrink(poll_disk);
 }
 
 void ServingNode::poll_memory() try {

@@ -465,6 +465,17 @@ TEST_CASE("a backup keeps its history if the clocks of the members jump ahead") 
   CHECK(test.cluster.listing().ranges().at(0).first.batch == 0);
 }
 
+TEST_CASE("a backup removes old objects although the members take no snapshots on their own") {
+  Directed test({.keep_ns = agent_minute_ns / 2, .snapshot_every_bytes = 0});
+  test.cluster.run_for(agent_minute_ns / 2);
+  const std::uint64_t batch = test.cluster.members.oracle().committed_index();
+  CHECK(test.cluster.run_until([&] {
+    const std::vector<Backup::Range> ranges = test.cluster.listing().ranges();
+    return !ranges.empty() && ranges.front().first.batch > batch;
+  }));
+  test.check_outcome();
+}
+
 TEST_CASE("a backup copies a snapshot although the members prune it during the copy") {
   Directed test({.snapshot_every_bytes = 30'000});
   for (Link& link : test.cluster.backup.conditions().member_links) link.latency_ns = 15 * second_ns;

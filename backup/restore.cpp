@@ -10,6 +10,7 @@
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshot_restore.hpp"
+#include "lockstep/group_link.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -46,6 +47,17 @@ struct ChangedRun final : RequestLog {
 
   OriginalRun& original;
 };
+
+/// Returns true if a GroupLink accepted the request, and now refuses it or accepts fewer of its entries.
+bool loses_link_entries(const LoggedRequest& request, const RequestOutcome& now) {
+  const bool was_accepted = request.header.message_type == message_id<link::Deliver> &&
+                            request.outcome.message_type == message_id<link::Receipt>;
+  if (!was_accepted || now.kind == "left_out") return false;
+  if (now.message_type != message_id<link::Receipt>) return true;
+  const auto& before = decode<link::Receipt>(request.outcome.payload.data());
+  const auto& after = decode<link::Receipt>(now.payload.data());
+  return after.calls().number() < before.calls().number() || after.outcomes().number() < before.outcomes().number();
+}
 
 class Restorer {
  public:
@@ -126,12 +138,10 @@ class Restorer {
         execute({&header, payload});
       }
       group.clear();
-      compare(original, changed, false);
-      return {};
+      return compare(original, changed, false);
     };
     LOCKSTEP_TRY(replay_in_groups(*replayer_, last, remember, run_group));
-    compare(original, changed, true);
-    return {};
+    return compare(original, changed, true);
   }
 
   /// Cuts a batch at the end of the restore, and disables the requests to leave out. They keep their sequence numbers,
@@ -170,17 +180,29 @@ class Restorer {
   }
 
   /// Reports and forgets the requests that have an outcome in both runs, or all of them at the end.
-  void compare(RequestLog& original, RequestLog& changed, bool is_end) const {
+  Result<void> compare(RequestLog& original, RequestLog& changed, bool is_end) const {
+    Result<void> result;
     std::erase_if(original.requests(), [&](const auto& each) {
+      if (!result) return false;
       const auto& [seq, request] = each;
       const auto other = changed.requests().find(seq);
       const RequestOutcome now = other == changed.requests().end() ? RequestOutcome{"left_out"} : other->second.outcome;
       if (!is_end && (request.outcome.is_pending() || now.is_pending())) return false;
       // The client of a request that was still pending had been told nothing.
       if (now != request.outcome && !request.outcome.is_pending()) options_.on_difference(request, now);
+      if (loses_link_entries(request, now)) result = lost_delivery(request);
       changed.requests().erase(seq);
       return true;
     });
+    return result;
+  }
+
+  [[nodiscard]] std::unexpected<Error> lost_delivery(const LoggedRequest& request) const {
+    return fail(ErrorCode::usage,
+                fmt::format("cannot leave out the requests: {0} would no longer accept the whole delivery at seq {1}, "
+                            "so calls and outcomes from that group would be lost; remove --without and correct the "
+                            "state with a new request, or add --before {1} to drop everything from that delivery on",
+                            directory_.name_of(request.actor), request.header.seq));
   }
 
   /// Writes the state to the target directory, as the snapshot of one further batch that has no records.

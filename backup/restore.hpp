@@ -45,6 +45,7 @@ struct Restored {
 
 /// Does the part of a restore that belongs to the release of `directory`. Call it for each release in turn, from the
 /// one that has the first changed batch or else the end. Fails with ErrorCode::diverged if a recorded hash differs.
+/// Fails with ErrorCode::usage if a GroupLink would no longer accept all that another group has delivered.
 [[nodiscard]] Result<Restored> restore_release(const DataDirectory& directory, const Application& application,
                                                const RestorePlan& plan, const RestoreOptions& options);
 

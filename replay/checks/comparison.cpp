@@ -12,6 +12,19 @@
 namespace lockstep {
 namespace {
 
+/// Returns true if `result` is a GroupLink's receipt, and the other replay has no receipt or one for fewer entries.
+bool is_reduced_receipt(const DifferingResult& result) {
+  static constexpr std::string_view type = "lockstep.link.Receipt ";
+  if (result.kind != "reply" || !result.baseline || !result.baseline->starts_with(type)) return false;
+  if (!result.other || !result.other->starts_with(type)) return true;
+  const auto received = [](const std::string& reply, const char* stream) {
+    nlohmann::json receipt = parse_json(reply.substr(type.size()));
+    return receipt.is_object() && receipt[stream].is_object() ? receipt[stream]["number"] : nlohmann::json();
+  };
+  return received(*result.other, "calls") < received(*result.baseline, "calls") ||
+         received(*result.other, "outcomes") < received(*result.baseline, "outcomes");
+}
+
 /// Reports an invocation if it differs. One of the two sides may be null.
 Result<void> compare_invocation(const StreamedInvocation* baseline, const StreamedInvocation* other,
                                 const DifferenceSink& sink) {
@@ -23,7 +36,14 @@ Result<void> compare_invocation(const StreamedInvocation* baseline, const Stream
       compare_results(baseline != nullptr ? baseline->results : "", other != nullptr ? other->results : ""));
   if (same_digest && results.empty()) return {};
   // The text shows only the first results.
-  std::ranges::stable_partition(results, std::not_fn(&DifferingResult::only_adds_fields));
+  std::vector<DifferingResult> additions;
+  std::ranges::copy_if(results, std::back_inserter(additions), &DifferingResult::only_adds_fields);
+  std::erase_if(results, std::mem_fn(&DifferingResult::only_adds_fields));
+  std::ranges::move(additions, std::back_inserter(results));
+  if (std::ranges::any_of(results, is_reduced_receipt)) {
+    const char* const loss = "drops all or part of it, so later results lack calls and outcomes from that group";
+    results.insert(results.begin(), DifferingResult{"link", "", "accepts the delivery", loss, {"~"}});
+  }
   const StreamedInvocation& line = baseline != nullptr ? *baseline : *other;
   sink({InvocationId::parse(line.id).value_or(InvocationId{}), std::string(line.actor), std::string(line.handler),
         parse_decimal<std::uint64_t>(line.seq).value_or(0), ran, std::string(line.message), std::move(results)});
@@ -77,7 +97,7 @@ std::string InvocationDifference::text(std::string_view ours, std::string_view t
 
 void InvocationDifference::keep_only_replies() {
   std::erase_if(results, [](const DifferingResult& result) {
-    return result.kind != "reply" && result.kind != "refuse" && result.kind != "trap";
+    return result.kind != "reply" && result.kind != "refuse" && result.kind != "trap" && result.kind != "link";
   });
 }
 

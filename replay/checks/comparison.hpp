@@ -28,7 +28,7 @@ struct InvocationDifference {
   [[nodiscard]] std::string heading() const;
   /// Returns the heading and the first results, without a final newline. The arguments name the two replays.
   [[nodiscard]] std::string text(std::string_view ours, std::string_view theirs) const;
-  /// Removes all results except replies, refusals and traps.
+  /// Removes all results except replies, refusals, traps and dropped deliveries of a link.
   void keep_only_replies();
 };
 

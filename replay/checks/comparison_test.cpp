@@ -69,6 +69,22 @@ TEST_CASE("a changed refusal counts as a changed reply") {
   CHECK(found.results.size() == 1);
 }
 
+TEST_CASE("a delivery that a link no longer accepts in full is named") {
+  const auto receipt = [](const std::string& calls, const std::string& outcomes) {
+    const std::string json = R"({"calls": {"number": )" + calls + R"(},"outcomes": {"number": )" + outcomes + "}}";
+    return EffectRecord{"reply", "", {"lockstep.link.Receipt", json}};
+  };
+  const auto first_kind = [&](const EffectRecord& other) {
+    auto found = difference_of(receipt("10", "10"), other);
+    found.keep_only_replies();
+    return found.results.at(0).kind;
+  };
+  CHECK(first_kind({"refuse", "", {"lockstep.link.Refused"}}) == "link");
+  CHECK(first_kind(receipt("9", "10")) == "link");
+  CHECK(first_kind(receipt("10", "9")) == "link");
+  CHECK(first_kind(receipt("11", "10")) == "reply");
+}
+
 TEST_CASE("a malformed batch frame is an error") {
   CHECK_FALSE(compare_batches("", "2.0.1\ta/1\n", {}));
   CHECK_FALSE(compare_batches("", "2.0.1\ta/1\trequest Do\t7\t0.0\t{}\t[[1]]\n", {}));

@@ -104,7 +104,7 @@ struct StreamedInvocation {
 /// One result of an invocation that differs between two replays. `baseline` or `other` is nullopt if that replay lacks
 /// the result.
 struct DifferingResult {
-  std::string kind;  ///< "field", "timer", "trap", "stop", "forbidden_call" or an EffectRecord::kind.
+  std::string kind;  ///< "field", "timer", "trap", "stop", "link", "forbidden_call" or an EffectRecord::kind.
   std::string name;  ///< The path of a field, or the target of a message.
   std::optional<std::string> baseline = {};
   std::optional<std::string> other = {};

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from groups_demo import Region, records, region_of
-from node import Process, free_ports, run, wait_until
+from node import Process, capture, free_ports, run, wait_until
 from programs import bank, lockstep, regions, root
 from support import Dev, fails, run_json, serve
 
@@ -208,6 +208,26 @@ def test_the_deployment_files_link_groups_over_tls():
             with Process(lockstep, *command.split()[1:]) as relay:
                 relay.wait_log("all groups are linked")
                 relay.stop()
+
+
+def test_restore_without_a_request_does_not_drop_later_deliveries():
+    with Groups() as groups:
+        groups.link()
+        us, eu = groups.clients["us"], groups.clients["eu"]
+        us.deposit(1, 100)
+        eu.deposit(7, 500)
+        eu.deposit(3, 9000)  # The answer to the first transfer includes this amount.
+        for payee in 3, 2:
+            us.transfer(1, "eu", payee, 10)
+            wait_until("the transfer is settled", lambda: us.total("unsettled_cents") == 0)
+        groups.nodes["eu"].stop()
+    unrelated, answered = (str(each["seq"]) for each in records(regions, "eu", "Deposit"))
+    restore = regions, "restore", "eu", "--without"
+    error = capture(*restore, answered, "--data", "restored", status=2).stderr
+    assert "would be lost" in error and not os.path.exists("restored"), error
+    run(*restore, answered, "--before", re.search(r"--before (\d+)", error)[1], "--data", "restored")
+    run(*restore, unrelated, "--data", "complete")
+    assert run_json(regions, "state", "show", "regions.Branch/2.accounts[2]", "--data", "complete")["value"] == 10
 
 
 def test_dev_restarts_the_relay_and_a_trace_crosses_the_journals():

@@ -412,9 +412,9 @@ std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
     if (!response->was_pending || response->kind == client::Response::Kind::expired) continue;
     --in_flight_;
     return Reply{.planned_ns = std::exchange(planned_ns_[slot(response->request)], unused),
-                 .is_reply = response->kind == client::Response::Kind::reply && !response->is_refusal,
+                 .is_reply = response->kind == client::Response::Kind::reply,
                  .error = response->error,
-                 .text = response->is_refusal ? "the actor refused the request" : response->text};
+                 .text = response->text};
   }
   return std::nullopt;
 }

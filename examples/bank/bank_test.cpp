@@ -5,13 +5,15 @@
 
 #include <lockstep/test_kit.hpp>
 
+#include <stdexcept>
+
 namespace bank::bank_test {
 
 using lockstep::ref;
 using lockstep::TrapKind;
 
 /// A Branch with a chosen arena size. The extra message Total{accounts, amount} opens many accounts at once.
-template <std::uint64_t bytes>
+template <std::uint64_t bytes, bool has_stuck_calls = false>
 struct SeededBranch {
   static constexpr auto name = Branch::name;
   static constexpr std::uint64_t arena_bytes = bytes;
@@ -31,7 +33,10 @@ struct SeededBranch {
   void on(const Credit& m, lockstep::Context& cx) { branch.on(m, cx); }
   void on(const Accrue& m, lockstep::Context& cx) { branch.on(m, cx); }
   void on(const GetTotal& m, lockstep::Query& q) const { branch.on(m, q); }
-  void answered(const Credit& m, const Credited& answer, lockstep::Context& cx) { branch.answered(m, answer, cx); }
+  void answered(const Credit& m, const Credited& answer, lockstep::Context& cx) {
+    if (has_stuck_calls) throw std::runtime_error("the call is stuck");
+    branch.answered(m, answer, cx);
+  }
   void failed(const Credit& m, TrapKind trap, lockstep::Context& cx) { branch.failed(m, trap, cx); }
 };
 
@@ -40,7 +45,11 @@ void expect_total(lockstep::TestKitCore& kit, std::uint64_t branch, std::int64_t
   kit.expect<Total>([&](const Total& m) { CHECK(m.amount() == amount); });
 }
 
-void expect_rejected(lockstep::TestKitCore& kit, Reason why) {
+void expect_refused(lockstep::TestKitCore& kit, Reason why) {
+  kit.expect_refusal<Rejected>([&](const Rejected& m) { CHECK(m.reason() == why); });
+}
+
+void expect_refunded(lockstep::TestKitCore& kit, Reason why) {
   kit.expect<Rejected>([&](const Rejected& m) { CHECK(m.reason() == why); });
 }
 
@@ -64,7 +73,7 @@ TEST_CASE("a transfer moves money only if the amount is valid and fits the desti
                                     {1001, Reason::InsufficientFunds},
                                     {401, Reason::TooRich}}) {
     kit.send<Transfer>(ref<Branch>(1), 1U, 2U, amount);
-    expect_rejected(kit, why);
+    why == Reason::TooRich ? expect_refunded(kit, why) : expect_refused(kit, why);
   }
   kit.send<Transfer>(ref<Branch>(1), 1U, 2U, 400);
   kit.expect<Transferred>();
@@ -90,7 +99,7 @@ TEST_CASE("only the client that opened an account can use it") {
       kit.send<Withdraw>(ref<Branch>(account), account, 1);
       kit.send<Transfer>(ref<Branch>(account), account, 3U, 1);
       kit.query<GetBalance>(ref<Branch>(account), account);
-      for (int i = 0; i < 4; ++i) expect_rejected(kit, Reason::NotOwner);
+      for (int i = 0; i < 4; ++i) expect_refused(kit, Reason::NotOwner);
     }
   }
   kit.send<Deposit>(ref<Branch>(3), 3U, 5);
@@ -126,9 +135,21 @@ TEST_CASE("a transfer to a full branch is refunded") {
     kit.traps().size() == traps ? kit.expect_no_reply() : kit.expect_trap(TrapKind::arena_exhausted);
   }
   kit.send<Transfer>(ref<Small>(1), 1U, 2 + 100'000 * branches, 400);
-  expect_rejected(kit, Reason::CreditFailed);
+  expect_refunded(kit, Reason::CreditFailed);
   expect_total(kit, 1, 1000);
   expect_total(kit, 2, 0);
+}
+
+TEST_CASE("an abandoned transfer is not refunded, because its credit has committed") {
+  using Stuck = SeededBranch<512 << 10, true>;
+  lockstep::TestKit<Stuck> kit;
+  kit.send<Total>(ref<Stuck>(1), 1U, 1000, 0U);
+  kit.expect_no_reply();
+  kit.send<Transfer>(ref<Stuck>(1), 1U, 2U, 400);
+  kit.expect_stuck(TrapKind::exception);
+  kit.abandon_stuck_calls();
+  expect_total(kit, 1, 600);
+  expect_total(kit, 2, 400);
 }
 
 TEST_CASE("each of 600,000 accounts in one branch earns a day's interest once") {

@@ -34,9 +34,9 @@ struct Payments {
 
   /// Stores the order and its charge in one atomic step.
   void on(const Pay& m, lockstep::Context& cx) {
-    if (m.amount() <= 0) return cx.reply<Rejected>(Reason::BadAmount);
-    if (status(m.order()) != Status::Unknown) return cx.reply<Rejected>(Reason::OrderExists);
-    if (!charges.has_room(sizeof(Charge))) return cx.reply<Rejected>(Reason::Busy);
+    if (m.amount() <= 0) return cx.refuse<Rejected>(Reason::BadAmount);
+    if (status(m.order()) != Status::Unknown) return cx.refuse<Rejected>(Reason::OrderExists);
+    if (!charges.has_room(sizeof(Charge))) return cx.refuse<Rejected>(Reason::Busy);
     orders[m.order()] = Status::Pending;
     cx.publish<Charge>(charges, m.order(), m.amount());
     cx.reply<Payment>(m.order(), Status::Pending);
@@ -44,7 +44,7 @@ struct Payments {
 
   /// Applies only the first result for an order, because a restarted worker may report the result again.
   void on(const Settle& m, lockstep::Context& cx) {
-    if (!is_worker(cx.principal())) return cx.reply<Rejected>(Reason::NotWorker);
+    if (!is_worker(cx.principal())) return cx.refuse<Rejected>(Reason::NotWorker);
     if (status(m.order()) == Status::Pending) orders[m.order()] = m.approved() ? Status::Paid : Status::Declined;
     release_settled();
     cx.reply<Payment>(m.order(), status(m.order()));

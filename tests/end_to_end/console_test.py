@@ -243,9 +243,9 @@ def test_operators_find_failures_events_and_backups(work, browser):
         browser.shot("search")
         run("curl", node.addresses["http"] + "/v1/Branch/3/Deposit", "-d", '{"account": 1000003, "amount": 0}')
         browser.go("/journal?field=account%3D1000003")
-        see_outcomes(browser, "unknown", "reply")  # The older request is too far away for the same replay.
+        see_outcomes(browser, "unknown", "refused")  # The older request is too far away for the same replay.
         browser.click(".notice button", "Find all outcomes")
-        see_outcomes(browser, "reply", "reply")
+        see_outcomes(browser, "reply", "refused")
         assert ["BadAmount" in each for each in browser.texts(".records .outcome")] == [False, True]
         browser.go("/journal?principal=9")
         browser.see(".empty", "No record from seq 1 to")

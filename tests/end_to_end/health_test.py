@@ -123,7 +123,8 @@ def test_stalled_follower_ends_its_subscriptions(new_cluster):
     stream = subscribe()
     run("fsfreeze", "--freeze", cluster.data(0))
     try:
-        run(bank, "send", "bank.Branch/3", "bank.Deposit", "{}", "--connect", cluster.address(1))
+        deposit = '{"account": 3, "amount": 1}'
+        run(bank, "send", "bank.Branch/3", "bank.Deposit", deposit, "--connect", cluster.address(1))
         cluster.wait("the stream ends", lambda: b"not keeping up" in stream.readline())
         assert subscribe().status == 503
     finally:

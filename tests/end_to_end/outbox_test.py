@@ -128,3 +128,9 @@ def test_results_repeat_and_arrive_out_of_order(shop):
         assert shop.request("shop.Settle", order=second, approved=approved)["status"] == "Paid"
     with shop.client.subscribe("shop.Payments", 0, "charges", start="oldest") as charges:
         assert next(charges).body["order"] == str(first)
+
+
+def test_an_invalid_payment_is_refused(shop):
+    with pytest.raises(lockstep.RequestFailed) as failure:
+        shop.pay(0)
+    assert failure.value.refusal["body"] == {"reason": "BadAmount"}

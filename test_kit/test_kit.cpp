@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "lockstep/group_link.hpp"
 #include "lockstep/test_kit.hpp"
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"
@@ -97,12 +98,14 @@ struct TestKitCore::Core final : Simulation::Listener {
           "lockstep test kit: the replay has already passed the requested position; the kit replays whole batches, and "
           "has reached seq {}",
           journal.last_seq()));
+    is_replaying = true;
     while (journal.end().index < last_batch) {
       simulation.run_recorded([&](const BatchView& batch) {
         for (RecordCursor records(batch.payload); const auto record = records.next();)
           if (record->header->seq == reply_seq) await_reply(*record->header);
       });
     }
+    is_replaying = false;
   }
   void await_reply(const RecordHeader& record) {
     if (record.kind != RecordKind::message) return;
@@ -126,8 +129,19 @@ struct TestKitCore::Core final : Simulation::Listener {
       const auto& reply = frame_at<ReplyFrame>(frame);
       if (reply.outcome != Outcome::session && unanswered.erase({reply.route, reply.request}) != 0)
         received.emplace_back(frame);
+      if (is_replaying && reply.is_refusal() && reply.message_type == message_id<link::Refused>)
+        warn_if_diverged(Received(frame));
       replies.release();
     }
+  }
+  /// Warns instead of failing, because the node may have refused the same delivery.
+  void warn_if_diverged(const Received& refusal) {
+    if (has_diverged_link || decode<link::Refused>(refusal.payload()).reason() != link::Reason::Diverged) return;
+    has_diverged_link = true;
+    log.write(fmt::format(
+        "lockstep test kit: a link refuses a recorded delivery in batch {}, so the replay lacks the later calls and "
+        "outcomes from that group; if the handlers have changed a call or an answer, replay only the earlier batches\n",
+        journal.end().index));
   }
   void fail(const std::string& text) const {
     if (!handler) throw TestFailure(text);
@@ -177,6 +191,8 @@ struct TestKitCore::Core final : Simulation::Listener {
   std::uint64_t requests = 0;
   // (connection, request number) of each request that awaits a reply.
   std::set<std::pair<RouteId, std::uint64_t>> unanswered;
+  bool is_replaying = false;
+  bool has_diverged_link = false;
   bool together = false;
   Principal principal = anonymous;
   int exceptions = std::uncaught_exceptions();

@@ -207,9 +207,7 @@ class Restorer {
 
   /// Writes the state to the target directory, as the snapshot of one further batch that has no records.
   Result<ClusterId> begin_history(Execution& execution) {
-    // The low half stays, because a joining member derives the default seed of random() from it.
-    ClusterId cluster_id = LOCKSTEP_TRY(load_hard_state(directory_.disk(), directory_.path())).cluster_id;
-    cluster_id.high = std::bit_cast<ClusterId>(generate_hash_secret()).high;
+    const auto cluster_id = std::bit_cast<ClusterId>(generate_hash_secret());
     position_.index += 1;
     position_.chain = cluster_id;
     for (const auto& [session, saved] : execution.sessions()) execution.executor(0).sessions().close(session);

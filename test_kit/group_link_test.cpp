@@ -318,7 +318,8 @@ struct ByHand : Linked {
   void forge_outcome(std::uint64_t call, std::string_view answer) {
     us.send<link::Deliver>(ref<TestLink<>>("eu"), receipt(us, "eu").born(), link::Receipt(), link::Position(),
                            std::tuple(), receipt(us, "eu").outcomes(),
-                           std::tuple(table<link::Outcome>(link::OutcomeHeader(0, 0, call, 0, 0), answer)), 0, 0U);
+                           std::tuple(table<link::Outcome>(link::OutcomeHeader(0, 0, call, 0, 0), answer)), 0, 0U,
+                           link::State::Running);
   }
 };
 
@@ -327,6 +328,14 @@ TEST_CASE_FIXTURE(ByHand, "a delivery has its golden bytes") {
   const std::string expected = golden("actors/golden/link_delivery.hex", delivery);
   CHECK(dump(delivery) == expected);
   deliver(eu, "us", undump(expected));
+  CHECK(numbers(eu, "received", 2) == Numbers{21});
+}
+
+TEST_CASE_FIXTURE(ByHand, "a link accepts a delivery of version 0.3.0") {
+  static_cast<void>(call_eu());
+  std::ostringstream text;
+  text << std::ifstream("actors/golden/link_delivery_0.3.0.hex").rdbuf();
+  deliver(eu, "us", undump(text.str()));
   CHECK(numbers(eu, "received", 2) == Numbers{21});
 }
 
@@ -494,6 +503,57 @@ TEST_CASE_FIXTURE(Saved, "an upgrade keeps open calls, and cannot remove what th
   TestKitOptions closed = save(upgraded);
   closed.release = 3;
   CHECK_NOTHROW(TestKit<Retired, Named, GroupLink<relay_principal, 4 << 20, Call<Do, Done>>>{closed});
+}
+
+/// Each Look makes a call, and replies with the room that was left before it. Its answered() traps while `is_picky` is
+/// set.
+struct Caller {
+  static constexpr auto name = "caller";
+  static constexpr std::uint64_t arena_bytes = 256U << 10U;
+  using Accepts = lockstep::Accepts<Look, Alarm>;
+  using Receives = lockstep::Receives<Bump>;
+  using Calls = lockstep::Calls<Call<Bump, Count>>;
+  using Schema = OrderBinarySchema;
+
+  std::uint64_t is_picky = 0;
+  std::uint64_t open = 0;
+
+  void on(const Alarm& m, Context&) { is_picky = m.tag(); }
+  void on(const Look&, Context& cx) {
+    cx.reply<Done>(0U, cx.budget().arena_bytes, 0U);
+    cx.call<Bump>(ref<Caller>(2).in("eu"), 1);
+    ++open;
+  }
+  void on(const Bump&, Context& cx) { cx.answer<Count>(0); }
+  void answered(const Bump&, const Count&, Context&) {
+    if (is_picky != 0) throw std::runtime_error("not now");
+    --open;
+  }
+  void failed(const Bump&, TrapKind, Context&) {}
+};
+
+TEST_CASE("calls that fill an arena give it back when they complete, and can all become stuck") {
+  TestKit<Caller, GroupLink<9, 1U << 20U, Call<Bump, Count>>> kit;
+  TestRelay relay({{"eu", kit}});
+  const auto caller = ref<Caller>(1);
+  const auto fill = [&] {
+    for (const std::size_t traps = kit.traps().size();; kit.expect<Done>()) {
+      kit.send<Look>(caller, 0U);
+      if (kit.traps().size() != traps) return kit.expect_trap(TrapKind::arena_exhausted);
+    }
+  };
+  fill();
+  relay.run();
+  kit.send<Look>(caller, 0U);
+  kit.expect<Done>([](const Done& m) { CHECK(m.a() > Caller::arena_bytes * 9 / 10); });
+
+  fill();
+  kit.send<Alarm>(caller, 1U);
+  relay.run();
+  CHECK(kit.state(caller)["open"].as<int>() > 300);
+  kit.send<Alarm>(caller, 0U);
+  kit.advance(std::chrono::seconds(1));
+  CHECK(kit.state(caller)["open"].as<int>() == 0);
 }
 
 }  // namespace lockstep::group_link_test

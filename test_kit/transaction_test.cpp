@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
+#include <malloc.h>
 
 #include <algorithm>
 #include <cassert>
@@ -20,7 +21,21 @@ namespace lockstep::transaction_test {
 using namespace testing;
 using std::chrono::seconds;
 
-enum Command : std::uint32_t { add, pay, pay_and_throw, chain, cycle, draw, notify, ask_bump, ask_count, many, watch };
+enum Command : std::uint32_t {
+  add,
+  pay,
+  pay_and_throw,
+  chain,
+  cycle,
+  draw,
+  notify,
+  ask_bump,
+  ask_count,
+  many,
+  watch,
+  insist,
+  bequeath
+};
 
 /// A negative amount is refused, and 13 throws.
 struct Purse {
@@ -93,6 +108,14 @@ struct Purse {
         return static_cast<void>(tx.invoke<Alarm, Count>(other, 1U));
       case many:
         for (std::uint64_t key = 0; key < m.b(); ++key) tx.invoke<Bump>(ref<Purse>(100 + key), 1);
+        return;
+      case insist:  // The bound stands for a loop without one.
+        for (int i = 0; i != 100'000; ++i) tx.invoke<Bump>(other, -1);
+        FAIL("the loop has not been ended");
+        return;
+      case bequeath:
+        tx.stop();
+        tx.invoke<Bump>(other, std::exchange(cents, 0));
         return;
       case watch:
         if (m.b() != 0) return static_cast<void>(tx.invoke<Do>(other, std::uint32_t{watch}, m.b(), 0U, ""));
@@ -512,6 +535,53 @@ TEST_CASE("invariants are checked after a whole transaction, and see the time an
   CHECK(failures_after(2).contains("money is conserved"));
   CHECK(failures_after(3) == "");
   CHECK(failures_after(4).contains("the deadline has not passed"));
+}
+
+TEST_CASE("a loop that ignores a refusal ends") {
+  Purses kit;
+  kit.tell(1, insist, 2);
+  kit.expect_refusal<Rejected>();
+}
+
+TEST_CASE("a stopped actor cannot invoke itself") {
+  Purses kit;
+  kit.tell(1, add, 0, 100);
+  kit.expect_no_reply();
+  kit.tell(1, bequeath, 1);
+  kit.expect_trap(TrapKind::no_actor);
+  CHECK(kit.field(1, "cents") == "100");
+}
+
+TEST_CASE("a wide transaction gives its memory back") {
+  constexpr std::int64_t width = 10'000;
+  Purses kit({.limits = {.checkpoint_interval = 1, .handler_effects = 3 * width}});
+  kit.tell(1, many, 0, 1);
+  const std::size_t before = ::mallinfo2().uordblks;
+  kit.tell(1, many, 0, width);
+  CHECK(::mallinfo2().uordblks < before + width * UndoLog::min_budget_bytes);
+  kit.tell(1, many, 0, width);
+  CHECK(kit.field(99 + width, "cents") == "2");
+}
+
+TEST_CASE("a check that returns false fails the test") {
+  Purses kit;
+  for (const std::int64_t amount : {5, 5, -1}) kit.tell(1, pay, 2, amount);
+  CHECK(kit.expect<Done>([](const Done& m) { return m.a() == 5; }));
+  CHECK_THROWS_AS(kit.expect<Done>([](const Done& m) { return m.a() == 999; }), TestFailure);
+  CHECK_THROWS_AS(kit.expect_refusal<Rejected>([](const Rejected&) { return false; }), TestFailure);
+}
+
+TEST_CASE("without a seed, random() depends on the hash secret") {
+  const auto first_draw = [](std::uint64_t seed, std::uint64_t secret) {
+    Genesis genesis({}, 0, seed);
+    genesis.hash_secret[0] = secret;
+    const Delivery request{};
+    const Delivery* const running = &request;
+    EffectStage stage(genesis);
+    return RandomNumbers(genesis, running, {}, stage).draw();
+  };
+  CHECK(first_draw(0, 1) != first_draw(0, 2));
+  CHECK(first_draw(5, 1) == first_draw(5, 2));
 }
 
 }  // namespace lockstep::transaction_test

@@ -39,7 +39,19 @@ def hinted(container, getters):
                      using Prefetches = lockstep::Prefetches<Prefetch<&Bank::accounts, {getters}>>;""")
 
 
+STREAM_HOOK = "bool may_read(std::string_view, const Query&) const { return false; }"
+EVENT_HOOK = "bool may_read(const Balance&, const Query&) const { return true; }"
 CASES = {
+    "private_stream_hook": ("would never be called", actor(f"{FEED} {EVENT_HOOK} «private:|» {STREAM_HOOK}")),
+    "private_event_hook": ("would never be called", actor(f"{FEED} {STREAM_HOOK} «private:|» {EVENT_HOOK}")),
+    "private_start": ("start.. would never be called", actor(f"{FEED} «private:|» void start(Context&) {{}}")),
+    "private_keys": ("Keys would be ignored", actor(f"{FEED} «private:|» using Keys = lockstep::Keys<0, 1>;")),
+    "private_invariants": (
+        "is private",
+        actor(
+            f"{FEED} void invariants(Invariants&) const {{}} «private:|» static void invariants(GlobalInvariants&) {{}}"
+        ),
+    ),
     "mutable_invariants": (
         "invariants",
         actor(f"{NAME} {ACCEPTS} {HANDLER} void invariants(Invariants&) «|const» {{}}"),

@@ -37,8 +37,8 @@ attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/te
   -tc='an upgrade survives*'
 attempt "backup simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
   -tc='a backup survives*'
-attempt "link simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
-  -tc='linked groups conserve*'
+attempt "combined simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
+  -tc='the guarantees hold*'
 attempt "crash simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
   -tc='no result that a client saw*'
 attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds

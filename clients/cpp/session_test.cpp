@@ -308,4 +308,44 @@ TEST_CASE("an unanswered query does not retain the payloads of later requests") 
   CHECK(resent.ends_with("query"));
 }
 
+TEST_CASE_FIXTURE(
+    Fixture, "a session is confirmed from the sending of a heartbeat, and a frozen node takes little of its time") {
+  session.set_expiry_ms(900);
+  session.prepare_request(now);
+  dial();
+  const wire::HelloOk accepted{.capabilities = wire::capability_heartbeats, .session = 7, .session_expiry_ms = 900};
+  receive(FrameKind::hello_ok, 0, accepted);
+  session.send_heartbeat(now += 300ms);
+  CHECK(session.confirmed_until() == Instant(900ms));
+  now += 200ms;
+  receive(FrameKind::hello_ok, 0, accepted);
+  CHECK(session.confirmed_until() == Instant(1200ms));
+  for (int i = 0; i != 30; ++i) {
+    session.fail_over("timed out");
+    const ConnectAttempt planned = dial();
+    CHECK(planned.handshake_by <= now + 450ms);
+    now = planned.handshake_by;
+  }
+  CHECK(session.confirmed_until() == Instant(1200ms));
+}
+
+TEST_CASE_FIXTURE(Fixture, "a client skips a node of another cluster, and keeps its session and its requests") {
+  session.prepare_request(now);
+  dial();
+  const wire::HelloOk own{.session = 7, .max_payload_bytes = 8, .cluster_tag = 5};
+  receive(FrameKind::hello_ok, 0, own);
+  send("a");
+  session.fail_over("timed out");
+  dial();
+  CHECK(hello.cluster_tag == 5);
+  CHECK(reject(WireError::wrong_cluster).empty());
+  dial();
+  accept(8);  // A node of 0.3.0 ignores the tag.
+  CHECK_FALSE(session.is_connected());
+  dial();
+  CHECK(hello.resume_session == 7);
+  receive(FrameKind::hello_ok, 0, own);
+  CHECK(written() == "1-0:a ");
+}
+
 }  // namespace lockstep::client::session_test

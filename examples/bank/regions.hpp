@@ -20,6 +20,7 @@ inline constexpr std::uint64_t largest_balance = 10'000'000'000;
 
 struct Branch {
   static constexpr auto name = "regions.Branch";
+  static constexpr std::uint64_t arena_bytes = 128U << 20U;  // Each unsettled transfer reserves about 600 bytes.
   using Accepts = lockstep::Accepts<Deposit, Transfer, GetBalance, GetTotal>;
   using Receives = lockstep::Receives<Credit>;
   using Calls = lockstep::Calls<lockstep::Call<Credit, Credited>>;

@@ -21,4 +21,15 @@ TEST_CASE("a transfer reaches another region, or is refunded") {
   CHECK(eu.state(lockstep::ref<Branch>(2))["accounts[2]"].as<int>() == 30);
 }
 
+TEST_CASE("one kit can stand for all regions") {
+  lockstep::TestKit<Branch, Link> kit;
+  lockstep::TestRelay relay({{"us", kit}, {"eu", kit}});
+  const auto payer = lockstep::ref<Branch>(1);
+  kit.send<Deposit>(payer, 1U, 100U);
+  kit.send<Transfer>(payer, 1U, "eu", 2U, 30U);
+  kit.send<Transfer>(payer, 1U, "us", 2U, 5U);
+  relay.run();
+  CHECK(kit.state(lockstep::ref<Branch>(2))["accounts[2]"].as<int>() == 35);
+}
+
 }  // namespace regions::regions_test

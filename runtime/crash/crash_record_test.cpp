@@ -173,17 +173,42 @@ TEST_CASE("the decision skips each proposed handler once, up to the end of the l
 TEST_CASE("a ban covers one type of request from one principal, for a period that doubles") {
   constexpr std::int64_t period_ns = RequestQuarantine::first_period_ns;
   RequestQuarantine quarantine;
-  CHECK(quarantine.ban({1, 2, 7}, 0));
-  CHECK_FALSE(quarantine.ban({1, 2, 7}, 1));
+  CHECK(quarantine.ban({1, 2, 7}, {}, 0));
+  CHECK_FALSE(quarantine.ban({1, 2, 7}, {}, 1));
   CHECK(quarantine.rejects({1, 2, 7}, period_ns - 1));
   CHECK_FALSE(quarantine.rejects({1, 2, 8}, 0));
   CHECK_FALSE(quarantine.rejects({1, 9, 7}, 0));
   CHECK_FALSE(quarantine.rejects({1, 2, 7}, period_ns));
   CHECK_FALSE(quarantine.has_bans(period_ns));
-  CHECK(quarantine.ban({1, 2, 7}, period_ns));
+  CHECK(quarantine.ban({1, 2, 7}, {}, period_ns));
   CHECK(quarantine.rejects({1, 2, 7}, 3 * period_ns - 1));
   for (std::int64_t hour = 1; hour < 100; ++hour)
-    CHECK(quarantine.ban({1, 2, 7}, hour * RequestQuarantine::longest_period_ns));
+    CHECK(quarantine.ban({1, 2, 7}, {}, hour * RequestQuarantine::longest_period_ns));
+}
+
+TEST_CASE("a ban widens from the client to the actor and the type, and only if the narrower one has not helped") {
+  constexpr std::int64_t period_ns = RequestQuarantine::first_period_ns;
+  std::vector<Skip> skips;
+  const auto crash = [&](std::uint64_t principal, std::uint64_t key, std::int64_t read_at_ns = 0) {
+    skips.push_back({.invocation = {skips.size() + 1, 0, 1},
+                     .actor_type = 5,
+                     .message_type = 6,
+                     .key = key,
+                     .request = {5, 6, principal}});
+    RequestQuarantine quarantine;
+    quarantine.ban_after(skips, 0);
+    CHECK(quarantine.rejects({5, 6, 1}, 0));
+    CHECK_FALSE(quarantine.rejects({5, 6, 2}, 0));
+    return quarantine.handler_bans(read_at_ns);
+  };
+  const std::vector<HandlerBan> of_actor{{5, 6, 7, 7}};
+  CHECK(crash(1, 7).empty());
+  CHECK(crash(1, 8).empty());
+  CHECK(crash(2, 7) == of_actor);
+  CHECK(crash(3, 7, 2 * period_ns - 1) == of_actor);
+  CHECK(crash(3, 8, period_ns) == of_actor);
+  CHECK(crash(3, 9).front() == HandlerBan{5, 6});
+  CHECK(crash(3, 9, 2 * period_ns).empty());
 }
 
 }  // namespace lockstep::crash_record_test

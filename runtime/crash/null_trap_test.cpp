@@ -25,6 +25,8 @@ enum class Slip : std::uint32_t {
   far_member,
   in_library,
   function,
+  division,
+  unused_remainder,
   assertion,
   none
 };
@@ -58,6 +60,12 @@ std::uint64_t slip(const Do& m) {
       return std::strlen(reinterpret_cast<const char*>(text));
     case Slip::function:
       return reinterpret_cast<std::uint64_t (*)()>(reinterpret_cast<std::uintptr_t>(text))();
+    case Slip::division:
+      return 100 / m.b();
+    case Slip::unused_remainder: {
+      [[maybe_unused]] const std::uint64_t remainder = 100 % m.b();
+      return 0;
+    }
     case Slip::assertion:
       assert(text != nullptr);
       return 0;
@@ -102,10 +110,11 @@ struct Viewer {
 };
 
 TrapKind trap_of(Slip slip) {
+  if (slip == Slip::division || slip == Slip::unused_remainder) return TrapKind::division_by_zero;
   return slip == Slip::assertion ? TrapKind::assertion : TrapKind::null_pointer;
 }
 
-TEST_CASE("a null dereference or a failed assertion rolls back its handler and no other in the batch") {
+TEST_CASE("a null dereference, zero divisor or failed assertion rolls back its handler and no other in the batch") {
   TestKit<Careless, Viewer> kit;
   const auto send = [&](Slip slip) { kit.send<Do>(ref<Careless>(1), std::to_underlying(slip), 0U, 0U, absent); };
   for (std::uint32_t i = 0; Slip{i} != Slip::none; ++i) {
@@ -182,6 +191,22 @@ TEST_CASE("timers, callees and answered() trap in the same way") {
       kit.expect<Done>([](const Done& m) { CHECK((m.a() == 2 && m.b() == 2)); });
     }
   }
+}
+
+struct Trusting {
+  static constexpr auto name = "trusting";
+  using Accepts = lockstep::Accepts<Look, Bump>;
+
+  std::int64_t value = 0;
+
+  void on(const Bump&, Context& cx) { cx.refuse<Count>(0); }
+  void on(const Look&, Transaction& tx) { value = tx.invoke<Bump, Count>(ref<Trusting>(2), 1)->value(); }
+};
+
+TEST_CASE("a refusal does not hide the use of its missing answer") {
+  TestKit<Trusting> kit;
+  kit.send<Look>(ref<Trusting>(1), 0U);
+  kit.expect_trap(TrapKind::null_pointer);
 }
 
 }  // namespace lockstep::null_trap_test

@@ -44,6 +44,7 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
   hello.capabilities = wire::capability_queries;
   hello.resume_session = 0x0102030405060708;
   hello.token_bytes = 32;
+  hello.cluster_tag = 9;
   CHECK(hex_of(hello) ==
         "4c4f434b53544550"
         "0200"
@@ -52,7 +53,8 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
         "0807060504030201"
         "0000000000000000"
         "0000000000000000"
-        "2000000000000000");
+        "2000000000000000"
+        "0900000000000000");
   wire::HelloOk ok;
   ok.session = 0x10203;
   ok.max_payload_bytes = 65536;
@@ -60,6 +62,7 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
   ok.reply_window = 1024;
   ok.session_expiry_ms = 60'000;
   ok.principal = 7;
+  ok.cluster_tag = 9;
   CHECK(hex_of(ok) ==
         "4c4f434b53544550"
         "0200"
@@ -72,7 +75,8 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
         "00100000"
         "00040000"
         "60ea0000"
-        "0700000000000000");
+        "0700000000000000"
+        "0900000000000000");
   CHECK(hex_of(wire::ErrorBody{wire::WireError::trapped, 7}) == "0800000007000000");
 }
 

@@ -8,6 +8,8 @@
 #include <string>
 #include <string_view>
 
+#include "control_generated.h"
+
 namespace lockstep::sequencer_test {
 
 constexpr std::uint32_t small_batch_bytes = 4096;
@@ -476,6 +478,26 @@ TEST_CASE("after begin_stopping(), deferred messages cause a batch but a due tim
   due.time_ns = NextDue::messages_deferred;
   sequencer.do_work({10, 10});
   CHECK(pool.sealed() == 1);
+}
+
+TEST_CASE("a session expires despite records that the executors reject") {
+  BatchPool pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = 0});
+  Sequencer sequencer(pool, {}, {.seal_depth = 4, .session_expiry_ns = 60});
+  sequencer.add_session(7, 1, 0, {.secret = 99, .route = RouteId{5}});
+  sequencer.do_work({.real_ns = 1, .steady_ns = 1});
+  flatbuffers::FlatBufferBuilder fbb;
+  RecordKind kind = RecordKind::session_open;
+  SUBCASE("a hello with a wrong secret") {
+    fbb.Finish(control::CreateSessionOpen(fbb, 98));
+  }
+  SUBCASE("a goodbye from another connection") {
+    kind = RecordKind::session_close;
+    fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::goodbye));
+  }
+  std::memcpy(sequencer.claim(fbb.GetSize()), fbb.GetBufferPointer(), fbb.GetSize());
+  sequencer.commit({.length = fbb.GetSize(), .kind = kind, .requester = Requester::of_session(7)}, 50);
+  sequencer.do_work({.real_ns = 70, .steady_ns = 70});
+  CHECK(sequencer.last_seq() == 2);
 }
 
 }  // namespace lockstep::sequencer_test

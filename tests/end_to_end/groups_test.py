@@ -2,6 +2,7 @@
 """Tests `link`, `dev --groups` and `replay trace --group`. The link simulation covers faults, and groups_demo.py kills members."""
 
 import contextlib
+import json
 import os
 import re
 import signal
@@ -130,6 +131,66 @@ def test_restoring_one_group_stops_the_link_and_restoring_both_resumes_it():
         wait_until("the metric is reset", lambda: groups.metric("diverged", "us", "eu") == 0)
 
 
+def test_an_operator_resumes_a_link_and_decides_the_calls_in_doubt():
+    with Groups() as groups:
+        groups.link()
+        groups.clients["eu"].deposit(2, 100)
+        groups.nodes["us"].stop()
+        for cents in 5, 7:
+            groups.clients["eu"].transfer(2, "us", 3, cents)
+        groups.clients["eu"].deposit(6, 1)  # The backup ends before this request.
+        groups.start("us")
+        us = groups.clients["us"]
+        wait_until("eu has its outcomes", lambda: groups.clients["eu"].total("unsettled_cents") == 0)
+        us.transfer(1, "eu", 2, 200)
+        groups.settle()
+        resume = lockstep, "link", *map("=".join, groups.addresses.items()), "--token-file", "{group}.token", "--resume"
+        fails(5, ["no link between these groups has stopped"], *resume)
+
+        groups.nodes["eu"].stop()
+        run(regions, "restore", "eu", "--before", str(records(regions, "eu", "Deposit")[-1]["seq"]), "--data", "new")
+        groups.start("eu", "new")
+        eu = groups.clients["eu"]
+        eu.transfer(2, "us", 3, 1)
+        us.transfer(1, "eu", 2, 30)
+        for node in groups.nodes.values():
+            wait_until("the group knows that the link has stopped", lambda: node.status()["stopped_links"])
+        strict = lockstep, "cluster", "status", "--strict", "--admin", groups.nodes["us"].addresses["admin"]
+        assert "the link to eu has stopped" in capture(*strict, status=5).stdout
+        listing = run(*resume)
+        assert "lost by the callee: numbers 1 to 1" in listing and listing.count("in doubt: ") == 2, listing
+        capture(*strict, status=5)
+        run(*resume, "--confirm")
+        groups.settle()
+        wait_until("only the calls in doubt are open", lambda: eu.total("unsettled_cents") == 12)
+        run(*strict)
+        assert (us.balance(3), eu.balance(2)) == (13, 117)
+
+        admin = "--admin", groups.nodes["eu"].addresses["admin"]
+        status = json.loads(groups.nodes["eu"].get("/status?details=yes"))
+        first, second = (call["id"] for call in status["stuck_calls"]["first"])
+        fails(2, ["is in doubt"], lockstep, "resolve", first, "--retry", *admin)
+        capture(lockstep, "resolve", first, "--abandon", *admin)
+        capture(lockstep, "resolve", second, "--fail", *admin)
+        wait_until("the calls have ended", lambda: eu.total("unsettled_cents") == 0)
+        assert eu.balance(2) == 124
+
+
+def test_the_relay_follows_a_rotated_token():
+    with Groups() as groups:
+        groups.link()
+        old = re.findall(r"token:\w+", run(lockstep, "credentials", "list", "credentials"))
+        for name in names:
+            add_token(name)
+        for each in old:
+            run(lockstep, "credentials", "revoke", "credentials", each)
+        for name in names:
+            groups.nodes[name].stop()
+            groups.start(name)
+        groups.clients["us"].transfer(1, "eu", 2, 10)
+        groups.settle()
+
+
 def test_the_relay_names_its_mistakes():
     for name, principal in ("relay", 9), ("other", 8):
         add_token(name, principal)
@@ -149,11 +210,13 @@ def test_the_relay_names_its_mistakes():
             ["the program of eu has no GroupLink"],
             lockstep,
             "link",
-            group,
             "eu=" + eu.addresses["listen"],
             "--token-file",
             "relay.token",
         )
+        with Process(lockstep, "link", group, "eu=" + eu.addresses["listen"], "--token-file", "relay.token") as relay:
+            relay.wait_log("the link from eu to eu is waiting: the program of eu has no GroupLink")
+            relay.stop()  # It has kept running for the other group.
         fails(2, ["repeats the name or an address"], lockstep, "link", group, "eu=" + us.addresses["listen"])
     fails(2, ["use NAME=HOST:PORT"], lockstep, "link", "127.0.0.1:7070")
     fails(2, ["needs a program with a GroupLink"], bank, "dev", "--groups", "us,eu")

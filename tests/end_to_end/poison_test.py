@@ -122,7 +122,8 @@ def test_a_crash_is_skipped_and_its_request_is_banned(data):
             assert "crashed the program" in str(send_fault(node, "request", "wild").read())
             assert isinstance(Redis(node.port("resp")).ask("ADD", 1), int)
             assert node.metrics()["lockstep_skipped_crashes"] == 1
-            (alert,) = node.status()["alerts"]
+            alert, ban = node.status()["alerts"]
+            assert f"lockstep unban {invocation}" in ban
             assert invocation in alert and "faulty/1" not in alert
             assert "faulty/1" in run(lockstep, "cluster", "status", "--admin", node.addresses["admin"])
             node.stop()
@@ -130,6 +131,25 @@ def test_a_crash_is_skipped_and_its_request_is_banned(data):
     rebuilt = patched_build(poison, re.search(r"Build ID: (\w+)", run("readelf", "-n", poison))[1], data + ".new")
     with serve(data, env=fixed, program=rebuilt) as node:
         assert send_fault(node, "request", "wild").read() == 0 and not node.status()["alerts"]
+
+
+def test_a_handler_that_a_timer_calls_is_banned_until_an_operator_ends_the_ban(data):
+    invocation = crash_twice(data, "calling_beat", "abort", SIGABRT)
+    with serve(data, on_crash="skip") as node:
+        node.wait("the timer's calls fail", lambda: node.metrics()['lockstep_traps_total{kind="skipped"}'] > 10)
+        assert "is banned on the actor that crashed" in node.status()["alerts"][-1]
+        assert Redis(node.port("resp")).ask("ADD", 1) == 1
+        node.stop()
+    assert "first_key" in run(poison, "journal", "dump", data, "--type", "ban")
+    run(poison, "replay", "verify", "--data", data)
+    with serve(data, on_crash="skip", env=fixed) as node:
+        unban = lockstep, "unban", invocation, "--admin", node.addresses["admin"]
+        capture(*unban)  # On a loaded machine, the command may stop waiting.
+        node.wait("the ban ends", lambda: len(node.status()["alerts"]) == 1)
+        fails(2, ["has no ban"], *unban)
+        node.stop()
+    with serve(data, on_crash="skip", env=fixed) as node:
+        assert len(node.status()["alerts"]) == 1
 
 
 @pytest.mark.parametrize("executors", [1, 2])
@@ -258,7 +278,7 @@ def test_every_handler_can_be_skipped(data):
     for case in (
         ("request", "loop", SIGABRT, "(request poison.Fault to faulty/1, seq", "handler_timeout_ms"),
         ("message", "recurse", SIGSEGV, "(actor message poison.Strike to faulty/2)", "stack overflow"),
-        ("timer", "divide", SIGFPE, "(timer poison.Strike to faulty/1)", "division by zero"),
+        ("timer", "arithmetic", SIGFPE, "(timer poison.Strike to faulty/1)", "arithmetic fault"),
         ("start", "exit", SIGABRT, "start(), run before actor message poison.Strike to faulty/13", "exit()"),
         ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()", "exception:  [31mred"),
         ("answered", "quick_exit", SIGABRT, "(answer for call poison.Work to faulty/1)", "exit()"),

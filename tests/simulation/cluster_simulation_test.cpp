@@ -12,6 +12,7 @@
 #include "base/testing/results.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
+#include "server/admin/admin_server.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
 
 namespace lockstep::cluster_simulation_test {
@@ -430,6 +431,7 @@ std::uint64_t cut_power_of_majority(std::uint64_t seed, std::uint32_t cuts) {
   REQUIRE_MESSAGE(members.wait(has_leader), members.describe());
   CHECK(members.oracle().loss_reports() >= 1);
   CHECK(members.status(*members.leader())->resumed_after_index >= synced);
+  CHECK(members.at(*members.leader()).node().admin_handlers().metrics().contains("\nlockstep_cluster_data_lost 1"));
 
   const auto has_served = [&] {
     reopen_pending(members, after);
@@ -457,6 +459,79 @@ TEST_CASE("after a power cut of a majority, durability write resumes on one hist
     lost_batches += cut_power_of_majority(seed, seed % 4 < 2 ? 3 : 2);
   }
   CHECK(lost_batches > 0);
+}
+
+/// Three voters and a learner with durability `write`.
+struct LateSyncs {
+  using Kind = cluster::MembershipRequest::Kind;
+
+  LateSyncs() {
+    members.oracle().allow_reported_loss();
+    until([&] { return members.all_caught_up(); });
+    members.join();
+    post({Kind::add, 4, SimulatedMembers::address(3)});
+    until([&] { return members.all_caught_up(); });
+    idle(500);
+  }
+  void until(const std::function<bool()>& holds) {
+    const bool held = members.wait(holds);
+    REQUIRE_MESSAGE(held, members.describe());
+  }
+  void idle(std::int64_t ms) {
+    members.wait([] { return false; }, ms * 1'000'000);
+  }
+  void post(const cluster::MembershipRequest& request) {
+    REQUIRE(members.at(*members.leader()).node().membership_changer()->post(request));
+  }
+  void cut_power(std::uint32_t count) {
+    for (std::uint32_t i = 0; i != count; ++i) members.kill(i);
+    for (std::uint32_t i = 0; i != count; ++i) members.start(i);
+    members.fabric().heal();
+    until([&] { return members.leader().has_value(); });
+  }
+
+  SimulatedMembers members{application<bank::Branch>(), 3, 1, {}, 0, nullptr, Durability::write};
+};
+
+TEST_CASE_FIXTURE(LateSyncs, "a cluster elects a leader after a power cut, although a new voter lacks its promotion") {
+  const consensus::Index before = members.oracle().committed_index();
+  members.stall_disk(3, true);
+  post({.kind = Kind::promote, .node = 4});
+  until([&] { return members.oracle().committed_index() > before; });
+  idle(50);
+  cut_power(4);
+}
+
+TEST_CASE_FIXTURE(LateSyncs, "a cluster elects a leader after a power cut, while it removes a member") {
+  const std::uint32_t leader = *members.leader();
+  const std::uint32_t removed = (leader + 1) % 3;
+  members.may_end(removed);
+  for (std::uint32_t i = 0; i != 4; ++i) members.stall_disk(i, i != removed);
+  post({.kind = Kind::remove, .node = removed + 1, .below_three = true});
+  idle(50);
+  cut_power(4);
+}
+
+TEST_CASE_FIXTURE(LateSyncs,
+                  "a learner that has outlived the voters' last writes names the loss, and tells all of them") {
+  members.may_end(3);
+  members.fail_disk(3, UINT32_MAX, MemoryDisk::Fault::error);  // Permits the failure.
+  std::vector<MemoryDisk> synced;
+  for (std::uint32_t i = 0; i != 3; ++i) synced.push_back(members.at(i).disk().after_power_cut(1));
+  const consensus::Index before = members.status(3)->commit_index;
+  FakeNetwork& network = members.at(*members.leader()).network();
+  network.client_sends(network.connect(), hello_frame());
+  until([&] { return members.status(3)->commit_index > before; });
+  for (std::uint32_t i = 0; i != 3; ++i) {
+    members.kill(i);
+    members.replace_disk(i, std::move(synced[i]));
+  }
+  for (std::uint32_t i = 0; i != 3; ++i) members.start(i);
+  until([&] { return members.has_failed(3); });
+  CHECK(members.at(3).node().failure().message.contains("the cluster has lost committed batches"));
+  idle(100);
+  for (std::uint32_t i = 0; i != 3; ++i)
+    CHECK(members.at(i).node().admin_handlers().metrics().contains("\nlockstep_cluster_data_lost 1"));
 }
 
 }  // namespace lockstep::cluster_simulation_test

@@ -58,7 +58,7 @@ __attribute__((noinline, no_sanitize("undefined"))) inline void misbehave(std::s
   if (how == "assert") assert(!forever);
   if (how == "wild") *reinterpret_cast<int*>(unmapped) = 1;     // NOLINT(*-no-int-to-ptr)
   if (how == "jump") reinterpret_cast<void (*)()>(unmapped)();  // NOLINT(*-no-int-to-ptr)
-  if (how == "divide") zero = 100 / zero, std::raise(SIGFPE);   // Not every processor faults.
+  if (how == "arithmetic") std::raise(SIGFPE);
   if (how == "abort") std::abort();
   if (how == "terminate") try {
       throw std::runtime_error("\x1b[31mred");
@@ -120,11 +120,14 @@ struct Faulty {
     if (where == "start") cx.send<Strike>(lockstep::ref<Faulty>(unstartable_key), "none");
     if (where == "timer") cx.after<Strike>(std::chrono::milliseconds(20), how);
     if (where == "call" || where == "answered" || where == "failed") cx.call<Work>(other, where, how);
+    if (where == "calling_beat") cx.every<Beat>(std::chrono::milliseconds(20), "call");
     if (where == "beat") cx.every<Beat>(std::chrono::milliseconds(20), how);
     cx.reply<Sum>(0);
   }
   void on(const Strike& strike, lockstep::Context&) { misbehave(strike.how()->string_view()); }
-  void on(const Beat& beat, lockstep::Context&) {
+  void on(const Beat& beat, lockstep::Context& cx) {
+    if (beat.how()->string_view() == "call")
+      return cx.call<Work>(lockstep::ref<Faulty>(cx.self().key), "call", "abort");
     if (++beats == 4) misbehave(beat.how()->string_view());
   }
 

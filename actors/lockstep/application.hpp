@@ -24,8 +24,7 @@ class Application {
   /// Describes a program that consists of `actors`. `schemas` are the binary FlatBuffers schemas (.bfbs) of its
   /// messages. Their bytes and `actors` must outlive this object.
   Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
-              std::uint32_t release_number = 1, std::vector<std::string> retired = {},
-              detail::SchemaEncoding encoding = detail::SchemaEncoding::canonical);
+              std::uint32_t release_number = 1, std::vector<std::string> retired = {});
 
   /// Returns a copy of this Application with another release number and list of retired actor types (see Program).
   [[nodiscard]] Application as_release(std::uint32_t number, std::vector<std::string> retired = {}) const;
@@ -84,16 +83,6 @@ class Application {
   [[nodiscard]] std::uint64_t schema_id() const { return digest_; }
   /// Returns the XXH3-64 of the encoded manifest. A change to handler code does not affect this hash.
   [[nodiscard]] std::uint64_t digest() const { return digest_; }
-  /// Returns true if data whose genesis has this digest belongs to this program.
-  [[nodiscard]] bool matches(std::uint64_t stored_digest) const {
-    return encoded_as(stored_digest).digest_ == stored_digest;
-  }
-  /// Returns this program with its manifest in the encoding that has this digest, or else this object. Whatever adds to
-  /// existing data must keep the encoding of that data. See detail::SchemaEncoding.
-  [[nodiscard]] const Application& encoded_as(std::uint64_t stored_digest) const {
-    return unmarked_ != nullptr && unmarked_->digest_ == stored_digest ? *unmarked_ : *this;
-  }
-  [[nodiscard]] bool has_two_encodings() const { return unmarked_ != nullptr; }
 
  private:
   [[nodiscard]] bool verify_by_schema(const Handler& handler, std::span<const std::byte> payload) const;
@@ -115,7 +104,6 @@ class Application {
   std::uint64_t digest_ = 0;
   std::vector<std::span<const std::byte>> message_schemas_;
   std::vector<std::string> retired_actors_;
-  std::unique_ptr<const Application> unmarked_;
 };
 
 namespace detail {

@@ -5,8 +5,8 @@
 /// limits, and the message schemas. It excludes handler code. Every journal segment and snapshot stores the manifest,
 /// so tools can decode both without the program.
 ///
-/// The encoding is canonical. It does not depend on the compiler, on flatc, on comments, or on the order of actor
-/// types, message lists and schema declarations. A Manifest is immutable and thread-safe.
+/// The encoding is canonical. It does not depend on the compiler, on comments, or on the order of actor types, message
+/// lists and schema declarations. A Manifest is immutable and thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -34,17 +34,6 @@ struct ManifestHeader {
 };
 static_assert(sizeof(ManifestHeader) == 16 && offsetof(ManifestHeader, schema_bytes) == 12);
 
-namespace detail {
-
-/// flatc 2.0.8 marks a struct or an array inside a struct as optional, and later versions do not. The mark has no
-/// meaning, but it changes the hash of a manifest.
-enum class SchemaEncoding {
-  canonical,  ///< Has the marks.
-  unmarked,   ///< Only for data that lockstep 0.3.0 or older wrote with a later flatc.
-};
-
-}  // namespace detail
-
 class Manifest {
  public:
   /// Maps keys such as "actor bank.Branch: arena_bytes" to values. The text before ": " names an actor or schema type.
@@ -52,7 +41,7 @@ class Manifest {
 
   /// `schemas` are valid binary FlatBuffers schemas (.bfbs).
   Manifest(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
-           std::uint32_t release_number = 1, detail::SchemaEncoding encoding = detail::SchemaEncoding::canonical);
+           std::uint32_t release_number = 1);
 
   [[nodiscard]] std::vector<std::byte> encode() const;
   /// Parses and validates untrusted bytes.

@@ -1,22 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/application.hpp"
 
-#include <algorithm>
 #include <bit>
 #include <cstdio>
 #include <cstdlib>
 
-#include "actors/src/canonical_schema.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/message_types.hpp"
 
 namespace lockstep {
 
 Application::Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
-                         std::uint32_t release_number, std::vector<std::string> retired,
-                         detail::SchemaEncoding encoding)
+                         std::uint32_t release_number, std::vector<std::string> retired)
     : actors_(actors),
-      manifest_(actors, schemas, release_number, encoding),
+      manifest_(actors, schemas, release_number),
       schema_(manifest_.encode()),
       digest_(xxh3_64(schema_)),
       message_schemas_(schemas.begin(), schemas.end()),
@@ -29,9 +26,6 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
       std::_Exit(usage_status);
     }
   }
-  constexpr auto unmarked = detail::SchemaEncoding::unmarked;
-  if (!std::ranges::equal(manifest_.schema(), detail::canonical_schema(schemas, unmarked)))
-    unmarked_ = std::make_unique<Application>(actors, schemas, release_number, retired_actors_, unmarked);
   std::size_t handlers = 0;
   for (const ActorType& actor : actors) handlers += actor.handlers.size() + actor.calls.size();
   table_.resize(std::bit_ceil(4 * handlers + 2));

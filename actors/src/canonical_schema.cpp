@@ -35,8 +35,6 @@ std::string_view definition_name(const reflection::Schema& schema, const reflect
 /// output would then depend on the order in which the compiler evaluates arguments.
 class SchemaMerger {
  public:
-  explicit SchemaMerger(SchemaEncoding encoding) : encoding_(encoding) {}
-
   void add(const reflection::Schema& schema) {
     for (const auto* object : *schema.objects()) objects_.try_emplace(object->name()->string_view(), &schema, object);
     for (const auto* values : *schema.enums()) enums_.try_emplace(values->name()->string_view(), &schema, values);
@@ -82,7 +80,7 @@ class SchemaMerger {
     const auto attributes = copy(field.attributes());
     const reflection::BaseType base = base_type_of(*field.type());
     const bool is_nested = owner.is_struct() && !flatbuffers::IsScalar(base);
-    const bool is_optional = is_nested ? encoding_ == SchemaEncoding::canonical : field.optional();
+    const bool is_optional = is_nested || field.optional();  // Versions of flatc differ in this.
     // flatc writes 0 for a default above INT64_MAX, so the manifests of existing data have 0.
     const std::int64_t default_integer =
         base == reflection::ULong && field.default_integer() < 0 ? 0 : field.default_integer();
@@ -122,7 +120,6 @@ class SchemaMerger {
     return kept.empty() ? 0 : out_.CreateVector(kept);
   }
 
-  SchemaEncoding encoding_;
   ByName<reflection::Object> objects_;
   ByName<reflection::Enum> enums_;
   flatbuffers::FlatBufferBuilder out_;
@@ -168,9 +165,9 @@ std::string schema_field_text(const reflection::Schema& schema, const reflection
 
 }  // namespace
 
-std::vector<std::byte> canonical_schema(std::span<const std::span<const std::byte>> schemas, SchemaEncoding encoding) {
+std::vector<std::byte> canonical_schema(std::span<const std::span<const std::byte>> schemas) {
   std::vector<std::vector<std::byte>> aligned;  // flatc embeds a schema as a byte array without alignment.
-  SchemaMerger merger(encoding);
+  SchemaMerger merger;
   for (const auto& schema : schemas)
     merger.add(*reflection::GetSchema(aligned.emplace_back(schema.begin(), schema.end()).data()));
   return merger.finish();

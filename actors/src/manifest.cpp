@@ -74,10 +74,10 @@ void list_missing(const Manifest::Properties& these, const Manifest::Properties&
 }  // namespace
 
 Manifest::Manifest(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas,
-                   std::uint32_t release_number, detail::SchemaEncoding encoding)
+                   std::uint32_t release_number)
     : properties_{{"release", std::to_string(release_number)},
                   {"execution version", std::to_string(execution_version)}},
-      schema_(detail::canonical_schema(schemas, encoding)) {
+      schema_(detail::canonical_schema(schemas)) {
   for (const ActorType& actor : actors) {
     const std::string owner = fmt::format("{}{}", actor_key, actor.name);
     LOCKSTEP_ASSERT(!actor_named_by(owner).empty() && owner.find_first_of("\t\n") == std::string::npos,

@@ -221,7 +221,7 @@ TEST_CASE("a manifest matches its golden file") {
   CHECK(dump(bytes) == golden("actors/golden/manifest.hex", bytes));
 }
 
-TEST_CASE("a nested struct has one manifest under every flatc, and the digests of version 0.3.0 still match") {
+TEST_CASE("a nested struct has one manifest under every flatc") {
   const auto compile_with = [](flatbuffers::FieldDef::Presence presence) {
     flatbuffers::Parser parser;
     REQUIRE(parser.Parse("struct Point { x:long; } struct Line { from:Point; to:Point; }"));
@@ -233,11 +233,7 @@ TEST_CASE("a nested struct has one manifest under every flatc, and the digests o
     const flatbuffers::DetachedBuffer schema = compile_with(presence);
     const std::array schemas{std::as_bytes(std::span(schema.data(), schema.size()))};
     const Application app(application<Other>().actors(), schemas);
-    const Application old(app.actors(), schemas, 1, {}, detail::SchemaEncoding::unmarked);
     CHECK(xxh3_64(app.manifest().schema()) == 0x1b67771bb0e5dbdeU);  // Version 0.3.0 with flatc 2.0.8.
-    CHECK(xxh3_64(old.manifest().schema()) == 0xaa35a4c24b978784U);  // Version 0.3.0 with later ones.
-    CHECK(std::ranges::equal(app.encoded_as(old.digest()).schema(), old.schema()));
-    CHECK_FALSE(app.matches(application<Other>().digest()));
   }
 }
 

@@ -17,11 +17,11 @@ UpgradeRecord::Build own_build_bytes() {
 }
 
 bool Release::is_run_by(const Application& application) const {
-  if (!application.matches(genesis.application)) return false;
+  if (genesis.application != application.digest()) return false;
   const auto own = own_build_bytes();
   if ((start && start->new_build == own) || (end && end->old_build == own)) return true;
-  if (end && application.matches(end->to.application)) return false;
-  return !start || !application.matches(start->from.application) || start->old_build != own;
+  if (end && end->to.application == genesis.application) return false;
+  return !start || start->from.application != genesis.application || start->old_build != own;
 }
 
 Result<std::optional<Activation>> read_activation(Disk& disk, const std::string& directory, std::uint64_t index) {
@@ -99,8 +99,7 @@ Result<void> write_activation_snapshot(Disk& disk, const std::string& to, Snapsh
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, activation.position.index));
   const SnapshotHeader migrated = LOCKSTEP_TRY(migrate_snapshot(frozen, application, activation.to, &writer));
   LOCKSTEP_TRY(check_new_root(activation, migrated.root));
-  LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, activation.position,
-                                        application.encoded_as(activation.to.application)));
+  LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, activation.position, application));
   return writer.publish();
 }
 

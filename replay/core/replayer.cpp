@@ -363,8 +363,7 @@ Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std:
     const std::uint32_t owner = executor_of(number, static_cast<std::uint32_t>(executors.size()));
     LOCKSTEP_TRY(save_shard(executors[owner]->host().shard(number), saved[owner][number], writer));
   }
-  const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(header.genesis, header.genesis_bytes))));
-  LOCKSTEP_TRY(writer.seal(header, application.encoded_as(genesis.application).schema()));
+  LOCKSTEP_TRY(writer.seal(header, application.schema()));
   for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
   return writer.publish();
 }

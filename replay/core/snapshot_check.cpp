@@ -28,7 +28,7 @@ Result<void> check_snapshot_structure(Disk& disk, const std::string& path, const
   if (!manifest) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, manifest.error()));
   std::map<std::uint32_t, std::pair<std::string, StateDescriptor>> types;
   // A program loads a snapshot whose genesis names it, whatever the snapshot's manifest says.
-  if (application != nullptr && application->matches(start.genesis->application))
+  if (application != nullptr && start.genesis->application == application->digest())
     for (const ActorType& type : application->actors()) types.try_emplace(type.id, type.name, type.describe());
   for (const auto& [name, stored] : manifest->states()) {
     const ActorType* const own = application != nullptr ? application->actor(name_id(name)) : nullptr;

@@ -81,7 +81,7 @@ Result<Manifest> read_manifest(Disk& disk, const std::string& directory, const G
 
 Result<void> check_application(const Application& application, const Genesis& genesis, Disk& disk,
                                const std::string& directory) {
-  if (application.matches(genesis.application)) return {};
+  if (genesis.application == application.digest()) return {};
   const auto stored = read_manifest(disk, directory, genesis);
   const std::string differences = stored ? "In this program, " + summarize_changes(*stored, application.manifest())
                                          : "The differences are unknown: " + stored.error().message;

@@ -311,7 +311,7 @@ Digest root_of_contents(const SnapshotContents& contents) {
 
 Result<CheckedMigration> check_migration(const SnapshotReader& snapshot, const SnapshotContents& contents,
                                          const Application& application, const Genesis& genesis) {
-  LOCKSTEP_ASSERT(application.matches(genesis.application), "the new genesis must name the new application");
+  LOCKSTEP_ASSERT(genesis.application == application.digest(), "the new genesis must name the new application");
   if (root_of_contents(contents) != contents.header.root)
     return fail(ErrorCode::corrupt, snapshot.path() + ": the hashes of the actors do not match the state hash");
   auto old = Manifest::decode(snapshot.manifest());
@@ -360,8 +360,7 @@ Result<void> finish_contents(SnapshotContents& contents, const Application& appl
   std::memcpy(contents.header.genesis, encoded.data(), encoded.size());
   contents.header.genesis_bytes = static_cast<std::uint32_t>(encoded.size());
   contents.header.root = root_of_contents(contents);
-  const std::span<const std::byte> manifest = application.encoded_as(genesis.application).schema();
-  contents.manifest.assign(manifest.begin(), manifest.end());
+  contents.manifest.assign(application.schema().begin(), application.schema().end());
   return {};
 }
 

@@ -11,7 +11,6 @@
 #include <vector>
 
 #include "base/log.hpp"
-#include "replay/core/releases.hpp"
 #include "server/admin/node_status.hpp"
 #include "server/startup/node_recovery.hpp"
 
@@ -93,10 +92,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
                                    .sqpoll_cpu = is_first ? config.sqpoll_cpu : -1}));
   }
   LOCKSTEP_TRY(validate(config));
-  const std::optional<Genesis> stored =
-      application.has_two_encodings() ? newest_genesis(reactors[0]->disk(), config.data) : std::nullopt;
-  const Application& program = stored ? application.encoded_as(stored->application) : application;
-  auto env = std::make_unique<NodeEnvironment>(program, resolved, layout, clock, std::move(reactors));
+  auto env = std::make_unique<NodeEnvironment>(application, resolved, layout, clock, std::move(reactors));
   auto directory = std::make_unique<LockedDirectory>(env->disk(), config.data);
 
   ReleaseHandover unused;

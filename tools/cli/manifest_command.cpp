@@ -10,7 +10,6 @@
 
 #include "base/error.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "lockstep/detail/digest.hpp"
 #include "protocols/http/openapi.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "tools/cli/commands.hpp"
@@ -72,8 +71,6 @@ Result<ExitCode> manifest_command(const ManifestOptions& options) {
   if (!options.out_file.empty()) LOCKSTEP_TRY(save_manifest(manifest, options.out_file));
   if (!options.old_path.empty()) {
     const Manifest old = LOCKSTEP_TRY(chosen_manifest(nullptr, options.old_path));
-    if (options.path.empty() && options.application->matches(xxh3_64(old.encode())))
-      return diff_manifests(old, old, options.json);
     return diff_manifests(old, manifest, options.json);
   }
   if (options.out_file.empty() || options.json) print_manifest(manifest, options.json);

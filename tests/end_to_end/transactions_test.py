@@ -199,6 +199,14 @@ def test_an_actor_learns_once_that_its_client_has_gone(new_cluster):
         cluster.stop_and_verify(max_executors=1)
 
 
+def test_a_client_that_is_cut_off_doubts_its_session():
+    with serve(market, "data") as node, Process(market, "stay", "ann", str(node.port("listen"))) as ann:
+        node.wait("ann has sent a heartbeat", lambda: node.metrics()["lockstep_session_records_total"] >= 2)
+        node.process.send_signal(SIGSTOP)
+        ann.finish(status=3)
+        node.process.send_signal(SIGCONT)
+
+
 def test_the_bank_benchmarks_transactions():
     with serve(bank, "branches") as node:
         fails(

@@ -27,8 +27,8 @@ bool JournalMaintenance::request_prune_oldest() {
 }
 
 bool JournalMaintenance::due(std::uint64_t durable_index) const {
-  return keep_from_index_ || pending_vote_ || normal_state_pending_ || truncate_flag_pending_ ||
-         acknowledged_pending_ || (pending_mark_ && pending_mark_->index <= durable_index);
+  return keep_from_index_ || pending_vote_ || normal_state_pending_ || truncate_flag_pending_ || indexes_pending_ ||
+         (pending_mark_ && pending_mark_->index <= durable_index);
 }
 
 HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
@@ -47,6 +47,7 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
   }
   next.acknowledged = acknowledged_;
   next.boot_clock = boot_clock_;
+  next.resumed_after_index = resumed_after_index_;
   next.backup_index = backup_index_;
   if (pending_vote_) {
     next.term = pending_vote_->term;
@@ -62,7 +63,7 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
 
 void JournalMaintenance::stored(const HardState& next) {
   state_ = next;
-  acknowledged_pending_ = false;
+  indexes_pending_ = false;
   if (pending_mark_ && pending_mark_->index == next.snapshot_index &&
       pending_mark_->previous_index == next.previous_snapshot_index)
     pending_mark_.reset();

@@ -61,9 +61,13 @@ class JournalMaintenance {
   void request_truncate_flag() { truncate_flag_pending_ = true; }
   void request_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
     acknowledged_ = indexes;
-    acknowledged_pending_ = acknowledged_pending_ || is_urgent;
+    indexes_pending_ = indexes_pending_ || is_urgent;
   }
   void set_boot_clock(const BootClock& clock) { boot_clock_ = clock; }
+  void request_resumption(std::uint64_t index) {
+    indexes_pending_ |= index != resumed_after_index_;
+    resumed_after_index_ = index;
+  }
   void set_backup_index(std::uint64_t index) { backup_index_ = index; }
   void request_normal_state() { normal_state_pending_ = true; }
   void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
@@ -102,7 +106,8 @@ class JournalMaintenance {
   AcknowledgedIndexes acknowledged_ = state_.acknowledged;
   BootClock boot_clock_ = state_.boot_clock;
   std::uint64_t backup_index_ = state_.backup_index;
-  bool acknowledged_pending_ = false;
+  std::uint64_t resumed_after_index_ = state_.resumed_after_index;
+  bool indexes_pending_ = false;
   bool normal_state_pending_ = false;
   bool truncate_flag_pending_ = false;
   HardState next_;              ///< The hard state that run() writes to disk.

@@ -54,7 +54,7 @@ def test_write_survives_crashes_of_all_and_reboots(new_cluster):
     check_leader(cluster, acknowledged)
     cluster.wait_healthy()
     status = run(lockstep, "cluster", "status", "--admin", *cluster.admins())
-    assert "durability write" in status and "a majority lost unsynced writes" in status, status
+    assert "durability write" in status and "a possible loss of acknowledged writes" in status, status
     cluster.stop_and_verify()
 
 

@@ -149,7 +149,7 @@ def test_diff_accepts_the_next_release(work):
         load(node, 5)
         node.stop()
     report = run_json(first, "replay", "diff", "--data", "data", "--with", second, status=1)
-    assert report["next_release"] and report["differing_results"] == {"field": 5}, "only the added field may differ"
+    assert report["next_release"] and report["differing_results"] == {"added": 5}, "only the added field may differ"
 
 
 def test_lost_snapshots(work, history):

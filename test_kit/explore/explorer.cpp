@@ -407,7 +407,9 @@ class Search {
       job.mutation_rate =
           std::min<std::uint64_t>(30, random_.one_of<std::uint64_t>({0, 0, 150, 400}) / (scenario.steps.size() + 1));
       job.added_requests = 5 + random_.below(80);
-      if (has_own_limits && options_.fills_memory && report_.runs >= runs_before_full_memory && random_.percent(8)) {
+      if (has_own_limits && options_.fills_memory && report_.runs >= runs_before_full_memory &&
+          (!has_filled_memory_ || random_.percent(8))) {
+        has_filled_memory_ = true;
         scenario.limits.shard_memory_bytes =
             std::max<std::uint64_t>(256, entry->shard_bytes - random_.below(entry->shard_bytes / 2));
         return job;
@@ -485,6 +487,7 @@ class Search {
   const Options& options_;
   Report& report_;
   Random random_;
+  bool has_filled_memory_ = false;
   Corpus corpus_;
   Corpus young_corpus_;
   bool uses_young_corpus_ = false;

@@ -169,6 +169,11 @@ def test_an_operator_resumes_a_link_and_decides_the_calls_in_doubt():
         admin = "--admin", groups.nodes["eu"].addresses["admin"]
         status = json.loads(groups.nodes["eu"].get("/status?details=yes"))
         first, second = (call["id"] for call in status["stuck_calls"]["first"])
+        state = run(regions, "state", "show", "regions.Branch/2", "--data", "new")
+        for call, seq, cents in zip((first, second), re.findall(r"made at seq (\d+)", listing), (5, 7), strict=True):
+            request = rf'regions.Credit .*"cents": {cents}\b'
+            assert re.search(request, run(regions, "replay", "trace", seq, "--data", "eu"))
+            assert re.search(rf"call {call.split('#')[1]}.*{request}", state), state
         fails(2, ["is in doubt"], lockstep, "resolve", first, "--retry", *admin)
         capture(lockstep, "resolve", first, "--abandon", *admin)
         capture(lockstep, "resolve", second, "--fail", *admin)

@@ -29,11 +29,6 @@ struct TopicPartition {
   auto operator<=>(const TopicPartition&) const = default;
 };
 
-struct Progress {
-  std::uint64_t next = 0;         ///< The offset from which to continue.
-  std::uint64_t fingerprint = 0;  ///< Identifies the last record, so that the consumer can detect a replaced topic.
-};
-
 struct Ledger {
   static constexpr auto name = "accounts.Ledger";
   static constexpr bool queries_initial_state = true;
@@ -46,13 +41,17 @@ struct Ledger {
   static constexpr std::uint64_t max_event_bytes = 1024;
 
   lockstep::Map<std::uint64_t, Money> balances;
-  lockstep::Map<TopicPartition, Progress> partitions;
+  lockstep::Map<TopicPartition, std::uint64_t> next_offsets;
+  /// Identifies the last record of each partition, so that the consumer can detect a replaced topic.
+  lockstep::Map<TopicPartition, std::uint64_t> fingerprints;
   lockstep::HeldStream<1U << 20U, Posted, Rejected> events;
 
   /// Applies the records that are new, until the stream is full. Replies with the offset from which to continue.
   void on(const Apply& m, lockstep::Context& cx) {
     if (!is_worker(cx.principal())) return cx.refuse<Refused>(Reason::NotWorker);
-    auto& [next, fingerprint] = partitions[{m.topic()->string_view(), m.partition()}];
+    const TopicPartition partition{m.topic()->string_view(), m.partition()};
+    std::uint64_t& next = next_offsets[partition];
+    std::uint64_t& fingerprint = fingerprints[partition];
     if (m.start() > next) return cx.reply<Offset>(next, fingerprint);  // Earlier records are missing.
     for (const Record* record : *m.records()) {
       if (record->offset() < next) continue;
@@ -82,8 +81,8 @@ struct Ledger {
   }
 
   void on(const GetOffset& m, lockstep::Query& q) const {
-    const Progress progress = partitions.get({m.topic()->string_view(), m.partition()}, Progress{});
-    q.reply<Offset>(progress.next, progress.fingerprint);
+    const TopicPartition partition{m.topic()->string_view(), m.partition()};
+    q.reply<Offset>(next_offsets.get(partition, 0), fingerprints.get(partition, 0));
   }
 
   void on(const GetBalance& m, lockstep::Query& q) const { q.reply<Balance>(balances.get(m.account(), Money{})); }

@@ -178,9 +178,9 @@ template <Path path>
 
 [[gnu::noinline]] void ActorHost::roll_back(TrapKind trap, Shard& shard) {
   if (observer_ != nullptr) observer_->after(trap, stage_.staged());
-  if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
   random_.end_transaction();
   arena_.undo();
+  if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
   if (observer_ != nullptr) observer_->settled(actor_, trap, {});
   if (stage_.has_invoked()) roll_back_participants(trap);
   if (actor_.is_new()) remove_new_actor(actor_, shard);

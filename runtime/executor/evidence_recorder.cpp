@@ -256,9 +256,11 @@ template <class GetEffects>
 void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage) {
   UndoLog& log = arena.undo_log();
   if (!fits_step(arena, stage.staged()) || stage.has_stopped() || (log.contents().data() != top_ && !copy_log(log)))
-      [[unlikely]]
-    return static_cast<void>(commit_in_parts(info, arena, stage.staged()));
-  commit_as_step(info, arena, [&] { return stage.staged(); });
+      [[unlikely]] {
+    commit_in_parts(info, arena, stage.staged());
+  } else {
+    commit_as_step(info, arena, [&] { return stage.staged(); });
+  }
   make_room();
   log.borrow(top_);
 }
@@ -296,9 +298,15 @@ void EvidenceRecorder::add_input_hash(EvidenceRecord& record, const Participant&
 }
 
 [[gnu::noinline]] void EvidenceRecorder::record_trap(const InvocationInfo& info, TrapKind trap) {
-  EvidenceRecord& record = open_record(info);
+  UndoLog& log = host_.undo_log();
+  LOCKSTEP_ASSERT(log.contents().empty(), "a step must be undone before its trap is recorded");
+  make_room();
+  EvidenceRecord& record = *new (top_) EvidenceRecord{.info = info};
   record.trap = trap;
   record.bytes = sizeof record;
+  top_ += sizeof record;
+  make_room();
+  log.borrow(top_);
 }
 
 [[gnu::noinline]] EvidenceRecord& EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,

@@ -360,7 +360,7 @@ inline void Arena::end_allocations() {
 void Arena::undo() {
   LOCKSTEP_ASSERT(mode_ == Mode::handler, "a FinalStep or QueryStep must end before undo()");
   padding_notes_.clear();
-  std::ranges::copy(log_.root(), first_block_data());
+  std::copy_n(log_.root().data(), log_.root().size(), first_block_data());  // ranges::copy() is slower in g++ 12.
   log_.for_each([this](const UndoLog::Entry& entry) {
     if (entry.is_zeros()) {
       std::memset(base_ + entry.offset(), 0, entry.bytes());

@@ -378,23 +378,25 @@ void ActorHost::remove_stopped() {
 [[gnu::noinline]] void ActorHost::stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap) {
   const bool is_call = delivery.role == MessageRole::call;
   const bool is_refusal = trap == TrapKind::refused && (delivery.sender.type == 0 || is_call);
-  const std::uint64_t request = !delivery.requester.is_none() ? delivery.request : 0;
-  TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
-  if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
-  source.payload = delivery.is_outcome() ? delivery.call_request : delivery.payload;
-  // The first handler may have replaced the trap of an invoked one.
-  const Frame* const frame = trap == frame_trap_ ? failed_frame_ : nullptr;
-  failed_frame_ = nullptr;
   if (is_refusal) {
     detail::clear_trap();
-  } else if (frame == nullptr) {
-    traps_.report(source, trap, context_.log_);
   } else {
-    const Delivery& invoked = frame->delivery;
-    traps_.report(
-        {invoked.target, invoked.message_type, source.seq, request, source.outcome_handler, invoked.payload, &source},
-        trap, context_.log_);
+    const std::uint64_t request = !delivery.requester.is_none() ? delivery.request : 0;
+    TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
+    if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
+    source.payload = delivery.is_outcome() ? delivery.call_request : delivery.payload;
+    // The first handler may have replaced the trap of an invoked one.
+    const Frame* const frame = trap == frame_trap_ ? failed_frame_ : nullptr;
+    if (frame == nullptr) {
+      traps_.report(source, trap, context_.log_);
+    } else {
+      const Delivery& invoked = frame->delivery;
+      traps_.report(
+          {invoked.target, invoked.message_type, source.seq, request, source.outcome_handler, invoked.payload, &source},
+          trap, context_.log_);
+    }
   }
+  failed_frame_ = nullptr;
   if (const ActorType* const type = application_.actor(delivery.target.type)) {
     metrics_.of(*type).messages_total.add();
     if (!is_refusal) metrics_.of(*type).traps_total.add();

@@ -100,9 +100,11 @@ execution_sources = files(
   'executor/actor_host.cpp',
   'executor/actor_messages.cpp',
   'executor/backlog.cpp',
+  'executor/derived_state.cpp',
   'executor/effect_router.cpp',
   'executor/evidence_recorder.cpp',
   'executor/executor.cpp',
+  'executor/query_runner.cpp',
   'executor/reply_store.cpp',
   'executor/session_table.cpp',
 )

@@ -156,7 +156,7 @@ std::vector<std::byte> Simulation::query_link(std::string_view group, const link
   const auto payload = std::as_bytes(std::span(request.GetBufferPointer(), request.GetSize()));
   std::vector<std::byte> delivery;
   run_query(detail::link_to(group), message_id<link::Fetch>, payload, relay_principal(), [&](const Delivery& query) {
-    const EffectHeader& reply = node_->host(0).reply(query);
+    const EffectHeader& reply = node_->host(0).queries().reply(query);
     if (reply.message_type == message_id<link::Deliver>)
       delivery.assign(reply.payload().begin(), reply.payload().end());
   });
@@ -227,7 +227,7 @@ void Simulation::check_invariants() {
   if (!invariants_ || has_violated_) return;
   invariants_->note_time(now_ns_);
   if (!violation_) violation_ = invariants_->check();
-  const bool is_idle = node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).stuck_calls().size() == 0;
+  const bool is_idle = node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).derived().stuck_calls().size() == 0;
   if (!violation_ && is_idle) violation_ = invariants_->check_idle();
   if (!violation_) return;
   has_violated_ = true;
@@ -403,7 +403,7 @@ UntrackedWrite Simulation::watch_write(UntrackedWrite write) {
     for (; next != queries_.end() && next->batches == batches; ++next) {
       Delivery query = next->delivery;
       query.payload = next->payload;
-      static_cast<void>(again->host(0).reply(query));
+      static_cast<void>(again->host(0).queries().reply(query));
       if (checker.has_finding()) write = *checker.take_finding();
     }
   }

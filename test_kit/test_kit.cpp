@@ -293,7 +293,7 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
 }
 
 void TestKitCore::abandon_stuck_calls() {
-  for (const StuckCall& call : core_->live->host(0).stuck_calls().list(SIZE_MAX))
+  for (const StuckCall& call : core_->live->host(0).derived().stuck_calls().list(SIZE_MAX))
     core_->journal.add_resolve(call.actor, std::to_underlying(call.id), control::Resolution::abandon,
                                core_->simulation.now_ns());
   core_->simulation.run_batch();
@@ -373,7 +373,7 @@ bool TestKitCore::expect_no_traps(TrapKind kind) {
 }
 
 bool TestKitCore::expect_no_stuck_calls() {
-  const std::size_t count = core_->live->host(0).stuck_calls().size();
+  const std::size_t count = core_->live->host(0).derived().stuck_calls().size();
   if (count != 0)
     core_->fail(fmt::format("lockstep test kit: expected no stuck calls, but got {}{}", count, core_->traps.note({})));
   return count == 0;

@@ -369,7 +369,7 @@ struct Nodes final : Simulation::Listener {
       for (std::uint32_t index = 0; index < memory.arena_count(); ++index)
         all[memory.owner_of(index)].assign(memory.image(index).begin(), memory.image(index).end());
     }
-    CHECK(host.index_entries().size() == all.size());
+    CHECK(host.derived().index_entries().size() == all.size());
     return all;
   }
 

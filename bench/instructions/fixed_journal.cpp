@@ -37,7 +37,7 @@ std::uint64_t total_requests(const CountedWorkload& workload) {
 std::span<const std::byte> fetch_delivery(const CountedWorkload& workload, ActorHost& host, MessageBuilder& builder) {
   const Application& application = workload.application;
   const auto fetch = [&](const link::Receipt* destination) {
-    return host
+    return host.queries()
         .reply({.target = detail::link_to(workload.group),
                 .message_type = message_id<link::Fetch>,
                 .payload = builder.encode<link::Fetch>(destination),
@@ -160,7 +160,7 @@ std::uint64_t count_queries(const CountedWorkload& workload, ActorHost& host) {
   CALLGRIND_START_INSTRUMENTATION;
   CALLGRIND_ZERO_STATS;
   for (std::uint64_t i = 0; i < workload.counted_requests; ++i)
-    if (host.reply(query).kind != EffectKind::reply) fatal("the query did not reply");
+    if (host.queries().reply(query).kind != EffectKind::reply) fatal("the query did not reply");
   CALLGRIND_DUMP_STATS;
   CALLGRIND_STOP_INSTRUMENTATION;
   return workload.counted_requests;

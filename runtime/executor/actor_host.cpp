@@ -12,8 +12,6 @@
 #include "lockstep/context.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/timers.hpp"
-#include "lockstep/group_link.hpp"
-#include "lockstep/query.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
@@ -22,6 +20,10 @@ namespace lockstep {
 namespace {
 
 ActorCalls calls_of(const Actor& actor) {
+  return {*actor.arena, actor.header()};
+}
+
+ActorTimers timers_of(const Actor& actor) {
   return {*actor.arena, actor.header()};
 }
 
@@ -65,23 +67,16 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
     : application_(application),
       genesis_(genesis),
       environment_(genesis.hash_secret),
-      arena_(genesis.handler_write_bytes),
+      first_(genesis.handler_write_bytes, /*is_preallocated=*/true),
       stage_(genesis),
-      context_(application, arena_, stage_, random_, *this),
+      context_(application, first_.arena, stage_, random_, *this),
       monitor_(application, std::move(monitor), &context_.delivery_),
       random_(genesis, context_.delivery_, monitor_.current(), stage_),
-      shards_(genesis.shards),
-      empty_actor_(UINT64_MAX, genesis.hash_secret) {
-  for (std::uint32_t number = 0; number < genesis.shards; ++number) {
-    if (executor_of(number, executors) != index) continue;
-    shards_[number] = std::make_unique<Shard>(number, genesis);
-    owned_.push_back(number);
-  }
-  static_cast<void>(empty_actor_.create({}, Arena::max_capacity_bytes, sizeof(ActorHeader)));
+      shards_(genesis, index, executors) {
   if (!application.has_transactions()) return;
   LOCKSTEP_ASSERT(executors == 1, "an application with transactions must run on one executor");
   while (frames_.size() < Transaction::max_depth)
-    frames_.emplace_back(new Frame{{application, arena_, stage_, random_, *this},
+    frames_.emplace_back(new Frame{{application, first_.arena, stage_, random_, *this},
                                    frames_.empty() ? &context_ : &frames_.back()->context});
   scratch_memory_ = std::make_unique_for_overwrite<std::byte[]>(genesis.handler_effect_bytes);
   scratch_ = {scratch_memory_.get(), genesis.handler_effect_bytes};
@@ -92,99 +87,86 @@ void ActorHost::log_to(LogSink* sink) {
   for (const auto& frame : frames_) frame->context.log_ = sink;
 }
 
-// Handlers.
+// The life cycle of every handler.
 
+/// Runs the application's code for one message: the constructor and start() of a new actor, and then the handler.
+template <Path path, ActorHost::Visit visit>
+[[gnu::always_inline]] inline void ActorHost::call_handler(ActorStep& step, Transaction& context,
+                                                           const Delivery& delivery,
+                                                           const Application::Dispatch& dispatch) {
+  constexpr bool is_from_actor = visit == Visit::delivered && path != Path::request;
+  if constexpr (visit == Visit::delivered || visit == Visit::first) step.begin(dispatch.first_block_bytes);
+  if constexpr (visit == Visit::later) step.begin_handler();
+  ActorHeader& header = step.header();
+  context.begin(delivery, *dispatch.type, header);
+  if constexpr (visit == Visit::delivered) context.owes_answer_ = is_from_actor && delivery.role == MessageRole::call;
+  if constexpr (visit != Visit::self) {
+    header.last_now_ns = std::max(header.last_now_ns, delivery.stamp_ns);
+    step.arena.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
+    if (header.invocations++ == 0) [[unlikely]]
+      start_actor(step.actor, context);
+  }
+  const std::byte* message = delivery.payload.data();
+  auto handle = dispatch.handles[0];
+  if (is_from_actor && delivery.is_outcome()) {
+    handle = dispatch.handles[1];
+    message = reinterpret_cast<const std::byte*>(&delivery);
+    ActorCalls calls(step.arena, header);
+    if (path == Path::general && delivery.is_timer()) {
+      calls.remove(delivery.timer);
+    } else {
+      calls.close(delivery);
+    }
+    calls.release_room();
+  }
+  if (path == Path::general && observer_ != nullptr) [[unlikely]]
+    observer_->prepare_stack();
+  visit == Visit::delivered ? environment_.reset() : environment_.reset_errno();
+  handle(reinterpret_cast<std::byte*>(&header + 1), message, context);
+  if constexpr (visit != Visit::self) step.end_handler();
+}
+
+/// Runs the constructor and start() of a new actor.
+[[gnu::noinline]] void ActorHost::start_actor(const Actor& actor, Transaction& context) {
+  if (depth_ == 0) monitor_.set_starting(true);
+  environment_.reset();
+  actor.type->construct(actor.root());
+  if (observer_ != nullptr) observer_->prepare_stack();
+  environment_.reset();
+  if (actor.type->start != nullptr) actor.type->start(actor.root(), context);
+  if (depth_ == 0) monitor_.set_starting(false);
+  if (observer_ != nullptr) observer_->started();
+}
+
+/// Commits a step that has set `timers`. If there is an evidence recorder, `record()` must make it commit the arena.
 template <Path path>
-std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard) {
-  stage_.begin();
-  monitor_.enter(info);
-  const bool is_skipped = path == Path::general && monitor_.is_skipped(info.id, delivery);
-  const TrapKind trap = is_skipped ? TrapKind::skipped : run<path>(delivery, shard);
-  return end_delivery(delivery, shard, trap);
+[[gnu::always_inline]] inline void ActorHost::commit(ActorStep& step, ActorTypeMetrics& metrics,
+                                                     std::span<const StagedTimer> timers, const auto& record) {
+  const bool has_used_allocator = step.arena.has_used_allocator();
+  step.commit([&] { recorder_ == nullptr ? step.arena.commit() : record(); });
+  if (path == Path::general && observer_ != nullptr) [[unlikely]]
+    observer_->settled(step.actor, TrapKind::none, timers);
+  if (has_used_allocator) metrics.update(step.actor, step.arena.old_header(), step.arena.header());
 }
 
-[[gnu::always_inline]] inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delivery, Shard& shard,
-                                                                                 TrapKind trap) {
-  monitor_.leave();
-  if (trap != TrapKind::none) [[unlikely]]
-    stage_failure(delivery, shard, trap);
-  return stage_.staged();
+inline void ActorHost::undo(ActorStep& step, TrapKind trap) {
+  step.undo();
+  if (observer_ != nullptr) observer_->settled(step.actor, trap, {});
 }
 
-template <Path path>
-[[gnu::always_inline]] inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
-  const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
-  const bool is_outcome = path != Path::request && delivery.is_outcome();
-  if (dispatch.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
-  std::uint32_t index = shard.memory.find(delivery.target);
-  if (index == ShardMemory::none) [[unlikely]] {
-    if (const TrapKind trap = create(delivery, shard, dispatch); trap != TrapKind::none) return trap;
-    index = shard.memory.arena_count() - 1;
-    shard.memory.attach(arena_, index);
-    actor_.type = dispatch.type;
-    add_actor(actor_, delivery.target);
+/// Applies what an actor has published, scheduled or stopped. All steps of the delivery must have been committed.
+inline void ActorHost::note_committed(const Actor& actor, bool has_events, std::span<const StagedTimer> timers) {
+  const ActorHeader& header = actor.header();
+  if (has_events && publishers_.is_used())
+    publishers_.note_change(address_hash(ShortAddress{header.type, 0, header.key}));
+  if (header.stopped != 0) [[unlikely]] {
+    note_stop(actor);
+  } else if (!timers.empty()) {
+    derived_.add_timers(header, timers);
   }
-  const std::uint32_t root_bytes = dispatch.first_block_bytes;
-  shard.memory.open(index, root_bytes);
-  shard.memory.attach(arena_, index);
-  actor_.type = dispatch.type;
-  if ((header().stopped | header().stopping) != 0) [[unlikely]] {
-    if (header().stopped != 0 || !is_outcome) return TrapKind::no_actor;
-    stage_.note_stop();
-  }
-
-  const bool is_observed = path == Path::general && observer_ != nullptr;
-  if (is_observed)
-    observer_->before({actor_,
-                       is_outcome ? dispatch.type->find_call(delivery.message_type)->outcome : *dispatch.handler,
-                       delivery, monitor_.current()});
-  const TrapKind trap = traps_.guard([&] {
-    if (!arena_.begin_step(root_bytes)) [[unlikely]]
-      detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
-    const TrapLanding landing(landing_);
-    call_handler<path>(dispatch, delivery);
-  });
-  if (trap != TrapKind::none) [[unlikely]] {
-    roll_back(trap, shard);
-    return trap;
-  }
-  if (is_observed) observer_->after(TrapKind::none, stage_.staged());
-  const bool has_used_allocator = arena_.has_used_allocator();
-  if (recorder_ == nullptr) {
-    arena_.commit();
-  } else {
-    recorder_->commit(monitor_.current(), arena_, stage_);
-  }
-  if (is_observed) observer_->settled(actor_, TrapKind::none, stage_.timers());
-  ActorTypeMetrics& metrics = metrics_.at(dispatch.type_index);
-  metrics.messages_total.add();
-  if (has_used_allocator) metrics.update(actor_, arena_.old_header(), arena_.header());
-  if (stage_.has_notes() || !stage_.timers().empty() || publishers_.is_used() ||
-      (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
-    note_changes(delivery);
-  return TrapKind::none;
 }
 
-[[gnu::noinline]] std::span<const std::byte> ActorHost::finish_after_jump() {
-  const TrapKind trap = detail::pending_trap();
-  Shard& shard = shard_of(delivery().target);
-  if (depth_ != 0) note_failure(*frames_[depth_ - 1]);
-  for (; depth_ != 0; --depth_)
-    if (observer_ != nullptr) observer_->after(trap, {});
-  arena_.make_current();
-  roll_back(trap, shard);
-  return end_delivery(delivery(), shard, trap);
-}
-
-[[gnu::noinline]] void ActorHost::roll_back(TrapKind trap, Shard& shard) {
-  if (observer_ != nullptr) observer_->after(trap, stage_.staged());
-  random_.end_transaction();
-  arena_.undo();
-  if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
-  if (observer_ != nullptr) observer_->settled(actor_, trap, {});
-  if (stage_.has_invoked()) roll_back_participants(trap);
-  if (actor_.is_new()) remove_new_actor(actor_, shard);
-}
+// The life cycle of an actor.
 
 /// Appends the arena of a new actor to its shard. Call add_actor() next.
 [[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard,
@@ -208,72 +190,140 @@ template <Path path>
 [[gnu::noinline]] void ActorHost::add_actor(const Actor& actor, const Address& address) {
   ::new (static_cast<void*>(&actor.header())) ActorHeader{.born = monitor_.current().id.batch};
   actor.header().set_address(address, actor.type->first_block_bytes());
-  if (actor.type->is_listable) listed_.insert(address);
+  derived_.add_new(actor);
   metrics_.add(actor);
   ++actor_count_;
 }
 
-/// Undoes create() and add_actor(). The shard hashes its arenas, so no step may be open.
-void ActorHost::remove_new_actor(const Actor& actor, Shard& shard) {
-  LOCKSTEP_ASSERT(actor.arena->index() == shard.memory.arena_count() - 1,
-                  "new actors must be removed in reverse order");
-  metrics_.remove(actor);
-  if (actor.type->is_listable) listed_.erase(actor.address());
-  shard.memory.remove(actor.arena->index());
+/// Undoes create() and add_actor(), if the step has created its actor.
+inline void ActorHost::remove_if_new(const ActorStep& step, Shard& shard) {
+  if (step.header().invocations != 0) return;
+  LOCKSTEP_ASSERT(step.is_closed() && first_.is_closed(), "a shard must remove an arena only after all steps end");
+  LOCKSTEP_ASSERT(step.arena.index() == shard.memory.arena_count() - 1, "new actors must be removed in reverse order");
+  metrics_.remove(step.actor);
+  derived_.remove_new(step.actor);
+  shard.memory.remove(step.arena.index());
   --actor_count_;
 }
 
-template <Path path>
-[[gnu::always_inline]] inline void ActorHost::call_handler(const Application::Dispatch& dispatch,
-                                                           const Delivery& delivery) {
-  constexpr bool is_request = path == Path::request;
-  ActorHeader& header = this->header();
-  header.last_now_ns = std::max(header.last_now_ns, delivery.stamp_ns);
-  arena_.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
-  context_.begin(delivery, *dispatch.type, header);
-  context_.owes_answer_ = !is_request && delivery.role == MessageRole::call;
-  if (header.invocations++ == 0) [[unlikely]]
-    start_actor(actor_, context_);
-  const std::byte* message = delivery.payload.data();
-  auto handle = dispatch.handles[0];
-  if (!is_request && delivery.is_outcome()) {
-    handle = dispatch.handles[1];
-    ActorCalls calls(arena_, header);
-    if (path == Path::general && delivery.is_timer()) {
-      calls.remove(delivery.timer);
-    } else {
-      calls.close(delivery);
-    }
-    calls.release_room();
-    message = reinterpret_cast<const std::byte*>(&delivery);
-  }
-  if (path == Path::general && observer_ != nullptr) observer_->prepare_stack();
-  environment_.reset();
-  handle(reinterpret_cast<std::byte*>(&header + 1), message, context_);
-  arena_.finish_handler();
-  if (stage_.has_stopped_or_indexed() || (!is_request && (context_.owes_answer_ || delivery.is_runaway))) [[unlikely]]
-    prepare_commit(delivery);
+void ActorHost::note_stop(const Actor& actor) {
+  publishers_.note_change(address_hash(actor.address()));
+  metrics_.remove(actor);
+  derived_.remove(actor);
+  stopped_.push_back(actor.address());
 }
 
-/// Runs the constructor and start() of a new actor.
-[[gnu::noinline]] void ActorHost::start_actor(const Actor& actor, Transaction& context) {
-  if (depth_ == 0) monitor_.set_starting(true);
-  environment_.reset();
-  actor.type->construct(actor.root());
-  if (observer_ != nullptr) observer_->prepare_stack();
-  environment_.reset();
-  if (actor.type->start != nullptr) actor.type->start(actor.root(), context);
-  if (depth_ == 0) monitor_.set_starting(false);
-  if (observer_ != nullptr) observer_->started();
+void ActorHost::remove_stopped() {
+  if (stopped_.empty()) return;
+  for (const Address& address : stopped_) shard_of(address).memory.remove(shard_of(address).memory.find(address));
+  actor_count_ -= stopped_.size();
+  stopped_.clear();
+}
+
+/// Calls change(actor) in a step that is never rolled back.
+void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& change) {
+  LOCKSTEP_ASSERT(first_.is_closed(), "the executor must change an actor only between handlers");
+  const ActorType& type = *application_.actor(shard.memory.short_owner_of(index).type);
+  first_.attach(shard, index, type, type.first_block_bytes());
+  const ArenaHeader before = first_.arena.header();
+  {
+    const FinalStep step(first_.arena, type.first_block_bytes());
+    change(first_.actor);
+  }
+  metrics_.of(type).update(first_.actor, before, first_.arena.header());
+}
+
+// The handler of the delivered message.
+
+template <Path path>
+std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard) {
+  stage_.begin();
+  monitor_.enter(info);
+  const bool is_skipped = path == Path::general && monitor_.is_skipped(info.id, delivery);
+  const TrapKind trap = is_skipped ? TrapKind::skipped : run<path>(delivery, shard);
+  return end_delivery(delivery, shard, trap);
+}
+
+inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap) {
+  monitor_.leave();
+  if (trap != TrapKind::none) [[unlikely]]
+    stage_failure(delivery, shard, trap);
+  return stage_.staged();
+}
+
+template <Path path>
+[[gnu::always_inline]] inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
+  const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
+  const bool is_outcome = path != Path::request && delivery.is_outcome();
+  if (dispatch.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
+  std::uint32_t index = shard.memory.find(delivery.target);
+  if (index == ShardMemory::none) [[unlikely]] {
+    if (const TrapKind trap = create(delivery, shard, dispatch); trap != TrapKind::none) return trap;
+    index = shard.memory.arena_count() - 1;
+    shard.memory.attach(first_.arena, index);
+    first_.actor.type = dispatch.type;
+    add_actor(first_.actor, delivery.target);
+  }
+  first_.attach(shard, index, *dispatch.type, dispatch.first_block_bytes);
+  if (const ActorHeader& header = first_.header(); (header.stopped | header.stopping) != 0) [[unlikely]] {
+    if (header.stopped != 0 || !is_outcome) return TrapKind::no_actor;
+    stage_.note_stop();
+  }
+
+  const bool is_observed = path == Path::general && observer_ != nullptr;
+  if (is_observed)
+    observer_->before({first_.actor,
+                       is_outcome ? dispatch.type->find_call(delivery.message_type)->outcome : *dispatch.handler,
+                       delivery, monitor_.current()});
+  const TrapKind trap = traps_.guard([&] {
+    const TrapLanding landing(landing_);
+    call_handler<path, Visit::delivered>(first_, context_, delivery, dispatch);
+    if (stage_.has_stopped_or_indexed() || (path != Path::request && (context_.owes_answer_ || delivery.is_runaway)))
+        [[unlikely]]
+      prepare_commit(delivery);
+  });
+  if (trap != TrapKind::none) [[unlikely]] {
+    roll_back(trap, shard);
+    return trap;
+  }
+  if (is_observed) observer_->after(TrapKind::none, stage_.staged());
+  ActorTypeMetrics& metrics = metrics_.at(dispatch.type_index);
+  metrics.messages_total.add();
+  commit<path>(first_, metrics, stage_.timers(),
+               [this] { recorder_->commit(monitor_.current(), first_.arena, stage_); });
+  if (stage_.has_notes() || !stage_.timers().empty() || publishers_.is_used() ||
+      (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
+    finish_commit(delivery);
+  return TrapKind::none;
+}
+
+[[gnu::noinline]] std::span<const std::byte> ActorHost::finish_after_jump() {
+  const TrapKind trap = detail::pending_trap();
+  Shard& shard = shard_of(delivery().target);
+  if (depth_ != 0) note_failure(*frames_[depth_ - 1]);
+  for (; depth_ != 0; --depth_)
+    if (observer_ != nullptr) observer_->after(trap, {});
+  first_.arena.make_current();
+  roll_back(trap, shard);
+  return end_delivery(delivery(), shard, trap);
+}
+
+[[gnu::noinline]] void ActorHost::roll_back(TrapKind trap, Shard& shard) {
+  if (observer_ != nullptr) observer_->after(trap, stage_.staged());
+  random_.end_transaction();
+  undo(first_, trap);
+  if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
+  if (stage_.has_invoked()) roll_back_participants(trap);
+  remove_if_new(first_, shard);
 }
 
 /// Makes the last checks of a handler. If it passes them, its commit is certain.
 [[gnu::noinline]] void ActorHost::prepare_commit(const Delivery& delivery) {
   if (detail::pending_trap() != TrapKind::none) return;
   if (context_.owes_answer_) detail::trap(TrapKind::bad_answer, "the handler of a call returned without answer()");
-  if (stage_.has_stopped()) check_stop(actor_, delivery.is_outcome());
+  if (stage_.has_stopped()) check_stop(first_.actor, delivery.is_outcome());
   if (delivery.is_runaway) check_runaway(delivery);
-  if (!actor_.type->indexes.empty()) update_indexes(actor_);
+  if (!first_.actor.type->indexes.empty()) derived_.update_indexes(first_.actor);
 }
 
 /// Once the messages caused by one request exceed cascade_bytes, stops them from multiplying: a handler or transaction
@@ -290,87 +340,12 @@ template <Path path>
 }
 
 /// Finishes a handler whose own actor has just committed.
-[[gnu::noinline]] void ActorHost::note_changes(const Delivery& delivery) {
-  if (delivery.role == MessageRole::retry) stuck_calls_.erase(delivery.target, delivery.timer);
+[[gnu::noinline]] void ActorHost::finish_commit(const Delivery& delivery) {
+  if (delivery.role == MessageRole::retry) derived_.stuck_calls().erase(delivery.target, delivery.timer);
   random_.end_transaction();
   if (stage_.has_invoked()) commit_participants(delivery);
-  if (stage_.has_link_state()) note_link_state(actor_);
-  note_changes(actor_, stage_.has_events(), stage_.timers());
-}
-
-/// Updates what is derived from the state of an actor that has committed.
-[[gnu::always_inline]] inline void ActorHost::note_changes(const Actor& actor, bool has_events,
-                                                           std::span<const StagedTimer> timers) {
-  const ActorHeader& header = actor.header();
-  const ShortAddress address{header.type, 0, header.key};
-  if (has_events && publishers_.is_used()) publishers_.note_change(address_hash(address));
-  if (header.stopped != 0) [[unlikely]] {
-    note_stop(actor);
-  } else if (!timers.empty()) {
-    for (const StagedTimer& timer : timers)
-      schedule({timer.deadline_ns, address, TimerId{timer.id}, header.born}, timer.period_ns);
-    timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });
-  }
-}
-
-inline void ActorHost::schedule(const TimerIndex::Entry& timer, std::int64_t period_ns) {
-  const std::uint64_t session = TimerSlot::session_of_period(period_ns);
-  if (session != 0 && services_.sessions->find(session) != nullptr) [[unlikely]]
-    return timers_.add_at_session_end(session, timer);
-  timers_.add(timer);
-}
-
-[[gnu::noinline]] void ActorHost::note_link_state(const Actor& link) {
-  const std::string group(link.address().string_key.view());
-  const std::lock_guard lock(links_mutex_);
-  if (reinterpret_cast<const detail::LinkState*>(link.root())->progress.state == link::State::Running) {
-    stopped_links_.erase(group);
-  } else {
-    stopped_links_.insert(group);
-  }
-}
-
-std::set<std::string> ActorHost::stopped_links() const {
-  const std::lock_guard lock(links_mutex_);
-  return stopped_links_;
-}
-
-void ActorHost::note_stop(const Actor& actor) {
-  publishers_.note_change(address_hash(actor.address()));
-  metrics_.remove(actor);
-  stopped_.push_back(actor.address());
-  if (actor.type->is_listable) listed_.erase(stopped_.back());
-  for_each_index_entry(actor, [&](const detail::IndexEntry& entry) { index_entries_.erase(entry); });
-}
-
-void ActorHost::for_each_index_entry(const Actor& actor, auto&& visit) {
-  for (std::uint32_t index = 0; index < actor.type->indexes.size(); ++index)
-    visit(detail::IndexEntry{actor.type->id, index, actor.type->indexes[index](actor.root(), actor.root()),
-                             actor.address()});
-}
-
-/// Moves an actor's index entries from the values in its undo log to the current ones. Call just before its commit.
-[[gnu::noinline]] void ActorHost::update_indexes(const Actor& actor) {
-  const std::span<const std::byte> old = actor.arena->undo_log().root();
-  ActorHeader old_header;
-  std::memcpy(&old_header, old.data(), sizeof old_header);
-  for_each_index_entry(actor, [&](detail::IndexEntry entry) {
-    if (old_header.invocations == 0) return static_cast<void>(index_entries_.insert(entry));
-    const detail::SortKey values = entry.values;
-    entry.values = actor.type->indexes[entry.index](actor.root(), old.data() + sizeof old_header);
-    if (entry.values == values) return;
-    auto node = index_entries_.extract(entry);
-    LOCKSTEP_ASSERT(!node.empty(), "an index must hold the committed values of each actor");
-    node.value().values = values;
-    index_entries_.insert(std::move(node));
-  });
-}
-
-void ActorHost::remove_stopped() {
-  if (stopped_.empty()) return;
-  for (const Address& address : stopped_) shard_of(address).memory.remove(shard_of(address).memory.find(address));
-  actor_count_ -= stopped_.size();
-  stopped_.clear();
+  if (stage_.has_link_state()) derived_.update_link(first_.actor);
+  note_committed(first_.actor, stage_.has_events(), stage_.timers());
 }
 
 /// Discards a failed handler's replies and messages, and stages a failure report instead. The report goes to the actor
@@ -414,7 +389,7 @@ void ActorHost::remove_stopped() {
     postpone(delivery, shard, trap);
   } else if (trap == TrapKind::skipped && delivery.is_timer()) {
     change_actor(shard, shard.memory.find(delivery.target),
-                 [&] { ActorTimers(arena_, actor_.header()).note_skip(delivery.timer); });
+                 [&](const Actor& actor) { timers_of(actor).note_skip(delivery.timer); });
   }
 }
 
@@ -423,71 +398,57 @@ void ActorHost::remove_stopped() {
 [[gnu::noinline]] void ActorHost::postpone(const Delivery& outcome, Shard& shard, TrapKind trap) {
   const std::uint32_t index = shard.memory.find(outcome.target);
   LOCKSTEP_ASSERT(index != ShardMemory::none, "an actor must exist until it has handled the results of all its calls");
-  change_actor(shard, index, [&] {
-    ActorCalls calls = calls_of(actor_);
+  change_actor(shard, index, [&](const Actor& actor) {
+    ActorCalls calls = calls_of(actor);
     const TimerId id = outcome.is_timer() ? outcome.timer : calls.store(outcome);
     const std::uint16_t attempts = calls.count_failure(id, trap);
-    stuck_calls_.put({outcome.target, id, *calls.find(id)});
+    derived_.stuck_calls().put({outcome.target, id, *calls.find(id)});
     const bool is_retried = trap != TrapKind::skipped && trap != TrapKind::in_doubt;
     const std::int64_t deadline_ns =
         is_retried ? outcome.stamp_ns + outcome_retry_delay_ns(attempts) : ActorCalls::never;
     calls.retry_at(id, deadline_ns);
     stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id)});
-    if (is_retried) timers_.add({deadline_ns, outcome.target, id, actor_.header().born});
+    if (is_retried) derived_.timers().add({deadline_ns, outcome.target, id, actor.header().born});
   });
-}
-
-/// Selects an actor, and calls change() in a step that is never rolled back.
-template <class Change>
-void ActorHost::change_actor(Shard& shard, std::uint32_t index, Change&& change) {
-  actor_.type = application_.actor(shard.memory.short_owner_of(index).type);
-  shard.memory.open(index, actor_.type->first_block_bytes());
-  shard.memory.attach(arena_, index);
-  const ArenaHeader before = arena_.header();
-  {
-    const FinalStep step(arena_, actor_.type->first_block_bytes());
-    change();
-  }
-  metrics_.of(*actor_.type).update(actor_, before, arena_.header());
 }
 
 void ActorHost::renew_streams(std::uint64_t batch) {
   const CurrentArena current = enter_thread();
-  for (const std::uint32_t number : owned_) {
+  for (const std::uint32_t number : owned()) {
     for (std::uint32_t index = 0; index < shard(number).memory.arena_count(); ++index) {
       if (!application_.actor(shard(number).memory.short_owner_of(index).type)->streams.empty())
-        change_actor(shard(number), index, [&] { actor_.header().born = batch; });
+        change_actor(shard(number), index, [&](const Actor& actor) { actor.header().born = batch; });
     }
   }
 }
 
-void ActorHost::resolve(const Address& actor, TimerId id, control::Resolution resolution, Shard& shard,
+void ActorHost::resolve(const Address& address, TimerId id, control::Resolution resolution, Shard& shard,
                         std::int64_t now_ns) {
-  if (!stuck_calls_.find(actor, id)) return;
-  change_actor(shard, shard.memory.find(actor), [&] {
-    ActorCalls calls = calls_of(actor_);
+  if (!derived_.stuck_calls().find(address, id)) return;
+  change_actor(shard, shard.memory.find(address), [&](const Actor& actor) {
+    ActorCalls calls = calls_of(actor);
     if (resolution == control::Resolution::discard) {
       calls.remove(id);
-      stuck_calls_.erase(actor, id);
-      if (calls.has_any() || actor_.header().stopping == 0) return;
-      actor_.header().stopping = 0;
-      actor_.header().stopped = has_held_events(actor_) ? 0 : 1;
+      derived_.stuck_calls().erase(address, id);
+      if (calls.has_any() || actor.header().stopping == 0) return;
+      actor.header().stopping = 0;
+      actor.header().stopped = has_held_events(actor) ? 0 : 1;
       return;
     }
     if (resolution == control::Resolution::abandon) calls.abandon(id);
     if (resolution == control::Resolution::fail) calls.fail(id);
     if (calls.next_attempt_ns(id) <= now_ns) return;
     calls.retry_at(id, now_ns);
-    timers_.add({now_ns, actor, id, actor_.header().born});
+    derived_.timers().add({now_ns, address, id, actor.header().born});
   });
-  if (actor_.header().stopped != 0) note_stop(actor_);
+  if (first_.header().stopped != 0) note_stop(first_.actor);
 }
 
 template std::span<const std::byte> ActorHost::deliver<Path::request>(const InvocationInfo&, const Delivery&, Shard&);
 template std::span<const std::byte> ActorHost::deliver<Path::message>(const InvocationInfo&, const Delivery&, Shard&);
 template std::span<const std::byte> ActorHost::deliver<Path::general>(const InvocationInfo&, const Delivery&, Shard&);
 
-// Transactions.
+// The rest of a transaction.
 
 [[gnu::flatten]] const std::byte* ActorHost::invoke(const Address& target, std::uint32_t message_type,
                                                     std::span<const std::byte> request, std::uint32_t answer_type) {
@@ -519,38 +480,34 @@ template std::span<const std::byte> ActorHost::deliver<Path::general>(const Invo
   if ((header.stopped | header.stopping) != 0 && (header.stopped != 0 || target != cause.target)) [[unlikely]]
     return reject(frame, TrapKind::no_actor);
   frame.participant = participants_.find(shard, index);
-  if (frame.participant != nullptr || &header == &this->header()) [[unlikely]]
+  if (frame.participant != nullptr || &header == &first_.header()) [[unlikely]]
     return invoke_again(frame, shard, dispatch);
   add_participant(frame, shard, index, dispatch);
-  return run_invoked<Visit::first>(frame, shard, dispatch);
+  return run_invoked<Visit::first>(frame, *frame.participant, shard, dispatch);
 }
 
 inline void ActorHost::add_participant(Frame& frame, Shard& shard, std::uint32_t index,
                                        const Application::Dispatch& dispatch) {
-  frame.participant = &participants_.add(shard, index);
-  frame.participant->actor.type = dispatch.type;
+  frame.participant = &participants_.add(shard, index, dispatch);
   frame.participant->arena.observe_writes(observer_);
-  shard.memory.open(index, dispatch.first_block_bytes);
 }
 
 [[gnu::noinline]] const std::byte* ActorHost::invoke_new_actor(Frame& frame, Shard& shard,
                                                                const Application::Dispatch& dispatch) {
   if (const TrapKind trap = create(frame.delivery, shard, dispatch); trap != TrapKind::none) return reject(frame, trap);
   // The new arena may have moved the hashes of the others.
-  shard_of(delivery().target).memory.reattach(arena_);
+  shard_of(delivery().target).memory.reattach(first_.arena);
   has_created_ = true;
   add_participant(frame, shard, shard.memory.arena_count() - 1, dispatch);
-  frame.participant->is_new = true;
   add_actor(frame.participant->actor, frame.delivery.target);
-  return run_invoked<Visit::first>(frame, shard, dispatch);
+  return run_invoked<Visit::first>(frame, *frame.participant, shard, dispatch);
 }
 
 [[gnu::noinline]] const std::byte* ActorHost::invoke_again(Frame& frame, Shard& shard,
                                                            const Application::Dispatch& dispatch) {
-  const Participant* const participant = frame.participant;
-  if (frame.invoker->arena_ == (participant != nullptr ? &participant->arena : &arena_))
-    return run_invoked<Visit::self>(frame, shard, dispatch);
-  if (participant != nullptr && !participant->is_running) return run_invoked<Visit::later>(frame, shard, dispatch);
+  ActorStep& step = frame.participant != nullptr ? *frame.participant : first_;
+  if (frame.invoker->arena_ == &step.arena) return run_invoked<Visit::self>(frame, step, shard, dispatch);
+  if (step.has_returned()) return run_invoked<Visit::later>(frame, step, shard, dispatch);
   detail::note_trap(TrapKind::misuse,
                     "invoke() cannot enter an actor whose handler is running, unless it is the invoker");
   return reject(frame, TrapKind::misuse);
@@ -567,19 +524,22 @@ inline void ActorHost::add_participant(Frame& frame, Shard& shard, std::uint32_t
 
 /// Sets errno to 0 before and after the handler, because lockstep's own use of it differs between nodes.
 template <ActorHost::Visit visit>
-const std::byte* ActorHost::run_invoked(Frame& frame, Shard& shard, const Application::Dispatch& dispatch) {
-  Participant* const participant = frame.participant;
-  const Actor& actor = visit == Visit::self && participant == nullptr ? actor_ : participant->actor;
-  Arena& arena = visit == Visit::self ? *actor.arena : participant->arena;
+const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& shard,
+                                        const Application::Dispatch& dispatch) {
   metrics_.at(dispatch.type_index).messages_total.add();
   if (observer_ != nullptr || recorder_ != nullptr) [[unlikely]]
-    announce(frame, shard, actor, *dispatch.handler, visit == Visit::first);
+    announce(frame, shard, step.actor, *dispatch.handler, visit == Visit::first);
   frame.mark = stage_.mark();
   if (visit != Visit::self) stage_.clear_notes();
   ++depth_;
-  arena.make_current();
+  step.arena.make_current();
+  frame.context.arena_ = &step.arena;
   // The invoker could catch an exception, so it must not get one.
-  const TrapKind trap = traps_.guard([&] { call_invoked<visit>(frame, actor, arena, dispatch); });
+  const TrapKind trap = traps_.guard([&] {
+    call_handler<Path::general, visit>(step, frame.context, frame.delivery, dispatch);
+    if (visit != Visit::self && stage_.has_stopped() && detail::pending_trap() == TrapKind::none) [[unlikely]]
+      check_stop(step.actor, /*is_outcome=*/false);
+  });
   if (observer_ != nullptr) [[unlikely]]
     observer_->after(trap, trap == TrapKind::none ? stage_.staged_since(frame.mark) : std::span<std::byte>());
   --depth_;
@@ -610,34 +570,6 @@ const std::byte* ActorHost::run_invoked(Frame& frame, Shard& shard, const Applic
     participant->input_hash = xxh3_64(delivery.payload, earlier + delivery.message_type);
   }
   if (observer_ != nullptr) observer_->before({actor, handler, delivery, frame.info, is_first});
-}
-
-template <ActorHost::Visit visit>
-[[gnu::always_inline]] inline void ActorHost::call_invoked(Frame& frame, const Actor& actor, Arena& arena,
-                                                           const Application::Dispatch& dispatch) {
-  if (visit == Visit::first && !arena.begin_step(dispatch.first_block_bytes)) [[unlikely]]
-    detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
-  auto& header = *reinterpret_cast<ActorHeader*>(arena.first_block_data());
-  Transaction& context = frame.context;
-  context.arena_ = &arena;
-  context.begin(frame.delivery, *dispatch.type, header);
-  if constexpr (visit != Visit::self) {
-    frame.participant->is_running = true;
-    header.last_now_ns = std::max(header.last_now_ns, frame.delivery.stamp_ns);
-    arena.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
-    if (header.invocations++ == 0) [[unlikely]]
-      start_actor(actor, context);
-  }
-  if (observer_ != nullptr) [[unlikely]]
-    observer_->prepare_stack();
-  environment_.reset_errno();
-  dispatch.handles[0](reinterpret_cast<std::byte*>(&header + 1), frame.delivery.payload.data(), context);
-  if constexpr (visit != Visit::self) {
-    frame.participant->is_running = false;
-    arena.finish_handler();
-    if (stage_.has_stopped() && detail::pending_trap() == TrapKind::none) [[unlikely]]
-      check_stop(actor, /*is_outcome=*/false);
-  }
 }
 
 /// Returns the answer of an invoked handler that has ended, or null after a trap.
@@ -699,45 +631,42 @@ inline const std::byte* ActorHost::take_output(const Frame& frame, bool is_self)
   frame_trap_ = detail::pending_trap();
 }
 
-/// The actor of the first handler must have committed, because its undo log may be in the evidence recorder's memory.
-[[gnu::always_inline]] inline void ActorHost::commit_participants(const Delivery& cause) {
+inline void ActorHost::commit_participants(const Delivery& cause) {
+  // The undo log of the first actor may be in the evidence recorder's memory.
+  LOCKSTEP_ASSERT(first_.is_closed(), "the first actor of a transaction must commit first");
   committed_ = participants_.all();
   for (Participant* const each : committed_) {
-    Arena& arena = each->arena;
-    const Actor& actor = each->actor;
-    if (has_created_) each->shard->memory.reattach(arena);
-    if (!actor.type->indexes.empty()) update_indexes(actor);
-    const bool has_used_allocator = arena.has_used_allocator();
-    recorder_ == nullptr ? arena.commit() : recorder_->commit(*each);
-    if (observer_ != nullptr) observer_->settled(actor, TrapKind::none, each->timers);
-    if (has_used_allocator) metrics_.of(*actor.type).update(actor, arena.old_header(), arena.header());
+    const ActorType& type = *each->actor.type;
+    if (has_created_) each->shard->memory.reattach(each->arena);
+    if (!type.indexes.empty()) derived_.update_indexes(each->actor);
+    commit<Path::general>(*each, metrics_.of(type), each->timers, [&] { recorder_->commit(*each); });
   }
   if (has_participant_output_) apply_participant_output(cause);
   end_transaction();
 }
 
-/// All actors must have committed, because this function can look at the timers of any.
 [[gnu::noinline]] void ActorHost::apply_participant_output(const Delivery& cause) {
+  // Adding a timer can look at the timers of any actor.
+  LOCKSTEP_ASSERT(std::ranges::all_of(participants_.all(), &ActorStep::is_closed),
+                  "all actors of a transaction must commit before their output is applied");
   for (const Participant* const each : participants_.all()) {
     if (!each->sends.empty())
       services_.router->route_for_participant(each->sends, each->actor.address(), *each->shard, cause);
-    note_changes(each->actor, each->has_events, each->timers);
+    note_committed(each->actor, each->has_events, each->timers);
   }
   if (stage_.has_participant_sends() && stage_.staged().empty() && cause.sender.type == 0)
     services_.router->delay_empty_reply();
 }
 
-/// The actor of the first handler must have been rolled back.
 void ActorHost::roll_back_participants(TrapKind trap) {
+  LOCKSTEP_ASSERT(first_.is_closed() && depth_ == 0, "the first actor of a transaction must be undone first");
   for (Participant* const each : participants_.all()) {
     if (recorder_ != nullptr && failed_frame_ != nullptr && failed_frame_->participant == each)
       recorder_->record_trap(*each, trap);
-    each->arena.undo();
-    if (observer_ != nullptr) observer_->settled(each->actor, trap, {});
+    undo(*each, trap);
   }
   if (has_created_) {
-    for (const Participant* const each : std::views::reverse(participants_.all()))
-      if (each->is_new) remove_new_actor(each->actor, *each->shard);
+    for (const Participant* const each : std::views::reverse(participants_.all())) remove_if_new(*each, *each->shard);
   }
   committed_ = {};
   has_participant_output_ = true;  // A trap can leave any field of a participant set.
@@ -753,15 +682,15 @@ inline void ActorHost::end_transaction() {
 // Timers.
 
 std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Shard& shard, std::int64_t now_ns) {
-  const std::uint32_t index = find_owner(entry, shard);
+  const std::uint32_t index = DerivedState::find_owner(entry, shard);
   if (index == ShardMemory::none) return std::nullopt;
-  shard.memory.attach(arena_, index);
-  const DueTimer due = *ActorTimers(arena_, actor_.header()).find(entry.id);
-  const Address actor = header().address();
+  shard.memory.attach(first_.arena, index);
+  const DueTimer due = *timers_of(first_.actor).find(entry.id);
+  const Address address = first_.actor.address();
   timer_payload_.assign(due.payload.begin(), due.payload.end());
   if (due.message_type == call_slot_type) {
     const auto& call = frame_at<CallRecord>(timer_payload_);
-    return Delivery{.target = actor,
+    return Delivery{.target = address,
                     .message_type = call.request_type,
                     .payload = call.answer(),
                     .principal = call.principal,
@@ -773,132 +702,32 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Sh
   }
   // Remove or reschedule the timer, and commit that change before the handler runs. Otherwise the rollback of a failed
   // handler would make the timer due again, forever.
-  change_actor(shard, index, [&] {
-    if (const auto next_ns = ActorTimers(arena_, actor_.header()).fire(entry.id, now_ns))
-      timers_.add({*next_ns, entry.actor, entry.id, entry.born});
+  change_actor(shard, index, [&](const Actor& actor) {
+    if (const auto next_ns = timers_of(actor).fire(entry.id, now_ns))
+      derived_.timers().add({*next_ns, entry.actor, entry.id, entry.born});
   });
-  return Delivery{
-      .target = actor, .message_type = due.message_type, .payload = timer_payload_, .sender = actor, .timer = entry.id};
+  return Delivery{.target = address,
+                  .message_type = due.message_type,
+                  .payload = timer_payload_,
+                  .sender = address,
+                  .timer = entry.id};
 }
 
-[[gnu::noinline]] std::int64_t ActorHost::earliest_deadline_ns() {
-  while (!timers_.empty() && !has_timer(timers_.earliest())) timers_.pop();
-  return timers_.empty() ? INT64_MAX : timers_.earliest().deadline_ns;
-}
-
-/// Returns the number of the actor that set a timer, or `none` if the timer is not pending.
-std::uint32_t ActorHost::find_owner(const TimerIndex::Entry& entry, const Shard& shard) {
-  return shard.memory.find_if(entry.actor, [&](std::uint32_t index) {
-    const std::byte* const image = shard.memory.image(index).data();
-    const auto& header = *reinterpret_cast<const ActorHeader*>(image + sizeof(ArenaHeader));
-    const auto* const slots = reinterpret_cast<const TimerSlot*>(image + std::uint64_t{header.timer_slots.units} * 16);
-    if (header.born != entry.born || header.stopped != 0) return false;
-    // An entry is also out of date if resolve() has moved the deadline.
-    const TimerSlot* const slot = ActorTimers::find_slot({slots, header.timer_capacity}, entry.id);
-    return slot != nullptr && slot->deadline_ns == entry.deadline_ns;
-  });
-}
-
-bool ActorHost::has_timer(const TimerIndex::Entry& entry) {
-  return find_owner(entry, shard_of(entry.actor)) != ShardMemory::none;
-}
-
-// Queries.
+// Access from outside a handler.
 
 Actor* ActorHost::find(const Address& address) {
   ShardMemory& memory = shard_of(address).memory;
   const std::uint32_t index = memory.find(address);
   if (index == ShardMemory::none) return nullptr;
-  Actor& actor = monitor_.is_running() ? bystander_ : actor_;
+  Actor& actor = monitor_.is_running() ? bystander_ : first_.actor;
   memory.attach(*actor.arena, index);
   actor.type = application_.actor(address.type);
   return actor.header().stopped == 0 ? &actor : nullptr;
 }
 
-const EffectHeader& ActorHost::reply(const Delivery& query) {
-  stage_.begin();
-  const Application::Dispatch& dispatch = application_.dispatch(query.target.type, query.message_type);
-  TrapKind trap = TrapKind::none;
-  if (dispatch.handler == nullptr || !dispatch.handler->is_query()) {
-    trap = TrapKind::no_handler;
-  } else if (const Actor* const actor = find(query.target)) {
-    trap = run_query(*actor, *dispatch.handler, query);
-    metrics_.of(*dispatch.type).queries_total.add();
-  } else if (!dispatch.handler->keys.contains(query.target)) {
-    trap = TrapKind::invalid_key;
-  } else {
-    trap = dispatch.type->queries_initial_state ? query_initial_state(*dispatch.type, *dispatch.handler, query)
-                                                : TrapKind::no_actor;
-  }
-  if (trap == TrapKind::refused) {
-    detail::clear_trap();
-    stage_.keep_only_refusal();
-  } else if (trap != TrapKind::none) {
-    // Pass no log sink: a replay does not run queries, and must produce the same actor log as the live node.
-    traps_.report({query.target, query.message_type, query.cause_seq, query.request, {}, query.payload}, trap, nullptr);
-    if (const ActorType* const type = application_.actor(query.target.type)) metrics_.of(*type).traps_total.add();
-    stage_.replace_by({.kind = EffectKind::trap, .trap = trap});
-  } else if (stage_.staged().empty()) {
-    stage_.replace_by({.kind = EffectKind::nothing});
-  }
-  return frame_at<EffectHeader>(stage_.staged());
-}
-
-TrapKind ActorHost::inspect(const Actor& actor, const Handler& handler, const Delivery& query) {
-  stage_.begin();
-  const TrapKind trap = run_query(actor, handler, query);
-  if (trap != TrapKind::none) traps_.report({query.target, query.message_type, query.cause_seq}, trap, nullptr);
-  return trap;
-}
-
-TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const Delivery& query) {
-  if (observer_ != nullptr) [[unlikely]]
-    observer_->before({actor, handler, query, InvocationInfo{.kind = InvocationKind::query}});
-  const auto user_code = [&] {
-    const QueryStep step(arena_);
-    arena_.preserve(actor.root(), actor.type->root_bytes);
-    environment_.enter_thread();
-    call_query(handler, actor.root(), query);
-  };
-  const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
-  if (observer_ != nullptr) [[unlikely]]
-    observer_->after(trap, stage_.staged());
-  // Undo writes to `mutable` members. Queries are not replicated, so such a write would make this replica diverge.
-  arena_.undo();
-  if (observer_ != nullptr) [[unlikely]]
-    observer_->settled(actor, trap, {});
-  return trap;
-}
-
-inline void ActorHost::call_query(const Handler& handler, const std::byte* root, const Delivery& query) {
-  GlobalQuery context(query, stage_, directory_);
-  // A query that crashes or times out inside GlobalQuery::read() has not closed the actor that it was reading.
-  const auto close = [](ActorDirectory* directory) { directory->close(); };
-  const std::unique_ptr<ActorDirectory, decltype(close)> visit(handler.is_global ? directory_ : nullptr);
-  monitor_.run_query({handler, root, query.payload.data(), context}, query.requester.bits());
-}
-
-/// Answers a query for an actor that does not exist yet, by running it on a temporary actor in its initial state.
-TrapKind ActorHost::query_initial_state(const ActorType& type, const Handler& handler, const Delivery& query) {
-  empty_actor_.attach(arena_, 0);
-  const auto user_code = [&] {
-    const QueryStep step(arena_);
-    std::byte* const root = arena_.at(arena_.allocate(type.root_bytes));
-    environment_.enter_thread();
-    if (!run_with_landing([&] { type.construct(root); })) return;
-    call_query(handler, root, query);
-  };
-  const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
-  arena_.undo();
-  metrics_.of(type).queries_total.add();
-  return trap;
-}
-
-// Snapshots.
-
 Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& expected, std::uint64_t image_bytes,
                                       GrowingBuffer buffer) {
-  ShardMemory& memory = shards_[number]->memory;
+  ShardMemory& memory = shards_[number].memory;
   const ActorType* const type = application_.actor(expected.type);
   if (type == nullptr || lockstep::shard_of(expected, genesis_.shards) != number)
     return fail(ErrorCode::incompatible,
@@ -919,14 +748,7 @@ Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& 
   LOCKSTEP_TRY(memory.restore(address, type->arena_bytes, image_bytes, std::move(buffer)));
   const Actor* const actor = find(address);
   if (actor == nullptr || actor->is_new()) return reject("has an invalid header");
-  ActorTimers(arena_, actor->header()).for_each([&](const TimerSlot& slot) {
-    schedule({slot.deadline_ns, address, slot.id, actor->header().born}, slot.period_ns);
-  });
-  for_each_index_entry(*actor, [&](const detail::IndexEntry& entry) { index_entries_.insert(entry); });
-  calls_of(*actor).for_each(
-      [&](TimerId id, const CallRecord& call, std::int64_t) { stuck_calls_.put({address, id, call}); });
-  if (type->is_listable) listed_.insert(address);
-  if (type->is_link()) note_link_state(*actor);
+  derived_.restore(*actor);
   metrics_.add(*actor);
   ++actor_count_;
   return {};

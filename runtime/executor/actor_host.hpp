@@ -9,8 +9,9 @@
 /// message was a call, that report is the call's outcome. If the handler was answered() or failed(), the outcome is
 /// stored and retried by a timer (actors/src/calls.hpp).
 ///
-/// A handler and those that it invokes (lockstep/transaction.hpp) are one transaction. The step of each actor stays
-/// open until the first handler returns. All steps are then committed, which cannot fail, or all are rolled back.
+/// A handler and those that it invokes (lockstep/transaction.hpp) are one transaction. The ActorStep of each actor
+/// stays open until the first handler returns. All steps are then committed, which cannot fail, or all are undone.
+/// Every handler goes through call_handler(), and every step ends in commit() or undo().
 ///
 /// Executor thread only.
 
@@ -19,7 +20,6 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
-#include <set>
 #include <span>
 #include <vector>
 
@@ -28,17 +28,16 @@
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/log_sink.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/core/placement.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 #include "runtime/executor/actor_metrics.hpp"
-#include "runtime/executor/global_queries.hpp"
+#include "runtime/executor/actor_step.hpp"
+#include "runtime/executor/derived_state.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/participants.hpp"
+#include "runtime/executor/query_runner.hpp"
 #include "runtime/executor/random_numbers.hpp"
 #include "runtime/executor/shard.hpp"
-#include "runtime/executor/stuck_calls.hpp"
-#include "runtime/executor/timer_index.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 
 namespace lockstep {
@@ -106,12 +105,15 @@ class ActorHost final : private detail::Invoker {
             InvocationMonitor::Options monitor);
 
   /// Call before any other function.
-  void connect(const Services& services) { services_ = services; }
+  void connect(const Services& services) {
+    services_ = services;
+    derived_.connect(*services.sessions);
+  }
 
   /// Prepares the calling thread for deliver() and take_timer(), until the result is destroyed.
   [[nodiscard]] CurrentArena enter_thread(bool is_prepared = false) {
     if (!is_prepared) prepare_thread();
-    return CurrentArena(arena_);
+    return CurrentArena(first_.arena);
   }
   /// Does the part of enter_thread() that lasts until the thread runs application code.
   void prepare_thread() {
@@ -141,35 +143,20 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] std::span<const std::byte> finish_after_jump();
 
   /// Applies an operator's decision to a stuck call of an actor in `shard`. Does nothing if there is no such call.
-  void resolve(const Address& actor, TimerId id, control::Resolution resolution, Shard& shard, std::int64_t now_ns);
+  void resolve(const Address& address, TimerId id, control::Resolution resolution, Shard& shard, std::int64_t now_ns);
 
   /// Makes all earlier positions in the actors' streams invalid, as if the actors had been created in `batch`. The host
   /// can only be saved afterwards.
   void renew_streams(std::uint64_t batch);
 
-  /// Runs a read-only query on the current state. Returns its first reply, a failure report or an empty reply.
-  [[nodiscard]] const EffectHeader& reply(const Delivery& query);
-
-  /// Runs a function supplied by lockstep as a query on `actor`, so that failures in any application code that it calls
-  /// are caught. Stream reads use this to call may_read(). Returns the kind of failure, or TrapKind::none. Discards any
-  /// replies.
-  [[nodiscard]] TrapKind inspect(const Actor& actor, const Handler& handler, const Delivery& query);
-  void read_others_through(ActorDirectory* directory) { directory_ = directory; }
-  /// Returns this executor's actors of the types that are `listable`.
-  [[nodiscard]] const std::set<Address>& listed_actors() const { return listed_; }
-  /// Returns the entries of this executor's actors in the Indexes of their types.
-  [[nodiscard]] const std::set<detail::IndexEntry>& index_entries() const { return index_entries_; }
+  [[nodiscard]] QueryRunner& queries() { return queries_; }
+  [[nodiscard]] DerivedState& derived() { return derived_; }
   [[nodiscard]] PublisherWatch& publishers() { return publishers_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
   /// Removes a due timer of an actor in `shard`, or reschedules it if it is periodic. Returns the timer's message,
   /// whose payload is valid until the next call. Returns nullopt if the timer was cancelled.
   [[nodiscard]] std::optional<Delivery> take_timer(const TimerIndex::Entry& entry, Shard& shard, std::int64_t now_ns);
-  /// Returns false if the timer was cancelled.
-  [[nodiscard]] bool has_timer(const TimerIndex::Entry& entry);
-  /// Returns the earliest deadline of any live timer, or INT64_MAX.
-  [[nodiscard]] std::int64_t earliest_deadline_ns();
-  [[nodiscard]] TimerIndex& timers() { return timers_; }
   /// Returns the timers that the latest handler set. After a failed answered() or failed(), returns its retry.
   [[nodiscard]] std::span<const StagedTimer> new_timers() const { return stage_.timers(); }
 
@@ -179,7 +166,7 @@ class ActorHost final : private detail::Invoker {
   /// Sets the observer of all handlers and queries, which may be null. Call only between handlers.
   void observe_invocations(InvocationObserver* observer) {
     observer_ = observer;
-    arena_.observe_writes(observer);
+    first_.arena.observe_writes(observer);
   }
   [[nodiscard]] InvocationObserver* invocation_observer() const { return observer_; }
 
@@ -187,7 +174,7 @@ class ActorHost final : private detail::Invoker {
   /// between batches.
   void record_to(EvidenceRecorder* evidence) { recorder_ = evidence; }
   [[nodiscard]] EvidenceRecorder* recorder() const { return recorder_; }
-  [[nodiscard]] UndoLog& undo_log() { return arena_.undo_log(); }
+  [[nodiscard]] UndoLog& undo_log() { return first_.arena.undo_log(); }
   /// Returns the invocation that is running. In a transaction, that is the first.
   [[nodiscard]] const InvocationInfo& invocation() const { return monitor_.current(); }
 
@@ -203,24 +190,19 @@ class ActorHost final : private detail::Invoker {
   /// call to this object. A debugger may call this while a handler runs.
   [[nodiscard]] Actor* find(const Address& address);
   /// Returns shard `number`, which must belong to this executor.
-  [[nodiscard]] Shard& shard(std::uint32_t number) { return *shards_[number]; }
-  [[nodiscard]] Shard& shard_of(const ShortAddress& address) {
-    return shard(lockstep::shard_of(address, genesis_.shards));
-  }
-  [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
+  [[nodiscard]] Shard& shard(std::uint32_t number) { return shards_[number]; }
+  [[nodiscard]] Shard& shard_of(const ShortAddress& address) { return shards_.of(address); }
+  [[nodiscard]] bool owns(std::uint32_t number) const { return shards_.owns(number); }
   /// Returns the ids of this executor's shards in ascending order.
-  [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
+  [[nodiscard]] std::span<const std::uint32_t> owned() const { return shards_.owned(); }
   [[nodiscard]] std::uint64_t actor_count() const { return actor_count_; }
   [[nodiscard]] InvocationMonitor& monitor() { return monitor_; }
   [[nodiscard]] TrapReporter& traps() { return traps_; }
-  [[nodiscard]] const StuckCalls& stuck_calls() const { return stuck_calls_; }
   /// Frees memory that only an unusual batch has needed. Call between handlers.
   void trim() {
     committed_ = {};
     participants_.trim();
   }
-  /// Returns the names of the groups whose links have stopped. Thread-safe.
-  [[nodiscard]] std::set<std::string> stopped_links() const;
   [[nodiscard]] ActorMetrics& metrics() { return metrics_; }
 
  private:
@@ -234,35 +216,43 @@ class ActorHost final : private detail::Invoker {
     Participant* participant = nullptr;  ///< Null for the actor of the transaction's first handler.
   };
 
-  /// Tells whether an invoked actor is new to the transaction, has run in it before, or is the invoker.
-  enum class Visit : std::uint8_t { first, later, self };
+  /// Tells how a handler relates to its actor's step.
+  enum class Visit : std::uint8_t {
+    delivered,  ///< It handles the delivered message, and begins the step.
+    first,      ///< It is invoked, and begins the step.
+    later,      ///< It is invoked, and an earlier handler of the actor has returned.
+    self,       ///< It is invoked by a running handler of the same actor.
+  };
 
-  /// Returns the header of the actor that arena_ is attached to.
-  [[nodiscard]] ActorHeader& header() const { return *reinterpret_cast<ActorHeader*>(arena_.first_block_data()); }
+  // The life cycle of every handler.
+  template <Path path, Visit visit>
+  void call_handler(ActorStep& step, Transaction& context, const Delivery& delivery,
+                    const Application::Dispatch& dispatch);
+  void start_actor(const Actor& actor, Transaction& context);
   template <Path path>
-  [[nodiscard]] TrapKind run(const Delivery& delivery, Shard& shard);
-  template <Path path>
-  void call_handler(const Application::Dispatch& dispatch, const Delivery& delivery);
+  void commit(ActorStep& step, ActorTypeMetrics& metrics, std::span<const StagedTimer> timers, const auto& record);
+  void undo(ActorStep& step, TrapKind trap);
+  void note_committed(const Actor& actor, bool has_events, std::span<const StagedTimer> timers);
+
+  // The life cycle of an actor.
   [[nodiscard]] TrapKind create(const Delivery& delivery, Shard& shard, const Application::Dispatch& dispatch);
   void add_actor(const Actor& actor, const Address& address);
-  void remove_new_actor(const Actor& actor, Shard& shard);
-  void start_actor(const Actor& actor, Transaction& context);
+  void remove_if_new(const ActorStep& step, Shard& shard);
+  void note_stop(const Actor& actor);
+  void change_actor(Shard& shard, std::uint32_t index, const auto& change);
+
+  // The handler of the delivered message.
+  template <Path path>
+  [[nodiscard]] TrapKind run(const Delivery& delivery, Shard& shard);
   void prepare_commit(const Delivery& delivery);
   void check_runaway(const Delivery& delivery);
-  void note_changes(const Delivery& delivery);
-  void note_changes(const Actor& actor, bool has_events, std::span<const StagedTimer> timers);
-  void note_link_state(const Actor& link);
-  void note_stop(const Actor& actor);
-  void schedule(const TimerIndex::Entry& timer, std::int64_t period_ns);
-  void update_indexes(const Actor& actor);
-  static void for_each_index_entry(const Actor& actor, auto&& visit);
+  void finish_commit(const Delivery& delivery);
   void roll_back(TrapKind trap, Shard& shard);
   [[nodiscard]] std::span<const std::byte> end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap);
   void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
   void postpone(const Delivery& outcome, Shard& shard, TrapKind trap);
-  template <class Change>
-  void change_actor(Shard& shard, std::uint32_t index, Change&& change);
 
+  // The rest of a transaction.
   const std::byte* invoke(const Address& target, std::uint32_t message_type, std::span<const std::byte> request,
                           std::uint32_t answer_type) override;
   void add_participant(Frame& frame, Shard& shard, std::uint32_t index, const Application::Dispatch& dispatch);
@@ -270,10 +260,9 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] const std::byte* invoke_again(Frame& frame, Shard& shard, const Application::Dispatch& dispatch);
   [[nodiscard]] const std::byte* reject(Frame& frame, TrapKind trap);
   template <Visit visit>
-  [[nodiscard]] const std::byte* run_invoked(Frame& frame, Shard& shard, const Application::Dispatch& dispatch);
+  [[nodiscard]] const std::byte* run_invoked(Frame& frame, ActorStep& step, Shard& shard,
+                                             const Application::Dispatch& dispatch);
   void announce(Frame& frame, const Shard& shard, const Actor& actor, const Handler& handler, bool is_first);
-  template <Visit visit>
-  void call_invoked(Frame& frame, const Actor& actor, Arena& arena, const Application::Dispatch& dispatch);
   [[nodiscard]] const std::byte* finish_invoked(Frame& frame, bool is_self);
   [[nodiscard]] const std::byte* take_output(const Frame& frame, bool is_self);
   void note_failure(const Frame& frame);
@@ -282,40 +271,27 @@ class ActorHost final : private detail::Invoker {
   void roll_back_participants(TrapKind trap);
   void end_transaction();
 
-  [[nodiscard]] TrapKind run_query(const Actor& actor, const Handler& handler, const Delivery& query);
-  void call_query(const Handler& handler, const std::byte* root, const Delivery& query);
-  [[nodiscard]] TrapKind query_initial_state(const ActorType& type, const Handler& handler, const Delivery& query);
-  [[nodiscard]] static std::uint32_t find_owner(const TimerIndex::Entry& entry, const Shard& shard);
-
   const Application& application_;
   Genesis genesis_;
   HandlerEnvironment environment_;
   InvocationObserver* observer_ = nullptr;
   EvidenceRecorder* recorder_ = nullptr;
-  Arena arena_;
-  Actor actor_{.arena = &arena_};
+  ActorStep first_;  // Of the actor that gets the delivered message. Between deliveries, its handle serves any actor.
   EffectStage stage_;
   Transaction context_;
   InvocationMonitor monitor_;
   RandomNumbers random_;
-  TimerIndex timers_;
-  std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
-  std::vector<std::uint32_t> owned_;
+  ShardSet shards_;
+  DerivedState derived_{application_, shards_};
+  QueryRunner queries_{application_, genesis_.hash_secret, *this, first_.arena, environment_};
   std::uint64_t actor_count_ = 0;
   std::vector<std::byte> timer_payload_;
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
-  std::set<Address> listed_;
-  std::set<detail::IndexEntry> index_entries_;
   Services services_;
-  ActorDirectory* directory_ = nullptr;
   TrapReporter traps_{application_};
-  StuckCalls stuck_calls_;
-  mutable std::mutex links_mutex_;  // Guards stopped_links_.
-  std::set<std::string> stopped_links_;
   sigjmp_buf landing_;
   ActorMetrics metrics_{application_.actors()};
   PublisherWatch publishers_;
-  ShardMemory empty_actor_;  // Holds one empty arena, for queries on actors that do not exist.
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};
   Actor bystander_{.arena = &bystander_arena_};

@@ -134,7 +134,7 @@ class Execution {
   /// retried. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const {
     std::uint64_t sum = 0;
-    for (const auto& each : executors_) sum += each->host().stuck_calls().size();
+    for (const auto& each : executors_) sum += each->host().derived().stuck_calls().size();
     return sum;
   }
   /// Returns the number of pages of state that did not match their checksums. Thread-safe.

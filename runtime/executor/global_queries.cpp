@@ -3,7 +3,6 @@
 
 #include <algorithm>
 
-#include "lockstep/detail/uninterruptible.hpp"
 #include "runtime/executor/actor_host.hpp"
 
 namespace lockstep {
@@ -19,30 +18,19 @@ void ActorDirectory::delay_next_turn(std::int64_t began_ns, std::int64_t ended_n
 }
 
 const std::byte* ActorDirectory::open(const Address& actor) {
-  if (step_) detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
+  if (reader_.is_open()) detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
   ++turn_reads_;
   const std::uint32_t shard = shard_of(actor, shards_);
   ShardMemory& memory = hosts_[executor_of(shard, static_cast<std::uint32_t>(hosts_.size()))]->shard(shard).memory;
   const std::uint32_t index = memory.find(actor);
-  if (index == ShardMemory::none) return nullptr;
-  const detail::Uninterruptible section;
-  memory.attach(arena_, index);
-  step_.emplace(arena_);
-  return arena_.first_block_data() + sizeof(ActorHeader);
-}
-
-void ActorDirectory::close() {
-  if (!step_) return;
-  const detail::Uninterruptible section;
-  step_.reset();
-  arena_.undo();
+  return index == ShardMemory::none ? nullptr : reader_.open(memory, index);
 }
 
 const Address* ActorDirectory::next(const Address& from, bool is_inclusive) const {
   ++turn_reads_;
   const Address* least = nullptr;
-  for (const ActorHost* host : hosts_) {
-    const std::set<Address>& actors = host->listed_actors();
+  for (ActorHost* host : hosts_) {
+    const std::set<Address>& actors = host->derived().listed_actors();
     const auto found = is_inclusive ? actors.lower_bound(from) : actors.upper_bound(from);
     if (found != actors.end() && found->type == from.type && (least == nullptr || *found < *least)) least = &*found;
   }
@@ -52,8 +40,8 @@ const Address* ActorDirectory::next(const Address& from, bool is_inclusive) cons
 const detail::IndexEntry* ActorDirectory::next(const detail::IndexEntry& from, bool is_inclusive) const {
   ++turn_reads_;
   const detail::IndexEntry* least = nullptr;
-  for (const ActorHost* host : hosts_) {
-    const std::set<detail::IndexEntry>& entries = host->index_entries();
+  for (ActorHost* host : hosts_) {
+    const std::set<detail::IndexEntry>& entries = host->derived().index_entries();
     const auto found = is_inclusive ? entries.lower_bound(from) : entries.upper_bound(from);
     if (found == entries.end() || found->actor_type != from.actor_type || found->index != from.index) continue;
     if (least == nullptr || *found < *least) least = &*found;
@@ -63,8 +51,10 @@ const detail::IndexEntry* ActorDirectory::next(const detail::IndexEntry& from, b
 
 std::int64_t ActorDirectory::earliest_deadline_ns() const {
   std::int64_t earliest = INT64_MAX;
-  for (ActorHost* host : hosts_)
-    if (!host->timers().empty()) earliest = std::min(earliest, host->timers().earliest().deadline_ns);
+  for (ActorHost* host : hosts_) {
+    const TimerIndex& timers = host->derived().timers();
+    if (!timers.empty()) earliest = std::min(earliest, timers.earliest().deadline_ns);
+  }
   return earliest;
 }
 

@@ -15,6 +15,7 @@
 
 #include "lockstep/query.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/executor/actor_reader.hpp"
 
 namespace lockstep {
 
@@ -26,7 +27,7 @@ class ActorHost;
 class ActorDirectory final : public detail::QuerySource {
  public:
   ActorDirectory(const Genesis& genesis, std::uint32_t executors)
-      : shards_(genesis.shards), hosts_(executors), arena_(genesis.handler_write_bytes) {}
+      : shards_(genesis.shards), hosts_(executors), reader_(genesis.handler_write_bytes) {}
   void add(std::uint32_t executor, ActorHost& host) { hosts_[executor] = &host; }
 
   void begin_turn() { turn_queries_ = turn_reads_ = 0; }
@@ -49,7 +50,7 @@ class ActorDirectory final : public detail::QuerySource {
   }
 
   const std::byte* open(const Address& actor) override;
-  void close() override;
+  void close() override { reader_.close(); }
   const Address* next(const Address& from, bool is_inclusive) const override;
   const detail::IndexEntry* next(const detail::IndexEntry& from, bool is_inclusive) const override;
   /// Returns a time that is no later than the deadline of any timer.
@@ -63,8 +64,7 @@ class ActorDirectory final : public detail::QuerySource {
   // Relaxed, because a stale value or a lost update only moves one turn.
   std::atomic<std::int64_t> next_turn_ns_ = 0;
   std::atomic<std::uint64_t> turn_batch_ = 0;
-  Arena arena_;
-  std::optional<QueryStep> step_;  // Not on the query's stack, which a timeout abandons.
+  ActorReader reader_;
 };
 
 /// Executors that have a global query take turns. For each turn, all executors stop after the latest batch that any of

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The actors that the running transaction has invoked, other than that of its first handler. Each has its own Arena
-/// handle, whose step stays open until the transaction ends. Memory is kept for later transactions, so only the largest
+/// The actors that the running transaction has invoked, other than that of its first handler. Each has its own
+/// ActorStep, which stays open until the transaction ends. Memory is kept for later transactions, so only the largest
 /// transaction so far, a very wide one, or one that overwrites a large part of an actor, allocates. Executor thread
 /// only.
 
@@ -16,19 +16,15 @@
 #include <vector>
 
 #include "runtime/crash/crash_marker.hpp"
-#include "runtime/executor/shard.hpp"
+#include "runtime/executor/actor_step.hpp"
 
 namespace lockstep {
 
-struct Participant {
-  explicit Participant(std::size_t undo_budget_bytes) : arena(undo_budget_bytes, /*is_preallocated=*/false) {}
+struct Participant : ActorStep {
+  explicit Participant(std::size_t undo_budget_bytes) : ActorStep(undo_budget_bytes, /*is_preallocated=*/false) {}
 
-  Arena arena;
-  Actor actor{.arena = &arena};
   Shard* shard = nullptr;
   InvocationInfo info;  ///< Its first invocation in the transaction.
-  bool is_new = false;  ///< The transaction has created the actor.
-  bool is_running = false;
   bool has_events = false;
   std::uint64_t input_hash = 0;  ///< Covers the requests and answers that it got. Set only for evidence, like `info`.
   std::vector<std::byte> sends;  ///< Its effects.
@@ -53,8 +49,8 @@ class Participants {
     return found;
   }
 
-  /// Adds a participant, and attaches its handle to arena `index` of `shard`.
-  [[nodiscard]] Participant& add(Shard& shard, std::uint32_t index) {
+  /// Adds a participant, and attaches it to arena `index` of `shard`.
+  [[nodiscard]] Participant& add(Shard& shard, std::uint32_t index, const Application::Dispatch& dispatch) {
     const bool is_large = shard.memory.image(index).size() > large_arena_bytes;
     Participant*& unused = unused_[is_large ? 1 : 0];
     if (unused == nullptr) [[unlikely]]
@@ -63,7 +59,7 @@ class Participants {
     added.bucket_ = &bucket_of(shard, index);
     added.next_ = std::exchange(*added.bucket_, &added);
     added.shard = &shard;
-    shard.memory.attach(added.arena, index);
+    added.attach(shard, index, *dispatch.type, dispatch.first_block_bytes);
     in_order_[count_++] = &added;
     return added;
   }
@@ -72,11 +68,11 @@ class Participants {
   [[nodiscard]] std::span<Participant* const> all() const { return {in_order_.data(), count_}; }
 
   /// Removes all participants. Their `actor` is valid until the next add(). Unless `has_output`, the caller guarantees
-  /// that their flags are false and their lists are empty.
+  /// that `has_events` is false and their lists are empty.
   void clear(bool has_output) {
     for (Participant* const each : all()) {
       if (has_output) [[unlikely]] {
-        each->is_new = each->is_running = each->has_events = false;
+        each->has_events = false;
         each->sends.clear();
         each->timers.clear();
       }

@@ -7,6 +7,8 @@
 #include <bit>
 #include <cstddef>
 #include <cstdint>
+#include <memory>
+#include <span>
 #include <vector>
 
 #include "base/state_digest.hpp"
@@ -14,6 +16,7 @@
 #include "lockstep/detail/actor_type.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/placement.hpp"
 #include "runtime/memory/shard_memory.hpp"
 
 namespace lockstep {
@@ -66,6 +69,33 @@ struct Shard {
   Digest effects;  ///< Running hash of the shard's output: replies, actor messages and failures.
   ShardMemory memory;
   std::vector<std::byte> deferred;  ///< The Envelopes that the next batch delivers first.
+};
+
+/// The shards of one executor.
+class ShardSet {
+ public:
+  /// Creates the shards that executor_of() assigns to executor `index`.
+  ShardSet(const Genesis& genesis, std::uint32_t index, std::uint32_t executors)
+      : count_(genesis.shards), shards_(genesis.shards) {
+    for (std::uint32_t number = 0; number < count_; ++number) {
+      if (executor_of(number, executors) != index) continue;
+      shards_[number] = std::make_unique<Shard>(number, genesis);
+      owned_.push_back(number);
+    }
+  }
+
+  /// These two functions return a shard that must be in this set.
+  [[nodiscard]] Shard& operator[](std::uint32_t number) const { return *shards_[number]; }
+  [[nodiscard]] Shard& of(const ShortAddress& actor) const { return *shards_[shard_of(actor, count_)]; }
+
+  [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
+  /// Returns the numbers of the shards in ascending order.
+  [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
+
+ private:
+  std::uint32_t count_;                         // Of all executors.
+  std::vector<std::unique_ptr<Shard>> shards_;  // Null if another executor owns the shard.
+  std::vector<std::uint32_t> owned_;
 };
 
 }  // namespace lockstep

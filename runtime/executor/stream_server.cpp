@@ -28,7 +28,7 @@ const StreamReader::Page& StreamReader::read(const Address& address, const Strea
     (*reinterpret_cast<StreamReader* const*>(payload))->read_actor(root, query);
   };
   StreamReader* const self = this;
-  page_.trap = host_.inspect(*actor, {.message_type = stream_->id, .message_name = "may_read()", .reply = run},
+  page_.trap = host_.queries().inspect(*actor, {.message_type = stream_->id, .message_name = "may_read()", .reply = run},
                              {.target = address,
                               .message_type = stream_->id,
                               .payload = std::as_bytes(std::span(&self, 1)),

@@ -51,6 +51,14 @@ class TimerIndex {
     return entry;
   }
 
+  /// Replaces the contents of `all` by all entries, in order.
+  void copy_sorted(std::vector<Entry>& all) const {
+    all.reserve(heap_.capacity());
+    all.assign(heap_.begin(), heap_.end());
+    for (const auto& [session, entry] : by_session_) all.push_back(entry);
+    std::ranges::sort(all);
+  }
+
   /// Removes the entries for which `alive` returns false, but only if their number has doubled since the last cleanup.
   /// This keeps memory proportional to the number of live timers.
   template <class Alive>

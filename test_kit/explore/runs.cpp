@@ -200,7 +200,7 @@ class Run final : Simulation::Listener {
                     : from != nullptr               ? own_.emplace(application_, from->simulation)
                                       : own_.emplace(application_, TestKitOptions{.seed = job.scenario.seed,
                                                                                   .limits = job.scenario.limits})),
-        initial_stuck_calls_(host().stuck_calls().size()) {}
+        initial_stuck_calls_(host().derived().stuck_calls().size()) {}
 
   /// Runs the job's scenario, unless the run has started after it.
   void run_scenario() {
@@ -222,7 +222,7 @@ class Run final : Simulation::Listener {
   /// Returns nullopt if some work is unfinished, which a saved state could not report.
   [[nodiscard]] std::optional<SavedRun> save() {
     if (simulation_.has_open_batch() || moment().due_ns == NextDue::messages_deferred ||
-        host().stuck_calls().size() != 0 || is_over())
+        host().derived().stuck_calls().size() != 0 || is_over())
       return std::nullopt;
     auto generator = std::make_unique<StepGenerator>(application_, environment_.hints, StepGenerator::Options{});
     generator->learn_from(generator_);
@@ -313,7 +313,7 @@ class Run final : Simulation::Listener {
   }
   /// Where memory is short, a handler that allocates is expected to wait for it.
   [[nodiscard]] bool has_stuck_call() {
-    return !is_short_of_memory() && host().stuck_calls().size() > initial_stuck_calls_;
+    return !is_short_of_memory() && host().derived().stuck_calls().size() > initial_stuck_calls_;
   }
   [[nodiscard]] bool is_short_of_memory() const {
     return job_.scenario.limits.shard_memory_bytes != Limits{}.shard_memory_bytes;
@@ -452,7 +452,7 @@ class Run final : Simulation::Listener {
     }
     simulation_.run_query(step.target, step.message_type, *payload, step.principal, [&](const Delivery& query) {
       enter({.kind = InvocationKind::query}, query, &request);
-      const EffectHeader& reply = host().reply(query);
+      const EffectHeader& reply = host().queries().reply(query);
       leave(reply.trap);
       answer(request, reply);
     });

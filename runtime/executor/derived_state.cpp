@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/derived_state.hpp"
+
+#include <algorithm>
+#include <cstring>
+
+#include "actors/src/calls.hpp"
+#include "lockstep/detail/timers.hpp"
+#include "lockstep/group_link.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/executor/session_table.hpp"
+
+namespace lockstep {
+namespace {
+
+void for_each_index_entry(const Actor& actor, const auto& visit) {
+  for (std::uint32_t index = 0; index < actor.type->indexes.size(); ++index)
+    visit(detail::IndexEntry{actor.type->id, index, actor.type->indexes[index](actor.root(), actor.root()),
+                             actor.address()});
+}
+
+void for_each_timer(const Actor& actor, const auto& visit) {
+  ActorTimers(*actor.arena, actor.header()).for_each([&](const TimerSlot& slot) {
+    visit(TimerIndex::Entry{slot.deadline_ns, actor.address(), slot.id, actor.header().born}, slot.period_ns);
+  });
+}
+
+void for_each_stuck_call(const Actor& actor, const auto& visit) {
+  ActorCalls(*actor.arena, actor.header()).for_each([&](TimerId id, const CallRecord& call, std::int64_t) {
+    visit(StuckCall{actor.address(), id, call});
+  });
+}
+
+bool is_stopped_link(const Actor& actor) {
+  return actor.type->is_link() &&
+         reinterpret_cast<const detail::LinkState*>(actor.root())->progress.state != link::State::Running;
+}
+
+}  // namespace
+
+void DerivedState::add_new(const Actor& actor) {
+  if (actor.type->is_listable) listed_.insert(actor.address());
+}
+
+void DerivedState::remove_new(const Actor& actor) {
+  if (actor.type->is_listable) listed_.erase(actor.address());
+}
+
+void DerivedState::restore(const Actor& actor) {
+  add_new(actor);
+  for_each_index_entry(actor, [this](const detail::IndexEntry& entry) { index_entries_.insert(entry); });
+  for_each_timer(actor, [this](const TimerIndex::Entry& timer, std::int64_t period_ns) { schedule(timer, period_ns); });
+  for_each_stuck_call(actor, [this](const StuckCall& call) { stuck_calls_.put(call); });
+  if (actor.type->is_link()) update_link(actor);
+}
+
+void DerivedState::remove(const Actor& actor) {
+  remove_new(actor);
+  for_each_index_entry(actor, [this](const detail::IndexEntry& entry) { index_entries_.erase(entry); });
+}
+
+[[gnu::noinline]] void DerivedState::update_indexes(const Actor& actor) {
+  const std::span<const std::byte> old = actor.arena->undo_log().root();
+  LOCKSTEP_ASSERT(!old.empty(), "an actor's indexes must be updated before its commit");
+  ActorHeader old_header;
+  std::memcpy(&old_header, old.data(), sizeof old_header);
+  for_each_index_entry(actor, [&](detail::IndexEntry entry) {
+    if (old_header.invocations == 0) return static_cast<void>(index_entries_.insert(entry));
+    const detail::SortKey values = entry.values;
+    entry.values = actor.type->indexes[entry.index](actor.root(), old.data() + sizeof old_header);
+    if (entry.values == values) return;
+    auto node = index_entries_.extract(entry);
+    LOCKSTEP_ASSERT(!node.empty(), "an index must hold the committed values of each actor");
+    node.value().values = values;
+    index_entries_.insert(std::move(node));
+  });
+}
+
+void DerivedState::update_link(const Actor& link) {
+  const std::string group(link.address().string_key.view());
+  const std::lock_guard lock(links_mutex_);
+  if (is_stopped_link(link)) {
+    stopped_links_.insert(group);
+  } else {
+    stopped_links_.erase(group);
+  }
+}
+
+std::set<std::string> DerivedState::stopped_links() const {
+  const std::lock_guard lock(links_mutex_);
+  return stopped_links_;
+}
+
+// Timers.
+
+void DerivedState::add_timers(const ActorHeader& actor, std::span<const StagedTimer> timers) {
+  for (const StagedTimer& timer : timers)
+    schedule({timer.deadline_ns, {actor.type, 0, actor.key}, TimerId{timer.id}, actor.born}, timer.period_ns);
+  timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });
+}
+
+void DerivedState::schedule(const TimerIndex::Entry& timer, std::int64_t period_ns) {
+  const std::uint64_t session = TimerSlot::session_of_period(period_ns);
+  if (session != 0 && sessions_->find(session) != nullptr) [[unlikely]]
+    return timers_.add_at_session_end(session, timer);
+  timers_.add(timer);
+}
+
+std::uint32_t DerivedState::find_owner(const TimerIndex::Entry& entry, const Shard& shard) {
+  return shard.memory.find_if(entry.actor, [&](std::uint32_t index) {
+    const std::byte* const image = shard.memory.image(index).data();
+    const auto& header = *reinterpret_cast<const ActorHeader*>(image + sizeof(ArenaHeader));
+    const auto* const slots = reinterpret_cast<const TimerSlot*>(image + std::uint64_t{header.timer_slots.units} * 16);
+    if (header.born != entry.born || header.stopped != 0) return false;
+    // An entry is also out of date if ActorHost::resolve() has moved the deadline.
+    const TimerSlot* const slot = ActorTimers::find_slot({slots, header.timer_capacity}, entry.id);
+    return slot != nullptr && slot->deadline_ns == entry.deadline_ns;
+  });
+}
+
+[[gnu::noinline]] std::int64_t DerivedState::earliest_deadline_ns() {
+  while (!timers_.empty() && !has_timer(timers_.earliest())) timers_.pop();
+  return timers_.empty() ? INT64_MAX : timers_.earliest().deadline_ns;
+}
+
+// The audit. It looks up each item instead of building a second DerivedState, which would allocate.
+
+struct DerivedState::Counts {
+  std::size_t actors = 0;
+  std::size_t listed = 0;
+  std::size_t index_entries = 0;
+  std::size_t stuck_calls = 0;
+  std::size_t stopped_links = 0;
+};
+
+[[gnu::cold]] void DerivedState::audit() {
+  if (!audits_.is_due()) return;
+  timers_.copy_sorted(audited_timers_);
+  Counts counts;
+  for (const std::uint32_t number : shards_.owned()) {
+    ShardMemory& memory = shards_[number].memory;
+    for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
+      memory.attach(audited_arena_, index);
+      audit({application_.actor(memory.short_owner_of(index).type), &audited_arena_}, counts);
+    }
+  }
+  LOCKSTEP_ASSERT(counts.listed == listed_.size(), "each listed actor must exist");
+  LOCKSTEP_ASSERT(counts.index_entries == index_entries_.size(), "each index entry must belong to an actor");
+  LOCKSTEP_ASSERT(counts.stuck_calls == stuck_calls_.size(), "each listed call must be stuck");
+  LOCKSTEP_ASSERT(counts.stopped_links == stopped_links_.size(), "exactly the stopped links must be listed");
+  // An actor costs more to audit than the items for which AuditPacer is made.
+  audits_.note_audited(16 * (counts.actors + shards_.owned().size()) + audited_timers_.size());
+}
+
+void DerivedState::audit(const Actor& actor, Counts& counts) const {
+  counts.actors += 1;
+  counts.listed += actor.type->is_listable ? 1U : 0U;
+  counts.stopped_links += is_stopped_link(actor) ? 1U : 0U;
+  LOCKSTEP_ASSERT(listed_.contains(actor.address()) == actor.type->is_listable, "each listable actor must be listed");
+  for_each_index_entry(actor, [&](const detail::IndexEntry& entry) {
+    counts.index_entries += 1;
+    LOCKSTEP_ASSERT(index_entries_.contains(entry), "an index must hold the committed values of each actor");
+  });
+  for_each_stuck_call(actor, [&](const StuckCall& call) {
+    counts.stuck_calls += 1;
+    LOCKSTEP_ASSERT(stuck_calls_.find(call.actor, call.id).has_value(), "each stuck call must be listed");
+  });
+  for_each_timer(actor, [&](const TimerIndex::Entry& timer, std::int64_t) {
+    LOCKSTEP_ASSERT(timer.deadline_ns == ActorCalls::never || std::ranges::binary_search(audited_timers_, timer),
+                    "each pending timer must be scheduled");
+  });
+}
+
+}  // namespace lockstep

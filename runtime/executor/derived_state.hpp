@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// DerivedState holds what an executor computes from its actors' state, so that it need not search them: the actors
+/// that queries can list, their index entries, their timers, their stuck calls and the stopped links. None of it is
+/// hashed, saved or rolled back. restore() rebuilds it from the state, and audit() compares it with the state.
+///
+/// Executor thread only, except for stuck_calls() and stopped_links().
+
+#include <cstdint>
+#include <mutex>
+#include <set>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/audit.hpp"
+#include "lockstep/application.hpp"
+#include "runtime/executor/shard.hpp"
+#include "runtime/executor/stuck_calls.hpp"
+#include "runtime/executor/timer_index.hpp"
+
+namespace lockstep {
+
+class SessionTable;
+
+class DerivedState {
+ public:
+  /// The arguments must outlive this object.
+  DerivedState(const Application& application, ShardSet& shards) : application_(application), shards_(shards) {}
+
+  /// Call before any other function.
+  void connect(SessionTable& sessions) { sessions_ = &sessions; }
+
+  /// Adds an actor that has not run a handler yet.
+  void add_new(const Actor& actor);
+  /// Undoes add_new().
+  void remove_new(const Actor& actor);
+  /// Adds an actor from a snapshot. The sessions must have been restored.
+  void restore(const Actor& actor);
+  /// Removes an actor that has stopped.
+  void remove(const Actor& actor);
+
+  /// Moves an actor's index entries from the values in its undo log to the current ones. Call just before its commit.
+  void update_indexes(const Actor& actor);
+  /// Adds the timers that a committed handler has set.
+  void add_timers(const ActorHeader& actor, std::span<const StagedTimer> timers);
+  /// Records whether a GroupLink has stopped.
+  void update_link(const Actor& link);
+
+  /// Returns the actors of the types that are `listable`.
+  [[nodiscard]] const std::set<Address>& listed_actors() const { return listed_; }
+  /// Returns the entries of the actors in the Indexes of their types.
+  [[nodiscard]] const std::set<detail::IndexEntry>& index_entries() const { return index_entries_; }
+  [[nodiscard]] StuckCalls& stuck_calls() { return stuck_calls_; }
+  /// Returns the names of the groups whose links have stopped.
+  [[nodiscard]] std::set<std::string> stopped_links() const;
+
+  [[nodiscard]] TimerIndex& timers() { return timers_; }
+  /// Returns the arena of the actor that set a timer, or ShardMemory::none if the timer is not pending.
+  [[nodiscard]] static std::uint32_t find_owner(const TimerIndex::Entry& entry, const Shard& shard);
+  /// Returns false if the timer was cancelled.
+  [[nodiscard]] bool has_timer(const TimerIndex::Entry& entry) const {
+    return find_owner(entry, shards_.of(entry.actor)) != ShardMemory::none;
+  }
+  /// Returns the earliest deadline of any pending timer, or INT64_MAX.
+  [[nodiscard]] std::int64_t earliest_deadline_ns();
+
+  /// Asserts that this object holds what restore() would give. Call between batches. See base/audit.hpp.
+  void audit();
+
+ private:
+  struct Counts;
+
+  void schedule(const TimerIndex::Entry& timer, std::int64_t period_ns);
+  void audit(const Actor& actor, Counts& counts) const;
+
+  const Application& application_;
+  ShardSet& shards_;
+  SessionTable* sessions_ = nullptr;
+  TimerIndex timers_;
+  std::set<Address> listed_;
+  std::set<detail::IndexEntry> index_entries_;
+  StuckCalls stuck_calls_;
+  mutable std::mutex links_mutex_;  // Guards stopped_links_.
+  std::set<std::string> stopped_links_;
+
+  AuditPacer audits_;
+  Arena audited_arena_{UndoLog::min_budget_bytes};
+  std::vector<TimerIndex::Entry> audited_timers_;  // Scratch space.
+};
+
+}  // namespace lockstep

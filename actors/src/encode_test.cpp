@@ -176,6 +176,37 @@ TEST_CASE("the fast encoder for scalar-only tables produces the same bytes as Fl
   }
 }
 
+TEST_CASE("nested tables have the bytes of the generated code, with any alignment and any absent field") {
+  MessageBuilder builder(max_bytes);
+  const Level level{100, 1};
+  for (std::uint32_t variant = 0; variant != 1024; ++variant) {
+    CAPTURE(variant);
+    const std::string text(variant % 8, 'x');
+    const std::vector<std::string> texts(variant / 8 % 4, text);
+    const auto has = [&](std::uint32_t field) { return (variant >> (5 + field) & 1U) != 0; };
+    const auto maybe = [&]<class T>(std::uint32_t field, T value) {
+      return has(field) ? std::optional<T>(value) : std::nullopt;
+    };
+    const std::vector legs(texts.size(), table<Leg>(1U, -1));
+
+    flatbuffers::FlatBufferBuilder fbb;
+    fbb.ForceDefaults(true);
+    const auto memo = has(0) ? fbb.CreateString(text) : 0;
+    std::vector<flatbuffers::Offset<Leg>> leg_offsets;
+    while (has(1) && leg_offsets.size() != legs.size()) leg_offsets.push_back(CreateLeg(fbb, 1, -1));
+    const auto leg_vector = has(1) ? fbb.CreateVector(leg_offsets) : 0;
+    const auto first = has(3) ? CreateLeg(fbb, 3, -3) : 0;
+    const auto names = has(4) ? fbb.CreateVectorOfStrings(texts) : 0;
+    fbb.Finish(CreateOrder(fbb, 7, -5, memo, leg_vector, 0, 0, Side::Sell, has(2) ? &level : nullptr, first, names,
+                           true, 0.5, 9));
+
+    const auto encoded = builder.encode<Order>(7U, -5, maybe(0, text), maybe(1, legs), absent, absent, Side::Sell,
+                                               maybe(2, level), maybe(3, table<Leg>(3U, -3)), maybe(4, texts), true,
+                                               0.5, std::uint8_t{9});
+    REQUIRE(std::ranges::equal(encoded, std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()))));
+  }
+}
+
 TEST_CASE("the fast encoder for strings produces the same bytes as the general encoder") {
   static_assert(detail::fits_string_table<detail::FieldsOf<Do>, unsigned, unsigned, unsigned, std::string>);
   static_assert(!detail::fits_string_table<detail::FieldsOf<Do>, unsigned, unsigned, unsigned, const char*>);

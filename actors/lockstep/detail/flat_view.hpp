@@ -24,6 +24,16 @@ template <class T>
   return value;
 }
 
+template <class T>
+void store(std::byte* at, const T& value) {
+  std::memcpy(at, &value, sizeof value);
+}
+
+/// Rounds `bytes` up to a multiple of `alignment`, a power of two.
+[[nodiscard]] constexpr std::size_t align_up(std::size_t bytes, std::size_t alignment) {
+  return (bytes + alignment - 1) & ~(alignment - 1);
+}
+
 /// Reads a little-endian integer of at most 8 bytes, without sign extension.
 [[nodiscard]] inline std::uint64_t load_bits(const std::byte* at, std::size_t bytes) {
   std::uint64_t bits = 0;

@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <span>
 #include <string_view>
+#include <vector>
 
 #include "lockstep/detail/flat_view.hpp"
 
@@ -28,7 +29,11 @@ class FlatWriter : public flatbuffers::FlatBufferBuilder {
     return GetCurrentBufferPointer() + (GetSize() - object);
   }
 
-  Position write_string(std::string_view text) { return CreateString(text.data(), text.size()).o; }
+  /// Adds `bytes` of zeros in front of the buffer, and returns their address. It is valid until the next write. The
+  /// builder checks its space in every call, so an object is cheapest if it is added at once.
+  [[nodiscard]] std::byte* extend(std::size_t bytes);
+
+  Position write_string(std::string_view text);
   /// Writes a scalar or a struct.
   Position write_inline(const void* value, std::size_t bytes, std::size_t alignment);
   /// Writes a vector of scalars or structs. Aligns a byte vector to max_alignment, because it may be a nested buffer.
@@ -50,6 +55,10 @@ class FlatWriter : public flatbuffers::FlatBufferBuilder {
     PushElement(ReferTo(root));
     return PushElement(GetSize() - end);
   }
+
+  /// Finishes a table that was written with extend(), and whose vtable is at the front of the buffer. If one of the
+  /// `vtables` is equal, the table uses that one instead. Otherwise adds the new one to the list.
+  void link_vtable(Position table, std::vector<Position>& vtables);
 
   /// These two functions add a field to the table that StartTable() opened.
   void add_inline(std::size_t id, const void* value, std::size_t bytes, std::size_t alignment) {

@@ -4,7 +4,8 @@
 /// TableEncoder writes one message from arguments that field_arguments.hpp accepts. The encoding is deterministic:
 /// children are written in field order, and default values are written explicitly.
 ///
-/// Messages are not built by the generated Create functions, which abort the process if a required field is absent.
+/// Messages are not built by the generated Create functions, which abort the process if a required field is absent, and
+/// which add each field on its own. A table has the bytes that those functions would give it.
 
 #include <flatbuffers/flatbuffers.h>
 
@@ -16,6 +17,7 @@
 #include <string>
 #include <vector>
 
+#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/field_arguments.hpp"
 #include "lockstep/detail/message_copier.hpp"
 #include "lockstep/trap.hpp"
@@ -57,10 +59,63 @@ auto find_field_ids(Table (*create)(flatbuffers::FlatBufferBuilder&, Fields...),
   return ids;
 }
 
-/// Holds the elements of unfinished vectors. It is reused for every message, so it rarely allocates.
+/// Holds the elements of unfinished vectors, and the vtables so far. It is reused for every message, so it rarely
+/// allocates.
 struct EncoderScratch {
   std::vector<fbs::Position> positions;
   std::vector<std::byte> elements;
+  std::vector<fbs::Position> vtables;
+};
+
+/// Says how a table stores a parameter of its Create function. This is the case of a scalar. The fields of a table are
+/// sorted by `width`. value() takes the field's own position.
+template <class Field>
+struct StoredField {
+  using Value = Field;
+  static constexpr std::size_t width = sizeof(Field);
+  static constexpr bool may_be_required = false;
+  static bool is_present(Field) { return true; }
+  static Field value(Field field, fbs::Position) { return field; }
+};
+template <class Scalar>
+struct StoredField<std::optional<Scalar>> : StoredField<Scalar> {
+  static bool is_present(const std::optional<Scalar>& field) { return field.has_value(); }
+  static Scalar value(const std::optional<Scalar>& field, fbs::Position) { return *field; }
+};
+template <class Struct>
+struct StoredField<const Struct*> {
+  using Value = Struct;
+  static constexpr std::size_t width = fbs::offset_bytes;
+  static constexpr bool may_be_required = true;
+  static bool is_present(const Struct* field) { return field != nullptr; }
+  static const Struct& value(const Struct* field, fbs::Position) { return *field; }
+};
+template <class Object>
+struct StoredField<flatbuffers::Offset<Object>> {
+  using Value = std::uint32_t;
+  static constexpr std::size_t width = fbs::offset_bytes;
+  static constexpr bool may_be_required = true;
+  static bool is_present(flatbuffers::Offset<Object> field) { return field.o != 0; }
+  static Value value(flatbuffers::Offset<Object> field, fbs::Position position) { return position - field.o; }
+};
+
+/// The space that the fields of a table need so far.
+struct TableExtent {
+  fbs::Position end;
+  std::size_t alignment = fbs::offset_bytes;
+
+  /// Sets the `position` of a field if it is present and has this `width`.
+  template <std::size_t width, class Field>
+  [[gnu::always_inline]] void place(const Field& field, fbs::Position& position) {
+    using Stored = StoredField<Field>;
+    if constexpr (Stored::width == width) {
+      if (!Stored::is_present(field)) return;
+      using Value = typename Stored::Value;
+      end = static_cast<fbs::Position>(fbs::align_up(end, alignof(Value)) + sizeof(Value));
+      alignment = std::max(alignment, alignof(Value));
+      position = end;
+    }
+  }
 };
 
 class TableEncoder {
@@ -70,6 +125,7 @@ class TableEncoder {
   TableEncoder(fbs::FlatWriter& writer, EncoderScratch& scratch, std::size_t max_bytes)
       : writer_(writer), scratch_(scratch), max_bytes_(max_bytes) {
     scratch.positions.clear();
+    scratch.vtables.clear();
   }
 
   /// Writes an M and finishes the buffer. Traps if the message is invalid or too large.
@@ -109,17 +165,49 @@ class TableEncoder {
 
   template <class T, std::size_t... is, class... Args>
   Position write_fields(std::index_sequence<is...>, const Args&... args) {
-    [[maybe_unused]] const auto& ids = field_ids<T>();
     [[maybe_unused]] FieldsOf<T> fields;
     ((std::get<is>(fields) = make<std::tuple_element_t<is, FieldsOf<T>>>(args, union_field<T, is>(fields))), ...);
-    const Position start = writer_.StartTable();
-    // Add the fields in the order of the generated code, which minimises padding: widest first, then by descending id.
+    return add_table(field_ids<T>().data(), std::index_sequence<is...>(), std::get<is>(fields)...);
+  }
+
+  /// Adds a table and its vtable to the buffer at once. `ids` has the id of each field, in ascending order.
+  template <std::size_t... is, class... Fields>
+  Position add_table([[maybe_unused]] const std::size_t* ids, std::index_sequence<is...>, const Fields&... fields) {
+    const Position start = writer_.GetSize();
+    TableExtent extent{start};
+    [[maybe_unused]] std::array<Position, sizeof...(is)> positions{};
+    // Use the order of the generated code, which minimises padding: widest first, then by descending id.
     [[maybe_unused]] constexpr std::size_t last = sizeof...(is) - 1;
-    (add<8>(ids[last - is], std::get<last - is>(fields)), ...);
-    (add<4>(ids[last - is], std::get<last - is>(fields)), ...);
-    (add<2>(ids[last - is], std::get<last - is>(fields)), ...);
-    (add<1>(ids[last - is], std::get<last - is>(fields)), ...);
-    return writer_.EndTable(start);
+    [[maybe_unused]] const auto all = std::tie(fields...);
+    (extent.place<8>(std::get<last - is>(all), positions[last - is]), ...);
+    (extent.place<4>(std::get<last - is>(all), positions[last - is]), ...);
+    (extent.place<2>(std::get<last - is>(all), positions[last - is]), ...);
+    (extent.place<1>(std::get<last - is>(all), positions[last - is]), ...);
+    const auto table = static_cast<Position>(fbs::align_up(extent.end, fbs::offset_bytes) + fbs::offset_bytes);
+    LOCKSTEP_ASSERT(table - start <= UINT16_MAX, "the fields of a table must take less than 64 KiB");
+
+    std::size_t entries = 0;
+    ((entries = StoredField<Fields>::is_present(fields) ? ids[is] + 1 : entries), ...);
+    const std::size_t vtable_bytes = fbs::TableView::vtable_header_bytes + 2 * entries;
+    std::byte* const vtable = writer_.extend(vtable_bytes + (table - start));
+    writer_.TrackMinAlign(extent.alignment);
+    fbs::store(vtable, static_cast<std::uint16_t>(vtable_bytes));
+    fbs::store(vtable + 2, static_cast<std::uint16_t>(table - start));
+    (store_field(fields, ids[is], positions[is], table, vtable, vtable + vtable_bytes), ...);
+    writer_.link_vtable(table, scratch_.vtables);
+    return table;
+  }
+
+  template <class Field>
+  [[gnu::always_inline]] void store_field(const Field& field, std::size_t id, Position position, Position table,
+                                          std::byte* vtable, std::byte* object) {
+    using Stored = StoredField<Field>;
+    if (Stored::is_present(field)) {
+      fbs::store(vtable + fbs::TableView::vtable_header_bytes + 2 * id, static_cast<std::uint16_t>(table - position));
+      fbs::store(object + (table - position), Stored::value(field, position));
+    } else if (Stored::may_be_required) {
+      needs_check_ = true;
+    }
   }
 
   template <class T, std::size_t i>
@@ -134,23 +222,6 @@ class TableEncoder {
               .tags = std::get<i - 1>(fields).o};
     } else {
       return {};
-    }
-  }
-
-  /// Adds a field to the table being built, but only if it is `width` bytes wide. The caller makes one pass per width,
-  /// so that the widest fields come first. Structs are added in the 4-byte pass, together with offsets.
-  template <std::size_t width, class Field>
-  void add(std::size_t id, const Field& field) {
-    if constexpr (instance_of<Field, std::optional>) {
-      if (field) add<width>(id, *field);
-    } else if constexpr (is_scalar_field<Field>) {
-      if constexpr (sizeof field == width) writer_.AddStruct(fbs::FlatWriter::vtable_offset(id), &field);
-    } else if constexpr (width == fbs::offset_bytes && std::is_pointer_v<Field>) {
-      needs_check_ |= field == nullptr;
-      if (field != nullptr) writer_.add_inline(id, field, sizeof *field, alignof(std::remove_pointer_t<Field>));
-    } else if constexpr (width == fbs::offset_bytes) {
-      needs_check_ |= field.IsNull();
-      writer_.add_offset(id, field.o);
     }
   }
 

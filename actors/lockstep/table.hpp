@@ -47,8 +47,8 @@ struct Column<member, descends> {
 
   [[nodiscard]] static const Field& of(const Row& row) { return row.*member; }
   [[nodiscard]] static std::weak_ordering compare(KeyArg<Field> a, KeyArg<Field> b) {
-    const int order = Traits::less(a, b) ? -1 : Traits::less(b, a) ? 1 : 0;
-    return descends ? 0 <=> order : order <=> 0;
+    if constexpr (descends) return order_of_keys<Field>(b, a);
+    return order_of_keys<Field>(a, b);
   }
   [[nodiscard]] static consteval std::string_view name() { return name_in_signature<Row, Pointer{member}>(); }
 };
@@ -128,6 +128,7 @@ struct IndexKey {
 template <class K, class V>
 struct TableMap : BasicMap<TableMap<K, V>, K, V, MapTree<K, V>> {
   TableMap() = default;
+  using BasicMap<TableMap, K, V, MapTree<K, V>>::add;
   using BasicMap<TableMap, K, V, MapTree<K, V>>::index;
 };
 
@@ -285,14 +286,14 @@ class Table {
 
   /// Adds a row. Returns false and changes nothing if another row has its primary key or its fields of a UniqueIndex.
   bool insert(Row row) {
-    bool is_taken = contains(key_of(row));
+    const auto place = rows().index().find_place(key_of(row));
+    bool is_taken = !place.link.is_null();
     for_each_index([&]<class Declared>(Declared, auto& entries, auto) {
       if constexpr (Declared::is_unique) is_taken = is_taken || entries.contains(KeyIn<Declared>::of(row));
     });
     if (is_taken) return false;
     const key_type key = detail::clone_of(Primary::of(row));
-    const auto added = maps_.first.try_emplace(Primary::Traits::view(key), std::move(row)).first;
-    const Link link = added.position_in(rows().index()).link;
+    const Link link = maps_.first.add(Primary::Traits::view(key), place, std::move(row)).link;
     for_each_index([&]<class Declared>(Declared, auto& entries, auto) {
       detail::require(entries.try_emplace(KeyIn<Declared>::of(row_at(link)), link).second, index_mismatch);
     });

@@ -125,6 +125,7 @@ template <class Derived, class K, class V, class Index>
 class alignas(8) BasicMap {
   using Traits = KeyTraits<K>;
   using Position = typename Index::Position;
+  using Place = typename Index::Place;
 
  public:
   using Key = KeyArg<K>;  ///< Key parameter type: K, const K& or std::string_view.
@@ -178,7 +179,7 @@ class alignas(8) BasicMap {
   }
   /// Returns the value for reading, or null if `key` is absent.
   [[nodiscard]] const V* peek(Key key) const {
-    const Link link = index_.find(key).link;
+    const Link link = index_.find_place(key).link;
     return link.is_null() ? nullptr : readable(&Index::entry(link).second);
   }
   /// Returns the value for writing, or null if `key` is absent.
@@ -194,15 +195,16 @@ class alignas(8) BasicMap {
   }
 
   [[gnu::always_inline]] V& operator[](Key key) {
-    const Position found = index_.find(key);
-    if (found.link.is_null()) return Index::entry(add(key, hash_in(found)).link).second;
-    return writable_value<Index>(*readable(&Index::entry(found.link).second));
+    const Place place = index_.find_place(key);
+    if (place.link.is_null()) return Index::entry(add(key, place).link).second;
+    return writable_value<Index>(*readable(&Index::entry(place.link).second));
   }
+  /// The conversion of `args` to a V must not change this map.
   template <class... Args>
   std::pair<iterator, bool> try_emplace(Key key, Args&&... args) {
-    const Position found = index_.find(key);
-    if (!found.link.is_null()) return {{index_, found}, false};
-    return {{index_, add(key, hash_in(found), V(std::forward<Args>(args)...))}, true};
+    const Place place = index_.find_place(key);
+    if (!place.link.is_null()) return {{index_, Index::position_of(place)}, false};
+    return {{index_, add(key, place, V(std::forward<Args>(args)...))}, true};
   }
   template <class Value = V>
   std::pair<iterator, bool> emplace(Key key, Value&& value) {
@@ -278,6 +280,11 @@ class alignas(8) BasicMap {
 
  protected:
   [[nodiscard]] const Index& index() const { return index_; }
+  /// Adds an entry at the place where Index::find_place() has missed `key`. The map must not have changed since.
+  template <class... Value>
+  [[gnu::noinline]] Position add(Key key, Place place, Value&&... value) {
+    return index_.insert(make_entry(key, std::forward<Value>(value)...), place);
+  }
 
  private:
   template <class M>
@@ -293,26 +300,8 @@ class alignas(8) BasicMap {
         return &Index::entry(link).second;
       }
     }
-    const Position found = index_.find(key);
-    return found.link.is_null() ? &Index::entry(add(key, hash_in(found)).link).second : nullptr;
-  }
-  /// Returns the hash that a failed lookup in a HashTable computed, so that add() need not compute it again.
-  static std::uint32_t hash_in(const Position& missed) {
-    if constexpr (Index::is_ordered) {
-      return 0;
-    } else {
-      return missed.hash;
-    }
-  }
-  /// Adds an entry whose key is absent.
-  template <class... Value>
-  [[gnu::noinline]] Position add(Key key, [[maybe_unused]] std::uint32_t hash, Value&&... value) {
-    const Link link = make_entry(key, std::forward<Value>(value)...);
-    if constexpr (Index::is_ordered) {
-      return index_.insert(link);
-    } else {
-      return index_.insert(link, hash);
-    }
+    const Place place = index_.find_place(key);
+    return place.link.is_null() ? &Index::entry(add(key, place).link).second : nullptr;
   }
   /// Allocates an entry. The key and value are constructed separately, so that any padding between them stays zero.
   template <class... Value>

@@ -26,6 +26,8 @@ class HashTable {
     std::uint32_t hash = 0;
   };
 
+  using Place = Position;  ///< The result of a search, which has the key's hash even if the key is absent.
+
   [[nodiscard]] static constexpr std::size_t block_bytes() { return entry_offset() + sizeof(Entry); }
   [[nodiscard]] static Entry& entry(Link link) {
     return *reinterpret_cast<Entry*>(block_at<std::byte>(link) + entry_offset());
@@ -41,6 +43,8 @@ class HashTable {
     }
     return {link, hash};
   }
+  [[nodiscard]] Place find_place(Key key) const { return find(key); }
+  [[nodiscard]] static Position position_of(Place found) { return found; }
   /// Returns the first entry after `key` in iteration order. `key` may be absent.
   [[nodiscard]] Position upper_bound(Key key) const {
     if (size() == 0) return {};
@@ -61,11 +65,10 @@ class HashTable {
   [[nodiscard]] Position first() const { return position(buckets_.first()); }
   [[nodiscard]] Position next(Position at) const { return position(buckets_.next(slot_of(at))); }
 
-  /// Adds an entry. The table must not already contain the entry's key. `hash` is the one that find() returned for the
-  /// key, which is 0 if the table was empty.
-  Position insert(Link link, std::uint32_t hash) {
+  /// Adds an entry at the place where find_place() has missed its key. The place's hash is 0 if the table was empty.
+  Position insert(Link link, Place place) {
     buckets_.prepare_insert();
-    if (hash == 0) hash = hash_of(key_of(link));
+    const std::uint32_t hash = place.hash != 0 ? place.hash : hash_of(key_of(link));
     buckets_.insert(slot_after(key_of(link), hash), link, hash);
     return {link, hash};
   }

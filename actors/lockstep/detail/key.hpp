@@ -7,6 +7,7 @@
 /// A client can choose keys whose hash() collides. Use it only where that has a bounded cost, as in one leaf of a Map.
 /// A hash table must use keyed_hash().
 
+#include <compare>
 #include <concepts>
 #include <cstdint>
 #include <cstring>
@@ -126,5 +127,18 @@ struct KeyTraits<K> {
 
 template <class K>
 using KeyArg = typename KeyTraits<K>::Arg;
+
+template <class K>
+inline constexpr bool is_text_key = std::is_same_v<KeyArg<K>, std::string_view>;
+
+template <class K>
+[[nodiscard, gnu::always_inline]] inline std::weak_ordering order_of_keys(KeyArg<K> a, KeyArg<K> b) {
+  if constexpr (is_text_key<K> || std::is_integral_v<K>) {
+    return a <=> b;
+  } else {  // An application's type may have only operator<.
+    if (KeyTraits<K>::less(a, b)) return std::weak_ordering::less;
+    return KeyTraits<K>::less(b, a) ? std::weak_ordering::greater : std::weak_ordering::equivalent;
+  }
+}
 
 }  // namespace lockstep::detail

@@ -85,7 +85,7 @@ static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offse
 
 /// Returns a mask with bit i set if entry i of the leaf has the given label (one byte of the hash of the entry's key).
 /// `label` must not be 0, which marks an unused slot.
-[[nodiscard]] inline std::uint64_t match_labels(const MapLeaf& leaf, std::uint8_t label) {
+[[nodiscard, gnu::always_inline]] inline std::uint64_t match_labels(const MapLeaf& leaf, std::uint8_t label) {
   std::uint64_t matches = 0;
 #ifdef __SSE2__
   for (std::uint32_t i = 0; i < MapLeaf::capacity; i += 16) {
@@ -169,14 +169,28 @@ class MapTree {
     std::uint64_t leaf_removals = 0;
   };
 
+  /// The result of a search for a key: its entry, or else what insert() needs. It fits in two registers.
+  struct Place {
+    Link link = {};           ///< Null if the key is absent.
+    std::uint32_t index = 0;  ///< In the leaf. For an absent key, set only if it lacks has_bytewise_equality.
+    MapLeaf* leaf = nullptr;  ///< Null if the tree is empty.
+  };
+
   [[nodiscard]] static constexpr std::size_t block_bytes() { return sizeof(Entry); }
   [[nodiscard]] static Entry& entry(Link link) { return *block_at<Entry>(link); }
   [[nodiscard]] std::size_t size() const { return size_; }
 
-  [[nodiscard]] Position find(Key key) const {
+  [[nodiscard]] Place find_place(Key key) const {
     if (size_ == 0) return {};
-    const auto [leaf, index] = Arena::is_current_contiguous() ? locate<true>(key) : locate<false>(key);
-    return leaf == nullptr ? Position{} : position(*leaf, static_cast<std::uint32_t>(index));
+    return Arena::is_current_contiguous() ? locate<true>(key) : locate<false>(key);
+  }
+  /// Returns the position of an entry that find_place() has found.
+  [[nodiscard]] static Position position_of(Place found) {
+    return {found.link, found.index, found.leaf, map_leaf_removals};
+  }
+  [[nodiscard]] Position find(Key key) const {
+    const Place place = find_place(key);
+    return place.link.is_null() ? Position{} : position_of(place);
   }
   [[nodiscard]] Position lower_bound(Key key) const {
     if (size_ == 0) return {};
@@ -231,26 +245,26 @@ class MapTree {
     return position(leaf_at(leaf), leaf_at(leaf).count - 1);
   }
 
-  /// Adds an entry whose key is absent.
-  Position insert(Link link) {
-    const Key key = key_of(link);
-    if (root_.is_null())
+  /// Adds an entry at the place where find_place() has missed its key. The tree must not have changed since.
+  Position insert(Link link, Place place) {
+    if (root_.is_null()) {
       root_ = first_ = last_ =
           Arena::current().allocate_inline(sizeof(MapLeaf), offsetof(MapLeaf, links) + sizeof link);
-    if (size_ == 0 || can_append(key)) return append(link);
-    Path path;
-    MapLeaf& leaf = descend(key, &path);
-    const Link leaf_link = path.depth == 0 ? root_ : path.steps[path.depth - 1].link();
-    const std::uint32_t index = rank(leaf, key);
-    const Link right = insert_or_split(leaf, index, label_of(key), link, leaf_link == last_);
+      return append(link);
+    }
+    MapLeaf& leaf = *place.leaf;
+    if (leaf.count == MapLeaf::capacity) return split_and_insert(link);
+    const Key key = key_of(link);
+    if constexpr (has_bytewise_equality) {
+      const bool is_last = leaf.next.is_null() && Traits::less(key_of(leaf.links[leaf.count - 1]), key);
+      place.index = is_last ? leaf.count : rank(leaf, key);
+    }
+    leaf.insert(place.index, label_of(key), link);
     ++size_;
-    if (right.is_null()) return position(leaf, index);
-    connect(right, leaf.next);
-    connect(leaf_link, right);
-    add_leaf(path, right);
-    return index < leaf.count ? position(leaf, index) : position(leaf_at(right), index - leaf.count);
+    return position(leaf, place.index);
   }
-  /// Returns true if `key` follows all other keys and fits in the last leaf. append() can then replace insert().
+  /// Returns true if `key` follows all other keys and fits in the last leaf. append() can then replace a search and
+  /// insert().
   [[nodiscard]] bool can_append(Key key) const {
     if (size_ == 0) return false;
     const MapLeaf& leaf = leaf_at(last_);
@@ -287,12 +301,8 @@ class MapTree {
  private:
   // True if equal keys have equal bytes, so that find() can rule out a key by its hash alone. False for struct keys:
   // their operator< may ignore some fields, so equivalent keys may have different hashes.
-  static constexpr bool has_bytewise_equality = is_word_key<K> || std::is_same_v<K, String>;
+  static constexpr bool has_bytewise_equality = is_word_key<K> || is_text_key<K>;
 
-  struct Slot {  // Small enough to be returned in registers.
-    const MapLeaf* leaf = nullptr;
-    std::size_t index = 0;
-  };
   struct Step {
     Inner* parent;
     std::uint32_t child;
@@ -341,18 +351,21 @@ class MapTree {
     return is_contiguous ? Arena::current_base() + std::uint64_t{link.units} * 16 : block_at<std::byte>(link);
   }
   template <bool is_contiguous>
-  [[nodiscard, gnu::noinline]] Slot locate(Key key) const {
-    const MapLeaf& leaf = descend<is_contiguous>(key);
+  [[nodiscard, gnu::noinline]] Place locate(Key key) const {
+    MapLeaf& leaf = descend<is_contiguous>(key);
     for (std::uint64_t matches = match_labels(leaf, label_of(key)); matches != 0; matches &= matches - 1) {
-      const auto index = std::size_t{static_cast<unsigned>(__builtin_ctzll(matches))};
-      const auto& found = *reinterpret_cast<const Entry*>(bytes_at<is_contiguous>(leaf.links[index]));
-      if (is_same_key(Traits::view(found.first), key)) return {&leaf, index};
+      const auto index = static_cast<std::uint32_t>(__builtin_ctzll(matches));
+      const Link link = leaf.links[index];
+      const auto& found = *reinterpret_cast<const Entry*>(bytes_at<is_contiguous>(link));
+      if (is_same_key(Traits::view(found.first), key)) return {link, index, &leaf};
     }
-    if constexpr (!has_bytewise_equality) {
+    if constexpr (has_bytewise_equality) {
+      return {.leaf = &leaf};
+    } else {
       const std::uint32_t index = rank(leaf, key);
-      if (index < leaf.count && has_key(leaf.links[index], key)) return {&leaf, index};
+      const bool is_found = index < leaf.count && !Traits::less(key, key_of(leaf.links[index]));
+      return {is_found ? leaf.links[index] : Link{}, index, &leaf};
     }
-    return {};
   }
   /// Starts loading a part of a node into the cache, so that a search waits for memory only once. The search itself
   /// reads the line at `begin`, or an earlier call has loaded it.
@@ -379,7 +392,7 @@ class MapTree {
   }
   struct ProbeTraits : Traits {
     [[nodiscard]] static bool less(Key a, Key b) {
-      if constexpr (std::is_integral_v<K> || std::is_same_v<K, String>) {
+      if constexpr (std::is_integral_v<K> || is_text_key<K>) {
         return Traits::less(a, b);
       } else {
         return is_descending ? compare_fields(b, a) < 0 : compare_fields(a, b) < 0;
@@ -430,8 +443,23 @@ class MapTree {
     (index < kept ? node : right).insert(index < kept ? index : index - kept, std::move(label), link);
     return right_link;
   }
+  /// Adds an entry whose leaf is full. Only this case needs the path to the leaf, so it searches again.
+  [[gnu::noinline]] Position split_and_insert(Link link) {
+    const Key key = key_of(link);
+    Path path;
+    MapLeaf& leaf = descend(key, &path);
+    const Link leaf_link = path.depth == 0 ? root_ : path.steps[path.depth - 1].link();
+    const std::uint32_t index = rank(leaf, key);
+    const Link right = insert_or_split(leaf, index, label_of(key), link, leaf_link == last_);
+    ++size_;
+    if (right.is_null()) return position(leaf, index);  // Only if the order of the keys is inconsistent.
+    connect(right, leaf.next);
+    connect(leaf_link, right);
+    add_leaf(path, right);
+    return index < leaf.count ? position(leaf, index) : position(leaf_at(right), index - leaf.count);
+  }
   /// Adds `right` as the next sibling of the leaf at the end of `path`, splitting parents as needed.
-  [[gnu::noinline]] void add_leaf(Path& path, Link right) {
+  void add_leaf(Path& path, Link right) {
     const bool is_last = right == last_;
     K bound = Traits::make(key_of(leaf_at(right).links[0]));
     while (path.depth != 0) {

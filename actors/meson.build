@@ -47,6 +47,7 @@ actors_tests = files(
   'src/cursor_test.cpp',
   'src/encode_test.cpp',
   'src/event_log_test.cpp',
+  'src/fixed_string_test.cpp',
   'src/fixed_test.cpp',
   'src/hash_map_test.cpp',
   'src/manifest_test.cpp',

@@ -16,6 +16,7 @@
 #include "lockstep/array.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/fixed.hpp"
+#include "lockstep/fixed_string.hpp"
 #include "lockstep/hash_map.hpp"
 #include "lockstep/invariants.hpp"
 #include "lockstep/map.hpp"

@@ -49,6 +49,10 @@ struct StateType {
   /// The indexes of a Table. They follow from the other fields, and are neither encoded nor compared.
   std::vector<IndexLayout> indexes = {};
 
+  [[nodiscard]] bool is_fixed_string() const { return kind == "fixed_string/1"; }
+  /// Returns true for a String or a FixedString.
+  [[nodiscard]] bool is_string() const { return kind.starts_with("string") || is_fixed_string(); }
+
   friend bool operator==(const StateType& a, const StateType& b) {
     return a.kind == b.kind && a.bytes == b.bytes && a.alignment == b.alignment && a.parameter == b.parameter &&
            a.parts == b.parts && a.enumerators == b.enumerators;

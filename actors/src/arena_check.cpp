@@ -189,7 +189,7 @@ class ArenaCheck {
         check_optional(part(type, 0), at);
         break;
       case Kind::string:
-        check_string(at);
+        type.is_fixed_string() ? check_fixed_string(type, at) : check_string(at);
         break;
       case Kind::vector:
         check_vector(part(type, 0), at);
@@ -234,6 +234,11 @@ class ArenaCheck {
     if (text.size <= StoredString::inline_bytes) return;
     require(text.size <= text.capacity, at, "the size of a String exceeds its capacity");
     claim(text.data, text.capacity);
+  }
+  void check_fixed_string(const StateType& type, Offset at) const {
+    const auto size = load<std::uint8_t>(at);
+    require(size < type.bytes, at, "the size of a FixedString exceeds its capacity");
+    require_zero(at + 1 + size, at + type.bytes);
   }
   void check_vector(const StateType& element, Offset at) {
     const auto list = load<StoredVector>(at);

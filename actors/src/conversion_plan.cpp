@@ -25,7 +25,7 @@ std::optional<ConversionStep> container_step(std::string_view kind) {
   static constexpr std::pair<std::string_view, ConversionStep> steps[] = {
       {"string/1", string}, {"array", array},          {"optional/1", optional}, {"vector/1", vector},
       {"ring/2", ring},     {"pool/1", pool},          {"map/3", map},           {"hash_map/3", map},
-      {"stream/1", stream}, {"held_stream/1", stream}, {"table/1", table}};
+      {"stream/1", stream}, {"held_stream/1", stream}, {"table/1", table}, {"fixed_string/1", string}};
   for (const auto& [name, step] : steps) {
     if (name == kind) return step;
   }
@@ -162,6 +162,10 @@ bool ConversionPlan::plan_container(Conversion& container, const std::string& pa
   const auto old_step = container_step(was.kind);
   const auto step = container.step = *container_step(is->kind);
   if (step == stream) return old_step == stream;
+  if (step == string) {
+    if (was.is_fixed_string() && was.kind == is->kind && was.bytes == is->bytes) container.step = copy;
+    return old_step == string;
+  }
   if (step == optional && old_step != optional) {
     container.parts.push_back({&plan(was, is.part(0), path, owner)});
     return true;

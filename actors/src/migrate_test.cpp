@@ -70,6 +70,18 @@ struct WiderSeat {
   auto operator<=>(const WiderSeat&) const = default;
 };
 
+TEST_CASE("an upgrade converts between String and FixedString, and fails if a text does not fit") {
+  const auto fill = [](Box<String>& box) { box.value = "a text with a block"; };
+  CHECK(migrated<Box<String>, Box<FixedString<19>>>(fill) == R"({value: "a text with a block"})");
+  CHECK(migrated<Box<String>, Box<FixedString<18>>>(fill).starts_with("failed: .value: the stored text has 19 bytes"));
+  CHECK(converted<String>(FixedString<20>("a text with a block")) == R"({value: "a text with a block"})");
+  CHECK(converted<FixedString<4>>(FixedString<20>("four")) == R"({value: "four"})");
+  using Names = Box<Map<FixedString<4>, int>>;
+  const auto add = [](Names& names) { names.value["ann"] = 1; };
+  CHECK(migrated<Names, Box<Map<FixedString<4>, int64_t>>>(add) == R"({value: {"ann": 1}})");
+  CHECK(migrated<Names, Box<Map<String, int>>>(add) == R"({value: {"ann": 1}})");
+}
+
 TEST_CASE("an upgrade rebuilds the indexes of a Table, and converts sets and the order of a map") {
   using Seats = Box<Table<&Seat::number>>;
   const auto fill = [](Seats& seats) {

@@ -36,6 +36,19 @@ void construct_value(TargetType type, std::byte* zeros) {
   for (std::uint64_t i = 0; i < type->parameter; ++i) construct_value(type.part(0), zeros + i * type.part(0)->bytes);
 }
 
+/// Stores `text` in a String or a FixedString.
+void assign_string(TargetType type, std::string_view text, std::byte* to) {
+  if (!type->is_fixed_string()) return reinterpret_cast<String*>(to)->assign(text);
+  if (text.size() > type->parameter)
+    throw StateError(
+        fmt::format("the stored text has {} bytes, but the new FixedString holds {}; raise its capacity, or list the "
+                    "field in Retires and set it in migrate()",
+                    text.size(), type->parameter));
+  std::memset(to, 0, type->bytes);
+  to[0] = static_cast<std::byte>(text.size());
+  text.copy(reinterpret_cast<char*>(to + 1), text.size());
+}
+
 template <class Stored>
 Stored stored_header(const StateReader& container) {
   Stored header;
@@ -163,7 +176,7 @@ void StateConverter::convert_container(const Conversion& how, std::uint64_t at, 
   }
   if (how.step == Conversion::Step::optional) return convert_optional(how, at, to);
   const StateReader old(view(how, at), walk_);
-  if (how.step == Conversion::Step::string) return reinterpret_cast<String*>(to)->assign(old.bytes());
+  if (how.step == Conversion::Step::string) return assign_string(how.is, old.bytes(), to);
   if (how.step == Conversion::Step::pool) return convert_pool(how, old, to);
   if (how.step == Conversion::Step::map) return convert_map(how, old, to);
   if (how.step == Conversion::Step::table) return convert_table(how, old, to);
@@ -286,7 +299,7 @@ void StateConverter::convert_table(const Conversion& how, const StateReader& old
 /// Returns the bytes of a converted key, which may be in `buffer`.
 std::string_view StateConverter::convert_key(const Conversion& key, const StateView& old,
                                              std::vector<std::byte>& buffer) {
-  if (key.step == Conversion::Step::string) return StateReader(old, walk_).bytes();
+  if (key.is->is_string()) return StateReader(old, walk_).bytes();
   if (key.step == Conversion::Step::copy) return bytes(old.offset(), key.is->bytes);
   buffer.assign(key.is->bytes, std::byte{0});
   construct_value(key.is, buffer.data());

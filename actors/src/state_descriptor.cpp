@@ -88,7 +88,8 @@ bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
   if (kind == "actor_key") return parts == 0 && type.bytes == sizeof(StringKey);
   if (kind == "int" || kind == "uint" || kind == "float")
     return parts == 0 && std::has_single_bit(type.bytes) && type.bytes <= 16;
-  if (family == "string" || family == "event") return parts == 0;
+  if (type.is_fixed_string()) return parts == 0 && type.bytes <= 256 && type.bytes == type.parameter + 1;
+  if (family == "fixed_string" || family == "string" || family == "event") return parts == 0;
   if (family == "map" || family == "hash_map" || family == "table") return parts == 2;
   if (parts != 1) return false;
   const StateType& element = types[type.parts[0].type];
@@ -116,7 +117,7 @@ std::string type_name(const std::vector<StateType>& types, const StateType& type
     return fmt::format("{}{}", type.kind, type.bytes * 8);
   if (type.kind == "fixed") return fmt::format("fixed<{}>", type.parameter);
   std::string name(family_of(type));
-  if (name.ends_with("stream")) return fmt::format("{}<{}>", name, type.parameter);
+  if (name.ends_with("stream") || type.is_fixed_string()) return fmt::format("{}<{}>", name, type.parameter);
   if (type.kind == "struct" || type.parts.empty() || levels == 0) return name;
   for (const StatePart& part : type.parts)
     name += (&part == type.parts.data() ? "<" : ", ") + type_name(types, types[part.type], levels - 1);

@@ -56,7 +56,7 @@ StateReader::Kind StateReader::kind_of(const StateType& type) {
       {"map/3", Kind::map},           {"hash_map/3", Kind::hash_map},
       {"stream/1", Kind::stream},     {"held_stream/1", Kind::stream},
       {"event/1", Kind::event},       {"table/1", Kind::map},
-      {"actor_key", Kind::number}};
+      {"actor_key", Kind::number},    {"fixed_string/1", Kind::string}};
   for (const auto& [name, kind] : kinds) {
     if (name == type.kind) return kind;
   }
@@ -131,6 +131,8 @@ std::uint64_t StateReader::visit_block(std::uint64_t link_at, std::uint64_t coun
 /// are checked later, during iteration.
 void StateReader::visit_storage() const {
   if (kind_ == Kind::string) {
+    if (type_.is_fixed_string())
+      return require(load<std::uint8_t>(view_.offset_) < type_.bytes, "the size exceeds the capacity");
     const auto text = header<StoredString>();
     if (text.size <= StoredString::inline_bytes) return;
     require(text.size <= text.capacity, "the size exceeds the capacity");
@@ -212,6 +214,7 @@ StateView StateReader::child(std::size_t index, std::uint64_t offset) const {
 std::string_view StateReader::bytes() const {
   if (kind_ == Kind::event) return read(view_.offset_, sizeof(StoredEvent) + header<StoredEvent>().length);
   if (kind_ != Kind::string) return read(view_.offset_, type_.bytes);
+  if (type_.is_fixed_string()) return read(view_.offset_ + 1, load<std::uint8_t>(view_.offset_));
   const auto text = header<StoredString>();
   return read(text.size <= StoredString::inline_bytes ? view_.offset_ + sizeof text.size : follow(text.data),
               text.size);
@@ -409,7 +412,7 @@ std::optional<StateEntry> StateReader::find(std::string_view key) const {
     if (key_bytes(*entry.key) == key) found = entry;
     return !found;
   };
-  if (kind_ == Kind::hash_map && !part(0).kind.starts_with("string") && !is_packed(view_.descriptor(), part(0))) {
+  if (kind_ == Kind::hash_map && !part(0).is_string() && !is_packed(view_.descriptor(), part(0))) {
     for_each(match);
     return found;
   }

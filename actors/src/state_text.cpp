@@ -144,7 +144,7 @@ std::string_view take_scalar(const StateType& type, std::string_view& bytes) {
     return std::exchange(bytes, bytes.substr(count)).substr(0, count);
   };
   std::uint32_t length = type.bytes;
-  if (type.kind.starts_with("string")) std::memcpy(&length, take(sizeof length).data(), sizeof length);
+  if (type.is_string()) std::memcpy(&length, take(sizeof length).data(), sizeof length);
   return take(length);
 }
 
@@ -195,7 +195,7 @@ double load_real(std::string_view bytes) {
 
 std::optional<std::string_view> text_in(const StateType& type, std::string_view bytes) {
   if (type.kind == "actor_key") return bytes.substr(0, bytes.find('\0'));
-  return type.kind.starts_with("string") ? std::optional(bytes) : std::nullopt;
+  return type.is_string() ? std::optional(bytes) : std::nullopt;
 }
 
 std::string scalar_text(const StateType& type, std::string_view bytes) {
@@ -273,7 +273,7 @@ std::string take_key(const StateDescriptor& descriptor, const StateType& type, s
   skip_spaces(text);
   if (is_integer(stored) && type.kind == "time_point") return take_time_point(descriptor, type, text);
   if (is_integer(stored)) return take_integer(descriptor, stored, text);
-  if (stored.kind.starts_with("string")) return take_string(text, "]");
+  if (stored.is_string()) return take_string(text, "]");
   if (stored.kind == "actor_key") {
     const StringKey key = StringKey::of(take_string(text, ",}]"));
     return {reinterpret_cast<const char*>(key.bytes), sizeof key};
@@ -288,7 +288,7 @@ std::string take_key(const StateDescriptor& descriptor, const StateType& type, s
     if (is_struct) take_token(text, stored.parts[i].name + ":");
     const StateType& part = descriptor.type(stored.parts[is_struct ? i : 0]);
     skip_spaces(text);
-    if (part.kind.starts_with("string"))
+    if (part.is_string())
       append_nested_string(take_string(text, ",}]"), bytes);
     else
       bytes += take_key(descriptor, part, text);
@@ -300,7 +300,7 @@ std::string take_key(const StateDescriptor& descriptor, const StateType& type, s
 
 std::strong_ordering compare_keys(const StateDescriptor& descriptor, const StateType& type, std::string_view a,
                                   std::string_view b) {
-  return type.kind.starts_with("string") ? a <=> b : compare_next_parts(descriptor, type, a, b);
+  return type.is_string() ? a <=> b : compare_next_parts(descriptor, type, a, b);
 }
 
 }  // namespace lockstep::detail

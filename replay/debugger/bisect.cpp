@@ -40,7 +40,7 @@ ValueDifference describe_field(const std::string& actor, const StateDifference& 
                         {text(field.left), text(field.right)},
                         value.offset(),
                         value.type().bytes};
-  if (field.left && field.right && value.type().kind.starts_with("string")) {  // Find the first differing character.
+  if (field.left && field.right && value.type().is_string()) {  // Find the first differing character.
     const auto left = value.as<std::string_view>();
     const auto right = field.right->as<std::string_view>();
     const auto [in_left, in_right] = std::ranges::mismatch(left, right);

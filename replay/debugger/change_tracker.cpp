@@ -330,7 +330,7 @@ void ValueLocator::watch_entry(const StateType& map, std::string_view key, const
   if (entry) return blocks_.push_back(entry->key->offset());
   const StateType& key_type = descriptor_.type(map.parts[0]);
   const StateType& value_type = descriptor_.type(map.parts[1]);
-  missing_ = {key, detail::StateReader::kind_of(key_type) == detail::StateReader::Kind::string,
+  missing_ = {key, key_type.is_string() && !key_type.is_fixed_string(),
               detail::is_packed(descriptor_, key_type),
               round_up(round_up(key_type.bytes, value_type.alignment) + value_type.bytes, key_type.alignment)};
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Key traits for Map and HashMap. A key is an integer, an enum, a Fixed, a String (looked up by std::string_view), or
-/// an aggregate of these with operator<=>. Unlike std::hash, the hashes are the same in every process and build.
+/// Key traits for Map and HashMap. A key is an integer, an enum, a Fixed, a String or FixedString (looked up by
+/// std::string_view), or an aggregate of these with operator<=>. Unlike std::hash, the hashes are the same in every process and build.
 ///
 /// A client can choose keys whose hash() collides. Use it only where that has a bounded cost, as in one leaf of a Map.
 /// A hash table must use keyed_hash().
@@ -16,6 +16,7 @@
 
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/siphash.hpp"
+#include "lockstep/fixed_string.hpp"
 #include "lockstep/string.hpp"
 
 namespace lockstep::detail {
@@ -60,12 +61,12 @@ struct KeyTraits {
   }
 };
 
-template <>
-struct KeyTraits<String> {
+template <class Text>
+struct TextKeyTraits {
   using Arg = std::string_view;
 
-  [[nodiscard]] static Arg view(const String& key) { return key.view(); }
-  [[nodiscard]] static String make(Arg key) { return String(key); }
+  [[nodiscard]] static Arg view(const Text& key) { return key.view(); }
+  [[nodiscard]] static Text make(Arg key) { return Text(key); }
   [[nodiscard]] static bool less(Arg a, Arg b) { return a < b; }
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
   [[nodiscard]] static bool bytes_less(Arg a, Arg b) { return a < b; }
@@ -74,6 +75,11 @@ struct KeyTraits<String> {
     return siphash13(secret, std::as_bytes(std::span(key)));
   }
 };
+
+template <>
+struct KeyTraits<String> : TextKeyTraits<String> {};
+template <std::size_t Capacity>
+struct KeyTraits<FixedString<Capacity>> : TextKeyTraits<FixedString<Capacity>> {};
 
 /// A key whose bytes do not identify it, because it has padding or a String. It is hashed field by field.
 template <class K>

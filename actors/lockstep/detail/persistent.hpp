@@ -236,7 +236,7 @@ consteval bool explain() {
                 "lockstep::Fixed or a scaled integer");
   static_assert(Fault != StateFault::plain_char,
                 "lockstep: state contains a plain char or wchar_t, whose sign or size differs between machines; use "
-                "std::int8_t or std::uint8_t for numbers and lockstep::String for text");
+                "std::int8_t or std::uint8_t for numbers and lockstep::String or FixedString for text");
   static_assert(Fault != StateFault::pointer,
                 "lockstep: state contains a pointer, but addresses differ between replicas; store a key, an index or a "
                 "lockstep::Pool handle instead");

@@ -45,6 +45,8 @@ template <class T>
 [[nodiscard]] int compare_fields(const T& a, const T& b) {
   if constexpr (std::is_enum_v<T>) {
     return compare_fields(std::to_underlying(a), std::to_underlying(b));
+  } else if constexpr (Container<T> && requires { a.view(); }) {
+    return a.view().compare(b.view());
   } else if constexpr (Container<T> && requires { std::size(a); }) {
     int order = 0;
     for (std::size_t i = 0; i < std::size(a) && order == 0; ++i) order = compare_fields(a[i], b[i]);

@@ -111,7 +111,7 @@ class Printers(gdb.printing.PrettyPrinter):
     def __call__(self, value):
         value_type = (value.type.target() if value.type.code in REFERENCES else value.type).strip_typedefs()
         name = sdk_class(value_type)
-        if name not in (*ELEMENT_TYPES, "Array", "StringKey") and value_type.tag not in self._messages:
+        if name not in (*ELEMENT_TYPES, "Array", "FixedString", "StringKey") and value_type.tag not in self._messages:
             return None
         try:
             if value.type.code in REFERENCES:
@@ -120,6 +120,9 @@ class Printers(gdb.printing.PrettyPrinter):
                 return value.address and Text(self._message(self._messages[value_type.tag], int(value.address)))
             if name == "StringKey":
                 return Text(json.dumps(bytes_of(value).rstrip(b"\0").decode(errors="replace"), ensure_ascii=False))
+            if name == "FixedString":
+                size, *text = bytes_of(value)
+                return Text(json.dumps(bytes(text[:size]).decode(errors="replace"), ensure_ascii=False))
             return Text(value["items"]) if name == "Array" else self._container(name, value_type, bytes_of(value))
         except gdb.GdbError as error:  # For example, the variable is not initialised yet.
             return Text(f"<{error}>")

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// FixedString is a byte string of at most `Capacity` bytes, like VARCHAR in SQL. It takes Capacity + 1 bytes in the
+/// struct that holds it, and allocates nothing. Unlike a String, it is a plain value that can be copied, and used
+/// outside a handler. It has no encoding and compares as unsigned bytes.
+///
+///     lockstep::FixedString<24> name;
+///     if (!name.fits(text)) return cx.refuse<TooLong>();
+///     name = text;
+///
+/// A text that does not fit is never truncated. It is a trap (TrapKind::misuse).
+
+#include <compare>
+#include <concepts>
+#include <cstddef>
+#include <cstdint>
+#include <cstring>
+#include <string_view>
+
+#include "lockstep/detail/elements.hpp"
+
+namespace lockstep {
+
+template <std::size_t Capacity>
+class FixedString {
+  static_assert(Capacity >= 1 && Capacity <= 255,
+                "lockstep: a FixedString holds 1 to 255 bytes; use lockstep::String for a longer text");
+
+ public:
+  FixedString() = default;
+  FixedString(const char* text) { append(text); }
+  /// Takes a std::string_view, a std::string, a String or any other FixedString.
+  template <std::convertible_to<std::string_view> Text>
+    requires requires(const Text& text) { text.size(); }
+  FixedString(const Text& text) {
+    append(text);
+  }
+
+  [[nodiscard]] static constexpr std::size_t capacity() { return Capacity; }
+  [[nodiscard]] static constexpr bool fits(std::string_view text) { return text.size() <= Capacity; }
+
+  [[nodiscard]] std::string_view view() const { return {chars_, size_}; }
+  operator std::string_view() const { return view(); }
+  [[nodiscard]] std::size_t size() const { return size_; }
+  [[nodiscard]] bool empty() const { return size_ == 0; }
+
+  void append(std::string_view text) {
+    if (text.size() > Capacity - size_) [[unlikely]]
+      detail::trap(TrapKind::misuse, "the text is longer than its FixedString; check it with fits()", Capacity);
+    text.copy(chars_ + size_, text.size());
+    size_ = static_cast<std::uint8_t>(size_ + text.size());
+  }
+  FixedString& operator+=(std::string_view text) {
+    append(text);
+    return *this;
+  }
+  void clear() { *this = FixedString(); }
+
+  template <std::size_t Other>
+  [[nodiscard]] bool operator==(const FixedString<Other>& other) const {
+    return view() == other.view();
+  }
+  template <std::size_t Other>
+  [[nodiscard]] std::strong_ordering operator<=>(const FixedString<Other>& other) const {
+    return view() <=> other.view();
+  }
+  [[nodiscard]] bool operator==(std::string_view other) const { return view() == other; }
+  [[nodiscard]] std::strong_ordering operator<=>(std::string_view other) const { return view() <=> other; }
+
+ private:
+  std::uint8_t size_ = 0;
+  char chars_[Capacity] = {};  // Unused bytes are zero.
+};
+
+template <std::size_t Capacity>
+struct ContainerTraits<FixedString<Capacity>> {
+  static constexpr std::string_view kind = "fixed_string/1";
+  static constexpr std::uint64_t parameter = Capacity;
+  using Elements = TypeList<>;
+};
+
+}  // namespace lockstep

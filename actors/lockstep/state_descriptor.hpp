@@ -52,6 +52,8 @@ struct StateType {
   [[nodiscard]] bool is_fixed_string() const { return kind == "fixed_string/1"; }
   /// Returns true for a String or a FixedString.
   [[nodiscard]] bool is_string() const { return kind.starts_with("string") || is_fixed_string(); }
+  /// Returns true for a Table with a primary_key<>. An entry is then only the row, whose first fields are the key.
+  [[nodiscard]] bool has_keys_in_rows() const { return kind == "table/2"; }
 
   friend bool operator==(const StateType& a, const StateType& b) {
     return a.kind == b.kind && a.bytes == b.bytes && a.alignment == b.alignment && a.parameter == b.parameter &&

@@ -11,11 +11,17 @@
 ///     for (const Order& order : bids.by<"account">().equal_range("alice")) ...
 ///     bids.modify(bids.by<"priority">().front().id, [](Order& best) { best.quantity -= 1; });
 ///
+/// A primary key of several members is stored only in its row:
+///
+///     lockstep::Table<lockstep::primary_key<&Line::order, &Line::number>> lines;
+///     const Line* first = lines.get_if({order, 1});
+///
 /// Rows are const, and only modify() changes one. References and iterators stay valid until their row is erased. An
 /// iterator of an index also becomes invalid when the row's fields in that index change. Each operation takes O(log n)
 /// time per index. An upgrade rebuilds the indexes, so a release can add, change or remove them. Use a Table only
 /// inside a handler. It is move-only; call clone() to copy it.
 
+#include <array>
 #include <ranges>
 #include <tuple>
 #include <utility>
@@ -31,7 +37,19 @@ namespace detail {
 template <auto member>
 struct DescendingField {};
 
-/// Describes a field that a Table sorts by. `selector` is a pointer to a member, or descending<> of one.
+template <auto... members>
+struct KeyMembers {};
+
+template <auto... members>
+consteval bool selects_members(KeyMembers<members...>) {
+  return (std::is_member_object_pointer_v<decltype(members)> && ...);
+}
+consteval bool selects_members(auto) {
+  return false;
+}
+
+/// Describes a field that a Table sorts by. `selector` is a pointer to a member, descending<> of one, or a
+/// primary_key<> of several.
 template <auto selector, bool descends = false>
 struct Column;
 
@@ -41,6 +59,7 @@ struct Column<member, descends> {
   using Type = Field;
   using Traits = KeyTraits<Field>;
   static constexpr bool is_descending = descends;
+  static constexpr bool is_compound = false;
   struct Pointer {
     Field R::* value;
   };
@@ -51,10 +70,80 @@ struct Column<member, descends> {
     return order_of_keys<Field>(a, b);
   }
   [[nodiscard]] static consteval std::string_view name() { return name_in_signature<Row, Pointer{member}>(); }
+  [[nodiscard]] static consteval std::uint64_t id() { return name_id(name()); }
 };
 
 template <auto member, DescendingField<member> selector>
 struct Column<selector> : Column<member, true> {};
+
+/// The values of a primary_key<>. It has the layout of the first members of a row, so tools read it from there.
+template <class... Columns>
+struct CompoundKey;
+template <class A, class B>
+struct CompoundKey<A, B> {
+  typename A::Type first;
+  typename B::Type second;
+  auto operator<=>(const CompoundKey&) const = default;
+};
+template <class A, class B, class C>
+struct CompoundKey<A, B, C> {
+  typename A::Type first;
+  typename B::Type second;
+  typename C::Type third;
+  auto operator<=>(const CompoundKey&) const = default;
+};
+template <class A, class B, class C, class D>
+struct CompoundKey<A, B, C, D> {
+  typename A::Type first;
+  typename B::Type second;
+  typename C::Type third;
+  typename D::Type fourth;
+  auto operator<=>(const CompoundKey&) const = default;
+};
+
+}  // namespace detail
+
+/// The fields of a CompoundKey have the names of the row's members.
+template <class... Columns, std::size_t index>
+inline constexpr std::string_view field_name<detail::CompoundKey<Columns...>, index> =
+    std::array{Columns::name()...}[index];
+
+namespace detail {
+
+template <class Field>
+concept PlainKeyField = std::is_trivially_copyable_v<Field> && !std::is_aggregate_v<Field>;
+
+template <auto first, auto... more>
+struct CompoundColumn {
+  static_assert(sizeof...(more) >= 1 && sizeof...(more) <= 3, "lockstep: a primary_key<> has two to four members");
+  static_assert(PlainKeyField<typename Column<first>::Type> && (PlainKeyField<typename Column<more>::Type> && ...),
+                "lockstep: each member of a primary_key<> must be an integer, an enum, a Fixed, a time or a "
+                "FixedString; for other types, use one member that is a struct");
+  using Row = typename Column<first>::Row;
+  using Type = CompoundKey<Column<first>, Column<more>...>;
+  using Traits = KeyTraits<Type>;
+  static constexpr bool is_compound = true;
+
+  template <std::size_t... index>
+  static consteval bool starts_row(std::index_sequence<index...>) {
+    return ((field_name<Row, index> == field_name<Type, index> &&
+             field_offsets<Row>[index] == field_offsets<Type>[index]) &&
+            ...);
+  }
+  static_assert(starts_row(std::make_index_sequence<1 + sizeof...(more)>{}),
+                "lockstep: the members of a primary_key<> must be the first members of the row, in the same order");
+
+  [[nodiscard]] static Type of(const Row& row) { return {row.*first, row.*more...}; }
+  [[nodiscard]] static std::weak_ordering compare(KeyArg<Type> a, KeyArg<Type> b) { return a <=> b; }
+  [[nodiscard]] static consteval std::uint64_t id() {
+    std::uint64_t hash = Column<first>::id();
+    ((hash = hash_word(Column<more>::id(), hash)), ...);
+    return hash;
+  }
+};
+
+template <auto... members, KeyMembers<members...> selector>
+struct Column<selector> : CompoundColumn<members...> {};
 
 /// A std::tuple that is an aggregate, and so valid actor state.
 template <class First, class... Rest>
@@ -124,13 +213,26 @@ struct IndexKey {
   }
 };
 
-/// A Map whose tree is accessible, so that an index can store links to its entries.
-template <class K, class V>
-struct TableMap : BasicMap<TableMap<K, V>, K, V, MapTree<K, V>> {
-  TableMap() = default;
-  using BasicMap<TableMap, K, V, MapTree<K, V>>::add;
-  using BasicMap<TableMap, K, V, MapTree<K, V>>::index;
+/// The entry of a row whose key is a CompoundColumn.
+template <class Primary>
+struct KeyedRow {
+  typename Primary::Row second;
+
+  [[nodiscard, gnu::always_inline]] friend typename Primary::Type key_in(const KeyedRow& entry) {
+    return Primary::of(entry.second);
+  }
 };
+
+/// A Map whose tree is accessible, so that an index can store links to its entries.
+template <class K, class V, class Entry = std::pair<const K, V>>
+struct TableMap : BasicMap<TableMap<K, V, Entry>, K, V, MapTree<K, V, false, Entry>> {
+  TableMap() = default;
+  using BasicMap<TableMap, K, V, MapTree<K, V, false, Entry>>::add;
+  using BasicMap<TableMap, K, V, MapTree<K, V, false, Entry>>::index;
+};
+
+template <class Primary, class K = typename Primary::Type, class Row = typename Primary::Row>
+using RowsOf = TableMap<K, Row, std::conditional_t<Primary::is_compound, KeyedRow<Primary>, std::pair<const K, Row>>>;
 
 template <NameLiteral literal, bool unique, auto... selectors>
 struct IndexDeclaration {
@@ -144,7 +246,7 @@ struct IndexDeclaration {
 
   [[nodiscard]] static consteval std::uint64_t signature() {
     std::uint64_t hash = unique ? 1 : 2;
-    ((hash = hash_word(name_id(Column<selectors>::name()) * 2ULL + Column<selectors>::is_descending, hash)), ...);
+    ((hash = hash_word(Column<selectors>::id() * 2 + Column<selectors>::is_descending, hash)), ...);
     return hash;
   }
 };
@@ -219,12 +321,18 @@ struct Index : detail::IndexDeclaration<name, false, fields...> {};
 template <detail::NameLiteral name, auto... fields>
 struct UniqueIndex : detail::IndexDeclaration<name, true, fields...> {};
 
-template <auto primary_key, class... Indexes>
+/// Names a primary key of two to four members. They must be the first members of the row, in this order. Write a value
+/// of the key in braces, as in `lines.at({order, 1})`. Its type is Table::key_type.
+template <auto... members>
+inline constexpr detail::KeyMembers<members...> primary_key{};
+
+/// `key_selector` is a pointer to the member that is the primary key, or a primary_key<>.
+template <auto key_selector, class... Indexes>
 class Table {
-  static_assert(std::is_member_object_pointer_v<decltype(primary_key)>,
+  static_assert(std::is_member_object_pointer_v<decltype(key_selector)> || detail::selects_members(key_selector),
                 "lockstep: the first argument of Table is its primary key, as in Table<&Order::id>");
-  using Primary = detail::Column<primary_key>;
-  using Rows = detail::TableMap<typename Primary::Type, typename Primary::Row>;
+  using Primary = detail::Column<key_selector>;
+  using Rows = detail::RowsOf<Primary>;
   template <class Declared>
   using KeyIn = typename Declared::template Key<Primary>;
   template <class Declared>
@@ -246,7 +354,9 @@ class Table {
     return copy;
   }
 
-  [[nodiscard]] static Key key_of(const Row& row) { return Primary::Traits::view(Primary::of(row)); }
+  [[nodiscard]] static std::conditional_t<Primary::is_compound, key_type, Key> key_of(const Row& row) {
+    return Primary::Traits::view(Primary::of(row));
+  }
 
   [[nodiscard]] std::size_t size() const { return rows().size(); }
   [[nodiscard]] bool empty() const { return rows().empty(); }
@@ -300,22 +410,29 @@ class Table {
     return true;
   }
 
-  /// Calls `change(row)` with a mutable row, and then updates the indexes. Traps if `key` is absent, or if `change`
-  /// alters the primary key or violates a UniqueIndex. `change` must not erase or modify the same row through the
-  /// table.
+  /// Calls `change(row)` with a mutable row, updates the indexes, and returns the row. Traps if `key` is absent, or if
+  /// `change` alters the primary key or violates a UniqueIndex. `change` must not erase or modify the same row through
+  /// the table.
   template <class Change>
-  void modify(Key key, Change&& change) {
-    const Link link = rows().index().find(key).link;
+  const Row& modify(Key key, Change&& change) {
+    const Link link = rows().index().find_place(key).link;
     detail::require(!link.is_null(), "modify() was called with a key that is not in the Table");
-    const Row& row = row_at(link);
-    const auto before = keys_of<Indexes...>(std::size_t{0}, row);
-    try {
-      change(detail::writable(row));
-    } catch (...) {
-      if (detail::pending_trap() == TrapKind::none) reindex(link, before);  // The handler may catch the exception.
-      throw;
-    }
-    reindex(link, before);
+    return modify_at(link, change);
+  }
+  /// These two functions need no search. They take an iterator of the table, or of one of its indexes.
+  template <class Change>
+  const Row& modify(iterator row, Change&& change) {
+    return modify_at(rows().index().checked(row.base().position_in(rows().index())).link, change);
+  }
+  template <class Entry, class Change>
+  const Row& modify(detail::EntryPartIterator<Entry, detail::RowOfLink<Rows>> row, Change&& change) {
+    bool is_own = false;
+    for_each_index([&]<class Declared>(Declared, const auto& entries, auto) {
+      if constexpr (std::is_same_v<Entry, typename EntriesOf<Declared>::const_iterator>)
+        is_own = is_own || row.base().belongs_to(entries.index());
+    });
+    detail::require(is_own, "iterator belongs to another Table");
+    return modify_at(row.base()->second, change);
   }
 
   std::size_t erase(Key key) {
@@ -362,7 +479,7 @@ class Table {
      ...);
   }
 
-  friend bool operator==(const Table& a, const Table& b) { return a.rows() == b.rows(); }
+  friend bool operator==(const Table& a, const Table& b) { return a.size() == b.size() && std::ranges::equal(a, b); }
 
  private:
   static constexpr const char* index_mismatch =
@@ -400,9 +517,25 @@ class Table {
     }(std::index_sequence_for<Indexes...>{});
   }
 
-  void reindex(Link link, const auto& before) {
+  const Row& modify_at(Link link, auto& change) {
+    const Row& row = row_at(link);
+    using detail::key_in;
+    const Key key = key_in(*detail::block_at<typename Rows::value_type>(link));
+    const auto before = keys_of<Indexes...>(std::size_t{0}, row);
+    try {
+      change(detail::writable(row));
+    } catch (...) {
+      // The handler may catch the exception.
+      if (detail::pending_trap() == TrapKind::none) reindex(link, key, before);
+      throw;
+    }
+    reindex(link, key, before);
+    return row;
+  }
+
+  void reindex(Link link, Key key, const auto& before) {
     const auto& entry = *detail::block_at<typename Rows::value_type>(link);
-    detail::require(Primary::compare(Primary::Traits::view(entry.first), key_of(entry.second)) == 0,
+    detail::require(Primary::compare(key, key_of(entry.second)) == 0,
                     "modify() must not change the primary key; erase the row and insert another");
     for_each_index([&]<class Declared>(Declared, auto& entries, auto position) {
       const auto& old_key = detail::element_of<position>(before);
@@ -416,16 +549,17 @@ class Table {
   detail::Chain<Rows, EntriesOf<Indexes>...> maps_;  // Tools read the first map, and ignore the indexes.
 };
 
-template <auto primary_key, class... Indexes>
-struct ContainerTraits<Table<primary_key, Indexes...>> {
-  static constexpr std::string_view kind = "table/1";
+template <auto key_selector, class... Indexes>
+struct ContainerTraits<Table<key_selector, Indexes...>> {
+  using Primary = detail::Column<key_selector>;
+  static constexpr std::string_view kind = Primary::is_compound ? "table/2" : "table/1";
   /// Changes with the fields of the primary key or of any index.
   static constexpr std::uint64_t parameter = [] {
-    std::uint64_t hash = name_id(detail::Column<primary_key>::name());
+    std::uint64_t hash = Primary::id();
     ((hash = detail::hash_word(Indexes::signature(), hash)), ...);
     return hash;
   }();
-  using Elements = TypeList<typename detail::Column<primary_key>::Type, typename detail::Column<primary_key>::Row>;
+  using Elements = TypeList<typename Primary::Type, typename Primary::Row>;
 };
 
 }  // namespace lockstep

@@ -332,7 +332,8 @@ class ArenaCheck {
 
   void check_map(const StateType& type, Offset at) {
     const StateType& key = part(type, 0);
-    const PairLayout entry = pair_layout(0, key, part(type, 1));
+    const PairLayout entry =
+        type.has_keys_in_rows() ? PairLayout{0, 0, part(type, 1).bytes} : pair_layout(0, key, part(type, 1));
     std::vector<Offset> rows;
     const auto check_entry = [&](Offset block) {
       check_value(key, block);

@@ -82,6 +82,19 @@ TEST_CASE("an upgrade converts between String and FixedString, and fails if a te
   CHECK(migrated<Names, Box<Map<String, int>>>(add) == R"({value: {"ann": 1}})");
 }
 
+TEST_CASE("an upgrade changes between a primary key of one member and one of several") {
+  struct Line {
+    int32_t order = 0;
+    int16_t number = 0;
+    uint8_t quantity = 0;
+  };
+  using Single = Box<Table<&Line::number>>;
+  using Compound = Box<Table<primary_key<&Line::order, &Line::number>>>;
+  const auto fill = [](auto& lines) { lines.value.insert({7, 1, 3}); };
+  CHECK(migrated<Single, Compound>(fill) == "{value: {{order: 7, number: 1}: {order: 7, number: 1, quantity: 3}}}");
+  CHECK(migrated<Compound, Single>(fill) == "{value: {1: {order: 7, number: 1, quantity: 3}}}");
+}
+
 TEST_CASE("an upgrade rebuilds the indexes of a Table, and converts sets and the order of a map") {
   using Seats = Box<Table<&Seat::number>>;
   const auto fill = [](Seats& seats) {

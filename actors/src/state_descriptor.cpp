@@ -90,6 +90,9 @@ bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
     return parts == 0 && std::has_single_bit(type.bytes) && type.bytes <= 16;
   if (type.is_fixed_string()) return parts == 0 && type.bytes <= 256 && type.bytes == type.parameter + 1;
   if (family == "fixed_string" || family == "string" || family == "event") return parts == 0;
+  if (type.has_keys_in_rows())
+    return parts == 2 && types[type.parts[0].type].kind == "struct" && types[type.parts[1].type].kind == "struct" &&
+           types[type.parts[0].type].parts.size() <= types[type.parts[1].type].parts.size();
   if (family == "map" || family == "hash_map" || family == "table") return parts == 2;
   if (parts != 1) return false;
   const StateType& element = types[type.parts[0].type];
@@ -148,7 +151,7 @@ class LayoutComparison {
   void compare_types(const Pair& pair) {
     const auto& [path, was, is] = pair;
     const bool resized = was.parts.empty() && is.parts.empty() && was.bytes != is.bytes;
-    if (was.kind == is.kind && family_of(was) == "table" && was.parameter != is.parameter) {
+    if (family_of(was) == "table" && family_of(is) == "table" && was.parameter != is.parameter) {
       changes_.push_back({path, "changed its primary key or indexes"});
     } else if (family_of(was) != family_of(is) || was.parameter != is.parameter || resized) {
       changes_.push_back({path, fmt::format("changed type from {} to {}", before_.name_of(was), after_.name_of(is))});

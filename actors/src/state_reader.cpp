@@ -56,7 +56,7 @@ StateReader::Kind StateReader::kind_of(const StateType& type) {
       {"map/3", Kind::map},           {"hash_map/3", Kind::hash_map},
       {"stream/1", Kind::stream},     {"held_stream/1", Kind::stream},
       {"event/1", Kind::event},       {"table/1", Kind::map},
-      {"actor_key", Kind::number},    {"fixed_string/1", Kind::string}};
+      {"actor_key", Kind::number},    {"fixed_string/1", Kind::string}, {"table/2", Kind::map}};
   for (const auto& [name, kind] : kinds) {
     if (name == type.kind) return kind;
   }
@@ -292,7 +292,7 @@ std::optional<StateEntry> StateReader::event(std::uint64_t number) const {
 /// by the key and the value.
 StateEntry StateReader::visit_pair(std::uint64_t link_at, std::uint64_t prefix_bytes) const {
   const std::uint64_t key_at = align_up(prefix_bytes, std::max(part(0).alignment, part(1).alignment));
-  const std::uint64_t value_at = align_up(key_at + part(0).bytes, part(1).alignment);
+  const std::uint64_t value_at = type_.has_keys_in_rows() ? 0 : align_up(key_at + part(0).bytes, part(1).alignment);
   const std::uint64_t block = visit_block(link_at, value_at + part(1).bytes);
   return {.value = child(1, block + value_at), .key = child(0, block + key_at)};
 }
@@ -426,7 +426,8 @@ std::optional<StateEntry> StateReader::find(std::string_view key) const {
   }
   visit_tree(view_.offset_, max_tree_levels, &key, match);
   StateWalk scan;
-  if (!found && part(0).kind == "struct") StateReader(view_, scan).for_each(match);
+  // The application may have its own order for a struct.
+  if (!found && part(0).kind == "struct" && !type_.has_keys_in_rows()) StateReader(view_, scan).for_each(match);
   return found;
 }
 

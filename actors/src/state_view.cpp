@@ -143,8 +143,8 @@ class StateLocator {
   bool search(const StateView& view) {
     const bool parent_met_target = std::exchange(walk_.met_target, false);
     const StateReader reader(view, walk_);
-    reader.for_each([this](const StateEntry& entry) {
-      const bool in_key = entry.key && search(*entry.key);
+    reader.for_each([&](const StateEntry& entry) {
+      const bool in_key = entry.key && !reader.type().has_keys_in_rows() && search(*entry.key);
       if (!in_key && !search(entry.value)) return true;
       // If the byte is inside a map key, end the path at the map entry, because paths cannot name the fields of a key.
       if (in_key) trail_.clear();

@@ -117,6 +117,98 @@ TEST_CASE("modify() keeps the indexes of a Table consistent, or traps") {
   CHECK(is_misuse([&] { orders.modify(2, [](Order& order) { order.id = 5; }); }));
 }
 
+TEST_CASE("modify() takes an iterator of the table or of an index, and traps on any other") {
+  StandaloneArena memory;
+  Orders orders;
+  orders.insert({1, "alice", 10, 1});
+  orders.insert({2, "bob", 20, 2});
+  CHECK(&orders.modify(orders.find(1), [](Order& order) { order.price = 30; }) == &orders.at(1));
+  CHECK(orders.modify(orders.by<"price">().begin(), [](Order& order) { order.price = 40; }).id == 2);
+  CHECK(orders.by<"price">().front().id == 1);
+  const Orders other = orders.clone();
+  CHECK(is_misuse([&] { orders.modify(other.begin(), [](Order&) {}); }));
+  CHECK(is_misuse([&] { orders.modify(other.by<"price">().begin(), [](Order&) {}); }));
+  CHECK(is_misuse([&] { orders.modify(orders.end(), [](Order&) {}); }));
+  CHECK(is_misuse([&] { orders.modify(orders.by<"price">().end(), [](Order&) {}); }));
+}
+
+/// `quantity` lies in what is the padding of the key.
+struct Line {
+  std::int64_t order = 0;
+  FixedString<2> site;
+  std::uint8_t number = 0;
+  std::uint16_t quantity = 0;
+  String note;
+};
+using Lines = Table<primary_key<&Line::order, &Line::site, &Line::number>, Index<"quantity", &Line::quantity>>;
+
+TEST_CASE("a Table with a primary key of several members matches a model under random changes and rollbacks") {
+  using Key = std::tuple<std::int64_t, std::string, std::uint8_t>;
+  using Row = std::pair<const Key, std::uint16_t>;
+  const auto row_of = [](const Line& line) { return Row{Key{line.order, line.site.view(), line.number}, line.quantity}; };
+  TwinState<Lines> twins;
+  std::map<Key, std::uint16_t> model;
+  for (std::uint64_t seed = 0; seed != 60; ++seed) {
+    CAPTURE(seed);
+    std::map<Key, std::uint16_t> next;
+    twins.step(seed % 3 != 0, [&](Lines& lines) {
+      next = model;
+      std::mt19937_64 random(seed);
+      for (int i = 0; i != 200; ++i) {
+        const auto order = static_cast<std::int64_t>(random() % 100) - 50;
+        const std::string site = std::to_string(random() % 12);
+        const auto number = static_cast<std::uint8_t>(random() % 3);
+        const auto quantity = static_cast<std::uint16_t>(random());
+        const Key key{order, site, number};
+        Lines::key_type soiled{order, site, number};
+        if (random() % 60 >= seed) {
+          REQUIRE(lines.insert({order, site, number, quantity, String(account_name(2))}) ==
+                  next.emplace(key, quantity).second);
+        } else if (random() % 2 == 0 || !next.contains(key)) {
+          REQUIRE(lines.erase(soil(soiled)) == next.erase(key));
+        } else {
+          lines.modify(soil(soiled), [&](Line& line) { line.quantity = quantity; });
+          next[key] = quantity;
+        }
+      }
+    });
+    if (seed % 3 != 0) model = next;
+    const Lines& lines = twins.state();
+    REQUIRE(std::ranges::equal(lines, model, {}, row_of));
+    REQUIRE(std::ranges::is_sorted(lines.by<"quantity">(), {}, &Line::quantity));
+    if (const auto after = model.lower_bound({0, "5", 1}); after != model.end())
+      REQUIRE((row_of(*lines.lower_bound({0, "5", 1})) == *after));
+  }
+  CHECK(model.size() > 1000);
+  twins.step(true, [](Lines& lines) { lines.clear(); });
+  CHECK(twins.owns_nothing());
+}
+
+TEST_CASE("a primary key of several members is stored only in its row, cannot change, and has the row's names") {
+  StandaloneArena memory;
+  struct Book {
+    Table<primary_key<&Line::order, &Line::site, &Line::number>> lines;
+    Cursor<decltype(lines)::key_type> cursor;
+  };
+  Book& book = *::new (memory.arena().at(memory.arena().allocate(sizeof(Book)))) Book{};
+  book.lines.insert({0, "a", 0, 0, {}});
+  const std::uint64_t before = memory.arena().header().allocated_bytes;
+  book.lines.insert({1, "a", 1, 1, {}});
+  CHECK(memory.arena().header().allocated_bytes - before == sizeof(Line));
+  for (std::uint16_t i = 2; i != 300; ++i) book.lines.insert({i, "a", 1, i, {}});
+  CHECK_FALSE(book.lines.sweep(book.cursor, 2, [](const Line&) {}));
+  memory.commit();
+
+  const StateDescriptor descriptor = StateDescriptor::decode(describe_state<Book>().encode()).value();
+  const StateView view(descriptor, memory.arena().image(), sizeof(ArenaHeader));
+  CHECK(view["cursor.last"].text() == R"({order: 1, site: "a", number: 1})");
+  const StateView quantity = view["lines[{order: 200, site: a, number: 1}].quantity"];
+  CHECK(quantity.as<int>() == 200);
+  CHECK(view.locate(quantity.offset())->path == R"(lines[{order: 200, site: "a", number: 1}].quantity)");
+  CHECK_FALSE(view.find("lines[{order: 200, site: b, number: 1}]").has_value());
+  CHECK(is_misuse([&] { book.lines.modify({1, "a", 1}, [](Line& line) { line.number = 2; }); }));
+}
+
 struct Position {
   bool is_short = false;
   String symbol;

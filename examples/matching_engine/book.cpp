@@ -156,7 +156,10 @@ Order Book::take(Order order, std::uint32_t quantity, bool is_trade) {
   change_side(order.side, [&](auto& side) {
     Level& level = side.levels.at(order.price);
     level.quantity -= quantity;
-    if (order.remaining != 0) return side.orders.modify(order.key, [&](Order& stored) { stored = order; });
+    if (order.remaining != 0) {
+      side.orders.modify(order.key, [&](Order& stored) { stored = order; });
+      return;
+    }
     side.orders.erase(order.key);
     if (--level.orders == 0) side.levels.erase(order.price);
   });

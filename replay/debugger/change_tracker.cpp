@@ -330,9 +330,9 @@ void ValueLocator::watch_entry(const StateType& map, std::string_view key, const
   if (entry) return blocks_.push_back(entry->key->offset());
   const StateType& key_type = descriptor_.type(map.parts[0]);
   const StateType& value_type = descriptor_.type(map.parts[1]);
-  missing_ = {key, key_type.is_string() && !key_type.is_fixed_string(),
-              detail::is_packed(descriptor_, key_type),
-              round_up(round_up(key_type.bytes, value_type.alignment) + value_type.bytes, key_type.alignment)};
+  const std::uint64_t key_bytes = map.has_keys_in_rows() ? 0 : round_up(key_type.bytes, value_type.alignment);
+  missing_ = {key, key_type.is_string() && !key_type.is_fixed_string(), detail::is_packed(descriptor_, key_type),
+              round_up(key_bytes + value_type.bytes, key_type.alignment)};
 }
 
 bool ValueLocator::may_have_moved(const WrittenImage& image) const {

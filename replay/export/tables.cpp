@@ -169,7 +169,7 @@ class StateExporter {
     Scope scope{add_table(tables_[parent.table].name + "_" + name, parent.keys), parent.keys};
     Mapping mapping{.to = Mapping::To::table, .table = scope.table, .parent_keys = parent.keys.size()};
     if (kind == ValueKind::map || kind == ValueKind::hash_map) {
-      mapping.parts.push_back(plan(descriptor_->type(type.parts[0]), scope, "key", true));
+      mapping.parts.push_back(plan(descriptor_->type(type.parts[0]), scope, type.has_keys_in_rows() ? "" : "key", true));
     } else {
       add_column(scope.table,
                  kind == ValueKind::pool     ? "slot"
@@ -182,10 +182,21 @@ class StateExporter {
     if (kind == ValueKind::pool) add_column(scope.table, "generation", ColumnType::integer);
     if (kind == ValueKind::stream)
       for (const char* column : {"time", "type", "fields"}) add_column(scope.table, column, ColumnType::text);
+    else if (type.has_keys_in_rows())
+      mapping.parts.push_back(plan_rest_of_row(type, scope));
     else
       mapping.parts.push_back(plan(descriptor_->type(type.parts.back()), scope, ""));
     mapping.end_of_tables = tables_.size();
     return mapping;
+  }
+
+  /// Plans the fields of a Table's row that follow its primary key. The others have their columns already.
+  Mapping plan_rest_of_row(const StateType& table, const Scope& scope) {
+    Mapping row;
+    row.parts.resize(descriptor_->type(table.parts[0]).parts.size());
+    for (const StatePart& field : std::span(descriptor_->type(table.parts[1]).parts).subspan(row.parts.size()))
+      row.parts.push_back(plan(descriptor_->type(field), scope, field.name));
+    return row;
   }
 
   [[nodiscard]] bool is_any_wanted(const Mapping& mapping) const {

@@ -33,15 +33,16 @@ class MapIterator {
     requires(IsConst && !OtherIsConst)
   MapIterator(const MapIterator<Index, OtherIsConst>& other) : index_(other.index_), at_(other.at_) {}
 
+  [[nodiscard]] bool belongs_to(const Index& owner) const { return &owner == index_; }
   /// Returns the position. Traps unless this iterator belongs to `owner`.
   [[nodiscard]] Position position_in(const Index& owner) const {
-    require(&owner == index_, "iterator belongs to another map");
+    require(belongs_to(owner), "iterator belongs to another map");
     return at_;
   }
 
   reference operator*() const {
     value_type& entry = Index::entry(index().checked(at_).link);
-    readable(&entry.first);
+    if constexpr (HasOwnKey<value_type>) readable(&entry.first);
     if constexpr (IsConst) {
       readable(&entry.second);
     } else {
@@ -131,7 +132,7 @@ class alignas(8) BasicMap {
   using Key = KeyArg<K>;  ///< Key parameter type: K, const K& or std::string_view.
   using key_type = K;
   using mapped_type = V;
-  using value_type = std::pair<const K, V>;
+  using value_type = typename Index::Entry;
   using size_type = std::size_t;
   using iterator = MapIterator<Index, false>;
   using const_iterator = MapIterator<Index, true>;
@@ -264,7 +265,11 @@ class alignas(8) BasicMap {
       if (link.is_null()) break;
       if (limit == 0) return false;
       if (!cursor.active()) cursor.last.emplace();
-      *cursor.last = Index::entry(link).first;
+      if constexpr (HasOwnKey<value_type>) {
+        *cursor.last = Index::entry(link).first;
+      } else {
+        *cursor.last = key_in(Index::entry(link));
+      }
       visit(std::as_const(*cursor.last), writable_value<Index>(Index::entry(link).second));
     }
     cursor.reset();
@@ -305,12 +310,13 @@ class alignas(8) BasicMap {
   }
   /// Allocates an entry. The key and value are constructed separately, so that any padding between them stays zero.
   template <class... Value>
-  [[gnu::always_inline]] static Link make_entry(Key key, Value&&... value) {
+  [[gnu::always_inline]] static Link make_entry([[maybe_unused]] Key key, Value&&... value) {
     // The debugger recognises a new entry as a write of exactly its size (replay/debugger/change_tracker.cpp).
     constexpr bool fills_block = Index::block_bytes() == sizeof(value_type);
     const Link link = Arena::current().allocate_inline(Index::block_bytes(), fills_block ? sizeof(value_type) : 0);
     value_type& entry = fills_block ? Index::entry(link) : writable(Index::entry(link));
-    clear_padding_of(*::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key)));
+    if constexpr (HasOwnKey<value_type>)
+      clear_padding_of(*::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key)));
     note_padding(::new (static_cast<void*>(&entry.second)) V(std::forward<Value>(value)...), 1);
     return link;
   }

@@ -113,12 +113,20 @@ template <std::size_t offset = unknown_offset, class T>
   return result;
 }
 
+/// An entry of a map that stores its key beside its value, and not inside it.
+template <class Entry>
+concept HasOwnKey = requires { typename Entry::first_type; };
+
 /// Like writable(), for the value of an entry in a map whose entries are found by `Index`.
 template <class Index, class V>
 V& writable_value(const V& value) {
-  constexpr std::size_t key_bytes =
-      (sizeof(typename Index::Entry::first_type) + alignof(V) - 1) / alignof(V) * alignof(V);
-  return writable<(Index::block_bytes() - sizeof(typename Index::Entry) + key_bytes) % 16>(value);
+  using Entry = typename Index::Entry;
+  if constexpr (HasOwnKey<Entry>) {
+    constexpr std::size_t key_bytes = (sizeof(typename Entry::first_type) + alignof(V) - 1) / alignof(V) * alignof(V);
+    return writable<(Index::block_bytes() - sizeof(Entry) + key_bytes) % 16>(value);
+  } else {
+    return writable<0>(value);
+  }
 }
 
 /// Returns `first` for read-only access. If T has a `mutable` member, the elements can still change, so they are saved

@@ -151,14 +151,21 @@ template <class Traits, class K>
 /// while this counter is unchanged.
 inline constinit thread_local std::uint64_t map_leaf_removals = 0;
 
-template <class K, class V, bool is_descending = false>
+/// Returns the key of an entry. An entry of another type has its own overload.
+template <class K, class V>
+[[nodiscard, gnu::always_inline]] inline KeyArg<K> key_in(const std::pair<const K, V>& entry) {
+  return KeyTraits<K>::view(entry.first);
+}
+
+/// The value of an entry is its member `second`. An entry without a member `first` has its key inside that value.
+template <class K, class V, bool is_descending = false, class EntryType = std::pair<const K, V>>
 class MapTree {
   using Traits = std::conditional_t<is_descending, DescendingKeyTraits<K>, KeyTraits<K>>;
   using Key = KeyArg<K>;
   using Inner = MapInner<K>;
 
  public:
-  using Entry = std::pair<const K, V>;
+  using Entry = EntryType;
   static constexpr bool is_ordered = true;
 
   /// Identifies an entry, or the end if `link` is null. The other fields cache the entry's location in the tree.
@@ -299,9 +306,9 @@ class MapTree {
   }
 
  private:
-  // True if equal keys have equal bytes, so that find() can rule out a key by its hash alone. False for struct keys:
-  // their operator< may ignore some fields, so equivalent keys may have different hashes.
-  static constexpr bool has_bytewise_equality = is_word_key<K> || is_text_key<K>;
+  // True if equal keys have equal hashes, so that find() can rule out a key by its hash alone. False for the structs of
+  // an application: their operator< may ignore some fields, so equivalent keys may have different hashes.
+  static constexpr bool has_bytewise_equality = is_word_key<K> || is_text_key<K> || !HasOwnKey<Entry>;
 
   struct Step {
     Inner* parent;
@@ -318,7 +325,7 @@ class MapTree {
   [[nodiscard]] static std::uint32_t level_of(Link node) {
     return block_at<std::uint32_t>(node)[offsetof(MapLeaf, level) / sizeof(std::uint32_t)];
   }
-  [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
+  [[nodiscard]] static decltype(auto) key_of(Link link) { return key_in(entry(link)); }
   [[nodiscard]] static std::uint8_t label_of(Key key) {
     if constexpr (is_word_key<K>) {  // Without the square, keys that are 16 apart would often collide.
       const auto mixed = static_cast<std::uint32_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 32U);
@@ -357,7 +364,7 @@ class MapTree {
       const auto index = static_cast<std::uint32_t>(__builtin_ctzll(matches));
       const Link link = leaf.links[index];
       const auto& found = *reinterpret_cast<const Entry*>(bytes_at<is_contiguous>(link));
-      if (is_same_key(Traits::view(found.first), key)) return {link, index, &leaf};
+      if (is_same_key(key_in(found), key)) return {link, index, &leaf};
     }
     if constexpr (has_bytewise_equality) {
       return {.leaf = &leaf};
@@ -417,7 +424,7 @@ class MapTree {
   }
   static void probe_entry(Probe& probe) {
     probe.advance = nullptr;
-    prefetch_strings(static_cast<const Entry*>(probe.at)->first);
+    if constexpr (HasOwnKey<Entry>) prefetch_strings(static_cast<const Entry*>(probe.at)->first);
     prefetch_strings(static_cast<const Entry*>(probe.at)->second);
   }
   /// Makes two leaves adjacent. A null link stands for an end of the list.

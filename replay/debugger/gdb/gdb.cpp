@@ -26,7 +26,7 @@ namespace lockstep::gdb {
 namespace {
 
 /// Converts gdb's description of a type, [NAME, BYTES, ALIGNMENT], to a StateType. NAME is a lockstep class such as
-/// "Vector", or "int", "uint" or "struct".
+/// "Vector", or a StateType::kind such as "int".
 StateType state_type_of(const nlohmann::json& type) {
   static constexpr std::pair<std::string_view, std::string_view> kinds[] = {
       {"Vector", ContainerTraits<Vector<int>>::kind},     {"Ring", ContainerTraits<Ring<int>>::kind},

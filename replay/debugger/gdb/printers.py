@@ -131,15 +131,18 @@ class Printers(gdb.printing.PrettyPrinter):
 
     def _container(self, name, value_type, data):
         elements = [value_type.template_argument(i) for i in range(ELEMENT_TYPES[name])]
+        kind = name.replace("Set", "Map").replace("Table", "Map")
         if name.endswith("Set") or name == "Table":  # Each starts with the map that holds its entries.
             entries = value_type
             while not re.match(r"lockstep::(Map|HashMap|detail::TableMap)<", entries.strip_typedefs().tag):
                 entries = entries.fields()[0].type
             elements = [entries.template_argument(i) for i in range(2)]
+            if name == "Table" and "KeyedRow<" in entries.template_argument(2).strip_typedefs().tag:
+                kind = "table/2"
         layout = self._inspector.ask_about_arena(
             "container",
             data,
-            type=(name.replace("Set", "Map").replace("Table", "Map"), len(data), value_type.alignof),
+            type=(kind, len(data), value_type.alignof),
             limit=element_limit() + 1,
             elements=[describe_element(element) for element in elements],
             parameter=int(value_type.template_argument(0)) if name == "Fixed" else 0,

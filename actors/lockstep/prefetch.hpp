@@ -11,12 +11,15 @@
 /// A hint is a declaration and not a function, so it cannot write, send or fail. A wrong or missing hint costs only
 /// time. Hints are not part of the manifest.
 
+#include <algorithm>
+#include <array>
 #include <cstddef>
 #include <string_view>
 #include <tuple>
 #include <type_traits>
 #include <utility>
 
+#include "lockstep/detail/field_arguments.hpp"
 #include "lockstep/detail/probe.hpp"
 #include "lockstep/receives.hpp"
 
@@ -24,6 +27,11 @@ namespace lockstep {
 
 /// The arguments are first the fields that lead from the actor to a Map, HashMap or Table. Then follow the getters of a
 /// message that give the key: one for a plain key, or one for each field of a struct.
+///
+/// One getter may return a vector. The hint then names a key for each of its first 16 elements. If the elements are
+/// tables or structs, their getters follow that of the vector:
+///
+///     lockstep::Prefetch<&Warehouse::stock, &NewOrder::lines, &Line::item>
 template <auto... selectors>
 struct Prefetch {};
 
@@ -34,10 +42,36 @@ struct Prefetches {};
 namespace detail {
 
 inline constexpr std::size_t max_hints_per_message = 4;
+inline constexpr std::size_t max_keys_per_hint = 16;
 
+/// Describes a selector of a Prefetch. This is the case of a field.
+template <class Selector>
+struct Getter {
+  using Owner = void;
+  using Element = void;
+  static constexpr bool is_list = false;
+};
 template <class Result, class Message>
-Message* message_of_getter(Result (Message::*)() const);
-void* message_of_getter(...);
+struct Getter<Result (Message::*)() const> : Getter<void> {
+  using Owner = Message;
+};
+template <class Result, class Message>
+  requires instance_of<std::remove_cvref_t<std::remove_pointer_t<Result>>, flatbuffers::Vector>
+struct Getter<Result (Message::*)() const> {
+  using Owner = Message;
+  using Element = std::remove_cvref_t<std::remove_pointer_t<decltype(std::declval<Result>()->Get(0))>>;
+  static constexpr bool is_list = true;
+};
+
+/// Returns a part of a key unchanged, except that a text is cut to fit a FixedString, because a hint must not fail.
+template <class Key, std::size_t index, class Part>
+Part cut_to_fit(Part part) {
+  if constexpr (std::is_aggregate_v<Key> && std::is_same_v<Part, std::string_view>) {
+    using Field = std::remove_cvref_t<decltype(*with_fields(std::declval<const Key&>(), SelectField<index>{}).field)>;
+    if constexpr (requires { Field::capacity(); }) return part.substr(0, Field::capacity());
+  }
+  return part;
+}
 
 /// Converts the result of a getter to a part of a key.
 template <class Value>
@@ -55,12 +89,22 @@ template <auto... selectors>
 struct Hint<Prefetch<selectors...>> {
   static constexpr std::tuple all{selectors...};
   static constexpr std::size_t fields = (std::size_t{std::is_member_object_pointer_v<decltype(selectors)>} + ... + 0);
-  static constexpr std::size_t getters = sizeof...(selectors) - fields;
-  using Message = std::remove_pointer_t<decltype(message_of_getter(std::get<sizeof...(selectors) - 1>(all)))>;
+  template <std::size_t index>
+  using GetterAt = Getter<std::tuple_element_t<std::min(index, sizeof...(selectors) - 1), std::remove_const_t<decltype(all)>>>;
+  using Message = typename GetterAt<fields>::Owner;
   static_assert(fields != 0 && !std::is_void_v<Message>,
                 "lockstep: Prefetch needs a field and a getter, as in Prefetch<&Branch::accounts, &Deposit::account>");
+
+  static constexpr std::array is_list{Getter<decltype(selectors)>::is_list...};
+  static constexpr auto lists = std::ranges::count(is_list, true);
+  static_assert(lists <= 1, "lockstep: only one getter of a Prefetch may return a vector");
+  static constexpr auto list_index = static_cast<std::size_t>(std::ranges::find(is_list, true) - is_list.begin());
+  using Element = typename GetterAt<list_index>::Element;
+  /// True if the vector holds tables or structs. Its own getter then gives no part of the key.
+  static constexpr bool has_objects = lockstep::Message<Element>;
+  static constexpr std::size_t key_parts = sizeof...(selectors) - fields - (has_objects ? 1 : 0);
   static_assert(std::is_void_v<Message> ||
-                    (std::size_t{std::is_same_v<decltype(message_of_getter(selectors)), Message*>} + ...) == getters,
+                    (is_one_of<typename Getter<decltype(selectors)>::Owner, void, Message, Element> && ...),
                 "lockstep: all getters of a Prefetch must belong to one message");
 
   template <std::size_t depth = 0>
@@ -72,38 +116,52 @@ struct Hint<Prefetch<selectors...>> {
       return container_in<depth + 1>(object.*field);
     }
   }
-  template <std::size_t index>
-  static auto get(const Message& message) {
-    constexpr auto getter = std::get<fields + index>(all);
-    return key_part((message.*getter)());
+  template <std::size_t part>
+  static auto get(const Message& message, [[maybe_unused]] const auto& element) {
+    constexpr std::size_t index = fields + part + (has_objects && fields + part >= list_index ? 1 : 0);
+    constexpr auto getter = std::get<index>(all);
+    if constexpr (index == list_index) {
+      return key_part(element);
+    } else if constexpr (index > list_index && std::is_same_v<typename GetterAt<index>::Owner, Element>) {
+      return key_part((element->*getter)());
+    } else {
+      return key_part((message.*getter)());
+    }
   }
 
-  template <class Key, std::size_t... index>
-  static Key key_of(const Message& message, std::index_sequence<index...>) {
+  template <class Key, std::size_t... part>
+  static Key key_of(const Message& message, const auto& element, std::index_sequence<part...>) {
     constexpr bool is_complete = [] {
-      if constexpr (std::is_aggregate_v<Key>) return field_count<Key> == getters;
-      return getters == 1;
+      if constexpr (std::is_aggregate_v<Key>) return field_count<Key> == key_parts;
+      return key_parts == 1;
     }();
-    constexpr bool fits = is_complete && requires { Key{get<index>(message)...}; };
+    constexpr bool fits = is_complete && requires { Key{get<part>(message, element)...}; };
     static_assert(fits,
                   "lockstep: the getters of a Prefetch do not give the container's key; name one getter for each field "
                   "of the key, with the same type");
-    if constexpr (fits) return Key{get<index>(message)...};
+    if constexpr (fits) return Key{cut_to_fit<Key, part>(get<part>(message, element))...};
     return {};
   }
 
-  /// Returns the probe after `probe` if it has started that one.
-  static Probe* start(const auto& actor, const Message& message, Probe* probe) {
+  /// Starts a probe at `next` for each key, and returns their end.
+  static Probe* start(const auto& actor, const Message& message, Probe* next) {
     const auto& container = container_in(actor);
     using Container = std::remove_cvref_t<decltype(container)>;
     constexpr bool has_probes = requires { &Container::start_probe; };
     static_assert(has_probes, "lockstep: the last field of a Prefetch must be a Map, a HashMap or a Table");
     if constexpr (has_probes) {
-      if (container.empty()) return probe;
+      if (container.empty()) return next;
       using Key = std::remove_cvref_t<typename Container::Key>;
-      container.start_probe(*probe, key_of<Key>(message, std::make_index_sequence<getters>{}));
+      const auto start_one = [&](const auto& element) {
+        container.start_probe(*next++, key_of<Key>(message, element, std::make_index_sequence<key_parts>{}));
+      };
+      if constexpr (lists == 0) {
+        start_one(nullptr);
+      } else if (const auto* const list = (message.*std::get<list_index>(all))()) {
+        for (flatbuffers::uoffset_t i = 0; i < list->size() && i < max_keys_per_hint; ++i) start_one(list->Get(i));
+      }
     }
-    return probe + 1;
+    return next;
   }
 };
 

@@ -67,7 +67,7 @@ class Prefetcher {
   bool follows_hints_ = false;
   std::size_t count_ = 0;
   std::array<Message, window> messages_;
-  std::array<detail::Probe, window * detail::max_hints_per_message> probes_;
+  std::array<detail::Probe, window * detail::max_hints_per_message * detail::max_keys_per_hint> probes_;
 };
 
 }  // namespace lockstep

@@ -4,7 +4,9 @@
 #include <random>
 #include <string>
 
+#include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
+#include "lockstep/detail/standalone_arena.hpp"
 #include "test_kit/inline_replayer.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_bfbs_generated.h"
@@ -100,6 +102,55 @@ TEST_CASE("right and wrong prefetch hints change no result, and run no compariso
     CHECK(hinted.root == expected.root);
     CHECK(hinted.effects == expected.effects);
   }
+}
+
+struct Holding {
+  std::uint64_t order = 0;
+  FixedString<2> name;
+};
+struct Portfolio {
+  Map<std::uint64_t, int> accounts;
+  Map<String, int> names;
+  Table<primary_key<&Holding::order, &Holding::name>> holdings;
+};
+
+/// Returns the keys of the probes that a hint starts.
+template <class Key, class Declared>
+std::vector<Key> hinted_keys(const Portfolio& actor, std::span<const std::byte> order) {
+  std::array<detail::Probe, detail::max_keys_per_hint> probes;
+  const detail::Probe* const end = detail::Hint<Declared>::start(actor, decode<Order>(order.data()), probes.data());
+  std::vector<Key> keys;
+  for (const detail::Probe* probe = probes.data(); probe != end; ++probe) keys.push_back(probe->key<Key>());
+  return keys;
+}
+
+TEST_CASE("a hint names a key for each of the first elements of a vector") {
+  StandaloneArena memory;
+  Portfolio actor;
+  actor.accounts[0] = 0;
+  actor.names[""] = 0;
+  actor.holdings.insert({});
+  MessageBuilder builder(4096);
+  const auto order = [&](const Fields<Order>& fields) {
+    return detail::with_arguments<Order>(fields, [&](const auto&... each) { return builder.encode<Order>(each...); });
+  };
+  using Numbers = std::vector<std::uint64_t>;
+  using OfLegs = Prefetch<&Portfolio::accounts, &Order::legs, &Leg::account>;
+  CHECK(hinted_keys<std::uint64_t, OfLegs>(actor, order({.legs = std::array{table<Leg>(4U, 0), table<Leg>(5U, 0)}})) ==
+        Numbers{4, 5});
+  CHECK(hinted_keys<std::uint64_t, OfLegs>(actor, order({.id = 1})).empty());
+  using OfLevels = Prefetch<&Portfolio::accounts, &Order::levels, &Level::size>;
+  CHECK(hinted_keys<std::uint64_t, OfLevels>(actor, order({.levels = std::array{Level(1, 6)}})) == Numbers{6});
+  using OfNumbers = Prefetch<&Portfolio::accounts, &Order::numbers>;
+  CHECK(hinted_keys<std::uint64_t, OfNumbers>(actor, order({.numbers = std::vector<std::uint32_t>(100, 7)})) ==
+        Numbers(16, 7));
+
+  const auto named = order({.id = 3, .names = std::array{"a", "too long"}});
+  CHECK(hinted_keys<std::string_view, Prefetch<&Portfolio::names, &Order::names>>(actor, named) ==
+        std::vector<std::string_view>{"a", "too long"});
+  using Key = decltype(Portfolio::holdings)::key_type;
+  CHECK((hinted_keys<Key, Prefetch<&Portfolio::holdings, &Order::id, &Order::names>>(actor, named) ==
+         std::vector<Key>{{3, "a"}, {3, "to"}}));
 }
 
 }  // namespace lockstep::prefetcher_test

@@ -537,6 +537,82 @@ TEST_CASE("invariants are checked after a whole transaction, and see the time an
   CHECK(failures_after(4).contains("the deadline has not passed"));
 }
 
+/// Reads the texts of other shelves. The text of key `b` is long, so its block is new if the transaction has added it.
+struct Shelf {
+  static constexpr auto name = "shelf";
+  using Accepts = lockstep::Accepts<Do>;
+  using Receives = lockstep::Receives<Pass, Alarm>;
+  enum Op : std::uint32_t { store, read, store_and_read, read_invoker, stop_and_read, throw_in_read, crash_in_read };
+
+  Map<std::uint64_t, String> texts;
+
+  /// Uses a temporary container, as a lookup by a struct with a String does.
+  [[nodiscard]] std::size_t length(std::uint64_t key) const { return texts.get(key, "").size(); }
+
+  void on(const Pass& m, Transaction& tx) {
+    texts[m.a()] = std::string(m.a(), 'x');
+    tx.answer<Done>(0U, tx.read(ref<Shelf>(tx.sender().key), &Shelf::length, m.a()).value(), 0U);
+  }
+  void on(const Alarm&, Context& cx) { cx.stop(); }
+  void on(const Do& m, Transaction& tx) {
+    const auto other = ref<Shelf>(m.a());
+    texts[0] = "written before a read";
+    if (m.op() == store || m.op() == read_invoker) texts[m.b()] = std::string(m.b(), 'x');
+    if (m.op() == read_invoker) return tx.reply<Done>(0U, tx.invoke<Pass, Done>(other, 0U, m.b(), 0U)->a(), 1U);
+    if (m.op() == store_and_read) tx.invoke<Pass>(other, 0U, m.b(), 0U);
+    if (m.op() == stop_and_read) tx.invoke<Alarm>(other, 0U);
+    if (m.op() == throw_in_read) static_cast<void>(tx.read(other, [](const Shelf& s) { return s.texts.at(9).size(); }));
+    if (m.op() == crash_in_read)
+      static_cast<void>(tx.read(other, [](const Shelf& shelf) {
+        assert(shelf.texts.empty());
+        return 0;
+      }));
+    const std::optional<std::size_t> found = tx.read(other, &Shelf::length, m.b());
+    if (m.op() == store_and_read) tx.invoke<Pass>(other, 0U, 20U, 0U);
+    texts[1] = "written after a read";
+    tx.reply<Done>(0U, found.value_or(0), found.has_value() ? 1U : 0U);
+  }
+};
+
+struct Shelves : TestKit<Shelf> {
+  void tell(std::uint64_t key, Shelf::Op op, std::uint64_t other, std::uint64_t text) {
+    send<Do>(ref<Shelf>(key), std::uint32_t{op}, other, text, "");
+  }
+  std::optional<std::uint64_t> ask(std::uint64_t key, Shelf::Op op, std::uint64_t other, std::uint64_t text) {
+    tell(key, op, other, text);
+    std::optional<std::uint64_t> length;
+    expect<Done>([&](const Done& m) { length = m.b() != 0 ? std::optional(m.a()) : std::nullopt; });
+    return length;
+  }
+};
+
+TEST_CASE("a transaction reads any actor, sees its own writes, and creates no actor by reading") {
+  Shelves kit;
+  CHECK(kit.ask(2, Shelf::store, 2, 100) == 100);
+  CHECK(kit.ask(1, Shelf::read, 2, 100) == 100);
+  CHECK(kit.ask(1, Shelf::read, 3, 100) == std::nullopt);
+  CHECK(kit.ask(1, Shelf::read, 3, 100) == std::nullopt);
+  CHECK(kit.ask(1, Shelf::store_and_read, 2, 50'000) == 50'000);
+  CHECK(kit.ask(1, Shelf::store_and_read, 3, 60'000) == 60'000);
+  CHECK(kit.ask(1, Shelf::read_invoker, 2, 70'000) == 70'000);
+  CHECK(kit.ask(1, Shelf::stop_and_read, 3, 60'000) == std::nullopt);
+  CHECK(kit.state(ref<Shelf>(1))["texts[1]"].text() == R"("written after a read")");
+}
+
+TEST_CASE("a trap inside read() undoes the transaction, and the next one can read") {
+  Shelves kit;
+  kit.ask(2, Shelf::store, 2, 100);
+  const Digest before = kit.hash();
+  for (const std::uint64_t reader : {1U, 2U}) {
+    kit.tell(reader, Shelf::throw_in_read, 2, 0);
+    kit.expect_trap(TrapKind::misuse);
+    kit.tell(reader, Shelf::crash_in_read, 2, 0);
+    kit.expect_trap(TrapKind::assertion);
+    CHECK(kit.hash() == before);
+  }
+  CHECK(kit.ask(1, Shelf::read, 2, 100) == 100);
+}
+
 TEST_CASE("a loop that ignores a refusal ends") {
   Purses kit;
   kit.tell(1, insist, 2);

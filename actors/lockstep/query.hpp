@@ -59,12 +59,20 @@ class Query {
 
 namespace detail {
 
-/// Gives a GlobalQuery or GlobalInvariants access to all actors.
-class ActorSource {
+/// Gives read access to one actor at a time.
+class ActorOpener {
  public:
   /// Returns an actor's struct, or null if there is no such actor. Containers use that actor's arena until close().
   [[nodiscard]] virtual const std::byte* open(const Address& actor) = 0;
   virtual void close() = 0;
+
+ protected:
+  ~ActorOpener() = default;
+};
+
+/// Gives a GlobalQuery or GlobalInvariants access to all actors.
+class ActorSource : public ActorOpener {
+ public:
   /// Returns the first actor of the same type at or after `from`, or null. A query can use it only for listable types.
   [[nodiscard]] virtual const Address* next(const Address& from, bool is_inclusive) const = 0;
 
@@ -87,11 +95,11 @@ concept Detached = is_one_of<T, std::string_view, const char*> ||
                    (std::copy_constructible<T> && !std::input_or_output_iterator<T> && !std::ranges::view<T> &&
                     std::same_as<T, std::unwrap_reference_t<T>>);
 
-/// Keeps one actor of an ActorSource open.
+/// Keeps one actor open.
 template <class Actor>
 class OpenActor {
  public:
-  OpenActor(ActorSource& source, const Address& actor) : source_(source), root_(source.open(actor)) {}
+  OpenActor(ActorOpener& source, const Address& actor) : source_(source), root_(source.open(actor)) {}
   ~OpenActor() {
     if (exists()) source_.close();
   }
@@ -102,12 +110,12 @@ class OpenActor {
   [[nodiscard]] const Actor& state() const { return *readable(std::launder(reinterpret_cast<const Actor*>(root_))); }
 
  private:
-  ActorSource& source_;
+  ActorOpener& source_;
   const std::byte* root_;
 };
 
 template <class Actor, class Reader, class... Arguments>
-[[nodiscard]] auto read_actor(ActorSource& source, const Address& address, Reader reader, Arguments... arguments) {
+[[nodiscard]] auto read_actor(ActorOpener& source, const Address& address, Reader reader, Arguments... arguments) {
   using Result = std::remove_cvref_t<std::invoke_result_t<Reader, const Actor&, Arguments...>>;
   static_assert(!std::is_class_v<Reader> || std::is_empty_v<Reader>,
                 "lockstep: the lambda of read() must not capture; pass plain values as further arguments of read()");

@@ -19,15 +19,14 @@
 #include <type_traits>
 
 #include "lockstep/context.hpp"
+#include "lockstep/query.hpp"
 
 namespace lockstep {
-
-class GlobalQuery;
 
 namespace detail {
 
 /// Runs the handlers that a transaction invokes. Holds their requests and answers until the transaction ends.
-class Invoker {
+class Invoker : public ActorOpener {
  public:
   /// Runs a handler. Returns its answer, which must have `answer_type` unless that is 0. Returns null after a trap.
   [[nodiscard]] virtual const std::byte* invoke(const Address& target, std::uint32_t message_type,
@@ -52,8 +51,8 @@ consteval bool check_invocable() {
   constexpr bool is_query =
       requires(const Actor& actor, const M& message, GlobalQuery& query) { actor.on(message, query); };
   static_assert(!is_query,
-                "lockstep: invoke() cannot run a query; add a message whose handler takes a lockstep::Context&, and "
-                "answer it");
+                "lockstep: invoke() cannot run a query; use read(), or add a message whose handler takes a "
+                "lockstep::Context&");
   return check_received<Actor, M>() && !is_query;
 }
 
@@ -107,6 +106,18 @@ class Transaction : public Context {
   template <Message M, class Answer = void, class To, class Key>
   Result<Answer> invoke(Ref<To, Key> to, const Fields<M>& named) {
     return detail::with_arguments<M>(named, [&](const auto&... fields) { return invoke<M, Answer>(to, fields...); });
+  }
+
+  /// Returns `reader(actor's struct, arguments...)`, or nullopt if the actor does not exist or has stopped. It needs no
+  /// message, and sees what this transaction has written so far. The rules are those of GlobalQuery::read():
+  ///
+  ///     const std::optional<Price> price = tx.read(ref<Catalog>(0), &Catalog::price_of, m.item());
+  ///
+  /// A std::string_view in the result is valid until this transaction next invokes or changes that actor. A read does
+  /// not count towards handler_effects.
+  template <class Actor, class Key, class Reader, class... Arguments>
+  [[nodiscard]] auto read(Ref<Actor, Key> actor, Reader reader, Arguments... arguments) const {
+    return detail::read_actor<Actor>(invoker_, actor.address(), reader, arguments...);
   }
 
   /// The requests and answers of invoke(), and the messages of participants, have a handler_effect_bytes of their own.

@@ -237,7 +237,7 @@ void WriteChecker::on_write_event(const Arena& arena, WriteEvent event, std::uin
     if (large != large_actors_.end()) large->second.shadow.invalidate(offset, bytes);
     return;
   }
-  if (&arena != actor_->arena) return;
+  if (&arena != actor_->arena) return note_reader_write(arena, event, offset, bytes);
   if (event == WriteEvent::preserve) return tracked_->shadow.suspect(offset, bytes);
   if (tracked_->handler->is_query()) return;
   if (event == WriteEvent::release) return tracked_->shadow.release(arena, offset, bytes);
@@ -247,6 +247,14 @@ void WriteChecker::on_write_event(const Arena& arena, WriteEvent event, std::uin
     if (watched_ && watched_->offset - offset < bytes) owner_may_change_ = true;
   }
   if (owner_may_change_) look_up_owner();
+}
+
+/// Transaction::read() of an actor that has run in the transaction puts its temporary containers in that actor's arena.
+void WriteChecker::note_reader_write(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) {
+  const auto read = std::ranges::find(open_, &arena, [](const auto& each) { return each.first->arena; });
+  if (read == open_.end()) return;
+  if (event == WriteEvent::declare) read->second->shadow.declare(offset, bytes);
+  if (event == WriteEvent::release) read->second->shadow.release(arena, offset, bytes);
 }
 
 void WriteChecker::after(TrapKind, std::span<const std::byte>) {

@@ -133,6 +133,7 @@ class WriteChecker final : private InvocationObserver {
   [[nodiscard]] bool is_comparison_due();
   [[nodiscard]] Tracked& open(const Actor& actor);
   void begin_user_code();
+  void note_reader_write(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes);
   void compare_image();
   void compare_guards();
   void look_up_owner();

@@ -300,6 +300,7 @@ template <Path path>
 [[gnu::noinline]] std::span<const std::byte> ActorHost::finish_after_jump() {
   const TrapKind trap = detail::pending_trap();
   Shard& shard = shard_of(delivery().target);
+  close();
   if (depth_ != 0) note_failure(*frames_[depth_ - 1]);
   for (; depth_ != 0; --depth_)
     if (observer_ != nullptr) observer_->after(trap, {});
@@ -677,6 +678,32 @@ inline void ActorHost::end_transaction() {
   participants_.clear(/*has_output=*/has_participant_output_ || has_created_);
   scratch_used_bytes_ = 0;
   has_created_ = has_participant_output_ = false;
+}
+
+/// An actor that has run in the transaction is read through its own step, which alone knows its newest blocks.
+const std::byte* ActorHost::open(const Address& actor) {
+  if (reader_.is_open() || read_step_ != nullptr)
+    detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
+  const detail::SavedErrno saved;
+  Shard& shard = shard_of(actor);
+  const std::uint32_t index = shard.memory.find(actor);
+  if (index == ShardMemory::none) return nullptr;
+  const auto& header = frame_at<ActorHeader>(shard.memory.image(index).subspan(sizeof(ArenaHeader)));
+  if (header.stopped != 0) return nullptr;
+  read_step_ = &header == &first_.header() ? &first_ : participants_.find(shard, index);
+  if (read_step_ == nullptr) return reader_.open(shard.memory, index);
+  read_step_->arena.make_current();
+  return read_step_->actor.root();
+}
+
+void ActorHost::close() {
+  const detail::SavedErrno saved;
+  reader_.close();
+  if (read_step_ == nullptr) return;
+  // The reader may have used temporary containers or `mutable` members, after the actor's last handler.
+  if (read_step_->has_returned()) read_step_->arena.finish_handler();
+  read_step_ = nullptr;
+  (depth_ == 0 ? context_ : frames_[depth_ - 1]->context).arena_->make_current();
 }
 
 // Timers.

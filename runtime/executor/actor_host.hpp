@@ -30,6 +30,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 #include "runtime/executor/actor_metrics.hpp"
+#include "runtime/executor/actor_reader.hpp"
 #include "runtime/executor/actor_step.hpp"
 #include "runtime/executor/derived_state.hpp"
 #include "runtime/executor/handler_environment.hpp"
@@ -270,6 +271,8 @@ class ActorHost final : private detail::Invoker {
   void apply_participant_output(const Delivery& cause);
   void roll_back_participants(TrapKind trap);
   void end_transaction();
+  const std::byte* open(const Address& actor) override;
+  void close() override;
 
   const Application& application_;
   Genesis genesis_;
@@ -307,6 +310,8 @@ class ActorHost final : private detail::Invoker {
   std::span<Participant* const> committed_;
   std::unique_ptr<std::byte[]> scratch_memory_;
   std::uint64_t invoked_handlers_ = 0;
+  ActorReader reader_{genesis_.handler_write_bytes};  // For Transaction::read() of an actor without a step.
+  ActorStep* read_step_ = nullptr;                    // The step of the actor that is being read, if it has one.
 };
 
 }  // namespace lockstep

@@ -227,7 +227,8 @@ void Simulation::check_invariants() {
   if (!invariants_ || has_violated_) return;
   invariants_->note_time(now_ns_);
   if (!violation_) violation_ = invariants_->check();
-  const bool is_idle = node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).derived().stuck_calls().size() == 0;
+  const bool is_idle =
+      node_->next_due_ns() != NextDue::messages_deferred && node_->host(0).derived().stuck_calls().size() == 0;
   if (!violation_ && is_idle) violation_ = invariants_->check_idle();
   if (!violation_) return;
   has_violated_ = true;

@@ -90,7 +90,8 @@ struct Hint<Prefetch<selectors...>> {
   static constexpr std::tuple all{selectors...};
   static constexpr std::size_t fields = (std::size_t{std::is_member_object_pointer_v<decltype(selectors)>} + ... + 0);
   template <std::size_t index>
-  using GetterAt = Getter<std::tuple_element_t<std::min(index, sizeof...(selectors) - 1), std::remove_const_t<decltype(all)>>>;
+  using GetterAt =
+      Getter<std::tuple_element_t<std::min(index, sizeof...(selectors) - 1), std::remove_const_t<decltype(all)>>>;
   using Message = typename GetterAt<fields>::Owner;
   static_assert(fields != 0 && !std::is_void_v<Message>,
                 "lockstep: Prefetch needs a field and a getter, as in Prefetch<&Branch::accounts, &Deposit::account>");

@@ -23,9 +23,10 @@ std::string hook_advice(std::uint32_t from) {
 std::optional<ConversionStep> container_step(std::string_view kind) {
   using enum Conversion::Step;
   static constexpr std::pair<std::string_view, ConversionStep> steps[] = {
-      {"string/1", string}, {"array", array},          {"optional/1", optional}, {"vector/1", vector},
-      {"ring/2", ring},     {"pool/1", pool},          {"map/3", map},           {"hash_map/3", map},
-      {"stream/1", stream}, {"held_stream/1", stream}, {"table/1", table}, {"table/2", table}, {"fixed_string/1", string}};
+      {"string/1", string},      {"array", array},          {"optional/1", optional}, {"vector/1", vector},
+      {"ring/2", ring},          {"pool/1", pool},          {"map/3", map},           {"hash_map/3", map},
+      {"stream/1", stream},      {"held_stream/1", stream}, {"table/1", table},       {"table/2", table},
+      {"fixed_string/1", string}};
   for (const auto& [name, step] : steps) {
     if (name == kind) return step;
   }

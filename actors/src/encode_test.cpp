@@ -200,9 +200,9 @@ TEST_CASE("nested tables have the bytes of the generated code, with any alignmen
     fbb.Finish(CreateOrder(fbb, 7, -5, memo, leg_vector, 0, 0, Side::Sell, has(2) ? &level : nullptr, first, names,
                            true, 0.5, 9));
 
-    const auto encoded = builder.encode<Order>(7U, -5, maybe(0, text), maybe(1, legs), absent, absent, Side::Sell,
-                                               maybe(2, level), maybe(3, table<Leg>(3U, -3)), maybe(4, texts), true,
-                                               0.5, std::uint8_t{9});
+    const auto encoded =
+        builder.encode<Order>(7U, -5, maybe(0, text), maybe(1, legs), absent, absent, Side::Sell, maybe(2, level),
+                              maybe(3, table<Leg>(3U, -3)), maybe(4, texts), true, 0.5, std::uint8_t{9});
     REQUIRE(std::ranges::equal(encoded, std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()))));
   }
 }

@@ -56,7 +56,8 @@ StateReader::Kind StateReader::kind_of(const StateType& type) {
       {"map/3", Kind::map},           {"hash_map/3", Kind::hash_map},
       {"stream/1", Kind::stream},     {"held_stream/1", Kind::stream},
       {"event/1", Kind::event},       {"table/1", Kind::map},
-      {"actor_key", Kind::number},    {"fixed_string/1", Kind::string}, {"table/2", Kind::map}};
+      {"actor_key", Kind::number},    {"fixed_string/1", Kind::string},
+      {"table/2", Kind::map}};
   for (const auto& [name, kind] : kinds) {
     if (name == type.kind) return kind;
   }

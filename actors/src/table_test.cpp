@@ -145,7 +145,9 @@ using Lines = Table<primary_key<&Line::order, &Line::site, &Line::number>, Index
 TEST_CASE("a Table with a primary key of several members matches a model under random changes and rollbacks") {
   using Key = std::tuple<std::int64_t, std::string, std::uint8_t>;
   using Row = std::pair<const Key, std::uint16_t>;
-  const auto row_of = [](const Line& line) { return Row{Key{line.order, line.site.view(), line.number}, line.quantity}; };
+  const auto row_of = [](const Line& line) {
+    return Row{Key{line.order, line.site.view(), line.number}, line.quantity};
+  };
   TwinState<Lines> twins;
   std::map<Key, std::uint16_t> model;
   for (std::uint64_t seed = 0; seed != 60; ++seed) {

@@ -169,7 +169,8 @@ class StateExporter {
     Scope scope{add_table(tables_[parent.table].name + "_" + name, parent.keys), parent.keys};
     Mapping mapping{.to = Mapping::To::table, .table = scope.table, .parent_keys = parent.keys.size()};
     if (kind == ValueKind::map || kind == ValueKind::hash_map) {
-      mapping.parts.push_back(plan(descriptor_->type(type.parts[0]), scope, type.has_keys_in_rows() ? "" : "key", true));
+      mapping.parts.push_back(
+          plan(descriptor_->type(type.parts[0]), scope, type.has_keys_in_rows() ? "" : "key", true));
     } else {
       add_column(scope.table,
                  kind == ValueKind::pool     ? "slot"

@@ -28,14 +28,15 @@ const StreamReader::Page& StreamReader::read(const Address& address, const Strea
     (*reinterpret_cast<StreamReader* const*>(payload))->read_actor(root, query);
   };
   StreamReader* const self = this;
-  page_.trap = host_.queries().inspect(*actor, {.message_type = stream_->id, .message_name = "may_read()", .reply = run},
-                             {.target = address,
-                              .message_type = stream_->id,
-                              .payload = std::as_bytes(std::span(&self, 1)),
-                              .cause_seq = executed.seq,
-                              .stamp_ns = executed.time_ns,
-                              .requester = Requester::of_connection(route),
-                              .principal = request.principal});
+  page_.trap =
+      host_.queries().inspect(*actor, {.message_type = stream_->id, .message_name = "may_read()", .reply = run},
+                              {.target = address,
+                               .message_type = stream_->id,
+                               .payload = std::as_bytes(std::span(&self, 1)),
+                               .cause_seq = executed.seq,
+                               .stamp_ns = executed.time_ns,
+                               .requester = Requester::of_connection(route),
+                               .principal = request.principal});
   if (page_.trap != TrapKind::none) page_.header.error = wire::WireError::trapped;
   page_.needs_sync = stream_->is_held && !page_.events.empty();
   return page_;

@@ -2,7 +2,8 @@
 #pragma once
 
 /// Key traits for Map and HashMap. A key is an integer, an enum, a Fixed, a String or FixedString (looked up by
-/// std::string_view), or an aggregate of these with operator<=>. Unlike std::hash, the hashes are the same in every process and build.
+/// std::string_view), or an aggregate of these with operator<=>. Unlike std::hash, the hashes are the same in every
+/// process and build.
 ///
 /// A client can choose keys whose hash() collides. Use it only where that has a bounded cost, as in one leaf of a Map.
 /// A hash table must use keyed_hash().

@@ -512,6 +512,18 @@ TEST_CASE_FIXTURE(LateSyncs, "a cluster elects a leader after a power cut, while
   cut_power(4);
 }
 
+TEST_CASE_FIXTURE(LateSyncs, "a leader sends a membership change only after it has synced it") {
+  const std::uint32_t leader = *members.leader();
+  const consensus::Index before = members.status(leader)->last_index;
+  members.stall_disk(leader, true);
+  post({.kind = Kind::promote, .node = 4});
+  until([&] { return members.status(leader)->last_index > before; });
+  idle(20);
+  for (std::uint32_t i = 0; i != 4; ++i) CHECK((i == leader || members.status(i)->last_index == before));
+  members.stall_disk(leader, false);
+  until([&] { return members.oracle().committed_index() > before; });
+}
+
 TEST_CASE_FIXTURE(LateSyncs,
                   "a learner that has outlived the voters' last writes names the loss, and tells all of them") {
   members.may_end(3);

@@ -207,8 +207,9 @@ void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
   last_reply_ns_ = silent_since_ns_ = now_ns;
   replies_.fetch_add(1, std::memory_order_relaxed);
   if (reply.planned_ns >= 0) result_.latency_ns.add(static_cast<std::uint64_t>(now_ns - reply.planned_ns));
-  if (reply.status == LoadReply::Status::ok) {
+  if (reply.status == LoadReply::Status::ok || reply.status == LoadReply::Status::refused) {
     ++result_.replied;
+    if (reply.status == LoadReply::Status::refused) ++result_.refused;
     return;
   }
   ++(reply.status == LoadReply::Status::trapped ? result_.trapped : result_.rejected);
@@ -263,6 +264,7 @@ class LoadConnection {
   struct Reply {
     std::int64_t planned_ns = 0;
     bool is_reply = false;
+    bool is_refusal = false;
     wire::ErrorBody error;  ///< The node's error response. Valid only if is_reply is false.
     std::string_view text;  ///< Error message.
   };
@@ -413,6 +415,7 @@ std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
     --in_flight_;
     return Reply{.planned_ns = std::exchange(planned_ns_[slot(response->request)], unused),
                  .is_reply = response->kind == client::Response::Kind::reply,
+                 .is_refusal = response->is_refusal,
                  .error = response->error,
                  .text = response->text};
   }
@@ -451,7 +454,8 @@ class NativeAdapter final : public LoadAdapter {
   std::optional<LoadReply> next_reply() override {
     const auto reply = connection_.next_reply();
     if (!reply) return std::nullopt;
-    if (reply->is_reply) return LoadReply{reply->planned_ns};
+    if (reply->is_reply)
+      return LoadReply{reply->planned_ns, reply->is_refusal ? LoadReply::Status::refused : LoadReply::Status::ok};
     const bool trapped = wire::reports_trap(reply->error.code);
     return LoadReply{reply->planned_ns, trapped ? LoadReply::Status::trapped : LoadReply::Status::rejected,
                      reply->text};
@@ -504,6 +508,7 @@ LoadResult merged(const Workers& workers, std::uint64_t requests) {
     const LoadResult& part = worker->result();
     all.sent += part.sent;
     all.replied += part.replied;
+    all.refused += part.refused;
     all.rejected += part.rejected;
     all.trapped += part.trapped;
     all.lost += part.lost;
@@ -580,6 +585,7 @@ std::string load_text(const LoadOptions& options, const LoadResult& result) {
   for (const Percentile& p : percentiles)
     text += fmt::format(" {} {:.1f} ", p.name, microseconds(result.latency_ns.percentile(p.percent)));
   text += fmt::format(" max {:.1f}\n", microseconds(result.latency_ns.max()));
+  if (result.refused != 0) text += fmt::format("{} of the replies were refusals\n", result.refused);
   if (result.rejected + result.trapped != 0)
     text +=
         fmt::format("{} rejected, {} trapped; first error: {}\n", result.rejected, result.trapped, result.first_error);
@@ -604,6 +610,7 @@ std::string load_json(const LoadOptions& options, const LoadResult& result) {
                               {"threads", options.threads},
                               {"sent", result.sent},
                               {"replied", result.replied},
+                              {"refused", result.refused},
                               {"unsent", result.unsent},
                               {"rejected", result.rejected},
                               {"trapped", result.trapped},

@@ -28,7 +28,7 @@
 namespace lockstep {
 
 struct LoadReply {
-  enum class Status : std::uint8_t { ok, rejected, trapped };
+  enum class Status : std::uint8_t { ok, refused, rejected, trapped };
 
   std::int64_t planned_ns = 0;  ///< The request's scheduled send time, as passed to send().
   Status status = Status::ok;
@@ -95,7 +95,8 @@ struct LoadOptions {
 
 struct LoadResult {
   std::uint64_t sent = 0;
-  std::uint64_t replied = 0;  ///< Successful replies.
+  std::uint64_t replied = 0;  ///< Replies of the application, including its refusals.
+  std::uint64_t refused = 0;
   std::uint64_t rejected = 0;
   std::uint64_t trapped = 0;
   std::uint64_t lost = 0;       ///< Requests that got no reply before a disconnect or timeout.

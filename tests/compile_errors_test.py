@@ -62,6 +62,19 @@ CASES = {
         """struct Seat { int number; int price; };
                          auto cheapest(const Table<&Seat::number, Index<"price", &Seat::price>>& seats) { return seats.by<«"prize"|"price"»>(); }""",
     ),
+    "primary_key_not_first": (
+        "must be the first members of the row",
+        """struct Seat { int «price; int row; int number|row; int number; int price»; };
+                         Table<primary_key<&Seat::row, &Seat::number>> seats();
+                         bool is_taken() { return seats().contains({1, 2}); }""",
+    ),
+    "primary_key_with_string": (
+        "each member of a primary_key<> must be",
+        """struct Seat { «String|FixedString<2>» row; int number; };
+                         Table<primary_key<&Seat::row, &Seat::number>> seats();
+                         bool is_empty() { return seats().empty(); }""",
+    ),
+    "long_fixed_string": ("use lockstep::String for a longer text", state("FixedString<«256|255»> note;")),
     "float": (FLOAT, state("«double rate = 0;|»")),
     "float_in_container": (FLOAT, state("Map<std::uint64_t, Vector<«double|std::int64_t»>> rates;")),
     "long_double": ("long double, .* use lockstep::Fixed", state("«std::uint64_t zero = 0; long double rate = 0;|»")),

@@ -115,6 +115,32 @@ std::string defect_of(const Image& image) {
   return detail::find_arena_defect(image, state);
 }
 
+TEST_CASE("a Table with a compound key has no defect, and a damaged FixedString in it is one") {
+  struct Line {
+    std::uint64_t order;
+    std::uint8_t number;
+    FixedString<6> code;
+    String note;
+  };
+  struct Lines {
+    Table<primary_key<&Line::order, &Line::number>, Index<"code", &Line::code>> all;
+  };
+  StandaloneArena arena;
+  std::byte* const block = arena.arena().at(arena.arena().allocate(sizeof(ActorHeader) + sizeof(Lines)));
+  Lines& lines = *::new (block + sizeof(ActorHeader)) Lines{};
+  for (std::uint64_t order = 0; order != 200; ++order) lines.all.insert({order, 1, "code", "a note with a block"});
+  const std::uint64_t code_at = arena.arena().offset_of(&lines.all.at({7, 1}).code);
+  arena.commit();
+  const auto defect_with = [&](std::uint64_t offset, std::uint8_t value) {
+    Image image = arena.copy_image();
+    image[offset] = std::byte{value};
+    return detail::find_arena_defect(image, describe_state<Lines>());
+  };
+  CHECK(defect_with(code_at + 1, 'm') == "");
+  CHECK(defect_with(code_at, 7).starts_with("the size of a FixedString exceeds"));
+  CHECK(defect_with(code_at + 5, 'x').starts_with("unused memory is not zero"));
+}
+
 TEST_CASE("the containers leave no defect as they grow and shrink") {
   Image image;
   for (std::uint64_t round = 0; round < 40; ++round) {

@@ -20,5 +20,6 @@ if get_option('bench')
   subdir('journal_modes')
   subdir('replay')
   subdir('ring')
+  subdir('tpcc')
   subdir('workloads')
 endif

@@ -18,7 +18,7 @@ import subprocess
 import sys
 import tempfile
 
-# Name: (journal, command of fixed_journal, description), or (None, arguments of served_cluster, description).
+# Name: (journal, command of fixed_journal, description), or (None, command line, description).
 WORKLOADS = {
     "bank": ("bank", "replay", "the requests of `bank bench`, from 16 sessions with 64 in flight"),
     "bank-evidence": ("bank", "replay-with-evidence", "the same, with a cluster member's divergence evidence"),
@@ -35,19 +35,20 @@ WORKLOADS = {
         "a transfer by a call to another group: both executors, with the relay's queries",
     ),
     "top-ten": ("top-ten", "replay", "a query that reads the first ten of a million actors in an index"),
-    "leader": (None, "leader 1024", "a leader that serves the bank's requests, with 1,024 in flight"),
-    "follower": (None, "follower 1024", "its follower"),
-    "leader-lone": (None, "leader 1", "a leader with one request in flight"),
+    "leader": (None, "served_cluster leader 1024", "a leader that serves the bank's requests, with 1,024 in flight"),
+    "follower": (None, "served_cluster follower 1024", "its follower"),
+    "leader-lone": (None, "served_cluster leader 1", "a leader with one request in flight"),
     "sequencer": (
         None,
-        "sequencer 1024",
+        "served_cluster sequencer 1024",
         "the first thread of a leader with dedicated threads, for requests from a second perimeter",
     ),
     "shared-memory": (
         None,
-        "shared-memory 1",
+        "served_cluster shared-memory 1",
         "a lone deposit with durability none, from the poll that finds it to its reply",
     ),
+    "tpcc": (None, "served_tpcc", "the standard mix of TPC-C with two warehouses on one node, with 512 in flight"),
 }
 
 # An instruction belongs to the first component that matches the name of its source file, or else the name of its
@@ -66,8 +67,8 @@ COMPONENTS = {
     "timers and calls": r"timers\.|calls\.|LinkState|Timer|_timer|Call|_call$|Context::cancel",
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
-    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|wallets)::|detail::handle",
-    "dispatch": r"Executor|ActorHost|ActorMetrics|Mailbox|Backlog|InvocationMonitor",
+    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|tpcc|wallets)::|detail::handle",
+    "dispatch": r"Executor|ActorHost|ActorMetrics|ActorStep|DerivedState|QueryRunner|Mailbox|Backlog|InvocationMonitor",
 }
 OTHER = "other"
 REPORTED = [*list(COMPONENTS)[1:], OTHER]
@@ -80,6 +81,7 @@ LIMITS = [
     ("refused-transaction", 1.3, "transaction"),
     ("refused-call", 1.3, "call"),
     ("top-ten", 50_000, None),
+    ("tpcc", 32_000, None),
 ]
 SKIPPED = 77  # The exit status of a check that had nothing to compare with.
 
@@ -176,7 +178,8 @@ def count(options, name):
             run(options.program, "write", journal, f"{work}/data")
             counted = options.program, command, journal, f"{work}/data"
         else:
-            counted = "--collect-atstart=no", options.program.with_name("served_cluster"), *command.split()
+            program, *arguments = command.split()
+            counted = "--collect-atstart=no", options.program.with_name(program), *arguments
         requests = run(
             shutil.which("valgrind"),
             "--quiet",
@@ -250,7 +253,7 @@ def parse_options():
         type=pathlib.Path,
         default="build/main/bench/instructions/fixed_journal",
         metavar="FILE",
-        help="the build of fixed_journal to measure, with served_cluster beside it (default: %(default)s)",
+        help="the build of fixed_journal to measure, with the other programs beside it (default: %(default)s)",
     )
     parser.add_argument(
         "--out",

@@ -6,3 +6,5 @@ executable('fixed_journal', 'fixed_journal.cpp', 'bank_workload.cpp', 'exchange_
   dependencies: [bank_dep, kv_dep, regions_dep, test_kit_dep, actor_code_dep], override_options: 'unity=off', build_by_default: false)
 executable('served_cluster', 'served_cluster.cpp', 'bank_workload.cpp', dependencies: [bank_dep, clients_dep, sim_dep, actor_code_dep],
   override_options: 'unity=off', build_by_default: false)
+executable('served_tpcc', 'served_tpcc.cpp', dependencies: [tpcc_dep, clients_dep, sim_dep, actor_code_dep],
+  override_options: 'unity=off', build_by_default: false)

@@ -12,9 +12,9 @@
 
 #include "base/ipc_channel.hpp"
 #include "base/text.hpp"
+#include "bench/instructions/simulated_client.hpp"
 #include "bench/instructions/workload.hpp"
 #include "bench/support/fatal.hpp"
-#include "clients/cpp/session.hpp"
 #include "runtime/core/runner.hpp"
 #include "tests/simulator/simulated_node.hpp"
 
@@ -22,65 +22,27 @@ namespace lockstep::bench {
 namespace {
 
 /// A client that sends the bank's requests in a closed loop.
-class Load {
+class Load : public SimulatedClient {
  public:
-  explicit Load(std::string_view workload) : workload_name_(workload) {
-    session_.prepare_request({});
-    session_.on_connected();
-  }
+  explicit Load(std::string_view workload) : workload_name_(workload) {}
 
   [[nodiscard]] const Application& application() const { return workload_.application; }
-  [[nodiscard]] std::uint64_t replied() const { return replied_; }
-  [[nodiscard]] std::uint64_t sent() const { return sent_; }
 
   /// Returns the bytes of the requests that may follow now, up to number `end`.
-  [[nodiscard]] std::string send(std::uint64_t end, std::uint64_t in_flight) {
-    for (; sent_ != end && sent_ - replied_ != in_flight && session_.can_request(); ++sent_) {
+  [[nodiscard]] std::string send_until(std::uint64_t end, std::uint64_t in_flight) {
+    while (sent() != end && sent() - replied() != in_flight && can_send()) {
       LoadCommand command(builder_, workload_name_);
-      workload_.request(sent_, command);
-      session_.send({.kind = wire::FrameKind::request,
-                     .message_type = command.message_type(),
-                     .actor_type = command.to().type,
-                     .key = command.to().key},
-                    command.payload());
+      workload_.request(sent(), command);
+      send(command);
     }
-    std::string output(session_.output());
-    session_.on_written(output.size(), {});
-    return output;
-  }
-
-  void receive(std::span<const std::byte> bytes) {
-    while (!bytes.empty()) {
-      const std::span<std::byte> space = session_.input_space();
-      const std::size_t taken = std::min(space.size(), bytes.size());
-      std::ranges::copy(bytes.first(taken), space.begin());
-      bytes = bytes.subspan(taken);
-      session_.on_read(taken, {});
-      for (; const auto response = session_.next_response(); ++replied_)
-        if (response->kind != client::Response::Kind::reply) fatal(response->to_error().message);
-    }
-    if (!session_.is_connected()) fatal(session_.error().message);
+    return take_output();
   }
 
  private:
   const CountedWorkload workload_ = bank_workload();
   std::string_view workload_name_;
-  client::Session session_;
   MessageBuilder builder_{4096};
-  std::uint64_t sent_ = 0;
-  std::uint64_t replied_ = 0;
 };
-
-/// Calls `poll`, and counts its instructions if `is_counted`.
-int counted(bool is_counted, const auto& poll) {
-  if (!is_counted) return poll();
-  CALLGRIND_TOGGLE_COLLECT;
-  const int done = poll();
-  CALLGRIND_TOGGLE_COLLECT;
-  return done;
-}
-
-constexpr std::int64_t start_ns = 1'800'000'000'000'000'000;
 
 /// Three members with default settings. For Role::sequencer, they have two perimeters and two executors on threads of
 /// their own, and the client uses the second perimeter.
@@ -118,7 +80,7 @@ class Cluster {
     for (const std::uint64_t end = load_.sent() + requests; load_.replied() != end; step()) {
       const std::string input = network().client_reads(connection_);
       load_.receive(std::as_bytes(std::span(input)));
-      network().client_sends(connection_, load_.send(end, in_flight));
+      network().client_sends(connection_, load_.send_until(end, in_flight));
     }
   }
 
@@ -173,7 +135,7 @@ class SharedMemoryNode {
   void serve(std::uint64_t requests, std::uint64_t in_flight) {
     Runner& runner = *node_.node().runners()[0];
     for (const std::uint64_t end = load_.sent() + requests; load_.replied() != end; clock_.advance(2'000)) {
-      const std::string output = load_.send(end, in_flight);
+      const std::string output = load_.send_until(end, in_flight);
       if (channel_->write(std::as_bytes(std::span(output))) != output.size()) fatal("the ring is full");
       static_cast<void>(channel_->request_wakeup(IpcHeader::wake_on_input));
       set_collecting(is_counted_);

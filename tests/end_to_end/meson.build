@@ -91,6 +91,7 @@ end_to_end += {
   'far_follower': [kv, lockstep],
   'force_reconfigure': [bank, lockstep, bank_client],
   'log_only_member': [poison, lockstep],
+  'tpcc': [tpcc, lockstep],
   'transactions': [market, bank, wallets, lockstep],
   'tutorial': [sdk],
   'two_builds': [bank, lockstep, bank_client],

@@ -9,8 +9,8 @@ build = Path(os.environ.get("TEST_BUILD", root / "build/main")).resolve()
 compiler = os.environ.get("CXX", "g++")
 
 lockstep = f"{build}/tools/lockstep"
-bank, kv, matching_engine, outbox = (
-    f"{build}/examples/{name}/{name}" for name in ("bank", "kv", "matching_engine", "outbox")
+bank, kv, matching_engine, outbox, tpcc = (
+    f"{build}/examples/{name}/{name}" for name in ("bank", "kv", "matching_engine", "outbox", "tpcc")
 )
 wallets, regions = f"{build}/examples/bank/wallets", f"{build}/examples/bank/regions"
 accounts = f"{build}/examples/kafka/accounts"

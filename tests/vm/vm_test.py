@@ -24,6 +24,12 @@ kernel_options = (
 pytestmark = pytest.mark.skipif(not (images / "identity").exists(), reason="./dev test --vm creates the images")
 
 
+def has_hardware_virtualization():
+    """/dev/kvm also exists on hosts without Intel VT-x or AMD-V, where it boots an ordinary kernel very slowly or never."""
+    flags = Path("/proc/cpuinfo").read_text().split()
+    return os.access("/dev/kvm", os.W_OK) and ("vmx" in flags or "svm" in flags)
+
+
 def run_guest(name, kernel, cpus, programs, script):
     """Runs a shell script in a copy of the tests and `programs`. It must succeed, and must skip nothing."""
     for folder in "tests", "deploy", "docs", "runtime", "build/package":
@@ -39,7 +45,7 @@ def run_guest(name, kernel, cpus, programs, script):
     run("debugfs", "-w", "-R", "write files/tests/vm/guest.service /etc/systemd/system/guest.service", "disk.img")
     log = images / f"{name}.log"
     os.symlink(images, "images")
-    processor = "-accel kvm -cpu host" if os.access("/dev/kvm", os.W_OK) else "-accel tcg -cpu Westmere"
+    processor = "-accel kvm -cpu host" if has_hardware_virtualization() else "-accel tcg -cpu Westmere"
     command = f"""qemu-system-x86_64 {processor} -smp {cpus} -m 4G -nodefaults -nic none -display none -no-reboot
         -kernel images/vmlinuz-{kernel} -device nvme,serial=disk,drive=disk
         -drive file=disk.img,format=raw,if=none,id=disk,snapshot=on

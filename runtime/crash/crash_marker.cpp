@@ -19,7 +19,24 @@ namespace {
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
 constexpr std::uint64_t crash_markers_version = 5;
 
+/// Copies an object that another thread may be writing, as the reader of a seqlock does.
+__attribute__((noinline, no_sanitize("thread"))) InvocationInfo copy_unsynchronized(const InvocationInfo& invocation) {
+  InvocationInfo copy;
+  const auto* const from = reinterpret_cast<const volatile unsigned char*>(&invocation);
+  auto* const to = reinterpret_cast<unsigned char*>(&copy);
+  for (std::size_t i = 0; i < sizeof copy; ++i) to[i] = from[i];
+  return copy;
+}
+
 }  // namespace
+
+std::optional<RunningInvocation> CrashMarker::running() const {
+  const std::uint64_t before = steps.load(std::memory_order_acquire);  // Both loads pair with step().
+  if (before % 2 == 0) return std::nullopt;
+  const InvocationInfo copy = copy_unsynchronized(invocation);
+  if (steps.load(std::memory_order_relaxed) != before) return std::nullopt;
+  return RunningInvocation{before, copy};
+}
 
 struct CrashMarkers::File {
   std::uint64_t magic = crash_markers_magic;

@@ -3,12 +3,13 @@
 
 /// A crash marker records which handler an executor is running, so that a crash can be attributed to it. A node keeps
 /// its markers in a file that survives a process crash (CrashMarkers). Only the executor's thread and its
-/// signal handlers use the fields that are not atomic.
+/// signal handlers use the fields that are not atomic, except through CrashMarker::running().
 
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -39,6 +40,11 @@ struct InvocationInfo {
   std::uint32_t is_starting = 0;  ///< 1 while the constructor or start() of a new actor runs.
 };
 static_assert(sizeof(InvocationInfo) == 48 && offsetof(InvocationInfo, actor_type) == 32);
+
+struct RunningInvocation {
+  std::uint64_t step = 0;  ///< CrashMarker::steps, which identifies the invocation on its executor.
+  InvocationInfo invocation;
+};
 
 /// The time limit that the watchdog thread enforces on the running code. `reduced_query` is a shorter limit for a query
 /// handler that has failed recently (see query_quarantine.hpp).
@@ -72,6 +78,9 @@ struct alignas(128) CrashMarker {
   std::uint64_t zero[4] = {};
 
   void step() { steps.store(steps.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed); }
+  /// Returns the invocation that is running, if any. Thread-safe. The executor does not order its stores, so the result
+  /// may mix two invocations if one is just starting. Use it only in diagnostics.
+  [[nodiscard]] std::optional<RunningInvocation> running() const;
 };
 static_assert(sizeof(CrashMarker) == 128 && std::atomic<std::uint64_t>::is_always_lock_free);
 static_assert(offsetof(CrashMarker, steps) == 48 && offsetof(CrashMarker, next_batch) == 64);

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/host_limits.hpp"
+#include "base/log.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/crash/query_quarantine.hpp"
 #include "runtime/memory/temporary_data_limit.hpp"
@@ -40,8 +41,10 @@ void limit_data(std::uint64_t resident_bytes) {
 
 }  // namespace
 
-Watchdog::Watchdog(std::span<CrashMarker> executors, std::uint32_t handler_timeout_ms, std::uint32_t query_timeout_ms)
+Watchdog::Watchdog(std::span<CrashMarker> executors, SlowHandlers& slow_handlers, std::uint32_t handler_timeout_ms,
+                   std::uint32_t query_timeout_ms)
     : executors_(executors),
+      slow_handlers_(slow_handlers),
       handler_timeout_(std::chrono::milliseconds(handler_timeout_ms)),
       query_timeout_(std::chrono::milliseconds(std::min(query_timeout_ms, handler_timeout_ms))),
       thread_([this] { watch(); }) {}
@@ -61,8 +64,23 @@ Watchdog::Interval Watchdog::duration_of(TimeLimit limit) const {
   return limit == TimeLimit::query ? query_timeout_ : std::min(query_timeout_, reduced);
 }
 
-void Watchdog::watch() {
+Watchdog::Interval Watchdog::sample_interval(TimeLimit shortest) const {
   constexpr int checks_per_limit = 4;
+  constexpr Interval longest(SlowHandlers::sample_interval_ns / 1000);
+  return handler_timeout_.count() == 0 ? longest : std::min(longest, duration_of(shortest) / checks_per_limit);
+}
+
+/// `cpu` is the CPU time that the executor has used since the watchdog first saw `steps`.
+void Watchdog::report_if_slow(std::size_t executor, std::uint64_t steps, Interval cpu) {
+  using std::chrono::nanoseconds;
+  const std::optional<RunningInvocation> running = executors_[executor].running();
+  if (!running || running->step != steps) return;
+  const nanoseconds now = time_on(CLOCK_MONOTONIC);
+  if (const auto warning = slow_handlers_.observe(executor, *running, nanoseconds(cpu).count(), now.count()))
+    log_line(LogLevel::warning, "executor", *warning);
+}
+
+void Watchdog::watch() {
   struct Seen {
     std::uint64_t steps = 0;
     Interval slept{0};      // Since `steps` was first seen.
@@ -75,8 +93,7 @@ void Watchdog::watch() {
   Interval probation{0};
   std::unique_lock guard(mutex_);
   for (;;) {
-    const Interval pause =
-        duration_of(probation.count() > 0 ? TimeLimit::reduced_query : TimeLimit::query) / checks_per_limit;
+    const Interval pause = sample_interval(probation.count() > 0 ? TimeLimit::reduced_query : TimeLimit::query);
     if (ended_.wait_for(guard, pause, [this] { return end_; })) return;
     probation -= pause;
     for (std::size_t i = 0; i < seen.size(); ++i) {
@@ -87,7 +104,10 @@ void Watchdog::watch() {
       seen[i] = steps == seen[i].steps ? Seen{steps, seen[i].slept + pause, seen[i].first_cpu} : Seen{steps, {}, cpu};
       const TimeLimit limit = marker.limit.load(std::memory_order_relaxed);
       const Interval used = limit == TimeLimit::handler ? cpu - seen[i].first_cpu : seen[i].slept;
-      if (used < duration_of(limit)) continue;
+      if (handler_timeout_.count() == 0 || used < duration_of(limit)) {
+        report_if_slow(i, steps, cpu - seen[i].first_cpu);
+        continue;
+      }
       marker.overdue_step.store(steps, std::memory_order_relaxed);
       tgkill(getpid(), marker.thread.load(std::memory_order_relaxed), timeout_signal);
       probation = 2 * QueryQuarantine::probation_factor * query_timeout_;

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Interrupts user code that exceeds its time limit. The crash handler then treats the hang like a crash. Has no
-/// effect without install_crash_handler().
+/// effect without install_crash_handler(). Also passes its samples to SlowHandlers, and logs the warnings.
 ///
 /// A dedicated thread samples each executor's CrashMarker, which must outlive the watchdog. A handler's limit applies
 /// to the CPU time of its thread, because a starved host is not the request's fault. A query's limit applies to the sum
@@ -19,14 +19,17 @@
 
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/crash/crash_marker.hpp"
+#include "runtime/crash/slow_handlers.hpp"
 
 namespace lockstep {
 
 class Watchdog {
  public:
   /// Starts the thread that watches `executors`. It detects a hung handler or query after at most 1.25 times the
-  /// timeout. The timeout of a query is the smaller of the two arguments.
-  Watchdog(std::span<CrashMarker> executors, std::uint32_t handler_timeout_ms, std::uint32_t query_timeout_ms);
+  /// timeout. The timeout of a query is the smaller of the two arguments. A `handler_timeout_ms` of 0 disables both
+  /// limits. `slow_handlers` must outlive the watchdog.
+  Watchdog(std::span<CrashMarker> executors, SlowHandlers& slow_handlers, std::uint32_t handler_timeout_ms,
+           std::uint32_t query_timeout_ms);
   ~Watchdog();
   Watchdog(const Watchdog&) = delete;
   Watchdog& operator=(const Watchdog&) = delete;
@@ -36,8 +39,11 @@ class Watchdog {
 
   void watch();
   [[nodiscard]] Interval duration_of(TimeLimit limit) const;
+  [[nodiscard]] Interval sample_interval(TimeLimit shortest) const;
+  void report_if_slow(std::size_t executor, std::uint64_t steps, Interval cpu);
 
   std::span<CrashMarker> executors_;
+  SlowHandlers& slow_handlers_;
   Interval handler_timeout_;
   Interval query_timeout_;
   std::mutex mutex_;

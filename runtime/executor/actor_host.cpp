@@ -95,14 +95,17 @@ template <Path path, ActorHost::Visit visit>
                                                            const Delivery& delivery,
                                                            const Application::Dispatch& dispatch) {
   constexpr bool is_from_actor = visit == Visit::delivered && path != Path::request;
-  if constexpr (visit == Visit::delivered || visit == Visit::first) step.begin(dispatch.first_block_bytes);
+  if constexpr (visit == Visit::delivered || visit == Visit::first)
+    step.begin<path == Path::general>(dispatch.first_block_bytes);
   if constexpr (visit == Visit::later) step.begin_handler();
   ActorHeader& header = step.header();
-  context.begin(delivery, *dispatch.type, header);
-  if constexpr (visit == Visit::delivered) context.owes_answer_ = is_from_actor && delivery.role == MessageRole::call;
   if constexpr (visit != Visit::self) {
     header.last_now_ns = std::max(header.last_now_ns, delivery.stamp_ns);
     step.arena.reserve_capacity(std::uint64_t{header.reserved_units} * 16);
+  }
+  context.begin(delivery, *dispatch.type, header);
+  if constexpr (visit == Visit::delivered) context.owes_answer_ = is_from_actor && delivery.role == MessageRole::call;
+  if constexpr (visit != Visit::self) {
     if (header.invocations++ == 0) [[unlikely]]
       start_actor(step.actor, context);
   }
@@ -140,13 +143,13 @@ template <Path path, ActorHost::Visit visit>
 
 /// Commits a step that has set `timers`. If there is an evidence recorder, `record()` must make it commit the arena.
 template <Path path>
-[[gnu::always_inline]] inline void ActorHost::commit(ActorStep& step, ActorTypeMetrics& metrics,
-                                                     std::span<const StagedTimer> timers, const auto& record) {
+[[gnu::always_inline]] inline void ActorHost::commit(ActorStep& step, const auto& timers, const auto& record) {
   const bool has_used_allocator = step.arena.has_used_allocator();
-  step.commit([&] { recorder_ == nullptr ? step.arena.commit() : record(); });
+  step.commit<path == Path::general>([&] { recorder_ == nullptr ? step.arena.commit() : record(); });
   if (path == Path::general && observer_ != nullptr) [[unlikely]]
     observer_->settled(step.actor, TrapKind::none, timers);
-  if (has_used_allocator) metrics.update(step.actor, step.arena.old_header(), step.arena.header());
+  if (has_used_allocator)
+    metrics_.of(*step.actor.type).update(step.actor, step.arena.old_header(), step.arena.header());
 }
 
 inline void ActorHost::undo(ActorStep& step, TrapKind trap) {
@@ -155,12 +158,12 @@ inline void ActorHost::undo(ActorStep& step, TrapKind trap) {
 }
 
 /// Applies what an actor has published, scheduled or stopped. All steps of the delivery must have been committed.
-inline void ActorHost::note_committed(const Actor& actor, bool has_events, std::span<const StagedTimer> timers) {
-  const ActorHeader& header = actor.header();
+inline void ActorHost::note_committed(const ActorStep& step, bool has_events, std::span<const StagedTimer> timers) {
+  const ActorHeader& header = step.header();
   if (has_events && publishers_.is_used())
     publishers_.note_change(address_hash(ShortAddress{header.type, 0, header.key}));
   if (header.stopped != 0) [[unlikely]] {
-    note_stop(actor);
+    note_stop(step.actor);
   } else if (!timers.empty()) {
     derived_.add_timers(header, timers);
   }
@@ -287,10 +290,8 @@ template <Path path>
     return trap;
   }
   if (is_observed) observer_->after(TrapKind::none, stage_.staged());
-  ActorTypeMetrics& metrics = metrics_.at(dispatch.type_index);
-  metrics.messages_total.add();
-  commit<path>(first_, metrics, stage_.timers(),
-               [this] { recorder_->commit(monitor_.current(), first_.arena, stage_); });
+  metrics_.count_invocation(dispatch, path != Path::request && delivery.is_outcome());
+  commit<path>(first_, stage_.timers(), [this] { recorder_->commit(monitor_.current(), first_.arena, stage_); });
   if (stage_.has_notes() || !stage_.timers().empty() || publishers_.is_used() ||
       (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
     finish_commit(delivery);
@@ -346,7 +347,7 @@ template <Path path>
   random_.end_transaction();
   if (stage_.has_invoked()) commit_participants(delivery);
   if (stage_.has_link_state()) derived_.update_link(first_.actor);
-  note_committed(first_.actor, stage_.has_events(), stage_.timers());
+  note_committed(first_, stage_.has_events(), stage_.timers());
 }
 
 /// Discards a failed handler's replies and messages, and stages a failure report instead. The report goes to the actor
@@ -372,11 +373,10 @@ template <Path path>
           trap, context_.log_);
     }
   }
+  if (failed_frame_ != nullptr && frame_trap_ == TrapKind::refused)
+    metrics_.count_invoked_refusal(failed_frame_->delivery);
   failed_frame_ = nullptr;
-  if (const ActorType* const type = application_.actor(delivery.target.type)) {
-    metrics_.of(*type).messages_total.add();
-    if (!is_refusal) metrics_.of(*type).traps_total.add();
-  }
+  metrics_.count_failure(delivery, is_refusal);
   if (is_refusal && !is_call) return stage_.keep_only_refusal();
   EffectHeader report{.kind = delivery.sender.type == 0 ? EffectKind::trap : EffectKind::incomplete, .trap = trap};
   if (delivery.is_outcome()) report.kind = EffectKind::stuck;
@@ -527,7 +527,7 @@ inline void ActorHost::add_participant(Frame& frame, Shard& shard, std::uint32_t
 template <ActorHost::Visit visit>
 const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& shard,
                                         const Application::Dispatch& dispatch) {
-  metrics_.at(dispatch.type_index).messages_total.add();
+  metrics_.count_invocation(dispatch);
   if (observer_ != nullptr || recorder_ != nullptr) [[unlikely]]
     announce(frame, shard, step.actor, *dispatch.handler, visit == Visit::first);
   frame.mark = stage_.mark();
@@ -633,14 +633,15 @@ inline const std::byte* ActorHost::take_output(const Frame& frame, bool is_self)
 }
 
 inline void ActorHost::commit_participants(const Delivery& cause) {
-  // The undo log of the first actor may be in the evidence recorder's memory.
-  LOCKSTEP_ASSERT(first_.is_closed(), "the first actor of a transaction must commit first");
   committed_ = participants_.all();
   for (Participant* const each : committed_) {
-    const ActorType& type = *each->actor.type;
     if (has_created_) each->shard->memory.reattach(each->arena);
-    if (!type.indexes.empty()) derived_.update_indexes(each->actor);
-    commit<Path::general>(*each, metrics_.of(type), each->timers, [&] { recorder_->commit(*each); });
+    if (!each->actor.type->indexes.empty()) derived_.update_indexes(each->actor);
+    commit<Path::general>(*each, each->timers, [&] {
+      // The undo log of the first actor may be in the recorder's memory.
+      LOCKSTEP_ASSERT(first_.is_closed(), "the first actor of a transaction must commit first");
+      recorder_->commit(*each);
+    });
   }
   if (has_participant_output_) apply_participant_output(cause);
   end_transaction();
@@ -653,7 +654,7 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
   for (const Participant* const each : participants_.all()) {
     if (!each->sends.empty())
       services_.router->route_for_participant(each->sends, each->actor.address(), *each->shard, cause);
-    note_committed(each->actor, each->has_events, each->timers);
+    note_committed(*each, each->has_events, each->timers);
   }
   if (stage_.has_participant_sends() && stage_.staged().empty() && cause.sender.type == 0)
     services_.router->delay_empty_reply();

@@ -231,9 +231,9 @@ class ActorHost final : private detail::Invoker {
                     const Application::Dispatch& dispatch);
   void start_actor(const Actor& actor, Transaction& context);
   template <Path path>
-  void commit(ActorStep& step, ActorTypeMetrics& metrics, std::span<const StagedTimer> timers, const auto& record);
+  void commit(ActorStep& step, const auto& timers, const auto& record);
   void undo(ActorStep& step, TrapKind trap);
-  void note_committed(const Actor& actor, bool has_events, std::span<const StagedTimer> timers);
+  void note_committed(const ActorStep& step, bool has_events, std::span<const StagedTimer> timers);
 
   // The life cycle of an actor.
   [[nodiscard]] TrapKind create(const Delivery& delivery, Shard& shard, const Application::Dispatch& dispatch);
@@ -293,7 +293,7 @@ class ActorHost final : private detail::Invoker {
   Services services_;
   TrapReporter traps_{application_};
   sigjmp_buf landing_;
-  ActorMetrics metrics_{application_.actors()};
+  ActorMetrics metrics_{application_};
   PublisherWatch publishers_;
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};

@@ -43,17 +43,64 @@ void ActorTypeMetrics::note_doubling(const ArenaHeader& arena) {
   if (bytes > doubling_bytes.value()) doubling_bytes.set(bytes);
 }
 
+ActorMetrics::ActorMetrics(const Application& application)
+    : application_(application), types_(application.actors()), by_type_(types_.size()) {
+  std::vector<const Application::Dispatch*> used;
+  for (const ActorType& type : types_) {
+    for (const Handler& handler : type.handlers) used.push_back(&application.dispatch(type.id, handler.message_type));
+    for (const CallType& call : type.calls) used.push_back(&application.dispatch(type.id, call.request_type));
+  }
+  if (used.empty()) return;
+  const auto [first, last] = std::ranges::minmax(used);
+  // Unused elements at both ends keep other threads' data out of the cache lines of the counters.
+  constexpr std::size_t margin = 2;
+  dispatch_storage_ = std::vector<DispatchMetrics>(static_cast<std::size_t>(last - first) + 1 + 2 * margin);
+  first_dispatch_ = first;
+  by_dispatch_ = &dispatch_storage_[margin];
+}
+
+void ActorMetrics::count_trap(const Application::Dispatch& dispatch, const Delivery& delivery) {
+  const ActorType* const type = application_.actor(delivery.target.type);
+  if (type == nullptr) return;
+  of(*type).traps_total.add();
+  if (dispatch.handles[delivery.is_outcome() ? 1 : 0] == nullptr) return of(*type).unhandled_total.add();
+  count_invocation(dispatch, delivery.is_outcome());
+}
+
 void ActorMetrics::start_serving() {
+  for (DispatchMetrics& each : dispatch_storage_) {
+    for (Counter& counter : each.invocations_total) counter.set(0);
+    each.refusals_total.set(0);
+  }
   for (ActorTypeMetrics& type : by_type_) {
-    type.messages_total.set(0);
+    type.unhandled_total.set(0);
     type.traps_total.set(0);
     type.warned_percent = 0;
   }
 }
 
-std::uint64_t ActorMetrics::messages() const {
+std::uint64_t ActorMetrics::invocations(const ActorType& type, std::uint32_t message_type, bool is_outcome) {
+  return of(application_.dispatch(type.id, message_type)).invocations_total[is_outcome ? 1 : 0].value();
+}
+
+std::uint64_t ActorMetrics::messages() {
   std::uint64_t total = 0;
-  for (const ActorTypeMetrics& type : by_type_) total += type.messages_total.value();
+  for (const ActorType& type : types_) total += messages(type);
+  return total;
+}
+
+std::uint64_t ActorMetrics::messages(const ActorType& type) {
+  std::uint64_t total = of(type).unhandled_total.value();
+  for (const Handler& handler : type.handlers)
+    if (!handler.is_query()) total += invocations(type, handler.message_type, /*is_outcome=*/false);
+  for (const CallType& call : type.calls) total += invocations(type, call.request_type, /*is_outcome=*/true);
+  return total;
+}
+
+std::uint64_t ActorMetrics::queries(const ActorType& type) {
+  std::uint64_t total = 0;
+  for (const Handler& handler : type.handlers)
+    if (handler.is_query()) total += invocations(type, handler.message_type, /*is_outcome=*/false);
   return total;
 }
 

@@ -1,24 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Counts the messages, traps, actors and memory of each actor type on one executor, and logs a warning before an arena
-/// fills. The counters are updated as actors change, so reading them does not scan the actors. They are not part of the
-/// state hash.
+/// Counts the invocations and refusals of each handler on one executor, and the traps, actors and memory of each actor
+/// type. Logs a warning before an arena fills. The counters are updated as actors change, so reading them does not scan
+/// the actors. They are not part of the state hash.
 ///
 /// Executor thread only, except that any thread may read the counters.
 
+#include <cstddef>
 #include <cstdint>
 #include <span>
 #include <vector>
 
 #include "base/metrics.hpp"
+#include "lockstep/application.hpp"
+#include "lockstep/detail/delivery.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {
 
 struct alignas(64) ActorTypeMetrics {
-  Counter messages_total;
-  Counter queries_total;
+  Counter unhandled_total;  ///< Messages for which the type has no handler.
   Counter traps_total;
   Counter actors;
   Counter used_bytes;  ///< Total size of the arenas, including freed blocks.
@@ -54,11 +56,40 @@ struct alignas(64) ActorTypeMetrics {
   void update_fullness(const Actor& actor, const ArenaHeader& before);
 };
 
+/// The counters of one Application::Dispatch. Both have the same size, so finding the counters needs no multiplication.
+struct DispatchMetrics {
+  Counter invocations_total[2];  ///< Of the handler or query, and of the outcomes of calls that sent the message.
+  Counter refusals_total;        ///< An outcome cannot refuse.
+  std::byte padding[sizeof(Application::Dispatch) - 3 * sizeof(Counter)] = {};
+};
+static_assert(sizeof(DispatchMetrics) == sizeof(Application::Dispatch));
+
 class ActorMetrics {
  public:
-  explicit ActorMetrics(std::span<const ActorType> types) : types_(types), by_type_(types.size()) {}
+  /// `application` must outlive this object.
+  explicit ActorMetrics(const Application& application);
 
-  /// Returns the metrics of an actor type. `type` must refer to an element of the span given to the constructor.
+  /// Returns the metrics of an entry of the application's dispatch table. The entry must not be empty.
+  [[nodiscard]] DispatchMetrics& of(const Application::Dispatch& dispatch) {
+    return by_dispatch_[&dispatch - first_dispatch_];
+  }
+  /// Counts an invocation. In a transaction, that includes each invoked handler.
+  void count_invocation(const Application::Dispatch& dispatch, bool is_outcome = false) {
+    of(dispatch).invocations_total[is_outcome ? 1 : 0].add();
+  }
+  /// Counts a message that was refused, that trapped, or for which no handler could run.
+  void count_failure(const Delivery& delivery, bool is_refusal) {
+    const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
+    if (!is_refusal) return count_trap(dispatch, delivery);
+    count_invocation(dispatch);
+    of(dispatch).refusals_total.add();
+  }
+  /// Counts the refusal of an invoked handler. count_failure() counts it for the first handler of the transaction.
+  void count_invoked_refusal(const Delivery& delivery) {
+    of(application_.dispatch(delivery.target.type, delivery.message_type)).refusals_total.add();
+  }
+
+  /// Returns the metrics of an actor type. `type` must refer to an element of Application::actors().
   [[nodiscard]] ActorTypeMetrics& of(const ActorType& type) {
     return by_type_[static_cast<std::size_t>(&type - types_.data())];
   }
@@ -69,7 +100,10 @@ class ActorMetrics {
   /// Enables the warnings that an arena is filling up. Resets the message counts to exclude the replay at startup.
   void start_serving();
   /// Returns the number of messages delivered to actors of all types.
-  [[nodiscard]] std::uint64_t messages() const;
+  [[nodiscard]] std::uint64_t messages();
+  /// These two add up the invocations of the type's handlers.
+  [[nodiscard]] std::uint64_t messages(const ActorType& type);
+  [[nodiscard]] std::uint64_t queries(const ActorType& type);
 
   /// The size of this executor's part of a snapshot, and the memory used by the actors of its fullest shard. Both are
   /// updated whenever the state is hashed.
@@ -79,9 +113,15 @@ class ActorMetrics {
 
  private:
   void count(const Actor& actor, std::uint64_t times);
+  void count_trap(const Application::Dispatch& dispatch, const Delivery& delivery);
+  [[nodiscard]] std::uint64_t invocations(const ActorType& type, std::uint32_t message_type, bool is_outcome);
 
+  const Application& application_;
   std::span<const ActorType> types_;
   std::vector<ActorTypeMetrics> by_type_;
+  const Application::Dispatch* first_dispatch_ = nullptr;  // The first entry of the table that is not empty.
+  DispatchMetrics* by_dispatch_ = nullptr;                 // Parallel to the table, from that entry on.
+  std::vector<DispatchMetrics> dispatch_storage_;
 };
 
 }  // namespace lockstep

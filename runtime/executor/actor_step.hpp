@@ -9,6 +9,9 @@
 ///                          │     begin_handler()                               ▲
 ///                          └──────────────────────── undo() ───────────────────┘
 ///
+/// begin() and commit() run for every message. A caller whose control flow gives that order passes `is_checked` as
+/// false.
+///
 /// Executor thread only.
 
 #include <cstddef>
@@ -37,8 +40,9 @@ class ActorStep {
     actor.type = &type;
   }
   /// Starts the actor's first handler in this delivery. Traps if the actor's struct does not fit in the undo log.
+  template <bool is_checked>
   void begin(std::uint32_t first_block_bytes) {
-    LOCKSTEP_ASSERT(is_closed(), "a step must be committed or undone before the next one begins");
+    LOCKSTEP_ASSERT(!is_checked || is_closed(), "a step must be committed or undone before the next one begins");
     phase_ = Phase::running;
     if (!arena.begin_step(first_block_bytes)) [[unlikely]]
       detail::trap(TrapKind::write_budget, "handler_write_bytes", arena.undo_log().budget_bytes());
@@ -53,8 +57,9 @@ class ActorStep {
     arena.finish_handler();
   }
   /// Ends the step. `commit_arena()` must commit the arena.
+  template <bool is_checked>
   void commit(const auto& commit_arena) {
-    LOCKSTEP_ASSERT(has_returned(), "all handlers of an actor must return before it commits");
+    LOCKSTEP_ASSERT(!is_checked || has_returned(), "all handlers of an actor must return before it commits");
     phase_ = Phase::closed;
     commit_arena();
   }

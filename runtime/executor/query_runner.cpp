@@ -28,16 +28,17 @@ const EffectHeader& QueryRunner::reply(const Delivery& query) {
     trap = TrapKind::no_handler;
   } else if (const Actor* const actor = host_.find(query.target)) {
     trap = run(*actor, *dispatch.handler, query);
-    host_.metrics().of(*dispatch.type).queries_total.add();
+    host_.metrics().count_invocation(dispatch);
   } else if (!dispatch.handler->keys.contains(query.target)) {
     trap = TrapKind::invalid_key;
   } else if (dispatch.type->queries_initial_state) {
     trap = run_on_initial_state(*dispatch.type, *dispatch.handler, query);
-    host_.metrics().of(*dispatch.type).queries_total.add();
+    host_.metrics().count_invocation(dispatch);
   } else {
     trap = TrapKind::no_actor;
   }
   if (trap == TrapKind::refused) {
+    host_.metrics().of(dispatch).refusals_total.add();
     detail::clear_trap();
     stage.keep_only_refusal();
   } else if (trap != TrapKind::none) {

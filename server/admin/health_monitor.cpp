@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "runtime/crash/crash_handler.hpp"
 
 namespace lockstep {
 
@@ -98,9 +99,17 @@ std::string HealthMonitor::find_stuck_thread(std::uint64_t limit_ms) const {
   return {};
 }
 
+/// Omits the actor's key, because the health checks need no credentials.
+std::string HealthMonitor::with_running_handler(const char* problem) const {
+  const std::optional<InvocationInfo> running = state_.running_invocation();
+  if (!running) return problem;
+  return fmt::format("{} in {}", problem,
+                     fmt::to_string(describe_invocation(env_.application, *running, /*shows_key=*/false)));
+}
+
 std::string HealthMonitor::find_stall() const {
   if (disk_.current_ms() >= stall_limit_ms) return "the disk has stalled";
-  if (batches_.current_ms() >= stall_limit_ms) return "the executors have stalled";
+  if (batches_.current_ms() >= stall_limit_ms) return with_running_handler("the executors have stalled");
   return find_stuck_thread(stall_limit_ms);
 }
 
@@ -112,7 +121,7 @@ std::string HealthMonitor::why_not_live() const {
   const std::uint64_t handler_ms = env_.config.handler_timeout_ms;
   const std::uint64_t limit_ms = std::max<std::uint64_t>(handler_ms, 10'000) * 3 / 2;
   const bool may_run_handlers = handler_ms == 0 || handlers_.current_ms() < limit_ms;
-  if (!may_run_handlers && batches_.current_ms() >= limit_ms) return "the executors are stuck";
+  if (!may_run_handlers && batches_.current_ms() >= limit_ms) return with_running_handler("the executors are stuck");
   return find_stuck_thread(limit_ms);
 }
 

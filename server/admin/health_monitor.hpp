@@ -50,6 +50,7 @@ class HealthMonitor final : public Agent {
   void watch_full_disk();
   void watch_lag();
   [[nodiscard]] std::string find_stuck_thread(std::uint64_t limit_ms) const;
+  [[nodiscard]] std::string with_running_handler(const char* problem) const;
   [[nodiscard]] std::string find_stall() const;
   [[nodiscard]] std::string why_not_live() const;
   [[nodiscard]] std::string why_not_ready() const;

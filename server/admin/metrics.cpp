@@ -10,6 +10,7 @@
 #include "base/log.hpp"
 #include "runtime/cluster/status_publisher.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/core/handler_list.hpp"
 #include "server/admin/admin_api.hpp"
 
 namespace lockstep {
@@ -160,6 +161,46 @@ void add_latency_samples(Perimeters perimeters, const CommitLog& commit_log, con
       {&batches.execution_latency()});
 }
 
+/// Returns the sum of value_of(metrics) over all executors.
+std::uint64_t sum_over_executors(Execution& execution, const auto& value_of) {
+  std::uint64_t total = 0;
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) total += value_of(execution.host(i).metrics());
+  return total;
+}
+
+void add_handler_samples(const Application& application, StateMachine& state, std::vector<Sample>& all) {
+  const HandlerList list(application);
+  const std::span<const ListedHandler> handlers = list.all();
+  const auto add = [&](const char* name, const char* help, const auto& value_of) {
+    for (std::size_t i = 0; i < handlers.size(); ++i) {
+      const ListedHandler& handler = handlers[i];
+      all.push_back({Sample::Kind::counter,
+                     name,
+                     help,
+                     static_cast<double>(value_of(i)),
+                     {{"type", handler.type->name},
+                      {"message", handler.message_name},
+                      {"kind", handler_kind_name(handler.kind)}}});
+    }
+  };
+  const auto sum = [&](std::size_t i, const auto& value_of) {
+    const Application::Dispatch& dispatch = application.dispatch(handlers[i].type->id, handlers[i].message_type);
+    return sum_over_executors(state.execution(), [&](ActorMetrics& metrics) { return value_of(metrics.of(dispatch)); });
+  };
+  const auto invocations = [&](std::size_t i) {
+    const std::size_t counter = handlers[i].kind == HandlerKind::outcome ? 1 : 0;
+    return sum(i, [&](const DispatchMetrics& metrics) { return metrics.invocations_total[counter].value(); });
+  };
+  const auto refusals = [&](std::size_t i) -> std::uint64_t {
+    if (handlers[i].kind == HandlerKind::outcome) return 0;
+    return sum(i, [](const DispatchMetrics& metrics) { return metrics.refusals_total.value(); });
+  };
+  add("lockstep_handler_invocations_total", "Requests, queries, actor messages and timers, by handler.", invocations);
+  add("lockstep_handler_refusals_total", "Invocations that ended with a refusal.", refusals);
+  add("lockstep_handler_slow_total", "Invocations that were seen to use over 100 ms of CPU time.",
+      [&](std::size_t i) { return state.slow_handlers().count(i); });
+}
+
 void add_actor_samples(const Application& application, Execution& execution, std::vector<Sample>& all) {
   using enum Sample::Kind;
   using M = ActorTypeMetrics;
@@ -169,11 +210,14 @@ void add_actor_samples(const Application& application, Execution& execution, std
   };
   const auto sum = [&execution](const Counter M::* field) {
     return [&execution, field](const ActorType& type) {
-      std::uint64_t total = 0;
-      for (std::uint32_t i = 0; i < execution.executors(); ++i)
-        total += (execution.host(i).metrics().of(type).*field).value();
-      return total;
+      return sum_over_executors(execution, [&](ActorMetrics& metrics) { return (metrics.of(type).*field).value(); });
     };
+  };
+  const auto messages = [&execution](const ActorType& type) {
+    return sum_over_executors(execution, [&](ActorMetrics& metrics) { return metrics.messages(type); });
+  };
+  const auto queries = [&execution](const ActorType& type) {
+    return sum_over_executors(execution, [&](ActorMetrics& metrics) { return metrics.queries(type); });
   };
   const auto fullest = [&execution](const ActorType& type) {
     std::uint64_t percent = 0;
@@ -181,9 +225,8 @@ void add_actor_samples(const Application& application, Execution& execution, std
       percent = std::max(percent, execution.host(i).metrics().of(type).fullest_percent());
     return static_cast<double>(percent) / 100;
   };
-  add(counter, "lockstep_actor_messages_total", "Requests, actor messages and timers delivered.",
-      sum(&M::messages_total));
-  add(counter, "lockstep_actor_queries_total", "Queries run.", sum(&M::queries_total));
+  add(counter, "lockstep_actor_messages_total", "Requests, actor messages and timers delivered.", messages);
+  add(counter, "lockstep_actor_queries_total", "Queries run.", queries);
   add(counter, "lockstep_actor_traps_total", "Handlers and queries that failed.", sum(&M::traps_total));
   add(gauge, "lockstep_actors", "Actors that exist.", sum(&M::actors));
   add(gauge, "lockstep_arena_used_bytes", "Total size of the arenas, including freed blocks.", sum(&M::used_bytes));
@@ -194,7 +237,7 @@ void add_actor_samples(const Application& application, Execution& execution, std
       "Used fraction of the fullest arena, assuming that its largest container doubles in size.", fullest);
 }
 
-void add_state_samples(StateMachine& state, std::vector<Sample>& all) {
+void add_state_samples(const Application& application, StateMachine& state, std::vector<Sample>& all) {
   Execution& execution = state.execution();
   double shard_bytes = 0;
   double delayed = 0;
@@ -205,12 +248,17 @@ void add_state_samples(StateMachine& state, std::vector<Sample>& all) {
     hints += static_cast<double>(metrics.followed_hints.value());
     delayed += static_cast<double>(execution.agent(i).delayed_batches());
   }
+  // The whole state is measured only at checkpoints. The arenas may have outgrown it since the last one.
+  std::uint64_t arena_bytes = 0;
+  for (const ActorType& type : application.actors())
+    arena_bytes +=
+        sum_over_executors(execution, [&](ActorMetrics& metrics) { return metrics.of(type).used_bytes.value(); });
   using enum Sample::Kind;
   const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
     all.push_back({kind, name, help, value, {}});
   };
   add(gauge, "lockstep_state_bytes", "Size of the state, which is about the size of a snapshot.",
-      static_cast<double>(state.state_bytes()));
+      static_cast<double>(std::max(state.state_bytes(), arena_bytes)));
   add(gauge, "lockstep_shard_fullest_ratio", "Share of shard_memory_bytes that the fullest shard has used.",
       shard_bytes / static_cast<double>(state.genesis().shard_memory_bytes));
   add(counter, "lockstep_prefetches_total", "Entries that were prefetched because of a hint.", hints);
@@ -309,7 +357,8 @@ std::vector<Sample> node_samples(const NodeView& node) {
   if (const ActorLog* actor_log = node.state.actor_log()) add_actor_log_samples(*actor_log, all);
   add_latency_samples(node.perimeters, node.log, node.state.batch_timer(), all);
   add_actor_samples(node.env.application, node.state.execution(), all);
-  add_state_samples(node.state, all);
+  add_handler_samples(node.env.application, node.state, all);
+  add_state_samples(node.env.application, node.state, all);
   add_trap_samples(node.state.execution(), all);
   add_rejection_samples(node.perimeters, all);
   return all;

@@ -221,6 +221,12 @@ ExecutorActivity StateMachine::activity() {
   return sum;
 }
 
+std::optional<InvocationInfo> StateMachine::running_invocation() {
+  for (const CrashMarker& marker : std::span(crash_markers_->slots(), execution_->executors()))
+    if (const auto running = marker.running()) return running->invocation;
+  return std::nullopt;
+}
+
 std::uint64_t StateMachine::state_bytes() {
   std::uint64_t bytes = 0;
   for (std::uint32_t i = 0; i < execution_->executors(); ++i)
@@ -249,9 +255,11 @@ Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& pla
   LOCKSTEP_TRY(open_crash_markers(plan));
   LOCKSTEP_TRY(env_.is_member() ? review_crashes_with_peers(plan) : review_crashes_alone(plan));
   const std::span markers(crash_markers_->slots(), env_.layout.executors());
-  if (!config_.is_simulated) data_limit_.emplace(markers);
-  if (!config_.is_simulated && config_.handler_timeout_ms != 0)
-    watchdog_ = std::make_unique<Watchdog>(markers, config_.handler_timeout_ms, config_.query_timeout_ms);
+  if (!config_.is_simulated) {
+    data_limit_.emplace(markers);
+    watchdog_ =
+        std::make_unique<Watchdog>(markers, slow_handlers_, config_.handler_timeout_ms, config_.query_timeout_ms);
+  }
   return Execution::Options{.executors = env_.layout.executors(),
                             .perimeters = config_.perimeters,
                             .slabs = config_.batch_slabs,
@@ -386,6 +394,7 @@ void StateMachine::enable_hash_log_pruning() {
 
 Agent& StateMachine::start_monitoring() {
   for (std::uint32_t i = 0; i < execution_->executors(); ++i) execution_->host(i).metrics().start_serving();
+  slow_handlers_.start_serving();
   batch_timer_ = std::make_unique<BatchTimer>(execution_->pool());
   return *batch_timer_;
 }

@@ -85,6 +85,9 @@ class StateMachine {
   [[nodiscard]] std::uint64_t executed_batch() const;
 
   [[nodiscard]] ExecutorActivity activity();
+  /// Returns the invocation of the first executor that is running one.
+  [[nodiscard]] std::optional<InvocationInfo> running_invocation();
+  [[nodiscard]] const SlowHandlers& slow_handlers() const { return slow_handlers_; }
   /// Returns the size that a snapshot would have had at the last checkpoint.
   [[nodiscard]] std::uint64_t state_bytes();
   [[nodiscard]] MemoryMonitor& memory() { return memory_; }
@@ -142,6 +145,7 @@ class StateMachine {
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;
   std::unique_ptr<CrashFile> crash_file_;
+  SlowHandlers slow_handlers_{env_.application, env_.layout.executors()};
   std::unique_ptr<Watchdog> watchdog_;
   std::optional<DataLimit> data_limit_;
   std::unique_ptr<HashLog> hash_log_;

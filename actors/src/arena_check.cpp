@@ -25,8 +25,7 @@ namespace {
 
 class ArenaCheck {
  public:
-  ArenaCheck(std::span<const std::byte> image, const StateDescriptor& state)
-      : image_(image), state_(state), is_claimed_(image.size() / 16) {}
+  ArenaCheck(std::span<const std::byte> image, const StateDescriptor& state) : image_(image), state_(state) {}
 
   void run() {
     const auto arena = load<ArenaHeader>(0);
@@ -41,6 +40,11 @@ class ArenaCheck {
     check_free_lists(arena);
     check_timers(actor);
     check_value(state_.root(), sizeof arena + sizeof actor);
+  }
+
+  ValueBytes measure(const StateType& type, std::uint64_t at) {
+    check_value(type, at);
+    return {type.bytes + claimed_bytes_, omits_indexes_};
   }
 
  private:
@@ -81,6 +85,8 @@ class ArenaCheck {
   /// Each block is claimed once, which also bounds the traversal.
   void claim_range(Offset at, std::uint64_t count) {
     static_cast<void>(bytes(at, count));
+    if (is_claimed_.empty()) is_claimed_.resize(image_.size() / 16);
+    claimed_bytes_ += count;
     for (std::uint64_t unit = at / 16; unit < (at + count) / 16; ++unit) {
       require(!is_claimed_[unit], at, "two blocks overlap");
       is_claimed_[unit] = true;
@@ -343,6 +349,7 @@ class ArenaCheck {
     check_tree(at, {key.bytes, entry.bytes, [&](Offset label) { check_value(key, label); }, check_entry});
     std::ranges::sort(rows);
     for (const IndexLayout& index : type.indexes) check_index(index, at += sizeof(StoredMap), rows);
+    if (type.bytes > (1 + type.indexes.size()) * sizeof(StoredMap)) omits_indexes_ = true;
   }
   /// An index of a Table maps copies of fields to the links of the rows.
   void check_index(const IndexLayout& index, Offset at, const std::vector<Offset>& rows) {
@@ -436,7 +443,9 @@ class ArenaCheck {
 
   std::span<const std::byte> image_;
   const StateDescriptor& state_;
-  std::vector<bool> is_claimed_;  // For each 16 bytes of the image.
+  std::vector<bool> is_claimed_;  // For each 16 bytes of the image. Empty until a block is claimed.
+  std::uint64_t claimed_bytes_ = 0;
+  bool omits_indexes_ = false;
   std::map<const StateType*, TypeInfo> types_;
   int depth_ = 0;
 };
@@ -448,6 +457,11 @@ std::string find_arena_defect(std::span<const std::byte> image, const StateDescr
   return {};
 } catch (const StateError& error) {
   return error.what();
+}
+
+ValueBytes measure_value(std::span<const std::byte> image, const StateDescriptor& state, const StateType& type,
+                         std::uint64_t offset) {
+  return ArenaCheck(image, state).measure(type, offset);
 }
 
 }  // namespace lockstep::detail

@@ -9,6 +9,7 @@
 /// containers and the allocator take to be zero is zero. SECURITY.md lists what remains trusted.
 
 #include <cstddef>
+#include <cstdint>
 #include <span>
 #include <string>
 
@@ -20,5 +21,15 @@ namespace lockstep::detail {
 /// indexes of a Table are checked only if `state` comes from the program, because a manifest does not describe them.
 /// Takes time and memory in proportion to the image.
 [[nodiscard]] std::string find_arena_defect(std::span<const std::byte> image, const StateDescriptor& state);
+
+struct ValueBytes {
+  std::uint64_t bytes = 0;     ///< The value and all blocks that it owns, including their unused capacity.
+  bool omits_indexes = false;  ///< The value contains a Table whose indexes the descriptor does not describe.
+};
+
+/// Measures the value of `type` at `offset` in `image`, while checking it as find_arena_defect() does. `type` must
+/// belong to `state`. Throws StateError at a defect. Takes time in proportion to the value.
+[[nodiscard]] ValueBytes measure_value(std::span<const std::byte> image, const StateDescriptor& state,
+                                       const StateType& type, std::uint64_t offset);
 
 }  // namespace lockstep::detail

@@ -93,6 +93,10 @@ struct InvocationRecord {
   bool stopped = false;
   bool is_undone = false;  ///< An invoked handler succeeded, but its transaction did not.
   InvocationDigest digest = {};
+  /// The CPU time of the transaction before the handler began, and that of the handler and those that it invoked. Both
+  /// are 0 without InvocationRecorder::measure_time().
+  std::int64_t offset_ns = 0;
+  std::int64_t duration_ns = 0;
 
   // The remaining fields require RecordDetail::full.
   /// The invocation that sent the message, set the timer or invoked the handler, if that invocation was recorded in

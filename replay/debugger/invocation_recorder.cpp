@@ -83,6 +83,7 @@ InvocationRecorder::~InvocationRecorder() {
 void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
   entries_.clear();
   open_count_ = settled_count_ = 0;
+  elapsed_ns_ = 0;
   Entry& entry = entries_.emplace_back(begin_record(observed));
   entry.record.parent = links_.take_parent(observed);
   entry.detail = select_(entry.record);
@@ -91,11 +92,24 @@ void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
   if (entry.detail == RecordDetail::full) host_->log_to(this);
 }
 
+void InvocationRecorder::pause_time() {
+  if (stopwatch_ && !running_.empty()) elapsed_ns_ += stopwatch_->lap_ns();
+}
+
+void InvocationRecorder::resume_time() {
+  if (stopwatch_ && !running_.empty()) stopwatch_->restart();
+}
+
 void InvocationRecorder::before(const Invocation& invocation) {
+  pause_time();
   if (invocation.delivery.is_invoked) add_invoked(invocation);
   running_.push_back(entries_.size() - 1);
-  if (!invocation.is_first) return;
-  const Actor& actor = invocation.actor;
+  entries_.back().record.offset_ns = elapsed_ns_;
+  if (invocation.is_first) open_actor(invocation.actor);
+  resume_time();
+}
+
+void InvocationRecorder::open_actor(const Actor& actor) {
   Entry& entry = entries_.back();
   if (open_.size() == open_count_) open_.emplace_back();
   OpenActor& open = open_[open_count_++];
@@ -138,10 +152,16 @@ void InvocationRecorder::on_write_event(const Arena& arena, WriteEvent event, st
 }
 
 void InvocationRecorder::after(TrapKind trap, std::span<const std::byte> effects) {
+  pause_time();
   Entry& entry = entries_[running_.back()];
   running_.pop_back();
   entry.record.trap = trap;
-  if (running_.empty() || entry.detail == RecordDetail::none) return;
+  entry.record.duration_ns = elapsed_ns_ - entry.record.offset_ns;
+  if (!running_.empty() && entry.detail != RecordDetail::none) keep_invoked_effects(entry, effects);
+  resume_time();
+}
+
+void InvocationRecorder::keep_invoked_effects(Entry& entry, std::span<const std::byte> effects) {
   // If an actor invokes itself, the messages count as the invoker's.
   const bool is_self = entry.delivery.sender == entry.delivery.target;
   for (const EffectHeader& effect : Effects{effects}) {

@@ -12,6 +12,7 @@
 
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/change_tracker.hpp"
+#include "replay/debugger/cpu_stopwatch.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/executor/observers.hpp"
 
@@ -78,6 +79,8 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   [[nodiscard]] const CausalLinks& pending() const { return links_; }
   /// Empties pending(). Those messages and timers will be recorded without a parent.
   void forget_causes() { links_ = {}; }
+  /// Makes the recorder time the handlers. The times include the tracking of their writes and log lines.
+  void measure_time(CpuStopwatch::ReadClock read_clock) { stopwatch_.emplace(read_clock); }
 
  private:
   struct Tracked {
@@ -113,7 +116,11 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
 
   [[nodiscard]] StateView state_of(const Actor& actor) const;
   [[nodiscard]] TimerRecord describe_timer(const OpenActor& open, const TimerSlot& slot) const;
+  void pause_time();
+  void resume_time();
   void add_invoked(const Invocation& invocation);
+  void open_actor(const Actor& actor);
+  static void keep_invoked_effects(Entry& entry, std::span<const std::byte> effects);
   void track_changes(const OpenActor& open, bool has_committed);
   void track_timers(const OpenActor& open, std::span<const StagedTimer> timers);
   void track_events(const OpenActor& open);
@@ -124,6 +131,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   Receive receive_;
   CausalLinks links_;
   std::map<Address, Tracked> tracked_;
+  std::optional<CpuStopwatch> stopwatch_;
 
   // The current transaction.
   ActorHost* host_ = nullptr;
@@ -132,6 +140,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   std::vector<OpenActor> open_;       // Only the first open_count_ are in use. The others keep their memory.
   std::size_t open_count_ = 0;
   std::size_t settled_count_ = 0;
+  std::int64_t elapsed_ns_ = 0;  // Excludes the time in before() and after().
 };
 
 }  // namespace lockstep

@@ -8,6 +8,7 @@
 #include <cstring>
 #include <iterator>
 
+#include "actors/src/arena_check.hpp"
 #include "actors/src/calls.hpp"
 #include "base/json_text.hpp"
 #include "base/state_digest.hpp"
@@ -120,9 +121,22 @@ StatePage::Cell cell_of(const StateView& view) {
   return {abbreviated(view.text(summarized_elements)), size};
 }
 
+StatePage::Memory memory_of_actor(std::span<const std::byte> image) {
+  const auto arena = timer_object<ArenaHeader>(image, 0);
+  const std::uint64_t block_bytes = image.size() - sizeof arena;
+  return {image.size(), block_bytes - std::min(block_bytes, arena.allocated_bytes)};
+}
+
+void add_memory_json(const std::optional<StatePage::Memory>& memory, nlohmann::json& out) {
+  if (!memory) return;
+  out["bytes"] = memory->bytes;
+  if (memory->free_bytes) out["free_bytes"] = *memory->free_bytes;
+}
+
 class StatePageReader {
  public:
-  StatePageReader(StateSource& source, const Paging& paging) : source_(source), paging_(paging) {}
+  StatePageReader(StateSource& source, const Paging& paging, const Application* application)
+      : source_(source), paging_(paging), application_(application) {}
 
   Result<StatePage> read(const std::string& path) && {
     const auto selection = LOCKSTEP_TRY(StateSelection::parse(source_.manifest(), path));
@@ -143,10 +157,38 @@ class StatePageReader {
   /// Counts one more entry, and returns whether it falls within the requested offset and limit.
   bool count_entry() { return page_.total++ >= paging_.offset && page_.entries.size() < paging_.limit; }
 
-  void add_entry(const std::string& name, const std::string& path, const StateView& view) {
-    StatePage::Entry entry{name, path, StateValue::of(view, paging_.limit)};
+  void add_entry(const std::string& name, const std::string& path, const StateView& view,
+                 const std::optional<StatePage::Memory>& memory) {
+    StatePage::Entry entry{name, path, StateValue::of(view, paging_.limit), {}, memory};
     for (const StatePage::Column& column : page_.columns) entry.cells.push_back(cell_of(view[column.name]));
     page_.entries.push_back(std::move(entry));
+  }
+
+  /// Returns the program's own descriptor if it has the same layout, because only that one describes the indexes.
+  [[nodiscard]] StateDescriptor with_indexes(const StateDescriptor& stored, std::uint32_t actor_type) const {
+    const ActorType* const type = application_ != nullptr ? application_->actor(actor_type) : nullptr;
+    if (type == nullptr) return stored;
+    const StateDescriptor own = type->describe();
+    return own == stored ? own : stored;
+  }
+
+  /// Measures `view` by `layout`, which must equal its descriptor. Returns nullopt for a stream's event, and for a
+  /// value with a defect, which may still be readable.
+  std::optional<StatePage::Memory> measure(const StateView& view, const StateDescriptor& layout,
+                                           std::span<const std::byte> image) {
+    if (view.type().kind.starts_with("event")) return std::nullopt;
+    const StatePart same_type{.type = static_cast<std::uint32_t>(&view.type() - &view.descriptor().root())};
+    try {
+      const detail::ValueBytes measured = detail::measure_value(image, layout, layout.type(same_type), view.offset());
+      if (measured.omits_indexes && page_.memory_note.empty())
+        page_.memory_note =
+            "the bytes of a Table exclude its indexes; to include them, run this command with the executable that "
+            "wrote the state";
+      return StatePage::Memory{measured.bytes};
+    } catch (const StateError& error) {
+      page_.memory_note = fmt::format("a value has no byte count, because its memory is malformed: {}", error.what());
+      return std::nullopt;
+    }
   }
 
   Result<void> list_actors(const StateSelection& selection) {
@@ -159,7 +201,7 @@ class StatePageReader {
       if (!count_entry()) continue;
       name_ = actor_name(source_.manifest(), actor);
       const auto image = LOCKSTEP_TRY(source_.image(actor));
-      add_entry(name_, name_, {actor_descriptor(source_.manifest(), actor), image});
+      add_entry(name_, name_, {actor_descriptor(source_.manifest(), actor), image}, memory_of_actor(image));
     }
     for (const auto& [name, descriptor] : source_.manifest().states())
       if (selection.contains({.type = name_id(name)})) page_.actor_counts[name] = counts[name_id(name)];
@@ -178,8 +220,13 @@ class StatePageReader {
     page_.total = view->size();
     if (const StateType& type = view->type(); type.kind != "struct" && page_.total != 0)
       page_.columns = columns_of(view->descriptor(), view->descriptor().type(type.parts.back()));
-    for (const StateEntry& entry : view->entries(paging_.offset, paging_.limit))
-      add_entry(entry.path(), entry.path(page_.path), entry.value);
+    const StateDescriptor layout = with_indexes(root.descriptor(), actor.type);
+    page_.memory = field.empty() ? memory_of_actor(image) : measure(*view, layout, image);
+    for (const StateEntry& entry : view->entries(paging_.offset, paging_.limit)) {
+      const bool is_field = !entry.name.empty();
+      add_entry(entry.path(), entry.path(page_.path), entry.value,
+                is_field ? measure(entry.value, layout, image) : std::nullopt);
+    }
     if (!field.empty()) return {};
     for (const StoredTimer& timer : stored_timers(image))
       if (count_entry()) page_.entries.push_back({timer.name(), "", timer.describe(source_)});
@@ -217,6 +264,7 @@ class StatePageReader {
 
   StateSource& source_;
   Paging paging_;
+  const Application* application_;
   StatePage page_;
   std::string name_;  // The actor that is being read.
 };
@@ -415,6 +463,8 @@ std::string StatePage::json() const {
       {"schema", "lockstep.state.show/1"}, {"source", origin}, {"path", path}, {"offset", offset}, {"total", total},
       {"entries", nlohmann::json::array()}};
   out.update(value ? state_value_json(value) : nlohmann::json{{"actor_counts", actor_counts}});
+  add_memory_json(memory, out);
+  if (!memory_note.empty()) out["bytes_note"] = memory_note;
   if (const std::uint64_t end = offset + entries.size(); end < total)
     out["omitted_entries"] = fmt::format("for the next entries, add --offset {}; `state export` writes all", end);
   for (const Column& column : columns) out["columns"].push_back({{"name", column.name}, {"type", column.type}});
@@ -422,13 +472,15 @@ std::string StatePage::json() const {
     nlohmann::json& added = out["entries"].emplace_back(state_value_json(entry.value));
     added["name"] = entry.name;
     added["path"] = entry.path.empty() ? nlohmann::json() : nlohmann::json(entry.path);
+    add_memory_json(entry.memory, added);
     for (const Cell& cell : entry.cells) added["cells"].push_back({{"text", cell.text}, {"size", cell.size}});
   }
   return json_text(out);
 }
 
-Result<StatePage> show_state(StateSource& source, const std::string& path, const Paging& paging) {
-  return StatePageReader(source, paging).read(path);
+Result<StatePage> show_state(StateSource& source, const std::string& path, const Paging& paging,
+                             const Application* application) {
+  return StatePageReader(source, paging, application).read(path);
 }
 
 std::string StateDiff::json() const {

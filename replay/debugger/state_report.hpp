@@ -67,11 +67,17 @@ struct StatePage {
     std::string text;        ///< Abbreviated. A large container shows only its size.
     std::uint64_t size = 0;  ///< Number of fields or elements.
   };
+  /// The memory of an actor, or of a value and the blocks that it owns. It includes unused capacity.
+  struct Memory {
+    std::uint64_t bytes = 0;
+    std::optional<std::uint64_t> free_bytes = {};  ///< Set for an actor: the part of `bytes` that is in freed blocks.
+  };
   struct Entry {
     std::string name;  ///< Such as `bank.Branch/3`, `accounts`, `[19]` or `timer 7`.
     std::string path;  ///< Selects the entry in show_state(). Empty for a timer or call.
     StateValue value;
-    std::vector<Cell> cells = {};  ///< One for each column.
+    std::vector<Cell> cells = {};       ///< One for each column.
+    std::optional<Memory> memory = {};  ///< Set for an actor and for a field.
   };
 
   StateOrigin origin = {};
@@ -81,13 +87,17 @@ struct StatePage {
   std::uint64_t offset = 0;
   std::uint64_t total = 0;  ///< Number of entries on all pages.
   std::vector<Entry> entries = {};
-  std::vector<Column> columns = {};  ///< Set for a container of structs, and for the actors of one type.
+  std::vector<Column> columns = {};   ///< Set for a container of structs, and for the actors of one type.
+  std::optional<Memory> memory = {};  ///< Of `value`.
+  std::string memory_note = {};       ///< Says why some bytes were not counted.
 
   [[nodiscard]] std::string json() const;
 };
 
 /// Returns one page of the part of the state that `path` names (see StateSelection). Calls source.finish().
-[[nodiscard]] Result<StatePage> show_state(StateSource& source, const std::string& path, const Paging& paging = {});
+/// `application` may be null. Only the program that wrote the state can measure the indexes of a Table.
+[[nodiscard]] Result<StatePage> show_state(StateSource& source, const std::string& path, const Paging& paging = {},
+                                           const Application* application = nullptr);
 
 /// The differences between two states. A long list of differences is returned one page at a time.
 struct StateDiff {

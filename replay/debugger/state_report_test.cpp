@@ -5,6 +5,7 @@
 
 #include "base/testing/results.hpp"
 #include "journal/testing/memory_disk.hpp"
+#include "lockstep/table.hpp"
 #include "replay/testing/journal_directory.hpp"
 #include "runtime/testing/purse.hpp"
 
@@ -68,6 +69,55 @@ TEST_CASE_FIXTURE(Purses, "a corrupt image in a snapshot is neither shown nor co
   check_error(diff_states(*pair.left, *pair.right, ""), ErrorCode::corrupt, "purse/1");
   check_error(show_state(*pair.left, "purse/2"), ErrorCode::corrupt, "purse/2");
   CHECK(must(show_state(*must(open_state(access, "a", "4")), "purse/1.balance")).value->text == "70");
+}
+
+struct Shelf {
+  struct Item {
+    std::uint64_t id;
+    std::uint64_t group;
+    String label;
+  };
+  static constexpr auto name = "shelf";
+  using Accepts = lockstep::Accepts<Alarm>;
+  using Schema = OrderBinarySchema;
+
+  Vector<std::uint64_t> numbers;
+  Table<&Item::id> plain;
+  Table<&Item::id, Index<"group", &Item::group>> indexed;
+
+  void on(const Alarm& m, Context&) {
+    for (std::uint64_t id = 0; id < m.tag(); ++id) {
+      numbers.push_back(id);
+      plain.insert({id, id % 7, String(std::string(40, 'x'))});
+      indexed.insert({id, id % 7, String(std::string(40, 'x'))});
+    }
+  }
+};
+
+TEST_CASE("the bytes of an actor are those of its fields, its headers and its freed blocks") {
+  const Application& program = application<Shelf>();
+  MemoryJournal journal(Genesis({.shards = 1}, program.digest()), program.schema_id(), 0);
+  MessageBuilder builder(256);
+  journal.add({ref<Shelf>(1).address(), message_id<Alarm>}, builder.encode<Alarm>(500U), 0);
+  journal.seal(0);
+  MemoryDisk disk;
+  REQUIRE(write_data_directory(disk, "a", program, journal, {2}));
+  const auto show = [&](const char* path, const Application* with) {
+    return must(show_state(*must(open_state({disk, with}, "a", "")), path, {}, with));
+  };
+  const auto bytes_of = [](const StatePage& page, std::size_t i) { return page.entries.at(i).memory.value().bytes; };
+
+  const StatePage actor = show("shelf/1", &program);
+  const StatePage::Memory whole = actor.memory.value();
+  const std::uint64_t header_bytes = Arena::initial_bytes(program.actors()[0].first_block_bytes()) - sizeof(Shelf);
+  CHECK(whole.free_bytes.value() != 0);
+  CHECK(whole.bytes == header_bytes + *whole.free_bytes + bytes_of(actor, 0) + bytes_of(actor, 1) + bytes_of(actor, 2));
+  CHECK(bytes_of(actor, 2) > bytes_of(actor, 1));
+  CHECK(actor.memory_note.empty());
+  CHECK(bytes_of(show("", &program), 0) == whole.bytes);
+  CHECK(show("shelf/1.indexed", &program).memory.value().bytes == bytes_of(actor, 2));
+  CHECK(show("shelf/1.plain", nullptr).memory_note.empty());
+  CHECK(show("shelf/1.indexed", nullptr).memory_note.contains("exclude its indexes"));
 }
 
 }  // namespace lockstep::state_diff_test

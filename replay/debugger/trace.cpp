@@ -20,6 +20,10 @@
 namespace lockstep {
 namespace {
 
+std::int64_t drawn_ns(const InvocationRecord& record) {
+  return std::max(record.duration_ns, TracedInvocation::min_drawn_ns);
+}
+
 /// Selects the invocations to trace. Each is the root of a tree of the invocations that it caused.
 struct TraceRoots {
   Position after;
@@ -74,7 +78,9 @@ class TreeBuilder {
         complete_(complete),
         recorder_(
             replayer, [this](const InvocationRecord& record) { return select(record); },
-            [this](InvocationRecord&& record) { add(std::move(record)); }) {}
+            [this](InvocationRecord&& record) { add(std::move(record)); }) {
+    recorder_.measure_time(options.read_clock);
+  }
 
   /// Moves each finished tree (the handler calls that one request or timer caused) to the output queue. With `all`,
   /// moves unfinished trees too. Returns true if no tree remains. Call between batches.
@@ -105,7 +111,9 @@ class TreeBuilder {
 
   RecordDetail select(const InvocationRecord& record) {
     if (roots_.contains(record)) {
+      if (!origin_ns_) origin_ns_ = record.time_ns;
       parent_ = {&open_.emplace_back(), 0};
+      parent_.tree->origin_ns = *origin_ns_;
       missing_entries_.erase(record.received_entry);
       return RecordDetail::full;
     }
@@ -123,7 +131,8 @@ class TreeBuilder {
   }
 
   void add(InvocationRecord&& record) {
-    if (record.kind == InvocationKind::invoked && places_.contains(*record.parent)) parent_ = places_[*record.parent];
+    const bool is_nested = record.kind == InvocationKind::invoked && places_.contains(*record.parent);
+    if (is_nested) parent_ = places_[*record.parent];
     CausalTree& tree = *parent_.tree;
     for (const EffectRecord& effect : record.effects)
       tree.pending += effect.target.empty() || effect.kind == "publish" ? 0U : 1U;
@@ -134,8 +143,10 @@ class TreeBuilder {
     // A handler for the result of a call (answered() or failed()) is retried if it traps. Count that retry as pending.
     if (is_outcome && record.trap != TrapKind::none) ++tree.pending;
     places_[record.id] = {&tree, tree.invocations.size()};
-    start_ns_ = std::max(start_ns_ + TracedInvocation::nominal_ns, record.time_ns);
-    tree.invocations.push_back({std::move(record), parent_.index, start_ns_, {}, std::move(note)});
+    if (!is_nested) transaction_ns_ = std::max(free_ns_, record.time_ns) - record.offset_ns;
+    const std::int64_t start_ns = transaction_ns_ + record.offset_ns;
+    free_ns_ = std::max(free_ns_, start_ns + drawn_ns(record) + TracedInvocation::min_drawn_ns);
+    tree.invocations.push_back({std::move(record), parent_.index, start_ns, {}, std::move(note)});
   }
 
   TraceRoots roots_;
@@ -146,7 +157,9 @@ class TreeBuilder {
   std::list<CausalTree> open_;
   std::map<InvocationId, Place> places_;  // Where each invocation is in the unfinished trees of open_.
   Place parent_;                          // The parent of the current invocation.
-  std::int64_t start_ns_ = 0;
+  std::optional<std::int64_t> origin_ns_;
+  std::int64_t transaction_ns_ = 0;  // Where the timeline draws the start of the current transaction.
+  std::int64_t free_ns_ = 0;         // Where it has room for the next one.
   InvocationRecorder recorder_;
 };
 
@@ -443,12 +456,14 @@ void to_json(nlohmann::json& out, const TraceSummary& summary) {
 }
 
 void PerfettoEvents::add(const CausalTree& tree) {
+  origin_ns_ = tree.origin_ns;
   for (const TracedInvocation& invocation : tree.invocations) {
     const InvocationRecord& record = invocation.record;
     const std::string name = record.message.type + (record.trap == TrapKind::refused ? " (refused)"
                                                     : record.trap != TrapKind::none  ? " (trap)"
                                                                                      : "");
-    emit(invocation, {{"ph", "X"}, {"name", name}, {"dur", TracedInvocation::nominal_ns / 1000}, {"args", record}});
+    const double duration_us = static_cast<double>(drawn_ns(record)) / 1000;
+    emit(invocation, {{"ph", "X"}, {"name", name}, {"dur", duration_us}, {"args", record}});
     if (!record.timers_set.empty()) emit(invocation, flow_event("s", "timer", record.id));
     if (!record.parent && &invocation == &tree.invocations.front()) continue;
     if (record.kind == InvocationKind::timer) {
@@ -460,7 +475,7 @@ void PerfettoEvents::add(const CausalTree& tree) {
   }
 }
 
-/// Adds the invocation's thread id and timestamp to `event`, and emits it. A flow event is placed 1 us after the start,
+/// Adds the invocation's thread id and timestamp to `event`, and emits it. A flow event is placed just after the start,
 /// so that it falls inside the invocation's slice.
 void PerfettoEvents::emit(const TracedInvocation& invocation, nlohmann::json event) {
   const auto [thread, is_new] =
@@ -472,8 +487,9 @@ void PerfettoEvents::emit(const TracedInvocation& invocation, nlohmann::json eve
          {"pid", 1},
          {"tid", thread->second},
          {"args", {{"name", invocation.group + (invocation.group.empty() ? "" : " ") + invocation.record.actor}}}});
-  const std::int64_t start_us = invocation.start_ns / 1000;
-  event.update({{"pid", 1}, {"tid", thread->second}, {"ts", start_us + (event.contains("dur") ? 0 : 1)}});
+  const std::int64_t delay_ns = event.contains("dur") ? 0 : TracedInvocation::min_drawn_ns / 2;
+  const double time_us = static_cast<double>(invocation.start_ns - origin_ns_ + delay_ns) / 1000;
+  event.update({{"pid", 1}, {"tid", thread->second}, {"ts", time_us}});
   receive_(event);
 }
 

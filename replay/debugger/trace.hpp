@@ -13,17 +13,19 @@
 #include "lockstep/application.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replayer.hpp"
+#include "replay/debugger/cpu_stopwatch.hpp"
 #include "replay/debugger/invocation_record.hpp"
 
 namespace lockstep {
 
 struct TracedInvocation {
-  /// The duration that a timeline shows for every invocation, because the journal does not record actual durations.
-  static constexpr std::int64_t nominal_ns = 2000;
+  /// The least duration that a timeline shows, and the gap that it leaves between two transactions.
+  static constexpr std::int64_t min_drawn_ns = 10;
 
   InvocationRecord record;
   std::size_t parent = 0;  ///< Index in the tree. The root is its own parent.
   /// Where a timeline draws the invocation: at its timestamp, or later if it would overlap the previous invocation.
+  /// An invoked handler is drawn at its place within its transaction.
   std::int64_t start_ns = 0;
   std::string group = {};  ///< Empty for the group in which the trace starts.
   std::string note = {};   ///< Says why the trace does not follow the invocation's LinkEntry.
@@ -34,7 +36,8 @@ struct CausalTree {
   std::vector<TracedInvocation> invocations;  ///< Starts with the root. Each invocation follows its parent.
   /// Number of messages and retries that are missing because the journal ended or the tree reached its size limit.
   std::uint64_t pending = 0;
-  bool is_truncated = false;  ///< The tree reached TraceOptions::max_invocations.
+  bool is_truncated = false;   ///< The tree reached TraceOptions::max_invocations.
+  std::int64_t origin_ns = 0;  ///< The timestamp of the first invocation in all trees of the trace.
 
   [[nodiscard]] const InvocationRecord& root() const { return invocations.front().record; }
   /// Draws the tree, with at most `max_changes` field changes for each invocation.
@@ -57,6 +60,7 @@ struct TraceOptions {
   Replayer* paused = nullptr;
   /// The other groups, by the names that their links have. `target` must then not be a range.
   std::map<std::string, const DataDirectory*> groups = {};
+  CpuStopwatch::ReadClock read_clock = CpuStopwatch::read_system_clock;
 };
 
 struct TraceSummary {
@@ -79,7 +83,8 @@ struct TraceSummary {
 void to_json(nlohmann::json& out, const TraceSummary& summary);
 
 /// Converts causal trees to the Chrome Trace Event Format, which https://ui.perfetto.dev opens. Each actor is a thread,
-/// each invocation is a slice, and each message or timer is a flow. Times are Unix times. Not thread-safe.
+/// each invocation is a slice, and each message or timer is a flow. Times count from CausalTree::origin_ns, because
+/// the format's floating-point microseconds cannot hold a Unix time to the nanosecond. Not thread-safe.
 class PerfettoEvents {
  public:
   /// `receive` gets the elements of the file's `traceEvents` array.
@@ -92,6 +97,7 @@ class PerfettoEvents {
 
   std::function<void(const nlohmann::json&)> receive_;
   std::map<std::pair<std::string, Address>, std::size_t> threads_;
+  std::int64_t origin_ns_ = 0;
 };
 
 }  // namespace lockstep

@@ -41,7 +41,7 @@ TEST_CASE_FIXTURE(Traced, "a trace follows one request's messages into later bat
   CHECK(trees({"1"}).empty());
   CHECK(summary.note.contains("initial configuration"));
 
-  std::map<std::uint64_t, std::vector<std::int64_t>> flows;
+  std::map<std::uint64_t, std::vector<double>> flows;
   PerfettoEvents events([&](const nlohmann::json& event) {
     if (event.contains("id")) flows[event["id"]].push_back(event["ts"]);
   });

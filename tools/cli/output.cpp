@@ -110,6 +110,30 @@ ExitCode report_withheld(const Verification& verification, const std::string& da
   return code;
 }
 
+namespace {
+
+/// Each element of `units` is `factor` times the previous one. A number of the first unit has no decimals.
+std::string scaled_text(double number, double factor, std::initializer_list<const char*> units) {
+  const char* const* unit = units.begin();
+  for (; number >= 999.5 && unit + 1 != units.end(); ++unit) number /= factor;
+  const int decimals = unit == units.begin() || number >= 99.95 ? 0 : number >= 9.995 ? 1 : 2;
+  return fmt::format("{:.{}f} {}", number, decimals, *unit);
+}
+
+}  // namespace
+
+std::string bytes_text(std::uint64_t bytes) {
+  return scaled_text(static_cast<double>(bytes), 1024, {"B", "KiB", "MiB", "GiB", "TiB"});
+}
+
+std::string nanoseconds_text(std::uint64_t ns) {
+  return scaled_text(static_cast<double>(ns), 1000, {"ns", "us", "ms", "s"});
+}
+
+std::string per_second_text(double rate) {
+  return scaled_text(rate, 1000, {"/s", "k/s", "M/s"});
+}
+
 std::string shell_word(std::string_view word) {
   const auto is_plain = [](char c) {
     return std::isalnum(static_cast<unsigned char>(c)) != 0 || std::string_view("_-+./:,=@").contains(c);

@@ -67,6 +67,11 @@ ExitCode report_verification(const Verification& verification, const std::string
 /// --ignore-mismatch shows those results.
 ExitCode report_withheld(const Verification& verification, const std::string& data, bool ignore_mismatch);
 
+/// These three functions format a quantity with about three digits: "1.25 MiB", "310 ns", "52.4 k/s".
+[[nodiscard]] std::string bytes_text(std::uint64_t bytes);
+[[nodiscard]] std::string nanoseconds_text(std::uint64_t ns);
+[[nodiscard]] std::string per_second_text(double rate);
+
 /// Quotes a word for the shell, if necessary.
 [[nodiscard]] std::string shell_word(std::string_view word);
 

@@ -11,6 +11,7 @@
 #include "base/clock.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "tools/cli/output.hpp"
 #include "tools/console/command_process.hpp"
 
 namespace lockstep {
@@ -53,10 +54,10 @@ void Progress::draw(std::uint64_t done, std::int64_t now_ns) {
     const auto filled = static_cast<std::size_t>(share * width);
     for (std::size_t i = 0; i < width; ++i) line += i < filled ? "━" : "─";
     const double left = static_cast<double>(total_ - std::min(done, total_)) / std::max(rate, 1e-9);
-    line += fmt::format(" {:3.0f}%  {}/{} {}  {:.2f} M/s  ETA {:.0f} s", share * 100, with_separators(done),
-                        with_separators(total_), unit_, rate / 1e6, left);
+    line += fmt::format(" {:3.0f}%  {}/{} {}  {}  ETA {:.0f} s", share * 100, with_separators(done),
+                        with_separators(total_), unit_, per_second_text(rate), left);
   } else {
-    line += fmt::format("{} {}  {:.2f} M/s", with_separators(done), unit_, rate / 1e6);
+    line += fmt::format("{} {}  {}", with_separators(done), unit_, per_second_text(rate));
   }
   fmt::print(stderr, "\r\x1b[K{}", line);
   std::fflush(stderr);

@@ -34,6 +34,7 @@
 #include "replay/debugger/blame.hpp"
 #include "replay/debugger/entry_points.hpp"
 #include "replay/debugger/gdb/gdb.hpp"
+#include "replay/debugger/profile.hpp"
 #include "replay/debugger/state_report.hpp"
 #include "replay/debugger/trace.hpp"
 #include "runtime/crash/crash_handler.hpp"
@@ -433,6 +434,103 @@ void add_blame(cli::Command replay, const Application& application) {
   command.json_flag(&own->json);
 }
 
+/// Prints `rows` in columns. The first column is aligned left, and the others are aligned right.
+void print_profile_columns(const std::vector<std::vector<std::string>>& rows) {
+  std::vector<std::size_t> widths(rows.front().size());
+  for (const std::vector<std::string>& row : rows)
+    for (std::size_t i = 0; i < row.size(); ++i) widths[i] = std::max(widths[i], row[i].size());
+  for (const std::vector<std::string>& row : rows) {
+    std::string line = fmt::format("{:<{}}", row.front(), widths.front());
+    for (std::size_t i = 1; i < row.size(); ++i) line += fmt::format("  {:>{}}", row[i], widths[i]);
+    fmt::print("{}\n", line);
+  }
+}
+
+std::string profiled_message_text(const ListedHandler& handler) {
+  return fmt::format("{}{}", handler.kind == HandlerKind::outcome ? "outcome of " : "", handler.message_name);
+}
+
+struct ProfileCommand {
+  const Application& application;
+  std::string data = {};
+  std::string from = "start";
+  std::string to = "end";
+  ReleaseOptions releases = {};
+  bool json = false;
+
+  [[nodiscard]] Result<std::pair<Position, Position>> resolve_range(const DataDirectory& directory) const {
+    const Position after = LOCKSTEP_TRY(directory.resolve_before(from));
+    const Position last = LOCKSTEP_TRY(directory.resolve(to));
+    if (last.batch < after.batch || last.seq < after.seq)
+      return fail(ErrorCode::usage, "--from must not be later than --to");
+    return std::pair(after, last);
+  }
+
+  [[nodiscard]] Result<Profile> measure() const {
+    PosixDisk disk;
+    const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
+    const auto range = LOCKSTEP_TRY(resolve_range(directory));
+    Progress progress("profiling", "messages", range.second.seq);
+    install_crash_handler();
+    return profile_handlers(directory, application,
+                            {range.first, range.second.batch, [&](std::uint64_t seq) { progress.update(seq); }});
+  }
+
+  static void print_handlers(const Profile& profile) {
+    const auto total_ns = static_cast<double>(std::max<std::uint64_t>(profile.total_ns(), 1));
+    std::vector<std::vector<std::string>> rows{
+        {"handler", "count", "total", "share", "p50", "p99", "max", "refusals", "traps", "written"}};
+    for (const HandlerProfile& row : profile.handlers)
+      rows.push_back({fmt::format("{} {}", row.handler.type->name, profiled_message_text(row.handler)),
+                      with_separators(row.invocations), nanoseconds_text(row.total_ns),
+                      fmt::format("{:.1f}%", 100 * static_cast<double>(row.total_ns) / total_ns),
+                      nanoseconds_text(row.p50_ns), nanoseconds_text(row.p99_ns), nanoseconds_text(row.max_ns),
+                      with_separators(row.refusals), with_separators(row.traps), bytes_text(row.written_bytes)});
+    print_profile_columns(rows);
+  }
+
+  void print(const Profile& profile) const {
+    fmt::print("{} from seq {} to seq {} took {}\n", pluralize(profile.invocations(), "invocation"),
+               std::min(profile.from.seq + 1, profile.to.seq), profile.to.seq, nanoseconds_text(profile.total_ns()));
+    if (profile.handlers.empty()) return;
+    fmt::print("\n");
+    print_handlers(profile);
+    fmt::print("\nslowest invocations:\n");
+    for (const SlowInvocation& slow : profile.slowest)
+      fmt::print("  {:>7}  {} {} {}\n", nanoseconds_text(slow.self_ns), slow.id.text(), slow.actor,
+                 profiled_message_text(slow.handler));
+    const std::string trace_command = "replay trace " + profile.slowest.front().id.text();
+    fmt::print("next: {}\n", next_command(trace_command + releases_argument(releases), data));
+  }
+
+  [[nodiscard]] ExitCode run() {
+    if (const auto fetched = fetch_with_progress(data, {from, to}); !fetched) return report(fetched.error());
+    const auto batches = [this](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
+      const auto range = LOCKSTEP_TRY(resolve_range(directory));
+      return ReleaseReplay::Batches{range.first.completed_batch() + 1, range.second.batch};
+    };
+    constexpr const char* schema = "lockstep.profile/1";
+    if (const auto done = replay_releases(application, releases, {data, batches, json ? schema : nullptr}))
+      return *done;
+    const auto profile = measure();
+    if (json) print_json_line(json_summary(schema, profile));
+    if (!profile) return report(profile.error());
+    if (!json) print(*profile);
+    return report_verification(profile->verification, data);
+  }
+};
+
+void add_replay_profile(cli::Command replay, const Application& application) {
+  auto own = std::make_shared<ProfileCommand>(application);
+  cli::Command command =
+      replay.add("profile", "Measure each handler, and name the slowest invocations", [own] { return own->run(); });
+  command.text("--data", &own->data, "Data directory or backup").required();
+  command.text("--from", &own->from, "Start with the batch of this sequence number or timestamp").show_default();
+  command.text("--to", &own->to, "Stop after the batch of this sequence number or timestamp").show_default();
+  add_release_options(command, own->releases);
+  command.json_flag(&own->json);
+}
+
 struct CheckCommand {
   const Application& application;
   std::string data = {};
@@ -661,11 +759,12 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
     fmt::print(
         "starting from the snapshot of batch {}{}\n", with_separators(run.from.batch),
         options.from.empty() && directory.releases().size() == 1 ? ": the journal no longer starts at batch 1" : "");
-  fmt::print(
-      "replayed {}, {} on {}{} in {:.2f} s ({:.2f} M/s), {}\n", pluralize(run.hashes.batch - run.from.batch, "batch"),
-      pluralize(run.hashes.seq - run.from.seq, "message"), pluralize(options.replay.replayer.executors, "executor"),
-      options.threads == "dedicated" && !options.replay.checked ? "" : " (one thread)", seconds,
-      static_cast<double>(run.hashes.seq - run.from.seq) / std::max(seconds, 1e-9) / 1e6, pluralize(run.traps, "trap"));
+  fmt::print("replayed {}, {} on {}{} in {:.2f} s ({}), {}\n", pluralize(run.hashes.batch - run.from.batch, "batch"),
+             pluralize(run.hashes.seq - run.from.seq, "message"),
+             pluralize(options.replay.replayer.executors, "executor"),
+             options.threads == "dedicated" && !options.replay.checked ? "" : " (one thread)", seconds,
+             per_second_text(static_cast<double>(run.hashes.seq - run.from.seq) / std::max(seconds, 1e-9)),
+             pluralize(run.traps, "trap"));
   fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.hashes.root.short_hex(),
              run.hashes.effects.short_hex(), run.hashes.chain.short_hex(), run.hashes.batch);
   if (run.parts > 1)
@@ -830,11 +929,12 @@ void add_replay_verify(cli::Command group, const Application& application) {
   command.json_flag(&options->json);
 }
 
-Result<void> print_paused_state(PausedReplay& replay, const nlohmann::json& request) {
+Result<void> print_paused_state(const Application& application, PausedReplay& replay, const nlohmann::json& request) {
   const auto offset = parse_decimal<std::uint64_t>(request.value("offset", ""));
   StateSource* const source = LOCKSTEP_TRY(replay.take()).release();  // The process exits without freeing the state.
   fmt::print("{}\n",
-             LOCKSTEP_TRY(show_state(*source, request.value("path", ""), {.offset = offset.value_or(0)})).json());
+             LOCKSTEP_TRY(show_state(*source, request.value("path", ""), {.offset = offset.value_or(0)}, &application))
+                 .json());
   return flush_stdout();
 }
 
@@ -852,8 +952,9 @@ Result<void> print_paused_trace(Replayer& replayer, const nlohmann::json& reques
 /// Answers one request, in the forked process. If the paused replay cannot reach the requested position, executes the
 /// equivalent `state show` or `replay trace` command instead. That command reports the error, or runs the executable of
 /// the release that the position belongs to.
-Result<void> answer_paused_request(PausedReplay* replay, const nlohmann::json& request) {
-  if (replay != nullptr && request.at("query") == "state") return print_paused_state(*replay, request);
+Result<void> answer_paused_request(const Application& application, PausedReplay* replay,
+                                   const nlohmann::json& request) {
+  if (replay != nullptr && request.at("query") == "state") return print_paused_state(application, *replay, request);
   Replayer* const replayer = replay != nullptr ? replay->replayer_before_target() : nullptr;
   if (replayer != nullptr) return print_paused_trace(*replayer, request);
   const auto own = LOCKSTEP_TRY(ReleaseExecutable::own());
@@ -871,7 +972,7 @@ Result<void> serve_paused_replay(const Application& application, const std::stri
     const pid_t child = ::fork();
     if (child == 0) {
       become_expendable_child();
-      const auto done = answer_paused_request(is_near ? &replay : nullptr, request);
+      const auto done = answer_paused_request(application, is_near ? &replay : nullptr, request);
       std::_Exit(done ? 0 : static_cast<int>(report(done.error())));
     }
     int status = 0;
@@ -890,6 +991,7 @@ void add_replay(cli::Command parent, const Application& application) {
   add_replay_check(group, application);
   add_trace(group, application);
   add_blame(group, application);
+  add_replay_profile(group, application);
   add_replay_diff(group, application);
   add_bisect(group, application);
   add_replay_gdb(group, application);

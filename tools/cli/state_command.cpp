@@ -53,9 +53,24 @@ void print_entries(const StatePage& page) {
   std::size_t width = 0;
   for (const StatePage::Entry& entry : page.entries)
     width = std::max(width, std::min<std::size_t>(entry.name.size(), 40));
-  for (const StatePage::Entry& entry : page.entries)
-    fmt::print("  {:<{}}  {}\n", entry.name, width,
+  const auto size_of = [](const StatePage::Entry& entry) {
+    return entry.memory ? bytes_text(entry.memory->bytes) : "";
+  };
+  std::size_t size_width = 0;
+  for (const StatePage::Entry& entry : page.entries) size_width = std::max(size_width, size_of(entry).size());
+  for (const StatePage::Entry& entry : page.entries) {
+    const std::string size = size_width == 0 ? "" : fmt::format("{:>{}}  ", size_of(entry), size_width);
+    fmt::print("  {:<{}}  {}{}\n", entry.name, width, size,
                entry.path.empty() ? entry.value.text : abbreviated(entry.value.text));
+  }
+}
+
+/// Returns `separator` and the memory of the page's value, or "" if that is unknown.
+std::string page_memory_text(const StatePage& page, const char* separator) {
+  if (!page.memory) return "";
+  const std::string text = separator + bytes_text(page.memory->bytes);
+  const std::uint64_t free_bytes = page.memory->free_bytes.value_or(0);
+  return free_bytes == 0 ? text : fmt::format("{}, including {} of freed blocks", text, bytes_text(free_bytes));
 }
 
 void print_state_page(const StateOptions& options, const StatePage& page) {
@@ -65,11 +80,13 @@ void print_state_page(const StateOptions& options, const StatePage& page) {
   if (page.value && page.total == 0) {
     fmt::print("{} = {}\n", page.path, page.value->text);
   } else if (page.value && page.value->type.starts_with("struct")) {
-    fmt::print("{}\n", page.path);
+    fmt::print("{}{}\n", page.path, page_memory_text(page, ": "));
   } else if (page.value) {
-    fmt::print("{}: {}, {}\n", page.path, page.value->type, pluralize(page.total, "element"));
+    fmt::print("{}: {}, {}{}\n", page.path, page.value->type, pluralize(page.total, "element"),
+               page_memory_text(page, ", "));
   }
   print_entries(page);
+  if (!page.memory_note.empty()) fmt::print("note: {}\n", page.memory_note);
   const std::string path = page.path.empty() ? "" : " " + shell_word(page.path);
   if (const std::uint64_t end = page.offset + page.entries.size(); end < page.total) {
     const std::string next = fmt::format("state show{}{} --offset {} --limit {}", path,
@@ -85,7 +102,7 @@ Result<ExitCode> state_show(const StateAccess& access, StateOptions& options, Pr
   LOCKSTEP_TRY(fetch_with_progress(options.data, BackupPart::state_at(options.at)));
   LOCKSTEP_TRY(exec_release_at(options.installed.releases, options.data, options.at));
   const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
-  const StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging));
+  const StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging, access.application));
   progress.finish();
   if (options.json) {
     fmt::print("{}\n", with_backup_locations(page.json()));
@@ -255,7 +272,7 @@ ExitCode run_state_action(StateAction action, const Application* application, St
 void add_state(cli::Command parent, const Application* application) {
   cli::Command group = parent.add("state", "Show, compare, export or query the state of actors");
   auto options = std::make_shared<StateOptions>();
-  cli::Command show = group.add("show", "Show actors, fields, timers and open calls",
+  cli::Command show = group.add("show", "Show actors and fields with their sizes, timers and open calls",
                                 [=] { return run_state_action(state_show, application, *options); });
 
   cli::Command diff = group.add("diff", "List the values that differ between two positions, replicas or snapshots",

@@ -8,6 +8,14 @@ import type { Change, Exact, JournalRecord, Manifest, Message, Verification } fr
 
 export const count = (n: number | undefined) => (n === undefined ? "–" : Math.round(n).toLocaleString("en-US"));
 export const plural = (n: number, noun: string, ending = "s") => `${count(n)} ${noun}${n === 1 ? "" : ending}`;
+/** Formats a size with about three digits, as the command line does. */
+export function bytesText(bytes: number | undefined) {
+  if (bytes === undefined) return "";
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  let unit = 0;
+  for (; bytes >= 999.5 && unit + 1 < units.length; unit++) bytes /= 1024;
+  return `${unit === 0 ? bytes : bytes.toPrecision(3)}\u00a0${units[unit]}`;
+}
 export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1).replace(/(?<![.\n])$/, ".");
 
 /** Shows a timestamp of the journal to the millisecond. Its tooltip has the exact value, which is a valid position. */

@@ -153,6 +153,9 @@ export interface StatePage {
   type?: string;
   text?: string;
   actor_counts?: Record<string, number>;
+  bytes?: number;
+  free_bytes?: number;
+  bytes_note?: string;
   offset: number;
   total: number;
   entries: StateEntry[];
@@ -166,6 +169,7 @@ export interface StateEntry extends StateCell {
   name: string;
   path: string | null;
   type: string;
+  bytes?: number;
   cells?: StateCell[];
 }
 

@@ -109,6 +109,56 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
   );
 }
 
+/** Lists the handlers that have run or are slow, with the busiest first. */
+function Handlers({ metrics }: { metrics: Metrics | undefined }) {
+  const rows = [...samples(metrics, "lockstep_handler_invocations_total")]
+    .map(([key, invocations]) => ({
+      key,
+      invocations,
+      refusals: samples(metrics, "lockstep_handler_refusals_total").get(key),
+      slow: samples(metrics, "lockstep_handler_slow_total").get(key),
+    }))
+    .filter(({ invocations, slow }) => invocations || slow)
+    .sort((a, b) => b.invocations - a.invocations);
+  if (rows.length === 0) return <p class="note">No handler has run since the node started.</p>;
+  return (
+    <>
+      <table class="handlers">
+        <thead>
+          <tr>
+            <th>Actor type</th>
+            <th class="wide">Message</th>
+            {["Invocations", "Refusals", "Slow"].map((title) => (
+              <th class="number">{title}</th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map(({ key, invocations, refusals, slow }) => {
+            const [type, message, kind] = key.split(" ");
+            return (
+              <tr key={key}>
+                <td>
+                  <code>{type}</code>
+                </td>
+                <td class="wide">
+                  <code>{message}</code> {kind !== "message" && <span class="note">{kind}</span>}
+                </td>
+                <td class="number">{count(invocations)}</td>
+                <td class="number">{count(refusals)}</td>
+                <td class={`number ${slow ? "alarm" : ""}`}>{count(slow)}</td>
+              </tr>
+            );
+          })}
+        </tbody>
+      </table>
+      <p class="note">
+        A slow invocation used over 100 ms of CPU time. <code>replay profile</code> measures each handler.
+      </p>
+    </>
+  );
+}
+
 function Releases({ releases }: Range) {
   return (
     <ul class="events releases">
@@ -296,6 +346,8 @@ function LiveCluster({ info }: { info: Info }) {
             </ul>
           </div>
         </div>
+        <h2>Handlers</h2>
+        <Handlers metrics={metrics.get(status.leader) ?? metrics.get(info.node)} />
         <h2>Backups and releases</h2>
         <BackupsAndReleases status={status} metrics={metrics} info={info} />
       </div>

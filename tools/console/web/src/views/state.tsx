@@ -1,7 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useEffect, useRef, useState } from "preact/hooks";
 import { useQuery } from "../api";
-import { Code, Empty, Field, Form, Result, Step, Time, Verified, count, plural } from "../components";
+import {
+  Code,
+  Empty,
+  Field,
+  Form,
+  Result,
+  Step,
+  Time,
+  Verified,
+  bytesText,
+  count,
+  plural,
+  sentence,
+} from "../components";
 import { type Given, go, link, navigate } from "../route";
 import type { Position, Range, StateEntry, StatePage } from "../types";
 
@@ -50,7 +63,7 @@ interface RowProps {
 }
 
 /** One value. A struct or a container unfolds into further rows, which are loaded then. */
-function Row({ entry: { name, path, type, size, text }, at, hasType, depth = 0, hasChanged, old }: RowProps) {
+function Row({ entry: { name, path, type, size, text, bytes }, at, hasType, depth = 0, hasChanged, old }: RowProps) {
   const [isOpen, open] = useState(false);
   const { data: parts, error } = useQuery<StatePage>("state", isOpen ? { path: path!, at } : null);
   const canOpen = path && size > 0;
@@ -87,6 +100,7 @@ function Row({ entry: { name, path, type, size, text }, at, hasType, depth = 0, 
             {type.startsWith("struct") ? "struct" : size > 0 ? `${type}, ${plural(size, "element")}` : type}
           </td>
         )}
+        <td class="number note bytes">{bytesText(bytes)}</td>
       </tr>
       {isOpen && parts && <Parts page={parts} at={at} hasType={hasType} depth={depth + 1} />}
     </>
@@ -100,7 +114,7 @@ function Parts({ page, at, hasType, depth }: { page: StatePage; at: string; hasT
     <>
       {columns ? (
         <tr>
-          <td class="inset" colSpan={3} style={indent(depth + 1)}>
+          <td class="inset" colSpan={4} style={indent(depth + 1)}>
             <Grid page={page} at={at} />
           </td>
         </tr>
@@ -109,7 +123,7 @@ function Parts({ page, at, hasType, depth }: { page: StatePage; at: string; hasT
       )}
       {total > entries.length && (
         <tr>
-          <td colSpan={3} style={indent(depth + 1)}>
+          <td colSpan={4} style={indent(depth + 1)}>
             <a href={link("state", { path, at, offset: pageSize })}>{count(total - entries.length)} more</a>
           </td>
         </tr>
@@ -128,7 +142,7 @@ interface GridRowProps {
 
 /** One struct or actor in a grid. If it contains further values, it unfolds into a tree. */
 function GridRow({ page, index, at, alignments, previous }: GridRowProps) {
-  const { name, path, cells } = page.entries[index];
+  const { name, path, cells, bytes } = page.entries[index];
   const [isOpen, open] = useState(false);
   const { data: parts, error } = useQuery<StatePage>("state", isOpen ? { path: path!, at } : null);
   const old = previous?.entries.find((entry) => entry.name === name);
@@ -165,10 +179,11 @@ function GridRow({ page, index, at, alignments, previous }: GridRowProps) {
             </td>
           );
         })}
+        {page.actor_counts && <td class="number note bytes">{bytesText(bytes)}</td>}
       </tr>
       {isOpen && (
         <tr>
-          <td class="inset" colSpan={cells!.length + 1} style={indent(1)}>
+          <td class="inset" colSpan={cells!.length + (page.actor_counts ? 2 : 1)} style={indent(1)}>
             {parts ? (
               <table>
                 <tbody>
@@ -210,6 +225,7 @@ function Grid({ page, previous, at }: { page: StatePage; previous?: StatePage; a
                 {name}
               </th>
             ))}
+            {page.actor_counts && <th class="number">Memory</th>}
           </tr>
         </thead>
         <tbody>
@@ -244,6 +260,7 @@ function Entries({ page, previous, at }: { page: StatePage; previous?: StatePage
           <th>{page.actor_counts ? "Actor" : "Name"}</th>
           <th class="wide">Value</th>
           {!page.actor_counts && <th>Type</th>}
+          <th class="number">{page.entries.some(({ bytes }) => bytes !== undefined) && "Memory"}</th>
         </tr>
       </thead>
       <tbody>
@@ -265,7 +282,8 @@ function Entries({ page, previous, at }: { page: StatePage; previous?: StatePage
   );
 }
 
-function Pager({ page: { path, offset, total, entries, actor_counts }, at }: { page: StatePage; at: string }) {
+function Pager({ page, at }: { page: StatePage; at: string }) {
+  const { path, offset, total, entries, actor_counts, bytes, free_bytes } = page;
   const to = (start: number) => link("state", { path, at, offset: start || undefined });
   const hasNext = offset + entries.length < total;
   return (
@@ -280,6 +298,12 @@ function Pager({ page: { path, offset, total, entries, actor_counts }, at }: { p
             {count(offset + 1)}–{count(offset + entries.length)} of {count(total)}
           </span>
         </>
+      )}
+      {total > 0 && bytes !== undefined && (
+        <span class="note bytes">
+          Memory: {bytesText(bytes)}
+          {free_bytes ? `, including ${bytesText(free_bytes)} of freed blocks` : ""}
+        </span>
       )}
       {Object.entries(actor_counts ?? {}).map(([type, actors]) => (
         <a class="badge" href={link("state", { path: type, at })}>
@@ -382,6 +406,7 @@ export function State({ given: { path = "", at, offset } }: { given: Given }) {
               {verification.verdict === "diverged" && <Verified verification={verification} />}
               <Pager page={page} at={current.at} />
               <Entries page={page} previous={isSamePage ? earlier?.page : undefined} at={current.at} />
+              {page.bytes_note && <p class="note">{sentence(page.bytes_note)}</p>}
               {verification.verdict !== "diverged" && <Verified verification={verification} />}
             </>
           );

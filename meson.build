@@ -52,7 +52,7 @@ flatbuffers_dep = dependency('flatbuffers')
 fmt_dep = dependency('fmt')
 json_dep = dependency('nlohmann_json')
 openssl_dep = dependency('openssl')
-sqlite_dep = dependency('sqlite3')
+sqlite_dep = dependency('sqlite3', version: '>=3.38')
 toml_dep = dependency('tomlplusplus', method: 'pkg-config', required: false)
 cpp.has_header('toml++/toml.h', dependencies: toml_dep, required: true)  # conda-forge has only the headers.
 uring_dep = dependency('liburing', version: '>=2.3')

@@ -54,6 +54,7 @@ replay_tools_sources = files(
   'debugger/store_watch.cpp',
   'debugger/trace.cpp',
   'export/exact_sql.cpp',
+  'export/row_lookups.cpp',
   'export/table_writers.cpp',
   'export/tables.cpp',
   'releases/release_replay.cpp',

@@ -427,8 +427,9 @@ std::optional<StateEntry> StateReader::find(std::string_view key) const {
   }
   visit_tree(view_.offset_, max_tree_levels, &key, match);
   StateWalk scan;
-  // The application may have its own order for a struct.
-  if (!found && part(0).kind == "struct" && !type_.has_keys_in_rows()) StateReader(view_, scan).for_each(match);
+  // The application may have its own order for a struct or an enum.
+  const bool may_have_own_order = part(0).kind == "struct" || !part(0).enumerators.empty();
+  if (!found && may_have_own_order && !type_.has_keys_in_rows()) StateReader(view_, scan).for_each(match);
   return found;
 }
 

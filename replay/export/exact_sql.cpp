@@ -461,7 +461,7 @@ int collate(void* problem, int left_bytes, const void* left_data, int right_byte
   // The user has probably mistaken the type of one side.
   std::string text = plain_text(left_number ? right : left);
   std::erase(text, '"');
-  if (Number::parse(text))
+  if (spells_number(text))
     *static_cast<std::string*>(problem) =
         fmt::format("it compares the number {} with the text '{}'; convert one of them with CAST",
                     (left_number ? left_number : right_number)->text(), text);
@@ -555,10 +555,12 @@ class Rewriter {
       native,      ///< May be a number of SQLite.
       number,      ///< A literal.
       digit_text,  ///< A string literal that spells a number.
+      other_text,  ///< Any other string literal.
     };
     Kind kind;
     std::string text;
 
+    [[nodiscard]] bool is_literal() const { return kind == Kind::number || kind == Kind::other_text; }
     /// Returns SQL whose numbers are stored numbers.
     [[nodiscard]] std::string stored() const {
       return kind == Kind::native ? "lockstep_from_native(" + text + ")" : text;
@@ -753,6 +755,11 @@ class Rewriter {
       const Expression last = expression(of_equal);
       return {native, fmt::format("({} AND {})", in_order(left, ">=", right), in_order(left, "<=", last))};
     }
+    // SQLite reports a literal to find_row_lookups() only if it has no COLLATE.
+    if (left.kind == plain_column && right.is_literal() && is_one_of(op, "= =="))
+      return {native, fmt::format("({} COLLATE decimal = {})", left.text, right.text)};
+    if (right.kind == plain_column && left.is_literal() && is_one_of(op, "= =="))
+      return {native, fmt::format("({} = {} COLLATE decimal)", left.text, right.text)};
     if (!is_one_of(op, "like glob regexp match"))
       return {native, fmt::format("({} {} {})", side(left, right), op, side(right, left))};
     const std::string escape = take_if("escape") ? " ESCAPE " + expression(of_equal).to_native() : "";
@@ -775,7 +782,7 @@ class Rewriter {
     if (token.kind == Token::Kind::number) return literal(text);
     if (token.kind == Token::Kind::blob || token.key == "null") return {computed, text};
     if (token.kind == Token::Kind::string)
-      return {Number::parse(text.substr(1, text.size() - 2)) ? digit_text : computed, text};
+      return {Number::parse(text.substr(1, text.size() - 2)) ? digit_text : other_text, text};
     if (token.key == "+") return expression(of_concat);
     if (token.key == "-" && peek().kind == Token::Kind::number) return literal("-" + std::string(take().text));
     if (token.key == "-") return computation(literal("0"), "-", expression(of_unary));
@@ -941,6 +948,12 @@ Result<std::string> rewrite(std::string_view query) {
   }
 }
 
+std::string double_quoted(std::string_view text) {
+  std::string quoted = "\"";
+  for (const char c : text) quoted.append(c == '"' ? 2 : 1, c);
+  return quoted + '"';
+}
+
 std::string stored_number(std::string_view digits, bool is_real) {
   if (digits.ends_with("inf") || (!digits.contains('e') && !digits.contains('.') && digits != "-0"))
     return fmt::format("{}{}{}000", prefix, digits, is_real ? 'r' : 'i');
@@ -961,6 +974,11 @@ std::string stored_json(std::string_view json) {
 
 bool is_stored_number(std::string_view text) {
   return Stored::parse(text).has_value();
+}
+
+bool spells_number(std::string text) {
+  std::erase(text, '"');
+  return Number::parse(text).has_value();
 }
 
 TableCell result_cell(sqlite3_value* value) {

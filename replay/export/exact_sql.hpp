@@ -33,6 +33,9 @@ void install(sqlite3* database, DecimalFields& decimals, std::string& problem);
 /// Rewrites one statement that SQLite has accepted. The names of its result columns may change.
 [[nodiscard]] Result<std::string> rewrite(std::string_view query);
 
+/// Quotes a name for SQL, or a field for CSV.
+[[nodiscard]] std::string double_quoted(std::string_view text);
+
 /// Returns the value to store for a number, which is given as in JSON, or as "inf" or "-inf".
 [[nodiscard]] std::string stored_number(std::string_view digits, bool is_real);
 
@@ -41,6 +44,9 @@ void install(sqlite3* database, DecimalFields& decimals, std::string& problem);
 
 /// Returns true if `text` would be mistaken for a stored number.
 [[nodiscard]] bool is_stored_number(std::string_view text);
+
+/// Returns true if a query fails when it compares `text` with a number, because the text spells one.
+[[nodiscard]] bool spells_number(std::string text);
 
 /// Converts a value in the result of a rewritten query.
 [[nodiscard]] TableCell result_cell(sqlite3_value* value);

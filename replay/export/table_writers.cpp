@@ -19,18 +19,15 @@
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "replay/export/exact_sql.hpp"
+#include "replay/export/row_lookups.hpp"
 
 namespace lockstep {
 namespace {
 
+using exact_sql::double_quoted;
+
 std::string table_names(std::span<const ExportedTable> tables) {
   return join(tables, ", ", &ExportedTable::name);
-}
-
-std::string double_quoted(std::string_view text) {
-  std::string quoted = "\"";
-  for (const char c : text) quoted.append(c == '"' ? 2 : 1, c);
-  return quoted + '"';
 }
 
 /// The part of a writer that selects tables and publishes the output.
@@ -335,15 +332,34 @@ class TableQuery final : public SqliteWriter {
     statement_ = prepare(rewritten.c_str());
     if (statement_ == nullptr)
       return fail(ErrorCode::usage, fmt::format("the query cannot be run exactly: {}", sqlite3_errmsg(database())));
+    // A rowid counts the rows that were loaded, so it needs all of them.
+    const bool has_rowid = mentions("rowid") || mentions("oid") || mentions("_rowid_");
+    lookups_.resize(tables.size());
+    if (!has_rowid) lookups_ = LOCKSTEP_TRY(find_row_lookups(tables, rewritten));
     std::vector<bool> is_wanted;
-    for (const ExportedTable& table : tables) {
-      is_wanted.push_back(mentions(table.name));
-      if (table.messages != nullptr) decimals_.merge(table.messages->decimal_fields());
+    for (std::size_t i = 0; i != tables.size(); ++i) {
+      is_wanted.push_back(mentions(tables[i].name));
+      if (tables[i].messages != nullptr) decimals_.merge(tables[i].messages->decimal_fields());
+      for (const std::vector<std::size_t>& columns : lookups_[i].indexes)
+        indexes_.push_back({i, tables[i].name, columns, tables[i].columns});
     }
     return is_wanted;
   }
 
+  [[nodiscard]] std::vector<KeyFilter> key_filters(std::size_t table) const override { return lookups_[table].filters; }
+
+  Result<void> add(std::size_t table, std::span<const TableCell> row) override {
+    // An index would skip the comparisons that report a number which was mistaken for text.
+    const auto is_ambiguous = [&](std::size_t column) {
+      return row[column].kind == TableCell::Kind::string && exact_sql::spells_number(row[column].text);
+    };
+    for (Index& index : indexes_)
+      if (index.table == table) std::erase_if(index.columns, is_ambiguous);
+    return SqliteWriter::add(table, row);
+  }
+
   Result<void> finish() override {
+    LOCKSTEP_TRY(create_indexes());
     sqlite3_stmt* const statement = statement_.get();
     LOCKSTEP_TRY(result_.begin({&result_table_, 1}));
     std::vector<TableCell> row(result_table_.columns.size());
@@ -365,6 +381,24 @@ class TableQuery final : public SqliteWriter {
   }
 
  private:
+  struct Index {
+    std::size_t table;
+    std::string table_name;
+    std::vector<std::size_t> columns;
+    std::vector<TableColumn> all_columns;
+  };
+
+  Result<void> create_indexes() {
+    for (std::size_t i = 0; i != indexes_.size(); ++i) {
+      const Index& index = indexes_[i];
+      if (index.columns.empty()) continue;
+      const auto name_of = [&](std::size_t column) { return double_quoted(index.all_columns[column].name); };
+      LOCKSTEP_TRY(execute(fmt::format("create index \"lookup {}\" on {} ({})", i, double_quoted(index.table_name),
+                                       join(index.columns, ", ", name_of))));
+    }
+    return {};
+  }
+
   /// Searches the text, because SQLite's authorizer does not report a table that is read only by JOIN ... USING.
   [[nodiscard]] bool mentions(const std::string& name) const {
     const auto is_in_name = [](unsigned char c) { return std::isalnum(c) != 0 || c == '_'; };
@@ -393,6 +427,8 @@ class TableQuery final : public SqliteWriter {
   std::string query_;
   TableSink& result_;
   ExportedTable result_table_{"result"};
+  std::vector<RowLookups> lookups_;  // For each table.
+  std::vector<Index> indexes_;
   exact_sql::DecimalFields decimals_;
   std::string problem_;
   SqlStatement statement_{nullptr, sqlite3_finalize};

@@ -28,7 +28,7 @@ struct TableOutput {
 /// Returns a sink that writes tables. The output appears at `path` when finish() succeeds, and never replaces a file.
 [[nodiscard]] Result<std::unique_ptr<TableSink>> make_table_writer(TableOutput output);
 
-/// Returns a sink that loads the tables which `query` names into a temporary SQLite database. Its finish() runs the
+/// Returns a sink that loads the rows which `query` may read into a temporary SQLite database. Its finish() runs the
 /// query, and passes the rows to `result`. Its begin() fails unless `query` is one valid statement that only reads.
 [[nodiscard]] std::unique_ptr<TableSink> make_table_query(std::string query, TableSink& result);
 

@@ -62,6 +62,23 @@ TableCell scalar_cell(const StateType& type, std::string_view bytes) {
   return {type.kind == "bool" ? CellKind::boolean : is_number ? CellKind::number : CellKind::string, std::move(text)};
 }
 
+/// Removes the zeros at the end of a number's decimal places.
+std::string_view shortest_number(std::string_view digits) {
+  if (!digits.contains('.')) return digits;
+  digits = digits.substr(0, digits.find_last_not_of('0') + 1);
+  return digits.substr(0, digits.size() - (digits.ends_with('.') ? 1 : 0));
+}
+
+/// Returns false if `keys`, the first cells of a row, differ from the filter.
+bool may_match(const KeyFilter& filter, std::span<const TableCell> keys) {
+  return std::ranges::all_of(filter, [&](const auto& wanted) {
+    if (wanted.first >= keys.size()) return true;
+    const TableCell& cell = keys[wanted.first];
+    if (cell.kind == CellKind::number) return shortest_number(cell.text) == shortest_number(wanted.second);
+    return cell.kind != CellKind::string || cell.text == wanted.second;
+  });
+}
+
 class StateExporter {
  public:
   StateExporter(StateSource& source, TableSink& sink) : source_(source), sink_(sink) {}
@@ -73,6 +90,8 @@ class StateExporter {
       for (ExportedTable& table : tables_) table.messages = &source_.decoder();
       is_wanted_ = LOCKSTEP_TRY(sink_.begin(tables_));
       for (const ExportedTable& table : tables_) rows_.emplace_back(table.columns.size());
+      for (std::size_t table = 0; table != tables_.size(); ++table)
+        filters_.push_back(is_wanted_[table] ? sink_.key_filters(table) : std::vector<KeyFilter>());
       for (const Address& actor : source_.actors()) {
         subject = actor_name(source_.manifest(), actor);
         LOCKSTEP_TRY(add_actor(actor));
@@ -110,6 +129,7 @@ class StateExporter {
       descriptor_ = &type.second;
       const std::vector<TableColumn> keys{{"actor", key_column_type(source_.manifest(), type.first)}};
       const std::size_t table = add_table(name, keys);
+      tables_[table].key_columns = keys.size();
       Mapping& actor = actors_[name_id(type.first)] = plan(descriptor_->root(), {table, keys}, "");
       actor.table = table;
       actor.end_of_tables = tables_.size();
@@ -180,6 +200,7 @@ class StateExporter {
     }
     for (const TableColumn& key : std::span(tables_[scope.table].columns).subspan(mapping.parent_keys))
       scope.keys.push_back({name + "_" + key.name, key.type});
+    tables_[scope.table].key_columns = scope.keys.size();
     if (kind == ValueKind::pool) add_column(scope.table, "generation", ColumnType::integer);
     if (kind == ValueKind::stream)
       for (const char* column : {"time", "type", "fields"}) add_column(scope.table, column, ColumnType::text);
@@ -200,21 +221,84 @@ class StateExporter {
     return row;
   }
 
-  [[nodiscard]] bool is_any_wanted(const Mapping& mapping) const {
+  /// Returns true if the table of `mapping`, or a table nested in it, may have a wanted row that starts with `keys`.
+  [[nodiscard]] bool is_any_wanted(const Mapping& mapping, std::span<const TableCell> keys) const {
     for (std::size_t table = mapping.table; table != mapping.end_of_tables; ++table)
-      if (is_wanted_[table]) return true;
+      for (const KeyFilter& filter : filters_[table])
+        if (may_match(filter, keys)) return true;
     return false;
+  }
+
+  /// Returns the key that a filter gives for the columns of `mapping`, written as in a path. Returns nullopt if the
+  /// filter lacks a part of the key.
+  static std::optional<std::string> key_text(const StateDescriptor& descriptor, const StateType& type,
+                                             const Mapping& mapping, const KeyFilter& filter) {
+    std::string text;
+    if (mapping.to == Mapping::To::parts) {
+      for (std::size_t i = 0; i != mapping.parts.size(); ++i) {
+        const auto part = key_text(descriptor, descriptor.type(type.parts[i]), mapping.parts[i], filter);
+        if (!part) return std::nullopt;
+        text += (i == 0 ? "" : ",") + type.parts[i].name + ":" + *part;
+      }
+      return "{" + text + "}";
+    }
+    if (mapping.to != Mapping::To::column || !filter.contains(mapping.column)) return std::nullopt;
+    const std::string& value = filter.at(mapping.column);
+    if (!detail::text_in(type, {})) return value;
+    for (const char c : value) text += fmt::format("\\x{:02x}", static_cast<std::uint8_t>(c));
+    return '"' + text + '"';
+  }
+
+  /// Appends the element that a filter selects to `found`, if it exists. Returns false unless the filter has a whole,
+  /// valid key.
+  static bool find_element(const Mapping& container, const StateView& view, const KeyFilter& filter,
+                           std::vector<StateEntry>& found) {
+    detail::StateWalk walk;
+    const detail::StateReader reader(view, walk);
+    std::optional<StateEntry> entry;
+    if (reader.is_map()) {
+      const StateType& key_type = view.descriptor().type(reader.type().parts[0]);
+      const std::optional<std::string> text = key_text(view.descriptor(), key_type, container.parts.front(), filter);
+      if (!text) return false;
+      std::string_view rest = *text;
+      std::string key;
+      try {
+        key = detail::take_key(view.descriptor(), key_type, rest);
+      } catch (const StateError&) {
+        return false;
+      }
+      entry = reader.find(key);
+    } else {
+      const auto wanted = filter.find(container.parent_keys);
+      const auto index = wanted == filter.end() ? std::nullopt : parse_decimal<std::uint64_t>(wanted->second);
+      if (!index) return false;
+      entry = reader.at(*index);
+    }
+    const auto is_same = [&](const StateEntry& other) { return other.value.offset() == entry->value.offset(); };
+    if (entry && std::ranges::none_of(found, is_same)) found.push_back(*entry);
+    return true;
+  }
+
+  /// Looks up the wanted elements of a container by their keys. Returns nullopt if the container must be scanned.
+  [[nodiscard]] std::optional<std::vector<StateEntry>> find_elements(const Mapping& container, const StateView& view,
+                                                                     std::span<const TableCell> parent_keys) const {
+    std::vector<StateEntry> found;
+    for (std::size_t table = container.table; table != container.end_of_tables; ++table)
+      for (const KeyFilter& filter : filters_[table])
+        if (may_match(filter, parent_keys) && !find_element(container, view, filter, found)) return std::nullopt;
+    return found;
   }
 
   Result<void> add_actor(const Address& actor) {
     const StateDescriptor& descriptor = actor_descriptor(source_.manifest(), actor);
     const Mapping& mapping = actors_.at(actor.type);
-    if (!is_any_wanted(mapping) && !is_wanted_.back()) return {};
+    const TableCell key = key_cell(actor);
+    if (!is_any_wanted(mapping, {&key, 1}) && !is_wanted_.back()) return {};
     const auto image = LOCKSTEP_TRY(source_.image(actor));
     walk_ = {};
     std::vector<TableCell>& row = rows_[mapping.table];
     std::ranges::fill(row, TableCell());
-    row[0] = key_cell(actor);
+    row[0] = key;
     LOCKSTEP_TRY(fill(row, mapping, StateView(descriptor, image)));
     if (is_wanted_[mapping.table]) LOCKSTEP_TRY(sink_.add(mapping.table, row));
     for (const StoredTimer& timer : is_wanted_.back() ? stored_timers(image) : std::vector<StoredTimer>()) {
@@ -232,14 +316,19 @@ class StateExporter {
   Result<void> fill(std::vector<TableCell>& row, const Mapping& mapping, const StateView& view) {
     using enum Mapping::To;
     if (mapping.to == json_column) row[mapping.column] = {CellKind::json, view.json()};
-    if (mapping.to == json_column || (mapping.to == table && !is_any_wanted(mapping))) return {};
+    const std::span parent_keys = std::span(row).first(mapping.parent_keys);
+    if (mapping.to == json_column || (mapping.to == table && !is_any_wanted(mapping, parent_keys))) return {};
     const detail::StateReader reader(view, walk_);
     if (mapping.to == column) row[mapping.column] = scalar_cell(reader.type(), reader.bytes());
     if (mapping.to == flag_and_parts) row[mapping.column] = {CellKind::boolean, reader.size() != 0 ? "true" : "false"};
     Result<void> done;
     if (mapping.to == table) {
-      std::copy_n(row.begin(), mapping.parent_keys, rows_[mapping.table].begin());
-      reader.for_each([&](const StateEntry& entry) { return (done = add_element(mapping, entry)).has_value(); });
+      std::ranges::copy(parent_keys, rows_[mapping.table].begin());
+      if (const auto found = find_elements(mapping, view, parent_keys)) {
+        for (const StateEntry& entry : *found) LOCKSTEP_TRY(add_element(mapping, entry));
+      } else {
+        reader.for_each([&](const StateEntry& entry) { return (done = add_element(mapping, entry)).has_value(); });
+      }
     } else {
       for (std::size_t i = 0; done && i != reader.size(); ++i) done = fill(row, mapping.parts[i], reader.at(i)->value);
     }
@@ -252,6 +341,7 @@ class StateExporter {
     for (TableCell& cell : own) cell.kind = CellKind::null;
     if (entry.key) LOCKSTEP_TRY(fill(row, container.parts.front(), *entry.key));
     if (entry.index) own[0] = number_cell(*entry.index);
+    if (!is_any_wanted(container, std::span(row).first(tables_[container.table].key_columns))) return {};
     if (entry.generation != 0) own[1] = number_cell(entry.generation);
     if (container.parts.empty()) {
       const std::string_view stored = detail::StateReader(entry.value, walk_).bytes();
@@ -277,7 +367,8 @@ class StateExporter {
   std::size_t mappings_ = 0;
   // Used while exporting.
   std::vector<bool> is_wanted_;
-  std::vector<std::vector<TableCell>> rows_;  // The current row of each table.
+  std::vector<std::vector<KeyFilter>> filters_;  // For each table. Empty if the table is not wanted.
+  std::vector<std::vector<TableCell>> rows_;     // The current row of each table.
   detail::StateWalk walk_;
 };
 

@@ -4,6 +4,7 @@
 /// Presents state, requests and events as relational tables (docs/guides/backup.md, "Tables"). Rows are passed on one
 /// at a time, so the memory that is needed does not depend on their number. Blocking; not thread-safe.
 
+#include <map>
 #include <span>
 #include <string>
 #include <vector>
@@ -28,7 +29,11 @@ struct ExportedTable {
   std::string name;
   std::vector<TableColumn> columns = {};
   const MessageDecoder* messages = nullptr;  ///< Describes the messages in the cells of the kind `json`.
+  std::size_t key_columns = 0;               ///< The number of leading columns that identify a row of the state.
 };
+
+/// Maps some key columns of a table to the text or the number that a row must have in them.
+using KeyFilter = std::map<std::size_t, std::string>;
 
 struct TableCell {
   /// A `number` or a `boolean` is valid JSON. A `string` may hold any bytes.
@@ -42,6 +47,8 @@ class TableSink {
   virtual ~TableSink() = default;
   /// Receives all tables, which stay valid until the last row. Returns for each whether its rows are wanted.
   [[nodiscard]] virtual Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) = 0;
+  /// Called after begin(). The rows of a wanted table that match none of the returned filters may be left out.
+  [[nodiscard]] virtual std::vector<KeyFilter> key_filters(std::size_t /*table*/) const { return {KeyFilter()}; }
   /// `table` is an index into the tables. The rows of different tables are interleaved.
   [[nodiscard]] virtual Result<void> add(std::size_t table, std::span<const TableCell> row) = 0;
   /// Called by the owner of the sink after the last row.

@@ -71,11 +71,47 @@ struct RowTexts final : TableSink {
   std::vector<std::string> rows;
 };
 
+/// Counts the rows that another sink receives.
+struct RowCounter final : TableSink {
+  explicit RowCounter(TableSink& counted) : sink(counted) {}
+  Result<std::vector<bool>> begin(std::span<const ExportedTable> all) override { return sink.begin(all); }
+  std::vector<KeyFilter> key_filters(std::size_t table) const override { return sink.key_filters(table); }
+  Result<void> add(std::size_t table, std::span<const TableCell> row) override {
+    ++rows;
+    return sink.add(table, row);
+  }
+  Result<void> finish() override { return sink.finish(); }
+
+  TableSink& sink;
+  int rows = 0;
+};
+
+struct Catalog {
+  static constexpr auto name = "test.Catalog";
+  using Accepts = lockstep::Accepts<Do>;
+  using Schema = OrderBinarySchema;
+
+  HashMap<String, std::uint32_t> names;
+  Map<String, std::uint32_t> codes;
+  Map<Fixed<2>, std::uint32_t> prices;
+  Map<bool, std::uint32_t> truths;
+
+  void on(const Do&, Context&) {
+    for (std::uint32_t i = 0; i != 100; ++i) {
+      names[fmt::format("it's \"{}\"", i)] = i;
+      codes[std::to_string(i)] = i;
+      prices[Fixed<2>::of_units(10 * i)] = i;
+      truths[i % 2 == 0] = i;
+    }
+  }
+};
+
 struct ExportedMarket {
-  ExportedMarket() {
+  ExportedMarket() : ExportedMarket(application<Market>(), {ref<Market>(9).address()}) {}
+  ExportedMarket(const Application& actors, const std::vector<Address>& addresses) : program(actors) {
     MemoryJournal journal(Genesis({.shards = 2, .checkpoint_interval = 1}, program.digest()), program.schema_id(), 0);
     MessageBuilder builder(256);
-    journal.add({ref<Market>(9).address(), message_id<Do>}, builder.encode<Do>(0U, 0U, 0U, ""), 0);
+    for (const Address& actor : addresses) journal.add({actor, message_id<Do>}, builder.encode<Do>(0U, 0U, 0U, ""), 0);
     journal.seal(0);
     REQUIRE(write_data_directory(disk, "data", program, journal));
   }
@@ -86,12 +122,16 @@ struct ExportedMarket {
   }
   Result<std::string> query(const std::string& text) {
     RowTexts result;
-    LOCKSTEP_TRY(export_to(*make_table_query(text, result)));
+    const auto sink = make_table_query(text, result);
+    RowCounter counter(*sink);
+    LOCKSTEP_TRY(export_to(counter));
+    loaded_rows = counter.rows;
     return join(result.rows, "; ", [](const std::string& row) { return row.substr(row.rfind('=') + 1); });
   }
 
-  const Application& program = application<Market>();
+  const Application& program;
   MemoryDisk disk;
+  int loaded_rows = 0;  ///< By the last query.
 };
 
 TEST_CASE_FIXTURE(ExportedMarket, "each container is a table whose rows name their parents") {
@@ -176,6 +216,58 @@ TEST_CASE_FIXTURE(ExportedMarket, "every part of a query computes with exact num
   };
   for (const auto& [text, error] : refusals)
     check_error(query(fmt::format("select {}", text)), ErrorCode::usage, error);
+}
+
+ExportedMarket markets_and_catalog() {
+  return {application<Market, Catalog>(),
+          {ref<Market>(8).address(), ref<Market>(9).address(), ref<Catalog>(1).address()}};
+}
+
+TEST_CASE("a query loads only the rows whose keys it names") {
+  ExportedMarket state = markets_and_catalog();
+  const std::tuple<const char*, const char*, int> cases[] = {
+      {"actor from Market where actor = 8", "8", 1},
+      {"price from Market_levels where actor = 9 and key_side = 'sell' and 2 = key_tier", "-0.05", 1},
+      {"count(*) from Market_levels where key_tier = 1", "4", 4},
+      {"count(*) from Market_levels where key_side = 'sell' and key_tier = 300", "0", 0},
+      {"value from Market_levels_sizes where levels_key_side = 'buy' and levels_key_tier = 1 and position = 1", "3; 3",
+       2},
+      {"count(*) from Market_flags where slot = 1", "0", 0},
+      {R"(value from Catalog_names where key = 'it''s "7"')", "7", 1},
+      {"value from Catalog_codes where key = '7'", "7", 100},
+      {"value from Catalog_prices where key = 1.5", "15", 1},
+      {"value from Catalog_prices where key = 2.000", "20", 1},
+      {"value from Catalog_truths where key = 1", "98", 2},
+      {"a.value + b.value from Catalog_prices a, Catalog_prices b where a.key = 1 and b.key = 2", "30", 2},
+      {"count(*) from Catalog_prices a, Catalog_prices b where a.key = 1 and b.key = 1.0", "1", 1},
+      {"count(*) from Catalog_prices a, Catalog_prices b where a.key = 1", "100", 100},
+      {"count(*) from Catalog_prices where key = 1 or value = 3", "2", 100},
+      {"count(*) from Catalog_prices where not key = 1", "99", 100},
+      {"count(*) from Catalog_prices a left join Catalog_truths b on a.key = 1", "101", 102},
+      {"n from (select key, row_number() over (order by key) n from Catalog_prices) where key = 1", "11", 100},
+      {"rowid from Catalog_prices where key = 1", "11", 100},
+  };
+  for (const auto& [text, rows, loaded] : cases) {
+    CAPTURE(std::string(text));
+    CHECK(must(state.query(fmt::format("select {}", text))) == rows);
+    CHECK(state.loaded_rows == loaded);
+  }
+  check_error(state.query("select * from Catalog_codes where key = 7"), ErrorCode::usage, "compares the number 7");
+}
+
+TEST_CASE("a subquery finds a row by its key through an index") {
+  ExportedMarket state = markets_and_catalog();
+  const std::string indexes = "select (select group_concat(sql) from sqlite_schema where type = 'index') ";
+  const auto with = [](const char* table, const char* key) {
+    return fmt::format("from Catalog_prices a where exists (select 1 from {} b where b.actor = a.actor and b.key = {})",
+                       table, key);
+  };
+  CHECK(must(state.query("select count(*) " + with("Catalog_prices", "a.value"))) == "10");
+  CHECK(
+      must(state.query(indexes + with("Catalog_prices", "a.value"))).contains(R"("Catalog_prices" ("key", "actor"))"));
+  CHECK(must(state.query(indexes + "from Catalog_prices a join Catalog_prices b on b.key = a.value limit 1")) ==
+        "NULL");
+  check_error(state.query("select count(*) " + with("Catalog_codes", "a.value")), ErrorCode::usage, "with the text");
 }
 
 TEST_CASE_FIXTURE(ExportedMarket, "a query can only read") {

@@ -16,6 +16,7 @@ namespace {
 
 static_assert(page_bytes == state_page_bytes);
 
+constexpr std::byte zero_page[page_bytes] = {};
 constexpr const char* query_wrote = "a query must not modify the actor's state";
 
 /// Returns `bytes` rounded up to a positive multiple of 16.
@@ -314,23 +315,20 @@ template std::byte* Arena::hash_log<true>(std::byte*);
 
 /// Makes the arena contiguous again, by growing its memory and copying in the blocks that did not fit.
 [[gnu::noinline]] void Arena::absorb_overflow() {
-  static constexpr std::byte zero_page[page_bytes] = {};
-  static constexpr std::size_t chunk_bytes = 4 << 20;
-  static constexpr std::size_t largest_host_page_bytes = 64 << 10;
+  constexpr std::size_t chunk_bytes = 2 << 20;  // One huge page.
   const std::uint64_t overflow_begin = contiguous_bytes_;
   attach(*owner_, owner_->grow(index_, header().high_water_bytes));
   for_each_fresh([&](std::uint64_t begin, std::uint64_t end) {
     for (begin = std::max(begin, overflow_begin); begin < end;) {
       const std::span<std::byte> piece = overflow_.piece_at(begin);
-      const std::size_t bytes = std::min({piece.size(), end - begin, chunk_bytes});
+      const std::size_t to_boundary = chunk_bytes - reinterpret_cast<std::uintptr_t>(piece.data()) % chunk_bytes;
+      const std::size_t bytes = std::min({piece.size(), end - begin, to_boundary});
       for (std::size_t at = 0; at < bytes; at += page_bytes) {
         const std::size_t count = std::min(bytes - at, page_bytes);
         if (std::memcmp(&piece[at], zero_page, count) != 0) std::memcpy(base_ + begin + at, &piece[at], count);
       }
-      if (bytes == chunk_bytes) {  // Free the pages now, so that a large block is not resident twice.
-        const std::size_t skipped = -reinterpret_cast<std::uintptr_t>(piece.data()) % largest_host_page_bytes;
-        ::madvise(&piece[skipped], bytes - largest_host_page_bytes, MADV_DONTNEED);
-      }
+      // Free the pages now, so that a large block is not resident twice.
+      if (bytes == chunk_bytes) ::madvise(piece.data(), bytes, MADV_DONTNEED);
       begin += bytes;
     }
   });
@@ -602,25 +600,26 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
   return true;
 }
 
-/// Frees a block during commit(). Hashes and clears the undo log after each piece, so that even the smallest log fits.
+/// Frees a block during commit(). Only its start goes through the undo log, so that even the smallest log fits.
 [[gnu::noinline]] void Arena::dispose_block(Link link, std::uint32_t list, std::size_t used_bytes) {
-  constexpr std::size_t piece_bytes = 1024;
-  static constexpr std::byte zeros[piece_bytes] = {};
-  const auto settle = [this](bool has_fit) {
-    LOCKSTEP_ASSERT(has_fit, "one piece of a block must fit in the undo log");
+  const auto hash_logged_writes = [this] {
     if (log_.has_entries()) hash_log<false>(nullptr);
     log_.clear();
   };
-  const std::size_t first_bytes = std::min(used_bytes, piece_bytes);
-  for (std::size_t done = first_bytes; done < used_bytes; done += piece_bytes) {
-    const std::span piece(at(link) + done, std::min(piece_bytes, used_bytes - done));
-    if (std::memcmp(piece.data(), zeros, piece.size()) == 0) continue;
-    const bool has_fit = save(piece.data(), piece.size());
-    std::ranges::fill(piece, std::byte{0});
-    settle(has_fit);
+  hash_logged_writes();  // A destructor may have written to the block.
+  const std::size_t logged_bytes = std::min<std::size_t>(used_bytes, 1024);
+  const std::uint64_t end = offset_of(link) + used_bytes;
+  for (std::uint64_t begin = offset_of(link) + logged_bytes; begin < end; begin += page_bytes - begin % page_bytes) {
+    const std::span piece(base_ + begin, std::min(end - begin, page_bytes - begin % page_bytes));
+    if (std::memcmp(piece.data(), zero_page, piece.size()) == 0) continue;
+    if (owner_->watches_writes) owner_->before_change(index_, begin / page_bytes);
+    add_to_hash(begin / page_bytes, -page_sum(piece, begin % page_bytes));
+    std::memset(piece.data(), 0, piece.size());
   }
   notify(WriteEvent::release, at(link), used_bytes);
-  settle(push_free_block(link, list, first_bytes));
+  const bool has_fit = push_free_block(link, list, logged_bytes);
+  LOCKSTEP_ASSERT(has_fit, "the start of a block must fit in the undo log");
+  hash_logged_writes();
 }
 
 void Arena::free_outgrown(Link link, std::uint32_t bytes) noexcept {

@@ -32,6 +32,9 @@ void Overflow::add_extent(std::uint64_t bytes) {
                                  : std::calloc(size, 1);
   LOCKSTEP_ASSERT(memory != nullptr && memory != MAP_FAILED,
                   "the host must have enough memory for the blocks that a handler allocates");
+  // With small pages, the faults would take most of the time in which a large Vector doubles.
+  constexpr std::uint64_t min_huge_bytes = 16U << 20U;
+  if (bytes >= min_huge_bytes) ::madvise(memory, size, MADV_HUGEPAGE);
   extents_.push_back({{static_cast<std::byte*>(memory), Free{is_mapped ? size : 0}}, bytes});
 }
 

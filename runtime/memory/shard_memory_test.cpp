@@ -14,8 +14,10 @@
 
 #include "base/state_digest.hpp"
 #include "base/testing/results.hpp"
+#include "base/testing/skip.hpp"
 #include "runtime/core/placement.hpp"
 #include "runtime/memory/frozen_memory.hpp"
+#include "runtime/memory/region.hpp"
 #include "runtime/memory/temporary_data_limit.hpp"
 
 namespace lockstep::shard_memory_test {
@@ -420,15 +422,16 @@ TEST_CASE("the digest of a large arena is stable and depends on every bit and on
   }
 }
 
+long page_faults() {
+  rusage usage{};
+  getrusage(RUSAGE_THREAD, &usage);
+  return usage.ru_minflt;
+}
+
 TEST_CASE("reserving a large block does not touch its pages") {
   Fixture fixture;
   Arena& arena = fixture.arena;
   fixture.create();
-  const auto page_faults = [] {
-    rusage usage{};
-    getrusage(RUSAGE_THREAD, &usage);
-    return usage.ru_minflt;
-  };
   constexpr std::uint32_t pages = 16'384;
   const long before = page_faults();
   for (const bool keep : {false, true}) {
@@ -441,6 +444,55 @@ TEST_CASE("reserving a large block does not touch its pages") {
     fixture.memory.digest();
   }
   CHECK(page_faults() - before < pages / 4);
+  fixture.check_digest();
+}
+
+TEST_CASE("a large block is filled and freed with few page faults, and its old contents reach a snapshot") {
+  if (!transparent_huge_pages_enabled()) return report_skip("transparent huge pages are disabled");
+  constexpr std::uint32_t pages = 16'384;
+  constexpr std::uint32_t bytes = pages * page_bytes;
+  Fixture fixture;
+  Arena& arena = fixture.arena;
+  fixture.create();
+  const long before = page_faults();
+  fixture.begin();
+  const Link block = arena.allocate(bytes, bytes);
+  std::memset(arena.at(block), 7, bytes);
+  arena.commit();
+  CHECK(page_faults() - before < pages * 3 / 4);
+
+  fixture.check_digest();
+  const Image image = fixture.copy(0);
+  CopyPool pool;
+  FrozenMemory frozen(fixture.memory, pool);
+  fixture.begin();
+  arena.free(block, bytes);
+  arena.commit();
+  fixture.check_digest();
+  CHECK(load(arena, block, bytes - 8) == 0);
+  for (std::uint64_t page = 0; !frozen.done(); ++page, frozen.pop())
+    REQUIRE(same(frozen.peek(), image_page(image, page)));
+}
+
+TEST_CASE("the digest stays correct if a postponed destructor writes to a block before it frees the block") {
+  static constexpr std::uint32_t bytes = 8192;
+  Fixture fixture;
+  Arena& arena = fixture.arena;
+  fixture.create();
+  fixture.begin();
+  const Link block = arena.allocate(bytes, bytes);
+  std::memset(arena.at(block), 7, bytes);
+  arena.commit();
+
+  fixture.begin();
+  arena.dispose_at_commit(std::as_bytes(std::span(&block, 1)), [](const void* copy) {
+    const Link disposed = *static_cast<const Link*>(copy);
+    std::byte* const last_unit = Arena::current().at(disposed) + bytes - 16;
+    Arena::current().before_write(last_unit, 16);
+    std::memset(last_unit, 9, 16);
+    Arena::current().free(disposed, bytes);
+  });
+  arena.commit();
   fixture.check_digest();
 }
 

@@ -20,6 +20,7 @@ runtime_sources = files(
   'executor/execution.cpp',
   'executor/global_queries.cpp',
   'executor/prefetcher.cpp',
+  'executor/page_collapser.cpp',
   'executor/scrubber.cpp',
   'executor/snapshot_capture.cpp',
   'executor/stream_server.cpp',

@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
+#include <sys/mman.h>
+#include <unistd.h>
 
 #include <filesystem>
 #include <fstream>
 
 #include "base/testing/results.hpp"
+#include "base/testing/skip.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/test_kit.hpp"
 #include "replay/core/replay_start.hpp"
 #include "replay/core/replayer.hpp"
+#include "runtime/memory/region.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "test_kit/memory_journal.hpp"
@@ -192,6 +196,51 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that 
     }
     CHECK(live->traps(0).total() == 0);
   }
+}
+
+/// Returns a figure of /proc/self/smaps_rollup in MiB.
+std::uint64_t mapped_mib(std::string_view name) {
+  std::ifstream file("/proc/self/smaps_rollup");
+  std::string word;
+  while (file >> word && word != name) {
+  }
+  std::uint64_t kib = 0;
+  file >> kib;
+  return kib >> 10U;
+}
+
+bool can_collapse_shared_memory() {
+  const Descriptor file(::memfd_create("probe", MFD_CLOEXEC));
+  REQUIRE(::ftruncate(file.get(), GrowingBuffer::min_huge_bytes) == 0);
+  const GrowingBuffer buffer(*must(SharedMemory::map(file.get(), "probe")), 0, GrowingBuffer::min_huge_bytes);
+  return transparent_huge_pages_enabled() && buffer.collapse(0) == 0;
+}
+
+TEST_CASE_FIXTURE(Saved, "state that is handed over in memory gets huge pages, and so does its growth") {
+  using Large = Meter<std::int64_t, 1 << 30>;
+  if (!can_collapse_shared_memory()) return report_skip("the kernel provides no huge pages for shared memory");
+  constexpr std::uint64_t count = 3 << 20;  // 24 MiB.
+  PosixDisk disk;
+  ReplayStart start = must(start_from_snapshot(disk, after<Large>(grow, count).snapshot));
+  const MemorySnapshot state = must(MemorySnapshot::copy_of(*start.snapshot));
+  ReplayStart handover{start.genesis, must(state.reader()), start.position};
+  const auto live = must(handover.execution(application<Large>(), *start.genesis, {.sparse_slabs = true}));
+  Scrubber& scrubber = live->executor(0).scrubber();
+  scrubber.start(false);
+  for (int step = 0; step < 200; ++step) scrubber.step(0);
+  CHECK(mapped_mib("ShmemPmdMapped:") >= 20);
+  CHECK(scrubber.corrupt_pages() == 0);
+
+  const std::uint64_t private_mib = mapped_mib("AnonHugePages:");
+  MessageBuilder builder(256);
+  MemoryJournal journal(*start.genesis, 0, start.position);
+  journal.add({ref<Large>(1).address(), message_id<Pass>}, builder.encode<Pass>(std::uint32_t{grow}, count + 1, 0U), 0);
+  const BatchView batch = journal.seal(0);
+  live->pool().add_committed(batch);
+  while (live->pool().executed_by_all() < batch.header->index) live->agent(0).do_work({});
+  CHECK(live->traps(0).total() == 0);
+  CHECK(mapped_mib("ShmemPmdMapped:") >= 20);
+  CHECK(mapped_mib("AnonHugePages:") >= private_mib + 12);
 }
 
 }  // namespace lockstep::migration_test

@@ -12,6 +12,7 @@ namespace lockstep {
 
 void Scrubber::start(bool exposes_corruption) {
   if (exposes_corruption) sessions_.expose_corruption();
+  collapser_.emplace(host_);
   next_step_ns_ = 0;
 }
 
@@ -23,6 +24,7 @@ void Scrubber::step(std::int64_t now_ns) {
   // tiny arena costs a few cache misses.
   constexpr std::uint64_t min_cost_bytes = 1024;
   next_step_ns_ = now_ns + step_interval_ns;
+  if (collapser_ && collapser_->step()) return;
   for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
     if (!find_next_page()) {
       next_ = {};

@@ -10,6 +10,8 @@
 /// still match the correct state that a restart rebuilds. The scrubber never changes the state, or the hash of an
 /// intact page.
 ///
+/// After a live upgrade, the steps before the first scan run a PageCollapser.
+///
 /// Executor thread only, between handlers, except for corrupt_pages().
 
 #include <cstdint>
@@ -17,6 +19,7 @@
 
 #include "base/metrics.hpp"
 #include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/page_collapser.hpp"
 #include "runtime/executor/session_table.hpp"
 
 namespace lockstep {
@@ -57,6 +60,7 @@ class Scrubber {
   ActorHost& host_;
   SessionTable& sessions_;
   std::int64_t next_step_ns_ = INT64_MAX;
+  std::optional<PageCollapser> collapser_;
   Place next_;
   std::optional<Place> finding_;
   std::uint64_t found_in_pass_ = 0;

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <cerrno>
 #include <cstdlib>
 #include <cstring>
 
@@ -24,10 +25,7 @@ constinit thread_local std::size_t idle_heap_bytes = 0;
 /// The number of buffers allocated with mmap() rather than on the heap. Relaxed: it publishes no other data.
 constinit std::atomic<std::size_t> mapped_buffers = 0;
 
-/// Huge pages avoid most TLB misses in a large arena. They are used from this buffer size on, where a partly used huge
-/// page wastes at most an eighth of the buffer.
-constexpr std::size_t min_huge_buffer_bytes = std::size_t{16} << 20;
-constexpr std::size_t huge_buffer_alignment = std::size_t{2} << 20;
+constexpr std::size_t huge_buffer_alignment = GrowingBuffer::huge_page_bytes;
 
 /// Returns true if a buffer should have its own mapping. A mapping grows without copying or clearing memory, but their
 /// number must be limited: vm.max_map_count is 65,530 by default.
@@ -79,14 +77,25 @@ std::byte* map_zeros(std::size_t size) {
   return memory;
 }
 
+/// Like map_zeros(), at an address that is congruent to `like` modulo the size of a huge page. A huge page of a file
+/// can be mapped only at such an address for its offset.
+std::byte* map_zeros_like(std::size_t size, std::uintptr_t like) {
+  std::byte* const space = map_zeros(size + huge_buffer_alignment);
+  const std::size_t before = (like - reinterpret_cast<std::uintptr_t>(space)) % huge_buffer_alignment;
+  if (before != 0) ::munmap(space, before);
+  ::munmap(space + round_up(before + size, SharedMemory::host_page_bytes()), huge_buffer_alignment - before);
+  return space + before;
+}
+
 /// Grows a buffer whose first `shared` bytes come from a SharedMemory. The shared and private parts are moved
 /// separately, because mremap(2) handles only one mapping at a time.
 std::byte* grow_after_shared_pages(std::span<std::byte> old, std::size_t shared, std::size_t size) {
   constexpr int flags = MREMAP_MAYMOVE | MREMAP_FIXED;
-  std::byte* const memory = map_zeros(size);
+  std::byte* const memory = map_zeros_like(size, reinterpret_cast<std::uintptr_t>(old.data()));
   require_memory(::mremap(old.data(), shared, shared, flags, memory), size);
   if (old.size() > shared)
     require_memory(::mremap(old.data() + shared, old.size() - shared, size - shared, flags, memory + shared), size);
+  if (size >= GrowingBuffer::min_huge_bytes) ::madvise(memory + shared, size - shared, MADV_HUGEPAGE);
   return memory;
 }
 
@@ -123,8 +132,10 @@ std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
 
 GrowingBuffer::GrowingBuffer(const SharedMemory& memory, std::size_t offset, std::size_t size)
     : shared_pages_(static_cast<std::uint32_t>((size - 1) / SharedMemory::host_page_bytes() + 1)), is_mapped_(true) {
-  void* const pages = ::mmap(nullptr, shared_bytes(), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_POPULATE,
-                             memory.descriptor(), static_cast<off_t>(offset));
+  std::byte* const place = shared_bytes() >= min_huge_bytes ? map_zeros_like(shared_bytes(), offset) : nullptr;
+  const int flags = MAP_SHARED | MAP_POPULATE | (place != nullptr ? MAP_FIXED : 0);
+  void* const pages =
+      ::mmap(place, shared_bytes(), PROT_READ | PROT_WRITE, flags, memory.descriptor(), static_cast<off_t>(offset));
   bytes_ = {require_memory(pages, size), shared_bytes()};
   mapped_buffers.fetch_add(1, std::memory_order_relaxed);
 }
@@ -143,9 +154,20 @@ std::size_t GrowingBuffer::shared_bytes() const {
   return shared_pages_ * SharedMemory::host_page_bytes();
 }
 
+std::size_t GrowingBuffer::collapsible_pages() const {
+  if (shared_bytes() < min_huge_bytes) return 0;
+  return (shared_bytes() - -reinterpret_cast<std::uintptr_t>(data()) % huge_page_bytes) / huge_page_bytes;
+}
+
+int GrowingBuffer::collapse(std::size_t page) const {
+  constexpr int collapse_advice = 25;  // MADV_COLLAPSE of Linux 6.1, which glibc 2.36 does not define.
+  std::byte* const first = data() + -reinterpret_cast<std::uintptr_t>(data()) % huge_page_bytes;
+  return ::madvise(first + page * huge_page_bytes, huge_page_bytes, collapse_advice) == 0 ? 0 : errno;
+}
+
 void GrowingBuffer::grow(std::size_t size) {
   size = std::max(size, bytes_.size() + bytes_.size() / 8);
-  const bool is_huge = size >= min_huge_buffer_bytes;
+  const bool is_huge = size >= min_huge_bytes;
   size = round_up(size, is_huge ? huge_buffer_alignment : size > 4096 ? 64 : 16);
   if (!is_mapped_ && !should_map(size)) {
     bytes_ = {grow_on_heap(bytes_, size), size};

@@ -25,6 +25,11 @@ class GrowingBuffer {
   /// process does not have many yet.
   static constexpr std::size_t mapped_bytes = std::size_t{4} << 20;
 
+  /// Huge pages avoid most TLB misses in a large arena. They are used from this buffer size on, where a partly used
+  /// huge page wastes at most an eighth of the buffer.
+  static constexpr std::size_t min_huge_bytes = std::size_t{16} << 20;
+  static constexpr std::size_t huge_page_bytes = std::size_t{2} << 20;
+
   GrowingBuffer() = default;
   explicit GrowingBuffer(std::size_t size) { reserve(size); }
   /// Creates a buffer that uses `size` bytes of the shared `memory` in place, without copying them. `offset` must be
@@ -46,6 +51,12 @@ class GrowingBuffer {
   }
   [[nodiscard]] std::byte* data() const { return bytes_.data(); }
   [[nodiscard]] std::span<std::byte> bytes() const { return bytes_; }
+
+  /// Returns the number of huge pages that collapse() can make. A SharedMemory starts with small pages.
+  [[nodiscard]] std::size_t collapsible_pages() const;
+  /// Replaces the small pages in one of those ranges by a huge page, without a change to the addresses or contents.
+  /// Takes about a millisecond. Returns 0, or the errno of a kernel that cannot do so.
+  [[nodiscard]] int collapse(std::size_t page) const;
 
  private:
   void grow(std::size_t size);

@@ -32,14 +32,13 @@ void* map_aligned(std::size_t bytes) {
   return begin + before;
 }
 
-/// Reads sysfs, because madvise(2) succeeds even when transparent huge pages are disabled.
+}  // namespace
+
 bool transparent_huge_pages_enabled() {
   std::ifstream file("/sys/kernel/mm/transparent_hugepage/enabled");
   std::string modes;
   return std::getline(file, modes) && modes.find("[never]") == std::string::npos;
 }
-
-}  // namespace
 
 Result<Region> Region::allocate(std::size_t bytes, std::string_view purpose) {
   if (bytes >= huge_page_bytes) {

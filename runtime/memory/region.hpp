@@ -20,6 +20,9 @@ enum class PageKind {
   plain,
 };
 
+/// Reads sysfs, because madvise(2) succeeds even when transparent huge pages are disabled.
+[[nodiscard]] bool transparent_huge_pages_enabled();
+
 class Region {
  public:
   Region() = default;

@@ -161,6 +161,7 @@ class ShardMemory final : private ArenaOwner {
   [[nodiscard]] std::span<const std::byte> image(std::uint32_t index) const {
     return image_at(slot(index).buffer.data());
   }
+  [[nodiscard]] const GrowingBuffer& buffer_of(std::uint32_t index) const { return slot(index).buffer; }
   /// Returns the total size of the images.
   [[nodiscard]] std::uint64_t total_bytes() const { return used_bytes; }
 

@@ -1,17 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// On-disk snapshot format, version 4. A snapshot holds the whole state after one batch: an image of each arena (an
+/// On-disk snapshot format, version 5. A snapshot holds the whole state after one batch: an image of each arena (an
 /// actor's memory), grouped by shard (a partition of the actors). Replicas produce identical files. The file is named
 /// `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it has been synced and verified.
 /// Layout, with byte offsets:
 ///     0          4096                                      table_offset
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///     | header   | images: shard 0's arenas in order,      | table: shards, arenas,    | footer   |
-///     | 4096     | shard 1's, …; no gaps, padded to 4096   | padded to 4096            | 4096     |
+///     | 4096     | shard 1's, …; no gaps, padded to 4096   | holes; padded to 4096     | 4096     |
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///
 /// The program's manifest (lockstep/manifest.hpp) is stored between the table and the footer, padded to 4096.
+///
+/// The pages of an image that hold only zeros are left out, and the table lists them as holes. A *position* is the file
+/// offset that a byte of an image would have without holes. Version 4 is the same format, but has no holes.
 ///
 /// Each image has its digest in the table, and the state hash in the header (base/state_digest.hpp) covers the actors'.
 /// The footer holds the checksums of the header and table, and the footer's own checksum identifies the snapshot.
@@ -30,7 +33,8 @@ namespace lockstep {
 
 inline constexpr std::uint64_t snapshot_magic = magic("LKSTSNAP");
 inline constexpr std::uint64_t snapshot_end_magic = magic("LKSTSNPE");
-inline constexpr std::uint16_t snapshot_version = 4;
+inline constexpr std::uint16_t snapshot_version = 5;
+inline constexpr std::uint16_t oldest_snapshot_version = 4;  ///< The oldest that can be read.
 inline constexpr std::size_t snapshot_genesis_bytes = 2048;
 inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 
@@ -40,9 +44,13 @@ inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 ///     +---------+-------+--------+-----+-------+-----------+------+-----+----+-----+-------+-----+---------+
 ///     | checksum| magic | version| flags| endian| cluster id| index| term| seq| time| chain | root| effects |
 ///     +---------+-------+--------+-----+-------+-----------+------+-----+----+-----+-------+-----+---------+
-///     | image bytes | table bytes | total bytes | arenas | shards | genesis bytes | genesis 2048 | manifest | zero |
-///     +-------------+-------------+-------------+--------+--------+---------------+--------------+----------+------+
-///      128           136           144           152      160      164             168            2216       2232 4096
+///     | image bytes | table bytes | total bytes | arenas | shards | genesis bytes | genesis 2048 | manifest |
+///     +-------------+-------------+-------------+--------+--------+---------------+--------------+----------+
+///      128           136           144           152      160      164             168            2216
+///     +-------+------+
+///     | holes | zero |
+///     +-------+------+
+///      2232    2240   4096
 struct SnapshotHeader {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = snapshot_magic;
@@ -57,7 +65,7 @@ struct SnapshotHeader {
   Digest chain;                   ///< Chain hash of batch `index`.
   Digest root;                    ///< Root hash of the whole actor state.
   Digest effects;                 ///< Hash of all actor outputs up to `index`.
-  std::uint64_t image_bytes = 0;  ///< Total size of the saved actor memory, rounded up to a multiple of 4096.
+  std::uint64_t image_bytes = 0;  ///< Total size of the images without holes, rounded up to a multiple of 4096.
   std::uint64_t table_bytes = 0;  ///< Size of the table of contents, without padding.
   std::uint64_t total_bytes = 0;  ///< File size.
   std::uint64_t arena_count = 0;
@@ -67,7 +75,8 @@ struct SnapshotHeader {
   /// Size of the manifest, which describes the program's actor and message types. Excludes padding.
   std::uint64_t manifest_bytes = 0;
   std::uint64_t manifest_digest = 0;  ///< XXH3-64 of the manifest, or 0 if it is empty.
-  std::uint8_t zero[disk_block_bytes - 2232] = {};
+  std::uint64_t hole_count = 0;
+  std::uint8_t zero[disk_block_bytes - 2240] = {};
 };
 static_assert(sizeof(SnapshotHeader) == 4096 && alignof(SnapshotHeader) == 8);
 static_assert(offsetof(SnapshotHeader, magic) == 16 && offsetof(SnapshotHeader, version) == 24);
@@ -80,9 +89,11 @@ static_assert(offsetof(SnapshotHeader, image_bytes) == 128 && offsetof(SnapshotH
 static_assert(offsetof(SnapshotHeader, total_bytes) == 144 && offsetof(SnapshotHeader, arena_count) == 152);
 static_assert(offsetof(SnapshotHeader, shard_count) == 160 && offsetof(SnapshotHeader, genesis_bytes) == 164);
 static_assert(offsetof(SnapshotHeader, genesis) == 168 && offsetof(SnapshotHeader, manifest_bytes) == 2216);
-static_assert(offsetof(SnapshotHeader, manifest_digest) == 2224 && offsetof(SnapshotHeader, zero) == 2232);
+static_assert(offsetof(SnapshotHeader, manifest_digest) == 2224 && offsetof(SnapshotHeader, hole_count) == 2232);
+static_assert(offsetof(SnapshotHeader, zero) == 2240);
 
-/// A snapshot's table of contents has one SnapshotShard per shard, then one SnapshotArena per arena, in file order.
+/// A snapshot's table of contents has one SnapshotShard per shard, then one SnapshotArena per arena, and then one
+/// SnapshotHole per hole, each in file order.
 struct SnapshotShard {
   Digest effects;                   ///< Running hash of the outputs of the shard's actors.
   std::uint64_t arenas = 0;         ///< Number of images. The first holds the shard's tables.
@@ -95,11 +106,21 @@ struct SnapshotArena {
   std::uint32_t zero = 0;
   std::uint64_t actor_key = 0;
   std::uint64_t image_bytes = 0;  ///< Size of the saved memory; never 0.
-  std::uint64_t offset = 0;       ///< File offset of the saved memory.
+  std::uint64_t offset = 0;       ///< Position of the saved memory.
   Digest digest;                  ///< Hash of the arena's memory pages.
 };
 static_assert(sizeof(SnapshotArena) == 48 && offsetof(SnapshotArena, actor_key) == 8);
 static_assert(offsetof(SnapshotArena, image_bytes) == 16 && offsetof(SnapshotArena, digest) == 32);
+
+/// Whole pages of one image that hold only zeros and are not stored. A hole follows a stored page of its image.
+struct SnapshotHole {
+  /// With this limit, a file cannot make a reader allocate more than 256 times its size.
+  static constexpr std::uint64_t max_bytes = 255 * 4096;
+
+  std::uint64_t position = 0;
+  std::uint64_t bytes = 0;
+};
+static_assert(sizeof(SnapshotHole) == 16 && offsetof(SnapshotHole, bytes) == 8);
 
 /// The last 4096 bytes of a snapshot file. The numbers are byte offsets.
 ///

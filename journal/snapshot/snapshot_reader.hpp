@@ -7,6 +7,7 @@
 /// Invalid files fail with ErrorCode::corrupt and other versions with ErrorCode::incompatible. Read-only and
 /// single-threaded; takes no lock.
 
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -55,18 +56,37 @@ class SnapshotReader {
   [[nodiscard]] Result<void> read_image(const SnapshotArena& arena, std::span<std::byte> into);
   /// Replaces `image` with the saved memory of `arena`, and checks its digest.
   [[nodiscard]] Result<void> read_verified_image(const SnapshotArena& arena, std::vector<std::byte>& image);
-  /// Returns `bytes` bytes at a file offset, at most 4096. The result is valid until the next read.
-  [[nodiscard]] Result<std::span<const std::byte>> view(std::uint64_t offset, std::size_t bytes);
+  /// Copies the bytes of `arena` from `offset` on, and reads no others from the file. Fails if they are outside the
+  /// arena. Requires a file that was opened with OpenMode::read.
+  [[nodiscard]] Result<void> read_part(const SnapshotArena& arena, std::uint64_t offset,
+                                       std::span<std::byte> into) const;
+  /// Returns the page of an image that starts at `position` and has `bytes` bytes. The result is valid until the next
+  /// read.
+  [[nodiscard]] Result<std::span<const std::byte>> page_at(std::uint64_t position, std::size_t bytes);
+  /// Returns the bytes of the images that the file stores before `position`.
+  [[nodiscard]] std::uint64_t stored_bytes_before(std::uint64_t position) const;
 
  private:
+  struct Hole : SnapshotHole {
+    std::uint64_t earlier_bytes = 0;  ///< The total size of the holes before this one.
+  };
+  /// The bytes from one position up to the next start or end of a hole.
+  struct Extent {
+    std::optional<std::uint64_t> file_offset;  ///< Nullopt in a hole.
+    std::uint64_t bytes = 0;
+  };
+
   SnapshotReader(Disk& disk, std::string path, FileId file) : disk_(&disk), path_(std::move(path)), file_(disk, file) {}
 
+  [[nodiscard]] Extent extent_at(std::uint64_t position) const;
+  [[nodiscard]] Result<std::span<const std::byte>> view(std::uint64_t offset, std::size_t bytes);
   [[nodiscard]] Result<void> read_ends();
   [[nodiscard]] Result<void> read_manifest();
   [[nodiscard]] Result<void> read_table();
   [[nodiscard]] Result<void> check_table();
+  [[nodiscard]] Result<std::uint64_t> check_holes();
   [[nodiscard]] Result<void> check_padding(std::uint64_t offset);
-  [[nodiscard]] Result<void> read_at(std::uint64_t offset, std::span<std::byte> into);
+  [[nodiscard]] Result<void> read_at(std::uint64_t offset, std::span<std::byte> into) const;
   [[nodiscard]] std::unexpected<Error> corrupt(const std::string& what) const;
 
   Disk* disk_ = nullptr;
@@ -78,6 +98,7 @@ class SnapshotReader {
   std::vector<std::byte> manifest_;
   std::vector<SnapshotShard> shards_;
   std::vector<SnapshotArena> arenas_;
+  std::vector<Hole> holes_;
   std::unique_ptr<SharedMemory> memory_;
   AlignedBuffer buffer_;
   std::span<const std::byte> buffered_;  // The valid part of buffer_, or all of memory_.
@@ -90,7 +111,8 @@ class SnapshotVerifier {
   /// Reads and hashes up to 1 MiB. Returns true once the whole snapshot is verified.
   [[nodiscard]] Result<bool> step();
   [[nodiscard]] const SnapshotReader& reader() const { return reader_; }
-  [[nodiscard]] std::uint64_t read_bytes() const { return read_; }
+  /// Returns the progress, from 0 to SnapshotHeader::image_bytes.
+  [[nodiscard]] std::uint64_t read_bytes() const { return reader_.stored_bytes_before(disk_block_bytes + read_); }
 
  private:
   [[nodiscard]] Result<void> end_arena();

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include <fstream>
+#include <sstream>
+
 #include "base/testing/results.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshots.hpp"
@@ -92,6 +95,88 @@ TEST_CASE("a snapshot matches its golden file and can be read back") {
   std::vector<std::byte> earlier(20);
   REQUIRE(reader.read_image(reader.arenas()[1], earlier));
   CHECK(earlier == expected.shards[0][1].pages);
+}
+
+TEST_CASE("a snapshot of format 4 can be read") {
+  const ExampleSnapshot expected(somewhere, cluster, {{528, 20}, {512}});
+  std::ostringstream text;
+  text << std::ifstream("journal/golden/snapshot_4.snp.hex").rdbuf();
+  MemoryDisk disk = empty_directory();
+  disk.put("x", undump(text.str()));
+  REQUIRE(verify_snapshot(disk, "x"));
+  const auto reader = must(SnapshotReader::open(disk, "x"));
+  CHECK(reader.header().version == 4);
+  CHECK(reader.header().root == expected.header.root);
+}
+
+TEST_CASE("the holes of a snapshot match their golden file") {
+  MemoryDisk disk = empty_directory();
+  const auto is_zero = [](std::uint64_t page) { return page != 300; };
+  REQUIRE(ExampleSnapshot(somewhere, cluster, {{16, 300 * 4096 + 16}}, 1, is_zero).write(disk, directory));
+  const std::vector<std::byte> content = bytes_of(disk, path_of(42));
+  CHECK(dump(content) == golden("journal/golden/snapshot_holes.snp.hex", content));
+}
+
+TEST_CASE("a snapshot does not store pages of zeros") {
+  const auto is_zero = [](std::uint64_t page) { return page != 2 && page != 4 && page != 700; };
+  const ExampleSnapshot expected(somewhere, cluster, {{48, 1000 * 4096 + 32, 600 * 4096}, {8192, 16}}, 1, is_zero);
+  MemoryDisk disk = empty_directory();
+  REQUIRE(expected.write(disk, directory));
+  CHECK(disk.bytes(path_of(42)).size() < 20 * 4096);
+  REQUIRE(verify_snapshot(disk, path_of(42)));
+  auto reader = must(SnapshotReader::open(disk, path_of(42)));
+  auto entry = reader.arenas().begin();
+  for (const auto& shard : expected.shards) {
+    for (const ExampleSnapshot::Arena& arena : shard) {
+      std::vector<std::byte> image;
+      REQUIRE(reader.read_verified_image(*entry, image));
+      CHECK(std::ranges::equal(image, arena.pages));
+      std::vector part(arena.image_bytes - 9, std::byte{1});
+      REQUIRE(reader.read_part(*entry, 9, part));
+      CHECK(std::ranges::equal(part, std::span(arena.pages).subspan(9)));
+      check_error(reader.read_part(*entry, 10, part), ErrorCode::corrupt, "truncated");
+      ++entry;
+    }
+  }
+}
+
+TEST_CASE("invalid holes are rejected even with valid checksums") {
+  MemoryDisk disk = empty_directory();
+  const auto is_zero = [](std::uint64_t page) { return page != 0; };
+  REQUIRE(ExampleSnapshot(somewhere, cluster, {{16, 260 * 4096}}, 1, is_zero).write(disk, directory));
+  const std::vector<std::byte> valid = bytes_of(disk, path_of(42));
+  struct Contents {
+    SnapshotShard shard;
+    SnapshotArena arenas[2];
+    SnapshotHole holes[2];
+  };
+  const auto open_with = [&](auto change) {
+    std::vector<std::byte> content = valid;
+    std::byte* const stored = &content[4096 + header_of(content).image_bytes];
+    Contents table;
+    std::memcpy(&table, stored, sizeof table);
+    change(table.holes[0], table.holes[1]);
+    std::memcpy(stored, &table, sizeof table);
+    Digest digest = chain_table_entry({}, table.shard);
+    for (const SnapshotArena& arena : table.arenas) digest = chain_table_entry(digest, arena);
+    for (const SnapshotHole& hole : table.holes) digest = chain_table_entry(digest, hole);
+    std::memcpy(&content[content.size() - 4096 + offsetof(SnapshotFooter, table_digest)], &digest, sizeof digest);
+    fix_checksums(content, header_of(content));
+    disk.put("x", content);
+    return SnapshotReader::open(disk, "x");
+  };
+  using Change = void (*)(SnapshotHole&, SnapshotHole&);
+  CHECK(open_with([](SnapshotHole&, SnapshotHole&) {}));
+  for (const Change change :
+       std::initializer_list<Change>{[](SnapshotHole& first, SnapshotHole&) { first.position -= 4096; },
+                                     [](SnapshotHole& first, SnapshotHole&) { first.position += 16; },
+                                     [](SnapshotHole& first, SnapshotHole&) { first.bytes += 4096; },
+                                     [](SnapshotHole& first, SnapshotHole&) { first.bytes = 0; },
+                                     [](SnapshotHole&, SnapshotHole& last) { last.position -= 4096; },
+                                     [](SnapshotHole&, SnapshotHole& last) { last.position += 4096; },
+                                     [](SnapshotHole&, SnapshotHole& last) { last.position = UINT64_MAX - 4095; },
+                                     [](SnapshotHole& first, SnapshotHole& last) { std::swap(first, last); }})
+    check_error(open_with(change), ErrorCode::corrupt, "hole");
 }
 
 TEST_CASE("a snapshot with an actor larger than the write buffer and with many small actors passes verification") {

@@ -7,6 +7,7 @@
 #include <cstring>
 #include <utility>
 
+#include "journal/format/block.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
@@ -47,14 +48,29 @@ void SnapshotWriter::begin_arena(std::uint32_t actor_type, std::uint64_t actor_k
   LOCKSTEP_ASSERT(!shards_.empty() && image_bytes > 0,
                   "an arena in a snapshot must belong to a shard and must not be empty");
   ++shards_.back().arenas;
-  arenas_.push_back({actor_type, 0, actor_key, image_bytes, offset_ + buffered_, {}});
+  arenas_.push_back({actor_type, 0, actor_key, image_bytes, position_, {}});
   state_.begin_arena(image_bytes);
   arena_open_ = true;
 }
 
 Result<void> SnapshotWriter::add_pages(std::span<const std::byte> pages) {
   state_.add_pages(pages);
-  return put(pages);
+  while (!pages.empty()) {
+    const std::span<const std::byte> page = pages.first(std::min(pages.size(), state_page_bytes));
+    if (!add_to_hole(page)) LOCKSTEP_TRY(put(page));
+    position_ += page.size();
+    pages = pages.subspan(page.size());
+  }
+  return {};
+}
+
+/// Starts or extends a hole with the page at position_. Returns false if the page must be stored.
+bool SnapshotWriter::add_to_hole(std::span<const std::byte> page) {
+  if (page.size() != state_page_bytes || position_ == arenas_.back().offset || !all_zero(page)) return false;
+  if (holes_.empty() || holes_.back().position + holes_.back().bytes != position_) holes_.push_back({position_, 0});
+  if (holes_.back().bytes == SnapshotHole::max_bytes) return false;
+  holes_.back().bytes += page.size();
+  return true;
 }
 
 void SnapshotWriter::end_arena() {
@@ -90,6 +106,7 @@ Result<Digest> SnapshotWriter::put_table() {
   };
   for (const SnapshotShard& shard : shards_) LOCKSTEP_TRY(put_entry(shard));
   for (; !arenas_.empty(); arenas_.pop_front()) LOCKSTEP_TRY(put_entry(arenas_.front()));
+  for (const SnapshotHole& hole : holes_) LOCKSTEP_TRY(put_entry(hole));
   return table_digest;
 }
 
@@ -117,11 +134,14 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header, std::span<const std::by
                             "`replay verify --checked` to find the write",
                             index_, root.hex(), effects_root(effects).hex(), header.root.hex(), header.effects.hex()));
   LOCKSTEP_TRY(flush());
+  header.version = snapshot_version;  // The header may come from a snapshot of an older version.
   header.index = index_;
   header.image_bytes = offset_ - disk_block_bytes;
   header.shard_count = static_cast<std::uint32_t>(shards_.size());
   header.arena_count = arenas_.size();
-  header.table_bytes = shards_.size() * sizeof(SnapshotShard) + arenas_.size() * sizeof(SnapshotArena);
+  header.hole_count = holes_.size();
+  header.table_bytes = shards_.size() * sizeof(SnapshotShard) + arenas_.size() * sizeof(SnapshotArena) +
+                       holes_.size() * sizeof(SnapshotHole);
   header.manifest_bytes = manifest.size();
   header.manifest_digest = manifest.empty() ? 0 : xxh3_64(manifest);
   header.total_bytes =

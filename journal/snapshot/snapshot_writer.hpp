@@ -36,7 +36,7 @@ class SnapshotWriter {
   void begin_shard(const Digest& effects, std::uint64_t tables_digest);
   /// Starts writing the next arena (an actor's memory). Its size, `image_bytes`, must be positive.
   void begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes);
-  /// Appends pages to the current arena. Only the arena's last page may be short.
+  /// Appends pages to the current arena. Only the arena's last page may be short. Pages of zeros become holes.
   [[nodiscard]] Result<void> add_pages(std::span<const std::byte> pages);
 
   /// Writes the table of contents, footer and header, then syncs. In `header`, the caller sets the cluster id, journal
@@ -58,6 +58,7 @@ class SnapshotWriter {
   [[nodiscard]] std::string temporary_path() const;
   void end_arena();
   void end_shard();
+  [[nodiscard]] bool add_to_hole(std::span<const std::byte> page);
   [[nodiscard]] Result<void> put(std::span<const std::byte> bytes);
   [[nodiscard]] Result<Digest> put_table();
   [[nodiscard]] Result<void> flush();
@@ -68,10 +69,12 @@ class SnapshotWriter {
   OwnedFile file_;
   AlignedBuffer buffer_;
   std::size_t buffered_ = 0;
-  std::uint64_t offset_ = disk_block_bytes;  // File offset at which the buffered data will be written.
+  std::uint64_t offset_ = disk_block_bytes;    // File offset at which the buffered data will be written.
+  std::uint64_t position_ = disk_block_bytes;  // Of the next page.
   StateDigest state_;
   std::vector<SnapshotShard> shards_;
   std::deque<SnapshotArena> arenas_;
+  std::deque<SnapshotHole> holes_;
   bool arena_open_ = false;
   Digest digest_;
   std::optional<SnapshotVerifier> verifier_;

@@ -20,9 +20,10 @@ struct ExampleSnapshot {
   std::vector<std::vector<Arena>> shards;
   SnapshotHeader header;
 
-  /// `lengths[s][a]` is the size in bytes of arena a in shard s.
+  /// `lengths[s][a]` is the size in bytes of arena a in shard s. `is_zero` selects the pages that hold only zeros.
   ExampleSnapshot(const JournalPosition& at, const ClusterId& cluster,
-                  const std::vector<std::vector<std::uint64_t>>& lengths, std::uint64_t seed = 1) {
+                  const std::vector<std::vector<std::uint64_t>>& lengths, std::uint64_t seed = 1,
+                  bool (*is_zero)(std::uint64_t page) = nullptr) {
     std::mt19937_64 random(seed);
     StateDigest state;
     std::vector<Digest> effects;
@@ -31,7 +32,8 @@ struct ExampleSnapshot {
       effects.push_back(effects_of(shards.size() - 1));
       for (const std::uint64_t bytes : shard) {
         Arena arena{shards.back().size(), bytes, std::vector<std::byte>(bytes)};
-        for (std::uint64_t i = 0; i < bytes; ++i) arena.pages[i] = static_cast<std::byte>(random());
+        for (std::uint64_t i = 0; i < bytes; ++i)
+          if (is_zero == nullptr || !is_zero(i / state_page_bytes)) arena.pages[i] = static_cast<std::byte>(random());
         state.begin_arena(bytes);
         state.add_pages(arena.pages);
         static_cast<void>(state.end_arena(arena.actor_key == 0 ? 0 : 7));

@@ -23,7 +23,7 @@ Result<ActorHashes> hashes_in_snapshot(const DataDirectory& directory, std::uint
   const auto snapshot =
       LOCKSTEP_TRY(SnapshotReader::open(directory.disk(), directory.path() + "/" + snapshot_name(batch)));
   ActorHashes hashes;
-  const auto actors = LOCKSTEP_TRY(read_snapshot_actors(directory.disk(), snapshot, directory.manifest()));
+  const auto actors = LOCKSTEP_TRY(read_snapshot_actors(snapshot, directory.manifest()));
   for (const SnapshotActor& actor : actors)
     hashes[directory.name_of(actor.address)] = {actor.address, reduce(actor.arena.digest)};
   return hashes;

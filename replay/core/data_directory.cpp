@@ -267,12 +267,10 @@ std::unexpected<Error> DataDirectory::unavailable(const std::string& what, bool 
                           is_early ? "was pruned" : "is after the end of the journal", first_.text(), last_.text()));
 }
 
-Result<std::vector<SnapshotActor>> read_snapshot_actors(Disk& disk, const SnapshotReader& snapshot,
-                                                        const Manifest& manifest) {
+Result<std::vector<SnapshotActor>> read_snapshot_actors(const SnapshotReader& snapshot, const Manifest& manifest) {
   std::set<std::uint32_t> with_strings;
   for (const auto& [name, state] : manifest.states())
     if (!manifest.keys(name).is_integer()) with_strings.insert(name_id(name));
-  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, snapshot.path(), OpenMode::read));
   std::vector<SnapshotActor> actors;
   for (const SnapshotArena& arena : snapshot.arenas()) {
     if (arena.actor_type == 0) continue;
@@ -280,9 +278,8 @@ Result<std::vector<SnapshotActor>> read_snapshot_actors(Disk& disk, const Snapsh
     if (!with_strings.contains(arena.actor_type)) continue;
     ActorHeader header;
     std::byte key[max_key_bytes] = {};
-    const std::uint64_t header_offset = arena.offset + sizeof(ArenaHeader);
-    LOCKSTEP_TRY(disk.read(file.id(), header_offset, std::as_writable_bytes(std::span(&header, 1))));
-    LOCKSTEP_TRY(disk.read(file.id(), header_offset + header.key_offset, key));
+    LOCKSTEP_TRY(snapshot.read_part(arena, sizeof(ArenaHeader), std::as_writable_bytes(std::span(&header, 1))));
+    LOCKSTEP_TRY(snapshot.read_part(arena, sizeof(ArenaHeader) + header.key_offset, key));
     address = Address::of(arena.actor_type, StringKey::from_stored(key));
     if (address.key != arena.actor_key)
       return fail(

@@ -123,7 +123,7 @@ struct SnapshotActor {
   SnapshotArena arena;
 };
 /// Lists the actors of a snapshot in the order of their addresses. Reads the string keys from the actors' images.
-[[nodiscard]] Result<std::vector<SnapshotActor>> read_snapshot_actors(Disk& disk, const SnapshotReader& snapshot,
+[[nodiscard]] Result<std::vector<SnapshotActor>> read_snapshot_actors(const SnapshotReader& snapshot,
                                                                       const Manifest& manifest);
 
 }  // namespace lockstep

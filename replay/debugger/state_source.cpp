@@ -17,11 +17,9 @@ namespace {
 
 class SnapshotState final : public StateSource {
  public:
-  SnapshotState(Disk& disk, OwnedFile file, SnapshotReader reader, Manifest stored,
-                std::shared_ptr<const MessageDecoder> messages, std::vector<SnapshotActor> actors)
-      : disk_(disk),
-        file_(std::move(file)),
-        reader_(std::move(reader)),
+  SnapshotState(SnapshotReader reader, Manifest stored, std::shared_ptr<const MessageDecoder> messages,
+                std::vector<SnapshotActor> actors)
+      : reader_(std::move(reader)),
         manifest_(std::move(stored)),
         decoder_(std::move(messages)),
         actors_(std::move(actors)) {}
@@ -43,8 +41,8 @@ class SnapshotState final : public StateSource {
     // Read the file directly. The actors are not stored in address order, so SnapshotReader's read-ahead would be
     // wasted.
     image_.resize(found->arena.image_bytes);
-    const std::size_t read = LOCKSTEP_TRY(disk_.read(file_.id(), found->arena.offset, image_));
-    if (read == image_.size() && arena_digest(image_) == found->arena.digest) return std::span<const std::byte>(image_);
+    LOCKSTEP_TRY(reader_.read_part(found->arena, 0, image_));
+    if (arena_digest(image_) == found->arena.digest) return std::span<const std::byte>(image_);
     return fail(ErrorCode::corrupt, fmt::format("{}: the state of {} does not match its hash; use another snapshot",
                                                 reader_.path(), actor_name(manifest_, actor)));
   }
@@ -57,8 +55,6 @@ class SnapshotState final : public StateSource {
   }
 
  private:
-  Disk& disk_;
-  OwnedFile file_;
   SnapshotReader reader_;
   Manifest manifest_;
   std::shared_ptr<const MessageDecoder> decoder_;
@@ -70,13 +66,12 @@ class SnapshotState final : public StateSource {
 /// checked against its hash when it is read. `disk` must outlive the result.
 Result<std::unique_ptr<StateSource>> open_snapshot_state(Disk& disk, const std::string& path) {
   auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
-  auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   auto manifest = Manifest::decode(reader.manifest());
   if (!manifest) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, manifest.error()));
   auto decoder = LOCKSTEP_TRY(attach_decoder(*manifest));
-  auto actors = LOCKSTEP_TRY(read_snapshot_actors(disk, reader, *manifest));
-  return std::make_unique<SnapshotState>(disk, std::move(file), std::move(reader), std::move(*manifest),
-                                         std::move(decoder), std::move(actors));
+  auto actors = LOCKSTEP_TRY(read_snapshot_actors(reader, *manifest));
+  return std::make_unique<SnapshotState>(std::move(reader), std::move(*manifest), std::move(decoder),
+                                         std::move(actors));
 }
 
 }  // namespace

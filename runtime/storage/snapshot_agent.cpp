@@ -111,7 +111,8 @@ std::uint64_t SnapshotAgent::spare_bytes() const {
 /// snapshot file is complete.
 bool SnapshotAgent::has_room_for_previous() const {
   const auto snapshots = list_snapshots(disk_, options_.directory);
-  const std::uint64_t to_be_freed = snapshots && snapshots->size() > options_.keep ? expected_bytes_ : 0;
+  const std::uint64_t snapshot_bytes = std::min(expected_bytes_, control_.file_bytes);
+  const std::uint64_t to_be_freed = snapshots && snapshots->size() > options_.keep ? snapshot_bytes : 0;
   const std::uint64_t needed = control_.reserved_bytes.load(std::memory_order_relaxed) + options_.segment_bytes;
   return metrics_.available_bytes.value() >= needed - std::min(needed, to_be_freed);
 }
@@ -343,7 +344,7 @@ void SnapshotAgent::finish(const std::string& failure) {
   control_.abandoned.store(false, std::memory_order_relaxed);
   stage_ = Stage::idle;
   const std::lock_guard lock(mutex_);
-  reply_ = {covered_requests_, newest_index_, failure, control_.file_bytes};
+  reply_ = {covered_requests_, newest_index_, failure};
 }
 
 SnapshotAgent::Reply SnapshotAgent::reply() const {

@@ -81,7 +81,6 @@ class SnapshotAgent final : public Agent {
     std::uint64_t done = 0;
     std::uint64_t last_index = 0;
     std::string failure;
-    std::uint64_t last_bytes = 0;  ///< Size of the last snapshot that this process wrote.
   };
   [[nodiscard]] Reply reply() const;
 
@@ -124,7 +123,7 @@ class SnapshotAgent final : public Agent {
   std::int64_t requested_at_ns_ = 0;
   std::int64_t not_before_ns_ = INT64_MIN;
   std::int64_t measure_at_ns_ = INT64_MIN;
-  std::uint64_t expected_bytes_ = 0;  // Size of a snapshot of the current state.
+  std::uint64_t expected_bytes_ = 0;  // Size of a snapshot of the current state, if it has no holes.
   std::uint64_t covered_bytes_ = 0;   // Value of journal_bytes() when the newest regular snapshot was stored.
   std::uint64_t newest_index_;
   // The two newest snapshots that were not taken merely to shorten a replay.

@@ -138,6 +138,7 @@ Result<void> MemorySnapshot::seal(const SnapshotContents& contents) {
   header.image_bytes = end_ - sizeof header;
   header.shard_count = static_cast<std::uint32_t>(contents.shards.size());
   header.arena_count = contents.arenas.size();
+  header.hole_count = 0;
   header.manifest_bytes = contents.manifest.size();
   header.manifest_digest = xxh3_64(contents.manifest);
   LOCKSTEP_TRY(write_next(std::as_bytes(std::span(contents.shards))));
@@ -157,7 +158,7 @@ Result<SnapshotHeader> MemorySnapshot::read_header() const {
   const ssize_t got = ::pread(file_.get(), &header, sizeof header, 0);
   if (got < 0) return system_failure("read", memory_snapshot_name, errno);
   if (got != sizeof header || header.magic != memory_snapshot_magic || header.checksum != page_checksum(header) ||
-      header.version != snapshot_version || header.genesis_bytes > snapshot_genesis_bytes)
+      header.version != memory_snapshot_version || header.genesis_bytes > snapshot_genesis_bytes)
     return invalid_memory_snapshot();
   header.magic = snapshot_magic;
   return header;
@@ -165,6 +166,7 @@ Result<SnapshotHeader> MemorySnapshot::read_header() const {
 
 Result<void> MemorySnapshot::write_header(SnapshotHeader header) {
   header.magic = memory_snapshot_magic;
+  header.version = memory_snapshot_version;
   header.checksum = page_checksum(header);
   return write_at(0, object_bytes(header));
 }

@@ -6,9 +6,10 @@
 ///
 ///     SnapshotHeader (4096 bytes) | images | SnapshotShard entries | SnapshotArena entries | manifest
 ///
-/// The structs and the version are those of a snapshot file, but the magic number differs. An image is the used part of
-/// one arena. Images may be in any order, with gaps. An image of at least SharedMemory::min_mapped_bytes has its own
-/// pages. The header is written last, so an interrupted update leaves an invalid snapshot. Blocking; not thread-safe.
+/// The structs are those of a snapshot file, but the magic number differs and there are no holes. An image is the used
+/// part of one arena. Images may be in any order, with gaps. An image of at least SharedMemory::min_mapped_bytes has
+/// its own pages. The header is written last, so an interrupted update leaves an invalid snapshot. Blocking; not
+/// thread-safe.
 
 #include "base/descriptor.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
@@ -18,6 +19,8 @@ namespace lockstep {
 class Execution;
 
 inline constexpr std::uint64_t memory_snapshot_magic = magic("LKSTSNPM");
+/// The old and the new release of a live upgrade must both accept this version.
+inline constexpr std::uint16_t memory_snapshot_version = 4;
 
 class MemorySnapshot {
  public:

@@ -403,11 +403,13 @@ Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& 
   LOCKSTEP_TRY(rehash_tables(old, contents));
   ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
   std::vector<std::byte> image;
+  std::uint64_t total_bytes = 0;
+  for (const SnapshotArena& arena : contents.arenas) total_bytes += arena.image_bytes;
   auto entry = contents.arenas.begin();
   for (const SnapshotShard& shard : contents.shards) {
     if (out != nullptr) out->begin_shard(shard.effects, shard.tables_digest);
     for (std::uint64_t i = 0; i < shard.arenas; ++i, ++entry) {
-      if (progress) progress(entry->offset - sizeof(SnapshotHeader), contents.header.image_bytes);
+      if (progress) progress(entry->offset - sizeof(SnapshotHeader), total_bytes);
       LOCKSTEP_TRY(old.read_verified_image(*entry, image));
       const auto migrated = LOCKSTEP_TRY(migrator.migrate(*entry, image));
       if (out == nullptr || migrated.empty()) continue;

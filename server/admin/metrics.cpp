@@ -257,7 +257,7 @@ void add_state_samples(const Application& application, StateMachine& state, std:
   const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
     all.push_back({kind, name, help, value, {}});
   };
-  add(gauge, "lockstep_state_bytes", "Size of the state, which is about the size of a snapshot.",
+  add(gauge, "lockstep_state_bytes", "Size of the state. A snapshot is smaller by the pages of zeros.",
       static_cast<double>(std::max(state.state_bytes(), arena_bytes)));
   add(gauge, "lockstep_shard_fullest_ratio", "Share of shard_memory_bytes that the fullest shard has used.",
       shard_bytes / static_cast<double>(state.genesis().shard_memory_bytes));

@@ -149,7 +149,7 @@ bool MemberMigration::start_rehearsal() {
   }
   MigrationTask task{.release = order_.release,
                      .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
-  copy_bytes_ = snapshot.last_bytes;
+  copy_bytes_ = state_.state_bytes();
   task_ = next_->start([this, task]() mutable -> Result<UpgradeMessage> {
     task.reserved_bytes = state_.memory().budget().reserved_bytes;
     UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));

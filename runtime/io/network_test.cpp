@@ -115,7 +115,8 @@ TEST_CASE("completion queue overflow loses no data") {
 
 TEST_CASE("pausing a connection stops delivery and blocks the sender without data loss") {
   on_each_backend([](Backend backend) {
-    Server server(backend);
+    // If the reactor could take several MiB before the pause, its buffers and the kernel's might hold all bytes.
+    Server server(backend, {.receive_buffers = 32});
     const Descriptor socket = connect_to(server.port());
     const ConnectionId id = server.accept();
     const auto bytes = pattern(12 << 20, 2);

@@ -263,6 +263,7 @@ class Site {
   void supervise() {
     bool is_halted = false;
     for (std::uint32_t i = 0; i != members_.size(); ++i) {
+      if (members_.has_outlived_loss(i)) erase_directory(i);
       if (!members_.is_up(i) && !members_.is_retired(i) && (!has_faults_ || is_standalone() || linked_.below(8) == 0))
         members_.start(i);
       is_halted |= has_halted(i);
@@ -271,6 +272,12 @@ class Site {
     if (linked_.now() - working_at_ > 1s) deploy_fix();
     if (is_standalone() && members_.is_up(0))
       linked_.may_have_lost[group_] |= must(load_hard_state(members_.at(0).disk(), "/node")).resumed_after_index != 0;
+  }
+
+  void erase_directory(std::uint32_t member) {
+    members_.trace("the operator erases the directory of node {}", member + 1);
+    if (members_.is_up(member)) members_.kill(member, Crash::process_crash);
+    members_.replace_disk(member, MemoryDisk(member));
   }
 
   [[nodiscard]] bool has_halted(std::uint32_t member) {
@@ -370,6 +377,14 @@ TEST_CASE("the guarantees hold when features meet") {
   CHECK(std::ranges::min(meetings) >= seeds / 20);
   CHECK(totals["answers"] > 100 * seeds);
   for (const char* count : {"full_links", "skips", "held_events"}) CHECK(totals[count] > 0);
+}
+
+TEST_CASE("a standalone node catches up with a clock jump, and a learner that outlives a loss is replaced") {
+  Totals totals;
+  for (const std::uint64_t seed : {1063U, 1487U, 2795U}) {
+    CAPTURE(seed);
+    CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0)), totals) == "");
+  }
 }
 
 TEST_CASE("a call from a timer that crashes each second leaves most of an hour to other requests") {

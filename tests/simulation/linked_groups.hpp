@@ -408,7 +408,8 @@ class LinkedGroups {
       return true;
     };
     if (!violation().empty()) return {};
-    if (!run_until(is_drained) || has_diverged) violate(invariant::links_drain, problems());
+    // A standalone node follows the jump of align_clocks() only after 60 s.
+    if (!run_until(is_drained, 120s) || has_diverged) violate(invariant::links_drain, problems());
     run_for(20ms);
     if (!run_until(is_quiet)) violate(invariant::convergence, "some members did not apply the whole log");
     return violation().empty() ? check_totals() : Totals{};

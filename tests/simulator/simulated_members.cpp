@@ -186,6 +186,7 @@ void SimulatedMembers::save_disk(std::uint32_t member, Crash how, std::optional<
 void SimulatedMembers::replace_disk(std::uint32_t member, MemoryDisk disk) {
   members_[member].disk = std::move(disk);
   members_[member].stored_at_volume_failure = 0;
+  members_[member].has_outlived_loss = false;
   note_loss(member);
 }
 
@@ -499,6 +500,8 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
   trace("{}", text);
   if (text.find("no majority") != std::string::npos)
     oracle_.report_violation(invariant::equal_states, text);
+  else if (text.contains("has lost committed batches") && oracle_.lost_entries() != 0)
+    members_[member].has_outlived_loss = true;
   else if (!members_[member].may_fail && !(members_[member].is_leaving && text.contains("was removed")))
     oracle_.report_violation(invariant::members_stay_up, text);
 }

@@ -161,6 +161,8 @@ class SimulatedMembers {
   /// Fails the `nth` disk operation from now, which must stop the node. See has_failed().
   void fail_disk(std::uint32_t member, std::uint64_t nth, MemoryDisk::Fault fault);
   [[nodiscard]] bool has_failed(std::uint32_t member) const { return members_[member].failed; }
+  /// Returns true if the member has stopped because it executed batches that the cluster has really lost.
+  [[nodiscard]] bool has_outlived_loss(std::uint32_t member) const { return members_[member].has_outlived_loss; }
   [[nodiscard]] bool may_fail(std::uint32_t member) const { return members_[member].may_fail; }
 
   /// Shifts the member's wall clock, and sets the drift rate of its wall and steady clocks.
@@ -312,6 +314,7 @@ class SimulatedMembers {
     bool is_leaving = false;
     bool is_retired = false;
     bool may_fail = false;
+    bool has_outlived_loss = false;
     bool failed = false;
     bool is_watched = false;
     std::uint64_t hash_log_read_bytes = 0;

@@ -32,7 +32,9 @@ def rate(run, work):
             address = server.addresses["listen"]
             # One connection keeps the order of the transactions, so that the totals can be compared.
             sample = native_load(tpcc, address, count, "--connections", 1, "--depth", 512)
-            audits = [run_json(tpcc, "query", f"tpcc.Warehouse/{i}", "tpcc.Audit", "--connect", address) for i in (1, 2)]
+            audits = [
+                run_json(tpcc, "query", f"tpcc.Warehouse/{i}", "tpcc.Audit", "--connect", address) for i in (1, 2)
+            ]
         return Result(sample.rate, [{name: int(value) for name, value in each["body"].items()} for each in audits])
 
     def yardstick():

@@ -127,12 +127,12 @@ def test_node_pauses_and_resumes():
         run(poison, "replay", "verify", "--data", data, "--executors", "2")
 
 
-def write_100_mib(node, before, when_stalled):
+def write_100_mib(node, before, byte, when_stalled):
     """Writes 100 MiB by repeatedly overwriting 4 MiB of values. The key `writes` counts the writes, to detect a lost or
     repeated one."""
     redis = Redis(node.port("resp"))
     for i in range(1, 801):
-        for command, expected in (("SET", i % 32, bytes(128 << 10)), "OK"), (("INCR", "writes"), before + i):
+        for command, expected in (("SET", i % 32, byte * (128 << 10)), "OK"), (("INCR", "writes"), before + i):
             redis.send(Redis.encode(*command))
             node.wait(
                 "the write is answered", lambda: select.select([redis.socket], [], [], 0.2)[0] or when_stalled(node)
@@ -168,10 +168,12 @@ def test_state_outgrows_the_disk():
     [({}, lambda _: None), (settings, take_snapshot_if_full)],
     ids=["automatic_snapshots", "requested_snapshots"],
 )
-def test_journal_outgrows_the_disk(own_settings, when_stalled):
+@pytest.mark.parametrize("byte", [b"x", b"\0"], ids=["large_snapshots", "small_snapshots"])
+def test_journal_outgrows_the_disk(own_settings, when_stalled, byte):
+    """A snapshot leaves out zeros. A restarted node then has room for a segment, but only in the snapshot's reserve."""
     with small_disk(80) as mount:
         for writes in 0, 800:
             with serve(kv, mount, *with_resp, settings=own_settings) as node:
-                write_100_mib(node, writes, when_stalled)
+                write_100_mib(node, writes, byte, when_stalled)
                 node.stop() if writes else node.kill()
         run(kv, "replay", "verify", "--data", mount)

@@ -14,11 +14,18 @@
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 
 namespace lockstep::cluster {
+namespace {
+
+void reserve_snapshot_space(JournalWriter& writer, const SnapshotControl& control) {
+  writer.share_disk(control.reserved_bytes.load(std::memory_order_relaxed),
+                    control.verified_index.load(std::memory_order_relaxed));
+}
+
+}  // namespace
 
 Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& update) {
   if (control_ == nullptr) return 0;
-  writer_.share_disk(control_->reserved_bytes.load(std::memory_order_relaxed),
-                     control_->verified_index.load(std::memory_order_relaxed));
+  reserve_snapshot_space(writer_, *control_);
   writer_.store_backup_index(control_->backup_index.load(std::memory_order_relaxed));
   const std::uint64_t published = control_->published.read();
   if (published == control_->stored.read()) return force_snapshot();
@@ -115,7 +122,10 @@ SnapshotTransfer::SnapshotTransfer(Context& context, DivergenceMonitor& divergen
       divergence_(divergence),
       retention_(context, newest),
       fetch_(context.disk, context.directory, context.writer.hard_state().cluster_id,
-             std::bind_front(&JournalWriter::run_in_background, &context.writer)) {}
+             std::bind_front(&JournalWriter::run_in_background, &context.writer)) {
+  // The writer creates a segment in its first poll, which precedes the first call of retain().
+  if (control_ != nullptr) reserve_snapshot_space(context.writer, *control_);
+}
 
 Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update) {
   ask_for_checkpoint();

@@ -219,6 +219,12 @@ CASES = {
         "struct Key { std::uint64_t a; std::int64_t b; auto operator<=>(const Key&) const = default; };"
         + hinted("Map<Key, int>", "&Deposit::account«|, &Deposit::amount»"),
     ),
+    "prefetch_nested_text": (
+        "a string that is a direct field of the key",
+        """struct Note { FixedString<8> text; auto operator<=>(const Note&) const = default; };
+           struct Key { «Note|FixedString<8>» note; auto operator<=>(const Key&) const = default; };"""
+        + hinted("Map<Key, int>", "&Deposit::memo").replace("Deposit", "Order"),
+    ),
     "prefetch_unhandled": (
         "not in Accepts or Receives",
         hinted("Map<std::uint64_t, int>", "&«Withdraw|Deposit»::account"),

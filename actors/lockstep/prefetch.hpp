@@ -68,7 +68,10 @@ template <class Key, std::size_t index, class Part>
 Part cut_to_fit(Part part) {
   if constexpr (std::is_aggregate_v<Key> && std::is_same_v<Part, std::string_view>) {
     using Field = std::remove_cvref_t<decltype(*with_fields(std::declval<const Key&>(), SelectField<index>{}).field)>;
-    if constexpr (requires { Field::capacity(); }) return part.substr(0, Field::capacity());
+    constexpr bool is_fixed_string = requires { Field::capacity(); };
+    static_assert(is_fixed_string || !std::is_aggregate_v<Field>,
+                  "lockstep: a text of a Prefetch must go to a string that is a direct field of the key");
+    if constexpr (is_fixed_string) return part.substr(0, Field::capacity());
   }
   return part;
 }

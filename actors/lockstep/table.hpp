@@ -18,8 +18,8 @@
 ///
 /// Rows are const, and only modify() changes one. References and iterators stay valid until their row is erased. An
 /// iterator of an index also becomes invalid when the row's fields in that index change. Each operation takes O(log n)
-/// time per index. An upgrade rebuilds the indexes, so a release can add, change or remove them. Use a Table only
-/// inside a handler. It is move-only; call clone() to copy it.
+/// time per index. An upgrade rebuilds a changed Table, so a release can add, change or remove indexes. Use a Table
+/// only inside a handler. It is move-only; call clone() to copy it.
 
 #include <array>
 #include <ranges>
@@ -165,13 +165,21 @@ template <std::size_t index>
   }
 }
 
-/// Appends the offset of each String in a Chain that starts at `offset`. The pointer supplies only the type.
-template <class First, class... Rest>
-void find_strings(const Chain<First, Rest...>*, std::uint32_t offset, std::vector<std::uint32_t>& offsets) {
-  if (std::is_same_v<First, String>) offsets.push_back(offset);
-  if constexpr (sizeof...(Rest) != 0) {
-    constexpr std::uint32_t rest_at = (sizeof(First) + alignof(Chain<Rest...>) - 1) & -alignof(Chain<Rest...>);
-    find_strings(static_cast<const Chain<Rest...>*>(nullptr), offset + rest_at, offsets);
+/// Appends the offset of each String in a key, or a part of a key, that starts at `offset`.
+template <class T>
+void find_strings(std::size_t offset, std::vector<std::uint32_t>& offsets) {
+  if constexpr (std::is_same_v<T, String>) {
+    offsets.push_back(static_cast<std::uint32_t>(offset));
+  } else if constexpr (!std::is_trivially_copyable_v<T> && Container<T>) {
+    static_assert(ContainerTraits<T>::kind == "array", "lockstep: a key can hold no container but String and Array");
+    using Element = std::remove_cvref_t<decltype(std::declval<const T&>()[0])>;
+    for (std::size_t i = 0; i < ContainerTraits<T>::parameter; ++i)
+      find_strings<Element>(offset + i * sizeof(Element), offsets);
+  } else if constexpr (!std::is_trivially_copyable_v<T>) {
+    [&]<class... Fields>(TypeList<Fields...>) {
+      std::size_t index = 0;
+      (find_strings<std::remove_cv_t<Fields>>(offset + field_offsets<T>[index++], offsets), ...);
+    }(FieldTypes<T>{});
   }
 }
 
@@ -474,8 +482,8 @@ class Table {
   /// Lists the layouts of the indexes for a StateDescriptor.
   template <class Layout>
   static void describe_indexes(std::vector<Layout>& layouts) {
-    (detail::find_strings(static_cast<const decltype(KeyIn<Indexes>::fields)*>(nullptr), 0,
-                          layouts.emplace_back(Layout{sizeof(KeyIn<Indexes>)}).string_offsets),
+    (detail::find_strings<decltype(KeyIn<Indexes>::fields)>(
+         0, layouts.emplace_back(Layout{sizeof(KeyIn<Indexes>)}).string_offsets),
      ...);
   }
 

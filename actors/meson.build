@@ -15,6 +15,7 @@ actors_sources = files(
   'src/message_types.cpp',
   'src/overflow.cpp',
   'src/state_converter.cpp',
+  'src/state_copier.cpp',
   'src/arena_check.cpp',
   'src/state_reader.cpp',
   'src/state_view.cpp',

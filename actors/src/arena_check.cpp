@@ -13,6 +13,7 @@
 
 #include "actors/src/calls.hpp"
 #include "actors/src/state_reader.hpp"
+#include "base/aligned_buffer.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/event_log.hpp"
@@ -61,9 +62,6 @@ class ArenaCheck {
     std::uint64_t entries = 0;
   };
 
-  static std::uint64_t aligned(std::uint64_t bytes, std::uint64_t alignment) {
-    return (bytes + alignment - 1) / alignment * alignment;
-  }
   static void require(bool holds, Offset at, const char* defect) {
     if (!holds) throw StateError(fmt::format("{}, at offset {}", defect, at));
   }
@@ -148,8 +146,9 @@ class ArenaCheck {
               slots, "a timer is invalid");
       if (slot.message_type != call_slot_type) continue;
       const auto call = load<CallRecord>(payload);
-      require(sizeof call + call.key_units * 16ULL + aligned(call.request_bytes, 16) + call.answer_bytes <= slot.length,
-              payload, "a stored call is truncated");
+      require(
+          sizeof call + call.key_units * 16ULL + round_up(call.request_bytes, 16) + call.answer_bytes <= slot.length,
+          payload, "a stored call is truncated");
     }
     std::uint64_t free = 0;
     for (std::uint32_t next = actor.free_timer_slot; next != 0; next = all[next - 1].next_free)
@@ -288,12 +287,12 @@ class ArenaCheck {
       std::uint32_t generation, next_free;
     };
     const auto pool = load<StoredPool>(at);
-    const std::uint64_t object_at = aligned(slot_prefix_bytes, object.alignment);
-    const std::vector<Offset> slots = claim_slots(pool.directory, directory_links * sizeof(Link), pool.slots,
-                                                  aligned(object_at + object.bytes, alignof(SlotPrefix)));
+    const EntryLayout layout = EntryLayout::of_pool(object);
+    const std::vector<Offset> slots =
+        claim_slots(pool.directory, directory_links * sizeof(Link), pool.slots, layout.bytes);
     const auto is_used = [&](Offset slot) { return load<SlotPrefix>(slot).generation % 2 != 0; };
     for (const Offset slot : slots)
-      is_used(slot) ? check_value(object, slot + object_at) : check_vacant(object, slot + object_at);
+      is_used(slot) ? check_value(object, slot + layout.value_at) : check_vacant(object, slot + layout.value_at);
     require(std::ranges::count_if(slots, is_used) == pool.size && pool.base_generation % 2 == 0, at,
             "the size of a Pool is wrong");
     std::uint64_t free = 0;
@@ -302,19 +301,10 @@ class ArenaCheck {
               "the free list of a Pool is invalid");
   }
 
-  struct PairLayout {
-    std::uint64_t key_at, value_at, bytes;
-  };
-  static PairLayout pair_layout(std::uint64_t prefix_bytes, const StateType& key, const StateType& value) {
-    const std::uint64_t alignment = std::max(key.alignment, value.alignment);
-    const std::uint64_t key_at = aligned(prefix_bytes, alignment);
-    const std::uint64_t value_at = aligned(key_at + key.bytes, value.alignment);
-    return {key_at, value_at, aligned(value_at + value.bytes, alignment)};
-  }
   void check_hash_map(const StateType& type, Offset at) {
     const auto table = load<StoredHashMap>(at);
     require(table.directory.is_null() == (table.buckets == 0), at, "a HashMap has no buckets");
-    const PairLayout entry = pair_layout(sizeof(HashNode), part(type, 0), part(type, 1));
+    const EntryLayout entry = EntryLayout::of_map(type, part(type, 0), part(type, 1));
     const std::vector<Offset> buckets =
         claim_slots(table.directory, sizeof(HashDirectory), table.buckets, sizeof(Link));
     std::uint64_t size = 0;
@@ -338,8 +328,7 @@ class ArenaCheck {
 
   void check_map(const StateType& type, Offset at) {
     const StateType& key = part(type, 0);
-    const PairLayout entry =
-        type.has_keys_in_rows() ? PairLayout{0, 0, part(type, 1).bytes} : pair_layout(0, key, part(type, 1));
+    const EntryLayout entry = EntryLayout::of_map(type, key, part(type, 1));
     std::vector<Offset> rows;
     const auto check_entry = [&](Offset block) {
       check_value(key, block);
@@ -356,7 +345,7 @@ class ArenaCheck {
     const auto check_key = [&](Offset key) {
       for (const std::uint32_t offset : index.string_offsets) check_string(key + offset);
     };
-    const std::uint64_t link_at = aligned(index.key_bytes, alignof(Link));
+    const std::uint64_t link_at = round_up(index.key_bytes, alignof(Link));
     std::vector<Offset> linked;
     const auto check_entry = [&](Offset block) {
       check_key(block);
@@ -397,7 +386,7 @@ class ArenaCheck {
       Link prev, next;
     };
     const std::uint64_t capacity = map_inner_capacity(tree.key_bytes);
-    const std::uint64_t links_at = aligned(sizeof(NodeHeader) + capacity * tree.key_bytes, alignof(Link));
+    const std::uint64_t links_at = round_up(sizeof(NodeHeader) + capacity * tree.key_bytes, alignof(Link));
     const Offset at = claim(link, links_at + capacity * sizeof(Link));
     const auto node = load<NodeHeader>(at);
     require(

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <utility>
 
 namespace lockstep::detail {
 namespace {
@@ -83,13 +84,27 @@ bool has_same_layout(const StateDescriptor& old, const StateType& was, TargetTyp
   return true;
 }
 
+/// Returns true if no hook runs, and each part of the value stays in its place.
+bool keeps_parts_in_place(const Conversion& whole) {
+  const auto stays = [](const Conversion::Part& part) { return part.old_offset == part.new_offset; };
+  return whole.hook == nullptr && whole.was->bytes == whole.is->bytes && whole.parts.size() == whole.is->parts.size() &&
+         whole.parts.size() == whole.was->parts.size() && std::ranges::all_of(whole.parts, stays);
+}
+
 /// Returns true if a struct or array can be converted by copying its bytes unchanged.
 bool is_plain_copy(const Conversion& whole) {
-  return whole.hook == nullptr && whole.was->bytes == whole.is->bytes && whole.parts.size() == whole.is->parts.size() &&
-         whole.parts.size() == whole.was->parts.size() &&
-         std::ranges::all_of(whole.parts, [](const Conversion::Part& part) {
-           return part.conversion->step == ConversionStep::copy && part.old_offset == part.new_offset;
-         });
+  const auto is_copied = [](const Conversion::Part& part) { return part.conversion->step == ConversionStep::copy; };
+  return keeps_parts_in_place(whole) && std::ranges::all_of(whole.parts, is_copied);
+}
+
+/// Returns true if a value is unchanged provided that its parts are.
+bool is_unchanged_itself(const Conversion& how) {
+  if (how.was->alignment != how.is->alignment) return false;
+  if (how.step == ConversionStep::copy) return true;
+  if (how.step == ConversionStep::integer || how.step == ConversionStep::real) return false;
+  if (how.is.code().is_cursor) return false;  // StateConverter must look at each sweep in progress.
+  return how.was->kind == how.is->kind && how.was->parameter == how.is->parameter &&
+         (how.step == ConversionStep::stream || keeps_parts_in_place(how));
 }
 
 }  // namespace
@@ -99,6 +114,26 @@ std::string_view name_after_renames(const TypeCode* owner, std::string_view name
     if (owner->renames[i] == name) return owner->renames[i + 1];
   }
   return name;
+}
+
+const Conversion& ConversionPlan::add(const StateType& was, const StateTable& table) {
+  const std::size_t known = conversions_.size();
+  const Conversion& result = plan(was, {&table}, "", nullptr);
+  if (conversions_.size() != known) find_unchanged();
+  return result;
+}
+
+/// A type can contain itself, so a change spreads to the enclosing types in several passes.
+void ConversionPlan::find_unchanged() {
+  for (auto& [types, how] : conversions_) how.is_unchanged = is_unchanged_itself(how);
+  const auto has_changed = [](const Conversion::Part& part) { return !part.conversion->is_unchanged; };
+  for (bool has_spread = true; std::exchange(has_spread, false);) {
+    for (auto& [types, how] : conversions_) {
+      if (!how.is_unchanged || std::ranges::none_of(how.parts, has_changed)) continue;
+      how.is_unchanged = false;
+      has_spread = true;
+    }
+  }
 }
 
 const Conversion& ConversionPlan::plan(const StateType& was, TargetType is, const std::string& path,
@@ -174,11 +209,11 @@ bool ConversionPlan::plan_container(Conversion& container, const std::string& pa
   if (step == table) {
     if (old_step != table && old_step != map) return false;
     container.parts.push_back({&plan(old_.type(was.parts[1]), is.part(1), path + "[]", owner)});
-    // The key of a map is not necessarily a field of its value, so it is compared with the primary key.
-    if (old_step == map) container.parts.push_back({&plan(old_.type(was.parts[0]), is.part(0), path + "[key]", owner)});
+    const StateType& old_key = old_.type(was.parts[0]);
     std::set<std::pair<const StateType*, std::uint32_t>> seen;
-    if (was.parameter != is->parameter || !has_same_layout(old_, old_.type(was.parts[0]), is.part(0), seen))
-      reordered_keys_.insert(&old_.type(was.parts[0]));
+    const bool keeps_key = was.parameter == is->parameter && has_same_layout(old_, old_key, is.part(0), seen);
+    if (!keeps_key) reordered_keys_.insert(&old_key);
+    if (keeps_key || old_step == map) container.parts.push_back({&plan(old_key, is.part(0), path + "[key]", owner)});
     return true;
   }
   const bool stays_map = step == map && (old_step == map || old_step == table);

@@ -17,7 +17,8 @@ struct TargetType {
   const StateTable* table = nullptr;
   std::uint32_t index = 0;
 
-  const StateType* operator->() const { return &table->types()[index]; }
+  const StateType& operator*() const { return table->types()[index]; }
+  const StateType* operator->() const { return &**this; }
   [[nodiscard]] const TypeCode& code() const { return table->code(index); }
   [[nodiscard]] TargetType part(std::size_t i) const { return {table, (*this)->parts[i].type}; }
 };
@@ -28,7 +29,8 @@ struct TargetType {
 
 struct Conversion {
   enum class Step { copy, integer, real, string, structure, array, optional, vector, ring, pool, map, table, stream };
-  /// Describes how to convert one part of a value: a struct's field, or a container's keys or elements.
+  /// Describes how to convert one part of a value: a struct's field, or a container's keys or elements. A Table has
+  /// its rows, followed by its keys if those are kept.
   struct Part {
     const Conversion* conversion = nullptr;
     std::uint32_t old_offset = 0;
@@ -44,6 +46,8 @@ struct Conversion {
   Int128 scale = 1;  ///< Factor that converts a stored integer to its new unit, such as 1000 from seconds to ms.
   /// Set if an enum's values changed. Maps each old value that is still valid to its new value.
   std::optional<std::map<std::int64_t, std::int64_t>> renumbered = {};
+  /// True if the old bytes, and those of all blocks that the value owns, are a valid value of the new type.
+  bool is_unchanged = false;
 };
 
 class ConversionPlan {
@@ -55,7 +59,7 @@ class ConversionPlan {
 
   /// Plans how to convert a value of the old type `was` to the new type that `table` describes. Do not run the returned
   /// conversion unless problems() is empty.
-  const Conversion& add(const StateType& was, const StateTable& table) { return plan(was, {&table}, "", nullptr); }
+  const Conversion& add(const StateType& was, const StateTable& table);
 
   /// Returns the changes that would lose or misread data. Each entry says how to fix the problem.
   [[nodiscard]] const std::vector<StateChange>& problems() const { return problems_; }
@@ -66,6 +70,7 @@ class ConversionPlan {
 
  private:
   const Conversion& plan(const StateType& was, TargetType is, const std::string& path, const TypeCode* owner);
+  void find_unchanged();
   bool plan_number(Conversion& number, const std::string& path, const TypeCode* owner);
   void plan_enum(Conversion& number, const std::string& path, const TypeCode* owner);
   bool plan_container(Conversion& container, const std::string& path, const TypeCode* owner);

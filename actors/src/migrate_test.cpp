@@ -3,6 +3,9 @@
 
 #include <doctest/doctest.h>
 
+#include <random>
+
+#include "actors/src/arena_check.hpp"
 #include "actors/src/state_converter.hpp"
 #include "actors/testing/sample_state.hpp"
 #include "lockstep/set.hpp"
@@ -40,11 +43,13 @@ std::string migrated(void (*fill)(Old&) = nullptr, void (*use)(New&) = nullptr, 
   try {
     detail::StateConverter::run(plan, {before, old_memory.arena().image()}, detail::state_table<New>(),
                                 reinterpret_cast<std::byte*>(&state));
-  } catch (const detail::ConversionFailure& failure) {
+  } catch (...) {
+    const auto failure = detail::ConversionFailure::current();
     return "failed: " + failure.path + ": " + failure.reason;
   }
-  if (use != nullptr) use(state);
   const StateDescriptor after = describe_state<New>();
+  CHECK(detail::find_arena_defect(memory.arena().image(), after) == "");
+  if (use != nullptr) use(state);
   const std::string text = StateView(after, memory.arena().image()).text();
   state.~New();
   CHECK(memory.arena().header().allocated_bytes == class_bytes(size_class(sizeof(ActorHeader) + sizeof(New))));
@@ -206,6 +211,138 @@ TEST_CASE("migration keeps the values of unchanged containers") {
   };
   const auto image = testing::sample_image(fill);
   CHECK(migrated<SampleState, SampleState>(fill) == StateView(testing::sample_descriptor(), image).text());
+}
+
+/// Counts the comparisons that an upgrade makes.
+struct CountedKey {
+  inline static int comparisons = 0;
+  String text;
+  friend bool operator==(const CountedKey&, const CountedKey&) = default;
+  friend std::strong_ordering operator<=>(const CountedKey& a, const CountedKey& b) {
+    ++comparisons;
+    return a.text.view() <=> b.text.view();
+  }
+};
+
+struct Ticket {
+  int32_t row = 0;
+  int16_t seat = 0;
+  String holder;
+};
+
+struct Guest {
+  struct Name {
+    int16_t number = 0;
+    Array<String, 2> parts;
+    bool operator==(const Name&) const = default;
+    auto operator<=>(const Name& other) const { return parts[1].view() <=> other.parts[1].view(); }
+  };
+  Name name;
+  int16_t table = 0;
+};
+
+struct Venue {
+  Table<&Guest::name, Index<"table", &Guest::table>> guests;
+  Map<CountedKey, Vector<String>> notes;
+  Table<&Seat::holder, Index<"number", &Seat::number>> seats;
+  Table<primary_key<&Ticket::row, &Ticket::seat>, Index<"holder", &Ticket::holder>> tickets;
+  HashMap<String, Optional<Seat>> offers;
+  Pool<Array<Seat, 2>> pairs;
+  Ring<String> queue;
+
+  void add(int16_t n) {
+    const std::string name = "the customer with the number " + std::to_string(n * 7919 % 1000);
+    notes[{String(name)}].emplace_back(name);
+    guests.insert({{n, {{String(name), String(name)}}}, n});
+    seats.insert({n, String(name)});
+    tickets.insert({n % 7, n, String(name)});
+    if (auto& offer = offers[name]; n % 2 == 0) offer = Seat{n, String(name)};
+    const auto pair = pairs.insert({{Seat{n, "short"}, Seat{n, String(name)}}});
+    queue.push_front(String(name));
+    if (n % 3 != 0) return;
+    pairs.erase(pair);
+    queue.pop_back();
+  }
+  void fill() {
+    for (int16_t n = 0; n < 300; ++n) add(n);
+  }
+  /// Finds rows through the indexes, and walks the leaves in both directions.
+  void change() {
+    for (int16_t n = 0; n < 300; n += 2) {
+      const String holder = seats.by<"number">().get_if(n)->holder.clone();
+      const Ticket& ticket = *tickets.by<"holder">().get_if(holder);
+      tickets.erase({ticket.row, ticket.seat});
+      seats.erase(holder);
+      offers.erase(holder);
+      guests.erase(Guest::Name{n, {{holder.clone(), holder.clone()}}});
+    }
+    for (int i = 0; i < 100; ++i) notes.erase(std::prev(notes.end()));
+    for (int16_t n = 300; n < 350; ++n) add(n);
+  }
+};
+
+TEST_CASE("an upgrade copies unchanged containers without comparing their keys, although their actor has changed") {
+  struct Old {
+    Venue venue;
+  };
+  struct New {
+    Array<int64_t, 40> added = {};
+    Venue venue;
+  };
+  const auto fill = [](Old& old) {
+    old.venue.fill();
+    CountedKey::comparisons = 0;
+  };
+  const std::string copied = migrated<Old, New>(fill, [](New& state) {
+    CHECK(CountedKey::comparisons == 0);
+    state.venue.change();
+  });
+  CHECK(copied == migrated<New, New>(nullptr, [](New& state) {
+          state.venue.fill();
+          state.venue.change();
+        }));
+}
+
+TEST_CASE("an upgrade copies a corrupt image only within its bounds") {
+  StandaloneArena old_memory;
+  Venue& venue = construct_root<Venue>(old_memory);
+  for (int16_t n = 0; n < 60; ++n) venue.add(n);
+  old_memory.commit();
+  const StateDescriptor before = describe_state<Venue>();
+  detail::ConversionPlan plan(before, 1, 2);
+  std::mt19937 random(1);
+  int failures = 0;
+  for (int round = 0; round < 300; ++round) {
+    std::vector<std::byte> image = old_memory.copy_image();
+    for (int edit = 0; edit < 20; ++edit) image[random() % image.size()] = static_cast<std::byte>(random());
+    StandaloneArena memory;
+    const FinalStep step(memory.arena());
+    try {
+      detail::StateConverter::run(plan, {before, image}, detail::state_table<Venue>(),
+                                  reinterpret_cast<std::byte*>(&construct_root<Venue>(memory)));
+    } catch (const detail::ConversionFailure&) {
+      ++failures;
+    }
+  }
+  CHECK(failures > 100);
+}
+
+struct Filtered {
+  using Retires = lockstep::Retires<"value">;
+  Vector<uint8_t> ballast;
+  void migrate(From<1>, StateView old) {
+    ballast.reserve(600'000);
+    Map<int32_t, String> temporary;
+    old["value"].copy_to(temporary);
+  }
+};
+
+TEST_CASE("a hook's container can be destroyed after the arena has filled up during copy_to()") {
+  using Old = Box<Map<int32_t, String>>;
+  const auto fill = [](Old& old) {
+    for (int32_t n = 0; n < 2000; ++n) old.value[n] = std::string(250, 'x');
+  };
+  CHECK(migrated<Old, Filtered>(fill).contains("exceeds the limit"));
 }
 
 struct Cents {

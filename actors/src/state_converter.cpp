@@ -8,15 +8,13 @@
 #include <bit>
 #include <cstring>
 
+#include "actors/src/state_copier.hpp"
 #include "actors/src/state_text.hpp"
-#include "base/aligned_buffer.hpp"
 #include "lockstep/detail/stored_containers.hpp"
 #include "lockstep/string.hpp"
 
 namespace lockstep::detail {
 namespace {
-
-constexpr std::uint32_t max_nested_containers = 1000;
 
 /// The plan of the conversion that is running on this thread. StateView::copy_to() adds its conversions to this plan.
 constinit thread_local ConversionPlan* running_plan = nullptr;
@@ -125,8 +123,7 @@ void StateConverter::convert(const Conversion& how, std::uint64_t at, std::byte*
     const double value = load_real(bytes(at, how.was->bytes));
     std::memcpy(to, &value, sizeof value);
   } else {
-    if (++depth_ > max_nested_containers)
-      throw StateError(fmt::format("containers are nested more than {} levels deep", max_nested_containers));
+    require_nesting_limit(++depth_);
     convert_container(how, at, to);
     --depth_;
   }
@@ -174,6 +171,8 @@ void StateConverter::convert_container(const Conversion& how, std::uint64_t at, 
     destroy_contents(to);
     std::memset(to, 0, how.is->bytes);
   }
+  if (how.is_unchanged && how.step != Conversion::Step::array)
+    return copy_unchanged(how, old_.image_, at, to, depth_ - 1);
   if (how.step == Conversion::Step::optional) return convert_optional(how, at, to);
   const StateReader old(view(how, at), walk_);
   if (how.step == Conversion::Step::string) return assign_string(how.is, old.bytes(), to);
@@ -237,8 +236,7 @@ void StateConverter::convert_sequence(const Conversion& how, const StateReader& 
 
 void StateConverter::convert_pool(const Conversion& how, const StateReader& old, std::byte* to) {
   const Conversion& object = *how.parts[0].conversion;
-  const std::uint64_t object_at = round_up(slot_prefix_bytes, object.is->alignment);
-  const std::uint64_t slot_bytes = round_up(object_at + object.is->bytes, alignof(std::uint32_t));
+  const auto [key_at, object_at, slot_bytes] = EntryLayout::of_pool(*how.is.part(0));
   auto pool = stored_header<StoredPool>(old);
   pool.directory = pool.slots == 0 ? Link{} : allocate_block(directory_links * sizeof(Link));
   Link* segment = block_at<Link>(pool.directory);
@@ -276,14 +274,15 @@ void StateConverter::convert_stream(const Conversion& how, const StateReader& ol
 /// Converts each row outside the table, because its new primary key and index entries depend on the result.
 void StateConverter::convert_table(const Conversion& how, const StateReader& old, std::byte* to) {
   const Conversion& row = *how.parts[0].conversion;
+  const bool was_map = !how.was->kind.starts_with("table");
   std::vector<std::byte> buffer(row.is->bytes), key;
   old.for_each([&](const StateEntry& entry) {
     try {
       std::ranges::fill(buffer, std::byte{0});
       construct_value(row.is, buffer.data());
       convert(row, entry.value.offset(), buffer.data());
-      if (how.parts.size() == 2 &&
-          !how.is.code().has_key(buffer.data(), convert_key(*how.parts[1].conversion, *entry.key, key)))
+      // The key of a map is not necessarily a field of its value, so it is compared with the primary key.
+      if (was_map && !how.is.code().has_key(buffer.data(), convert_key(*how.parts[1].conversion, *entry.key, key)))
         throw StateError(
             "the map's key differs from the row's primary key; list the field in Retires and fill the Table in "
             "migrate()");

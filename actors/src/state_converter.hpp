@@ -5,6 +5,8 @@
 /// builds the new values in the current arena, following a ConversionPlan. Undo logging must be disabled with a
 /// FinalStep. The resulting bytes depend only on the old image and the new types.
 ///
+/// A container whose type is unchanged is copied instead (state_copier.hpp).
+///
 /// Containers keep their capacity. Each Pool object keeps its index and each Ring element its position, so handles and
 /// cursors stay valid. Not thread-safe.
 

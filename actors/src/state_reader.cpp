@@ -24,10 +24,6 @@ std::uint64_t align_up(std::uint64_t bytes, std::uint64_t alignment) {
   return (bytes + alignment - 1) & ~(alignment - 1);
 }
 
-std::uint64_t pool_slot_bytes(const StateType& object) {
-  return align_up(align_up(slot_prefix_bytes, object.alignment) + object.bytes, alignof(std::uint32_t));
-}
-
 void append_key(const StateView& key, bool is_nested, std::string& bytes) {
   StateWalk walk;
   const StateReader reader(key, walk);
@@ -44,6 +40,19 @@ std::string key_bytes(const StateView& key) {
 }
 
 }  // namespace
+
+EntryLayout EntryLayout::of_pool(const StateType& object) {
+  const std::uint64_t value_at = align_up(slot_prefix_bytes, object.alignment);
+  return {.value_at = value_at, .bytes = align_up(value_at + object.bytes, alignof(std::uint32_t))};
+}
+
+EntryLayout EntryLayout::of_map(const StateType& map, const StateType& key, const StateType& value) {
+  if (map.has_keys_in_rows()) return {.bytes = value.bytes};
+  const std::uint64_t alignment = std::max(key.alignment, value.alignment);
+  const std::uint64_t key_at = map.kind.starts_with("hash") ? align_up(sizeof(HashNode), alignment) : 0;
+  const std::uint64_t value_at = align_up(key_at + key.bytes, value.alignment);
+  return {key_at, value_at, align_up(value_at + value.bytes, alignment)};
+}
 
 StateReader::Kind StateReader::kind_of(const StateType& type) {
   static constexpr std::pair<std::string_view, Kind> kinds[] = {
@@ -189,7 +198,7 @@ std::uint64_t StateReader::slots() const {
 
 std::uint64_t StateReader::slot_bytes() const {
   if (kind_ == Kind::hash_map) return sizeof(Link);
-  return kind_ == Kind::pool ? pool_slot_bytes(part(0)) : part(0).bytes;
+  return kind_ == Kind::pool ? EntryLayout::of_pool(part(0)).bytes : part(0).bytes;
 }
 
 std::uint64_t StateReader::slot_offset(std::uint64_t index) const {
@@ -273,9 +282,8 @@ std::optional<StateEntry> StateReader::pool_slot(std::uint64_t index) const {
   const std::uint64_t slot = slot_offset(index);
   const auto generation = load<std::uint32_t>(slot);
   if (generation % 2 == 0) return std::nullopt;
-  return StateEntry{.value = child(0, slot + align_up(slot_prefix_bytes, part(0).alignment)),
-                    .index = index,
-                    .generation = generation};
+  return StateEntry{
+      .value = child(0, slot + EntryLayout::of_pool(part(0)).value_at), .index = index, .generation = generation};
 }
 
 std::optional<StateEntry> StateReader::event(std::uint64_t number) const {
@@ -289,13 +297,10 @@ std::optional<StateEntry> StateReader::event(std::uint64_t number) const {
   return StateEntry{.value = child(0, block + offset), .index = number};
 }
 
-/// Reads the map entry that the link at `link_at` points to. Its block has a header of `prefix_bytes` bytes, followed
-/// by the key and the value.
-StateEntry StateReader::visit_pair(std::uint64_t link_at, std::uint64_t prefix_bytes) const {
-  const std::uint64_t key_at = align_up(prefix_bytes, std::max(part(0).alignment, part(1).alignment));
-  const std::uint64_t value_at = type_.has_keys_in_rows() ? 0 : align_up(key_at + part(0).bytes, part(1).alignment);
-  const std::uint64_t block = visit_block(link_at, value_at + part(1).bytes);
-  return {.value = child(1, block + value_at), .key = child(0, block + key_at)};
+/// Reads the map entry that the link at `link_at` points to.
+StateEntry StateReader::visit_pair(std::uint64_t link_at, const EntryLayout& layout) const {
+  const std::uint64_t block = visit_block(link_at, layout.bytes);
+  return {.value = child(1, block + layout.value_at), .key = child(0, block + layout.key_at)};
 }
 
 /// Visits the entries of a subtree or, if `key` is not null, only those of the leaf that may hold the key.
@@ -308,9 +313,10 @@ bool StateReader::visit_tree(std::uint64_t link_at, std::uint32_t parent_level, 
   const std::uint64_t capacity = node.level == 0 ? MapLeaf::capacity : map_inner_capacity(part(0).bytes);
   require(node.count <= capacity, "a tree node has too many entries");
   if (node.level == 0) {
+    const EntryLayout layout = EntryLayout::of_map(type_, part(0), part(1));
     std::uint64_t entry = visit_block(link_at, sizeof(MapLeaf)) + offsetof(MapLeaf, links);
     for (std::uint64_t i = 0; i < node.count; ++i, entry += sizeof(Link)) {
-      if (!skips(entry) && !visit(visit_pair(entry, 0))) return false;
+      if (!skips(entry) && !visit(visit_pair(entry, layout))) return false;
     }
     return true;
   }
@@ -333,7 +339,7 @@ bool StateReader::visit_bucket(std::uint64_t bucket, const Visit& visit) const {
   const std::uint64_t head = slot_offset(bucket);
   for (std::uint64_t link_at = head; !load<Link>(link_at).is_null() && !skips(link_at);
        link_at = follow(load<Link>(link_at))) {
-    if (!visit(visit_pair(link_at, slot_prefix_bytes))) return false;
+    if (!visit(visit_pair(link_at, EntryLayout::of_map(type_, part(0), part(1))))) return false;
   }
   return true;
 }

@@ -47,6 +47,17 @@ struct TouchedUnits {
   }
 };
 
+/// The layout of an entry of a map, or of a slot of a Pool. Offsets and sizes are in bytes.
+struct EntryLayout {
+  std::uint64_t key_at = 0;
+  std::uint64_t value_at = 0;
+  std::uint64_t bytes = 0;
+
+  [[nodiscard]] static EntryLayout of_pool(const StateType& object);
+  /// `map` is a Map, a HashMap or a Table.
+  [[nodiscard]] static EntryLayout of_map(const StateType& map, const StateType& key, const StateType& value);
+};
+
 struct StateBlock {
   std::uint64_t offset = 0;
   std::uint64_t bytes = 0;
@@ -146,7 +157,7 @@ class StateReader {
   [[nodiscard]] std::optional<StateEntry> event(std::uint64_t number) const;
   void visit_storage() const;
 
-  [[nodiscard]] StateEntry visit_pair(std::uint64_t link_at, std::uint64_t prefix_bytes) const;
+  [[nodiscard]] StateEntry visit_pair(std::uint64_t link_at, const EntryLayout& layout) const;
   bool visit_tree(std::uint64_t link_at, std::uint32_t parent_level, const std::string_view* key,
                   const Visit& visit) const;
   bool visit_bucket(std::uint64_t bucket, const Visit& visit) const;

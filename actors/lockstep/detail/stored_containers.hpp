@@ -11,7 +11,7 @@ namespace lockstep::detail {
 // Pool and HashMap store their slots in segments that double in size. A directory block links the segments.
 inline constexpr std::uint64_t first_segment_slots = 8;
 inline constexpr std::uint64_t directory_links = 28;
-inline constexpr std::uint64_t slot_prefix_bytes = 8;  // Size of the header before a Pool object or a HashMap entry.
+inline constexpr std::uint64_t slot_prefix_bytes = 8;  // Size of the header before a Pool object.
 
 struct StoredString {
   static constexpr std::uint32_t inline_bytes = 12;

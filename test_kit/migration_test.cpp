@@ -25,7 +25,7 @@ using namespace testing;
 
 enum Op : std::uint32_t { set_timers, cancel_timer, call_next, grow };
 
-template <class Number, std::uint64_t capacity = default_arena_bytes>
+template <class Number, std::uint64_t capacity = default_arena_bytes, std::size_t dial_count = 1>
 struct Meter {
   static constexpr auto name = "meter";
   static constexpr std::uint64_t arena_bytes = capacity;
@@ -35,6 +35,7 @@ struct Meter {
 
   Number alarms = 0, answers = 0;
   TimerId periodic = TimerId::none;
+  Array<Number, dial_count> dials = {};
   Vector<Number> list;
 
   void on(const Pass& m, Context& cx) {
@@ -62,7 +63,7 @@ using Small = Meter<std::int32_t, 4096>;
 struct Broken {
   static constexpr auto name = "meter";
   using Accepts = lockstep::Accepts<Pass>;
-  using Retires = lockstep::Retires<"answers", "periodic", "list">;
+  using Retires = lockstep::Retires<"answers", "periodic", "dials", "list">;
   static inline std::int32_t runs = 0;
   std::int32_t alarms = 0;
   void on(const Pass&, Context&) {}
@@ -196,6 +197,24 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that 
     }
     CHECK(live->traps(0).total() == 0);
   }
+}
+
+TEST_CASE_FIXTURE(Saved, "a large actor that grows a little is migrated in its place in memory") {
+  using Larger = Meter<std::int64_t, 1 << 30, 1000>;
+  PosixDisk disk;
+  ReplayStart start = must(start_from_snapshot(disk, after<Meter<std::int64_t, 1 << 30>>(grow, 200'000).snapshot));
+  const Application next = application<Larger>().as_release(2);
+  const Genesis genesis(*start.genesis, next.digest());
+  MemorySnapshot state = must(MemorySnapshot::copy_of(*start.snapshot));
+  const auto largest = [&] { return std::ranges::max(must(state.reader()).arenas(), {}, &SnapshotArena::image_bytes); };
+  const SnapshotArena before = largest();
+
+  CHECK(must(migrate_snapshot(state, next, genesis)).root ==
+        must(migrate_snapshot(*start.snapshot, next, genesis, nullptr)).root);
+  CHECK(largest().image_bytes > before.image_bytes + 4096);
+  CHECK(largest().offset == before.offset);
+  ReplayStart handover{genesis, must(state.reader()), start.position};
+  CHECK(handover.execution(next, genesis, {.sparse_slabs = true}));
 }
 
 /// Returns a figure of /proc/self/smaps_rollup in MiB.

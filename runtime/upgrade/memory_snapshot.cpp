@@ -120,12 +120,14 @@ Result<void> MemorySnapshot::begin_update(const SnapshotHeader& current) {
 
 Result<std::uint64_t> MemorySnapshot::append(std::span<const std::byte> image) {
   constexpr std::size_t max_buffered_bytes = 1U << 20U;
+  constexpr std::size_t min_growing_bytes = 1U << 20U;
   const bool has_own_pages = image.size() >= SharedMemory::min_mapped_bytes;
   if (has_own_pages || buffer_.size() >= max_buffered_bytes) LOCKSTEP_TRY(flush_page());
   const std::uint64_t offset = end_ + buffer_.size();
   if (has_own_pages) {
     LOCKSTEP_TRY(write_next(image));
     LOCKSTEP_TRY(flush_page());
+    if (image.size() >= min_growing_bytes) leave_gap(round_up(image.size() / 16, SharedMemory::host_page_bytes()));
   } else {
     buffer_.insert(buffer_.end(), image.begin(), image.end());
   }
@@ -182,6 +184,13 @@ Result<void> MemorySnapshot::write_at(std::uint64_t offset, std::span<const std:
 
 Result<void> MemorySnapshot::write_next(std::span<const std::byte> bytes) {
   return write_at(std::exchange(end_, end_ + bytes.size()), bytes);
+}
+
+/// Skips `bytes`, and frees any pages that create() has allocated there.
+void MemorySnapshot::leave_gap(std::uint64_t bytes) {
+  constexpr int mode = FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE;
+  ::fallocate(file_.get(), mode, static_cast<off_t>(end_), static_cast<off_t>(bytes));  // A failure only wastes memory.
+  end_ += bytes;
 }
 
 /// Writes the buffer, followed by zeros up to the end of a page.

@@ -8,8 +8,8 @@
 ///
 /// The structs are those of a snapshot file, but the magic number differs and there are no holes. An image is the used
 /// part of one arena. Images may be in any order, with gaps. An image of at least SharedMemory::min_mapped_bytes has
-/// its own pages. The header is written last, so an interrupted update leaves an invalid snapshot. Blocking; not
-/// thread-safe.
+/// its own pages. A large image is followed by a gap, into which a migration can grow it. The header is written last,
+/// so an interrupted update leaves an invalid snapshot. Blocking; not thread-safe.
 
 #include "base/descriptor.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
@@ -61,6 +61,7 @@ class MemorySnapshot {
   [[nodiscard]] Result<void> write_at(std::uint64_t offset, std::span<const std::byte> bytes);
   [[nodiscard]] Result<void> write_next(std::span<const std::byte> bytes);
   [[nodiscard]] Result<void> flush_page();
+  void leave_gap(std::uint64_t bytes);
 
   Descriptor file_;
   std::uint64_t end_ = sizeof(SnapshotHeader);  // Offset at which buffer_ will be written.

@@ -2,6 +2,7 @@
 #include "runtime/upgrade/state_migration.hpp"
 
 #include <fmt/format.h>
+#include <sys/mman.h>
 
 #include <algorithm>
 #include <atomic>
@@ -186,6 +187,8 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
     scratch_ = std::move(*larger);
     unused_pages_.reserve(scratch_.size() / page_bytes);
   }
+  if (image.size() >= GrowingBuffer::min_huge_bytes)
+    ::madvise(scratch_.data(), std::min(image.size(), scratch_.size()), MADV_HUGEPAGE);  // Saves most page faults.
   std::memset(scratch_.data(), 0, scratch_used_bytes_);
   Arena::format(scratch_.data(), actor.arena_bytes);
   arena_.attach(*this, grow(0, 0));
@@ -364,6 +367,18 @@ Result<void> finish_contents(SnapshotContents& contents, const Application& appl
   return {};
 }
 
+/// Replaces the image of `old_bytes` at `offset` by `migrated`, if the image has its own pages and the result fits
+/// before offset `limit`. Reusing those pages is much faster than freeing them and allocating others.
+bool overwrite_image(const SharedMemory& memory, std::uint64_t offset, std::uint64_t old_bytes, std::uint64_t limit,
+                     std::span<const std::byte> migrated) {
+  const std::uint64_t end = offset + round_up(migrated.size(), SharedMemory::host_page_bytes());
+  if (old_bytes < SharedMemory::min_mapped_bytes || migrated.empty() || end > limit) return false;
+  std::memcpy(&memory.bytes()[offset], migrated.data(), migrated.size());
+  std::memset(&memory.bytes()[offset + migrated.size()], 0, end - offset - migrated.size());
+  memory.discard(end, offset + old_bytes);
+  return true;
+}
+
 /// Runs `work` on `count` threads, including this one, and returns the first error.
 Result<void> run_on_threads(std::size_t count, const std::function<Result<void>()>& work) {
   std::vector<Result<void>> results(count);
@@ -429,6 +444,9 @@ Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Applicat
   const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old, contents, application, genesis));
   LOCKSTEP_TRY(rehash_tables(old, contents));
   LOCKSTEP_TRY(snapshot.begin_update(contents.header));
+  std::vector<std::uint64_t> boundaries{sizeof(SnapshotHeader) + contents.header.image_bytes};
+  for (const SnapshotArena& arena : contents.arenas) boundaries.push_back(arena.offset);
+  std::ranges::sort(boundaries);
   std::atomic<std::size_t> next = 0;  // Relaxed: it only divides the arenas among the threads.
   std::mutex appending;
   const auto migrate_arenas = [&]() -> Result<void> {
@@ -438,6 +456,8 @@ Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Applicat
       const std::span<std::byte> image = old.memory()->bytes().subspan(entry.offset, entry.image_bytes);
       const auto migrated = LOCKSTEP_TRY(migrator.migrate(entry, image));
       if (migrated.data() == image.data()) continue;
+      const std::uint64_t limit = *std::ranges::upper_bound(boundaries, entry.offset);
+      if (overwrite_image(*old.memory(), entry.offset, image.size(), limit, migrated)) continue;
       old.memory()->discard(entry.offset, entry.offset + image.size());
       const std::lock_guard lock(appending);
       entry.offset = LOCKSTEP_TRY(snapshot.append(migrated));

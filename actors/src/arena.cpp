@@ -183,7 +183,7 @@ void Arena::preserve(const void* address, std::size_t bytes) {
   end = std::min(end, fresh_begin_);
   if (owner_->watches_writes && mode_ != Mode::query) {
     const detail::SavedErrno saved;
-    for (std::uint64_t page = begin / page_bytes; page * page_bytes < end; ++page) owner_->before_change(index_, page);
+    owner_->before_change(index_, begin, end);
   }
   return log_.save(is_zeros ? nullptr : base_, begin, end);
 }
@@ -612,7 +612,7 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
   for (std::uint64_t begin = offset_of(link) + logged_bytes; begin < end; begin += page_bytes - begin % page_bytes) {
     const std::span piece(base_ + begin, std::min(end - begin, page_bytes - begin % page_bytes));
     if (std::memcmp(piece.data(), zero_page, piece.size()) == 0) continue;
-    if (owner_->watches_writes) owner_->before_change(index_, begin / page_bytes);
+    if (owner_->watches_writes) owner_->before_change(index_, begin, begin + piece.size());
     add_to_hash(begin / page_bytes, -page_sum(piece, begin % page_bytes));
     std::memset(piece.data(), 0, piece.size());
   }

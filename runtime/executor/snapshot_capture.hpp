@@ -5,8 +5,8 @@
 /// (FrozenMemory) of each shard. Between handlers, capture() queues a few of their pages for the SnapshotAgent to
 /// write.
 ///
-/// A page that changes before it is sent must be copied. While these copies use too much memory, the next batch waits.
-/// A running batch never waits, so the copies can exceed their quota by the pages that one batch changes.
+/// Memory that changes before it is sent must be copied. While these copies use too much memory, the next batch waits.
+/// A running batch never waits, so the copies can exceed their quota by what one batch changes.
 ///
 /// The output order is: begin, (shard, (arena, pages*)*)*, end. Shards are in ascending order. An abandoned capture
 /// sends `end` early.
@@ -48,7 +48,7 @@ class SnapshotCapture {
   static constexpr std::size_t pages_per_frame = 16;
 
   struct Options {
-    /// Memory for copies of pages that change before they are written to the snapshot.
+    /// Memory for copies of state that changes before it is written to the snapshot.
     std::uint64_t quota_bytes = 64U << 20U;
     bool quota_grows = false;            ///< If true, the quota is at least a quarter of the executor's state size.
     std::size_t ring_bytes = 4U << 20U;  ///< Size of the ring to the SnapshotAgent; must fit at least four frames.

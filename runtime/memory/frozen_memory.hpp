@@ -4,13 +4,15 @@
 /// FrozenMemory reads the arenas of a ShardMemory as they were at a checkpoint, while handlers continue to run. It
 /// returns each page once, in order of arena and page.
 ///
-/// This is copy-on-write: if a page is about to change and has not been read yet, its used bytes are copied first. If
-/// an arena is deleted before it has been read, this object takes over its buffer. Unchanged arenas need no
-/// bookkeeping.
+/// This is copy-on-write: if a page is about to change and has not been read yet, the affected lines of 64 bytes are
+/// copied first. Small writes are often spread over all pages of a table, so copies of whole pages would soon equal the
+/// table in size. If an arena is deleted before it has been read, this object takes over its buffer. Unchanged arenas
+/// need no bookkeeping.
 ///
 /// Deleting an arena changes the number of another. In this class, `index` is an arena's current number and `rank` is
 /// its number at the checkpoint. Executor thread only.
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <map>
@@ -23,16 +25,17 @@
 
 namespace lockstep {
 
-/// The memory for page copies. The shards of an executor share one pool.
+/// The memory for the copies. The shards of an executor share one pool.
 struct CopyPool {
   std::uint64_t used_bytes = 0;
+  alignas(16) std::array<std::byte, page_bytes> page;  ///< Holds the result of FrozenMemory::peek() for a changed page.
   std::pmr::unsynchronized_pool_resource memory{{.max_blocks_per_chunk = 0, .largest_required_pool_block = page_bytes}};
 };
 
 class FrozenMemory final : private MemoryObserver {
  public:
   /// Starts a copy-on-write view of the current contents of `memory`, whose hashes must be up to date (call digest()
-  /// first). Page copies are allocated from `pool`. Both arguments must outlive this object.
+  /// first). Copies are allocated from `pool`. Both arguments must outlive this object.
   FrozenMemory(ShardMemory& memory, CopyPool& pool);
   ~FrozenMemory() { memory_.observe(nullptr); }
   FrozenMemory(const FrozenMemory&) = delete;
@@ -44,18 +47,37 @@ class FrozenMemory final : private MemoryObserver {
   [[nodiscard]] std::uint32_t rank() const { return next_.first; }
   /// Returns the number of bytes that remain in the arena being read.
   [[nodiscard]] std::uint64_t left_bytes() const { return image_of(rank()).size() - next_.second * page_bytes; }
-  /// Returns the next page, which is valid until pop() or the next handler. The last page of an arena may be short.
+  /// Returns the next page, which is valid until the next peek(), pop() or handler. The last page of an arena may be
+  /// short.
   [[nodiscard]] std::span<const std::byte> peek() const;
   void pop();
 
  private:
   using PageId = std::pair<std::uint32_t, std::uint64_t>;  // Arena index when the snapshot began, and page number.
   static constexpr std::uint32_t no_rank = UINT32_MAX;
-  static constexpr std::uint64_t copy_overhead_bytes = 80;  // Size of one map node in copies_.
+  static constexpr std::uint64_t line_bytes = page_bytes / 64;
+  static constexpr std::uint64_t arena_overhead_bytes = 128;  // For one element of changed_.
 
-  void before_change(std::uint32_t index, std::uint64_t page) override;
+  /// The old contents of one line of a page.
+  struct SavedLine {
+    SavedLine* next;
+    std::uint64_t number;
+    std::array<std::byte, line_bytes> bytes;
+  };
+  struct ChangedPage {
+    std::uint64_t numbers;  ///< Bit i is set if line i is saved.
+    SavedLine* lines;
+  };
+  struct ChangedArena {
+    std::uint64_t image_bytes = 0;  ///< When the snapshot began.
+    GrowingArray<ChangedPage> pages;
+  };
+
+  void before_change(std::uint32_t index, std::uint64_t begin, std::uint64_t end) override;
   void on_remove(std::uint32_t index, std::uint32_t last, GrowingBuffer buffer) override;
 
+  void save_line(ChangedPage& page, std::uint64_t number, std::span<const std::byte> rest);
+  [[nodiscard]] SavedLine* lines_of_next_page() const;
   [[nodiscard]] std::uint32_t unread_rank(std::uint32_t index) const;
   [[nodiscard]] const std::byte* memory_of(std::uint32_t arena_rank) const;
   [[nodiscard]] std::span<const std::byte> image_of(std::uint32_t arena_rank) const;
@@ -65,7 +87,7 @@ class FrozenMemory final : private MemoryObserver {
   std::uint32_t arena_count_;
   PageId next_;
   std::uint64_t image_bytes_ = 0;  // Size of the arena that is being read. Valid once its first page has been read.
-  std::pmr::map<PageId, std::pmr::vector<std::byte>> copies_{&pool_.memory};
+  std::pmr::map<std::uint32_t, ChangedArena> changed_{&pool_.memory};   // By rank.
   std::pmr::map<std::uint32_t, GrowingBuffer> removed_{&pool_.memory};  // Deleted arenas that are still unread.
   // Deleting an arena renumbers another one. These two maps translate between a renumbered arena's current number
   // (index) and the number that it had when the snapshot began (rank).

@@ -141,8 +141,7 @@ template <int sign>
 
 void ShardMemory::take_out_head(std::uint32_t index, std::uint32_t root_bytes) {
   const std::uint64_t head_bytes = sizeof(ArenaHeader) + root_bytes;
-  if (observer_ != nullptr)
-    for (std::uint64_t page = 0; page < page_count(head_bytes); ++page) observer_->before_change(index, page);
+  if (observer_ != nullptr) observer_->before_change(index, 0, head_bytes);
   sum_ -= shard_term(index, digest_of(index));
   hash_prefix<-1>(index, head_bytes);
   slot(index).is_open = true;

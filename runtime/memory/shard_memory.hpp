@@ -58,12 +58,12 @@ class KeyedHash {
   std::uint64_t key_[3];
 };
 
-/// Lets a snapshot in progress save the contents of a page or arena before ShardMemory changes or removes it
+/// Lets a snapshot in progress save a part of an arena, or all of it, before ShardMemory changes or removes it
 /// (copy-on-write). The callbacks must not write to any arena.
 class MemoryObserver {
  public:
-  /// Called before a change to a page, at least the first time since the last ShardMemory::digest().
-  virtual void before_change(std::uint32_t index, std::uint64_t page) = 0;
+  /// Called before a change to a range of offsets, at least the first time since the last ShardMemory::digest().
+  virtual void before_change(std::uint32_t index, std::uint64_t begin, std::uint64_t end) = 0;
   /// Called when arena `index` is removed. The last arena, numbered `last`, is renumbered to `index` to fill the gap.
   /// `buffer` hands over the memory of the removed arena.
   virtual void on_remove(std::uint32_t index, std::uint32_t last, GrowingBuffer buffer) = 0;
@@ -205,7 +205,9 @@ class ShardMemory final : private ArenaOwner {
   };
 
   ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) override;
-  void before_change(std::uint32_t index, std::uint64_t page) override { observer_->before_change(index, page); }
+  void before_change(std::uint32_t index, std::uint64_t begin, std::uint64_t end) override {
+    observer_->before_change(index, begin, end);
+  }
 
   [[nodiscard]] Slot& slot(std::uint32_t index) const { return reinterpret_cast<Slot*>(slots_.data())[index]; }
   [[nodiscard]] ArenaMemory memory_of(std::uint32_t index) {

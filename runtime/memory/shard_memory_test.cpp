@@ -586,4 +586,28 @@ TEST_CASE("FrozenMemory returns the state at its checkpoint while arenas change,
   }
 }
 
+TEST_CASE("small writes to every page of a table make FrozenMemory copy only a small part of it") {
+  constexpr std::uint32_t bytes = 1U << 20U;
+  Fixture fixture;
+  Arena& arena = fixture.arena;
+  fixture.create();
+  fixture.begin();
+  const Link table = arena.allocate(bytes, bytes);
+  std::memset(arena.at(table), 7, bytes);
+  arena.commit();
+  fixture.check_digest();
+  const Image image = fixture.copy(0);
+
+  CopyPool pool;
+  FrozenMemory frozen(fixture.memory, pool);
+  for (const std::uint32_t first : {2000U, 40U}) {
+    fixture.begin();
+    for (std::uint32_t at = first; at < bytes; at += page_bytes) store(arena, table, at, at);
+    arena.commit();
+  }
+  CHECK(pool.used_bytes < bytes / 10);
+  for (std::uint64_t page = 0; !frozen.done(); ++page, frozen.pop())
+    REQUIRE(same(frozen.peek(), image_page(image, page)));
+}
+
 }  // namespace lockstep::shard_memory_test

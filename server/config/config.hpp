@@ -145,7 +145,7 @@ struct NodeConfig {
   std::uint32_t snapshots_kept = 2;
   std::uint64_t snapshot_history_bytes = 2ULL << 30;  ///< Disk space for older snapshots, which speed up debugging.
   bool snapshot_on_shutdown = true;                ///< A standalone node saves its state for `upgrade` when it stops.
-  std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for pages modified during a snapshot; 0 is automatic.
+  std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for state modified during a snapshot; 0 is automatic.
   bool snapshot_quota_grows = false;               ///< Lets an automatic snapshot quota grow to a quarter of the state.
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
   std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.

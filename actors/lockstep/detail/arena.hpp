@@ -141,8 +141,8 @@ class ArenaOwner {
  public:
   /// Moves arena `index` to memory of at least `bytes`.
   [[nodiscard]] virtual ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) = 0;
-  /// Called before a write to a page of the body of arena `index`, if `watches_writes` is set.
-  virtual void before_change(std::uint32_t /*index*/, std::uint64_t /*page*/) {}
+  /// Called before a write to a range of offsets in the body of arena `index`, if `watches_writes` is set.
+  virtual void before_change(std::uint32_t /*index*/, std::uint64_t /*begin*/, std::uint64_t /*end*/) {}
 
   std::uint64_t limit_bytes = UINT64_MAX;  ///< Limit on `used_bytes`.
   std::uint64_t used_bytes = 0;            ///< Total size of the owner's arenas.

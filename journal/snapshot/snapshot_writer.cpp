@@ -13,7 +13,8 @@
 namespace lockstep {
 namespace {
 
-constexpr std::size_t write_chunk_bytes = std::size_t{1} << 20;
+/// A sync of the journal may wait for one such write.
+constexpr std::size_t write_chunk_bytes = std::size_t{256} << 10;
 
 }  // namespace
 

@@ -32,6 +32,8 @@ struct SnapshotControl {
 
   /// Aborts the current snapshot. The SnapshotAgent clears it once all executors have stopped sending pages.
   std::atomic<bool> abandoned{false};
+  /// Set by an executor whose copies have grown so large that the current snapshot must be written at full speed.
+  std::atomic<bool> hurried{false};
   /// Asks the leader's sequencer for a checkpoint, because a follower needs one to start its own snapshot.
   /// The sequencer clears the flag at the next checkpoint.
   std::atomic<bool> checkpoint_wanted{false};

@@ -38,7 +38,7 @@ void SnapshotCapture::begin(const BatchHeader& batch, ActorHost& host, std::vect
   step_ = Step::begin;
 }
 
-/// Returns how much memory the copy-on-write page copies may use before execution pauses. A copy is freed only when the
+/// Returns how much memory the copy-on-write copies may use before execution pauses. A copy is freed only when the
 /// snapshot reaches its page, which may be near the end. With a fixed limit, execution could stay paused until then.
 /// The limit therefore rises with the snapshot's progress, from a quarter of the quota to all of it.
 std::uint64_t SnapshotCapture::allowed_bytes() const {
@@ -58,6 +58,7 @@ void SnapshotCapture::stop_capture() {
 int SnapshotCapture::capture() {
   if (!active()) return 0;
   if (step_ != Step::end && control_.abandoned.load(std::memory_order_relaxed)) stop_capture();
+  if (pool_.used_bytes > allowed_bytes() / 2) control_.hurried.store(true, std::memory_order_relaxed);
   std::size_t frames = 0;
   sent_bytes_ = 0;
   const std::size_t pages = options_.pages_per_poll;

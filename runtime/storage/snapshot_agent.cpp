@@ -54,17 +54,19 @@ int SnapshotAgent::do_work(const Now& now) {
     done = 1;
   }
   deadline_ns_ = now.steady_ns + (stage_ != Stage::idle ? busy_ns : is_sampling ? sampling_ns : idle_ns);
+  if (is_resting(now.steady_ns)) deadline_ns_ = rest_until_ns_;
   return *done;
 }
 
 Result<int> SnapshotAgent::work(const Now& now) {
+  if (is_resting(now.steady_ns)) return 0;
   switch (stage_) {
     case Stage::idle:
       is_regular_ = is_due(now.steady_ns);
       return is_regular_ || is_replay_too_long(now.steady_ns) ? begin(now.steady_ns) : 0;
     case Stage::requested:
     case Stage::taking:
-      return take();
+      return take(now.steady_ns);
     case Stage::waiting:
       return wait();
     case Stage::verifying:
@@ -147,31 +149,46 @@ int SnapshotAgent::begin(std::int64_t now_ns) {
   covered_requests_ = requested_.load(std::memory_order_relaxed);
   control_.total_bytes.store(0, std::memory_order_relaxed);
   control_.written_bytes.store(0, std::memory_order_relaxed);
+  step_bytes_ = 0;
   shard_ = 0;
   shard_begun_ = false;
   std::fill(ended_.begin(), ended_.end(), false);
+  control_.hurried.store(false, std::memory_order_relaxed);
   control_.abandoned.store(false, std::memory_order_relaxed);
   control_.wanted.store(true, std::memory_order_release);  // Pairs with the sequencer's acquire.
   stage_ = Stage::requested;
   return 1;
 }
 
-Result<int> SnapshotAgent::take() {
+/// Leaves the disk to the journal for a moment, if clients are writing. At full speed, a snapshot would add its own
+/// writes to each sync of the journal.
+void SnapshotAgent::rest_if_busy(std::int64_t now_ns) {
+  const std::uint64_t committed = execution_.pool().committed().read();
+  if (std::exchange(busy_batch_, committed) != committed) busy_until_ns_ = now_ns + idle_ns;
+  const bool is_awaited_by_peer = newest_index_ < control_.needed.load(std::memory_order_relaxed);
+  if (now_ns < busy_until_ns_ && !is_awaited_by_peer) rest_until_ns_ = now_ns + busy_ns;
+}
+
+Result<int> SnapshotAgent::take(std::int64_t now_ns) {
   // The pending snapshot also satisfies requests that arrive later, as long as the sequencer has not yet chosen the
   // batch at which to take it. The sequencer clears `wanted` when it chooses. Read the request count first, so that if
   // `wanted` is still set, every counted request arrived before that choice.
   const std::uint64_t requested = requested_.load(std::memory_order_acquire);
   if (stage_ == Stage::requested && control_.wanted.load(std::memory_order_relaxed)) covered_requests_ = requested;
   int taken = 0;
-  for (std::size_t bytes = 0; bytes < bytes_per_poll && shard_ < options_.shards;) {
+  while (step_bytes_ < bytes_per_step && shard_ < options_.shards) {
     ByteRing& ring = execution_.capture_ring(executor_of(shard_, execution_.executors()));
     const auto frame = ring.peek();
     if (frame.empty()) break;
-    bytes += frame.size();
+    step_bytes_ += frame.size();
     LOCKSTEP_TRY(take_frame(ring, frame));
     ++taken;
   }
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.capture_ring(i).flush();
+  if (step_bytes_ >= bytes_per_step) {
+    step_bytes_ = 0;
+    if (!control_.hurried.load(std::memory_order_relaxed)) rest_if_busy(now_ns);
+  }
   if (shard_ == options_.shards) stage_ = Stage::waiting;
   return taken;
 }
@@ -185,6 +202,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
     case CaptureFrame::Kind::begin:
       if (stage_ == Stage::requested) {
         index_ = frame.key;
+        busy_batch_ = index_;
         stage_ = Stage::taking;
         // Fail early if the snapshot cannot fit. Writing it would fill the disk, and appends to the hash log would
         // fail.
@@ -242,7 +260,10 @@ Result<int> SnapshotAgent::wait() {
 }
 
 Result<int> SnapshotAgent::verify(const Now& now) {
-  if (!LOCKSTEP_TRY(writer_->verify())) return 1;
+  if (!LOCKSTEP_TRY(writer_->verify())) {
+    rest_if_busy(now.steady_ns);
+    return 1;
+  }
   LOCKSTEP_TRY(writer_->publish());
   metrics_.bytes_total.add(writer_->written_bytes());
   control_.mark = {.index = index_,

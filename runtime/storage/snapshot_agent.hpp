@@ -72,6 +72,9 @@ class SnapshotAgent final : public Agent {
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 
+  /// Returns true if a snapshot in progress is leaving the disk to the journal until deadline_ns().
+  [[nodiscard]] bool is_resting(std::int64_t now_ns) const { return now_ns < rest_until_ns_; }
+
   /// Asks for a snapshot without waiting, and returns the request's number. The snapshot has been written, or has
   /// failed, once reply().done is at least that number.
   std::uint64_t request_snapshot() { return requested_.fetch_add(1, std::memory_order_relaxed) + 1; }
@@ -97,7 +100,8 @@ class SnapshotAgent final : public Agent {
   [[nodiscard]] bool is_due(std::int64_t now_ns) const;
   [[nodiscard]] bool is_replay_too_long(std::int64_t now_ns) const;
   int begin(std::int64_t now_ns);
-  [[nodiscard]] Result<int> take();
+  [[nodiscard]] Result<int> take(std::int64_t now_ns);
+  void rest_if_busy(std::int64_t now_ns);
   [[nodiscard]] Result<bool> take_frame(ByteRing& ring, std::span<const std::byte> bytes);
   [[nodiscard]] Result<int> wait();
   [[nodiscard]] Result<int> verify(const Now& now);
@@ -109,7 +113,8 @@ class SnapshotAgent final : public Agent {
   int poll(const Now& now);
   [[nodiscard]] Result<int> work(const Now& now);
 
-  static constexpr std::size_t bytes_per_poll = std::size_t{1} << 20;
+  /// The agent takes at most this much from the executors in one poll, and between two rests.
+  static constexpr std::size_t bytes_per_step = std::size_t{256} << 10;
 
   Disk& disk_;
   Execution& execution_;
@@ -139,6 +144,10 @@ class SnapshotAgent final : public Agent {
   std::uint64_t index_ = 0;
   Checkpoint checkpoint_;
   std::optional<SnapshotWriter> writer_;
+  std::size_t step_bytes_ = 0;
+  std::int64_t rest_until_ns_ = INT64_MIN;
+  std::uint64_t busy_batch_ = 0;  // The last committed batch, and the time until which it makes the node count as busy.
+  std::int64_t busy_until_ns_ = INT64_MIN;
   std::uint32_t shard_ = 0;
   bool shard_begun_ = false;
   std::vector<bool> ended_;  // Whether each executor has sent its last frame of this snapshot.

@@ -123,6 +123,32 @@ TEST_CASE("batches wait for a snapshot that exceeds its memory quota, and the sn
   }
 }
 
+TEST_CASE("a large snapshot rests only while batches are committed, and only if its copies are small") {
+  // Returns the snapshot's duration in milliseconds of the fixture's clock.
+  const auto duration_ms = [](std::uint64_t later_writes, std::uint64_t quota_bytes) {
+    Workload load(7);
+    MemoryDisk disk = data_directory();
+    Fixture fixture({.quota_bytes = quota_bytes}, disk);
+    fixture.run(load.history().batch(0));
+    const auto write = [&](std::uint64_t end, std::uint64_t count) {
+      for (std::uint64_t key = end - count; key < end; ++key) load.add(Op::remember, key, 0, 0, std::string(100, 'x'));
+      fixture.run(load.seal());
+    };
+    constexpr std::uint64_t workers = 8000;
+    for (std::uint64_t end = 100; end <= workers; end += 100) write(end, 100);
+    fixture.request_snapshot();
+    write(workers, 100);
+    if (later_writes != 0) write(workers, later_writes);
+    fixture.settle();
+    REQUIRE(fixture.agent().metrics().taken_total.value() == 1);
+    return fixture.agent().metrics().last_duration_ns.value() / 1'000'000;
+  };
+  CHECK(duration_ms(0, 8U << 20U) == 0);
+  const std::uint64_t paced_ms = duration_ms(100, 8U << 20U);
+  CHECK(paced_ms >= 10);
+  CHECK(duration_ms(100, 64U << 10U) < paced_ms / 2);
+}
+
 TEST_CASE("a forced snapshot restores the state and the actor metrics after any batch") {
   Workload load(9);
   MemoryDisk disk = data_directory();

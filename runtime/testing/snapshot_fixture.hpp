@@ -86,7 +86,7 @@ class SnapshotFixture {
       files_[published] = {bytes.begin(), bytes.end()};
       control().stored.publish(published);
     }
-    return done > 0;
+    return done > 0 || agent_.is_resting(now_.steady_ns);
   }
   void settle() {
     while (poll()) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Calls a function on its own thread after each interval and after each wake(). The function may block.
-/// The destructor waits for a call in progress. wake() is thread-safe and does not wait for the function.
+/// Calls a function on its own thread after each interval. The function may block. The destructor waits for a call in
+/// progress.
 
 #include <pthread.h>
 
@@ -22,16 +22,10 @@ class PeriodicThread {
     pthread_setname_np(thread_.native_handle(), name);
   }
 
-  void wake() {
-    const std::lock_guard lock(mutex_);
-    is_woken_ = true;
-    changed_.notify_one();
-  }
-
  private:
   void run(const std::stop_token& stop) {
     for (std::unique_lock lock(mutex_);; lock.lock()) {
-      changed_.wait_for(lock, stop, interval_, [this] { return std::exchange(is_woken_, false); });
+      stopped_.wait_for(lock, stop, interval_, [] { return false; });
       if (stop.stop_requested()) return;
       lock.unlock();
       work_();
@@ -40,9 +34,8 @@ class PeriodicThread {
 
   std::chrono::milliseconds interval_;
   std::function<void()> work_;
-  std::mutex mutex_;  // Guards is_woken_.
-  std::condition_variable_any changed_;
-  bool is_woken_ = false;
+  std::mutex mutex_;
+  std::condition_variable_any stopped_;
   std::jthread thread_;
 };
 

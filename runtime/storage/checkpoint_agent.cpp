@@ -49,7 +49,7 @@ void CheckpointAgent::append(const Checkpoint& checkpoint) {
   std::unique_lock lock(mutex_);
   unsaved_.push_back(hash_entry(checkpoint, HashKind::checkpoint, is_durable));
   lock.unlock();
-  request_save_ ? request_save_() : save();
+  if (!defers_writes_) save();
 }
 
 void CheckpointAgent::save() {

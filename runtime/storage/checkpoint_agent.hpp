@@ -42,9 +42,9 @@ class CheckpointAgent final : public Agent {
   /// Sets a callback that runs on the agent's thread for each checkpoint. Call before do_work().
   void set_listener(std::function<void(const Checkpoint&)> listener) { listener_ = std::move(listener); }
 
-  /// Lets another thread write the hash log: do_work() then only calls `request_save`, and that thread calls save().
-  /// Pass an empty function to make do_work() write the log itself again.
-  void defer_writes(std::function<void()> request_save) { request_save_ = std::move(request_save); }
+  /// If `is_deferred`, do_work() leaves the hash log to another thread, which must call save() periodically. It does
+  /// not wake that thread, because the system calls would delay a request.
+  void defer_writes(bool is_deferred) { defers_writes_ = is_deferred; }
   /// Appends the pending checkpoints to the hash log. May block on the disk.
   void save();
   /// Adds a checkpoint to recent(), for example one computed during recovery.
@@ -65,7 +65,7 @@ class CheckpointAgent final : public Agent {
   HashLog& log_;
   const SharedCursor* durable_;                      // Last batch synced to the local journal; may be null.
   std::function<void(const Checkpoint&)> listener_;  // Optional callback for each checkpoint.
-  std::function<void()> request_save_;
+  bool defers_writes_ = false;
   std::mutex log_mutex_;  // Guards log_ and log_failed_.
   bool log_failed_ = false;
   mutable std::mutex mutex_;  // Guards the fields below.

@@ -190,11 +190,11 @@ FileSaver::FileSaver(const NodeEnvironment& env, StateMachine& state)
         "{}; the executors must write their crash markers directly to the file, so a stalled disk will block them",
         detached.error().message);
   thread_.emplace("file-saver", std::chrono::milliseconds(10), [this] { save(); });
-  checkpoints_.defer_writes([this] { thread_->wake(); });
+  checkpoints_.defer_writes(true);
 }
 
 FileSaver::~FileSaver() {
-  checkpoints_.defer_writes({});
+  checkpoints_.defer_writes(false);
   thread_.reset();
   save();
 }

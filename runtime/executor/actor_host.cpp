@@ -91,9 +91,8 @@ void ActorHost::log_to(LogSink* sink) {
 
 /// Runs the application's code for one message: the constructor and start() of a new actor, and then the handler.
 template <Path path, ActorHost::Visit visit>
-[[gnu::always_inline]] inline void ActorHost::call_handler(ActorStep& step, Transaction& context,
-                                                           const Delivery& delivery,
-                                                           const Application::Dispatch& dispatch) {
+inline void ActorHost::call_handler(ActorStep& step, Transaction& context, const Delivery& delivery,
+                                    const Application::Dispatch& dispatch) {
   constexpr bool is_from_actor = visit == Visit::delivered && path != Path::request;
   if constexpr (visit == Visit::delivered || visit == Visit::first)
     step.begin<path == Path::general>(dispatch.first_block_bytes);
@@ -143,7 +142,7 @@ template <Path path, ActorHost::Visit visit>
 
 /// Commits a step that has set `timers`. If there is an evidence recorder, `record()` must make it commit the arena.
 template <Path path>
-[[gnu::always_inline]] inline void ActorHost::commit(ActorStep& step, const auto& timers, const auto& record) {
+inline void ActorHost::commit(ActorStep& step, const auto& timers, const auto& record) {
   const bool has_used_allocator = step.arena.has_used_allocator();
   step.commit<path == Path::general>([&] { recorder_ == nullptr ? step.arena.commit() : record(); });
   if (path == Path::general && observer_ != nullptr) [[unlikely]]
@@ -255,7 +254,7 @@ inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delive
 }
 
 template <Path path>
-[[gnu::always_inline]] inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
+inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
   const bool is_outcome = path != Path::request && delivery.is_outcome();
   if (dispatch.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;

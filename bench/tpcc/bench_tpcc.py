@@ -6,6 +6,7 @@ host's CPUs. There are no think times, so the rate is not a tpmC."""
 import collections
 import json
 import shutil
+import threading
 
 import node
 from goals import Run
@@ -46,6 +47,35 @@ def rate(run, work):
     run.compare("standard mix", "/s", ours.rate, "B-trees alone", theirs.rate, at_least=0.8)
 
 
+def snapshot(run, work):
+    """The latency at 40% of the peak rate while one snapshot follows another, against that without snapshots."""
+    tpcc, seconds = run.example("tpcc"), 3
+    with loaded_node(run, work) as server:
+        address = server.addresses["listen"]
+        peak = native_load(tpcc, address, run.options.transactions, "--connections", 1, "--depth", 512).rate
+
+        def steady():
+            return native_load(tpcc, address, int(0.4 * peak * seconds), "--connections", 1, "--depth", 4096, "--rate", 0.4 * peak)
+
+        def with_snapshots():
+            is_over = threading.Event()
+
+            def take_snapshots():
+                while not is_over.is_set():
+                    node.run(tpcc, "snapshot", "take", "--admin", server.addresses["admin"])
+
+            operator = threading.Thread(target=take_snapshots)
+            operator.start()
+            try:
+                return steady()
+            finally:
+                is_over.set()
+                operator.join()
+
+        during, without = run.alternate([with_snapshots, steady], key=lambda sample: sample.p50)
+    run.compare("p50 during snapshots", " µs", during.p50, "without", without.p50, at_most=3)
+
+
 def memory(run, work):
     """The size of the state after loading."""
     with loaded_node(run, work) as server:
@@ -57,7 +87,7 @@ if __name__ == "__main__":
     Run(
         "tpcc",
         __doc__,
-        [rate, memory],
+        [rate, snapshot, memory],
         lambda parser: parser.add_argument(
             "--transactions", type=int, default=300_000, help="transactions in each round (default: 300000)"
         ),

@@ -88,7 +88,7 @@ class StateMachine {
   /// Returns the invocation of the first executor that is running one.
   [[nodiscard]] std::optional<InvocationInfo> running_invocation();
   [[nodiscard]] const SlowHandlers& slow_handlers() const { return slow_handlers_; }
-  /// Returns the size that a snapshot would have had at the last checkpoint.
+  /// Returns the size of the state at the last checkpoint. A snapshot is smaller if it leaves out pages of zeros.
   [[nodiscard]] std::uint64_t state_bytes();
   [[nodiscard]] MemoryMonitor& memory() { return memory_; }
   [[nodiscard]] CrashMarkers& crash_markers() { return *crash_markers_; }

@@ -333,7 +333,12 @@ struct Filtered {
   void migrate(From<1>, StateView old) {
     ballast.reserve(600'000);
     Map<int32_t, String> temporary;
-    old["value"].copy_to(temporary);
+    try {
+      old["value"].copy_to(temporary);
+    } catch (...) {
+      CHECK(temporary.empty());
+      throw;
+    }
   }
 };
 

@@ -55,7 +55,9 @@ def snapshot(run, work):
         peak = native_load(tpcc, address, run.options.transactions, "--connections", 1, "--depth", 512).rate
 
         def steady():
-            return native_load(tpcc, address, int(0.4 * peak * seconds), "--connections", 1, "--depth", 4096, "--rate", 0.4 * peak)
+            return native_load(
+                tpcc, address, int(0.4 * peak * seconds), "--connections", 1, "--depth", 4096, "--rate", 0.4 * peak
+            )
 
         def with_snapshots():
             is_over = threading.Event()

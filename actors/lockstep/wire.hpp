@@ -30,6 +30,7 @@ enum class FrameKind : std::uint8_t {
   unsubscribe = 10,
   stream_item = 11,
   members = 12,
+  watch = 13,
 };
 
 struct FrameHeader {
@@ -42,7 +43,7 @@ struct FrameHeader {
   std::uint64_t request = 0;  ///< Request number, chosen by the client; increasing and unique within a session.
   std::uint32_t message_type = 0;
   std::uint32_t actor_type = 0;
-  std::uint64_t key = 0;
+  std::uint64_t key = 0;  ///< In a reply or an error, see capability_seq.
 };
 static_assert(sizeof(FrameHeader) == 32 && alignof(FrameHeader) == 8);
 static_assert(offsetof(FrameHeader, kind) == 4 && offsetof(FrameHeader, flags) == 5);
@@ -52,7 +53,7 @@ static_assert(offsetof(FrameHeader, key) == 24);
 
 /// Query flag that permits a stale read, which followers can also serve.
 inline constexpr std::uint8_t flag_stale = 1U << 0;
-/// Flag of a request, query or subscription: the actor's string or UUID key is the last `key` bytes of the frame.
+/// Flag of a request, query, subscription or watch: the frame's last `key` bytes are the actor's string or UUID key.
 inline constexpr std::uint8_t flag_string_key = 1U << 1;
 /// Reply flag: the actor refused the request with this message, and nothing changed.
 inline constexpr std::uint8_t flag_refused = 1U << 0;
@@ -69,6 +70,14 @@ enum Capability : std::uint32_t {
   capability_members = 1U << 2,
   /// The client chooses its session's idle time, and may repeat its hello to keep the session alive.
   capability_heartbeats = 1U << 3,
+  /// FrameHeader::key of a request's reply or error is the request's sequence number, or 0 if that is unknown.
+  capability_seq = 1U << 4,
+  /// Messages and errors are JSON, and a frame names its actor by a path.
+  capability_json = 1U << 5,
+  /// The client knows that WireError::rate_limited says nothing about earlier attempts of the request.
+  capability_rate_limits = 1U << 6,
+  /// The node serves `watch` frames.
+  capability_watches = 1U << 7,
 };
 
 /// The client's first frame. To resume a session, pass the id and secret from its HelloOk. To open a new session, set
@@ -129,6 +138,18 @@ struct Subscribe {
 };
 static_assert(sizeof(Subscribe) == 32 && offsetof(Subscribe, start) == 24 && offsetof(Subscribe, credit_bytes) == 28);
 
+/// Starts a live query, which is a subscription to the results of a query. The query's message follows this struct.
+struct Watch {
+  /// The position of the last item of an earlier watch of the same cluster, or zero. No result is older than this.
+  StreamPosition position = {};
+  std::uint32_t interval_ms = 0;   ///< The least time between two results. The node clamps it to the next two limits.
+  std::uint32_t credit_bytes = 0;  ///< See Subscribe.
+};
+inline constexpr std::uint32_t min_watch_interval_ms = 20;
+inline constexpr std::uint32_t max_watch_interval_ms = 1000;
+inline constexpr std::uint32_t max_watch_query_bytes = 1024;
+static_assert(sizeof(Watch) == 32 && offsetof(Watch, interval_ms) == 24 && offsetof(Watch, credit_bytes) == 28);
+
 /// Adds to the credit of a subscription. The node ignores a credit or unsubscribe frame with an unknown id.
 struct Credit {
   std::uint32_t bytes = 0;
@@ -168,8 +189,10 @@ enum class WireError : std::uint32_t {
   quarantined = 23,    ///< Not executed: this type of request is banned for a time.
   behind = 24,         ///< The member is not keeping up with the cluster. Subscribe on another member.
   wrong_cluster = 25,  ///< The node belongs to another cluster than the client expects. Closes the connection.
+  token_expired = 26,  ///< The signed token has expired. Closes the connection. Resume the session with a new token.
+  rate_limited = 27,   ///< This attempt exceeds the principal's rate limit. Retry after `detail` milliseconds.
 };
-inline constexpr std::size_t wire_error_count = 26;
+inline constexpr std::size_t wire_error_count = 28;
 
 /// Returns true if the error's `detail` is a TrapKind.
 [[nodiscard]] constexpr bool reports_trap(WireError error) {

@@ -54,6 +54,10 @@ std::string_view rejection_text(wire::WireError error) {
       return "the actor key is outside the Keys that the actor type declares";
     case wire::WireError::unauthenticated:
       return "authentication failed; present a token or client certificate that is in the node's credentials file";
+    case wire::WireError::token_expired:
+      return "the token has expired; connect again with a new token";
+    case wire::WireError::rate_limited:
+      return "this client has exceeded its rate limit";
     case wire::WireError::unknown_stream:
       return "the actor type has no public stream of this name; check its PublicStreams list";
     case wire::WireError::forbidden:

@@ -80,6 +80,7 @@ bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& head
     case FrameKind::credit:
     case FrameKind::unsubscribe:
       return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request != 0;
+    case FrameKind::watch:
     case FrameKind::stream_item:
     case FrameKind::members:
     case FrameKind::hello_ok:

@@ -56,6 +56,10 @@ sqlite_dep = dependency('sqlite3', version: '>=3.38')
 toml_dep = dependency('tomlplusplus', method: 'pkg-config', required: false)
 cpp.has_header('toml++/toml.h', dependencies: toml_dep, required: true)  # conda-forge has only the headers.
 uring_dep = dependency('liburing', version: '>=2.3')
+wslay_dep = cpp.find_library('wslay', has_headers: 'wslay/wslay.h', required: false)  # conda-forge lacks it.
+if not wslay_dep.found()
+  warning('wslay is not installed, so nodes will not serve WebSocket, which the TypeScript client needs')
+endif
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 zstd_dep = dependency('libzstd')
 

@@ -3,6 +3,7 @@
 http_sources = files(
   'http/browser_policy.cpp',
   'http/http_codec.cpp',
+  'http/json_payloads.cpp',
   'http/message_bodies.cpp',
   'http/problem.cpp',
   'http/request_parser.cpp',
@@ -11,6 +12,7 @@ http_sources = files(
   'json/json_encoder.cpp',
   'json/message_json.cpp',
 )
+http_sources += files(wslay_dep.found() ? 'http/websocket.cpp' : 'http/no_websocket.cpp')
 openapi_sources = files(
   'http/openapi.cpp',
 )
@@ -25,7 +27,7 @@ openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: 
   override_options: cold_code, build_by_default: false)
 redis_lib = static_library('lockstep_redis', redis_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: runtime_args, build_by_default: false)
-protocols_lib = static_library('lockstep_protocols', http_sources, dependencies: [runtime_dep, json_dep, pch_dep],
+protocols_lib = static_library('lockstep_protocols', http_sources, dependencies: [runtime_dep, json_dep, wslay_dep, pch_dep],
   objects: [openapi_lib.extract_all_objects(recursive: false), redis_lib.extract_all_objects(recursive: false)])
 protocols_dep = declare_dependency(link_with: protocols_lib, dependencies: runtime_dep)
 

@@ -47,6 +47,7 @@ runtime_sources = files(
   'perimeter/native_codec.cpp',
   'perimeter/outbox.cpp',
   'perimeter/perimeter.cpp',
+  'perimeter/rate_limiter.cpp',
   'perimeter/subscriptions.cpp',
   'sequencer/session_directory.cpp',
   'storage/checkpoint_agent.cpp',

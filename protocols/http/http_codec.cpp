@@ -35,7 +35,8 @@ struct Exchange final : CodecState {
     running,      ///< The message was submitted and awaits its reply.
     subscribing,  ///< The subscription is open. The response headers will be sent with its first item.
     streaming,
-    finished,  ///< The connection's last response was written.
+    switching,  ///< The response 101 was written. The connection changes to the native protocol.
+    finished,   ///< The connection's last response was written.
   };
 
   explicit Exchange(std::size_t max_body_bytes) : parser(request, max_body_bytes) {}
@@ -137,8 +138,14 @@ Checked<void> EventStream::open(Connection& connection, const Resource& resource
   return {};
 }
 
-void EventStream::write_item(Connection& connection, std::uint64_t, const wire::StreamItem& item,
-                             std::uint32_t message_type, std::span<const std::byte> message) {
+std::size_t EventStream::write_item(Connection& connection, std::uint64_t, const wire::StreamItem& item,
+                                    std::uint32_t message_type, std::span<const std::byte> message) {
+  append_item(connection, item, message_type, message);
+  return 0;  // TCP controls the flow.
+}
+
+void EventStream::append_item(Connection& connection, const wire::StreamItem& item, std::uint32_t message_type,
+                              std::span<const std::byte> message) {
   std::string& out = outbox_.open(connection);
   const bool is_first =
       std::exchange(exchange_of(connection).stage, Exchange::Stage::streaming) == Exchange::Stage::subscribing;
@@ -287,6 +294,8 @@ HttpCodec::HttpCodec(const CodecContext& context, Options options)
       intake_(context.intake),
       outbox_(context.outbox),
       authenticator_(context.authenticator),
+      rates_(context.rates),
+      native_(context.native),
       metrics_(context.metrics),
       limits_(context.limits),
       options_(std::move(options)),
@@ -308,6 +317,11 @@ Consumed HttpCodec::consume(Connection& connection, std::span<const std::byte> b
     if (connection.should_await_output(input.size() - used)) return {used, Then::wait_output};
     const Consumed taken = take_request(connection, input.substr(used), now.real_ns);
     used += taken.bytes;
+    if (exchange.stage == Stage::switching) {
+      if (used != input.size()) return {input.size(), Then::close};  // The client must wait for the response.
+      switch_protocol(connection);
+      return {used, Then::more};
+    }
     if (taken.bytes == 0 || taken.then != Then::more) return {used, taken.then};
   }
 }
@@ -347,13 +361,61 @@ Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) 
   }
   // Check the cluster first. Another cluster may reject the token, and a client does not retry after that error.
   if (exchange.request.has(Header::cluster)) LOCKSTEP_TRY(check_cluster(exchange.request, limits_.cluster_tag));
+  if (exchange.request.target == "/v1/session") return accept_upgrade(connection);
   LOCKSTEP_TRY(authenticate(connection));
+  if (exchange.stage == Stage::reading) LOCKSTEP_TRY(check_rate(connection));
   if (exchange.lookup == nullptr) {
     const Checked<void> served = serve_resource(connection, arrival_ns);
     if (served || !may_have_run(exchange.request, served.error(), arrival_ns)) return served;
     exchange.lookup = std::make_unique<Exchange::Lookup>(*router_.actor(), served.error());
   }
   return look_up(connection, arrival_ns);
+}
+
+/// The client authenticates later, in its hello.
+Checked<void> HttpCodec::accept_upgrade(Connection& connection) {
+  Exchange& exchange = exchange_of(connection);
+  const Request& request = exchange.request;
+  if (!authenticator_.has_credentials() && !authenticator_.uses_tls())
+    LOCKSTEP_TRY(options_.browsers.check_host(request));
+  const bool is_direct = equals_ignoring_case(request[Header::upgrade], "lockstep");
+  if (!is_direct && !WebSockets::is_available())
+    return reject(
+        problems::not_implemented,
+        "this node was built without WebSocket; install the library wslay (libwslay-dev), and build it again");
+  if (request.method != Method::get || request.is_http_1_0 ||
+      (!is_direct && !equals_ignoring_case(request[Header::upgrade], "websocket")))
+    return std::unexpected(Problem{.kind = problems::upgrade_required,
+                                   .message = "open this path as a WebSocket; a proxy must use HTTP/1.1, and pass on "
+                                              "the headers Upgrade and Connection",
+                                   .headers = "Upgrade: websocket\r\n"});
+  std::string headers = "Upgrade: lockstep\r\n";
+  if (!is_direct) headers = "Upgrade: websocket\r\n" + LOCKSTEP_TRY(WebSockets::accept(request));
+  outbox_.open(connection) += "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\n" + headers + "\r\n";
+  exchange.stage = Stage::switching;
+  return {};
+}
+
+/// Destroys the connection's Exchange.
+void HttpCodec::switch_protocol(Connection& connection) {
+  std::unique_ptr<Framing> framing;
+  if (equals_ignoring_case(exchange_of(connection).request[Header::upgrade], "websocket"))
+    framing = websockets_.open(connection.output);
+  connection.framing = framing.get();
+  connection.state = std::move(framing);
+  connection.codec = &native_;
+  connection.is_upgraded = true;
+}
+
+Checked<void> HttpCodec::check_rate(Connection& connection) {
+  const Request& request = exchange_of(connection).request;
+  if (request.target == "/v1") return {};  // Clients ask for it after each failed attempt.
+  const std::uint32_t wait_ms = rates_.count_message(connection);
+  if (wait_ms == 0) return {};
+  Problem problem = problem_of({wire::WireError::rate_limited, wait_ms});
+  // Only the journal could tell whether an earlier attempt with this key has run.
+  if (request.has(Header::idempotency_key)) problem.kind.executed = "unknown";
+  return std::unexpected(std::move(problem));
 }
 
 /// Returns true if `problem` rejects a request whose body is valid and has been encoded.
@@ -459,7 +521,7 @@ Problem HttpCodec::admission_problem(const Request& request, Admission admission
   if (admission != Admission::not_leader) return problem_of({rejection(admission)});
   if (const std::uint64_t leader = intake_.leader(); leader == 0 || leader == options_.member)
     return {problems::not_leader, "this node does not know of a leader that accepts requests; try again shortly"};
-  const std::string url = leader_url();
+  const std::string url = leader_url(intake_);
   if (url.empty()) return {problems::not_leader, "the leader does not serve HTTP; set [http] listen on every member"};
   Problem problem{.kind = problems::not_leader,
                   .message = "this node is not the leader; send the request to " + url,
@@ -473,17 +535,11 @@ Problem HttpCodec::admission_problem(const Request& request, Admission admission
   return problem;
 }
 
-std::string HttpCodec::leader_url() const {
-  const std::vector<MemberAddresses> members = intake_.members();
-  const auto leader = std::ranges::find(members, intake_.leader(), &MemberAddresses::id);
-  return leader == members.end() ? "" : leader->http;
-}
-
 std::string HttpCodec::describe_node() const {
   std::vector<std::string> members;
   for (const MemberAddresses& member : intake_.members())
     if (!member.http.empty()) members.push_back(member.http);
-  const std::string leader = leader_url();
+  const std::string leader = leader_url(intake_);
   nlohmann::json cluster;
   if (limits_.cluster_tag != 0) cluster = fmt::format("{:016x}", limits_.cluster_tag);
   return json_object_text({{"release", intake_.release()},
@@ -496,12 +552,8 @@ std::string HttpCodec::describe_node() const {
 Codec::Answered HttpCodec::send_reply(Connection& connection, const ReplyFrame& reply,
                                       std::span<const std::byte> payload) {
   if (!is_running(connection) || exchange_of(connection).awaited != reply.request) return {};
-  if (reply.has_seq) {
-    std::uint64_t& seq = exchange_of(connection).seq;
-    std::memcpy(&seq, payload.last(sizeof seq).data(), sizeof seq);
-    payload = payload.first(payload.size() - sizeof seq);
-  }
-  Checked<std::string_view> json = R"({"type":null,"body":null})";
+  exchange_of(connection).seq = take_seq(reply, payload);
+  Checked<std::string_view> json = empty_reply_json;
   if (reply.outcome == Outcome::reply)
     json = bodies_.print(reply.message_type, payload);
   else if (const auto& lookup = exchange_of(connection).lookup; error_of(reply).code == wire::WireError::quarantined)

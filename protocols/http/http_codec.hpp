@@ -6,6 +6,8 @@
 /// A request's bytes stay in Connection::input until the request is submitted or rejected. As a result, the usual
 /// timeout for incomplete input also applies to HTTP, and a partly received request survives an upgrade.
 ///
+/// A request for /v1/session hands its connection over to the codec of the native protocol.
+///
 /// Client I/O thread only.
 
 #include <cstddef>
@@ -16,9 +18,11 @@
 
 #include "protocols/http/browser_policy.hpp"
 #include "protocols/http/message_bodies.hpp"
+#include "protocols/http/websocket.hpp"
 #include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
+#include "runtime/perimeter/rate_limiter.hpp"
 #include "runtime/perimeter/subscriptions.hpp"
 
 namespace lockstep::http {
@@ -41,11 +45,14 @@ class EventStream final : public StreamSink {
   /// Starts a subscription at the position in the request's Last-Event-ID header or `from` parameter.
   [[nodiscard]] Checked<void> open(Connection& connection, const Resource& resource);
 
-  void write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item, std::uint32_t message_type,
-                  std::span<const std::byte> message) override;
+  std::size_t write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
+                         std::uint32_t message_type, std::span<const std::byte> message) override;
   bool write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) override;
 
  private:
+  void append_item(Connection& connection, const wire::StreamItem& item, std::uint32_t message_type,
+                   std::span<const std::byte> message);
+
   Subscriptions& subscriptions_;
   Outbox& outbox_;
   MessageBodies& bodies_;
@@ -73,6 +80,9 @@ class HttpCodec final : public Codec {
  private:
   [[nodiscard]] Consumed take_request(Connection& connection, std::string_view input, std::int64_t arrival_ns);
   [[nodiscard]] Checked<void> serve(Connection& connection, std::int64_t arrival_ns);
+  [[nodiscard]] Checked<void> accept_upgrade(Connection& connection);
+  void switch_protocol(Connection& connection);
+  [[nodiscard]] Checked<void> check_rate(Connection& connection);
   [[nodiscard]] Checked<void> serve_resource(Connection& connection, std::int64_t arrival_ns);
   [[nodiscard]] bool may_have_run(const Request& request, const Problem& problem, std::int64_t arrival_ns) const;
   [[nodiscard]] Checked<void> look_up(Connection& connection, std::int64_t arrival_ns);
@@ -80,19 +90,21 @@ class HttpCodec final : public Codec {
   [[nodiscard]] Checked<void> authenticate(Connection& connection);
   [[nodiscard]] Checked<void> submit(Connection& connection, const Resource& resource, std::int64_t arrival_ns);
   [[nodiscard]] Problem admission_problem(const Request& request, Admission admission) const;
-  [[nodiscard]] std::string leader_url() const;
   [[nodiscard]] std::string describe_node() const;
   void report(Connection& connection, const Problem& problem);
 
   Intake& intake_;
   Outbox& outbox_;
   Authenticator& authenticator_;
+  RateLimiter& rates_;
+  Codec& native_;
   PerimeterMetrics& metrics_;
   const CodecLimits& limits_;  ///< A reference, because a new member learns its cluster tag later.
   Options options_;
   Router router_;
   MessageBodies bodies_;
   EventStream events_;
+  WebSockets websockets_;
   std::string openapi_;
   /// Bytes of requests and immediate responses handled in this poll iteration. Limited, so that HTTP clients cannot
   /// occupy the thread indefinitely.

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "base/error.hpp"
 #include "base/json_writer.hpp"
 #include "base/text.hpp"
 #include "lockstep/detail/message_types.hpp"
@@ -22,18 +23,33 @@ bool is_json_parameter(const fbs::Field& field) {
 MessageBodies::MessageBodies(const fbs::MessageTypes& types, std::size_t max_payload_bytes)
     : types_(types), max_payload_bytes_(max_payload_bytes), document_(max_payload_bytes / 8 + 4096) {}
 
+Checked<const fbs::Object*> MessageBodies::type_of(const Handler& handler) const {
+  if (const fbs::Object* const type = types_.find(handler.message_type)) return type;
+  return reject(problems::not_found, "the actor's Schema does not contain this message");
+}
+
 Checked<std::span<const std::byte>> MessageBodies::read(const Request& request, const Resource& resource) {
-  const fbs::Object* const type = types_.find(resource.handler->message_type);
-  if (type == nullptr) return reject(problems::not_found, "the actor's Schema does not contain this message");
+  const fbs::Object* const type = LOCKSTEP_TRY(type_of(*resource.handler));
+  return encode(*type, parse(request, resource, *type));
+}
+
+Checked<std::span<const std::byte>> MessageBodies::read(std::string_view text, const Handler& handler) {
+  const fbs::Object* const type = LOCKSTEP_TRY(type_of(handler));
+  return encode(*type, document_.parse(text.empty() ? "{}" : text));
+}
+
+/// Encodes the document, unless its parsing has failed.
+Checked<std::span<const std::byte>> MessageBodies::encode(const fbs::Object& type,
+                                                          const fbs::JsonResult<void>& parsed) {
   const auto invalid = [&](const fbs::JsonError& error) {
-    return reject(error.field.empty() ? problems::malformed : problems::invalid_field, error.text(type->name),
+    return reject(error.field.empty() ? problems::malformed : problems::invalid_field, error.text(type.name),
                   error.field);
   };
-  if (const auto parsed = parse(request, resource, *type); !parsed) return invalid(parsed.error());
-  const auto payload = encoder_.encode(*type, document_.root());
+  if (!parsed) return invalid(parsed.error());
+  const auto payload = encoder_.encode(type, document_.root());
   if (!payload) return invalid(payload.error());
   if (payload->size() <= max_payload_bytes_) return *payload;
-  return reject(problems::too_large, fmt::format("{} has {} bytes when encoded, but the limit is {}", type->name,
+  return reject(problems::too_large, fmt::format("{} has {} bytes when encoded, but the limit is {}", type.name,
                                                  payload->size(), max_payload_bytes_));
 }
 

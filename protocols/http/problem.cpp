@@ -8,14 +8,23 @@
 
 namespace lockstep::http {
 
-std::string Problem::json() const {
+std::string Problem::json(bool has_status) const {
   const std::pair<std::string_view, std::string_view> details[] = {
       {"message", message}, {"executed", kind.executed}, {"field", field}, {"trap", trap}, {"leader", leader}};
   std::vector<std::pair<std::string_view, nlohmann::json>> members{{"code", kind.code}};
   for (const auto& [name, value] : details)
     if (!value.empty()) members.emplace_back(name, value);
   if (!refusal.empty()) members.emplace_back("refusal", verbatim_json(refusal));
-  return json_object_text({{"error", verbatim_json(json_object_text(members))}});
+  if (retry_after_ms != 0) members.emplace_back("retry_after_ms", retry_after_ms);
+  const nlohmann::json error = verbatim_json(json_object_text(members));
+  if (!has_status) return json_object_text({{"error", error}});
+  return json_object_text({{"status", verbatim_json(std::string(kind.status.substr(0, 3)))}, {"error", error}});
+}
+
+std::string leader_url(const Intake& intake) {
+  const std::vector<MemberAddresses> members = intake.members();
+  const auto leader = std::ranges::find(members, intake.leader(), &MemberAddresses::id);
+  return leader == members.end() ? "" : leader->http;
 }
 
 Problem problem_of(const wire::ErrorBody& error) {
@@ -37,8 +46,23 @@ Problem problem_of(const wire::ErrorBody& error) {
       return trap_problem(problems::pending);
     case WireError::quarantined:
       return {problems::quarantined, text};
+    case WireError::malformed:
+    case WireError::version:
     case WireError::verification_failed:
       return {problems::malformed, text};
+    case WireError::unsupported:
+      return {problems::unsupported, text};
+    case WireError::unauthenticated:
+      return {problems::unauthenticated, text};
+    case WireError::token_expired:
+      return {problems::token_expired, text};
+    case WireError::wrong_cluster:
+      return {problems::wrong_cluster, text};
+    case WireError::no_session:
+    case WireError::session_moved:
+      return {problems::no_session, text};
+    case WireError::rate_limited:
+      return {.kind = problems::rate_limited, .message = rate_limit_text(error.detail), .retry_after_ms = error.detail};
     case WireError::forbidden:
       return {problems::forbidden, text};
     // In this function, too_large can only come from a subscription whose next event is too large for any node to send.

@@ -30,10 +30,14 @@ enum class Header : std::uint8_t {
   cluster,
   expect,
   transfer_encoding,
+  upgrade,
+  websocket_key,
+  websocket_version,
 };
 inline constexpr auto header_names = std::to_array<std::string_view>(
     {"Host", "Origin", "Sec-Fetch-Site", "Access-Control-Request-Headers", "Authorization", "Idempotency-Key",
-     "Last-Event-ID", "Lockstep-Read", "Lockstep-Redirect", "Lockstep-Cluster", "Expect", "Transfer-Encoding"});
+     "Last-Event-ID", "Lockstep-Read", "Lockstep-Redirect", "Lockstep-Cluster", "Expect", "Transfer-Encoding",
+     "Upgrade", "Sec-WebSocket-Key", "Sec-WebSocket-Version"});
 
 struct Request {
   Method method = Method::other;

@@ -60,12 +60,21 @@ Checked<void> check_method(const Resource& resource, Method method) {
 
 }  // namespace
 
-Checked<Resource> Router::resolve(const Request& request) {
-  std::string_view rest = request.target;
+void Router::reset(std::size_t target_bytes) {
   decoded_.clear();
-  decoded_.reserve(2 * rest.size() + 2);
+  decoded_.reserve(2 * target_bytes + 2);
   parameters_.clear();
   actor_.reset();
+}
+
+Checked<Resource> Router::locate(std::string_view path) {
+  reset(path.size());
+  return resolve_path(path);
+}
+
+Checked<Resource> Router::resolve(const Request& request) {
+  std::string_view rest = request.target;
+  reset(rest.size());
   Resource resource = LOCKSTEP_TRY(resolve_path(take_until(rest, '?')));
   LOCKSTEP_TRY(check_method(resource, request.method));
   while (!rest.empty()) {

@@ -39,10 +39,13 @@ class Router {
 
   /// Finds the resource that the request's URL names, and checks that the resource allows the request's method.
   [[nodiscard]] Checked<Resource> resolve(const Request& request);
+  /// Like resolve(), for a path without a query string or a method.
+  [[nodiscard]] Checked<Resource> locate(std::string_view path);
   /// Returns the actor that the latest URL named, even if resolve() then failed.
   [[nodiscard]] const std::optional<Address>& actor() const { return actor_; }
 
  private:
+  void reset(std::size_t target_bytes);
   [[nodiscard]] Checked<Resource> resolve_path(std::string_view path);
   [[nodiscard]] Checked<std::string_view> unescape(std::string_view text, char plus = '+');
 

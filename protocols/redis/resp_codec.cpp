@@ -24,6 +24,7 @@
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/outbox.hpp"
+#include "runtime/perimeter/rate_limiter.hpp"
 
 namespace lockstep {
 
@@ -69,6 +70,7 @@ class RespCodec final : public Codec {
   Authenticator& authenticator_;
   Intake& intake_;
   Outbox& outbox_;
+  RateLimiter& rates_;
   PerimeterMetrics& metrics_;
   CodecLimits limits_;
   resp::Application application_;
@@ -133,6 +135,7 @@ RespCodec::RespCodec(const resp::Application& application, const CodecContext& c
       authenticator_(context.authenticator),
       intake_(context.intake),
       outbox_(context.outbox),
+      rates_(context.rates),
       metrics_(context.metrics),
       limits_(context.limits),
       application_(application),
@@ -348,9 +351,18 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
   // writes, and a write for the replies to earlier queries.
   session.awaits_replies = connection.in_flight != 0 && session.runs_queries != command.is_query();
   if (session.awaits_replies) return Then::wait_replies;
+  if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0) [[unlikely]] {
+    metrics_.errors_total[static_cast<std::size_t>(wire::WireError::rate_limited)].add();
+    session.transaction.reset();
+    reply_now(connection, "-RATELIMITED " + rate_limit_text(wait_ms) + "\r\n");
+    return Then::more;
+  }
   const Admission admission =
       command.is_query() ? intake_.query(message, now.real_ns) : intake_.submit(message, now.real_ns);
-  if (admission == Admission::no_capacity) return Then::wait_capacity;
+  if (admission == Admission::no_capacity) {
+    rates_.refund_message(connection);
+    return Then::wait_capacity;
+  }
   if (admission == Admission::accepted) {
     RespSession::Pending& slot = session.push(command.shape());
     if (session.transaction != nullptr) session.submit_transaction(slot);

@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 #include <new>
 #include <span>
 #include <utility>
@@ -79,6 +80,15 @@ struct ReplyFrame {
 };
 static_assert(sizeof(ReplyFrame) == 32 && offsetof(ReplyFrame, outcome) == 24 && offsetof(ReplyFrame, replies) == 26);
 
+/// Removes the sequence number from the end of a reply's payload. Returns 0 if the reply has none.
+[[nodiscard]] inline std::uint64_t take_seq(const ReplyFrame& reply, std::span<const std::byte>& payload) {
+  std::uint64_t seq = 0;
+  if (!reply.has_seq) return seq;
+  std::memcpy(&seq, payload.last(sizeof seq).data(), sizeof seq);
+  payload = payload.first(payload.size() - sizeof seq);
+  return seq;
+}
+
 /// Header of a read-only query. The executor copies `route` and `request` into its ReplyFrame.
 struct QueryFrame {
   RouteId route = RouteId::none;
@@ -128,6 +138,11 @@ inline constexpr std::uint32_t route_wants_seq = 1U << 31U;
   return (counter_of(route) & route_wants_seq) != 0;
 }
 
+[[nodiscard]] constexpr RouteId with_seq(RouteId route, bool is_wanted) {
+  const std::uint64_t without = std::to_underlying(route) & ~std::uint64_t{route_wants_seq};
+  return RouteId{is_wanted ? without | route_wants_seq : without};
+}
+
 /// Selects the connections that an executor sends replies to. The default selects all.
 struct RouteFilter {
   std::uint64_t mask = 0;
@@ -150,22 +165,36 @@ template <class Frame>
 // The frames with which a client I/O thread (perimeter) reads an actor's event stream, one page of events at a time.
 // The perimeter sends a QueryFrame with a StreamRead, and gets exactly one ReplyFrame with a StreamPage. Executors
 // keep no state between reads, so a page can be discarded and read again.
+//
+// A live query uses the same frames. Its page has at most one event, which is a new result of the query.
 
 /// A request to read stream events reaches the executor as a QueryFrame with this message_type.
 inline constexpr std::uint32_t stream_read_type = 0;
 /// An executor replies to a stream read within this time, even if the stream has no new events.
 inline constexpr std::int64_t stream_wait_ns = 1'000'000'000;
 
-struct StreamRead {
+/// What a live query has last seen. ActorHeader has the first two fields, which are 0 if the actor does not exist.
+struct QueryVersion {
+  std::uint64_t born = 0;
+  std::uint64_t invocations = 0;
+  std::uint64_t result_hash = 0;  ///< 0 until the query has run.
+
+  friend bool operator==(const QueryVersion&, const QueryVersion&) = default;
+};
+
+/// For a live query, its message follows this struct.
+struct alignas(16) StreamRead {
   StreamPosition position = {};
   std::uint64_t principal = 0;
-  std::uint32_t stream = 0;
+  std::uint32_t stream = 0;  ///< For a live query, the type of its message.
   StreamStart start = StreamStart::position;
   /// Limit on the total size of the events to examine. The first event may exceed it. If 0, the read returns only the
   /// start position and no events.
   std::uint32_t max_bytes = 0;
   /// True for a subscription's first read, which is answered at once. Later reads wait for new events.
   bool is_first = true;
+  bool is_query = false;
+  QueryVersion seen = {};
 };
 
 /// Header of each event in the reply to a stream read. The event's message follows it, padded to 16 bytes.
@@ -188,8 +217,9 @@ struct alignas(16) StreamPage {
   StreamItemKind kind = StreamItemKind::heartbeat;
   wire::WireError error = {};  ///< Nonzero if the read failed. The detail is in the ReplyFrame.
   StreamPosition end = {};     ///< Where the next read starts.
+  QueryVersion seen = {};      ///< For the next read of a live query.
 };
-static_assert(sizeof(PageEvent) == 32 && sizeof(StreamPage) == 64, "messages must be 16-byte aligned");
+static_assert(sizeof(PageEvent) == 32 && sizeof(StreamPage) == 80, "messages must be 16-byte aligned");
 
 /// Calls visit(event) for each PageEvent in the bytes that follow a StreamPage.
 template <class Visit>

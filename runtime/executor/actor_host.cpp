@@ -159,8 +159,8 @@ inline void ActorHost::undo(ActorStep& step, TrapKind trap) {
 /// Applies what an actor has published, scheduled or stopped. All steps of the delivery must have been committed.
 inline void ActorHost::note_committed(const ActorStep& step, bool has_events, std::span<const StagedTimer> timers) {
   const ActorHeader& header = step.header();
-  if (has_events && publishers_.is_used())
-    publishers_.note_change(address_hash(ShortAddress{header.type, 0, header.key}));
+  if (has_events && changes_.watches_events()) changes_.note({header.type, 0, header.key}, ChangeWatch::Change::event);
+  if (changes_.watches_handlers()) changes_.note({header.type, 0, header.key}, ChangeWatch::Change::handler);
   if (header.stopped != 0) [[unlikely]] {
     note_stop(step.actor);
   } else if (!timers.empty()) {
@@ -209,7 +209,8 @@ inline void ActorHost::remove_if_new(const ActorStep& step, Shard& shard) {
 }
 
 void ActorHost::note_stop(const Actor& actor) {
-  publishers_.note_change(address_hash(actor.address()));
+  changes_.note(actor.address(), ChangeWatch::Change::event);
+  changes_.note(actor.address(), ChangeWatch::Change::handler);
   metrics_.remove(actor);
   derived_.remove(actor);
   stopped_.push_back(actor.address());
@@ -291,7 +292,7 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   if (is_observed) observer_->after(TrapKind::none, stage_.staged());
   metrics_.count_invocation(dispatch, path != Path::request && delivery.is_outcome());
   commit<path>(first_, stage_.timers(), [this] { recorder_->commit(monitor_.current(), first_.arena, stage_); });
-  if (stage_.has_notes() || !stage_.timers().empty() || publishers_.is_used() ||
+  if (stage_.has_notes() || !stage_.timers().empty() || shard.is_watched ||
       (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
     finish_commit(delivery);
   return TrapKind::none;
@@ -642,7 +643,7 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
       recorder_->commit(*each);
     });
   }
-  if (has_participant_output_) apply_participant_output(cause);
+  if (has_participant_output_ || changes_.watches_handlers()) apply_participant_output(cause);
   end_transaction();
 }
 

@@ -43,30 +43,40 @@
 
 namespace lockstep {
 
-/// Reports when an actor whose stream has waiting subscribers publishes an event or stops. Actors are grouped into
-/// buckets by the hash of their address, so that the check after each handler is a single bit test, regardless of the
-/// number of subscribers. Executor thread only.
-class PublisherWatch {
+/// Reports the changes of actors for which subscribers wait. Actors are grouped into buckets by the hash of their
+/// address, so that the check after a handler is a bit test, regardless of the number of subscribers. The handlers of a
+/// shard without a watched actor do not make that check. Executor thread only.
+class ChangeWatch {
  public:
-  using Bucket = std::uint16_t;
+  using Bucket = std::uint32_t;
+  /// Both kinds include the stop of the actor.
+  enum class Change : std::uint8_t { event, handler };
 
-  /// Asks for one notification when an actor next publishes an event or stops. `hash` is the hash of its address.
-  /// Actors are watched per hash bucket, so another actor may trigger the notification. Returns the actor's bucket.
-  Bucket watch(std::uint64_t hash) {
-    is_used_ = true;
+  /// Asks for one notification when an actor of `shard` next publishes an event, or commits a handler. `hash` is the
+  /// hash of its address. Another actor of the same bucket may trigger the notification. Returns that bucket.
+  Bucket watch(Shard& shard, std::uint64_t hash, Change change) {
+    if (!shard.is_watched) shards_.push_back(&shard);
+    shard.is_watched = true;
+    watches_handlers_ |= change == Change::handler;
     changed_.reserve(watched_.size());
-    watched_[bucket_of(hash)] = true;
-    return bucket_of(hash);
+    watched_[bucket_of(hash, change)] = true;
+    return bucket_of(hash, change);
   }
-  /// Returns false if no actor has ever been watched.
-  [[nodiscard]] bool is_used() const { return is_used_; }
-  void note_change(std::uint64_t hash) {
-    if (!watched_[bucket_of(hash)]) return;
-    watched_[bucket_of(hash)] = false;
-    changed_.push_back(bucket_of(hash));
+  /// Lets handlers skip their checks again. Call only if nobody waits for a notification.
+  void disarm() {
+    for (Shard* const shard : shards_) shard->is_watched = false;
+    shards_.clear();
+    watches_handlers_ = false;
   }
-  /// Reports the watched actors that have published an event or stopped since the last call. Actors are tracked by hash
-  /// bucket, so this calls visit(bucket) for each affected bucket.
+  [[nodiscard]] bool watches_events() const { return !shards_.empty(); }
+  [[nodiscard]] bool watches_handlers() const { return watches_handlers_; }
+  void note(const ShortAddress& actor, Change change) {
+    const Bucket bucket = bucket_of(address_hash(actor), change);
+    if (!watched_[bucket]) return;
+    watched_[bucket] = false;
+    changed_.push_back(bucket);
+  }
+  /// Calls visit(bucket) for each watched bucket that has changed since the last call.
   template <class Visit>
   void take_changes(Visit&& visit) {
     for (const Bucket bucket : changed_) visit(bucket);
@@ -74,10 +84,13 @@ class PublisherWatch {
   }
 
  private:
-  static Bucket bucket_of(std::uint64_t hash) { return static_cast<Bucket>(hash >> 16U); }
+  static Bucket bucket_of(std::uint64_t hash, Change change) {
+    return 2U * static_cast<std::uint16_t>(hash >> 16U) + static_cast<Bucket>(change);
+  }
 
-  bool is_used_ = false;
-  std::bitset<UINT16_MAX + 1> watched_;
+  bool watches_handlers_ = false;
+  std::vector<Shard*> shards_;
+  std::bitset<2 * (UINT16_MAX + 1)> watched_;
   std::vector<Bucket> changed_;
 };
 
@@ -152,7 +165,7 @@ class ActorHost final : private detail::Invoker {
 
   [[nodiscard]] QueryRunner& queries() { return queries_; }
   [[nodiscard]] DerivedState& derived() { return derived_; }
-  [[nodiscard]] PublisherWatch& publishers() { return publishers_; }
+  [[nodiscard]] ChangeWatch& changes() { return changes_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
   /// Removes a due timer of an actor in `shard`, or reschedules it if it is periodic. Returns the timer's message,
@@ -294,7 +307,7 @@ class ActorHost final : private detail::Invoker {
   TrapReporter traps_{application_};
   sigjmp_buf landing_;
   ActorMetrics metrics_{application_};
-  PublisherWatch publishers_;
+  ChangeWatch changes_;
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};
   Actor bystander_{.arena = &bystander_arena_};

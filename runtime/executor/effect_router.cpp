@@ -141,7 +141,8 @@ inline bool EffectRouter::put_reply(const EffectHeader& reply, const Delivery& c
   if (stored == nullptr) stored = sessions_.find_running(cause.requester, cause.request, cause.origin);
   if (stored == nullptr) return true;
   if (!sessions_.store(*stored, reply, hash)) return false;
-  sessions_.for_each_recipient(*stored, [&](const Recipient& to) { send_reply(to, cause.request, reply); });
+  sessions_.for_each_recipient(*stored, cause.cause_seq,
+                               [&](const Recipient& to) { send_reply(to, cause.request, reply); });
   return true;
 }
 

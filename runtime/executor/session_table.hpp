@@ -59,8 +59,8 @@ struct StoredReply {
   std::uint64_t request;
   std::uint64_t hash;  ///< The effect_hash() of the reply, which also serves as its checksum. 0 while running.
   union {
-    RouteId route;      ///< For a session, the connection on which the request last arrived.
-    std::uint64_t seq;  ///< For a key, the sequence number of its first use, or 0 if that is unknown.
+    RouteId route;      ///< While the request of a session runs, the connection on which it last arrived.
+    std::uint64_t seq;  ///< Otherwise, the sequence number of the attempt that ran, or 0 if that is unknown.
   };
   std::uint32_t length;
   std::uint32_t message_type;
@@ -167,14 +167,15 @@ class SessionTable {
   /// Stores the reply to a running request. `hash` is its effect_hash(). Returns false, without a change, in the case
   /// of Verdict::undecided.
   [[nodiscard]] bool store(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
-  /// Calls send(Recipient) for each connection that waits for a reply. Call once, directly after store().
+  /// Calls send(Recipient) for each connection that waits for a reply. Call once, directly after store(). `seq` is
+  /// the sequence number that has caused the reply.
   template <class Send>
-  void for_each_recipient(StoredReply& stored, Send&& send) {
+  void for_each_recipient(StoredReply& stored, std::uint64_t seq, Send&& send) {
     if (!stored.requester.is_key()) [[likely]] {
       const RouteId route = find(stored.requester.session())->route;
-      if (stored.route != route) [[unlikely]]
-        return send(Recipient{route, 0});
-      return send(Recipient{route, stored.waiters});
+      const std::uint16_t replies = stored.route == route ? stored.waiters : std::uint16_t{0};
+      stored.seq = seq;
+      return send(Recipient{route, replies, seq});
     }
     send(Recipient{.route = first_key_waiter_, .seq = stored.seq});
     while (const auto route = take_key_waiter(stored)) send(Recipient{.route = *route, .seq = stored.seq});

@@ -66,7 +66,8 @@ struct Shard {
   }
 
   const std::uint32_t number;
-  Digest effects;  ///< Running hash of the shard's output: replies, actor messages and failures.
+  bool is_watched = false;  ///< Maintained by ChangeWatch.
+  Digest effects;           ///< Running hash of the shard's output: replies, actor messages and failures.
   ShardMemory memory;
   std::vector<std::byte> deferred;  ///< The Envelopes that the next batch delivers first.
 };

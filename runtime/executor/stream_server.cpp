@@ -6,12 +6,59 @@
 
 namespace lockstep {
 
-const StreamReader::Page& StreamReader::read(const Address& address, const StreamRead& request,
-                                             const ExecutedPoint& executed, RouteId route) {
+void StreamReader::start_page(const StreamRead& request, const ExecutedPoint& executed) {
   request_ = request;
   executed_ = executed;
   page_ = {.header = {request.position}, .events = std::move(page_.events)};
   page_.events.clear();
+}
+
+void StreamReader::add_event(const PageEvent& event, const std::byte* message) {
+  const std::size_t at = page_.events.size();
+  page_.events.resize(at + event.bytes());
+  std::memcpy(&page_.events[at], &event, sizeof event);
+  std::copy_n(message, event.length, page_.events.data() + at + sizeof event);
+}
+
+const StreamReader::Page& StreamReader::run_query(const Address& address, const StreamRead& request,
+                                                  std::span<const std::byte> message, const ExecutedPoint& executed,
+                                                  RouteId route) {
+  start_page(request, executed);
+  StreamPage& header = page_.header;
+  header.end = request.position;
+  header.seen = request.seen;
+  // If this node is past the position's time, the cluster has lost the position's batch, and waiting would not help.
+  if (request.position.born > executed.batch && request.position.time_ns >= executed.time_ns) return page_;
+  header.end = {executed.batch, executed.seq, executed.time_ns};
+  const Actor* const actor = host_.find(address);
+  header.seen.born = actor != nullptr ? actor->header().born : 0;
+  header.seen.invocations = actor != nullptr ? actor->header().invocations : 0;
+  if (header.seen == request.seen && request.seen.result_hash != 0) return page_;
+
+  const EffectHeader& result = host_.queries().reply({.target = address,
+                                                      .message_type = request.stream,
+                                                      .payload = message,
+                                                      .cause_seq = executed.seq,
+                                                      .stamp_ns = executed.time_ns,
+                                                      .requester = Requester::of_connection(route),
+                                                      .principal = request.principal});
+  page_.trap = result.trap;
+  page_.examined_bytes = result.length;
+  if (result.kind == EffectKind::trap) {
+    header.error = wire::WireError::trapped;
+    return page_;
+  }
+  const std::uint64_t type_hash = xxh3_64_of(result.message_type, static_cast<std::uint64_t>(result.trap));
+  header.seen.result_hash = xxh3_64(result.body(), type_hash) | 1U;
+  if (header.seen.result_hash == request.seen.result_hash) return page_;
+  add_event({header.end, result.message_type, result.length}, result.body().data());
+  page_.needs_sync = address.type == detail::link_type;
+  return page_;
+}
+
+const StreamReader::Page& StreamReader::read(const Address& address, const StreamRead& request,
+                                             const ExecutedPoint& executed, RouteId route) {
+  start_page(request, executed);
   const Actor* const actor = host_.find(address);
   if (actor == nullptr) {
     const StreamPosition next_actor{.born = executed.batch + 1};
@@ -101,10 +148,7 @@ void StreamReader::copy_events(const std::byte* root, const Query& query) {
     if (type == nullptr || (type->may_read != nullptr && !type->may_read(root, message, query))) return true;
 
     const detail::Uninterruptible section;  // A query timeout must not interrupt the vector's reallocation.
-    const std::size_t at = page_.events.size();
-    page_.events.resize(at + event.bytes());
-    std::memcpy(&page_.events[at], &event, sizeof event);
-    std::memcpy(&page_.events[at + sizeof event], message, event.length);
+    add_event(event, message);
     return true;
   });
 }
@@ -118,8 +162,13 @@ StreamServer::StreamServer(ActorHost& host, std::span<ByteRing* const> replies,
 void StreamServer::add(std::span<const std::byte> frame) {
   const auto& query = frame_at<QueryFrame>(frame);
   const auto& request = frame_at<StreamRead>(query.payload());
-  make_ready(
-      {query.route, query.request, {query.actor_type, 0, query.key, query.string_key()}, request, next_expiry_ns_});
+  const std::span<const std::byte> message = query.payload().subspan(sizeof request);
+  make_ready({.route = query.route,
+              .id = query.request,
+              .actor = {query.actor_type, 0, query.key, query.string_key()},
+              .request = request,
+              .expiry_ns = next_expiry_ns_,
+              .query = {message.begin(), message.end()}});
   ++reads_;
 }
 
@@ -131,31 +180,35 @@ void StreamServer::expire(std::int64_t now_ns) {
   now_ns_ = now_ns;
   if (now_ns < next_expiry_ns_) return;
   next_expiry_ns_ = now_ns + stream_wait_ns;
-  for (const auto& [bucket, reads] : waiting_)
-    for (const Read& read : reads) make_ready(read);
+  for (auto& [bucket, reads] : waiting_)
+    for (Read& read : reads) make_ready(std::move(read));
   waiting_.clear();
+  host_.changes().disarm();
 }
 
 int StreamServer::serve(const ExecutedPoint& executed) {
-  host_.publishers().take_changes([this](PublisherWatch::Bucket bucket) {
+  host_.changes().take_changes([this](ChangeWatch::Bucket bucket) {
     std::vector<Read>& reads = waiting_[bucket];
-    for (const Read& read : reads) make_ready(read);
+    for (Read& read : reads) make_ready(std::move(read));
     reads.clear();
   });
   int handled = send_synced();
   for (Queue& queue : queues_)
     if (!queue.ready.empty() && queue.ring->is_consumed(queue.turn_end)) handled += serve_queue(queue, executed);
+  if (!has_reads()) host_.changes().disarm();
   return handled;
 }
 
 int StreamServer::serve_queue(Queue& queue, const ExecutedPoint& executed) {
   int handled = 0;
   for (std::size_t bytes = 0; bytes < turn_bytes && !queue.ready.empty(); queue.ready.pop_front(), ++handled) {
-    const Read& read = queue.ready.front();
-    const StreamReader::Page& page = reader_.read(read.actor, read.request, executed, read.route);
+    Read& read = queue.ready.front();
+    const StreamReader::Page& page = read.request.is_query
+                                         ? reader_.run_query(read.actor, read.request, read.query, executed, read.route)
+                                         : reader_.read(read.actor, read.request, executed, read.route);
     bytes += std::max(page.examined_bytes, min_read_bytes);
     if (must_wait(read, page.header) || (page.needs_sync && held_bytes_ >= max_held_bytes / 2)) {
-      waiting_[host_.publishers().watch(address_hash(read.actor))].push_back(read);
+      await_change(std::move(read));
       continue;
     }
     const bool is_sent = send(*queue.ring, read, page, executed.batch);
@@ -164,6 +217,13 @@ int StreamServer::serve_queue(Queue& queue, const ExecutedPoint& executed) {
     --reads_;
   }
   return handled;
+}
+
+void StreamServer::await_change(Read&& read) {
+  const auto change = read.request.is_query ? ChangeWatch::Change::handler : ChangeWatch::Change::event;
+  const ChangeWatch::Bucket bucket =
+      host_.changes().watch(host_.shard_of(read.actor), address_hash(read.actor), change);
+  waiting_[bucket].push_back(std::move(read));
 }
 
 bool StreamServer::hold_reply(const QueryFrame& query, const EffectHeader& reply, std::uint64_t batch) {
@@ -200,8 +260,9 @@ int StreamServer::send_synced() {
 }
 
 bool StreamServer::must_wait(const Read& read, const StreamPage& page) const {
-  const bool has_news =
-      page.error != wire::WireError{} || page.kind != StreamItemKind::heartbeat || page.end != read.request.position;
+  // A live query returns after each run, even without a new result, because the client I/O thread limits their rate.
+  const bool has_advanced = read.request.is_query ? page.seen != read.request.seen : page.end != read.request.position;
+  const bool has_news = page.error != wire::WireError{} || page.kind != StreamItemKind::heartbeat || has_advanced;
   return !has_news && !read.request.is_first && read.expiry_ns == next_expiry_ns_;
 }
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Answers the stream reads of one executor. A read that finds no event waits until its actor publishes or stops, or
-/// for at most stream_wait_ns.
+/// for at most stream_wait_ns. The read of a live query waits for any change of its actor instead.
 ///
 /// Reads are served in arrival order between batches. Each client I/O thread (perimeter) is sent a limited number of
 /// bytes at a time, and gets more only after it has consumed them. Stream events therefore cannot fill the ring that
@@ -40,7 +40,7 @@ class StreamReader {
  public:
   struct Page {
     StreamPage header = {};
-    TrapKind trap = TrapKind::none;
+    TrapKind trap = TrapKind::none;  ///< Without an error in `header`, TrapKind::refused marks the event as a refusal.
     std::vector<std::byte> events = {};
     std::size_t examined_bytes = 0;  ///< Size of the events read, including those that may_read() rejected.
     bool needs_sync = false;         ///< It has events of a HeldStream.
@@ -52,8 +52,14 @@ class StreamReader {
   /// The result is valid until the next call.
   [[nodiscard]] const Page& read(const Address& address, const StreamRead& request, const ExecutedPoint& executed,
                                  RouteId route);
+  /// Runs a live query if its actor has changed since `request.seen`. The page has the result if that has changed too.
+  /// `message` must be verified and 16-byte aligned. The result is valid until the next call.
+  [[nodiscard]] const Page& run_query(const Address& address, const StreamRead& request,
+                                      std::span<const std::byte> message, const ExecutedPoint& executed, RouteId route);
 
  private:
+  void start_page(const StreamRead& request, const ExecutedPoint& executed);
+  void add_event(const PageEvent& event, const std::byte* message);
   void read_actor(const std::byte* root, const Query& query);
   [[nodiscard]] bool check_position(const detail::EventLog& log);
   void check_other_actor(const StreamPosition& oldest);
@@ -112,6 +118,7 @@ class StreamServer {
     Address actor = {};
     StreamRead request = {};
     std::int64_t expiry_ns = 0;  // Time at which to answer the read even if there are no new events.
+    std::vector<std::byte> query = {};
   };
   struct Queue {
     ByteRing* ring = nullptr;
@@ -120,7 +127,8 @@ class StreamServer {
     std::deque<Read> ready = {};
   };
 
-  void make_ready(const Read& read) { queues_[perimeter_of(read.route)].ready.push_back(read); }
+  void make_ready(Read&& read) { queues_[perimeter_of(read.route)].ready.push_back(std::move(read)); }
+  void await_change(Read&& read);
   int serve_queue(Queue& queue, const ExecutedPoint& executed);
   [[nodiscard]] bool must_wait(const Read& read, const StreamPage& page) const;
   [[nodiscard]] bool send(ByteRing& ring, const Read& read, const StreamReader::Page& page, std::uint64_t batch);
@@ -130,7 +138,7 @@ class StreamServer {
   ActorHost& host_;
   StreamReader reader_;
   std::vector<Queue> queues_;
-  std::unordered_map<PublisherWatch::Bucket, std::vector<Read>> waiting_;
+  std::unordered_map<ChangeWatch::Bucket, std::vector<Read>> waiting_;
   const std::atomic<std::uint64_t>* synced_;
   std::deque<HeldFrame> held_;
   std::size_t held_bytes_ = 0;

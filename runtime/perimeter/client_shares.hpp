@@ -69,10 +69,15 @@ class ClientShares {
   /// applies while the node is busy, and `burst` otherwise. Both limits are capped at the number of replies of this
   /// size that fit in `window_bytes`, which bounds the memory for the connection's replies.
   static void note_reply(Connection& connection, std::uint32_t bytes) {
+    connection.usage.burst += burst_step;
+    ++connection.usage.window;
+    fit_window(connection, bytes);
+  }
+  /// Applies only the cap. A codec calls this if it has expanded a reply to `bytes`.
+  static void fit_window(Connection& connection, std::uint32_t bytes) {
     ConnectionUsage& usage = connection.usage;
-    usage.burst += burst_step;
     if (std::uint64_t{usage.burst} * (bytes + 1) > window_bytes) usage.burst = replies_that_fit(bytes);
-    usage.window = std::min(usage.window + 1, usage.burst);
+    usage.window = std::min(usage.window, usage.burst);
   }
   /// Call when a reply arrives after its connection has closed. Until then, the request still counted as in flight.
   void note_orphan(std::int64_t now_ns) {

@@ -102,4 +102,8 @@ std::string_view rejection_text(wire::WireError error) {
   return "unknown error";
 }
 
+std::string rate_limit_text(std::uint32_t wait_ms) {
+  return std::string(rejection_text(wire::WireError::rate_limited)) + "; retry in " + std::to_string(wait_ms) + " ms";
+}
+
 }  // namespace lockstep

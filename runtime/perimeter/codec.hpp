@@ -23,7 +23,9 @@
 namespace lockstep {
 
 class Authenticator;
+class Codec;
 class Outbox;
+class RateLimiter;
 class Subscriptions;
 
 struct Consumed {
@@ -90,6 +92,8 @@ struct CodecContext {
   Subscriptions& subscriptions;
   PerimeterMetrics& metrics;
   const CodecLimits& limits;
+  RateLimiter& rates;
+  Codec& native;  ///< Another codec may hand a connection over to this one.
 };
 
 /// Why the node cannot go on serving a connection.
@@ -147,5 +151,7 @@ class Codec {
 [[nodiscard]] wire::ErrorBody error_of(const ReplyFrame& reply);
 /// Returns the error text sent to clients.
 [[nodiscard]] std::string_view rejection_text(wire::WireError error);
+/// Returns the text of WireError::rate_limited with the time to wait.
+[[nodiscard]] std::string rate_limit_text(std::uint32_t wait_ms);
 
 }  // namespace lockstep

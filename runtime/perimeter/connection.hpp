@@ -71,6 +71,7 @@ class RequestTimer {
 
 class Codec;
 struct Connection;
+struct RateUsage;
 
 /// The state that a codec keeps for one connection.
 class CodecState {
@@ -82,6 +83,24 @@ class CodecState {
   virtual void shrink() {}
   /// Returns true if the state holds a partial request, which the client must finish within the frame timeout.
   [[nodiscard]] virtual bool is_unfinished() const { return false; }
+};
+
+/// A layer between a connection's socket and its codec, such as WebSocket. The codec appends to Connection::output as
+/// usual. The functions that take `output` frame those bytes in place.
+class Framing : public CodecState {
+ public:
+  struct Decoded {
+    std::span<const std::byte> bytes;  ///< For the codec. Valid until the thread's next decode().
+    bool is_last = false;              ///< The client has closed the connection, or has broken the framing.
+    bool needs_answer = false;         ///< The caller must call answer().
+  };
+  [[nodiscard]] virtual Decoded decode(std::span<const std::byte> bytes) = 0;
+  /// Appends the responses to the client's control frames.
+  virtual void answer(std::string& output) = 0;
+  /// Appends the last frame. Later output is discarded.
+  virtual void close(std::string& output) = 0;
+  /// Makes `output` ready to send. The caller must then empty it.
+  virtual void finish(std::string& output) = 0;
 };
 
 /// Why a connection's input is not being read.
@@ -134,8 +153,10 @@ struct Connection {
   std::uint32_t session_expiry_ms = 0;  ///< What the client chose, or 0.
   std::uint32_t in_flight = 0;          ///< Unanswered requests, queries, and session opens or closes.
   std::uint32_t allowance = 0;          ///< The current limit on `in_flight`.
-  std::uint32_t subscriptions = 0;      ///< Stream subscriptions, which `in_flight` does not count.
+  std::uint32_t subscriptions = 0;      ///< Subscriptions and live queries, which `in_flight` does not count.
   Codec* codec = nullptr;
+  Framing* framing = nullptr;  ///< Null, or the same object as `state`.
+  bool is_upgraded = false;    ///< The connection has switched from HTTP to the native protocol.
   ConnectionStage stage = ConnectionStage::open;
   Hold hold = Hold::none;
   bool awaits_output = false;          ///< `input` holds commands that wait until the client reads its replies.
@@ -154,6 +175,7 @@ struct Connection {
   std::string output;                 ///< Bytes queued for the next send.
   std::unique_ptr<CodecState> state;  ///< Created by the codec on the first input, if it needs one.
   RequestTimer timer;
+  std::shared_ptr<RateUsage> rate;  ///< Maintained by RateLimiter.
 
   std::int64_t paused_at_ns = 0;   ///< Monotonic time at which the latest pause began.
   std::int64_t resumed_at_ns = 0;  ///< Monotonic time at which it ended.

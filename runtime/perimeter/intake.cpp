@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/intake.hpp"
 
+#include <algorithm>
 #include <cstring>
 #include <utility>
 
@@ -189,14 +190,24 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   return Admission::accepted;
 }
 
-bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read) {
+bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read,
+                         std::span<const std::byte> query) {
   const std::span<const std::byte> key = actor.string_key.stored();
   const std::span<std::byte> frame =
-      ring_to(actor.type, actor.key).claim(sizeof(QueryFrame) + key.size() + sizeof read);
+      ring_to(actor.type, actor.key).claim(sizeof(QueryFrame) + key.size() + sizeof read + query.size());
   if (frame.empty()) return false;
-  const QueryFrame header{
-      .route = route, .request = id, .key = actor.key, .actor_type = actor.type, .message_type = stream_read_type};
-  header.write(frame.data(), key, std::as_bytes(std::span(&read, 1)));
+  const QueryFrame header{.route = route,
+                          .request = id,
+                          .key = actor.key,
+                          .actor_type = actor.type,
+                          .message_type = stream_read_type,
+                          .length = static_cast<std::uint32_t>(key.size() + sizeof read + query.size()),
+                          .key_bytes = key.size()};
+  std::byte* to = frame.data();
+  to = std::ranges::copy(object_bytes(header), to).out;
+  to = std::ranges::copy(key, to).out;
+  to = std::ranges::copy(std::as_bytes(std::span(&read, 1)), to).out;
+  std::ranges::copy(query, to);
   return true;
 }
 

@@ -105,7 +105,9 @@ class Intake {
   /// queries returns not_leader.
   [[nodiscard]] Admission query(const InboundMessage& message, std::int64_t arrival_ns, bool stale = false);
   /// Asks the actor's executor for the next events of a stream. Returns false if the executor's queue is full.
-  [[nodiscard]] bool read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read);
+  /// `query` is the message of a live query, or empty.
+  [[nodiscard]] bool read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read,
+                                 std::span<const std::byte> query);
   /// Submits the postponed queries of one connection again.
   void resume_queries(ResumedQueries queries) { resumed_.push_back(std::move(queries)); }
   /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.

@@ -5,7 +5,9 @@
 #include <cstring>
 #include <string>
 
+#include "base/error.hpp"
 #include "control_generated.h"
+#include "runtime/perimeter/client_shares.hpp"
 
 namespace lockstep {
 namespace {
@@ -14,8 +16,28 @@ using wire::FrameHeader;
 using wire::FrameKind;
 using wire::WireError;
 
-/// Size limit for a hello frame. It leaves room for later protocol versions to add fields.
-constexpr std::uint32_t max_hello_bytes = 4096;
+/// Size limit for a hello frame. It leaves room for a signed token, and for later versions to add fields.
+constexpr std::uint32_t max_hello_bytes = 16U << 10U;
+/// No further JSON is parsed in a poll after this much, so that its clients cannot delay Raft.
+constexpr std::size_t max_polled_json_bytes = 256U << 10U;
+/// The capabilities that change the form of a reply.
+constexpr std::uint32_t reply_capabilities = wire::capability_json | wire::capability_seq;
+
+bool uses_json(const Connection& connection) {
+  return (connection.capabilities & wire::capability_json) != 0;
+}
+
+InboundMessage message_of(const Connection& connection, const FrameHeader& header, std::span<const std::byte> payload) {
+  return {.actor_type = header.actor_type,
+          .message_type = header.message_type,
+          .key = header.key,
+          .route = connection.route,
+          .requester = Requester::of_session(connection.session),
+          .request = header.request,
+          .ack_distance = header.ack_distance,
+          .payload = payload,
+          .principal = connection.principal};
+}
 
 template <class T>
 void append(std::string& output, const T& object) {
@@ -47,8 +69,8 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
       consumed.then = end(connection, 0, WireError::malformed);
       return consumed;
     }
-    if (header.length > max_length(header.kind)) {
-      consumed.then = end(connection, header.request, WireError::too_large, max_length(header.kind));
+    if (header.length > max_length(connection, header.kind)) {
+      consumed.then = end(connection, header.request, WireError::too_large, max_length(connection, header.kind));
       return consumed;
     }
     if (rest.size() < sizeof header + header.length) return consumed;
@@ -75,12 +97,12 @@ bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& head
     case FrameKind::goodbye:
       return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request == 0;
     case FrameKind::subscribe:
+    case FrameKind::watch:
       return connection.handshake_done && (header.flags & ~wire::flag_string_key) == 0 && header.ack_distance == 0 &&
              header.request != 0;
     case FrameKind::credit:
     case FrameKind::unsubscribe:
       return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request != 0;
-    case FrameKind::watch:
     case FrameKind::stream_item:
     case FrameKind::members:
     case FrameKind::hello_ok:
@@ -91,9 +113,11 @@ bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& head
   return false;
 }
 
-std::uint32_t NativeCodec::max_length(FrameKind kind) const {
+std::uint32_t NativeCodec::max_length(const Connection& connection, FrameKind kind) const {
   if (kind == FrameKind::hello) return max_hello_bytes;
   if (kind == FrameKind::goodbye) return 0;
+  if (uses_json(connection)) [[unlikely]]
+    return static_cast<std::uint32_t>(json_->max_bytes());
   return static_cast<std::uint32_t>(intake_.max_payload_bytes());
 }
 
@@ -102,7 +126,7 @@ Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& head
   if (header.kind == FrameKind::hello) return take_hello(connection, payload, arrival_ns);
   if (connection.opening) return Then::wait_replies;
   if (header.kind == FrameKind::goodbye) return take_goodbye(connection, arrival_ns);
-  if (header.kind >= FrameKind::subscribe && header.kind <= FrameKind::unsubscribe) [[unlikely]]
+  if (header.kind >= FrameKind::subscribe) [[unlikely]]
     return take_stream_frame(connection, header, payload);
   if (connection.in_flight >= connection.allowance) return Then::wait_replies;
   return take_message(connection, header, payload, arrival_ns);
@@ -120,6 +144,12 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
     return end(connection, 0, WireError::version, wire::protocol_version);
   if (payload.size() < offsetof(wire::Hello, cluster_tag) + hello.token_bytes)
     return end(connection, 0, WireError::malformed);
+  const std::uint32_t capabilities = hello.capabilities & supported_capabilities();
+  if (connection.handshake_done && ((capabilities ^ connection.capabilities) & reply_capabilities) != 0)
+    return end(connection, 0, WireError::malformed);
+  connection.capabilities = capabilities;
+  // No frame has used the route yet, or this changes nothing.
+  connection.route = with_seq(connection.route, (capabilities & wire::capability_seq) != 0);
   const bool has_tag = payload.size() >= sizeof hello + hello.token_bytes && hello.cluster_tag != 0;
   if (has_tag && hello.cluster_tag != limits_.cluster_tag) return end(connection, 0, WireError::wrong_cluster);
   if (connection.session != 0 && hello.resume_session != connection.session)
@@ -127,9 +157,6 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   const auto token = payload.last(hello.token_bytes);
   if (!authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()}))
     return end(connection, 0, WireError::unauthenticated);
-  connection.capabilities = hello.capabilities & wire::capability_queries;
-  if (!intake_.takes_queries()) connection.capabilities = 0;
-  connection.capabilities |= hello.capabilities & (wire::capability_members | wire::capability_heartbeats);
   connection.session_expiry_ms = 0;
   if ((hello.capabilities & wire::capability_heartbeats) != 0)
     connection.session_expiry_ms =
@@ -139,6 +166,8 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
     send_handshake(connection);
     return Then::more;
   }
+  if (const std::uint32_t wait_ms = rates_.count_hello(connection); wait_ms != 0)
+    return reject_for_rate(connection, 0, wait_ms);
   connection.secret = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(connection.principal, connection.secret),
@@ -146,7 +175,10 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   const Admission admission = intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.route,
                                                      std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
                                                      arrival_ns, connection.principal);
-  if (admission == Admission::no_capacity) return Then::wait_capacity;
+  if (admission == Admission::no_capacity) {
+    rates_.refund_hello(connection);
+    return Then::wait_capacity;
+  }
   if (admission == Admission::not_leader) {
     redirect(connection);
     return Then::close;
@@ -167,10 +199,24 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   return Then::more;
 }
 
+/// Returns all but capability_sessions, which hello_ok has only if there is a session.
+std::uint32_t NativeCodec::supported_capabilities() const {
+  std::uint32_t all =
+      wire::capability_members | wire::capability_heartbeats | wire::capability_seq | wire::capability_rate_limits;
+  // A member that serves no queries answers a watch with not_leader, so that the client tries another.
+  all |= wire::capability_watches;
+  if (intake_.takes_queries()) all |= wire::capability_queries;
+  if (json_ != nullptr) all |= wire::capability_json;
+  return all;
+}
+
 void NativeCodec::send_members(Connection& connection) {
   if ((connection.capabilities & wire::capability_members) == 0) return;
   std::string addresses;
-  for (const MemberAddresses& member : intake_.members()) addresses += member.native + '\n';
+  for (const MemberAddresses& member : intake_.members()) {
+    const std::string& address = connection.is_upgraded ? member.http : member.native;
+    if (!address.empty()) addresses += address + '\n';
+  }
   if (addresses.empty()) return;
   std::string& output = outbox_.open(connection);
   append(output, FrameHeader{.length = static_cast<std::uint32_t>(addresses.size()), .kind = FrameKind::members});
@@ -227,20 +273,69 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
     write_error(connection, header.request, WireError::window, limits_.reply_window);
     return Then::more;
   }
-  InboundMessage message{.actor_type = header.actor_type,
-                         .message_type = header.message_type,
-                         .key = header.key,
-                         .route = connection.route,
-                         .requester = Requester::of_session(connection.session),
-                         .request = header.request,
-                         .ack_distance = header.ack_distance,
-                         .payload = payload,
-                         .principal = connection.principal};
+  if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0) [[unlikely]]
+    return reject_for_rate(connection, header.request, wait_ms);
+  if (uses_json(connection)) [[unlikely]]
+    return take_json_message(connection, header, payload, arrival_ns);
+  InboundMessage message = message_of(connection, header, payload);
   if ((header.flags & wire::flag_string_key) != 0) [[unlikely]] {
     target_ = take_string_key(header, message.payload);
     message.key = target_.key;
     message.string_key = &target_.string_key;
   }
+  return submit(connection, header, message, is_query, arrival_ns);
+}
+
+[[gnu::noinline]] Consumed::Then NativeCodec::take_json_message(Connection& connection, const FrameHeader& header,
+                                                                std::span<const std::byte> payload,
+                                                                std::int64_t arrival_ns) {
+  if (polled_json_bytes_ > max_polled_json_bytes) {
+    rates_.refund_message(connection);
+    return Then::wait_capacity;
+  }
+  if (json_target_route_ != connection.route && !read_json(connection, header, payload)) return Then::more;
+  InboundMessage message = message_of(connection, header, json_target_.message);
+  message.message_type = json_target_.id;
+  message.address_to(json_target_.actor);
+  const Then then = submit(connection, header, message, json_target_.is_query, arrival_ns);
+  json_target_route_ = then == Then::wait_capacity ? connection.route : RouteId::none;
+  return then;
+}
+
+/// Converts a payload into json_target_. Returns false after it has sent an error instead.
+bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, std::span<const std::byte> payload) {
+  constexpr std::size_t overhead_bytes = 128;  // A frame takes time even if it is empty.
+  polled_json_bytes_ += payload.size() + overhead_bytes;
+  json_target_route_ = RouteId::none;
+  const auto target = json_->read(header.kind, {reinterpret_cast<const char*>(payload.data()), payload.size()});
+  if (!target) {
+    polled_json_bytes_ += target.error().text.size();
+    append_error(connection, header.request, {target.error().code}, target.error().text);
+    return false;
+  }
+  json_target_ = *target;
+  return true;
+}
+
+/// Answers a frame that exceeds the rate limit. `request` is 0 for a hello.
+[[gnu::noinline]] Consumed::Then NativeCodec::reject_for_rate(Connection& connection, std::uint64_t request,
+                                                              std::uint32_t wait_ms) {
+  const bool is_understood = (connection.capabilities & wire::capability_rate_limits) != 0;
+  if (is_understood && request != 0) {
+    write_error(connection, request, WireError::rate_limited, wait_ms, rate_limit_text(wait_ms));
+    return Then::more;
+  }
+  // Another client would take an error for one request to mean that no attempt has run. It must reconnect and resend
+  // instead. It first gets the replies to its other requests, or it would resend those for ever.
+  if (connection.in_flight != 0) return Then::wait_replies;
+  write_error(connection, 0, is_understood ? WireError::rate_limited : WireError::overload, wait_ms,
+              rate_limit_text(wait_ms));
+  return Then::close;
+}
+
+[[gnu::always_inline]] inline Consumed::Then NativeCodec::submit(Connection& connection, const FrameHeader& header,
+                                                                 const InboundMessage& message, bool is_query,
+                                                                 std::int64_t arrival_ns) {
   if (is_query && !intake_.takes_queries()) {
     if (!intake_.may_sequence()) {  // This member serves no queries and is not the leader, so redirect the client.
       redirect(connection);
@@ -253,7 +348,10 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
                                  : intake_.submit(message, arrival_ns);
   if (admission == Admission::quarantined) [[unlikely]]
     admission = intake_.look_up(message, arrival_ns);
-  if (admission == Admission::no_capacity) return Then::wait_capacity;
+  if (admission == Admission::no_capacity) {
+    rates_.refund_message(connection);
+    return Then::wait_capacity;
+  }
   if (admission == Admission::not_leader) {
     redirect(connection);
     return Then::close;
@@ -275,8 +373,8 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
   return Then::more;
 }
 
-Consumed::Then NativeCodec::take_stream_frame(Connection& connection, const FrameHeader& header,
-                                              std::span<const std::byte> payload) {
+[[gnu::noinline]] Consumed::Then NativeCodec::take_stream_frame(Connection& connection, const FrameHeader& header,
+                                                                std::span<const std::byte> payload) {
   if (header.kind == FrameKind::unsubscribe) {
     subscriptions_.close(connection, header.request);
     return Then::more;
@@ -287,34 +385,92 @@ Consumed::Then NativeCodec::take_stream_frame(Connection& connection, const Fram
     subscriptions_.add_credit(connection, header.request, credit.bytes);
     return Then::more;
   }
+  return take_subscription(connection, header, payload);
+}
+
+/// Takes a `subscribe` or `watch` frame.
+Consumed::Then NativeCodec::take_subscription(Connection& connection, const FrameHeader& header,
+                                              std::span<const std::byte> payload) {
+  if (uses_json(connection) && polled_json_bytes_ > max_polled_json_bytes) return Then::wait_capacity;
+  if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0)
+    return reject_for_rate(connection, header.request, wait_ms);
   const bool has_string_key = (header.flags & wire::flag_string_key) != 0;
-  const Address actor = has_string_key ? take_string_key(header, payload) : Address{header.actor_type, 0, header.key};
-  if (has_string_key && actor.string_key.empty())
+  Subscriptions::Request request{
+      .id = header.request,
+      .actor = has_string_key ? take_string_key(header, payload) : Address{header.actor_type, 0, header.key},
+      .stream = header.message_type,
+      .principal = connection.principal};
+  if (has_string_key && request.actor.string_key.empty())
     return write_end(connection, header.request, {WireError::invalid_key}) ? Then::close : Then::more;
-  wire::Subscribe subscribe;
-  if (payload.size() < sizeof subscribe) return end(connection, 0, WireError::malformed);
-  std::memcpy(&subscribe, payload.data(), sizeof subscribe);
-  if (subscribe.start > StreamStart::end) return end(connection, 0, WireError::malformed);
-  const Subscriptions::Request request{.id = header.request,
-                                       .actor = actor,
-                                       .stream = header.message_type,
-                                       .start = subscribe.start,
-                                       .position = subscribe.position,
-                                       .principal = connection.principal,
-                                       .credit_bytes = subscribe.credit_bytes};
+  static_assert(sizeof(wire::Subscribe) == sizeof(wire::Watch));
+  if (payload.size() < sizeof(wire::Subscribe)) return end(connection, 0, WireError::malformed);
+  std::span<const std::byte> message = payload.subspan(sizeof(wire::Subscribe));
+  if (uses_json(connection)) {
+    if (!read_json(connection, header, message)) return Then::more;
+    request.actor = json_target_.actor;
+    request.stream = json_target_.id;
+    message = json_target_.message;
+  }
+  if (header.kind == FrameKind::watch) {
+    wire::Watch watch;
+    std::memcpy(&watch, payload.data(), sizeof watch);
+    request.position = watch.position;
+    request.credit_bytes = watch.credit_bytes;
+    request.query = {message, watch.interval_ms};
+  } else {
+    wire::Subscribe subscribe;
+    std::memcpy(&subscribe, payload.data(), sizeof subscribe);
+    if (subscribe.start > StreamStart::end) return end(connection, 0, WireError::malformed);
+    request.position = subscribe.position;
+    request.credit_bytes = subscribe.credit_bytes;
+    request.start = subscribe.start;
+  }
   const auto rejected = subscriptions_.open(connection, request, *this);
   return rejected && write_end(connection, header.request, *rejected) ? Then::close : Then::more;
 }
 
-void NativeCodec::write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
-                             std::uint32_t message_type, std::span<const std::byte> message) {
+/// Returns a reply or an event in the form that the client has asked for.
+PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(const Connection& connection,
+                                                                             std::uint32_t message_type,
+                                                                             std::span<const std::byte> message) {
+  if (!uses_json(connection)) return message;
+  const std::string_view text = LOCKSTEP_TRY(json_->print(message_type, message));
+  return std::as_bytes(std::span(text));
+}
+
+std::size_t NativeCodec::write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
+                                    std::uint32_t message_type, std::span<const std::byte> message) {
+  if (item.kind != StreamItemKind::event) return append_item(connection, id, item, 0, {});
+  if (const auto converted = convert(connection, message_type, message))
+    return append_item(connection, id, item, message_type, *converted);
+  append_item(connection, id, {item.position, StreamItemKind::gap}, 0, {});
+  return 0;
+}
+
+std::optional<std::size_t> NativeCodec::write_result(Connection& connection, std::uint64_t id, const PageEvent& result,
+                                                     bool is_refusal) {
+  const auto message = convert(connection, result.message_type, result.message());
+  if (!message) {
+    append_error(connection, id, {message.error().code}, message.error().text);
+    return std::nullopt;
+  }
+  if (!is_refusal) return append_item(connection, id, {result.position}, result.message_type, *message);
+  const ReplyFrame refusal{
+      .request = id, .message_type = result.message_type, .detail = static_cast<std::uint32_t>(TrapKind::refused)};
+  static_cast<void>(write_reply(connection, refusal, *message, 0));
+  return std::nullopt;
+}
+
+/// Returns the frame's `length`.
+std::size_t NativeCodec::append_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
+                                     std::uint32_t message_type, std::span<const std::byte> message) {
+  const auto length = static_cast<std::uint32_t>(sizeof item + message.size());
   std::string& output = outbox_.open(connection);
-  append(output, FrameHeader{.length = static_cast<std::uint32_t>(sizeof item + message.size()),
-                             .kind = FrameKind::stream_item,
-                             .request = id,
-                             .message_type = message_type});
+  append(output,
+         FrameHeader{.length = length, .kind = FrameKind::stream_item, .request = id, .message_type = message_type});
   append(output, item);
   append(output, message);
+  return length;
 }
 
 bool NativeCodec::write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) {
@@ -325,6 +481,28 @@ bool NativeCodec::write_end(Connection& connection, std::uint64_t id, const wire
 
 Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply,
                                         std::span<const std::byte> payload) {
+  if ((connection.capabilities & reply_capabilities) != 0) [[unlikely]]
+    return send_converted_reply(connection, reply, payload);
+  return write_reply(connection, reply, payload, 0);
+}
+
+[[gnu::noinline]] Codec::Answered NativeCodec::send_converted_reply(Connection& connection, const ReplyFrame& reply,
+                                                                    std::span<const std::byte> payload) {
+  const std::uint64_t seq = take_seq(reply, payload);
+  if (reply.outcome != Outcome::reply && reply.outcome != Outcome::no_reply)
+    return write_reply(connection, reply, payload, seq);
+  const auto message = convert(connection, reply.message_type, payload);
+  if (!message) {
+    append_error(connection, reply.request, {message.error().code}, message.error().text, seq);
+    return {reply.replies};
+  }
+  ClientShares::fit_window(connection, static_cast<std::uint32_t>(message->size()));
+  return write_reply(connection, reply, *message, seq);
+}
+
+[[gnu::always_inline]] inline Codec::Answered NativeCodec::write_reply(Connection& connection, const ReplyFrame& reply,
+                                                                       std::span<const std::byte> payload,
+                                                                       std::uint64_t seq) {
   switch (reply.outcome) {
     case Outcome::session:
       return {reply.replies, take_event(connection, reply)};
@@ -332,7 +510,7 @@ Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame
     case Outcome::incomplete:
     case Outcome::stuck:
     case Outcome::rejected:
-      write_error(connection, reply.request, error_of(reply).code, error_of(reply).detail);
+      write_error(connection, reply.request, error_of(reply).code, error_of(reply).detail, {}, seq);
       return {reply.replies};
     case Outcome::reply:
     case Outcome::no_reply:
@@ -346,6 +524,7 @@ Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame
   header.length = static_cast<std::uint32_t>(payload.size());
   header.request = reply.request;
   header.message_type = reply.message_type;
+  header.key = seq;
   std::string& output = outbox_.open(connection);
   append(output, header);
   append(output, payload);
@@ -396,6 +575,11 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
   return {.closes = true};
 }
 
+std::optional<std::string> NativeCodec::save(const Connection& connection) const {
+  if (connection.is_upgraded) return std::nullopt;
+  return "";
+}
+
 void NativeCodec::report_full_disk(Connection& connection) {
   write_error(connection, 0, WireError::overload, 0, disk_full_text);
 }
@@ -410,18 +594,21 @@ Consumed::Then NativeCodec::end(Connection& connection, std::uint64_t request, W
   return Then::close;
 }
 
-void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error, std::uint32_t detail,
-                              std::string_view text) {
-  if (text.empty()) text = rejection_text(error);
-  FrameHeader header;
-  header.kind = FrameKind::error;
-  header.length = static_cast<std::uint32_t>(sizeof(wire::ErrorBody) + text.size());
-  header.request = request;
+[[gnu::noinline]] void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error,
+                                                std::uint32_t detail, std::string_view text, std::uint64_t seq) {
+  const wire::ErrorBody body{error, detail};
+  if (uses_json(connection)) return append_error(connection, request, body, json_->print_error(body, text), seq);
+  append_error(connection, request, body, text.empty() ? rejection_text(error) : text, seq);
+}
+
+void NativeCodec::append_error(Connection& connection, std::uint64_t request, const wire::ErrorBody& error,
+                               std::string_view text, std::uint64_t seq) {
+  const auto length = static_cast<std::uint32_t>(sizeof error + text.size());
   std::string& output = outbox_.open(connection);
-  append(output, header);
-  append(output, wire::ErrorBody{error, detail});
+  append(output, FrameHeader{.length = length, .kind = FrameKind::error, .request = request, .key = seq});
+  append(output, error);
   output.append(text);
-  metrics_.errors_total[static_cast<std::size_t>(error)].add();
+  metrics_.errors_total[static_cast<std::size_t>(error.code)].add();
 }
 
 }  // namespace lockstep

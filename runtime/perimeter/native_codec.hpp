@@ -7,7 +7,13 @@
 /// All per-client state is in Connection. Client I/O thread only.
 
 #include <cstdint>
+#include <expected>
+#include <memory>
+#include <optional>
 #include <span>
+#include <string>
+#include <string_view>
+#include <utility>
 
 #include "lockstep/wire.hpp"
 #include "runtime/core/frames.hpp"
@@ -16,9 +22,39 @@
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/outbox.hpp"
+#include "runtime/perimeter/rate_limiter.hpp"
 #include "runtime/perimeter/subscriptions.hpp"
 
 namespace lockstep {
+
+/// Converts the payloads of the clients with wire::capability_json. A result is valid until the next call of the same
+/// function.
+class PayloadConverter {
+ public:
+  struct Target {
+    Address actor = {};
+    std::uint32_t id = 0;  ///< Of the message type or of the stream.
+    bool is_query = false;
+    std::span<const std::byte> message = {};
+  };
+  struct Failure {
+    wire::WireError code{};
+    std::string text;  ///< As from print_error().
+  };
+  template <class T>
+  using Converted = std::expected<T, Failure>;
+
+  virtual ~PayloadConverter() = default;
+  /// Returns the size limit of a client's payload.
+  [[nodiscard]] virtual std::size_t max_bytes() const = 0;
+  /// Reads the path and the message of a request, query, subscription or watch.
+  [[nodiscard]] virtual Converted<Target> read(wire::FrameKind kind, std::string_view text) = 0;
+  /// Converts a reply or an event. `message` must be 16-byte aligned.
+  [[nodiscard]] virtual Converted<std::string_view> print(std::uint32_t message_type,
+                                                          std::span<const std::byte> message) = 0;
+  /// Returns the text of an error frame. `text` replaces the usual explanation unless it is empty.
+  [[nodiscard]] virtual std::string print_error(const wire::ErrorBody& error, std::string_view text) const = 0;
+};
 
 class NativeCodec final : public Codec, private StreamSink {
  public:
@@ -31,14 +67,19 @@ class NativeCodec final : public Codec, private StreamSink {
         intake_(context.intake),
         outbox_(context.outbox),
         subscriptions_(context.subscriptions),
+        rates_(context.rates),
         metrics_(context.metrics),
         limits_(context.limits),
         schema_id_(schema_id),
         draw_secret_(draw_secret) {}
 
+  void serve_json(std::unique_ptr<PayloadConverter> converter) { json_ = std::move(converter); }
+
+  void begin_poll() override { polled_json_bytes_ = 0; }
   Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) override;
   Answered send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) override;
   Answered interrupt(Connection& connection, Interruption why) override;
+  [[nodiscard]] std::optional<std::string> save(const Connection& connection) const override;
 
  private:
   using Then = Consumed::Then;
@@ -54,28 +95,58 @@ class NativeCodec final : public Codec, private StreamSink {
   void report_full_disk(Connection& connection);
   void send_members(Connection& connection);
   void send_handshake(Connection& connection);
+  [[nodiscard]] std::uint32_t supported_capabilities() const;
   [[nodiscard]] Then take_message(Connection& connection, const wire::FrameHeader& header,
                                   std::span<const std::byte> payload, std::int64_t arrival_ns);
+  [[nodiscard]] Then take_json_message(Connection& connection, const wire::FrameHeader& header,
+                                       std::span<const std::byte> payload, std::int64_t arrival_ns);
+  [[nodiscard]] Then submit(Connection& connection, const wire::FrameHeader& header, const InboundMessage& message,
+                            bool is_query, std::int64_t arrival_ns);
+  [[nodiscard]] Then reject_for_rate(Connection& connection, std::uint64_t request, std::uint32_t wait_ms);
   [[nodiscard]] Then take_stream_frame(Connection& connection, const wire::FrameHeader& header,
                                        std::span<const std::byte> payload);
-  void write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item, std::uint32_t message_type,
-                  std::span<const std::byte> message) override;
+  [[nodiscard]] Then take_subscription(Connection& connection, const wire::FrameHeader& header,
+                                       std::span<const std::byte> payload);
+  [[nodiscard]] bool read_json(Connection& connection, const wire::FrameHeader& header,
+                               std::span<const std::byte> payload);
+  [[nodiscard]] Answered send_converted_reply(Connection& connection, const ReplyFrame& reply,
+                                              std::span<const std::byte> payload);
+  [[nodiscard]] Answered write_reply(Connection& connection, const ReplyFrame& reply,
+                                     std::span<const std::byte> payload, std::uint64_t seq);
+  [[nodiscard]] PayloadConverter::Converted<std::span<const std::byte>> convert(const Connection& connection,
+                                                                                std::uint32_t message_type,
+                                                                                std::span<const std::byte> message);
+  std::size_t write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
+                         std::uint32_t message_type, std::span<const std::byte> message) override;
+  std::optional<std::size_t> write_result(Connection& connection, std::uint64_t id, const PageEvent& result,
+                                          bool is_refusal) override;
+  std::size_t append_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
+                          std::uint32_t message_type, std::span<const std::byte> message);
   bool write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) override;
   [[nodiscard]] bool is_valid(const Connection& connection, const wire::FrameHeader& header) const;
-  [[nodiscard]] std::uint32_t max_length(wire::FrameKind kind) const;
+  [[nodiscard]] std::uint32_t max_length(const Connection& connection, wire::FrameKind kind) const;
   Then end(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail = 0);
   void write_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail,
-                   std::string_view text = {});
+                   std::string_view text = {}, std::uint64_t seq = 0);
+  void append_error(Connection& connection, std::uint64_t request, const wire::ErrorBody& error, std::string_view text,
+                    std::uint64_t seq = 0);
 
   Authenticator& authenticator_;
   Intake& intake_;
   Outbox& outbox_;
   Subscriptions& subscriptions_;
+  RateLimiter& rates_;
   PerimeterMetrics& metrics_;
   CodecLimits limits_;
   std::uint64_t schema_id_;
   DrawSecret draw_secret_;
   Address target_;  // Of the current message, if it has a string key.
+
+  std::unique_ptr<PayloadConverter> json_;
+  PayloadConverter::Target json_target_;  // The result of read_json().
+  // The connection whose next frame is in json_target_, because that frame waits for capacity.
+  RouteId json_target_route_ = RouteId::none;
+  std::size_t polled_json_bytes_ = 0;
 };
 
 }  // namespace lockstep

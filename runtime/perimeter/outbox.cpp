@@ -45,7 +45,11 @@ std::string Outbox::take_buffer() {
     connection->dirty = false;
     if (connection->output.empty()) release_buffer(connection->output);
     if (connection->is_closed() || connection->sending) continue;
-    if (connection->outgoing.empty()) connection->outgoing = std::exchange(connection->output, std::string());
+    if (connection->outgoing.empty()) {
+      if (connection->framing != nullptr) [[unlikely]]
+        connection->framing->finish(connection->output);
+      connection->outgoing = std::exchange(connection->output, std::string());
+    }
     if (!connection->outgoing.empty()) send_piece(*connection, now_ns);
   }
   dirty_.clear();

@@ -47,7 +47,9 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       intake_(application, std::move(destinations), options.max_payload_bytes),
       outbox_(network_, options.max_output_bytes, options.frame_timeout_ns),
       subscriptions_(application, intake_, metrics_),
-      context_{application, network_, authenticator_, intake_, outbox_, subscriptions_, metrics_, options_.codec},
+      rates_(options.rates, now_),
+      context_{application,    network_, authenticator_, intake_, outbox_,
+               subscriptions_, metrics_, options_.codec, rates_,  native_},
       native_(context_, options.schema_id, options.draw_secret != nullptr ? options.draw_secret : random_secret),
       frames_(options.frame_timeout_ns) {}
 
@@ -97,6 +99,7 @@ void Perimeter::send_output(std::int64_t steady_ns) {
 
 inline void Perimeter::begin_poll() {
   for (const auto& codec : codecs_) codec->begin_poll();
+  native_.begin_poll();
   subscriptions_.begin_poll(now_.steady_ns);
   is_settled_ = false;
 }
@@ -160,9 +163,9 @@ int Perimeter::work_off_backlog() {
     LOCKSTEP_ASSERT(connection.stage == ConnectionStage::open || connection.hold == Hold::ended,
                     "only an open connection may have its input processed");
     paused += connection.hold == Hold::capacity ? 1 : 0;
-    LOCKSTEP_ASSERT(
-        connection.is_closed() || connection.unsent_bytes() <= options_.max_output_bytes || connection.has_ended(),
-        "the unsent output of a connection must be bounded");
+    const std::size_t framing_bytes = connection.framing != nullptr ? options_.max_output_bytes / 1024 : 0;
+    LOCKSTEP_ASSERT(connection.has_ended() || connection.unsent_bytes() <= options_.max_output_bytes + framing_bytes,
+                    "the unsent output of a connection must be bounded");
     in_flight += connection.in_flight;
     ended += connection.has_ended() && !connection.is_closed() ? 1U : 0U;
   }
@@ -356,6 +359,20 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   metrics_.received_bytes_total.add(bytes.size());
   connection.timer.receive(now_.steady_ns);
   if (connection.hold == Hold::ended) return;
+  if (connection.framing != nullptr) [[unlikely]]
+    return take_framed(connection, bytes);
+  take_input(connection, bytes);
+}
+
+[[gnu::noinline]] void Perimeter::take_framed(Connection& connection, std::span<const std::byte> bytes) {
+  const Framing::Decoded decoded = connection.framing->decode(bytes);
+  if (decoded.needs_answer) connection.framing->answer(outbox_.open(connection));
+  if (!decoded.bytes.empty()) take_input(connection, decoded.bytes);
+  if (decoded.is_last) end(connection);
+  limit_memory(connection);
+}
+
+inline void Perimeter::take_input(Connection& connection, std::span<const std::byte> bytes) {
   if (connection.waiting_since_ns != 0 || now_.steady_ns < caught_up_at_ns_) [[unlikely]]
     estimate_wait(connection);
   if (connection.hold == Hold::none && connection.input.empty() && !has_queue()) {
@@ -503,6 +520,7 @@ void Perimeter::hold(Connection& connection, Hold hold) {
   hold(connection, Hold::ended);
   if (connection.has_ended()) return;
   connection.advance_to(stage);
+  if (connection.framing != nullptr) connection.framing->close(outbox_.open(connection));
   const bool is_routine =
       connection.codec->traits.closes_routinely && stage == ConnectionStage::flushing && stop_ == Stop::no;
   connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
@@ -519,6 +537,7 @@ void Perimeter::hold(Connection& connection, Hold hold) {
 void Perimeter::retire(Connection& connection) {
   connection.hold = Hold::ended;
   connection.advance_to(ConnectionStage::closed);
+  connection.framing = nullptr;
   connection.state.reset();
   frames_.stop(connection);
   outbox_.discard(connection);
@@ -566,7 +585,7 @@ void Perimeter::close_ended() {
   std::erase_if(ended_, [](const Connection* connection) { return connection->is_closed(); });
   deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
-  deadline_ns_ = std::min(deadline_ns_, authenticator_.deadline_ns(now_.steady_ns));
+  deadline_ns_ = std::min({deadline_ns_, authenticator_.deadline_ns(now_.steady_ns), subscriptions_.deadline_ns()});
   if (options_.max_poll_gap_ns != INT64_MAX)
     deadline_ns_ = std::min(deadline_ns_, now_.steady_ns + options_.max_poll_gap_ns / 2);
   for (const Connection* const connection : ended_)

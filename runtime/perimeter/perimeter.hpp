@@ -36,6 +36,7 @@
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
+#include "runtime/perimeter/rate_limiter.hpp"
 #include "runtime/perimeter/subscriptions.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
@@ -54,9 +55,10 @@ class Perimeter final : public Agent {
     std::int64_t max_poll_gap_ns = INT64_MAX;
     CodecLimits codec;
     ClientShares::Limits shares;
-    const ClientAccess* access = nullptr;  ///< TLS and credentials. If null, clients are anonymous and use plaintext.
-    std::uint64_t incarnation = 1;         ///< The node's start count; keeps RouteIds unique across restarts.
-    std::uint8_t index = 0;                ///< Index of this client I/O thread, embedded in RouteIds.
+    const ClientAccess* access = nullptr;   ///< TLS and credentials. If null, clients are anonymous and use plaintext.
+    std::shared_ptr<RateTable> rates = {};  ///< If null, no client's rate is limited.
+    std::uint64_t incarnation = 1;          ///< The node's start count; keeps RouteIds unique across restarts.
+    std::uint8_t index = 0;                 ///< Index of this client I/O thread, embedded in RouteIds.
     std::uint64_t schema_id = 0;
     NativeCodec::DrawSecret draw_secret = nullptr;  ///< Generates session secrets. If null, getrandom(2) is used.
   };
@@ -70,6 +72,8 @@ class Perimeter final : public Agent {
   [[nodiscard]] const CodecContext& codec_context() const { return context_; }
   /// Accepts clients that use `codec`, or the native protocol if it is null. Returns the bound endpoint.
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at, std::unique_ptr<Codec> codec = nullptr);
+  /// Lets the clients of the native protocol ask for wire::capability_json.
+  void serve_json(std::unique_ptr<PayloadConverter> converter) { native_.serve_json(std::move(converter)); }
   [[nodiscard]] std::size_t listener_count() const { return listeners_.size(); }
   /// Registers the ring buffer through which an executor returns replies.
   void add_replies(ByteRing& ring) { replies_.push_back(&ring); }
@@ -114,6 +118,8 @@ class Perimeter final : public Agent {
   int take_events(std::span<const io::NetworkEvent> events);
   Connection* admit(io::ConnectionId id, Codec& codec);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
+  void take_framed(Connection& connection, std::span<const std::byte> bytes);
+  void take_input(Connection& connection, std::span<const std::byte> bytes);
   void on_closed(Connection& connection);
   void feed(Connection& connection, std::span<const std::byte> bytes);
   void keep_rest(Connection& connection, std::span<const std::byte> rest);
@@ -141,19 +147,20 @@ class Perimeter final : public Agent {
   Authenticator authenticator_;
   io::Network& network_;
   Options options_;
+  Now now_;  ///< Time of the current poll iteration.
   PerimeterMetrics metrics_;
   ConnectionTable connections_;
   ClientShares shares_;
   Intake intake_;
   Outbox outbox_;
   Subscriptions subscriptions_;
+  RateLimiter rates_;
   CodecContext context_;
   NativeCodec native_;
   std::vector<std::unique_ptr<Codec>> codecs_;  ///< The protocols other than the native one.
   std::vector<Codec*> listeners_;
   std::vector<ByteRing*> replies_;
 
-  Now now_;                         ///< Time of the current poll iteration.
   std::vector<Connection*> held_;   ///< Connections paused by backpressure, oldest first; some may be closing.
   std::vector<Connection*> ended_;  ///< Connections that will close once their output is sent.
   DeadlineList<&Connection::frame_deadline> frames_;

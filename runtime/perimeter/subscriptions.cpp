@@ -16,23 +16,46 @@ constexpr std::size_t subscriber_discard_bytes = 1U << 20U;
 
 std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const Request& request, StreamSink& sink) {
   using enum wire::WireError;
-  const ActorType* const actor = application_.actor(request.actor.type);
-  const StreamType* const stream = actor != nullptr ? actor->find_stream(request.stream) : nullptr;
-  if (stream == nullptr || !stream->is_public) return wire::ErrorBody{unknown_stream};
-  if (!actor->keys.contains(request.actor)) return wire::ErrorBody{invalid_key};
+  Subscription subscription{.connection = &connection,
+                            .sink = &sink,
+                            .actor = request.actor,
+                            .read = {request.position, request.principal, request.stream, request.start},
+                            .credit_bytes = request.credit_bytes};
+  if (const auto error = request.query ? copy_query(request, subscription) : check_stream(request)) return error;
+  if (!application_.actor(request.actor.type)->keys.contains(request.actor)) return wire::ErrorBody{invalid_key};
   if (const auto error = unavailability()) return error;
   if (connection.subscriptions >= (all_.size() < max_total ? max_per_connection : min_per_connection))
     return wire::ErrorBody{overload};
-  const Subscription subscription{.connection = &connection,
-                                  .sink = &sink,
-                                  .actor = request.actor,
-                                  .read = {request.position, request.principal, request.stream, request.start},
-                                  .credit_bytes = request.credit_bytes};
-  const auto [entry, is_new] = all_.try_emplace({connection.route, request.id}, subscription);
+  const auto [entry, is_new] = all_.try_emplace({connection.route, request.id}, std::move(subscription));
   if (!is_new) return wire::ErrorBody{malformed};
   ++connection.subscriptions;
   metrics_.subscriptions.set(all_.size());
   start_read(entry);
+  return std::nullopt;
+}
+
+std::optional<wire::ErrorBody> Subscriptions::check_stream(const Request& request) const {
+  const ActorType* const actor = application_.actor(request.actor.type);
+  const StreamType* const stream = actor != nullptr ? actor->find_stream(request.stream) : nullptr;
+  if (stream == nullptr || !stream->is_public) return wire::ErrorBody{wire::WireError::unknown_stream};
+  return std::nullopt;
+}
+
+/// Makes `subscription` a live query, or returns the reason for rejecting the query.
+std::optional<wire::ErrorBody> Subscriptions::copy_query(const Request& request, Subscription& subscription) const {
+  using enum wire::WireError;
+  const Handler* const handler = application_.find(request.actor.type, request.stream);
+  if (handler == nullptr || !handler->from_clients || !handler->is_query()) return wire::ErrorBody{unknown_type};
+  if (handler->is_global) return wire::ErrorBody{unsupported};
+  const std::span<const std::byte> message = request.query->message;
+  if (message.size() > wire::max_watch_query_bytes) return wire::ErrorBody{too_large, wire::max_watch_query_bytes};
+  static_assert(__STDCPP_DEFAULT_NEW_ALIGNMENT__ >= 16, "a message must be aligned");
+  subscription.query.assign(message.begin(), message.end());
+  if (!application_.verify(*handler, subscription.query)) return wire::ErrorBody{verification_failed};
+  subscription.read.is_query = true;
+  const std::int64_t interval_ms =
+      std::clamp(request.query->interval_ms, wire::min_watch_interval_ms, wire::max_watch_interval_ms);
+  subscription.interval_ns = interval_ms * 1'000'000;
   return std::nullopt;
 }
 
@@ -120,11 +143,17 @@ bool Subscriptions::has_fallen_behind() {
 }
 
 [[gnu::noinline]] int Subscriptions::send_reads() {
+  while (deadline_ns() <= now_ns_) {
+    const Entry entry = paced_.top().entry;
+    paced_.pop();
+    entry->second.is_reading = false;
+    entry->second.sink != nullptr ? schedule(entry) : remove(entry);
+  }
   int sent = 0;
   for (; !ready_.empty(); ready_.pop_front(), ++sent) {
     auto& [key, subscription] = *ready_.front();
     subscription.read.max_bytes = page_limit(subscription);
-    if (!intake_.read_stream(key.first, key.second, subscription.actor, subscription.read)) break;
+    if (!intake_.read_stream(key.first, key.second, subscription.actor, subscription.read, subscription.query)) break;
   }
   return sent;
 }
@@ -155,13 +184,40 @@ bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> 
     remove(entry);
     return must_close;
   }
-  if (payload.size() == sizeof page || subscription.connection->unsent_bytes() < subscriber_discard_bytes)
-    write_page(entry, page, payload.subspan(sizeof page));
+  const std::span<const std::byte> events = payload.subspan(sizeof page);
+  if (events.empty() || subscription.connection->unsent_bytes() < subscriber_discard_bytes) {
+    write_notice(entry, page, events);
+    if (subscription.read.is_query) {
+      take_result(entry, page, events, static_cast<TrapKind>(reply.detail) == TrapKind::refused);
+      return false;
+    }
+    write_events(entry, page, events);
+  }
   schedule(entry);
   return false;
 }
 
-void Subscriptions::write_page(Entry entry, const StreamPage& page, std::span<const std::byte> events) {
+/// Sends the result in `events`, if there is one, and arranges the next read.
+void Subscriptions::take_result(Entry entry, const StreamPage& page, std::span<const std::byte> events,
+                                bool is_refusal) {
+  Subscription& subscription = entry->second;
+  if (!events.empty()) {
+    const std::optional<std::size_t> credit_bytes = subscription.sink->write_result(
+        *subscription.connection, entry->first.second, frame_at<PageEvent>(events), is_refusal);
+    if (!credit_bytes) return remove(entry);
+    subscription.credit_bytes -= static_cast<std::int64_t>(*credit_bytes);
+    metrics_.stream_events_total.add();
+  }
+  const bool has_run = subscription.read.seen != page.seen;
+  if (!has_run) return schedule(entry);
+  subscription.read.seen = page.seen;
+  subscription.is_reading = true;
+  paced_.push({now_ns_ + subscription.interval_ns, entry});
+}
+
+/// Moves the subscription to the end of a page. Sends the item that precedes the page's events, or a heartbeat if one
+/// is due.
+void Subscriptions::write_notice(Entry entry, const StreamPage& page, std::span<const std::byte> events) {
   Subscription& subscription = entry->second;
   Connection& connection = *subscription.connection;
   const std::uint64_t id = entry->first.second;
@@ -178,6 +234,11 @@ void Subscriptions::write_page(Entry entry, const StreamPage& page, std::span<co
   if (page.kind == StreamItemKind::gap) metrics_.stream_gaps_total.add();
   if (has_notice || events.empty())
     subscription.sink->write_item(connection, id, {has_notice ? page.start : page.end, page.kind}, 0, {});
+}
+
+void Subscriptions::write_events(Entry entry, const StreamPage& page, std::span<const std::byte> events) {
+  Subscription& subscription = entry->second;
+  Connection& connection = *subscription.connection;
   // A sink may expand the events many times. Those that do not fit are read again later.
   const std::size_t max_unsent_bytes = connection.unsent_bytes() + subscriber_discard_bytes;
   StreamPosition written = page.start;
@@ -187,8 +248,9 @@ void Subscriptions::write_page(Entry entry, const StreamPage& page, std::span<co
       return;
     }
     written = event.position;
-    subscription.sink->write_item(connection, id, {event.position}, event.message_type, event.message());
-    subscription.credit_bytes -= static_cast<std::int64_t>(sizeof(wire::StreamItem) + event.length);
+    const std::size_t credit_bytes = subscription.sink->write_item(connection, entry->first.second, {event.position},
+                                                                   event.message_type, event.message());
+    subscription.credit_bytes -= static_cast<std::int64_t>(credit_bytes);
     metrics_.stream_events_total.add();
   });
 }

@@ -6,12 +6,16 @@
 /// outstanding at an executor. The next read starts only if credit remains and the connection has little unsent output.
 /// A stalled subscriber therefore causes no work.
 ///
+/// A live query is a subscription whose events are the results of a query. After each run of the query, its next read
+/// also waits for the client's interval.
+///
 /// Client I/O thread only.
 
 #include <cstdint>
 #include <deque>
 #include <map>
 #include <optional>
+#include <queue>
 #include <set>
 #include <span>
 #include <utility>
@@ -28,9 +32,15 @@ namespace lockstep {
 class StreamSink {
  public:
   /// Sends an event or a status notice to the subscriber. `message` is the event's 16-byte aligned payload, and is
-  /// empty for a notice.
-  virtual void write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
-                          std::uint32_t message_type, std::span<const std::byte> message) = 0;
+  /// empty for a notice. Returns the credit that an event has used.
+  virtual std::size_t write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
+                                 std::uint32_t message_type, std::span<const std::byte> message) = 0;
+  /// Sends the result of a live query. Returns the credit that it has used, or nullopt if it ends the subscription. A
+  /// protocol without live queries need not override this.
+  virtual std::optional<std::size_t> write_result(Connection&, std::uint64_t /*id*/, const PageEvent& /*result*/,
+                                                  bool /*is_refusal*/) {
+    return std::nullopt;
+  }
   /// Reports why the subscription has ended. Returns true if the connection must then close.
   [[nodiscard]] virtual bool write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) = 0;
 
@@ -50,14 +60,19 @@ class Subscriptions {
   /// of bytes that the subscriber is still willing to receive.
   static constexpr std::int64_t unlimited_credit = INT64_MAX / 2;
 
+  struct LiveQuery {
+    std::span<const std::byte> message;
+    std::uint32_t interval_ms = 0;
+  };
   struct Request {
     std::uint64_t id = 0;  ///< Must not be used twice on a connection.
     Address actor = {};
-    std::uint32_t stream = 0;  ///< The name_id() of the stream's name.
+    std::uint32_t stream = 0;  ///< The name_id() of the stream's name, or the message type of `query`.
     StreamStart start = StreamStart::end;
     StreamPosition position = {};
     std::uint64_t principal = 0;
     std::int64_t credit_bytes = unlimited_credit;
+    std::optional<LiveQuery> query = {};
   };
 
   Subscriptions(const Application& application, Intake& intake, PerimeterMetrics& metrics)
@@ -86,6 +101,8 @@ class Subscriptions {
   /// sent. Call once per poll.
   int send_reads();
   [[nodiscard]] bool has_unsent_reads() const { return !ready_.empty(); }
+  /// Returns the monotonic time by which send_reads() must be called.
+  [[nodiscard]] std::int64_t deadline_ns() const { return paced_.empty() ? INT64_MAX : paced_.top().due_ns; }
 
  private:
   using Key = std::pair<RouteId, std::uint64_t>;  // The second part is the subscription's id.
@@ -97,7 +114,9 @@ class Subscriptions {
     std::int64_t credit_bytes = 0;
     std::uint64_t sent_bytes = 0;
     std::int64_t heartbeat_ns = 0;  // Monotonic time from which the next heartbeat is due.
-    bool is_reading = false;        // A read of the next events is queued in `ready_` or running on an executor.
+    bool is_reading = false;        // The next read is queued in `paced_` or `ready_`, or running on an executor.
+    std::vector<std::byte> query = {};
+    std::int64_t interval_ns = 0;
   };
   using Entry = std::map<Key, Subscription>::iterator;
   /// Sort key that puts a connection's least recently served subscription first, so that subscriptions take turns on a
@@ -109,14 +128,24 @@ class Subscriptions {
     friend auto operator<=>(const BlockedKey&, const BlockedKey&) = default;
   };
 
+  struct Paced {
+    std::int64_t due_ns;
+    Entry entry;
+    bool operator<(const Paced& other) const { return due_ns > other.due_ns; }  // Puts the earliest on top.
+  };
+
   static BlockedKey blocked_key(Entry entry) {
     return {entry->first.first, entry->second.heartbeat_ns, entry->first.second};
   }
   [[nodiscard]] std::optional<wire::ErrorBody> unavailability() const;
+  [[nodiscard]] std::optional<wire::ErrorBody> check_stream(const Request& request) const;
+  [[nodiscard]] std::optional<wire::ErrorBody> copy_query(const Request& request, Subscription& subscription) const;
   [[nodiscard]] std::uint32_t page_limit(const Subscription& subscription) const;
   void schedule(Entry entry);
   void start_read(Entry entry);
-  void write_page(Entry entry, const StreamPage& page, std::span<const std::byte> events);
+  void write_notice(Entry entry, const StreamPage& page, std::span<const std::byte> events);
+  void write_events(Entry entry, const StreamPage& page, std::span<const std::byte> events);
+  void take_result(Entry entry, const StreamPage& page, std::span<const std::byte> events, bool is_refusal);
   void remove(Entry entry);
 
   const Application& application_;
@@ -124,6 +153,7 @@ class Subscriptions {
   PerimeterMetrics& metrics_;
   std::map<Key, Subscription> all_;
   std::deque<Entry> ready_;
+  std::priority_queue<Paced> paced_;
   std::set<BlockedKey> blocked_;  // Subscriptions that wait for a send to complete.
   std::int64_t now_ns_ = 0;
   std::optional<std::int64_t> leaderless_since_ns_;

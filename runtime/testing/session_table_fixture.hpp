@@ -71,7 +71,7 @@ class SessionTableFixture {
     const auto& effect = frame_at<EffectHeader>(stage_.staged());
     REQUIRE(table_.store(*stored, effect, effect_hash(effect, requester, request)));
     std::vector<Recipient> recipients;
-    table_.for_each_recipient(*stored, [&](const Recipient& to) { recipients.push_back(to); });
+    table_.for_each_recipient(*stored, 0, [&](const Recipient& to) { recipients.push_back(to); });
     return recipients.at(0);
   }
   /// Returns the reply that a retry gets, or null if it is corrupt.

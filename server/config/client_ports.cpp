@@ -3,13 +3,40 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <set>
+#include <sstream>
+
+#include "base/text.hpp"
 #include "lockstep/resp.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/perimeter/authenticator.hpp"
 
 namespace lockstep {
 
+static Result<std::set<Principal>> exempt_principals(const NodeConfig& config) {
+  std::string list = config.rate_limit_exempt;
+  std::ranges::replace(list, ',', ' ');
+  std::istringstream words(list);
+  std::set<Principal> principals;
+  for (std::string word; words >> word;) {
+    const std::optional<Principal> principal = parse_decimal<Principal>(word);
+    if (!principal)
+      return fail(
+          ErrorCode::usage,
+          fmt::format("[clients] rate_limit_exempt: '{}' is not a principal; list numbers, as in \"7 9\"", word));
+    principals.insert(*principal);
+  }
+  return principals;
+}
+
+std::shared_ptr<RateTable> make_rate_table(const NodeConfig& config) {
+  if (config.rate_limit == 0) return nullptr;
+  return std::make_shared<RateTable>(config.rate_limit, exempt_principals(config).value());
+}
+
 Result<void> validate_client_ports(const NodeConfig& config) {
+  LOCKSTEP_TRY(exempt_principals(config));
   if (config.tls_certificate.empty() != config.tls_certificate_key.empty())
     return fail(ErrorCode::usage,
                 "[clients] TLS needs certificate (--tls-cert) and certificate_key (--tls-key): set both, or neither");

@@ -21,6 +21,9 @@ namespace lockstep {
 /// Returns config.client_access if it is set. Otherwise loads the certificate and the credentials file.
 [[nodiscard]] Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config);
 
+/// Returns null if the valid `config` has no rate limit.
+[[nodiscard]] std::shared_ptr<RateTable> make_rate_table(const NodeConfig& config);
+
 /// Returns the origins and host names that the HTTP port accepts: the configured ones and the node's own names.
 /// `peer_address` is the node's entry in [cluster] members, or empty.
 [[nodiscard]] http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view peer_address);

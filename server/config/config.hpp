@@ -111,6 +111,8 @@ struct NodeConfig {
   std::string client_credentials;  ///< Path of the credentials file; empty makes all clients anonymous.
   std::string tls_certificate;     ///< Path of the client ports' TLS certificate; empty disables TLS.
   std::string tls_certificate_key;
+  std::uint32_t rate_limit = 0;   ///< Messages per second of one principal; 0 for no limit.
+  std::string rate_limit_exempt;  ///< Principals, separated by spaces or commas.
   bool allow_anonymous = false;
   bool allow_plaintext_tokens = false;
   /// The loaded credentials and certificate. `serve` sets this field, so that a reopened node keeps the last valid ones

@@ -18,6 +18,7 @@
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "protocols/http/http_codec.hpp"
+#include "protocols/http/json_payloads.hpp"
 #include "replay/core/bundle.hpp"
 #include "replay/core/evidence.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
@@ -298,6 +299,7 @@ class ServingNode final : public Node {
   std::unique_ptr<CommitLog> log_;
   cluster::ClusterServices& member_;
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
+  std::shared_ptr<RateTable> rates_ = make_rate_table(config_);
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::unique_ptr<UpgradeAgent> upgrades_;
   std::vector<std::unique_ptr<Runner>> runners_;
@@ -407,6 +409,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     destinations.halted = state_->is_log_only();
   Perimeter::Options options;
   options.access = access_.get();
+  options.rates = rates_;
   options.serves_ipc = index == 0 && !config_.ipc.empty();
   options.max_connections = config_.max_connections;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
@@ -429,6 +432,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.schema_id = env_.application.schema_id();
   io::Network& network = index == 0 ? log_->client_network() : env_.reactors[index]->network();
   perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(destinations), options));
+  perimeters_.back()->serve_json(std::make_unique<http::JsonPayloads>(perimeters_.back()->codec_context()));
   for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
     perimeters_.back()->add_replies(state_->execution().replies(i, index));
 }

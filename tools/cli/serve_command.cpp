@@ -118,6 +118,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--http", "http.listen", "HOST:PORT for requests, queries and streams over HTTP");
   setting("--http-origins", "http.origins", "Origins of the web pages that may use --http, separated by commas");
   setting("--http-hosts", "http.hosts", "Host headers that --http accepts from anonymous clients, separated by commas");
+  setting("--rate-limit", "clients.rate_limit", "Requests and queries that one principal may send per second");
   setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
   setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
   setting("--credentials", "clients.credentials", "Require a token or client certificate that this file lists");

@@ -46,7 +46,8 @@ public_args += actor_args + clang_args + '-specs=${libdir}/lockstep/gcc.specs'
 
 # Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.
 import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
-  libraries: ['-L${libdir}', '-llockstep', '-pthread', build_id_arg], requires: requires, extra_cflags: public_args,
+  libraries: ['-L${libdir}', '-llockstep', wslay_dep.found() ? '-lwslay' : [], '-pthread', build_id_arg],
+  requires: requires, extra_cflags: public_args,
   unescaped_variables: {'flatc_options': flatc_options, 'flatc': '${prefix}' / get_option('bindir') / 'lockstep-flatc'})
 
 foreach name : ['lockstep-config.cmake', 'lockstep-config-version.cmake']

@@ -16,6 +16,7 @@ using wire::WireError;
 Response decode_response(const Frame& frame) {
   Response response{.is_refusal = (frame.header.flags & wire::flag_refused) != 0,
                     .request = frame.header.request,
+                    .seq = frame.header.key,
                     .message_type = frame.header.message_type,
                     .payload = frame.payload};
   if (frame.header.kind == FrameKind::stream_item) response.kind = Response::Kind::stream_item;
@@ -26,6 +27,20 @@ Response decode_response(const Frame& frame) {
   const auto text = frame.payload.subspan(sizeof response.error);
   response.text = {reinterpret_cast<const char*>(text.data()), text.size()};
   return response;
+}
+
+/// Returns the text for people in an error. With capability_json, that is the member "message" of a JSON object.
+/// Escape sequences other than those of a quote and a backslash stay as they are.
+std::string error_message(std::string_view text) {
+  constexpr std::string_view member = R"("message":")";
+  if (!text.starts_with('{') || !text.contains(member)) return std::string(text);
+  text.remove_prefix(text.find(member) + member.size());
+  std::string message;
+  for (; !text.empty() && text.front() != '"'; text.remove_prefix(1)) {
+    if (text.starts_with(R"(\")") || text.starts_with(R"(\\)")) text.remove_prefix(1);
+    message += text.front();
+  }
+  return message;
 }
 
 ClientError::Kind kind_of(WireError code) {
@@ -47,7 +62,8 @@ ClientError Response::to_error() const {
                       "session expired before the reply arrived; the request may or may not have executed");
   if (kind == Kind::too_large) return make_error(ClientError::Kind::misuse, "message exceeds the node's payload limit");
   if (error.code == WireError{}) return make_error(ClientError::Kind::closed, "node sent a malformed error frame");
-  ClientError result{.kind = kind_of(error.code), .code = error.code, .message = std::string(text)};
+  ClientError result{.kind = kind_of(error.code), .code = error.code, .message = error_message(text), .seq = seq};
+  if (error.code == WireError::rate_limited) result.retry_after = retry_after();
   if (spans_upgrade && result.kind == ClientError::Kind::rejected) {
     result.kind = ClientError::Kind::unknown;
     result.message += "; the request may have executed before the node was upgraded";
@@ -92,7 +108,7 @@ void Session::abandon(std::uint64_t request) {
 void Session::transmit() {
   for (; first_unsent_ != pending_.next_number() && is_established() && !is_held(first_unsent_); ++first_unsent_) {
     if (!pending_.contains(first_unsent_)) continue;
-    if (pending_.payload_bytes(first_unsent_) > node_.max_payload_bytes)
+    if (pending_.payload_bytes(first_unsent_) > payload_limit_)
       drop(first_unsent_, Response::Kind::too_large);
     else
       pending_.append_to(output_, first_unsent_);
@@ -102,6 +118,27 @@ void Session::transmit() {
 void Session::drop(std::uint64_t request, Response::Kind why) {
   pending_.erase(request);
   dropped_.push_back({.kind = why, .request = request});
+}
+
+/// Keeps a request pending if `response` is the error rate_limited, and an earlier attempt may have executed.
+bool Session::defer_if_limited(const Response& response) {
+  if (response.error.code != WireError::rate_limited || response.request >= first_request_of_connection_ ||
+      !pending_.is_request(response.request))
+    return false;
+  if (!is_connected()) return true;  // The next handshake resends it.
+  limited_.insert(response.request);
+  limited_for_ = response.retry_after();
+  resend_at_ = silent_since_ + limited_for_;  // on_read() set silent_since_ when this error arrived.
+  return true;
+}
+
+void Session::resend_limited(Instant now) {
+  for (int resent = 0; resent != limited_frames_per_wait && !limited_.empty(); ++resent) {
+    const std::uint64_t number = limited_.extract(limited_.begin()).value();
+    if (pending_.contains(number)) pending_.append_to(output_, number);
+  }
+  resend_at_ = limited_.empty() ? now : now + limited_for_;
+  transmit();
 }
 
 std::optional<Response> Session::next_response() {
@@ -115,6 +152,7 @@ std::optional<Response> Session::next_response() {
     if (header.kind == FrameKind::reply || header.kind == FrameKind::stream_item ||
         (header.kind == FrameKind::error && header.request != 0)) {
       Response response = decode_response(*frame);
+      if (header.kind == FrameKind::error && defer_if_limited(response)) continue;
       response.spans_upgrade = header.request < first_request_of_release_ && pending_.is_request(header.request);
       response.was_pending = pending_.erase(header.request);
       if (response.was_pending || header.kind != FrameKind::error) search_.on_reply();
@@ -152,6 +190,10 @@ void Session::close() {
 }
 
 std::optional<ConnectAttempt> Session::next_attempt(Instant now, Instant deadline) {
+  if (state_ == State::disconnected && needs_token()) {
+    state_ = State::failed;
+    error_.message += "; the client has no newer token";
+  }
   if (state_ == State::failed) return std::nullopt;
   // A new leader waits one idle time for this client, which must not spend it on a frozen node.
   const Instant::duration heartbeat = std::chrono::milliseconds(node_.session_expiry_ms / 3);
@@ -164,6 +206,8 @@ std::optional<ConnectAttempt> Session::next_attempt(Instant now, Instant deadlin
 void Session::on_connected() {
   reader_.clear();
   hellos_.clear();
+  token_ = next_token_;
+  has_token_expired_ = false;
   send_hello(State::handshaking, attempt_at_);
 }
 
@@ -200,10 +244,8 @@ void Session::on_read(std::size_t bytes, Instant now) {
 
 void Session::send_hello(State next, Instant now) {
   hellos_.push_back(now);
-  wire::Hello hello{.capabilities = wire::capability_queries,
-                    .resume_session = id_,
-                    .resume_secret = id_ == 0 ? 0 : node_.session_secret};
-  if (discovers_) hello.capabilities |= wire::capability_members;
+  wire::Hello hello{
+      .capabilities = capabilities_, .resume_session = id_, .resume_secret = id_ == 0 ? 0 : node_.session_secret};
   if (needs_session_) hello.capabilities |= wire::capability_sessions;
   if (expiry_ms_ != 0) hello.capabilities |= wire::capability_heartbeats;
   hello.session_expiry_ms = expiry_ms_;
@@ -259,9 +301,15 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
     return on_disconnected("the node runs release " + std::to_string(node_.release) +
                            ", but this client needs release " + std::to_string(min_release_) +
                            "; upgrade the nodes first");
-  if (std::exchange(state_, State::ready) == State::handshaking)
+  const bool uses_json = (capabilities_ & wire::capability_json) != 0;
+  if (uses_json && (node_.capabilities & wire::capability_json) == 0)
+    return on_disconnected("the node does not accept JSON payloads; upgrade it to lockstep 0.4 or later");
+  payload_limit_ = uses_json ? 2 * std::uint64_t{node_.max_payload_bytes} + 4096 : node_.max_payload_bytes;
+  if (std::exchange(state_, State::ready) == State::handshaking) {
+    first_request_of_connection_ = first_unsent_;
     for (const std::uint64_t number : pending_.numbers())
       if (was_sent(number)) pending_.append_to(output_, number);
+  }
   transmit();
   if (needs_session_ && !session_requested_) send_hello(State::opening_session, silent_since_);
 }
@@ -280,6 +328,12 @@ void Session::on_connection_error(ClientError cause) {
     case WireError::overload:
       if (state_ == State::ready && !search_.is_active()) search_.on_overload(silent_since_);
       break;
+    case WireError::rate_limited:
+      search_.on_rate_limit(silent_since_ + cause.retry_after);
+      break;
+    case WireError::token_expired:
+      has_token_expired_ = true;
+      break;
     case WireError::stopping:
     case WireError::wrong_cluster:
       break;
@@ -294,6 +348,8 @@ void Session::end_connection(State next, ClientError cause) {
   if (search_.is_active()) search_.skip_node();
   state_ = next;
   error_ = std::move(cause);
+  limited_.clear();
+  resend_at_ = {};
   output_.clear();
   written_ = 0;
 }

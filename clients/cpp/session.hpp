@@ -13,7 +13,7 @@
 ///
 /// A driver connects as next_attempt() directs, writes output(), reads into input_space(), and calls next_response()
 /// until it returns nothing. It closes its connection when is_connected() becomes false. A driver that uses no timeouts
-/// may pass a constant time.
+/// may pass a constant time. A driver that asks for capability_rate_limits also calls resend_limited().
 
 #include <algorithm>
 #include <chrono>
@@ -22,6 +22,7 @@
 #include <cstring>
 #include <memory>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
@@ -66,13 +67,14 @@ class LeaderSearch {
   /// starts over. It gives up instead, and returns nothing, if the client has never connected or if the pause would
   /// reach `deadline`.
   [[nodiscard]] std::optional<ConnectAttempt> next(Instant now, Instant deadline) {
+    if (now < limited_until_ && deadline <= limited_until_) return std::nullopt;
     if (!searching_) {
       searching_ = true;
       if (redirects_ == 0) outage_since_ = now;
       // Once every node has replied not_leader, pause before trying them again.
       tried_ = redirects_ != 0 && redirects_ % options_.nodes == 0 ? options_.nodes : 0;
     }
-    Instant start = now;
+    Instant start = std::max(now, limited_until_);
     if (tried_ == options_.nodes) {
       start += std::clamp<Instant::duration>((now - outage_since_) / 8, shortest_pause,
                                              std::min<Instant::duration>(longest_pause, attempt_limit_ / 2));
@@ -111,6 +113,11 @@ class LeaderSearch {
     if (redirects_ == 0) outage_since_ = now;
     redirects_ = options_.nodes;
   }
+  /// Makes the next attempt go to the same node, at `until`.
+  void on_rate_limit(Instant until) {
+    searching_ = false;
+    limited_until_ = until;
+  }
   void on_reply() { redirects_ = 0; }
 
   [[nodiscard]] bool is_active() const { return searching_; }
@@ -130,6 +137,7 @@ class LeaderSearch {
   bool has_connected_ = false;
   Instant outage_since_;
   Instant round_end_;
+  Instant limited_until_;
   Instant::duration attempt_limit_ = Instant::duration::max();
 };
 
@@ -306,17 +314,25 @@ struct Response {
   bool is_refusal = false;
   bool was_pending = true;  ///< False if the request had already completed or was abandoned.
   std::uint64_t request = 0;
+  std::uint64_t seq = 0;  ///< See wire::capability_seq.
   std::uint32_t message_type = 0;
   std::span<const std::byte> payload = {};  ///< May be unaligned.
   wire::ErrorBody error = {};
   std::string_view text = {};  ///< Error message.
   bool spans_upgrade = false;  ///< The request was first sent before the node was upgraded to another release.
 
+  /// Returns the time to wait after the error rate_limited, which is between a millisecond and a minute.
+  [[nodiscard]] std::chrono::milliseconds retry_after() const {
+    return std::chrono::milliseconds(std::clamp(error.detail, 1U, 60'000U));
+  }
   /// Converts an `error`, `expired` or `too_large` response to a ClientError.
   [[nodiscard]] ClientError to_error() const;
 };
 
 [[nodiscard]] ClientError make_error(ClientError::Kind kind, std::string message);
+
+/// How many rate-limited frames a client sends again after each wait. Most of a larger group would be limited again.
+inline constexpr int limited_frames_per_wait = 32;
 
 class Session {
  public:
@@ -325,8 +341,14 @@ class Session {
   explicit Session(const SearchOptions& options = {}, std::uint16_t min_release = 0)
       : search_(options), min_release_(min_release) {}
 
-  /// Sets the token that each handshake presents.
-  void set_token(const std::string& token) { token_ = token; }
+  /// Sets the token of later connections. The current connection keeps its token.
+  void set_token(const std::string& token) { next_token_ = token; }
+  /// Returns true if a node has reported that the token has expired, and set_token() has not replaced it. The next call
+  /// of next_attempt() then leads to `failed`.
+  [[nodiscard]] bool needs_token() const { return has_token_expired_ && next_token_ == token_; }
+
+  /// Asks for more wire::Capability bits. Call before the first connection.
+  void add_capabilities(std::uint32_t capabilities) { capabilities_ |= capabilities; }
 
   /// Asks for sessions that expire after this idle time, and that heartbeats keep alive.
   void set_expiry_ms(std::uint32_t expiry_ms) { expiry_ms_ = expiry_ms; }
@@ -358,13 +380,18 @@ class Session {
   /// Queues a request or query and returns its number. Queued messages move to output() in order. A request stays
   /// queued until the session is open and the request is within reply_window of the oldest unanswered request.
   std::uint64_t send(const wire::FrameHeader& header, std::span<const std::byte> payload);
-  /// Returns true if request `number` cannot be sent yet, because it waits for a session or for earlier replies.
+  /// Returns true if request `number` cannot be sent yet, because it waits for a session or for earlier requests.
   [[nodiscard]] bool is_held(std::uint64_t number) const {
-    return !has_room_for(number) && pending_.is_request(number);
+    return !has_room_for(number) && pending_.is_request(number) && !was_sent(number);
   }
   /// Returns true if message `number` may have reached a node.
   [[nodiscard]] bool was_sent(std::uint64_t number) const { return number < first_unsent_; }
   void abandon(std::uint64_t request);
+  /// Returns the time at which to call resend_limited(), or Instant::max().
+  [[nodiscard]] Instant resend_deadline() const { return limited_.empty() ? Instant::max() : resend_at_; }
+  /// Resends requests that the node has answered with rate_limited, but that may have executed on an earlier
+  /// connection. next_response() does not report that error for them. New requests wait until all have been resent.
+  void resend_limited(Instant now);
   /// Queues a frame that is not resent after a reconnect. The state must be `ready`.
   void send_once(const wire::FrameHeader& header, std::span<const std::byte> payload) {
     append_frame(output_, header, payload);
@@ -385,14 +412,16 @@ class Session {
   /// Reports a lost connection or a failed attempt.
   void on_disconnected(std::string reason);
   /// Returns the time at which to call fail_over() if the node still has not replied.
-  [[nodiscard]] Instant silence_deadline() const { return search_.silence_deadline(silent_since_); }
+  [[nodiscard]] Instant silence_deadline() const {
+    return search_.silence_deadline(std::max(silent_since_, resend_at_));
+  }
   /// Disconnects and selects the next node.
   void fail_over(std::string reason);
   /// Disconnects from a node that is reachable but rejects the client, and selects the next node. Unlike fail_over(),
   /// this delays the next attempt once every node has rejected the client.
   void leave_node(std::string reason);
   /// Asks each node for the addresses of the members. take_members() returns each answer once.
-  void discover_members() { discovers_ = true; }
+  void discover_members() { add_capabilities(wire::capability_members); }
   [[nodiscard]] std::string take_members() { return std::exchange(members_, {}); }
   void set_nodes(std::size_t nodes) { search_.set_nodes(nodes); }
 
@@ -412,15 +441,18 @@ class Session {
   [[nodiscard]] std::uint64_t id() const { return id_; }
   /// Returns the latest handshake reply.
   [[nodiscard]] const wire::HelloOk& node() const { return node_; }
+  /// Returns the size of the largest payload that the node accepts, or 0 before the first handshake.
+  [[nodiscard]] std::uint64_t payload_limit() const { return payload_limit_; }
   [[nodiscard]] const PendingRequests& pending() const { return pending_; }
 
  private:
   [[nodiscard]] bool has_room_for(std::uint64_t request) const {
-    return (id_ != 0 || (state_ == State::ready && session_requested_)) &&
+    return (id_ != 0 || (state_ == State::ready && session_requested_)) && limited_.empty() &&
            request - pending_.oldest_request() < std::max(node_.reply_window, 1U);
   }
   void transmit();
   void drop(std::uint64_t request, Response::Kind why);
+  [[nodiscard]] bool defer_if_limited(const Response& response);
   void send_hello(State next, Instant now);
   void on_control_frame(const Frame& frame);
   void on_hello_ok(std::span<const std::byte> payload);
@@ -430,16 +462,17 @@ class Session {
   State state_ = State::disconnected;
   LeaderSearch search_;
   std::uint16_t min_release_;
-  std::string token_;
+  std::uint32_t capabilities_ = wire::capability_queries;
+  std::string next_token_;
   std::uint32_t expiry_ms_ = 0;
   PendingRequests pending_;
   std::uint64_t first_unsent_ = 1;
   /// Requests that the client itself failed, because they are too large or their session expired. next_response() has
   /// yet to report them.
   std::vector<Response> dropped_;
-  bool discovers_ = false;
   std::string members_;
   wire::HelloOk node_;
+  std::uint64_t payload_limit_ = 0;
   std::uint64_t id_ = 0;
   /// Number of the first request sent since the node was last upgraded, which shows as a changed schema id. If the node
   /// rejects an earlier request, the outcome is unknown, because the previous release may have executed it.
@@ -454,6 +487,12 @@ class Session {
 
   // State of the current connection.
   Instant attempt_at_;
+  std::string token_;
+  bool has_token_expired_ = false;
+  std::uint64_t first_request_of_connection_ = 0;  ///< Requests with lower numbers were sent on an earlier connection.
+  std::set<std::uint64_t> limited_;                ///< The requests that wait for resend_limited().
+  std::chrono::milliseconds limited_for_{0};
+  Instant resend_at_;
   std::vector<Instant> hellos_;  ///< For each unanswered hello, a time before it was sent.
   FrameReader reader_;
   std::string output_;

@@ -20,6 +20,7 @@ struct Fixture {
   ConnectAttempt dial() {
     const ConnectAttempt planned = attempt();
     session.on_connected();
+    token = session.output().substr(sizeof(wire::FrameHeader) + sizeof hello);
     std::memcpy(&hello, session.output().data() + sizeof(wire::FrameHeader), sizeof hello);
     REQUIRE(written() == "hello ");
     return planned;
@@ -67,10 +68,19 @@ struct Fixture {
   }
   Response reply(std::uint64_t request) { return receive(FrameKind::reply, request, 0).at(0); }
   std::vector<Response> reject(WireError code) { return receive(FrameKind::error, 0, wire::ErrorBody{code}); }
+  std::vector<Response> limit(std::uint64_t request, std::uint32_t wait_ms) {
+    return receive(FrameKind::error, request, wire::ErrorBody{WireError::rate_limited, wait_ms});
+  }
+  void reconnect() {
+    session.on_disconnected("reset");
+    dial();
+    accept(7);
+  }
 
   Session session{{.nodes = 3, .connect_timeout = 300ms, .silence_timeout = 1s}};
   Instant now;
   wire::Hello hello;
+  std::string token;
 };
 
 TEST_CASE_FIXTURE(Fixture, "opening a session for the first request does not resend a pending query") {
@@ -346,6 +356,127 @@ TEST_CASE_FIXTURE(Fixture, "a client skips a node of another cluster, and keeps 
   CHECK(hello.resume_session == 7);
   receive(FrameKind::hello_ok, 0, own);
   CHECK(written() == "1-0:a ");
+}
+
+TEST_CASE_FIXTURE(Fixture, "a limited first attempt is rejected, with the time to wait") {
+  open();
+  send("a");
+  reconnect();
+  const ClientError error = limit(send("b"), 40).at(0).to_error();
+  CHECK(error.kind == ClientError::Kind::rejected);
+  CHECK(error.retry_after.count() == 40);
+  CHECK(session.pending().numbers() == std::vector<std::uint64_t>{1});
+  CHECK(session.resend_deadline() == Instant::max());
+}
+
+TEST_CASE_FIXTURE(Fixture, "a limited request of an earlier connection is resent after the wait, before new requests") {
+  open();
+  send("a");
+  send("b");
+  send("q", FrameKind::query);
+  reconnect();
+  CHECK(written() == "1-0:a 2-1:b 3-0:q ");
+  CHECK(limit(3, 3000).size() == 1);
+  CHECK(limit(2, 3000).empty());
+  CHECK(limit(1, 3000).empty());
+  CHECK(session.is_held(send("c")));
+  CHECK(written() == "");
+  CHECK(session.resend_deadline() == now + 3s);
+  CHECK(session.silence_deadline() == now + 4s);
+  SUBCASE("on the same connection") {
+    session.resend_limited(now += 3s);
+    CHECK(written() == "1-0:a 2-1:b 4-3:c ");
+    CHECK(limit(1, 10).empty());
+    CHECK(session.resend_deadline() == now + 10ms);
+  }
+  SUBCASE("unless it was abandoned") {
+    session.abandon(1);
+    session.resend_limited(now += 3s);
+    CHECK(written() == "2-0:b 4-2:c ");
+  }
+  SUBCASE("once, if the connection is lost meanwhile") {
+    reconnect();
+    CHECK(written() == "1-0:a 2-1:b 4-3:c ");
+    CHECK(session.resend_deadline() == Instant::max());
+  }
+}
+
+TEST_CASE_FIXTURE(Fixture, "many limited requests are resent in groups, the oldest first") {
+  const wire::HelloOk accepted{.session = 7, .max_payload_bytes = 8, .reply_window = 64};
+  session.prepare_request(now);
+  dial();
+  receive(FrameKind::hello_ok, 0, accepted);
+  for (int i = 0; i != limited_frames_per_wait + 1; ++i) send("a");
+  session.on_disconnected("reset");
+  dial();
+  receive(FrameKind::hello_ok, 0, accepted);
+  written();
+  for (const std::uint64_t number : session.pending().numbers()) limit(number, 10);
+  session.resend_limited(now += 10ms);
+  CHECK(written().ends_with(" 32-31:a "));
+  CHECK(session.resend_deadline() == now + 10ms);
+  session.resend_limited(now += 10ms);
+  CHECK(written() == "33-32:a ");
+}
+
+TEST_CASE_FIXTURE(Fixture, "a limited hello is repeated on the same node after the wait") {
+  session.prepare_request(now);
+  dial();
+  limit(0, 700);
+  CHECK_FALSE(session.next_attempt(now, now + 700ms).has_value());
+  const ConnectAttempt next = attempt();
+  CHECK(next.node == 0);
+  CHECK(next.start_at == now + 700ms);
+  CHECK(next.handshake_by > next.start_at);
+}
+
+TEST_CASE_FIXTURE(Fixture, "a connection keeps its token, and the next one resumes the session with the new token") {
+  session.set_token("old");
+  dial();
+  accept(0);
+  session.set_token("new");
+  session.prepare_request(now);
+  CHECK(session.output().ends_with("old"));
+  accept(7);
+  send("a");
+  CHECK(reject(WireError::token_expired).empty());
+  CHECK_FALSE(session.needs_token());
+  CHECK(dial().node == 0);
+  CHECK(token == "new");
+  CHECK(hello.resume_session == 7);
+  accept(7);
+  CHECK(written() == "1-0:a ");
+}
+
+TEST_CASE_FIXTURE(Fixture, "an expired token is not presented again") {
+  session.set_token("old");
+  open();
+  reject(WireError::token_expired);
+  session.set_token("old");
+  CHECK(session.needs_token());
+  CHECK_FALSE(session.next_attempt(now, Instant::max()).has_value());
+  CHECK(session.state() == State::failed);
+  CHECK(session.error().code == WireError::token_expired);
+}
+
+TEST_CASE_FIXTURE(Fixture, "a JSON client sends only to a node that accepts JSON, which allows larger payloads") {
+  session.add_capabilities(wire::capability_json);
+  send(std::string(4112, 'q'), FrameKind::query);
+  send(std::string(4113, 'q'), FrameKind::query);
+  dial();
+  accept(0);
+  CHECK(session.error().message.contains("does not accept JSON"));
+  dial();
+  const auto dropped =
+      receive(FrameKind::hello_ok, 0, wire::HelloOk{.capabilities = wire::capability_json, .max_payload_bytes = 8});
+  CHECK(dropped.at(0).request == 2);
+  CHECK(written().starts_with("1-0:q"));
+}
+
+TEST_CASE("the message of a JSON error is its text for people") {
+  const Response response{.error = {WireError::verification_failed},
+                          .text = R"({"status":400,"error":{"message":"no \"a\\\" here","executed":"no"}})"};
+  CHECK(response.to_error().message == R"(no "a\" here)");
 }
 
 }  // namespace lockstep::client::session_test

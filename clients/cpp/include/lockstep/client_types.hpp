@@ -87,6 +87,8 @@ struct ClientError {
   wire::WireError code{};          ///< The node's error code, if `kind` is `rejected`, `trapped` or `incomplete`.
   TrapKind trap = TrapKind::none;  ///< How the handler failed, if `kind` is `trapped` or `incomplete`.
   std::string message = {};
+  std::uint64_t seq = 0;                     ///< See Reply::seq().
+  std::chrono::milliseconds retry_after{0};  ///< The time to wait, if `code` is `rate_limited`.
 };
 
 template <class T>

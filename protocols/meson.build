@@ -34,6 +34,7 @@ protocols_dep = declare_dependency(link_with: protocols_lib, dependencies: runti
 protocols_tests = files(
   '../runtime/executor/idempotency_keys_test.cpp',
   'http/http_codec_test.cpp',
+  'http/session_test.cpp',
   'json/message_json_test.cpp',
   'json/quotes_test.cpp',
   'redis/resp_codec_test.cpp',

@@ -184,6 +184,7 @@ runtime_tests = files(
   'perimeter/perimeter_session_test.cpp',
   'perimeter/perimeter_test.cpp',
   'perimeter/query_rounds_test.cpp',
+  'perimeter/rate_limiter_test.cpp',
   'sequencer/cluster_clock_test.cpp',
   'sequencer/sequencer_test.cpp',
   'sequencer/session_directory_test.cpp',

@@ -299,4 +299,12 @@ TEST_CASE_FIXTURE(Connected, "a flood of commands that need no actor takes turns
   CHECK(fixture.network.client_reads(client) == "+PONG\r\n");
 }
 
+TEST_CASE("a command over the rate limit is answered in order, with the time to wait") {
+  RespFixture node(
+      {.perimeter = {.codec = {}, .shares = {}, .rates = std::make_shared<RateTable>(2, std::set<Principal>())}});
+  CHECK(node.talk(node.client(), "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\nDEPOSIT 1 3\r\nPING\r\n") ==
+        ":1\r\n:2\r\n-RATELIMITED this client has exceeded its rate limit; retry in 500 ms\r\n+PONG\r\n");
+  CHECK(node.stamped() == 2);
+}
+
 }  // namespace lockstep::resp_codec_test

@@ -18,6 +18,7 @@ if get_option('fuzz')
     'peer': hostile_peer_dep,
     'json': [protocols_dep, drawing_dep],
     'http': [protocols_dep, drawing_dep, fakes_dep],
+    'websocket': [protocols_dep, drawing_dep, fakes_dep],
     'journal': [runtime_dep, fakes_dep],
   }
     fuzzer = executable('fuzz_' + name, 'fuzz_' + name + '.cpp', 'fuzzer.cpp', dependencies: [subject, pch_dep],

@@ -3,7 +3,10 @@
 // some features goes deeper into the others (Groce et al., "Swarm Testing", ISSTA 2012).
 #include <bitset>
 
+#include "base/testing/skip.hpp"
+#include "protocols/http/websocket.hpp"
 #include "tests/simulation/linked_groups.hpp"
+#include "tests/simulation/watcher.hpp"
 #include "tests/simulator/simulated_operator.hpp"
 
 namespace lockstep::combined_simulation_test {
@@ -31,12 +34,16 @@ enum Feature : std::size_t {
   site_power_cuts,
   maintenance,
   crashing_handler,
+  websockets,
+  rate_limits,
+  live_queries,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
     "transactions", "calls",        "timers",          "hostile_sessions", "streams",     "links",
     "snapshots",    "late_syncs",   "standalone",      "sleeping",         "kills",       "network_faults",
-    "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance", "crashing_handler"};
+    "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance", "crashing_handler",
+    "websockets",   "rate_limits",  "live_queries"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -59,43 +66,6 @@ void inject_relay_fault(LinkedGroups& linked) {
     default:
       for (GroupClient& client : process->clients) client.is_partitioned = false;
   }
-}
-
-/// A connection that speaks the native protocol without the client library.
-class RawConnection {
- public:
-  explicit RawConnection(SimulatedMembers& members) : members_(members) {}
-
-  [[nodiscard]] bool is_open() const {
-    return members_.is_up(member_) && members_.starts(member_) == start_ && network_->is_open(id_);
-  }
-  void open(std::uint32_t member, std::uint64_t perimeter) {
-    if (is_open()) network_->client_closes(id_);
-    start_ = 0;
-    if (!members_.is_up(member) || !members_.status(member)) return;
-    member_ = member;
-    start_ = members_.starts(member);
-    network_ = &members_.at(member).network(perimeter);
-    id_ = network_->connect();
-  }
-  void send(const std::string& bytes) {
-    if (is_open()) network_->client_sends(id_, bytes);
-  }
-  [[nodiscard]] std::vector<ReadFrame> read() {
-    const std::string input = is_open() ? network_->client_reads(id_) : "";
-    return input.empty() ? std::vector<ReadFrame>() : frames_of(input);
-  }
-
- private:
-  SimulatedMembers& members_;
-  std::uint32_t member_ = 0;
-  std::uint64_t start_ = 0;
-  FakeNetwork* network_ = nullptr;
-  io::ConnectionId id_{};
-};
-
-std::string_view text_in(std::span<const std::byte> bytes) {
-  return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
 }
 
 /// Opens, moves, uses and closes short sessions on several connections, in any order.
@@ -190,6 +160,8 @@ Setup setup_of(const Features& has, std::uint64_t seed) {
     group.durability = has[late_syncs] ? Durability::write : Durability::fsync;
     group.snapshot_every_bytes = has[snapshots] ? 600'000 : 0;
   }
+  setup.has_websockets = has[websockets];
+  if (has[rate_limits]) setup.rate_limit = 200;
   if (has[standalone]) setup.groups[1].size = 0;
   if (seed % 2 == 0) setup.groups[1].durability = has[standalone] ? Durability::none : Durability::fsync;
   return setup;
@@ -205,6 +177,7 @@ class Site {
         has_(has),
         hostile_(linked, group),
         subscriber_(linked, group),
+        watcher_(linked, group, has[websockets]),
         injector_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {},
                   {has[kills], has[network_faults], has[disk_faults], has[clock_faults], has[volume_failures]}),
         operator_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {}) {
@@ -215,6 +188,7 @@ class Site {
   void step() {
     if (has_[hostile_sessions]) hostile_.step();
     if (has_[streams]) subscriber_.step();
+    if (has_[live_queries]) watcher_.step();
     if (linked_.below(200) == 0) supervise();
   }
 
@@ -246,6 +220,11 @@ class Site {
     // The crash handler lets the journal store what the node has acknowledged.
     if (members_.durability() == Durability::none) members_.stall_in_handler(30'000'000, [] {});
     members_.crash_in_handler(Crash::process_crash);
+  }
+
+  void check_watcher(Totals& totals) {
+    if (has_[live_queries]) watcher_.check_last_result();
+    totals["watched_results"] += watcher_.results;
   }
 
   void check_outages() {
@@ -310,6 +289,7 @@ class Site {
   Features has_;
   HostileClient hostile_;
   Subscriber subscriber_;
+  Watcher watcher_;
   FaultInjector injector_;
   SimulatedOperator operator_;
   bool has_faults_ = true;
@@ -347,6 +327,8 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals) {
   for (const auto& [field, value] : linked.drain()) totals[field] += value;
   if (linked.violation().empty()) std::ranges::for_each(sites, &Site::check_outages);
   for (std::size_t group = 0; group != 2; ++group) {
+    sites[group].check_watcher(totals);
+    totals["limited"] += std::ssize(linked.results[group].limited);
     totals["held_events"] += std::ssize(linked.results[group].held);
     totals["lost_batches"] += static_cast<std::int64_t>(linked.groups[group].oracle().lost_entries());
   }
@@ -358,16 +340,18 @@ TEST_CASE("the guarantees hold when features meet") {
   const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
   const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
   const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 40);
+  if (!http::WebSockets::is_available()) report_skip("lockstep was built without wslay, so no seed uses WebSocket");
   Totals totals;
   std::vector<std::uint64_t> meetings(feature_count * feature_count);
   for (std::uint64_t seed = first; seed != first + seeds; ++seed) {
-    const Features has(xxh3_64_of(seed, 0));
+    Features has(xxh3_64_of(seed, 0));
     std::string names;
     for (std::size_t i = 0; i != feature_count; ++i) {
       if (!has[i]) continue;
       names += fmt::format(" {}", feature_names[i]);
       for (std::size_t j = 0; j != feature_count; ++j) meetings[i * feature_count + j] += has[j] ? 1U : 0U;
     }
+    if (!http::WebSockets::is_available()) has.reset(websockets);
     INFO("LOCKSTEP_SEED=", seed, " with", names);
     const std::string violation = run_seed(seed, has, totals);
     CHECK_MESSAGE(violation.empty(), violation);
@@ -376,14 +360,15 @@ TEST_CASE("the guarantees hold when features meet") {
   if (seeds < 40) return;
   CHECK(std::ranges::min(meetings) >= seeds / 20);
   CHECK(totals["answers"] > 100 * seeds);
-  for (const char* count : {"full_links", "skips", "held_events"}) CHECK(totals[count] > 0);
+  for (const char* count : {"full_links", "skips", "held_events", "limited", "watched_results"})
+    CHECK(totals[count] > 0);
 }
 
 TEST_CASE("a standalone node catches up with a clock jump, and a learner that outlives a loss is replaced") {
   Totals totals;
   for (const std::uint64_t seed : {1063U, 1487U, 2795U}) {
     CAPTURE(seed);
-    CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0)), totals) == "");
+    CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0) % (1U << websockets)), totals) == "");
   }
 }
 

@@ -51,7 +51,7 @@ template <class Cx>
 struct OfficeWith {
   static constexpr auto name = "office";
   static constexpr bool queries_initial_state = true;
-  using Accepts = lockstep::Accepts<regions::Transfer, regions::GetTotal>;
+  using Accepts = lockstep::Accepts<regions::Transfer, regions::GetTotal, regions::GetBalance>;
   using Receives = lockstep::Receives<regions::Credit, regions::Deposit, regions::Settled>;
   using PublicStreams = lockstep::PublicStreams<"feed", "outbox">;
   using Calls = lockstep::Calls<Call<regions::Credit, regions::Credited>>;
@@ -120,6 +120,10 @@ struct OfficeWith {
     if (m.to() > 1) cx.after<regions::Settled>(10ms, m.from(), m.to() - 1, m.cents(), false);
   }
   void on(const regions::GetTotal&, Query& query) const { query.reply<regions::Balance>(timers); }
+  /// Total::cents is the digest of the history, and Total::completed its length.
+  void on(const regions::GetBalance&, Query& query) const {
+    query.reply<regions::Total>(digests.empty() ? 0 : digests.back(), 0U, digests.size(), 0U);
+  }
   void on(const regions::Credit& m, Context& cx) {
     if (before_credit) before_credit(m, cx);
     if (m.cents() % 10 == 0) return cx.refuse<regions::Refused>(regions::Reason::TooRich);
@@ -157,8 +161,8 @@ inline const Application& program(bool has_transactions = false) {
 /// Does for a simulated group what AsyncClient does for a real one.
 class GroupClient final : public RelayClient {
  public:
-  GroupClient(SimulatedMembers& members, std::string token, std::uint64_t seed)
-      : members_(members), token_(std::move(token)), random_(seed) {
+  GroupClient(SimulatedMembers& members, std::string token, std::uint64_t seed, bool uses_websocket = false)
+      : members_(members), token_(std::move(token)), random_(seed), uses_websocket_(uses_websocket) {
     reset_session();
   }
   ~GroupClient() { disconnect(); }
@@ -184,6 +188,7 @@ class GroupClient final : public RelayClient {
     session_.set_nodes(members_.size());
     if (session_.is_connected() && !is_same_process()) session_.on_disconnected("the member has crashed");
     if (!session_.is_connected()) connect();
+    if (now() >= session_.resend_deadline()) session_.resend_limited(now());
     if (session_.is_connected() && !is_partitioned) transfer();
     const bool is_silent = session_.is_established()
                                ? !session_.pending().empty() && now() > session_.silence_deadline()
@@ -207,11 +212,11 @@ class GroupClient final : public RelayClient {
 
   [[nodiscard]] client::Instant now() const { return client::Instant(1ns * members_.clock().steady_ns()); }
   [[nodiscard]] bool is_same_process() const { return members_.is_up(member_) && members_.starts(member_) == start_; }
-  [[nodiscard]] FakeNetwork& network() const { return members_.at(member_).network(perimeter_); }
 
   void reset_session() {
     session_ = client::Session({members_.size(), timeout, timeout});
     session_.set_token(token_);
+    session_.add_capabilities(wire::capability_rate_limits);
     attempt_.reset();
   }
   void connect() {
@@ -222,15 +227,15 @@ class GroupClient final : public RelayClient {
     if (!members_.is_up(member_)) return session_.on_disconnected("the member is down");
     start_ = members_.starts(member_);
     ++perimeter_;
-    connection_ = network().connect();
+    socket_ = SimulatedSocket(members_.at(member_).network(perimeter_), uses_websocket_);
     session_.on_connected();
   }
   void disconnect() {
-    if (session_.is_connected() && is_same_process()) network().client_closes(connection_);
+    if (session_.is_connected() && is_same_process()) socket_.close();
   }
   void transfer() {
-    write_all(session_, network(), connection_, now());
-    read_all(session_, network(), connection_, now(), [this](const client::Response& response) {
+    write_all(session_, socket_, now());
+    read_all(session_, socket_, now(), [this](const client::Response& response) {
       if (!response.was_pending) return;
       if (response.kind != client::Response::Kind::reply)
         return complete(response.request, std::unexpected(response.to_error()));
@@ -244,13 +249,14 @@ class GroupClient final : public RelayClient {
   SimulatedMembers& members_;
   std::string token_;
   std::mt19937_64 random_;
+  bool uses_websocket_;
   client::Session session_;
   std::optional<client::ConnectAttempt> attempt_;
   client::Instant handshake_by_;
   std::uint32_t member_ = 0;
   std::uint64_t start_ = 0;
   std::uint64_t perimeter_ = 0;
-  io::ConnectionId connection_{};
+  SimulatedSocket socket_;
   std::map<std::uint64_t, client::Instant> deadlines_;  // By request.
   std::deque<AsyncClient::Completion> completions_;
 };
@@ -287,6 +293,8 @@ struct GroupSetup {
 struct Setup {
   std::array<GroupSetup, 2> groups = {GroupSetup(), GroupSetup()};
   bool has_transactions = false;
+  bool has_websockets = false;  ///< The customers use them.
+  std::uint32_t rate_limit = 0;
   std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
 };
 
@@ -294,6 +302,8 @@ struct Setup {
 struct Results {
   std::set<std::uint64_t> acknowledged;  ///< Only a loss that the durability permits may undo them.
   std::set<std::uint64_t> held;          ///< Nothing may undo them.
+  bool has_gone_back = false;            ///< A live query has, which only such a loss may cause.
+  std::set<std::uint64_t> limited;       ///< The Transfer::to of the requests that were rejected for their rate.
 };
 
 class LinkedGroups {
@@ -312,6 +322,9 @@ class LinkedGroups {
       groups.back().before_starts([this, group, max_rounds](NodeConfig& config) {
         config.client_access = access_;
         if (setup_.has_transactions) config.executors = 1;
+        if (setup_.has_websockets) config.http = "127.0.0.1:0";
+        config.rate_limit = setup_.rate_limit;
+        if (group == 0) config.rate_limit_exempt = std::to_string(relay_principal);
         config.genesis.max_rounds = max_rounds;
         // Most of a run would otherwise go into clearing the memory of starting nodes.
         config.max_connections = 256;
@@ -326,7 +339,7 @@ class LinkedGroups {
     groups[skew > 0ns ? 1 : 0].clock().advance(std::chrono::abs(skew).count());
     for (SimulatedMembers& members : groups) {
       members.found(setup_.groups[customers_.size()].size, random_());
-      customers_.emplace_back(members, "", random_());
+      customers_.emplace_back(members, "", random_(), setup_.has_websockets);
     }
     for (std::size_t i = 0; i != relays.size(); ++i) start_relay(i);
   }
@@ -355,6 +368,10 @@ class LinkedGroups {
       if (has_load && customers_[group].in_flight() < 30 && below(8) == 0) send_transfer(group);
       customers_[group].step();
       while (const auto done = customers_[group].next_completion()) {
+        const auto transfer = transfers_[group].extract(done->request);
+        const bool is_limited = !done->result && done->result.error().code == wire::WireError::rate_limited;
+        if (is_limited && done->result.error().kind == ClientError::Kind::rejected)
+          results[group].limited.insert(transfer.mapped());
         if (!done->result) continue;
         ++replies[group];
         results[group].acknowledged.insert(done->result->as<regions::Credited>()->balance());
@@ -448,8 +465,9 @@ class LinkedGroups {
   }
 
   /// Replays one group alone, compares its hashes, and adds its offices to `totals`.
-  /// Returns the digests of their histories.
-  std::set<std::uint64_t> add_totals(MemoryDisk disk, Totals& totals) const {
+  /// Returns the digests of their histories. Counts those of the `limited` transfers that have run.
+  std::set<std::uint64_t> add_totals(MemoryDisk disk, Totals& totals,
+                                     const std::set<std::uint64_t>& limited = {}) const {
     std::set<std::uint64_t> digests;
     const auto directory = must(DataDirectory::open(disk, "/node"));
     const auto replayer =
@@ -464,6 +482,8 @@ class LinkedGroups {
                                 "repeated_calls", "wrong_outcomes"})
         totals[field] += state[field].as<std::int64_t>();
       totals["open_calls"] += static_cast<std::int64_t>(state["open_calls"].size());
+      for (const StateEntry& transfer : state["transfers"].entries())
+        totals["limited_but_run"] += limited.contains(transfer.key->as<std::uint64_t>()) ? 1 : 0;
       for (std::size_t i = 0; i != state["digests"].size(); ++i)
         digests.insert(state[fmt::format("digests[{}]", i)].as<std::uint64_t>());
     }
@@ -489,8 +509,10 @@ class LinkedGroups {
 
   void send_transfer(std::size_t group, const char* how) {
     const std::uint64_t office = below(offices);
-    REQUIRE(customers_[group].send(wire::FrameKind::request, ref<Office>(office).address(),
-                                   message_id<regions::Transfer>, new_transfer(group, office, how)));
+    const std::span<const std::byte> transfer = new_transfer(group, office, how);
+    const auto request = customers_[group].send(wire::FrameKind::request, ref<Office>(office).address(),
+                                                message_id<regions::Transfer>, transfer);
+    transfers_[group][request.value()] = decode<regions::Transfer>(transfer.data()).to();
   }
 
  private:
@@ -548,12 +570,15 @@ class LinkedGroups {
   Totals check_totals() {
     Totals totals;
     for (std::size_t group = 0; group != 2; ++group) {
-      const std::set<std::uint64_t> history = add_totals(leader_disk(group), totals);
+      const std::set<std::uint64_t> history = add_totals(leader_disk(group), totals, results[group].limited);
       ClusterOracle& oracle = groups[group].oracle();
+      const bool may_have_undone = may_have_lost[group] || oracle.loss_reports() != 0;
+      if (totals["limited_but_run"] != 0) oracle.report_violation(invariant::limited_never_ran, text_of(totals));
+      if (results[group].has_gone_back && !may_have_undone)
+        oracle.report_violation(invariant::live_queries_follow, "a result went back, and no node has reported a loss");
       if (!std::ranges::includes(history, results[group].held))
         oracle.report_violation(invariant::results_are_final, "an event of a held stream was undone");
-      if (!may_have_lost[group] && oracle.loss_reports() == 0 &&
-          !std::ranges::includes(history, results[group].acknowledged))
+      if (!may_have_undone && !std::ranges::includes(history, results[group].acknowledged))
         oracle.report_violation(invariant::results_are_final,
                                 "a reply or an event was undone, and no node has reported a loss");
     }
@@ -570,6 +595,7 @@ class LinkedGroups {
   std::chrono::nanoseconds skew_;
   std::string restored_ids_[2];  // The cluster ID of each group that has been restored.
   std::deque<GroupClient> customers_;
+  std::map<std::uint64_t, std::uint64_t> transfers_[2];  // The Transfer::to of each customer's open requests.
   MessageBuilder builder_{1024};
 };
 

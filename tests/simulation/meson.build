@@ -11,8 +11,8 @@ simulations = ['kv_simulation', 'session_simulation']
 simulation_sources = sim_tests + files('crash_campaign.cpp')
 wraps = []
 simulations += ['backup_simulation', 'cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'combined_simulation',
-  'crash_simulation', 'fenced_members', 'link_simulation', 'member_health', 'membership_simulation', 'redis_reads', 'shadow_simulation',
-  'stream_simulation', 'upgrade_simulation']
+  'crash_simulation', 'fenced_members', 'link_simulation', 'live_query_simulation', 'member_health',
+  'membership_simulation', 'redis_reads', 'shadow_simulation', 'stream_simulation', 'upgrade_simulation']
 # An injected bug may cause memory errors, so the mutation tests do not run under sanitizers.
 if not sanitized
   simulations += 'cluster_mutants'

@@ -38,6 +38,9 @@ inline constexpr std::string_view backup_names_cause = "a backup stops only with
 inline constexpr std::string_view calls_run_once = "each call between groups runs once, in order, and has one outcome";
 inline constexpr std::string_view losses_are_known = "a node that has lost acknowledged batches knows that";
 inline constexpr std::string_view sessions_end = "the session of a dead client ends";
+inline constexpr std::string_view live_queries_follow =
+    "a live query's results are true, in order, and end with the last";
+inline constexpr std::string_view limited_never_ran = "a request that a client reports as limited has not run";
 inline constexpr std::string_view few_outages = "one faulty handler causes few outages";
 inline constexpr std::string_view links_drain = "all calls between groups complete after faults stop";
 }  // namespace invariant

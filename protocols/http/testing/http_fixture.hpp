@@ -10,6 +10,8 @@
 
 #include "base/json_text.hpp"
 #include "protocols/http/http_codec.hpp"
+#include "protocols/http/json_payloads.hpp"
+#include "protocols/http/testing/websocket_client.hpp"
 #include "protocols/json/testing/canvas.hpp"
 #include "protocols/json/testing/json_round_trip.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
@@ -22,9 +24,20 @@ inline std::string http_request(const std::string& line, const std::string& body
          "\r\n" + body;
 }
 
+/// Returns a hello that opens a session with JSON payloads.
+inline std::string json_hello(std::uint32_t capabilities = 0) {
+  return hello_frame({.capabilities = wire::capability_sessions | wire::capability_json | capabilities});
+}
+
+inline std::string json_frame(wire::FrameKind kind, std::uint64_t number, std::string_view text) {
+  return frame({.kind = kind, .request = number}, text);
+}
+
 struct HttpFixture : PerimeterFixture {
-  explicit HttpFixture(Leadership* leadership = nullptr, std::uint64_t cluster_tag = 0)
-      : PerimeterFixture(http_options(leadership, cluster_tag)) {
+  explicit HttpFixture(Leadership* leadership = nullptr, std::uint64_t cluster_tag = 0,
+                       std::shared_ptr<RateTable> rates = {})
+      : PerimeterFixture(http_options(leadership, cluster_tag, std::move(rates))) {
+    perimeter.serve_json(std::make_unique<http::JsonPayloads>(perimeter.codec_context()));
     auto codec = std::make_unique<http::HttpCodec>(
         perimeter.codec_context(),
         http::HttpCodec::Options{
@@ -67,13 +80,39 @@ struct HttpFixture : PerimeterFixture {
     LOCKSTEP_ASSERT(network.open_count() == 0, "the node must close the connection after the client does");
   }
 
+  /// Aborts if `input` causes invalid WebSocket frames, invalid JSON or a leaked connection. The first byte of `input`
+  /// is as for attack(), with hostile_websocket() in place of hostile_request().
+  void attack_websocket(std::string_view input) {
+    if (input.empty()) return;
+    const auto control = static_cast<unsigned char>(input[0]);
+    const io::ConnectionId client = network.connect(1);
+    WebSocketClient socket;
+    network.set_chunk_bytes(SIZE_MAX);
+    std::string stream = socket.unwrap(exchange(client, socket.wrap("")));
+    stream += socket.unwrap(exchange(client, socket.wrap(json_hello())));
+    network.set_chunk_bytes(control < 128 ? SIZE_MAX : control / 4U - 31U);
+    stream += socket.unwrap(exchange(client, hostile_websocket(control % 4U, std::string(input.substr(1)))));
+    for (const ReadFrame& received : frames_of(stream)) {
+      const bool is_error = received.header.kind == wire::FrameKind::error;
+      if (!is_error && received.header.kind != wire::FrameKind::reply) continue;
+      LOCKSTEP_ASSERT(parse_json(received.payload.substr(is_error ? sizeof(wire::ErrorBody) : 0)).is_object(),
+                      "a reply or an error must be JSON");
+    }
+    LOCKSTEP_ASSERT(network.is_open(client) || socket.close_status, "a WebSocket must end with a close frame");
+    network.client_closes(client);
+    settle();
+    routes.clear();
+    LOCKSTEP_ASSERT(network.open_count() == 0, "the node must close the connection after the client does");
+  }
+
  private:
-  static Options http_options(Leadership* leadership, std::uint64_t cluster_tag) {
+  static Options http_options(Leadership* leadership, std::uint64_t cluster_tag, std::shared_ptr<RateTable> rates) {
     Options made{.leadership = leadership, .application = &application<drawing::Canvas>()};
     made.pool.max_batch_bytes = 8192;
     made.perimeter.max_payload_bytes = 2048;
     made.perimeter.max_connections = 64;
     made.perimeter.codec.cluster_tag = cluster_tag;
+    made.perimeter.rates = std::move(rates);
     return made;
   }
 
@@ -98,8 +137,30 @@ struct HttpFixture : PerimeterFixture {
         http_request(R"(GET /v1/Canvas/1/Search?text=%41&bytes=AP8=&near={"x":1,"y":2})") +
         "POST /v1/Canvas/1/Index HTTP/1.1\r\nHost: db1\r\nOrigin: https://shop.example\r\nExpect: 100-continue\r\n"
         "Transfer-Encoding: chunked\r\n\r\n1;a=b\r\n{\r\n1\r\n}\r\n0\r\nA: b\r\n\r\n";
-    for (std::size_t i = 0; i + 3 <= data.size(); i += 3)
-      valid[fbs::load<std::uint16_t>(reinterpret_cast<const std::byte*>(&data[i])) % valid.size()] = data[i + 2];
+    return edited(std::move(valid), data);
+  }
+
+  /// Depending on `use`, `data` is the bytes of the socket (0), the payload of a request (1), or edits to apply to
+  /// valid frames before (2) or after (3) they are put into WebSocket frames.
+  static std::string hostile_websocket(unsigned use, const std::string& data) {
+    using enum wire::FrameKind;
+    if (use == 0) return data;
+    if (use == 1) return websocket_frame(Opcode::binary, json_frame(request, 1, data));
+    std::string valid = json_frame(request, 1, "/v1/Canvas/1/Rank\n{\"score\":1}") +
+                        json_frame(request, 5, std::string("/v1/Canvas/1/Drawing\n") + drawing::web_drawing) +
+                        json_frame(query, 2, "/v1/test.Canvas/%31/Search\n{\"text\":\"a\"}") +
+                        json_frame(subscribe, 3, std::string(32, '\0') + "/v1/Canvas/1/streams/drawings") +
+                        json_frame(watch, 4, std::string(32, '\1') + "/v1/Canvas/1/Search\n{}");
+    if (use == 2) valid = edited(std::move(valid), data);
+    const std::string framed = websocket_frame(Opcode::binary, valid.substr(0, 100), /*is_final=*/false) +
+                               websocket_frame(Opcode::ping, "a") +
+                               websocket_frame(Opcode::continuation, valid.substr(100));
+    return use == 2 ? framed : edited(framed + websocket_frame(Opcode::close, "\x03\xe8"), data);
+  }
+
+  static std::string edited(std::string valid, const std::string& edits) {
+    for (std::size_t i = 0; i + 3 <= edits.size(); i += 3)
+      valid[fbs::load<std::uint16_t>(reinterpret_cast<const std::byte*>(&edits[i])) % valid.size()] = edits[i + 2];
     return valid;
   }
 };

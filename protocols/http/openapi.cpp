@@ -164,6 +164,7 @@ constexpr std::string_view common_parts = R"json({
         "field": {"type": "string", "description": "The invalid field or header."},
         "trap": {"type": "string", "description": "Why the handler failed."},
         "refusal": {"type": "object", "description": "The type and body of the actor's error."},
+        "retry_after_ms": {"type": "integer", "description": "The time to wait after the code rate_limited."},
         "leader": {"type": "string", "description": "The URL of the leader."}}}}}}}
 })json";
 

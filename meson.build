@@ -50,6 +50,10 @@ cli11_dep = dependency('CLI11')
 dw_dep = dependency('libdw')
 flatbuffers_dep = dependency('flatbuffers')
 fmt_dep = dependency('fmt')
+jose_dep = dependency('jose', version: '>=11', method: 'pkg-config', required: false)  # conda-forge does not have it.
+if not jose_dep.found()
+  warning('libjose is not installed, so nodes will not accept signed tokens (--jwks)')
+endif
 json_dep = dependency('nlohmann_json')
 openssl_dep = dependency('openssl')
 sqlite_dep = dependency('sqlite3', version: '>=3.38')

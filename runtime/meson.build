@@ -93,6 +93,7 @@ runtime_cold_sources = files(
   'log/log_writer.cpp',
   'perimeter/authenticator.cpp',
   'perimeter/credentials_file.cpp',
+  'perimeter/token_verifier.cpp',
   'storage/snapshot_agent.cpp',
   'upgrade/memory_snapshot.cpp',
   'upgrade/migration_guard.cpp',
@@ -121,7 +122,7 @@ runtime_wrapped_sources = files(
   'sequencer/cluster_clock.cpp',
   'sequencer/sequencer.cpp',
 )
-runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep, dw_dep]
+runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep, dw_dep, jose_dep]
 # g++ merges reads of adjacent fields. A merged read of freshly written fields stalls on store forwarding.
 runtime_args = cpp.get_id() == 'gcc' ? ['-fno-tree-slp-vectorize'] : []
 runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources, cpp_args: runtime_args,
@@ -131,9 +132,14 @@ execution_lib = static_library('lockstep_execution', execution_sources, dependen
   override_options: ['unity=on', 'unity_size=100'], build_by_default: false)
 runtime_cold_lib = static_library('lockstep_runtime_cold', runtime_cold_sources, dependencies: [runtime_deps, cold_pch_dep],
   override_options: cold_code, build_by_default: false)
+# The macros of libjose's headers stay out of the unity builds.
+signed_token_lib = static_library('lockstep_signed_token',
+  jose_dep.found() ? 'perimeter/signed_token.cpp' : 'perimeter/signed_token_unsupported.cpp',
+  dependencies: [runtime_deps, cold_pch_dep], override_options: cold_code, build_by_default: false)
 runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: runtime_args, objects: [runtime_wrapped_lib.extract_all_objects(recursive: false),
-    execution_lib.extract_all_objects(recursive: false), runtime_cold_lib.extract_all_objects(recursive: false)])
+    execution_lib.extract_all_objects(recursive: false), runtime_cold_lib.extract_all_objects(recursive: false),
+    signed_token_lib.extract_all_objects(recursive: false)])
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
 runtime_tests = files(
@@ -185,6 +191,8 @@ runtime_tests = files(
   'perimeter/perimeter_test.cpp',
   'perimeter/query_rounds_test.cpp',
   'perimeter/rate_limiter_test.cpp',
+  'perimeter/signed_token_test.cpp',
+  'perimeter/token_verifier_test.cpp',
   'sequencer/cluster_clock_test.cpp',
   'sequencer/sequencer_test.cpp',
   'sequencer/session_directory_test.cpp',

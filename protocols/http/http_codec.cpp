@@ -280,6 +280,8 @@ std::string_view text_of(Interruption why) {
       return disk_full_text;
     case Interruption::credential_revoked:
       return "the credential was revoked";
+    case Interruption::token_expired:
+      return "the token has expired";
     case Interruption::shutdown:
       break;
   }
@@ -289,8 +291,11 @@ std::string_view text_of(Interruption why) {
 }  // namespace
 
 HttpCodec::HttpCodec(const CodecContext& context, Options options)
-    : Codec(
-          {.name = "http", .max_in_flight = context.limits.max_in_flight, .closes_routinely = true, .wants_seq = true}),
+    : Codec({.name = "http",
+             .max_in_flight = context.limits.max_in_flight,
+             .closes_routinely = true,
+             .has_token_per_request = true,
+             .wants_seq = true}),
       intake_(context.intake),
       outbox_(context.outbox),
       authenticator_(context.authenticator),
@@ -348,6 +353,7 @@ Consumed HttpCodec::take_request(Connection& connection, std::string_view input,
   if (exchange.stage == Stage::reading) polled_bytes_ += *bytes;
   if (const Checked<void> served = serve(connection, arrival_ns); !served) report(connection, served.error());
   polled_bytes_ += connection.output.size() - output_before;
+  if (std::exchange(awaits_token_, false)) return {0, Then::wait_token};
   return exchange.stage == Stage::encoded ? Consumed{0, Then::wait_capacity} : Consumed{*bytes};
 }
 
@@ -363,6 +369,7 @@ Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) 
   if (exchange.request.has(Header::cluster)) LOCKSTEP_TRY(check_cluster(exchange.request, limits_.cluster_tag));
   if (exchange.request.target == "/v1/session") return accept_upgrade(connection);
   LOCKSTEP_TRY(authenticate(connection));
+  if (awaits_token_) return {};
   if (exchange.stage == Stage::reading) LOCKSTEP_TRY(check_rate(connection));
   if (exchange.lookup == nullptr) {
     const Checked<void> served = serve_resource(connection, arrival_ns);
@@ -467,17 +474,27 @@ Checked<void> HttpCodec::authenticate(Connection& connection) {
   constexpr std::string_view scheme = "Bearer ";
   const Request& request = exchange_of(connection).request;
   const std::string_view value = request[Header::authorization];
-  const auto deny = [](std::string_view message) {
-    return std::unexpected(Problem{
-        .kind = problems::unauthenticated, .message = std::string(message), .headers = "WWW-Authenticate: Bearer\r\n"});
+  const auto deny = [&](std::string_view message, wire::WireError error = wire::WireError::unauthenticated) {
+    Problem problem = problem_of({error});
+    problem.message = message;
+    if (problem.kind.status.starts_with("401")) problem.headers = "WWW-Authenticate: Bearer\r\n";
+    // An earlier attempt with this key may have run while the token was valid.
+    if (error == wire::WireError::token_expired && request.has(Header::idempotency_key))
+      problem.kind.executed = "unknown";
+    return std::unexpected(std::move(problem));
   };
   if (request.has(Header::authorization) && !equals_ignoring_case(value.substr(0, scheme.size()), scheme))
     return deny("the Authorization header must have the form 'Bearer TOKEN'");
   const std::string_view token = value.substr(std::min(value.size(), value.find_first_not_of(' ', scheme.size())));
-  if (!authenticator_.authenticate(connection, token))
-    return deny(!token.empty() ? rejection_text(wire::WireError::unauthenticated)
-                               : "the request has no valid credentials; send 'Authorization: Bearer TOKEN', also after "
-                                 "a redirect (curl --location-trusted)");
+  if (const Authentication outcome = authenticator_.authenticate(connection, token);
+      outcome != Authentication::accepted) {
+    awaits_token_ = outcome == Authentication::pending;
+    if (awaits_token_) return {};
+    if (!token.empty()) return deny(report_of(outcome).text, report_of(outcome).error);
+    return deny(
+        "the request has no valid credentials; send 'Authorization: Bearer TOKEN', also after "
+        "a redirect (curl --location-trusted)");
+  }
   // Only anonymous plaintext requests need the Host check against DNS rebinding. An attacking web page cannot present
   // credentials, and with TLS its host name would not match the node's certificate.
   if (connection.principal != anonymous || authenticator_.uses_tls()) return {};
@@ -573,6 +590,11 @@ Codec::Answered HttpCodec::send_reply(Connection& connection, const ReplyFrame& 
 }
 
 Codec::Answered HttpCodec::interrupt(Connection& connection, Interruption why) {
+  if (why == Interruption::token_expired) {  // A running request completes, and the next one has its own token.
+    const Stage stage = connection.state != nullptr ? exchange_of(connection).stage : Stage::reading;
+    const bool has_stream = stage == Stage::subscribing || stage == Stage::streaming;
+    return {.closes = has_stream && events_.write_end(connection, 0, {wire::WireError::token_expired})};
+  }
   if (is_running(connection)) {
     exchange_of(connection).request.keeps_alive = false;
     report(connection,

@@ -109,6 +109,7 @@ class HttpCodec final : public Codec {
   /// Bytes of requests and immediate responses handled in this poll iteration. Limited, so that HTTP clients cannot
   /// occupy the thread indefinitely.
   std::size_t polled_bytes_ = 0;
+  bool awaits_token_ = false;  ///< The current request must be served again once its token has been verified.
 };
 
 }  // namespace lockstep::http

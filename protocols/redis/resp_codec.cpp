@@ -53,7 +53,7 @@ class RespCodec final : public Codec {
   template <class Call>
   [[nodiscard]] bool call_application(const Call& call);
   [[nodiscard]] bool run_built_in(Connection& connection, resp::Command& command, const Now& now);
-  [[nodiscard]] bool authenticate(Connection& connection, std::string_view token);
+  [[nodiscard]] Authentication authenticate(Connection& connection, std::string_view token);
   [[nodiscard]] Then run_in_transaction(Connection& connection, resp::Command& command, const Now& now);
   [[nodiscard]] bool enqueue(Connection& connection, resp::Command& command, const Now& now);
   [[nodiscard]] Then exec(Connection& connection, resp::Command& command, const Now& now);
@@ -79,6 +79,7 @@ class RespCodec final : public Codec {
   std::string name_;                  ///< Upper-case name of the current command.
   std::string reply_;                 ///< Reply to the current command, if it is answered without an actor.
   std::uint32_t local_commands_ = 0;  ///< Commands handled without an actor in this poll iteration.
+  bool awaits_token_ = false;         ///< The current command must run again once its token has been verified.
   std::int64_t started_ns_ = -1;
 };
 
@@ -175,7 +176,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
       ++local_commands_;
     else
       consumed.then = run(connection, now);
-    if (consumed.then == Then::wait_capacity || consumed.then == Then::wait_replies) return consumed;
+    if (consumed.must_retry()) return consumed;
     if (session.transaction != nullptr && !session.transaction->is_aborted())
       session.transcript.append(text.substr(consumed.bytes, parsed.bytes));
     else if (!session.transcript.empty())
@@ -243,6 +244,7 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   if (!connection.authenticated || (authenticator_.has_credentials() && (name_ == "AUTH" || name_ == "HELLO"))) {
     // Bypass translate(), so that the application never sees a token or an unauthenticated command.
     (void)run_built_in(connection, command, now);
+    if (std::exchange(awaits_token_, false)) return Then::wait_token;
   } else if (call_application([&] { application_.translate(command); })) {
     if (command.is_forwarded()) return ask(connection, command, now);
     if (!command.has_reply()) (void)run_built_in(connection, command, now);
@@ -273,10 +275,13 @@ bool RespCodec::run_built_in(Connection& connection, resp::Command& command, con
   return false;
 }
 
-bool RespCodec::authenticate(Connection& connection, std::string_view token) {
-  if (!token.empty() && authenticator_.authenticate(connection, token)) return true;
-  metrics_.errors_total[static_cast<std::size_t>(wire::WireError::unauthenticated)].add();
-  return false;
+Authentication RespCodec::authenticate(Connection& connection, std::string_view token) {
+  const Authentication outcome =
+      token.empty() ? Authentication::unknown_credential : authenticator_.authenticate(connection, token);
+  awaits_token_ = outcome == Authentication::pending;
+  if (!awaits_token_ && outcome != Authentication::accepted)
+    metrics_.errors_total[static_cast<std::size_t>(report_of(outcome).error)].add();
+  return outcome;
 }
 
 Consumed::Then RespCodec::run_in_transaction(Connection& connection, resp::Command& command, const Now& now) {
@@ -410,7 +415,7 @@ Codec::Answered RespCodec::send_reply(Connection& connection, const ReplyFrame& 
 
 /// A full disk fails every pending command and keeps the connection open. Later replies to those commands are ignored.
 Codec::Answered RespCodec::interrupt(Connection& connection, Interruption why) {
-  if (why != Interruption::disk_full) return {.closes = true};
+  if (why != Interruption::disk_full) return {.closes = why != Interruption::token_expired};
   std::string& output = outbox_.open(connection);
   for (RespSession& session = session_of(connection); session.count != 0; session.pop())
     output.append(session.front().replied ? session.front().early

@@ -126,11 +126,18 @@ void reply_to_info(Command& command, const RespServerInfo& info) {
 }
 
 /// Authenticates with the password as the token. If the node has credentials, the user name is ignored. Replies with an
-/// error and returns false on failure.
+/// error and returns false on failure. Also returns false, without a reply, while the token is being verified.
 bool log_in(Command& command, const RespServerInfo& info, std::string_view user, std::string_view password) {
   // Like a Redis server without a password, a node without credentials accepts any password for the default user.
-  if (info.has_credentials ? info.authenticate(password) : user == "default") return true;
-  command.reply().error("WRONGPASS invalid username-password pair or user is disabled.");
+  if (!info.has_credentials && user == "default") return true;
+  const Authentication outcome =
+      info.has_credentials ? info.authenticate(password) : Authentication::unknown_credential;
+  if (outcome == Authentication::accepted) return true;
+  if (outcome == Authentication::unknown_credential)
+    command.reply().error("WRONGPASS invalid username-password pair or user is disabled.");
+  else if (outcome != Authentication::pending)
+    command.reply().error(
+        fmt::format("{} {}", outcome == Authentication::no_hash_secret ? "ERR" : "WRONGPASS", report_of(outcome).text));
   return false;
 }
 
@@ -152,17 +159,17 @@ bool negotiate_protocol(Command& command, RespSession& session, const RespServer
   const auto version = resp::parse_integer(command.argument(0));
   if (!version) return reject("ERR Protocol version is not an integer or out of range");
   if (*version != 2 && *version != 3) return reject("NOPROTO unsupported protocol version");
-  bool is_authenticated = info.is_authenticated;
+  bool has_logged_in = false;  // The codec can wait for only one token per command.
   for (auto rest = command.arguments().subspan(1); !rest.empty();) {
-    const bool is_auth = rest.size() >= 3 && is_keyword(rest[0], "AUTH");
+    const bool is_auth = !has_logged_in && rest.size() >= 3 && is_keyword(rest[0], "AUTH");
     if (!is_auth && (rest.size() < 2 || !is_keyword(rest[0], "SETNAME")))
       return reject("ERR Syntax error in HELLO option");
     if (is_auth && !log_in(command, info, rest[1], rest[2])) return false;
-    is_authenticated |= is_auth;
+    has_logged_in |= is_auth;
     if (!is_auth && !set_client_name(command, session, rest[1])) return false;
     rest = rest.subspan(is_auth ? 3 : 2);
   }
-  if (!is_authenticated) return reject(authentication_required);
+  if (!info.is_authenticated && !has_logged_in) return reject(authentication_required);
   session.protocol = static_cast<resp::Protocol>(*version);
   return true;
 }

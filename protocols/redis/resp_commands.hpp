@@ -10,6 +10,7 @@
 #include "lockstep/resp.hpp"
 #include "protocols/redis/resp_session.hpp"
 #include "runtime/io/network.hpp"
+#include "runtime/perimeter/authentication.hpp"
 
 namespace lockstep {
 
@@ -25,7 +26,7 @@ struct RespServerInfo {
   std::function<io::Endpoint()> address;  ///< Returns the address at which the client reached this node.
   bool has_credentials = false;
   bool is_authenticated = true;  ///< If false, only AUTH, HELLO with AUTH, and QUIT are allowed.
-  std::function<bool(std::string_view token)> authenticate;
+  std::function<Authentication(std::string_view token)> authenticate;
 };
 
 /// Replies to `command` if it is built in. `output` is the buffer that command.reply() writes to.

@@ -2,17 +2,22 @@
 #pragma once
 
 /// Determines the principal (the authenticated identity) of each client connection, and adds TLS to the client ports.
-/// Tokens are looked up by hash, so the time of a lookup reveals nothing about valid tokens. Client I/O thread only.
+/// Tokens are looked up by hash, so the time of a lookup reveals nothing about valid tokens. A signed token is
+/// verified on another thread (token_verifier.hpp), and is valid until it expires or its key is removed. Client I/O
+/// thread only.
 
 #include <atomic>
 #include <chrono>
 #include <cstdint>
+#include <deque>
+#include <map>
 #include <memory>
 #include <mutex>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <utility>
 
 #include "base/error.hpp"
 #include "lockstep/address.hpp"
@@ -20,45 +25,64 @@
 #include "runtime/io/tls/tls_credentials.hpp"
 #include "runtime/io/tls/tls_network.hpp"
 #include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/signed_token.hpp"
+#include "runtime/perimeter/token_verifier.hpp"
 
 namespace lockstep {
 
 struct CredentialTable {
   std::unordered_map<std::string, Principal> principals;  ///< Keyed by Credential::id.
   bool has_certificates = false;
+  std::shared_ptr<const KeySet> keys;  ///< Null if there is no JWKS file.
 };
 
 /// The TLS certificate and the credentials that all client I/O threads of a node share. A background thread reloads the
-/// credentials file when it changes. After a failed reload, the previous contents stay in use. Thread-safe.
+/// credentials file and the JWKS file when they change. After a failed reload, the previous contents stay in use.
+/// Thread-safe.
 class ClientAccess {
  public:
   static constexpr std::chrono::milliseconds check_interval{200};
 
   struct Options {
     io::TlsFiles tls = {};          ///< An empty `certificate` disables TLS.
-    std::string credentials = {};   ///< Path of the credentials file. If empty, all clients are anonymous.
-    bool allows_anonymous = false;  ///< Admit clients without credentials even if there is a credentials file.
+    std::string credentials = {};   ///< Path of the credentials file, or empty.
+    bool allows_anonymous = false;  ///< Admit clients without credentials even if there is one of the two files.
+    std::string jwks = {};          ///< Path of the JWKS file, or empty.
+    TokenRules token_rules = {};
   };
   [[nodiscard]] static Result<std::shared_ptr<ClientAccess>> open(const Options& options);
 
   [[nodiscard]] Result<void> reload_certificate() { return tls_ ? tls_->reload() : Result<void>{}; }
+  /// Reloads each of the two files that the node has. Returns the first error.
   [[nodiscard]] Result<void> reload_credentials();
 
   [[nodiscard]] const std::optional<io::TlsCredentials>& tls() const { return tls_; }
-  [[nodiscard]] bool allows_anonymous() const { return options_.allows_anonymous || options_.credentials.empty(); }
-  /// Returns the current credentials, or null if there is no credentials file. Never waits for the disk.
+  [[nodiscard]] bool allows_anonymous() const { return options_.allows_anonymous || files_.empty(); }
+  [[nodiscard]] bool has_jwks() const { return !options_.jwks.empty(); }
+  /// Returns the current credentials, or null if the node has neither file. Never waits for the disk.
   [[nodiscard]] std::shared_ptr<const CredentialTable> table() const;
   /// Returns true if table() would return `known`. Takes no lock.
   [[nodiscard]] bool is_current(const CredentialTable* known) const {
     return current_.load(std::memory_order_relaxed) == known;
   }
-  /// Returns true if the last reload of the credentials file failed.
-  [[nodiscard]] bool is_stale() const { return is_stale_.load(std::memory_order_relaxed); }
+  /// Returns true if the last reload of either file failed.
+  [[nodiscard]] bool is_stale() const;
 
  private:
+  struct File {
+    std::string path;
+    /// Replaces this file's part of the table, and returns a description of that part.
+    Result<std::string> (ClientAccess::*read)(CredentialTable&) const;
+    std::string loaded_version = {};  // Only the watcher_ thread uses this field and the next.
+    std::string seen_version = {};
+    std::atomic<bool> is_stale = false;  // The last reload failed. Relaxed, because it publishes no other data.
+  };
+
   explicit ClientAccess(const Options& options) : options_(options) {}
-  [[nodiscard]] Result<void> load_table();
-  void watch_file();
+  [[nodiscard]] Result<std::string> read_credentials(CredentialTable& table) const;
+  [[nodiscard]] Result<std::string> read_keys(CredentialTable& table) const;
+  [[nodiscard]] Result<std::string> load(File& file);
+  void watch(File& file);
 
   Options options_;
   std::optional<io::TlsCredentials> tls_;
@@ -67,16 +91,15 @@ class ClientAccess {
   std::shared_ptr<const CredentialTable> table_;
   // A copy of table_.get(), so that is_current() needs no lock. Relaxed, because the pointer is only compared.
   std::atomic<const CredentialTable*> current_ = nullptr;
-  std::atomic<bool> is_stale_ = false;  // The last reload failed. Relaxed, because it publishes no other data.
-  std::string loaded_version_;          // Only the watcher_ thread uses this field and the next.
-  std::string seen_version_;
+  std::deque<File> files_;
   std::optional<PeriodicThread> watcher_;
 };
 
 class Authenticator {
  public:
-  /// If `access` is null, all clients are anonymous and use plaintext. Both arguments must outlive this object.
-  Authenticator(io::Network& sockets, const ClientAccess* access);
+  /// If `access` is null, all clients are anonymous and use plaintext. `tokens` is required if `access` has a JWKS
+  /// file. All arguments must outlive this object.
+  Authenticator(io::Network& sockets, const ClientAccess* access, TokenChannel* tokens);
 
   /// Returns the network to use for client I/O: the TLS layer if TLS is enabled, otherwise the plain sockets.
   [[nodiscard]] io::Network& network() { return tls_ ? *tls_ : sockets_; }
@@ -91,33 +114,63 @@ class Authenticator {
   /// Authenticates a connection by its certificate, if possible. Call when its TLS handshake is complete.
   void finish_handshake(Connection& connection);
   /// Sets the connection's principal from `token`, or from its certificate if `token` is empty. A client with neither
-  /// is anonymous, if that is allowed. On failure, returns false and leaves the connection unchanged.
-  [[nodiscard]] bool authenticate(Connection& connection, std::string_view token);
-  /// Like authenticate(), but takes the id of a credential that the client has already presented (Credential::id), or
-  /// "" for none.
-  bool identify(Connection& connection, const std::string& credential);
+  /// is anonymous, if that is allowed. Any outcome but `accepted` leaves the connection unchanged. After `pending`,
+  /// call again with the same token once next_verified() has returned the connection.
+  [[nodiscard]] Authentication authenticate(Connection& connection, std::string_view token);
+  /// Gives a connection the credential that it had before an upgrade. Returns false if that is no longer valid.
+  [[nodiscard]] bool restore(Connection& connection, const KeptConnection& kept);
+  /// Makes the connection unauthenticated.
+  void sign_out(Connection& connection);
+  /// Drops all references to a connection that is closing. Call before ClientShares::remove().
+  void forget(Connection& connection);
 
-  /// Switches to the latest version of the credentials file, and returns true if it has changed. The caller must then
+  /// The next three functions require this.
+  [[nodiscard]] bool takes_signed_tokens() const { return tokens_.has_value(); }
+  /// Returns a connection whose token has expired, or null. The caller must call sign_out() or forget() for it. Call
+  /// this function first in each poll, because it also sets the time for authenticate() and restore().
+  [[nodiscard]] Connection* next_expired(const Now& now);
+  /// Returns a connection whose token has just been verified, or null. Call follow_credentials() afterwards, because
+  /// the verifier may have used newer keys.
+  [[nodiscard]] Connection* next_verified() { return tokens_->next_verified(); }
+  /// Passes waiting tokens to the verifier, and returns their number.
+  int submit_tokens() { return tokens_->submit(); }
+  /// Thread-safe.
+  [[nodiscard]] bool has_verified_tokens() const { return tokens_ && tokens_->has_results(); }
+
+  /// Switches to the latest credentials and keys, and returns true if they have changed. The caller must then
   /// close each connection for which is_revoked() is true.
   bool follow_credentials();
-  /// Returns true if the credentials have changed, or TLS handshakes wait for a poll.
-  [[nodiscard]] bool has_work() const {
-    return (access_ != nullptr && !access_->is_current(table_.get())) || has_queued_handshakes();
+  /// Returns true if the credentials have changed, a token has expired, or tokens or TLS handshakes wait for a poll.
+  [[nodiscard]] bool has_work(const Now& now) const {
+    if (access_ == nullptr) return false;
+    return !access_->is_current(table_.get()) || has_queued_handshakes() || (tokens_ && token_wait_ns(now) == 0);
   }
-  /// Returns the monotonic time by which an idle thread must call follow_credentials() again.
-  [[nodiscard]] std::int64_t deadline_ns(std::int64_t now_ns) const {
-    return has_credentials() ? now_ns + std::chrono::nanoseconds(ClientAccess::check_interval).count() : INT64_MAX;
+  /// Returns the monotonic time by which an idle thread must poll again.
+  [[nodiscard]] std::int64_t deadline_ns(const Now& now) const {
+    return has_credentials() ? now.steady_ns + (tokens_ ? token_wait_ns(now) : check_interval_ns) : INT64_MAX;
   }
   [[nodiscard]] bool is_revoked(const Connection& connection) const;
 
  private:
+  static constexpr std::int64_t check_interval_ns = std::chrono::nanoseconds(ClientAccess::check_interval).count();
+
   [[nodiscard]] std::optional<Principal> find(const std::string& credential) const;
+  bool identify(Connection& connection, const std::string& credential);
+  [[nodiscard]] Authentication verify(Connection& connection, std::string_view token);
+  [[nodiscard]] Authentication accept_signed(Connection& connection, std::string_view key, Principal principal,
+                                             std::int64_t expiry_ns);
+  void set_expiry(Connection& connection, std::int64_t expiry_ns);
+  [[nodiscard]] std::int64_t token_wait_ns(const Now& now) const;
 
   io::Network& sockets_;
   const ClientAccess* access_;
   std::optional<io::TlsNetwork> tls_;
   /// The credentials against which all open connections were last checked.
   std::shared_ptr<const CredentialTable> table_;
+  std::optional<TokenQueue> tokens_;
+  /// The connections with a signed token, by Connection::token_expiry_ns and ConnectionUsage::serial.
+  std::map<std::pair<std::int64_t, std::uint64_t>, Connection*> expiries_;
+  std::int64_t token_time_ns_ = 0;
 };
 
 /// Returns the value that the journal stores instead of a session's secret. The value is a one-way hash, so a reader of

@@ -2,6 +2,7 @@
 #include "runtime/perimeter/codec.hpp"
 
 #include "lockstep/detail/assert.hpp"
+#include "runtime/perimeter/authentication.hpp"
 
 namespace lockstep {
 
@@ -53,9 +54,9 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::invalid_key:
       return "the actor key is outside the Keys that the actor type declares";
     case wire::WireError::unauthenticated:
-      return "authentication failed; present a token or client certificate that is in the node's credentials file";
+      return report_of(Authentication::unknown_credential).text;
     case wire::WireError::token_expired:
-      return "the token has expired; connect again with a new token";
+      return report_of(Authentication::expired).text;
     case wire::WireError::rate_limited:
       return "this client has exceeded its rate limit";
     case wire::WireError::unknown_stream:

@@ -33,6 +33,7 @@ struct Consumed {
     more,           ///< More input is needed.
     wait_capacity,  ///< Retry the remaining bytes when the sequencer or executor has capacity.
     wait_replies,   ///< Retry the remaining bytes after in-flight requests complete.
+    wait_token,     ///< Retry the remaining bytes once the token in them has been verified.
     wait_output,    ///< Retry the remaining bytes after the client has read some replies.
     drain,          ///< Complete in-flight requests, then close.
     close,          ///< Flush the output, then close.
@@ -42,6 +43,11 @@ struct Consumed {
   };
   std::size_t bytes = 0;
   Then then = Then::more;
+
+  /// Returns true if the codec has left a complete request in the input.
+  [[nodiscard]] bool must_retry() const {
+    return then == Then::wait_capacity || then == Then::wait_replies || then == Then::wait_token;
+  }
 };
 
 inline constexpr std::string_view disk_full_text = "the node's disk is full, and an operator must free space";
@@ -101,6 +107,7 @@ enum class Interruption : std::uint8_t {
   leadership_lost,  ///< Requests in flight may or may not commit.
   disk_full,        ///< Requests in flight wait for a journal write, and may still execute.
   credential_revoked,
+  token_expired,
   shutdown,
 };
 
@@ -113,6 +120,7 @@ class Codec {
     bool has_sessions = false;
     /// Closing after a normal reply is routine, so the client gets the full send timeout to read that reply.
     bool closes_routinely = false;
+    bool has_token_per_request = false;
     bool wants_seq = false;  ///< The reply to a journaled request must have ReplyFrame::has_seq.
   };
   /// The effect of a reply or an interruption on a connection.
@@ -133,7 +141,8 @@ class Codec {
   /// Encodes a reply. Ignores a reply that the connection does not wait for.
   [[nodiscard]] virtual Answered send_reply(Connection& connection, const ReplyFrame& reply,
                                             std::span<const std::byte> payload) = 0;
-  /// Tells the client about an interruption. After a revocation or a shutdown, the connection closes in any case.
+  /// Tells the client about an interruption. After a revocation or a shutdown, the connection closes in any case. After
+  /// an expiry, it closes once its requests in flight are answered, unless each request has its own token.
   virtual Answered interrupt(Connection& connection, Interruption why) = 0;
 
   /// Returns the state of a connection without requests in flight, for restore() in the next executable. Returns

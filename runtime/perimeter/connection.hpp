@@ -108,6 +108,7 @@ enum class Hold : std::uint8_t {
   none,
   capacity,  ///< The node's request or query queue is full.
   replies,   ///< The connection has reached its limit of in-flight requests.
+  token,     ///< Another thread verifies the client's signed token.
   handover,  ///< The node is upgrading, and the new executable will process the input.
   ended,     ///< The connection is closing; input is ignored.
 };
@@ -190,7 +191,9 @@ struct Connection {
   Principal principal = anonymous;
   bool authenticated = false;  ///< The client may send requests, possibly as `anonymous`.
   TlsState tls = TlsState::off;
-  std::string credential;   ///< Credential::id of the token or certificate that authenticated the client, or empty.
+  std::int64_t token_expiry_ns = 0;  ///< Unix time at which the client's signed token expires, or 0 if it has none.
+  /// The Credential::id that authenticated the client, the KeyFingerprint of its signed token, or empty.
+  std::string credential;
   std::string certificate;  ///< The Credential::id of the client's certificate, or empty.
   /// The last accepted token. If the client presents it again, it need not be hashed and looked up.
   std::string token;
@@ -298,10 +301,12 @@ class DeadlineList {
 /// A connection that stays open across an upgrade. Every command that was decoded from it has been answered.
 struct KeptConnection {
   Descriptor socket;
-  std::string input;       ///< Bytes that were received but not yet decoded.
-  std::string protocol;    ///< Codec::Traits::name.
-  std::string state;       ///< From Codec::save().
-  std::string credential;  ///< See Connection::credential.
+  std::string input;                ///< Bytes that were received but not yet decoded.
+  std::string protocol;             ///< Codec::Traits::name.
+  std::string state;                ///< From Codec::save().
+  std::string credential;           ///< See Connection::credential.
+  Principal principal = anonymous;  ///< Used only with a signed token.
+  std::int64_t token_expiry_ns = 0;
 };
 
 struct ClientSockets {

@@ -25,6 +25,25 @@ bool is_credential_id(std::string_view id) {
          hash.find_first_not_of("0123456789abcdef") == std::string_view::npos;
 }
 
+/// Reads a file that decides who may use the node.
+Result<std::string> read_access_file(const std::string& path, std::string_view kind, off_t max_mib,
+                                     std::string_view how_to_create) {
+  const auto reject = [&](std::string_view why) {
+    return fail(ErrorCode::usage, fmt::format("cannot use the {} file {}: {}", kind, path, why));
+  };
+  const Descriptor file(::open(path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
+  struct stat about{};
+  if (!file.is_open() || ::fstat(file.get(), &about) != 0)
+    return reject(errno == ENOENT ? fmt::format("it does not exist; {}", how_to_create) : errno_text(errno));
+  if (!S_ISREG(about.st_mode) || about.st_size > max_mib << 20)
+    return reject(fmt::format("it must be a regular file of at most {} MiB", max_mib));
+  if ((about.st_mode & S_IWOTH) != 0) return reject("all users can write to it; run `chmod o-w` on it");
+  std::string text(static_cast<std::size_t>(about.st_size), '\0');
+  const ssize_t got = ::read(file.get(), text.data(), text.size());
+  if (got != about.st_size) return reject(got < 0 ? errno_text(errno) : "it changed during the read");
+  return text;
+}
+
 }  // namespace
 
 std::array<unsigned char, 32> sha256(std::string_view bytes) {
@@ -43,19 +62,11 @@ std::string certificate_id(std::string_view der) {
 }
 
 Result<std::string> read_credentials_file(const std::string& path) {
-  const auto reject = [&](std::string_view why) {
-    return fail(ErrorCode::usage, fmt::format("cannot use the credentials file {}: {}", path, why));
-  };
-  const Descriptor file(::open(path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
-  struct stat about{};
-  if (!file.is_open() || ::fstat(file.get(), &about) != 0)
-    return reject(errno == ENOENT ? "it does not exist; create it with `credentials add`" : errno_text(errno));
-  if (!S_ISREG(about.st_mode) || about.st_size > 64 << 20) return reject("it must be a regular file of at most 64 MiB");
-  if ((about.st_mode & S_IWOTH) != 0) return reject("all users can write to it; run `chmod o-w` on it");
-  std::string text(static_cast<std::size_t>(about.st_size), '\0');
-  const ssize_t got = ::read(file.get(), text.data(), text.size());
-  if (got != about.st_size) return reject(got < 0 ? errno_text(errno) : "it changed during the read");
-  return text;
+  return read_access_file(path, "credentials", 64, "create it with `credentials add`");
+}
+
+Result<std::string> read_jwks_file(const std::string& path) {
+  return read_access_file(path, "JWKS", 1, "download it from the issuer's jwks_uri");
 }
 
 Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path) {

@@ -36,6 +36,8 @@ struct Credential {
 
 /// Returns the file's text. Fails unless it is a regular file of at most 64 MiB that is not world-writable.
 [[nodiscard]] Result<std::string> read_credentials_file(const std::string& path);
+/// Like read_credentials_file(), for a JWKS file of at most 1 MiB.
+[[nodiscard]] Result<std::string> read_jwks_file(const std::string& path);
 /// Parses the text of the file `path`. An error never quotes the text, because a user may have pasted a token into it.
 [[nodiscard]] Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path);
 

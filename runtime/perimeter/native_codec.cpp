@@ -75,7 +75,7 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
     }
     if (rest.size() < sizeof header + header.length) return consumed;
     consumed.then = take(connection, header, rest.subspan(sizeof header, header.length), now.real_ns);
-    if (consumed.then == Then::wait_capacity || consumed.then == Then::wait_replies) return consumed;
+    if (consumed.must_retry()) return consumed;
     consumed.bytes += sizeof header + header.length;
     if (consumed.then != Then::more) return consumed;
   }
@@ -155,8 +155,13 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   if (connection.session != 0 && hello.resume_session != connection.session)
     return end(connection, 0, WireError::malformed);
   const auto token = payload.last(hello.token_bytes);
-  if (!authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()}))
-    return end(connection, 0, WireError::unauthenticated);
+  const Authentication outcome =
+      authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()});
+  if (outcome == Authentication::pending) return Then::wait_token;
+  if (outcome != Authentication::accepted) {
+    write_error(connection, 0, report_of(outcome).error, 0, report_of(outcome).text);
+    return Then::close;
+  }
   connection.session_expiry_ms = 0;
   if ((hello.capabilities & wire::capability_heartbeats) != 0)
     connection.session_expiry_ms =
@@ -566,7 +571,11 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
       report_full_disk(connection);
       break;
     case Interruption::credential_revoked:
-      write_error(connection, 0, WireError::unauthenticated, 0, "the token or client certificate has been revoked");
+      write_error(connection, 0, WireError::unauthenticated, 0,
+                  "the token, its key or the client certificate has been revoked");
+      break;
+    case Interruption::token_expired:  // The client resumes its session, and resends what is unanswered.
+      write_error(connection, 0, WireError::token_expired, 0);
       break;
     case Interruption::shutdown:
       if (!connection.has_ended()) append(outbox_.open(connection), FrameHeader{.kind = FrameKind::goodbye});

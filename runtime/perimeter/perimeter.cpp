@@ -39,7 +39,7 @@ std::uint64_t random_secret() {
 Perimeter::Perimeter(io::Network& network, const Application& application, Intake::Destinations destinations,
                      const Options& options)
     : ipc_(options.serves_ipc ? std::make_unique<io::IpcNetwork>(network) : nullptr),
-      authenticator_(ipc_ != nullptr ? *ipc_ : network, options.access),
+      authenticator_(ipc_ != nullptr ? *ipc_ : network, options.access, options.tokens),
       network_(authenticator_.network()),
       options_(options),
       connections_(options.max_connections + closing_slots, options.incarnation, options.index),
@@ -88,7 +88,7 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
 /// Returns true if only the network can have work for this thread.
 [[gnu::always_inline]] inline bool Perimeter::is_idle() const {
   return is_settled_ && now_.steady_ns < deadline_ns_ && stop_by_ns_.load(std::memory_order_relaxed) == INT64_MAX &&
-         !authenticator_.has_work() && !may_have_work();
+         !authenticator_.has_work(now_) && !may_have_work();
 }
 
 void Perimeter::send_output(std::int64_t steady_ns) {
@@ -127,7 +127,8 @@ inline void Perimeter::begin_poll() {
 int Perimeter::work_off_backlog() {
   if (subscriptions_.has_fallen_behind()) [[unlikely]]
     for (Connection* const connection : subscriptions_.end_all()) end(*connection);
-  int done = has_replies() ? drain_replies</*sends=*/false>() : 0;
+  int done = authenticator_.takes_signed_tokens() ? follow_tokens() : 0;
+  if (has_replies()) done += drain_replies</*sends=*/false>();
   follow_leadership();
   intake_.follow_pause();
   if (intake_.follow_shortage()) interrupt_all(Interruption::disk_full);
@@ -184,7 +185,8 @@ inline bool Perimeter::has_replies() const {
 
 bool Perimeter::may_have_work() const {
   return is_blocked_.load(std::memory_order_relaxed) ||
-         seen_version_.load(std::memory_order_relaxed) != intake_.node_version() || has_replies();
+         seen_version_.load(std::memory_order_relaxed) != intake_.node_version() || has_replies() ||
+         authenticator_.has_verified_tokens();
 }
 
 /// Delivers the replies that the executors have queued. Reads a limited number of bytes from each queue, so that large
@@ -418,10 +420,11 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
     case Consumed::Then::wait_replies:
       hold(connection, Hold::replies);
       break;
+    case Consumed::Then::wait_token:
+      hold(connection, Hold::token);
+      break;
     case Consumed::Then::drain:
-      hold(connection, Hold::ended);
-      connection.advance_to(ConnectionStage::draining);
-      if (connection.in_flight == 0) end(connection);
+      drain(connection);
       break;
     case Consumed::Then::linger:
       end(connection, ConnectionStage::lingering);
@@ -447,6 +450,7 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
 ///
 /// The rest of a paused connection's frame may be unread in the socket buffer, so the timeout is enforced only after
 /// the pause. A client can cause a short pause at will. It gets a new timeout only if pauses took half of the last one.
+/// Any stranger can cause the wait for a token's verification, so the timeout is enforced during that pause.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   const bool must_send =
       !connection.authenticated || (connection.codec->traits.has_sessions && !connection.handshake_done) ||
@@ -456,9 +460,11 @@ void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
     frames_.stop(connection);
     connection.is_overdue = false;
   }
-  if (!must_send || connection.hold != Hold::none || connection.frame_deadline.at_ns != 0) return;
+  if (!must_send) return;
+  const bool awaits_token = connection.hold == Hold::token;
+  if ((connection.hold != Hold::none && !awaits_token) || connection.frame_deadline.at_ns != 0) return;
   const bool was_overdue = std::exchange(connection.is_overdue, false);
-  if (was_overdue && connection.paused_ns < options_.frame_timeout_ns / 2) {
+  if (was_overdue && (awaits_token || connection.paused_ns < options_.frame_timeout_ns / 2)) {
     metrics_.overdue_total.add();
     return end(connection);
   }
@@ -515,6 +521,13 @@ void Perimeter::hold(Connection& connection, Hold hold) {
   if (hold == Hold::capacity) held_.push_back(&connection);
 }
 
+/// Stops reading and ends the connection once its requests in flight are answered.
+void Perimeter::drain(Connection& connection) {
+  hold(connection, Hold::ended);
+  connection.advance_to(ConnectionStage::draining);
+  if (connection.in_flight == 0) end(connection);
+}
+
 /// Stops reading and closes the connection once its output is flushed.
 [[gnu::noinline]] void Perimeter::end(Connection& connection, ConnectionStage stage) {
   hold(connection, Hold::ended);
@@ -542,6 +555,7 @@ void Perimeter::retire(Connection& connection) {
   frames_.stop(connection);
   outbox_.discard(connection);
   subscriptions_.close_all(connection);
+  authenticator_.forget(connection);
   shares_.remove(connection, now_.steady_ns);
   in_flight_ -= std::exchange(connection.in_flight, 0U);
 }
@@ -585,7 +599,7 @@ void Perimeter::close_ended() {
   std::erase_if(ended_, [](const Connection* connection) { return connection->is_closed(); });
   deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
-  deadline_ns_ = std::min({deadline_ns_, authenticator_.deadline_ns(now_.steady_ns), subscriptions_.deadline_ns()});
+  deadline_ns_ = std::min({deadline_ns_, authenticator_.deadline_ns(now_), subscriptions_.deadline_ns()});
   if (options_.max_poll_gap_ns != INT64_MAX)
     deadline_ns_ = std::min(deadline_ns_, now_.steady_ns + options_.max_poll_gap_ns / 2);
   for (const Connection* const connection : ended_)
@@ -595,6 +609,26 @@ void Perimeter::close_ended() {
 void Perimeter::follow_leadership() {
   if (intake_.may_sequence() || now_.steady_ns >= leader_by_ns_) leader_by_ns_ = INT64_MAX;
   if (intake_.follow_leadership()) interrupt_all(Interruption::leadership_lost);
+}
+
+/// Handles the tokens that have expired or been verified, and passes new ones to the verifier.
+[[gnu::noinline]] int Perimeter::follow_tokens() {
+  int done = 0;
+  for (; Connection* const connection = authenticator_.next_expired(now_); ++done) expire(*connection);
+  for (; Connection* const connection = authenticator_.next_verified(); ++done)
+    if (connection->hold == Hold::token) hold(*connection, Hold::capacity);
+  return done + authenticator_.submit_tokens();
+}
+
+void Perimeter::expire(Connection& connection) {
+  authenticator_.sign_out(connection);
+  if (connection.has_ended()) return;
+  settle(connection, connection.codec->interrupt(connection, Interruption::token_expired));
+  if (connection.codec->traits.has_token_per_request)
+    update_frame_deadline(connection, false);
+  else if (connection.stage == ConnectionStage::open)
+    drain(connection);
+  limit_memory(connection);
 }
 
 /// Lets the codec of each affected connection tell its client.
@@ -638,7 +672,8 @@ void Perimeter::release(Connection& connection) {
   if (!socket) return;
   if (socket->is_open())
     kept_.connections.push_back({std::move(*socket), connection.input, std::string(connection.codec->traits.name),
-                                 std::move(*state), connection.credential});
+                                 std::move(*state), connection.credential, connection.principal,
+                                 connection.token_expiry_ns});
   close(connection);
 }
 
@@ -649,7 +684,7 @@ void Perimeter::adopt_inherited() {
     const io::ConnectionId id = network_.adopt(std::move(kept.socket));
     Connection* const connection = id == io::ConnectionId::none ? nullptr : admit(id, **codec);
     if (connection == nullptr) continue;
-    if (!kept.credential.empty() && !authenticator_.identify(*connection, kept.credential)) end(*connection);
+    if (!authenticator_.restore(*connection, kept)) end(*connection);
     update_frame_deadline(*connection, false);
     if (!(*codec)->restore(*connection, kept.state, now_)) end(*connection);
     if (!kept.input.empty()) on_received(*connection, bytes_of(kept.input));

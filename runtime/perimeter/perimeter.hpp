@@ -56,6 +56,7 @@ class Perimeter final : public Agent {
     CodecLimits codec;
     ClientShares::Limits shares;
     const ClientAccess* access = nullptr;   ///< TLS and credentials. If null, clients are anonymous and use plaintext.
+    TokenChannel* tokens = nullptr;         ///< Required if `access` has a JWKS file.
     std::shared_ptr<RateTable> rates = {};  ///< If null, no client's rate is limited.
     std::uint64_t incarnation = 1;          ///< The node's start count; keeps RouteIds unique across restarts.
     std::uint8_t index = 0;                 ///< Index of this client I/O thread, embedded in RouteIds.
@@ -125,6 +126,7 @@ class Perimeter final : public Agent {
   void keep_rest(Connection& connection, std::span<const std::byte> rest);
   void hold(Connection& connection, Hold hold);
   void change_hold(Connection& connection, Hold hold);
+  void drain(Connection& connection);
   void end(Connection& connection, ConnectionStage stage = ConnectionStage::flushing);
   void close(Connection& connection);
   void retire(Connection& connection);
@@ -141,6 +143,8 @@ class Perimeter final : public Agent {
   [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
   void settle(Connection& connection, Codec::Answered answered);
   void follow_leadership();
+  int follow_tokens();
+  void expire(Connection& connection);
   void interrupt_all(Interruption why);
 
   std::unique_ptr<io::IpcNetwork> ipc_;

@@ -21,6 +21,13 @@ std::int64_t ClusterClock::wall_ns() {
   return std::clamp<std::int64_t>(host_.real_ns(), 0, max_time_ns);
 }
 
+std::int64_t ClusterClock::real_or_wall_ns() {
+  // Pairs with the release store in expire_after(), which publishes the offset that set() has stored.
+  const std::int64_t expiry_ns = expiry_ns_.load(std::memory_order_acquire);
+  const std::int64_t now_ns = boot_ns();
+  return now_ns < expiry_ns ? now_ns + offset_ns() : wall_ns();
+}
+
 ClockOffset ClusterClock::wall_offset() {
   const std::int64_t before_ns = boot_ns();
   const std::int64_t read_ns = wall_ns();
@@ -66,7 +73,7 @@ void ClusterClock::steer_to_wall() {
 }
 
 void ClusterClock::expire_after(std::optional<std::int64_t> after_ns) {
-  expiry_ns_.store(after_ns ? boot_ns() + *after_ns : INT64_MAX, std::memory_order_relaxed);
+  expiry_ns_.store(after_ns ? boot_ns() + *after_ns : INT64_MAX, std::memory_order_release);
 }
 
 void ClusterClock::raise_to(std::int64_t time_ns) {

@@ -58,6 +58,8 @@ class ClusterClock final : public Clock {
   std::int64_t steady_ns() override { return host_.steady_ns(); }
   std::int64_t boot_ns() override { return host_.boot_ns(); }
   [[nodiscard]] std::int64_t wall_ns();
+  /// Returns cluster time if it is running, and otherwise the wall clock. Thread-safe.
+  [[nodiscard]] std::int64_t real_or_wall_ns();
   [[nodiscard]] ClockOffset wall_offset();
 
   /// Returns true if cluster time is running: set() has been called, and no expire_after() deadline has passed.

@@ -13,6 +13,23 @@
 #include "runtime/perimeter/authenticator.hpp"
 
 namespace lockstep {
+namespace {
+
+Result<void> validate_token_settings(const NodeConfig& config) {
+  if (config.jwks.empty()) {
+    if (config.token_issuer.empty() && config.token_audience.empty() && config.token_principal_claim.empty()) return {};
+    return fail(ErrorCode::usage,
+                "[clients] the settings for signed tokens need jwks (--jwks); set it, or remove them");
+  }
+  LOCKSTEP_TRY(require_signed_tokens());
+  if (config.token_issuer.empty() || config.token_audience.empty())
+    return fail(ErrorCode::usage,
+                "[clients] jwks (--jwks) needs token_issuer (--token-issuer) and token_audience (--token-audience), so "
+                "that the node rejects tokens for other services");
+  return {};
+}
+
+}  // namespace
 
 static Result<std::set<Principal>> exempt_principals(const NodeConfig& config) {
   std::string list = config.rate_limit_exempt;
@@ -37,6 +54,8 @@ std::shared_ptr<RateTable> make_rate_table(const NodeConfig& config) {
 
 Result<void> validate_client_ports(const NodeConfig& config) {
   LOCKSTEP_TRY(exempt_principals(config));
+  LOCKSTEP_TRY(validate_token_settings(config));
+  const bool has_credentials = !config.client_credentials.empty() || !config.jwks.empty();
   if (config.tls_certificate.empty() != config.tls_certificate_key.empty())
     return fail(ErrorCode::usage,
                 "[clients] TLS needs certificate (--tls-cert) and certificate_key (--tls-key): set both, or neither");
@@ -48,12 +67,14 @@ Result<void> validate_client_ports(const NodeConfig& config) {
     if (address.empty()) continue;
     const auto at = LOCKSTEP_TRY(parse_endpoint(address));
     if (is_loopback(at)) continue;
-    if (config.client_credentials.empty() && !config.allow_anonymous)
-      return fail(ErrorCode::usage,
-                  fmt::format("client address {} is not on loopback, so it needs authentication; pass --credentials, "
-                              "--tls-cert and --tls-key, or pass --allow-anonymous to admit anyone who can connect",
-                              address));
-    if (!config.client_credentials.empty() && config.tls_certificate.empty() && !config.allow_plaintext_tokens)
+    if (!has_credentials && !config.allow_anonymous)
+      return fail(
+          ErrorCode::usage,
+          fmt::format(
+              "client address {} is not on loopback, so it needs authentication; pass --credentials or --jwks with "
+              "--tls-cert and --tls-key, or pass --allow-anonymous to admit anyone who can connect",
+              address));
+    if (has_credentials && config.tls_certificate.empty() && !config.allow_plaintext_tokens)
       return fail(ErrorCode::usage,
                   fmt::format("client address {} is not on loopback, so tokens need TLS; pass --tls-cert and "
                               "--tls-key, or pass --allow-plaintext-tokens if the network is already encrypted",
@@ -64,12 +85,15 @@ Result<void> validate_client_ports(const NodeConfig& config) {
 
 Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config) {
   if (config.client_access != nullptr) return config.client_access;
-  return ClientAccess::open({.tls = {.certificate = config.tls_certificate,
-                                     .key = config.tls_certificate_key,
-                                     .authority = config.cluster_authority,
-                                     .serves_clients = true},
-                             .credentials = config.client_credentials,
-                             .allows_anonymous = config.allow_anonymous});
+  return ClientAccess::open(
+      {.tls = {.certificate = config.tls_certificate,
+               .key = config.tls_certificate_key,
+               .authority = config.cluster_authority,
+               .serves_clients = true},
+       .credentials = config.client_credentials,
+       .allows_anonymous = config.allow_anonymous,
+       .jwks = config.jwks,
+       .token_rules = {config.token_issuer, config.token_audience, config.token_principal_claim}});
 }
 
 http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view peer_address) {
@@ -90,7 +114,7 @@ MemberAddresses client_addresses(const NodeConfig& config, std::string_view peer
   return addresses;
 }
 
-std::vector<Sample> client_access_samples(const ClientAccess& access) {
+std::vector<Sample> client_access_samples(const ClientAccess& access, const TokenVerifier* tokens) {
   std::vector<Sample> all;
   const auto add = [&](const char* name, const char* help, auto value) {
     all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(value), {}});
@@ -100,8 +124,17 @@ std::vector<Sample> client_access_samples(const ClientAccess& access) {
         "Expiry of the client ports' certificate, as Unix time.", access.tls()->expiry_s());
   if (const auto table = access.table()) {
     add("lockstep_credentials", "Tokens and client certificates that the node accepts.", table->principals.size());
-    add("lockstep_credentials_stale", "1 if the last reload of the credentials file failed.", access.is_stale());
+    add("lockstep_credentials_stale", "1 if the last reload of the credentials file or the JWKS file failed.",
+        access.is_stale());
   }
+  if (tokens == nullptr) return all;
+  add("lockstep_token_keys", "Public keys with which the node verifies signed tokens.", access.table()->keys->size());
+  for (std::size_t i = std::to_underlying(Authentication::accepted); i != authentication_count; ++i)
+    all.push_back({Sample::Kind::counter,
+                   "lockstep_token_verifications_total",
+                   "Signed tokens verified, by outcome.",
+                   static_cast<double>(tokens->outcomes(static_cast<Authentication>(i))),
+                   {{"outcome", std::string(authentication_reports[i].label)}}});
   return all;
 }
 

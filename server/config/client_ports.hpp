@@ -18,7 +18,7 @@ namespace lockstep {
 /// Fails if a client port on a non-loopback address lacks authentication or TLS, unless a setting allows that.
 [[nodiscard]] Result<void> validate_client_ports(const NodeConfig& config);
 
-/// Returns config.client_access if it is set. Otherwise loads the certificate and the credentials file.
+/// Returns config.client_access if it is set. Otherwise loads the certificate, credentials and keys.
 [[nodiscard]] Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config);
 
 /// Returns null if the valid `config` has no rate limit.
@@ -38,6 +38,7 @@ namespace lockstep {
                                                         const CodecContext& context,
                                                         const http::HttpCodec::Options& web);
 
-[[nodiscard]] std::vector<Sample> client_access_samples(const ClientAccess& access);
+/// `tokens` is null unless the node has a JWKS file.
+[[nodiscard]] std::vector<Sample> client_access_samples(const ClientAccess& access, const TokenVerifier* tokens);
 
 }  // namespace lockstep

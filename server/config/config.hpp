@@ -108,8 +108,12 @@ struct NodeConfig {
   /// Measures the node's memory. Not configurable from a file; the simulator replaces it. Thread-safe.
   std::function<MemoryUse()> read_memory = read_memory_use;
 
-  std::string client_credentials;  ///< Path of the credentials file; empty makes all clients anonymous.
-  std::string tls_certificate;     ///< Path of the client ports' TLS certificate; empty disables TLS.
+  std::string client_credentials;  ///< Path of the credentials file. Without it or `jwks`, all clients are anonymous.
+  std::string jwks;                ///< Path of the public keys that verify signed tokens; empty rejects such tokens.
+  std::string token_issuer;
+  std::string token_audience;
+  std::string token_principal_claim;  ///< If empty, the principal is a hash of the issuer and the subject.
+  std::string tls_certificate;        ///< Path of the client ports' TLS certificate; empty disables TLS.
   std::string tls_certificate_key;
   std::uint32_t rate_limit = 0;   ///< Messages per second of one principal; 0 for no limit.
   std::string rate_limit_exempt;  ///< Principals, separated by spaces or commas.

@@ -41,6 +41,7 @@ ThreadLayout::ThreadLayout(const NodeConfig& config, HostLimits host) {
   executors_ = config.executors != 0 ? config.executors : automatic_executors(perimeters, host);
   // With so few cores, a wakeup for each batch costs more than running in parallel gains.
   is_shared_ = config.threads == "auto" ? host.cores <= 2 && executors_ == 1 : config.threads == "shared";
+  idle_threads_ = background_threads + (config.jwks.empty() ? 0 : 1);
   busy_threads_ = perimeters + (is_shared_ ? 0 : executors_);
   takeover_ns_ = std::int64_t{config.heartbeat_ms()} * 1'000'000;
   spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (!is_shared_ && busy_threads_ < host.cores ? 20'000 : 0);
@@ -48,7 +49,7 @@ ThreadLayout::ThreadLayout(const NodeConfig& config, HostLimits host) {
 }
 
 std::uint32_t ThreadLayout::max_threads() const {
-  return busy_threads_ + background_threads;
+  return busy_threads_ + idle_threads_;
 }
 
 std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
@@ -69,6 +70,9 @@ std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
     add(fmt::format("perimeter-{}", i), reactors[i].get(), {agents.perimeters[i]}, {});
   for (std::size_t i = 0; !is_shared_ && i < agents.executors.size(); ++i)
     add(fmt::format("executor-{}", i), nullptr, {}, {agents.executors[i]});
+  if (agents.tokens != nullptr)
+    runners.push_back(
+        std::make_unique<Runner>(RunnerOptions{.name = "tokens"}, clock, nullptr, std::vector{agents.tokens}));
   Runner::connect_peers(runners);
   if (agents.snapshots == nullptr) return runners;
 

@@ -20,6 +20,7 @@ struct NodeAgents {
   std::vector<Agent*> monitors;  ///< Components that no reply waits for; polled last on the first I/O thread.
   std::vector<Agent*> executors;
   Agent* snapshots = nullptr;  ///< Writes snapshots; null if they are disabled.
+  Agent* tokens = nullptr;     ///< Verifies signed tokens; null if the node accepts none.
 };
 
 /// Returns the configured number of client I/O threads, or else one per four cores and at most eight.
@@ -45,6 +46,7 @@ class ThreadLayout {
   std::uint32_t executors_;
   bool is_shared_;
   std::uint32_t busy_threads_;
+  std::uint32_t idle_threads_;
   std::vector<int> pinned_cpus_;  // Empty if threads are not pinned.
   std::int64_t spin_ns_;
   std::int64_t takeover_ns_;

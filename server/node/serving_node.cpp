@@ -266,6 +266,7 @@ class ServingNode final : public Node {
   std::string summary() const override;
 
  private:
+  Result<void> make_token_verifier();
   void make_perimeter(std::uint32_t index);
   Result<void> listen_on_ports(Perimeter& perimeter, const ClientSockets& inherited);
   Result<void> listen(Perimeter& perimeter, const std::string& wanted, std::unique_ptr<Codec> codec,
@@ -300,6 +301,7 @@ class ServingNode final : public Node {
   cluster::ClusterServices& member_;
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::shared_ptr<RateTable> rates_ = make_rate_table(config_);
+  std::unique_ptr<TokenVerifier> tokens_;  // Null unless the node has a JWKS file.
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::unique_ptr<UpgradeAgent> upgrades_;
   std::vector<std::unique_ptr<Runner>> runners_;
@@ -327,6 +329,7 @@ class ServingNode final : public Node {
 Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   poll_memory();
   access_ = LOCKSTEP_TRY(open_client_access(config_));
+  if (access_->has_jwks()) LOCKSTEP_TRY(make_token_verifier());
   upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
   // After an upgrade, members that were followers delay their elections, so that the previous leader wins again.
   // Clients without sessions stay connected to that node and cannot follow a change of leader.
@@ -365,7 +368,7 @@ AdminHandlers ServingNode::admin_handlers() const {
                         "Expiry of the admin port's certificate, as Unix time.",
                         static_cast<double>(expiry_s),
                         {}};
-    std::vector<Sample> samples = client_access_samples(*access_);
+    std::vector<Sample> samples = client_access_samples(*access_, tokens_.get());
     if (expiry_s != 0) samples.push_back(expiry);
     return others() + prometheus_text(samples);
   };
@@ -381,6 +384,18 @@ std::vector<Result<void>> ServingNode::reload() {
   results.push_back(access_->reload_certificate());
   results.push_back(access_->reload_credentials());
   return results;
+}
+
+Result<void> ServingNode::make_token_verifier() {
+  const ActorType* const link = env_.application.actor(detail::link_type);
+  if (link != nullptr && link->relay >= first_token_principal)
+    return fail(ErrorCode::usage,
+                fmt::format("the relay's principal in GroupLink must be below {}, because signed tokens (--jwks) use "
+                            "the higher ones",
+                            first_token_principal));
+  tokens_ = std::make_unique<TokenVerifier>(*access_, state_->genesis().hash_secret,
+                                            [this] { return log_->clock().real_or_wall_ns(); });
+  return {};
 }
 
 void ServingNode::make_perimeter(std::uint32_t index) {
@@ -410,6 +425,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   Perimeter::Options options;
   options.access = access_.get();
   options.rates = rates_;
+  if (tokens_ != nullptr) options.tokens = &tokens_->add_channel(env_.clock.steady_ns());
   options.serves_ipc = index == 0 && !config_.ipc.empty();
   options.max_connections = config_.max_connections;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
@@ -477,6 +493,7 @@ void ServingNode::make_runners() {
   agents.monitors.push_back(&health_);
   agents.monitors.push_back(upgrades_.get());
   agents.snapshots = state_->snapshots();
+  agents.tokens = tokens_.get();
   runners_ = env_.layout.make_runners(agents, log_->clock(), env_.reactors);
   // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
   runners_[0]->set_on_stop([this] { close_journal(); });

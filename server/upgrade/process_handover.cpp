@@ -35,7 +35,9 @@ nlohmann::json publish_sockets(const ClientSockets& sockets) {
                                    {"input", each.input},
                                    {"protocol", each.protocol},
                                    {"state", each.state},
-                                   {"credential", each.credential}});
+                                   {"credential", each.credential},
+                                   {"principal", each.principal},
+                                   {"token_expiry_ns", each.token_expiry_ns}});
   return page;
 }
 
@@ -44,7 +46,8 @@ ClientSockets receive_sockets(const nlohmann::json& page) {
   for (const auto& each : page.at("listeners")) sockets.listeners.push_back(inherit_descriptor(each.get<int>()));
   for (const auto& each : page.at("connections"))
     sockets.connections.push_back({inherit_descriptor(each.value("socket", -1)), each.value("input", ""),
-                                   each.value("protocol", ""), each.value("state", ""), each.value("credential", "")});
+                                   each.value("protocol", ""), each.value("state", ""), each.value("credential", ""),
+                                   each.value("principal", anonymous), each.value("token_expiry_ns", std::int64_t{0})});
   return sockets;
 }
 

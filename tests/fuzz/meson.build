@@ -20,7 +20,7 @@ if get_option('fuzz')
     'http': [protocols_dep, drawing_dep, fakes_dep],
     'websocket': [protocols_dep, drawing_dep, fakes_dep],
     'journal': [runtime_dep, fakes_dep],
-  }
+  } + (jose_dep.found() ? {'token': runtime_dep} : {})
     fuzzer = executable('fuzz_' + name, 'fuzz_' + name + '.cpp', 'fuzzer.cpp', dependencies: [subject, pch_dep],
       link_args: '-fsanitize=fuzzer')
     test('fuzz_' + name, fuzzer, suite: 'fuzz', args: ['-max_total_time=24', '-rss_limit_mb=2048', '-timeout=30',

@@ -122,10 +122,15 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
   setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
   setting("--credentials", "clients.credentials", "Require a token or client certificate that this file lists");
+  setting("--jwks", "clients.jwks", "Accept signed tokens (JWTs) that a public key in this JWKS file verifies");
+  setting("--token-issuer", "clients.token_issuer", "The iss claim that a signed token must have");
+  setting("--token-audience", "clients.token_audience", "A value that the aud claim of a signed token must have");
+  setting("--token-principal-claim", "clients.token_principal_claim",
+          "Numeric claim whose value plus 10^12 is the principal (default: a keyed hash of iss and sub)");
   setting("--tls-cert", "clients.certificate", "PEM certificate that enables TLS on all client ports");
   setting("--tls-key", "clients.certificate_key", "PEM private key of that certificate");
   command.flag("--allow-anonymous", &flags->allow_anonymous,
-               "Admit clients without a credential, even on a non-loopback address or with --credentials");
+               "Admit clients without a credential, even on a non-loopback address or with --credentials or --jwks");
   command.flag("--allow-plaintext-tokens", &flags->allow_plaintext_tokens, "Accept remote clients' tokens without TLS");
   setting("--log-level", "log.level", "Lowest level to log: debug, info (default), warning or error");
   setting("--log-format", "log.format", "Log format: text (default) or json");

@@ -29,7 +29,7 @@ install_data('../../LICENSE', 'licenses/NOTICE', 'licenses/GPL-3', 'licenses/LGP
   install_dir: get_option('datadir') / 'licenses/lockstep', install_tag: 'devel')
 
 requires = []
-foreach library : [dw_dep, flatbuffers_dep, fmt_dep, openssl_dep, sqlite_dep, toml_dep, uring_dep, zstd_dep]
+foreach library : [dw_dep, flatbuffers_dep, fmt_dep, jose_dep, openssl_dep, sqlite_dep, toml_dep, uring_dep, zstd_dep]
   if library.type_name() == 'pkgconfig'
     requires += library.name()
   endif

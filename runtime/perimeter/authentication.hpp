@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The outcomes of an attempt to authenticate, and the errors that report them to a client. Thread-safe.
+
+#include <cstddef>
+#include <cstdint>
+#include <iterator>
+#include <string_view>
+#include <utility>
+
+#include "lockstep/wire.hpp"
+
+namespace lockstep {
+
+enum class Authentication : std::uint8_t {
+  pending,  ///< Another thread is verifying the token. The codec must return Consumed::Then::wait_token.
+  unknown_credential,
+  // The verification of a signed token has one of the following outcomes.
+  accepted,
+  malformed_token,
+  wrong_algorithm,
+  unknown_key,
+  bad_signature,
+  wrong_issuer,
+  wrong_audience,
+  no_expiry,
+  expired,
+  not_yet_valid,
+  no_principal,
+  no_hash_secret,
+};
+
+struct AuthenticationReport {
+  std::string_view label;  ///< For the metrics.
+  std::string_view text;   ///< For the client. It never quotes the token or the node's settings.
+  wire::WireError error = wire::WireError::unauthenticated;
+};
+
+/// Indexed by Authentication.
+inline constexpr AuthenticationReport authentication_reports[] = {
+    {"pending", ""},
+    {"unknown_credential",
+     "authentication failed; present a token or client certificate that is in the node's credentials file, or a signed "
+     "token if the node has a JWKS file"},
+    {"accepted", ""},
+    {"malformed", "authentication failed: the token is not a signed JWT of at most 16 KiB without a `crit` header"},
+    {"algorithm", "authentication failed: the token's algorithm is not supported, or does not match its key"},
+    {"unknown_key", "authentication failed: the token's key ID does not identify a key in the node's JWKS file"},
+    {"signature", "authentication failed: the token's signature is invalid"},
+    {"issuer", "authentication failed: the token's issuer (`iss`) is not the node's --token-issuer"},
+    {"audience", "authentication failed: the token's audience (`aud`) does not include the node's --token-audience"},
+    {"no_expiry", "authentication failed: the token has no expiry time (`exp`)"},
+    {"expired", "the token has expired; connect again with a new token", wire::WireError::token_expired},
+    {"not_yet_valid", "authentication failed: the token is not valid yet (`nbf` or `iat`); check the issuer's clock"},
+    {"principal",
+     "authentication failed: the token has no subject (`sub`), or the claim that --token-principal-claim names is not "
+     "an integer from 0 to 9e18"},
+    {"not_joined", "this node has not joined a cluster yet; try another member", wire::WireError::overload},
+};
+inline constexpr std::size_t authentication_count = std::size(authentication_reports);
+static_assert(authentication_count == std::to_underlying(Authentication::no_hash_secret) + 1U);
+
+[[nodiscard]] constexpr const AuthenticationReport& report_of(Authentication outcome) {
+  return authentication_reports[std::to_underlying(outcome)];
+}
+
+}  // namespace lockstep

@@ -32,6 +32,7 @@ tools_sources = files(
   'cli/upgrade_command.cpp',
   'dev/dev_cluster.cpp',
   'dev/dev_directory.cpp',
+  'dev/dev_issuer.cpp',
 )
 
 subdir('console')

@@ -2,23 +2,28 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <memory>
 #include <set>
 #include <string>
 
 #include "base/json_text.hpp"
 #include "replay/core/stored_manifest.hpp"
+#include "runtime/perimeter/signed_token.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/example_request.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/dev/dev_cluster.hpp"
+#include "tools/dev/dev_issuer.hpp"
 
 namespace lockstep {
 namespace {
 
 struct DevFlags : DevOptions {
   bool json = false;
+  std::string subject;  ///< Of `dev token`, like the next field.
+  std::uint32_t expires_in_s = 3600;
 };
 
 class DevCommand final : private DevObserver {
@@ -27,6 +32,7 @@ class DevCommand final : private DevObserver {
 
   Result<ExitCode> run() {
     LOCKSTEP_TRY(require_schemas(application_));
+    if (options_.sign_in) LOCKSTEP_TRY(require_signed_tokens());
     if (!options_.groups.empty() && options_.relay == anonymous)
       return fail(ErrorCode::usage, "--groups needs a program with a GroupLink; see docs/guides/partitioning.md");
     if (std::set(options_.groups.begin(), options_.groups.end()).size() != options_.groups.size() ||
@@ -56,8 +62,16 @@ class DevCommand final : private DevObserver {
       page["relay"] = {{"pid", relay->process.pid()}, {"monitoring", monitoring}};
       text += fmt::format("relay          pid {}, http://{}/metrics\n", relay->process.pid(), monitoring);
     }
+    std::string curl_options = first.nodes.size() > 1 ? "-L " : "";
+    if (options_.sign_in) {
+      const std::string command =
+          fmt::format("{} dev token alice --data {}", shell_word(program_invocation_name), shell_word(cluster_.path()));
+      text += fmt::format("get a token    {}\n", command);
+      curl_options = fmt::format("{}-H \"Authorization: Bearer $({})\" ",
+                                 first.nodes.size() > 1 ? "--location-trusted " : "", command);
+    }
     if (const auto request = example_request(application_)) {
-      const std::string curl = fmt::format("curl {}{} -d {}", first.nodes.size() > 1 ? "-L " : "",
+      const std::string curl = fmt::format("curl {}{} -d {}", curl_options,
                                            shell_word((DevCluster::uses_client_tls() ? "https://" : "") +
                                                       first.nodes.front().ports[http_port].address() + request->path),
                                            shell_word(request->body));
@@ -160,6 +174,27 @@ class DevCommand final : private DevObserver {
   DevCluster cluster_{options_, *this};
 };
 
+Result<void> print_dev_token(const DevFlags& flags) {
+  LOCKSTEP_TRY(require_signed_tokens());
+  const std::string directory = flags.data.empty() ? LOCKSTEP_TRY(find_dev_issuer()) : flags.data;
+  const DevToken issued = LOCKSTEP_TRY(issue_dev_token(directory, flags.subject, flags.expires_in_s));
+  if (flags.json)
+    print_json_line({{"schema", "lockstep.dev_token/1"}, {"token", issued.token}, {"principal", issued.principal}});
+  else
+    fmt::print("{}\n", issued.token);
+  return {};
+}
+
+void add_dev_token(cli::Command dev, const std::shared_ptr<DevFlags>& flags) {
+  cli::Command command = dev.add("token", "Print a signed token that the nodes of `dev --sign-in` accept",
+                                 [flags] { return conclude(print_dev_token(*flags)); });
+  command.text("SUBJECT", &flags->subject, "The user's name, or a number N for the principal 10^12 + N").required();
+  command.text("--data", &flags->data, "The directory of `dev` (default: $DEV_DATA, or the newest temporary one)");
+  command.integer("--expires-in", &flags->expires_in_s, "Seconds for which the token is valid", 1, 365 * 86'400)
+      .show_default();
+  command.json_flag(&flags->json);
+}
+
 }  // namespace
 
 void add_dev(cli::Command parent, const Application& application, const Program& program) {
@@ -179,9 +214,12 @@ void add_dev(cli::Command parent, const Application& application, const Program&
   command.text("--data", &options->data, "Keep the data and logs in this directory (default: delete them on exit)");
   command.text("--releases", &options->releases, "Directory with an executable NAME-N for each release N");
   command.flag("--free-ports", &options->free_ports, "Use any free ports instead of 7070, 8080, 9000 and so on");
-  command.text("--exec", &options->exec,
-               "Run this shell command with $DEV_CONNECT, $DEV_URL and $DEV_ADMIN set, then exit with its status");
+  command.text(
+      "--exec", &options->exec,
+      "Run this shell command with $DEV_CONNECT, $DEV_URL, $DEV_ADMIN and $DEV_DATA set, then exit with its status");
+  command.flag("--sign-in", &options->sign_in, "Require a signed token of each client; `dev token` prints one");
   command.flag("--json", &options->json, "Print each event as a line of JSON");
+  add_dev_token(command, options);
 }
 
 }  // namespace lockstep

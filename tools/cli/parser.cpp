@@ -46,6 +46,7 @@ std::string usage_error(const CLI::App& app, const CLI::ParseError& error, const
     if (all.empty()) break;
     const std::string word = i < arguments.size() && !arguments[i].starts_with('-') ? arguments[i] : std::string();
     const auto named = std::ranges::find(all, word, [](const CLI::App* each) { return each->get_name(); });
+    if (named == all.end() && command->get_require_subcommand_min() == 0) break;
     if (named == all.end()) {
       const auto visible = command->get_subcommands([](const CLI::App* each) { return !each->get_group().empty(); });
       const std::string available = join(visible, ", ", [](const CLI::App* each) { return each->get_name(); });
@@ -105,14 +106,17 @@ Command Command::section(const char* heading) const {
 }
 
 Command Command::add(const char* name, const char* help, Action action) {
-  app_->require_subcommand(1);
   Command command(app_->add_subcommand(name, help)->group(heading_), selected_);
+  command.app_->require_subcommand(1);
   if (action) command.set_action(std::move(action));
   return command;
 }
 
 void Command::set_action(Action action) {
-  app_->callback([selected = selected_, stored = std::move(action)] { *selected = stored; });
+  app_->require_subcommand(0, 1);
+  app_->callback([app = app_, selected = selected_, stored = std::move(action)] {
+    if (app->get_subcommands().empty()) *selected = stored;
+  });
 }
 
 void Command::set_footer(const std::string& footer) {
@@ -166,7 +170,9 @@ void Command::data_directory(std::string* target, const char* help, std::string*
   if (next != nullptr) option->take_all();
 }
 
-Parser::Parser(const char* description, const char* name) : app_(std::make_unique<CLI::App>(description, name)) {}
+Parser::Parser(const char* description, const char* name) : app_(std::make_unique<CLI::App>(description, name)) {
+  app_->require_subcommand(1);
+}
 
 Parser::~Parser() = default;
 

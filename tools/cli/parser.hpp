@@ -56,7 +56,7 @@ class Command {
 
   Command(CLI::App* app, Action* selected) : app_(app), selected_(selected) {}
 
-  /// Adds a subcommand. Omit `action` for a group of further subcommands.
+  /// Adds a subcommand. `action` runs unless one of its own subcommands is given. Without it, one is required.
   Command add(const char* name, const char* help, Action action = {});
   /// Returns a handle whose add() lists subcommands under `heading` in the help text.
   [[nodiscard]] Command section(const char* heading) const;

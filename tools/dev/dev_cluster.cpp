@@ -13,6 +13,7 @@
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/dev/dev_issuer.hpp"
 
 namespace lockstep {
 namespace {
@@ -116,6 +117,10 @@ Result<ExitCode> DevCluster::run() {
   std::signal(SIGPIPE, SIG_IGN);
   std::signal(SIGCHLD, SIG_DFL);
   LOCKSTEP_TRY(open_directories());
+  if (options_.sign_in) {
+    const std::string settings = LOCKSTEP_TRY(prepare_dev_issuer(path_));
+    for (DevGroup& group : groups_) group.directory.require_tokens(settings);
+  }
   const Result<ExitCode> code = supervise();
   if (is_ready_) observer_.on_stopping();
   const Result<void> stopped = stop();
@@ -126,7 +131,7 @@ Result<ExitCode> DevCluster::run() {
 }
 
 Result<void> DevCluster::open_directories() {
-  path_ = is_temporary() ? LOCKSTEP_TRY(make_temporary_directory("lockstep-dev")) : options_.data;
+  path_ = is_temporary() ? LOCKSTEP_TRY(make_temporary_directory(dev_directory_prefix)) : options_.data;
   while (path_.size() > 1 && path_.ends_with('/')) path_.pop_back();
   if (options_.groups.empty()) {
     if (const std::vector<std::string> stored = groups_in(path_); !stored.empty())
@@ -250,6 +255,7 @@ Result<void> DevCluster::find_leader(DevGroup& group) {
 }
 
 Result<void> DevCluster::start_command() {
+  ::setenv("DEV_DATA", path_.c_str(), 1);
   export_group(groups_.front(), "");
   for (const DevGroup& group : groups_)
     if (!group.name.empty()) export_group(group, "_" + group.name);

@@ -11,6 +11,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/child_process.hpp"
@@ -21,6 +22,8 @@
 namespace lockstep {
 
 inline constexpr std::size_t max_dev_groups = 9;
+/// The start of the name of a temporary data directory.
+inline constexpr std::string_view dev_directory_prefix = "lockstep-dev";
 
 struct DevOptions {
   std::uint32_t nodes = 0;
@@ -31,6 +34,7 @@ struct DevOptions {
   Principal relay = anonymous;
   bool free_ports = false;
   bool serves_resp = false;
+  bool sign_in = false;
 };
 
 struct DevPort {

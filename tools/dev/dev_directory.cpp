@@ -143,8 +143,9 @@ Result<void> DevDirectory::write_config(std::uint32_t node, const std::string& a
       "admin.token_file = {}\nadmin.members = {}\nlog.actor_file = {}\n",
       json_text(path_ + "/operator.token"), json_text(admins), json_text(node_path(node, "-actors.log")));
   if (has_relay_)
-    text +=
-        fmt::format("clients.credentials = {}\nclients.allow_anonymous = true\n", json_text(path_ + "/credentials"));
+    text += fmt::format("clients.credentials = {}\nclients.allow_anonymous = {}\n", json_text(path_ + "/credentials"),
+                        token_settings_.empty());
+  text += token_settings_;
   if (!peers_.empty()) {
     int id = 0;
     const auto member = [&](const ReservedPort& peer) { return fmt::format("{}={}", ++id, peer.address()); };

@@ -55,6 +55,8 @@ class DevDirectory {
 
   /// Creates link.token if necessary, and makes later configurations accept that token as this principal.
   [[nodiscard]] Result<void> admit_relay(Principal relay);
+  /// Makes later configurations reject anonymous clients, and adds these lines, which configure signed tokens.
+  void require_tokens(const std::string& settings) { token_settings_ = settings; }
   /// Writes the node's configuration, which sets `bootstrap` only while the node has no data.
   [[nodiscard]] Result<void> write_config(std::uint32_t node, const std::string& admins) const;
   /// Writes leader.pid, or removes it if `pid` is 0.
@@ -72,6 +74,7 @@ class DevDirectory {
   std::vector<ReservedPort> peers_;  ///< Empty for a standalone node.
   std::string token_;
   bool has_relay_ = false;
+  std::string token_settings_;
 };
 
 }  // namespace lockstep

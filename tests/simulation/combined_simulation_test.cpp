@@ -6,6 +6,7 @@
 #include "base/testing/skip.hpp"
 #include "protocols/http/websocket.hpp"
 #include "tests/simulation/linked_groups.hpp"
+#include "tests/simulation/token_client.hpp"
 #include "tests/simulation/watcher.hpp"
 #include "tests/simulator/simulated_operator.hpp"
 
@@ -37,13 +38,14 @@ enum Feature : std::size_t {
   websockets,
   rate_limits,
   live_queries,
+  signed_tokens,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
     "transactions", "calls",        "timers",          "hostile_sessions", "streams",     "links",
     "snapshots",    "late_syncs",   "standalone",      "sleeping",         "kills",       "network_faults",
     "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance", "crashing_handler",
-    "websockets",   "rate_limits",  "live_queries"};
+    "websockets",   "rate_limits",  "live_queries",    "signed_tokens"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -161,6 +163,7 @@ Setup setup_of(const Features& has, std::uint64_t seed) {
     group.snapshot_every_bytes = has[snapshots] ? 600'000 : 0;
   }
   setup.has_websockets = has[websockets];
+  setup.has_signed_tokens = has[signed_tokens];
   if (has[rate_limits]) setup.rate_limit = 200;
   if (has[standalone]) setup.groups[1].size = 0;
   if (seed % 2 == 0) setup.groups[1].durability = has[standalone] ? Durability::none : Durability::fsync;
@@ -182,6 +185,7 @@ class Site {
                   {has[kills], has[network_faults], has[disk_faults], has[clock_faults], has[volume_failures]}),
         operator_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {}) {
     members_.set_idling(has[sleeping] ? SimulatedMembers::Idling::sleep : SimulatedMembers::Idling::spin);
+    if (has[signed_tokens]) token_client_.emplace(linked, group, has[websockets], !has[clock_faults]);
     if (is_standalone()) members_.oracle().disable_state_checks();  // The final replay compares its hashes.
   }
 
@@ -189,6 +193,7 @@ class Site {
     if (has_[hostile_sessions]) hostile_.step();
     if (has_[streams]) subscriber_.step();
     if (has_[live_queries]) watcher_.step();
+    if (token_client_) token_client_->step();
     if (linked_.below(200) == 0) supervise();
   }
 
@@ -222,7 +227,8 @@ class Site {
     members_.crash_in_handler(Crash::process_crash);
   }
 
-  void check_watcher(Totals& totals) {
+  void check_clients(Totals& totals) {
+    if (token_client_) token_client_->check(totals);
     if (has_[live_queries]) watcher_.check_last_result();
     totals["watched_results"] += watcher_.results;
   }
@@ -290,6 +296,7 @@ class Site {
   HostileClient hostile_;
   Subscriber subscriber_;
   Watcher watcher_;
+  std::optional<TokenClient> token_client_;
   FaultInjector injector_;
   SimulatedOperator operator_;
   bool has_faults_ = true;
@@ -327,7 +334,7 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals) {
   for (const auto& [field, value] : linked.drain()) totals[field] += value;
   if (linked.violation().empty()) std::ranges::for_each(sites, &Site::check_outages);
   for (std::size_t group = 0; group != 2; ++group) {
-    sites[group].check_watcher(totals);
+    sites[group].check_clients(totals);
     totals["limited"] += std::ssize(linked.results[group].limited);
     totals["held_events"] += std::ssize(linked.results[group].held);
     totals["lost_batches"] += static_cast<std::int64_t>(linked.groups[group].oracle().lost_entries());
@@ -341,6 +348,7 @@ TEST_CASE("the guarantees hold when features meet") {
   const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
   const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 40);
   if (!http::WebSockets::is_available()) report_skip("lockstep was built without wslay, so no seed uses WebSocket");
+  if (!require_signed_tokens()) report_skip("lockstep was built without libjose, so no seed uses signed tokens");
   Totals totals;
   std::vector<std::uint64_t> meetings(feature_count * feature_count);
   for (std::uint64_t seed = first; seed != first + seeds; ++seed) {
@@ -352,6 +360,7 @@ TEST_CASE("the guarantees hold when features meet") {
       for (std::size_t j = 0; j != feature_count; ++j) meetings[i * feature_count + j] += has[j] ? 1U : 0U;
     }
     if (!http::WebSockets::is_available()) has.reset(websockets);
+    if (!require_signed_tokens()) has.reset(signed_tokens);
     INFO("LOCKSTEP_SEED=", seed, " with", names);
     const std::string violation = run_seed(seed, has, totals);
     CHECK_MESSAGE(violation.empty(), violation);
@@ -362,6 +371,7 @@ TEST_CASE("the guarantees hold when features meet") {
   CHECK(totals["answers"] > 100 * seeds);
   for (const char* count : {"full_links", "skips", "held_events", "limited", "watched_results"})
     CHECK(totals[count] > 0);
+  if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
 }
 
 TEST_CASE("a standalone node catches up with a clock jump, and a learner that outlives a loss is replaced") {

@@ -25,6 +25,7 @@
 #include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/credentials_file.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
+#include "runtime/testing/token_issuer.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/fault_injector.hpp"
 
@@ -158,6 +159,11 @@ inline const Application& program(bool has_transactions = false) {
   return has_transactions ? application<OfficeWith<Transaction>, Link>() : application<Office, Link>();
 }
 
+inline const TokenIssuer& token_issuer() {
+  static const TokenIssuer issuer;
+  return issuer;
+}
+
 /// Does for a simulated group what AsyncClient does for a real one.
 class GroupClient final : public RelayClient {
  public:
@@ -183,11 +189,16 @@ class GroupClient final : public RelayClient {
   std::optional<AsyncClient::Completion> next_completion() override { return client::take_front(completions_); }
   bool take_change(const Address&) override { return random_() % 100 < change_percent; }
   [[nodiscard]] std::size_t in_flight() const { return deadlines_.size(); }
+  [[nodiscard]] const client::Session& session() const { return session_; }
+  void set_token(const std::string& token) {
+    token_ = token;
+    session_.set_token(token);
+  }
 
   void step() {
     session_.set_nodes(members_.size());
     if (session_.is_connected() && !is_same_process()) session_.on_disconnected("the member has crashed");
-    if (!session_.is_connected()) connect();
+    if (!session_.is_connected() && !session_.needs_token()) connect();
     if (now() >= session_.resend_deadline()) session_.resend_limited(now());
     if (session_.is_connected() && !is_partitioned) transfer();
     const bool is_silent = session_.is_established()
@@ -295,6 +306,7 @@ struct Setup {
   bool has_transactions = false;
   bool has_websockets = false;  ///< The customers use them.
   std::uint32_t rate_limit = 0;
+  bool has_signed_tokens = false;                ///< The nodes accept those of token_issuer().
   std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
 };
 
@@ -313,7 +325,13 @@ class LinkedGroups {
       : relays(relay_count), setup_(std::move(setup)), random_(seed), skew_(skew) {
     REQUIRE(write_text_file(scratch_ + "/credentials", fmt::format("{} {}\n", relay_principal, token_id(relay_token)),
                             0600));
-    access_ = must(ClientAccess::open({.credentials = scratch_ + "/credentials", .allows_anonymous = true}));
+    ClientAccess::Options access{.credentials = scratch_ + "/credentials", .allows_anonymous = true};
+    if (setup_.has_signed_tokens) {
+      access.jwks = scratch_ + "/jwks";
+      access.token_rules = TokenIssuer::rules();
+      REQUIRE(write_text_file(access.jwks, token_issuer().jwks(), 0600));
+    }
+    access_ = must(ClientAccess::open(access));
     const std::uint32_t max_rounds = below(3) == 0 ? 1 : 64;
     for (std::size_t group = 0; group != 2; ++group) {
       const GroupSetup& own = setup_.groups[group];

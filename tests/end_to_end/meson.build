@@ -65,6 +65,7 @@ end_to_end = {
   'serve_and_bench': [bank],
   'session_crash': [bank, bank_client],
   'shadow': [ledgers],
+  'signed_tokens': [bank, kv, ledgers[0], ledgers[1]],
   'snapshot': [kv, lockstep],
   'state': [bank, poison, lockstep],
   'typed_python': [canvas, matching_engine],

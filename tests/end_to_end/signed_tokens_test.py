@@ -1,0 +1,254 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Every client protocol accepts signed tokens until they expire or their key is removed."""
+
+import base64
+import http.client
+import json
+import os
+import shutil
+import socket
+import struct
+import time
+import urllib.parse
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from hostile import hello
+from node import Node, Process, Redis, run, timeout_s
+from programs import bank, kv, ledgers, root
+from support import Dev, contents, fails, reload, run_json, serve, with_resp
+from tokens import Issuer, base64url, first_token_principal, require_signed_tokens
+
+no_session, unauthenticated, token_expired = 13, 19, 26
+with_http = ("--http", "127.0.0.1:0")
+
+
+@pytest.fixture(autouse=True)
+def issuer(work):
+    require_signed_tokens(bank)
+    return Issuer("issuer")
+
+
+class Native:
+    """Sends a hello. Sets `session` and `principal` if the node accepts it, and otherwise `error`."""
+
+    def __init__(self, port, token, session=(0, 0)):
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout_s)
+        self.file = self.socket.makefile("rb")
+        self.socket.sendall(hello(*session, token.encode()))
+        self.session = self.principal = self.error = None
+        self.read()
+
+    def read(self):
+        length, kind, request = struct.unpack("<IB3xQ16x", self.file.read(32))
+        payload = self.file.read(length)
+        assert request == 0
+        if kind == 2:
+            *self.session, self.principal = struct.unpack_from("<QQ24xQ", payload, 16)
+        else:
+            self.error, self.text = payload[0], payload[8:].decode()
+
+    def wait_closed(self):
+        """Returns the error with which the node ends the connection."""
+        self.read()
+        assert self.file.read() == b""
+        return self.error
+
+
+def get(connection, token, path="/v1"):
+    connection.request("GET", path, headers={"Authorization": "Bearer " + token})
+    return connection.getresponse()
+
+
+def connect_http(node):
+    return http.client.HTTPConnection(node.addresses["http"], timeout=timeout_s)
+
+
+def verifications(node, outcome):
+    return node.metrics()[f'lockstep_token_verifications_total{{outcome="{outcome}"}}']
+
+
+def with_short_token(issuer, use, seconds=1.0):
+    """Returns use(token) for a token that expires soon. Repeats with a longer one while `use` returns None, which it
+    must do only if the token has expired too early."""
+    while True:
+        expiry = time.time() + seconds
+        if (result := use(issuer.token("alice", exp=expiry))) is not None:
+            return result
+        assert time.time() >= expiry - 0.5, "the node has rejected a valid token"
+        seconds *= 2
+
+
+def assert_no_trace(node, data, *tokens):
+    stored = b"".join(contents(data).values()) + node.log_text().encode()
+    for token in tokens:
+        assert all(part.encode() not in stored for part in token.split(".")[1:])
+
+
+def test_a_session_outlives_its_token_and_its_node(issuer):
+    flags = (*issuer.flags, "--log-level", "debug", "--perimeters", "2", "--threads", "dedicated")
+    token, forged = issuer.token("alice"), Issuer("stranger").token("alice")
+    with serve(bank, "data", *flags) as node:
+        port = node.port("listen")
+        first = with_short_token(issuer, lambda short: it if (it := Native(port, short)).session else None)
+        assert first.principal >= 2**63 and first.wait_closed() == token_expired
+        assert Native(port, issuer.token("alice", -1), first.session).error == token_expired
+        assert Native(port, issuer.token("bob"), first.session).error == no_session
+        assert Native(port, token, first.session).session == first.session
+        unsigned = base64url(b'{"alg":"none"}') + "." + token.split(".")[1] + "."
+        for wrong, word in (
+            ("", "credentials"),
+            (forged, "signature"),
+            (unsigned, "algorithm"),
+            (issuer.token("alice", iss="other"), "issuer"),
+            (issuer.token("alice", aud="other"), "audience"),
+            (issuer.token("alice", nbf=time.time() + 3000), "not valid yet"),
+        ):
+            rejected = Native(port, wrong)
+            assert rejected.error == unauthenticated and word in rejected.text, rejected.text
+        node.stop()
+        assert_no_trace(node, "data", token, forged)
+    with serve(bank, "data", *flags) as node:
+        assert Native(node.port("listen"), token).principal == first.principal
+    with serve(bank, "other", *flags) as node:
+        assert Native(node.port("listen"), token).principal != first.principal
+
+
+def test_http_requests_and_streams(issuer):
+    with serve(bank, "data", *issuer.flags, *with_http, "--token-principal-claim", "sub") as node:
+        connection, token = connect_http(node), issuer.token(42)
+        for _ in range(3):
+            headers = {"Authorization": "Bearer " + token}
+            connection.request("POST", "/v1/bank.Branch/3/bank.Deposit", '{"account": 19, "amount": 5}', headers)
+            assert json.load(connection.getresponse())["type"] == "bank.Balance"
+        assert verifications(node, "accepted") == 1
+        assert json.load(get(connection, issuer.token("alice")))["error"]["code"] == "unauthenticated"
+        assert json.load(get(connection, "", "/v1?access_token=" + token))["error"]["code"] == "unauthenticated"
+        node.stop()
+        assert_no_trace(node, "data", token)
+    assert f"principal {first_token_principal + 42}" in run(bank, "journal", "dump", "data")
+
+    with serve(bank, "streams", *issuer.flags, *with_http) as node:
+
+        def subscribe(short):
+            kept = connect_http(node)
+            get(kept, short).read()
+            stream = get(connect_http(node), short, "/v1/bank.Branch/3/streams/postings")
+            return (short, kept, stream) if stream.status == 200 else None
+
+        short, kept, stream = with_short_token(issuer, subscribe)
+        event, data = stream.read().decode().split("\n\n")[-2].split("\n")
+        assert event == "event: error" and json.loads(data.removeprefix("data: "))["error"]["code"] == "token_expired"
+        response = get(kept, short)
+        assert response.status == 401 and json.load(response)["error"]["code"] == "token_expired"
+        assert get(kept, issuer.token("alice")).status == 200
+
+
+def redis_with(node, token):
+    client = Redis(node.port("resp"))
+    return client if client.ask("AUTH", token) == "OK" else None
+
+
+def test_redis_connections_end_unless_they_renew(issuer):
+    token = issuer.token("alice")
+    with serve(kv, "data", *issuer.flags, *with_resp) as node:
+        client = Redis(node.port("resp"))
+        commands = (["AUTH", issuer.token("alice", -1)], ["GET", "a"], ["HELLO", 2, "AUTH", "", token], ["SET", "a", 1])
+        client.send(b"".join(Redis.encode(*words) for words in commands))
+        replies = [str(client.read()) for _ in commands]
+        assert "expired" in replies[0] and "NOAUTH" in replies[1] and "lockstep" in replies[2] and replies[3] == "OK"
+
+        def connect_two(short):
+            renewed, expiring = redis_with(node, short), redis_with(node, short)
+            return (renewed, expiring) if expiring else None
+
+        renewed, expiring = with_short_token(issuer, connect_two, 2)
+        assert renewed.ask("AUTH", token) == "OK"
+        assert expiring.file.read() == b"" and renewed.ask("PING") == "PONG"
+        node.stop()
+        assert_no_trace(node, "data", token)
+
+
+def test_an_upgrade_keeps_the_principal_and_the_expiry(issuer):
+    with Node(ledgers[0], "data", "--releases", os.path.dirname(ledgers[0]), *issuer.flags, *with_resp) as node:
+        token = issuer.token("alice")
+        principal = Native(node.port("listen"), token).principal
+        lasting = redis_with(node, token)
+        expiring = with_short_token(issuer, lambda short: redis_with(node, short), 4)
+        run(ledgers[0], "upgrade", "2", "--max-pause", "100", "--admin", node.addresses["admin"])
+        assert lasting.ask("PING") == "PONG" and verifications(node, "accepted") == 0
+        assert Native(node.port("listen"), token).principal == principal
+        assert expiring.file.read() == b""
+        issuer.add_key()
+        issuer.remove_old_keys()
+        assert lasting.file.read() == b""
+
+
+def test_keys_rotate(issuer):
+    with serve(bank, "data", *issuer.flags) as node:
+        port, old_token = node.port("listen"), issuer.token("alice")
+        old = Native(port, old_token)
+        issuer.add_key()
+        node.wait_log("now lists 2 signing keys")
+        new = Native(port, issuer.token("alice"))
+        assert new.principal == old.principal and node.metrics()["lockstep_token_keys"] == 2
+        issuer.jwks.write_text("{")
+        reload(node, "previous credentials stay in use: cannot use the JWKS file")
+        assert node.metrics()["lockstep_credentials_stale"] == 1 and Native(port, old_token).session
+        issuer.remove_old_keys()
+        assert old.wait_closed() == unauthenticated and "key ID" in Native(port, old_token).text
+        assert node.metrics()["lockstep_credentials_stale"] == 0
+        node.stop()
+        assert new.file.read(32)[4] == 7, "only the shutdown must end the connection of the new key"
+
+
+def test_incomplete_settings_are_rejected(issuer):
+    check = (bank, "serve", "--dump-config")
+    fails(2, ["--token-audience"], *check, *issuer.flags[:4])
+    fails(2, ["--jwks"], *check, *issuer.flags[2:])
+    fails(2, ["--allow-plaintext-tokens"], *check, *issuer.flags, "--listen", "192.0.2.1:1")
+    issuer.jwks.unlink()
+    fails(2, ["JWKS file", "does not exist"], bank, "serve", "--data", "data", *issuer.flags)
+
+
+def test_dev_issues_tokens(work, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(work))
+    fails(2, ["dev --sign-in"], bank, "dev", "token", "alice")
+    with Dev(bank, "--free-ports", "--sign-in") as dev:
+        port = int(dev.nodes[0]["native"].split(":")[1])
+        assert dev.curl()["type"] and Native(port, "").error == unauthenticated
+        assert Native(port, run(bank, "dev", "token", "42").strip()).principal == first_token_principal + 42
+        issued = run_json(bank, "dev", "token", "alice", "--data", dev.ready["data"])
+        assert Native(port, issued["token"]).principal == issued["principal"] < 2**53
+        dev.stop()
+
+
+def test_tokens_of_oidc_provider(work):
+    packages = root / "build/oidc/node_modules"
+    if not packages.is_dir():
+        pytest.skip("the npm packages are missing; ./dev test --end-to-end installs them")
+    os.symlink(packages, "node_modules")
+    with Process("node", shutil.copy(root / "tests/end_to_end/oidc/provider.mjs", work)) as provider:
+        provider.wait(
+            "the provider listens", lambda: provider.output().endswith("\n") and "http://" in provider.output()
+        )
+        url = next(line for line in provider.output().splitlines() if line.startswith("http://"))
+        fetch = urllib.request.build_opener(urllib.request.ProxyHandler({})).open
+        discovered = json.load(fetch(url + "/.well-known/openid-configuration"))
+        Path("jwks.json").write_bytes(fetch(discovered["jwks_uri"]).read())
+
+        def token(algorithm, audience="urn:bank"):
+            form = urllib.parse.urlencode({"grant_type": "client_credentials", "resource": audience}).encode()
+            headers = {"Authorization": b"Basic " + base64.b64encode(f"{algorithm}:{algorithm}".encode())}
+            return json.load(fetch(urllib.request.Request(discovered["token_endpoint"], form, headers)))["access_token"]
+
+        flags = ("--jwks", "jwks.json", "--token-issuer", url, "--token-audience", "urn:bank")
+        with serve(bank, "data", *flags, *with_http) as node:
+            port = node.port("listen")
+            principals = {Native(port, token(algorithm)).principal for algorithm in ("RS256", "PS256", "ES256")}
+            assert len(principals) == 3 and None not in principals
+            assert get(connect_http(node), token("RS256")).status == 200
+            assert "audience" in Native(port, token("RS256", "urn:shop")).text
+            assert "algorithm" in Native(port, token("EdDSA")).text

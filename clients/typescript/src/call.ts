@@ -1,15 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 import { OutcomeUnknown, RequestFailed, Unavailable, causeOf } from "./errors.js";
 import { type Members, seqOf } from "./members.js";
-import { retryPause, stopwatch, within } from "./time.js";
+import { retryPauseMs, stopwatch, within } from "./time.js";
 
-export interface CallOptions {
-  /** The idempotency key. A query has none. */
-  key?: string;
-  stale?: boolean;
-}
-
-/** Runs one request or query, including its retries, and decides when a retry is safe. */
+/** Runs one request with an idempotency key over HTTP, including its retries, and decides when a retry is safe. */
 export class Call {
   /** Returns the time since the first attempt that may have executed. */
   private inDoubtMs?: () => number;
@@ -18,9 +12,9 @@ export class Call {
     private members: Members,
     private path: string,
     private body: string,
-    private options: CallOptions,
+    private key: string,
   ) {
-    if (options.key !== undefined && !/^[!-~]{1,255}$/.test(options.key))
+    if (!/^[!-~]{1,255}$/.test(key))
       throw new TypeError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces");
   }
 
@@ -31,6 +25,7 @@ export class Call {
     do {
       const url = this.members.current;
       const controller = new AbortController();
+      let pauseMs = 0;
       try {
         const limitMs = Math.min(timeoutMs - elapsedMs(), silenceTimeoutMs);
         return await within(limitMs, controller, this.attempt(url, controller));
@@ -41,20 +36,20 @@ export class Call {
           // This attempt was rejected, but an earlier attempt may still have executed.
           const isOutcome = error.executed === "yes" || error.trap || error.code === "refused";
           const isCertain = error.code !== "pending" && (!this.inDoubtMs || isOutcome);
-          throw isCertain ? error : new OutcomeUnknown(reason, this.options.key!, error.seq);
+          throw isCertain ? error : new OutcomeUnknown(reason, this.key, error.seq);
         }
         // Wait longer next time, in case the handler is just slow.
         if (controller.signal.aborted) silenceTimeoutMs *= 1.5;
         this.members.failOver(url, error);
+        if (error instanceof RequestFailed) pauseMs = Math.min(error.retryAfterMs ?? 0, timeoutMs - elapsedMs());
       }
-      await retryPause(elapsedMs());
+      await new Promise((resolve) => setTimeout(resolve, pauseMs + retryPauseMs(elapsedMs())));
     } while (elapsedMs() < timeoutMs);
     reason = `no reply within ${timeoutMs} ms; last error: ${reason}${this.members.timeoutAdvice()}`;
-    throw this.inDoubtMs ? new OutcomeUnknown(reason, this.options.key!) : new Unavailable(reason);
+    throw this.inDoubtMs ? new OutcomeUnknown(reason, this.key) : new Unavailable(reason);
   }
 
   private async attempt(url: string, { signal }: AbortController): Promise<unknown> {
-    const { key, stale } = this.options;
     await this.members.refresh(url, signal);
     // The cluster detects duplicates only during the idempotency window. Retry only in its first half, to allow for
     // network delay and for clock differences between leaders.
@@ -62,15 +57,10 @@ export class Call {
     if (earlier && earlier() >= this.members.idempotencyWindowMs / 2)
       throw new OutcomeUnknown(
         `${this.path} was not retried, because a retry could arrive after the idempotency window and execute twice`,
-        key!,
+        this.key,
       );
-    const headers: Record<string, string> = { "Content-Type": "application/json" };
-    if (key === undefined) {
-      headers["Lockstep-Read"] = stale ? "stale" : "linearizable";
-    } else {
-      headers["Idempotency-Key"] = key;
-      this.inDoubtMs ??= stopwatch();
-    }
+    const headers = { "Content-Type": "application/json", "Idempotency-Key": this.key };
+    this.inDoubtMs ??= stopwatch();
     try {
       const response = await this.members.send(url + this.path, headers, signal, this.body);
       const [reply, seq] = [await response.json(), seqOf(response)];

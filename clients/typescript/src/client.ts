@@ -1,30 +1,50 @@
 // SPDX-License-Identifier: Apache-2.0
-import { Call, type CallOptions } from "./call.js";
-import { RequestFailed } from "./errors.js";
-import { type ClientOptions, Members } from "./members.js";
+import { Call } from "./call.js";
+import { RequestFailed, Unavailable } from "./errors.js";
+import { Members } from "./members.js";
+import type { ClientOptions } from "./options.js";
+import { Requester } from "./requester.js";
 import type { ActorName, Fields, QueryName, Refusal, Reply, RequestName, StreamEvent, StreamName } from "./schema.js";
-import { Subscription } from "./subscription.js";
+import { Subscriber } from "./subscriber.js";
+import { Subscription, Watch } from "./subscription.js";
 
 /** An actor's key: an integer, a string or a UUID. Use a bigint or a decimal string for an integer of 2^53 or more. */
 type Key = number | bigint | string;
 
 /**
  * A client of one node or cluster. It connects on first use, and calls may overlap.
+ * Requests and queries share one WebSocket. Subscriptions and watches share a second one.
  * It stays with the cluster that it first reaches, so create a new client after a restore.
  * `Paths` is the `paths` type that openapi-typescript generates from the application's OpenAPI document.
  */
 export class Client<Paths = any> {
   private readonly members: Members;
+  private readonly requester: Requester;
+  private readonly subscriber: Subscriber;
+  private closing?: Promise<void>;
   /** The names in the call that each RequestFailed came from. */
   private readonly failedCalls = new WeakMap<RequestFailed, { actor: string; message: string }>();
 
   /** Takes the URL of one or more members, as an array or separated by commas. */
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
     this.members = new Members(urls, options);
+    this.requester = new Requester(this.members, options);
+    this.subscriber = new Subscriber(this.members);
+  }
+
+  /** The session's number in decimal, which handlers see as `cx.session()`. A request opens a session if there is none. */
+  get sessionId(): string | undefined {
+    return this.requester.sessionId;
+  }
+
+  /** The client's `cx.principal()` in decimal. It is known once a request, query, subscription or watch has connected. */
+  get principal(): string | undefined {
+    return this.members.principal;
   }
 
   /**
-   * Executes a request at most once, across retries and failovers. The default idempotency key is random.
+   * Executes a request at most once, across retries and failovers.
+   * With an `idempotencyKey`, the request uses HTTP and no session, and a later call with that key does not execute again.
    * The reply's `seq` is the request's sequence number, for `replay trace`.
    * Throws RequestFailed, Unavailable or OutcomeUnknown.
    */
@@ -35,8 +55,12 @@ export class Client<Paths = any> {
     fields: Fields<Paths, Actor, Name>,
     { idempotencyKey }: { idempotencyKey?: string } = {},
   ): Promise<Reply<Paths, Actor, Name> & { seq?: number }> {
-    const body = encode(fields);
-    return this.call(actor, key, message, body, { key: idempotencyKey ?? (await randomKey()) });
+    const [path, body] = [pathOf(actor, key, message), encode(fields)];
+    return this.run(actor, message, () =>
+      idempotencyKey === undefined
+        ? this.requester.call("request", `${path}\n${body}`)
+        : new Call(this.members, path, body, idempotencyKey).run(),
+    );
   }
 
   /** Reads linearizably, or from any member's state if `stale` is set. Throws RequestFailed or Unavailable. */
@@ -47,7 +71,25 @@ export class Client<Paths = any> {
     fields: Fields<Paths, Actor, Name>,
     { stale }: { stale?: boolean } = {},
   ): Promise<Reply<Paths, Actor, Name>> {
-    return this.call(actor, key, message, encode(fields), { stale });
+    const text = `${pathOf(actor, key, message)}\n${encode(fields)}`;
+    return this.run(actor, message, () => this.requester.call(stale ? "stale query" : "query", text));
+  }
+
+  /**
+   * Follows the result of a query on any member. Resolves once the first result has arrived. The member sends another
+   * when the result changes, at most once per `intervalMs`, which it clamps to the range from 20 to 1,000.
+   * Throws RequestFailed or Unavailable.
+   */
+  async watch<Actor extends ActorName<Paths>, Name extends QueryName<Paths, Actor>>(
+    actor: Actor,
+    key: Key,
+    message: Name,
+    fields: Fields<Paths, Actor, Name>,
+    { intervalMs = 50 }: { intervalMs?: number } = {},
+  ): Promise<Watch<Reply<Paths, Actor, Name>>> {
+    const text = `${pathOf(actor, key, message)}\n${encode(fields)}`;
+    const onFailure = (error: unknown) => this.noteFailure(error, actor, message);
+    return this.run(actor, message, () => this.subscriber.open(new Watch(text, intervalMs, onFailure)));
   }
 
   /** Returns the actor's error if `error` is its refusal of a `message` from this client, and otherwise undefined. */
@@ -72,16 +114,31 @@ export class Client<Paths = any> {
     stream: Name,
     { start = "end" }: { start?: string } = {},
   ): Promise<Subscription<StreamEvent<Paths, Actor, Name>>> {
-    return Subscription.open(this.members, pathOf(actor, key, "streams", stream), start);
+    const path = pathOf(actor, key, "streams", stream);
+    return this.run(actor, stream, () => this.subscriber.open(new Subscription(path, start)));
   }
 
-  private async call(actor: string, key: Key, message: string, body: string, options: CallOptions): Promise<any> {
+  /**
+   * Ends the session, the subscriptions and the watches. Unanswered calls of the session fail, and so do later calls.
+   * Resolves once the member has closed the connection, or after the silence timeout.
+   */
+  close(): Promise<void> {
+    this.subscriber.close();
+    return (this.closing ??= this.requester.close());
+  }
+
+  private async run(actor: string, message: string, start: () => Promise<any>): Promise<any> {
+    if (this.closing) throw new Unavailable("the client is closed");
     try {
-      return await new Call(this.members, pathOf(actor, key, message), body, options).run();
+      return await start();
     } catch (error) {
-      if (error instanceof RequestFailed) this.failedCalls.set(error, { actor, message });
+      this.noteFailure(error, actor, message);
       throw error;
     }
+  }
+
+  private noteFailure(error: unknown, actor: string, message: string): void {
+    if (error instanceof RequestFailed) this.failedCalls.set(error, { actor, message });
   }
 }
 
@@ -98,12 +155,4 @@ function encode(fields: unknown): string {
       throw new RangeError(`the field '${name}' is ${value}, but must be a finite number`);
     return typeof value === "bigint" ? String(value) : value;
   });
-}
-
-async function randomKey(): Promise<string> {
-  // Node.js 18 has no global `crypto`, so import it. The module's name is in a variable, so that bundlers do not try to
-  // include the module in a browser build.
-  const module = "node:crypto";
-  const crypto: Crypto = globalThis.crypto ?? (await import(module)).webcrypto;
-  return crypto.getRandomValues(new Uint32Array(4)).join("-");
 }

@@ -1,32 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-import { RequestFailed, isWrongCluster } from "./errors.js";
+import { RequestFailed, hasCode } from "./errors.js";
+import type { ClientOptions, Fetch, TlsOptions } from "./options.js";
+import { httpsFetch } from "./platform.js";
 
-type Headers = Record<string, string>;
-
-/** The part of fetch() that the client uses. */
-export type Fetch = (
-  url: string,
-  init: { method: string; headers: Headers; body?: string; signal: AbortSignal },
-) => Promise<Response>;
-
-export interface ClientOptions {
-  /** A bearer token, or a function that returns the current token. */
-  token?: string | (() => string | Promise<string>);
-  /** Allows sending the token to a non-loopback address without TLS. */
-  allowPlaintextToken?: boolean;
-  /** The time limit of a call, including retries. Default: 30,000. */
-  timeoutMs?: number;
-  /**
-   * The client tries another member after this long without data. Must exceed the 2 s between the heartbeats of a
-   * subscription. Default: 5,000.
-   */
-  silenceTimeoutMs?: number;
-  /** Also use the URLs of other members, which the cluster reports. Turn this off behind a proxy. Default: true. */
-  discover?: boolean;
-  /** Replaces the global fetch(). See tlsFetch() in "lockstep-client/node". */
-  fetch?: Fetch;
-}
-
+const maxUrls = 256;
 const refreshIntervalMs = 10_000;
 
 /** Returns the sequence number of the request, if the response has one. */
@@ -35,20 +12,24 @@ export function seqOf(response: Response): number | undefined {
   return /^\d+$/.test(text) ? Number(text) : undefined;
 }
 
-/** Tracks the members of a cluster and sends HTTP requests to them. */
+/** Tracks the members of a cluster and the settings for reaching them. All connections of a client share it. */
 export class Members {
   /** The URL of the member to try next. */
   current: string;
+  /** The tag of the cluster that the client first reached, in hexadecimal. */
+  cluster?: string;
+  /** The principal of the latest WebSocket handshake, in decimal. */
+  principal?: string;
   /** How long the cluster remembers an idempotency key. Set by refresh(). */
   idempotencyWindowMs = 0;
   readonly timeoutMs: number;
   readonly silenceTimeoutMs: number;
   readonly #options: ClientOptions;
+  readonly #fetch?: Fetch;
   readonly #scheme: string;
   readonly #seeds: string[];
   readonly #urls: Set<string>; // The least recently tried member comes first.
-  readonly #foreign = new Set<string>(); // The URLs at which another cluster has responded since the last refresh.
-  #cluster?: string; // The tag of the cluster that the client first reached.
+  readonly #foreign = new Set<string>(); // The URLs at which another cluster has responded since the client's own did.
   #refreshAt = -Infinity;
 
   constructor(urls: string | readonly string[], options: ClientOptions) {
@@ -60,6 +41,7 @@ export class Members {
     this.timeoutMs = options.timeoutMs ?? 30_000;
     this.silenceTimeoutMs = options.silenceTimeoutMs ?? 5_000;
     this.#options = options;
+    this.#fetch = options.fetch ?? (options.tls && httpsFetch(options.tls));
     this.#scheme = scheme;
     this.#seeds = seeds;
     this.#urls = new Set(seeds);
@@ -67,34 +49,62 @@ export class Members {
       throw new TypeError("the token would cross the network in plaintext; use https:// or allowPlaintextToken");
   }
 
+  get urls(): string[] {
+    return [...this.#urls];
+  }
+
+  get tls(): TlsOptions | undefined {
+    return this.#options.tls ?? this.#options.fetch?.tls;
+  }
+
+  /** Tells whether token() may return another token each time. */
+  get renewsToken(): boolean {
+    return typeof this.#options.token === "function";
+  }
+
+  /** Returns the current token, or "" if the client has none. */
+  async token(): Promise<string> {
+    const { token } = this.#options;
+    return (typeof token === "function" ? await token() : token)?.trim() ?? "";
+  }
+
+  /** Returns true if `tag` is that of the client's cluster. The first tag decides which cluster that is. */
+  recognize(tag: string): boolean {
+    this.cluster ??= tag;
+    if (tag === this.cluster) this.#foreign.clear();
+    return tag === this.cluster;
+  }
+
+  /** Adds the URLs that a member has reported. If the list is up to date, forgets the other discovered URLs. */
+  learn(urls: string[], isUpToDate: boolean): void {
+    if (isUpToDate) {
+      const kept = new Set([...this.#seeds, ...urls]);
+      for (const known of this.#urls) if (!kept.has(known)) this.#urls.delete(known);
+    }
+    for (const url of urls) if (this.#urls.size < maxUrls && this.#mayUse(url)) this.#urls.add(url);
+  }
+
   /** Asks the member at `url` to describe its cluster, unless the last reply is recent. */
   async refresh(url: string, signal: AbortSignal): Promise<void> {
     if (performance.now() < this.#refreshAt) return;
     const description = await (await this.send(`${url}/v1`, {}, signal)).json();
     if (description.cluster === null) throw new Error("the node has not joined a cluster yet");
-    this.#cluster ??= description.cluster; // A node of an earlier version reports no tag.
-    // Another call may have reached a different cluster first.
-    if (description.cluster && description.cluster !== this.#cluster) return;
-    this.#foreign.clear();
-    // A member without a leader may have an outdated list.
-    if (description.leader) {
-      const kept = new Set([...this.#seeds, ...description.members]);
-      for (const known of this.#urls) if (!kept.has(known)) this.#urls.delete(known);
-    }
-    for (const member of description.members) if (this.#mayUse(member)) this.#urls.add(member);
+    // A node of an earlier version reports no tag. Another call may have reached a different cluster first.
+    if (description.cluster && !this.recognize(description.cluster)) return;
+    this.learn(description.members, !!description.leader);
     this.idempotencyWindowMs = description.idempotency_window_ms;
     this.#refreshAt = performance.now() + refreshIntervalMs;
   }
 
   /** Sends a POST if there is a body, or else a GET. Throws RequestFailed unless the status is 200. */
-  async send(url: string, headers: Headers, signal: AbortSignal, body?: string): Promise<Response> {
-    const { token, fetch = globalThis.fetch } = this.#options;
-    const bearer = typeof token === "function" ? await token() : token;
+  async send(url: string, headers: Record<string, string>, signal: AbortSignal, body?: string): Promise<Response> {
+    const fetch = this.#fetch ?? globalThis.fetch;
+    const token = await this.token();
     // Ask for an error instead of a redirect to the leader, because fetch() drops the Authorization header on redirects
     // to another origin.
     headers = { ...headers, "Lockstep-Redirect": "no" };
-    if (this.#cluster) headers["Lockstep-Cluster"] = this.#cluster;
-    if (bearer) headers.Authorization = `Bearer ${bearer.trim()}`;
+    if (this.cluster) headers["Lockstep-Cluster"] = this.cluster;
+    if (token) headers.Authorization = `Bearer ${token}`;
     const response = await fetch(url, { method: body ? "POST" : "GET", headers, body, signal });
     if (response.status !== 200) throw new RequestFailed(response.status, await response.text(), seqOf(response));
     return response;
@@ -102,7 +112,8 @@ export class Members {
 
   /** Returns true if neither waiting nor trying another member can help after `error` from `url`. */
   isFinal(url: string, error: RequestFailed): boolean {
-    if (isWrongCluster(error)) return [...this.#urls].every((each) => each === url || this.#foreign.has(each));
+    if (error.code === "wrong_cluster") return this.urls.every((each) => each === url || this.#foreign.has(each));
+    if (error.code === "token_expired") return !this.renewsToken;
     const retryableCodes = ["not_leader", "unavailable", "interrupted"];
     return ![429, 502, 503, 504].includes(error.status) && !retryableCodes.includes(error.code);
   }
@@ -115,7 +126,8 @@ export class Members {
 
   /** Switches from `url` to the leader named in `error`, or else to the least recently tried member. */
   failOver(url: string, error: unknown): void {
-    if (isWrongCluster(error)) this.#foreign.add(url);
+    if (hasCode(error, "rate_limited", "token_expired")) return; // The member is not at fault.
+    if (hasCode(error, "wrong_cluster")) this.#foreign.add(url);
     if (url !== this.current) return; // Another call has already switched to a different member.
     this.#urls.delete(url);
     const [next] = this.#urls.add(url);

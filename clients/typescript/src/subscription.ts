@@ -1,9 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Follows a stream as server-sent events: https://html.spec.whatwg.org/multipage/server-sent-events.html
-// The standard EventSource is not used, because it cannot send a token, change servers or detect a dead connection.
-import { RequestFailed, Unavailable, causeOf, isWrongCluster } from "./errors.js";
-import type { Members } from "./members.js";
-import { retryPause, stopwatch, within } from "./time.js";
+import { rejection } from "./errors.js";
+import { type Item, ItemKind, Kind, type OutgoingFrame, Start, encodeSubscribe, isPosition } from "./wire.js";
 
 /**
  * An event, or a notice that events are missing. A subscription from `position` continues after this item.
@@ -13,107 +10,161 @@ import { retryPause, stopwatch, within } from "./time.js";
  */
 export type StreamItem<Event> = { position: string } & (({ kind: "event" } & Event) | { kind: "gap" | "reset" });
 
+const noPosition = "0-0-0";
+
 /**
- * Reconnects without a time limit, and resumes where it stopped. Iteration throws RequestFailed if access is denied,
- * or if only another cluster responds. Leaving a `for await` loop closes the subscription.
+ * The values of a subscription or a watch. The client reconnects without a time limit, and resumes where it stopped.
+ * Iteration throws RequestFailed if access is denied, or if only another cluster responds. Leaving a `for await` loop
+ * closes the feed.
  */
-export class Subscription<Event> implements AsyncIterable<StreamItem<Event>> {
-  private readonly items = this.follow();
-  private first?: StreamItem<Event>;
-  private connection = new AbortController();
+export abstract class Feed<Value> implements AsyncIterable<Value> {
+  /** @internal */
+  source?: { onRead(): void; onClose(): void };
+  /** @internal */
+  hasStarted = false;
+  /** @internal The limit on the bytes that are in transit or unread. */
+  abstract readonly windowBytes: number;
+  protected position = noPosition;
+  private unread: { value: Value; bytes: number }[] = [];
+  private unreadBytes = 0;
+  private error?: Error;
   private isClosed = false;
+  private readers: (() => void)[] = [];
 
-  private constructor(
-    private members: Members,
-    private path: string,
-    private start: string,
-  ) {}
-
-  static async open<Event>(members: Members, path: string, start: string): Promise<Subscription<Event>> {
-    const subscription = new Subscription<Event>(members, path, start);
-    subscription.first = (await subscription.items.next()).value;
-    return subscription;
-  }
-
-  async *[Symbol.asyncIterator](): AsyncGenerator<StreamItem<Event>> {
+  async *[Symbol.asyncIterator](): AsyncGenerator<Value> {
     try {
-      if (this.first && !this.isClosed) yield this.first;
-      for await (const item of this.items) if (item) yield item;
+      while (!this.isClosed) {
+        const next = this.unread.shift();
+        if (next) {
+          this.unreadBytes -= next.bytes;
+          this.source?.onRead();
+          yield next.value;
+        } else if (this.error) {
+          throw this.error;
+        } else {
+          await new Promise<void>((resolve) => this.readers.push(resolve));
+        }
+      }
     } finally {
       this.close();
     }
   }
 
-  /** Ends the iteration, even while it waits for an item. */
+  /** Ends the iteration, even while it waits for a value. */
   close(): void {
     this.isClosed = true;
-    this.connection.abort();
+    this.source?.onClose();
+    this.wakeReaders();
   }
 
-  /** Yields items, and reconnects after failures. Yields undefined for a heartbeat or the start notice. */
-  private async *follow(): AsyncGenerator<StreamItem<Event> | undefined> {
-    let { timeoutMs } = this.members;
-    let outageMs = stopwatch();
-    while (!this.isClosed) {
-      const url = this.members.current;
-      try {
-        for await (const block of blocks(this.read(url))) {
-          if (this.isClosed) return;
-          if (block.event === "error" && !block.id) throw new RequestFailed(200, block.data);
-          if (!block.id) continue;
-          yield itemOf(block);
-          [this.start, timeoutMs, outageMs] = [block.id, Infinity, stopwatch()];
-        }
-      } catch (error) {
-        this.connection.abort();
-        if (this.isClosed) return;
-        if (error instanceof RequestFailed && this.members.isFinal(url, error)) throw error;
-        if (isWrongCluster(error) && timeoutMs === Infinity && outageMs() >= this.members.timeoutMs) throw error;
-        this.members.failOver(url, error);
-        const reason = `${url}${this.path}: ${causeOf(error).message}${this.members.timeoutAdvice()}`;
-        if (outageMs() >= timeoutMs) throw new Unavailable(`cannot subscribe within ${timeoutMs} ms: ${reason}`);
-      }
-      await retryPause(outageMs());
-    }
+  /** @internal Returns the frame that starts or resumes the feed. */
+  abstract subscribeFrame(creditBytes: number): OutgoingFrame;
+
+  /** @internal Takes an item from the member. Returns an error if the feed cannot continue. */
+  abstract add(item: Item): Error | undefined;
+
+  /** @internal Makes the iteration throw `error` after the unread values. */
+  fail(error: Error): void {
+    this.error = error;
+    this.wakeReaders();
   }
 
-  /** Yields the response text of one connection. The silence timeout runs only while waiting for the network. */
-  private async *read(url: string): AsyncGenerator<string> {
-    const connection = (this.connection = new AbortController());
-    const timed = <T>(work: Promise<T>) => within(this.members.silenceTimeoutMs, connection, work);
-    const target = url + this.path + (this.start === "end" ? "" : `?from=${encodeURIComponent(this.start)}`);
-    await timed(this.members.refresh(url, connection.signal));
-    const response = await timed(this.members.send(target, { Accept: "text/event-stream" }, connection.signal));
-    const reader = response.body!.getReader();
-    const decoder = new TextDecoder();
-    for (;;) {
-      const { done, value } = await timed(reader.read());
-      if (done) throw new Error("the member closed the connection");
-      yield decoder.decode(value, { stream: true });
-    }
+  /** @internal */
+  freeBytes(): number {
+    return this.windowBytes - this.unreadBytes;
+  }
+
+  /** Queues a value, which occupies `bytes` of the window until it is read. */
+  protected append(value: Value, bytes: number): void {
+    this.unread.push({ value, bytes });
+    this.unreadBytes += bytes;
+    this.wakeReaders();
+  }
+
+  /** Replaces the unread values. */
+  protected replace(value: Value): void {
+    this.unread = [];
+    this.append(value, 0);
+  }
+
+  private wakeReaders(): void {
+    for (const wake of this.readers.splice(0)) wake();
   }
 }
 
-/** Yields the fields of each complete server-sent event. lockstep sends each field on one line. */
-async function* blocks(chunks: AsyncIterable<string>): AsyncGenerator<Record<string, string>> {
-  let fields: Record<string, string> = {};
-  let partialLine = "";
-  for await (const chunk of chunks) {
-    const lines = chunk.split("\n");
-    lines[0] = partialLine + lines[0];
-    partialLine = lines.pop()!;
-    for (const line of lines) {
-      const colon = line.indexOf(":");
-      if (colon > 0) fields[line.slice(0, colon)] = line.slice(colon + 1).trim();
-      if (line.trim() !== "") continue;
-      yield fields;
-      fields = {};
-    }
+/** The items of an event stream. The member stops sending while 256 KiB of them are unread. */
+export class Subscription<Event> extends Feed<StreamItem<Event>> {
+  /** @internal */
+  readonly windowBytes = 256 * 1024;
+  private start: number = Start.position;
+
+  /** @internal */
+  constructor(
+    private path: string,
+    start: string,
+  ) {
+    super();
+    if (start === "end" || start === "oldest") this.start = Start[start];
+    else if (isPosition(start)) this.position = start;
+    else throw rejection(400, "invalid_field", `the start '${start}' must be 'end', 'oldest' or a position`);
+  }
+
+  /** @internal */
+  subscribeFrame(creditBytes: number): OutgoingFrame {
+    return { kind: Kind.subscribe, bytes: encodeSubscribe(this.position, this.start, creditBytes), text: this.path };
+  }
+
+  /** @internal */
+  add({ kind, position, json, costBytes }: Item): undefined {
+    if (kind === ItemKind.event) this.append({ kind: "event", position, ...JSON.parse(json) }, costBytes);
+    if (kind === ItemKind.gap) this.append({ kind: "gap", position }, costBytes);
+    if (kind === ItemKind.reset) this.append({ kind: "reset", position }, costBytes);
+    this.position = position;
+    this.start = Start.position;
+    this.hasStarted = true;
   }
 }
 
-function itemOf({ event, id: position, data }: Record<string, string>) {
-  if (event === "error") return { kind: "gap", position };
-  if (event === "gap" || event === "reset") return { kind: event, position };
-  return event || !data ? undefined : { kind: "event", position, ...JSON.parse(data) };
+/**
+ * The results of a live query. A slow reader skips to the latest result, and no result is older than the one before it.
+ * Iteration also throws the error or refusal that the query would get.
+ */
+export class Watch<Result> extends Feed<Result> {
+  /** @internal */
+  readonly windowBytes = 16 * 1024;
+  private latestJson?: string;
+
+  /** @internal */
+  constructor(
+    private text: string,
+    private intervalMs: number,
+    private onFailure: (error: Error) => void,
+  ) {
+    super();
+    if (!(intervalMs >= 0)) throw new RangeError(`intervalMs is ${intervalMs}, but must not be negative`);
+  }
+
+  /** @internal */
+  subscribeFrame(creditBytes: number): OutgoingFrame {
+    const bytes = encodeSubscribe(this.position, Math.min(this.intervalMs, 2 ** 32 - 1), creditBytes);
+    return { kind: Kind.watch, bytes, text: this.text };
+  }
+
+  /** @internal */
+  add({ kind, position, json }: Item): Error | undefined {
+    if (kind === ItemKind.gap) return rejection(500, "too_large", "the result cannot be converted to JSON");
+    this.position = position;
+    // The first result after a reconnect may repeat the previous one.
+    if (kind !== ItemKind.event || json === this.latestJson) return undefined;
+    this.replace(JSON.parse(json));
+    this.latestJson = json;
+    this.hasStarted = true;
+    return undefined;
+  }
+
+  /** @internal */
+  fail(error: Error): void {
+    this.onFailure(error);
+    super.fail(error);
+  }
 }

@@ -9,15 +9,24 @@ export function stopwatch(): () => number {
   return () => Math.max(performance.now() - monotonic, Date.now() - wall);
 }
 
-/** Waits before the next attempt. The pause grows with the length of the outage. */
-export function retryPause(outageMs: number): Promise<void> {
+/** Returns the time to wait before the next attempt. It grows with the length of the outage. */
+export function retryPauseMs(outageMs: number): number {
   const longestMs = Math.min(Math.max(outageMs / 8, 5), 250);
-  return new Promise((resolve) => setTimeout(resolve, (longestMs * (1 + Math.random())) / 2));
+  return (longestMs * (1 + Math.random())) / 2;
+}
+
+export type Timer = ReturnType<typeof setTimeout>;
+
+/** Sets whether `timer` keeps a Node.js process alive. Does nothing in a browser. */
+export function holdProcess(timer: Timer, holds: boolean): Timer {
+  if (holds) timer.ref?.();
+  else timer.unref?.();
+  return timer;
 }
 
 /** Waits for `work`, and aborts `controller` if that takes longer than `timeoutMs`. */
 export async function within<T>(timeoutMs: number, controller: AbortController, work: Promise<T>): Promise<T> {
-  let timer: ReturnType<typeof setTimeout> | undefined;
+  let timer: Timer | undefined;
   const timeout = new Promise<never>((_, reject) => {
     timer = setTimeout(() => {
       reject(new Error("timed out"));

@@ -1,0 +1,290 @@
+// SPDX-License-Identifier: Apache-2.0
+import { Connection } from "./connection.js";
+import { RequestFailed, hasCode, rejection } from "./errors.js";
+import type { Members } from "./members.js";
+import { type Timer, holdProcess, retryPauseMs } from "./time.js";
+import {
+  type Failure,
+  type Frame,
+  type HelloOk,
+  Kind,
+  type SessionRequest,
+  WireError,
+  decodeError,
+  decodeHelloOk,
+  decodeText,
+} from "./wire.js";
+
+/** A connection that lasts this long ends an outage. Until then, the pauses between attempts keep growing. */
+const stableAfterMs = 1000;
+const longestSleepMs = 60_000;
+const shortestResendPauseMs = 20;
+
+/** Returns true if the error is about the member that sent it, so that another member may serve the client. */
+export function isMemberError(code: number): boolean {
+  const { notLeader, halted, behind, overload, stopping } = WireError;
+  return [notLeader, halted, behind, overload, stopping].some((each) => each === code);
+}
+
+/**
+ * Keeps a connection to some member for as long as a subclass needs one. It shakes hands, detects silence and tries the
+ * members in turn. One timer serves all deadlines, which are values of performance.now().
+ *
+ * A subclass calls update() after each change that does not come from one of the functions that it implements.
+ */
+export abstract class Link {
+  protected connection?: Connection;
+  /** The connection's latest hello_ok. It is undefined until the member has accepted the connection. */
+  protected node?: HelloOk;
+  /** True while a hello is unanswered. There is at most one such hello. */
+  protected isGreeting = false;
+  /** Describes the latest failure, for the message of a timeout. */
+  protected lastError = "none";
+  protected fastestHandshakeMs = Infinity;
+  private silenceTimeoutMs: number;
+  private reportedUrls: string[] = [];
+  private readonly urlsWithoutWebSocket = new Set<string>();
+  private isWaiting = false;
+  /** The time of the last data, or the start of the wait if that is later. */
+  private quietSince = 0;
+  private acceptedAt = 0;
+  private outageSince?: number;
+  private retryAt = 0;
+  private timer?: Timer;
+  private timerAt = Infinity;
+
+  constructor(protected members: Members) {
+    this.silenceTimeoutMs = members.silenceTimeoutMs;
+  }
+
+  /** Returns true if the application has calls or subscriptions. They keep a Node.js process alive. */
+  protected abstract isBusy(): boolean;
+  /** Returns true if the member should be sending data. */
+  protected abstract awaitsData(): boolean;
+  /** Fails the calls whose deadline has passed, and returns the next deadline. */
+  protected abstract expire(now: number): number;
+  protected abstract onHelloOk(node: HelloOk): void;
+  /** Takes a reply or a stream item. */
+  protected abstract onMessage(frame: Frame): void;
+  /** Takes an error that has a request number. */
+  protected abstract onFailure(request: number, failure: Failure): void;
+  /** Follows the loss of a connection, or a failed attempt. If `isFinal`, no member will accept the client. */
+  protected abstract onDisconnected(error: Error, isFinal: boolean, code?: number): void;
+
+  protected needsConnection(): boolean {
+    return this.isBusy();
+  }
+
+  /** Returns the session to ask for in the next hello. */
+  protected sessionRequest(): SessionRequest | undefined {
+    return undefined;
+  }
+
+  /** Returns a limit that applies in addition to the silence timeout. */
+  protected silenceLimitMs(): number {
+    return Infinity;
+  }
+
+  /** Closes a connection that has long been idle. */
+  protected release(): void {
+    this.detach()?.close();
+  }
+
+  /** Connects if that is due, and sets the timer. `deadline` is that of a new call. */
+  protected update(deadline = Infinity): void {
+    if (!this.needsConnection()) {
+      if (this.connection && !this.node) return this.disconnect(new Error("timed out"));
+      this.outageSince = undefined;
+    } else if (!this.connection && performance.now() >= this.retryAt) {
+      this.connect();
+    }
+    if (!this.connection && !this.needsConnection()) return this.stopTimer();
+    const at = Math.min(deadline, this.nextDeadline());
+    if (!this.timer || at < this.timerAt) this.startTimer(at);
+    holdProcess(this.timer!, this.isBusy());
+  }
+
+  protected greet(): void {
+    this.isGreeting = true;
+    this.connection!.sendHello(this.sessionRequest());
+    this.expectData();
+    this.renewTimer();
+  }
+
+  /** Starts the silence timeout, unless it is running. */
+  protected expectData(): void {
+    if (!this.isWaiting) this.quietSince = performance.now();
+    this.isWaiting = true;
+  }
+
+  /** Stops the silence timeout if the member has nothing more to send. */
+  protected reviewWait(): void {
+    this.isWaiting = !this.node || this.isGreeting || this.awaitsData();
+  }
+
+  /** Calls `resend` after the wait that `error` asks for, unless the connection has ended by then. */
+  protected resendLater(error: RequestFailed, resend: () => void): void {
+    const connection = this.connection!;
+    this.lastError = `${connection.url}: ${error.message}`;
+    const resume = () => {
+      if (this.connection !== connection) return;
+      resend();
+      this.update();
+    };
+    holdProcess(setTimeout(resume, Math.max(error.retryAfterMs ?? 0, shortestResendPauseMs)), false);
+  }
+
+  protected outageMs(): number {
+    return this.outageSince === undefined ? 0 : performance.now() - this.outageSince;
+  }
+
+  /** Returns the connection, which the caller must close. */
+  protected detach(): Connection | undefined {
+    const connection = this.connection;
+    this.connection = this.node = undefined;
+    this.isGreeting = this.isWaiting = false;
+    this.reportedUrls = [];
+    return connection;
+  }
+
+  /** Closes the connection after `error`, and chooses the member and time of the next attempt. `code` is a WireError. */
+  protected disconnect(error: Error, code?: number): void {
+    const { url } = this.connection!;
+    const now = performance.now();
+    if (this.node && now - this.acceptedAt >= stableAfterMs) this.outageSince = now;
+    this.outageSince ??= now;
+    if (hasCode(error, "unsupported")) this.urlsWithoutWebSocket.add(url);
+    if (hasCode(error, "not_leader")) this.learnUrls(!!error.leader);
+    const isFinal = error instanceof RequestFailed && this.isFinal(url, error, code);
+    this.lastError = `${url}: ${error.message}`;
+    this.detach()!.close();
+    if (code !== WireError.noSession) this.members.failOver(url, error);
+    const askedMs = hasCode(error, "rate_limited") ? (error.retryAfterMs ?? 0) : 0;
+    this.retryAt = now + askedMs + retryPauseMs(this.outageMs());
+    if (isFinal) this.urlsWithoutWebSocket.clear();
+    this.onDisconnected(error, isFinal, code);
+    this.renewTimer();
+    this.update();
+  }
+
+  private isFinal(url: string, error: RequestFailed, code?: number): boolean {
+    if (code === WireError.noSession || (code !== undefined && isMemberError(code))) return false;
+    if (error.code === "unsupported") return this.members.urls.every((each) => this.urlsWithoutWebSocket.has(each));
+    // The connection's token was revoked, but the application may have rotated it since.
+    if (error.code === "unauthenticated" && this.node && this.members.renewsToken) return false;
+    return this.members.isFinal(url, error);
+  }
+
+  private connect(): void {
+    this.expectData();
+    this.connection = new Connection(this.members, {
+      onOpen: () => {
+        this.greet();
+        this.update();
+      },
+      onFrame: (frame) => this.dispatch(frame),
+      onRead: () => {
+        if (this.node) this.quietSince = performance.now();
+        this.reviewWait();
+        this.update();
+      },
+      onClose: (error) => this.disconnect(error),
+    });
+  }
+
+  private dispatch(frame: Frame): void {
+    switch (frame.kind) {
+      case Kind.reply:
+      case Kind.streamItem:
+        this.silenceTimeoutMs = this.members.silenceTimeoutMs;
+        this.lastError = "none";
+        return this.onMessage(frame);
+      case Kind.error: {
+        const failure = decodeError(frame);
+        if (frame.request !== 0) return this.onFailure(frame.request, failure);
+        return this.disconnect(failure.error, failure.code);
+      }
+      case Kind.helloOk:
+        return this.accept(decodeHelloOk(frame.payload));
+      case Kind.members:
+        this.reportedUrls = decodeText(frame.payload).split("\n").filter(Boolean);
+        return;
+      case Kind.goodbye:
+        throw new Error("the member is stopping");
+      default:
+        throw new Error(`the member sent a frame of the unknown kind ${frame.kind}`);
+    }
+  }
+
+  private accept(node: HelloOk): void {
+    if (!node.cluster) throw new Error("the node has not joined a cluster yet");
+    // The client's other connection may have reached a different cluster since this hello was sent.
+    if (!this.members.recognize(node.cluster))
+      throw rejection(421, "wrong_cluster", "this node is not in the cluster that the client first reached");
+    this.members.principal = node.principal.toString();
+    this.learnUrls(node.session !== 0n);
+    this.urlsWithoutWebSocket.clear();
+    if (!this.node) {
+      this.acceptedAt = performance.now();
+      this.fastestHandshakeMs = Math.min(this.fastestHandshakeMs, this.acceptedAt - this.quietSince);
+    }
+    this.node = node;
+    this.isGreeting = false;
+    this.onHelloOk(node);
+  }
+
+  /** Only the list of a member that is or knows the leader is up to date. */
+  private learnUrls(isUpToDate: boolean): void {
+    const urls = this.reportedUrls.splice(0).filter(isUrl);
+    if (urls.length !== 0) this.members.learn(urls, isUpToDate);
+  }
+
+  /** Returns the time at which to connect, to leave a silent member, or to close an idle connection. */
+  private nextDeadline(): number {
+    if (!this.connection) return this.retryAt;
+    if (this.isWaiting) return this.quietSince + Math.min(this.silenceTimeoutMs, this.silenceLimitMs());
+    return this.needsConnection() ? Infinity : this.quietSince + this.node!.sessionExpiryMs / 2;
+  }
+
+  private startTimer(at: number): void {
+    this.stopTimer();
+    // Node.js runs timers before it reads sockets. Read first, so that a busy process does not blame the member.
+    const fire = () => (globalThis.setImmediate ?? queueMicrotask)(() => this.onTimer());
+    this.timer = setTimeout(fire, Math.min(Math.ceil(at - performance.now()), longestSleepMs));
+    this.timerAt = at;
+  }
+
+  /** Ends a chain of timers that set each other. A background tab runs a long chain only once a minute. */
+  private renewTimer(): void {
+    if (this.timer) this.startTimer(this.timerAt);
+  }
+
+  private stopTimer(): void {
+    clearTimeout(this.timer);
+    this.timer = undefined;
+  }
+
+  private onTimer(): void {
+    this.stopTimer();
+    const now = performance.now();
+    if (this.connection && now >= this.nextDeadline()) {
+      if (this.isWaiting) this.leaveSilentMember();
+      else this.release();
+    }
+    this.update(this.expire(now));
+  }
+
+  private leaveSilentMember(): void {
+    // Wait longer next time, in case a handler or the network is just slow.
+    if (this.silenceTimeoutMs < this.members.timeoutMs) this.silenceTimeoutMs *= 1.5;
+    this.disconnect(new Error("timed out"));
+  }
+}
+
+function isUrl(text: string): boolean {
+  try {
+    return !!new URL(text);
+  } catch {
+    return false;
+  }
+}

@@ -13,7 +13,7 @@ from node import wait_until
 
 
 class Browser:
-    def __init__(self, work):
+    def __init__(self, work, *arguments):
         options = webdriver.ChromeOptions()
         options.binary_location = shutil.which("chromium")
         for argument in (
@@ -28,6 +28,7 @@ class Browser:
             "--window-size=1280,1000",
             "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
             f"--user-data-dir={work}/browser",
+            *arguments,
         ):
             options.add_argument(argument)
         if os.geteuid() == 0:

@@ -4,6 +4,8 @@
 import os
 import shutil
 import sys
+import threading
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -51,3 +53,36 @@ class TypeScriptPackage:
             f"{self.path}/test/{name}.ts",
         )
         return f"{self.path}/test/{name}.js"
+
+
+class PageServer(ThreadingHTTPServer):
+    """Serves a TypeScriptPackage to a browser, an empty page that can import it, and the result of `token()` at /token."""
+
+    def __init__(self, package, port=0, token=str):
+        super().__init__(("127.0.0.1", port), lambda *arguments: _PageHandler(*arguments, directory=package.path))
+        self.url, self.token = f"http://127.0.0.1:{self.server_port}", token
+        threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+
+class _PageHandler(SimpleHTTPRequestHandler):
+    page = """<!doctype html><script type="importmap">{"imports": {"lockstep-client": "/dist/index.js"}}</script>"""
+
+    def do_GET(self):
+        if self.path not in ("/", "/token"):
+            return super().do_GET()
+        body = self.page if self.path == "/" else self.server.token()
+        self.send_response(200)
+        self.send_header("Content-Type", "text/html")
+        self.send_header("Cache-Control", "no-store")
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def do_POST(self):
+        self.send_error(404)
+
+    def log_message(self, *_):
+        pass

@@ -27,7 +27,8 @@ def test_python_package_installs(work):
 
 
 def test_typescript_package_installs(work, typescript):
-    run("npm", "install", "--offline", "--install-links", "--prefix", f"{work}/app", typescript.path)
+    dependency = f"{typescript.path}/node_modules/ws"
+    run("npm", "install", "--offline", "--install-links", "--prefix", f"{work}/app", typescript.path, dependency)
     run(
         "env",
         "-C",

@@ -69,6 +69,7 @@ end_to_end = {
   'snapshot': [kv, lockstep],
   'state': [bank, poison, lockstep],
   'typed_python': [canvas, matching_engine],
+  'typescript_client': [bank, matching_engine, typescript],
 }
 end_to_end += {
   'addresses': [bank, lockstep],

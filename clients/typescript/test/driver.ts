@@ -1,25 +1,40 @@
 // SPDX-License-Identifier: Apache-2.0
-// Makes one call for tests/end_to_end/http_clients_test.py, and prints the outcome as JSON.
+// Makes the calls of a test that runs with both Python and TypeScript, and prints the outcome as JSON.
 import { Client, LockstepError, RequestFailed } from "lockstep-client";
 
-const { urls, method, name, fields, start, count, with_seq, timeout, silence_timeout, ...options } = JSON.parse(
-  process.argv[2],
-);
-const client = new Client(urls, { timeoutMs: timeout * 1000, silenceTimeoutMs: silence_timeout * 1000, ...options });
+const settings = JSON.parse(process.argv[2], (_, value) => value ?? undefined);
+const { urls, method, name, fields, start, count, with_seq, tokens, calls = 1 } = settings;
+const client = new Client(urls, {
+  timeoutMs: settings.timeout * 1000,
+  silenceTimeoutMs: settings.silence_timeout * 1000,
+  sessionTimeoutMs: (settings.session_timeout ?? 0) * 1000,
+  discover: settings.discover,
+  token: tokens ? () => (tokens.length > 1 ? tokens.shift() : tokens[0]) : settings.token,
+});
 const outcome: unknown[] = [];
-try {
-  if (method === "subscribe") {
-    const items = await client.subscribe("bank.Branch", 15, name, { start });
-    for await (const item of items)
-      if (outcome.push(item.kind === "event" ? item.body : item.kind) === count) setTimeout(() => items.close(), 10);
-  } else {
-    const { body, seq } = await client[method as "request"]("bank.Branch", 15, name, fields);
-    outcome.push(body, ...(with_seq ? [seq] : []));
-  }
-} catch (error) {
+
+async function follow(): Promise<void> {
+  const feed = await (method === "watch"
+    ? client.watch("bank.Branch", 15, name, fields)
+    : client.subscribe("bank.Branch", 15, name, { start }));
+  for await (const item of feed)
+    if (outcome.push("body" in item ? item.body : item.kind) === count) setTimeout(() => feed.close(), 10);
+}
+
+async function call(): Promise<void> {
+  const options = { idempotencyKey: settings.idempotency_key };
+  const { body, seq } = await client[method as "request"]("bank.Branch", 15, name, fields, options);
+  outcome.push(body, ...(with_seq ? [seq] : []));
+}
+
+function report(error: unknown): void {
   if (!(error instanceof LockstepError)) throw error;
   const refusal = client.refusalOf(error, "bank.Branch", "bank.Deposit");
   outcome.push(refusal?.body ?? (error instanceof RequestFailed ? error.code : error.name));
+  if (error instanceof RequestFailed && error.retryAfterMs !== undefined) outcome.push(error.retryAfterMs);
   if (with_seq) outcome.push(error.message.endsWith(`(seq ${error.seq})`) ? error.seq : null);
 }
+
+for (let i = 0; i < calls; i++) await (method === "subscribe" || method === "watch" ? follow() : call()).catch(report);
+await client.close();
 console.log(JSON.stringify(outcome));

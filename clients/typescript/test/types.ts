@@ -38,6 +38,16 @@ for await (const item of await client.subscribe("bank.Branch", 3, "postings")) {
   if (item.kind === "event") item.body.memo;
 }
 
+for await (const result of await client.watch("bank.Branch", 3, "bank.GetTotal", {}, { intervalMs: 100 })) {
+  if (result.type === "bank.Total") result.body.amount satisfies string;
+  // @ts-expect-error: unknown field
+  if (result.type === "bank.Total") result.body.memo;
+}
+// @ts-expect-error: not a query
+await client.watch("bank.Branch", 3, "bank.Deposit", { account: "3", amount: "50" });
+// @ts-expect-error: missing field
+await client.watch("bank.Branch", 3, "bank.GetBalance", {});
+
 reply.seq satisfies number | undefined;
 const exchange = new Client<exchangePaths>("http://127.0.0.1:8080");
 try {

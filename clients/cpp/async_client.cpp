@@ -2,27 +2,15 @@
 #include "lockstep/async_client.hpp"
 
 #include <fmt/format.h>
-#include <pthread.h>
-#include <sys/epoll.h>
 
 #include <algorithm>
-#include <cerrno>
-#include <system_error>
 #include <utility>
 
 #include "base/error.hpp"
-#include "clients/cpp/requester.hpp"
-#include "clients/cpp/subscriber.hpp"
+#include "clients/cpp/core.hpp"
 
 namespace lockstep {
 namespace {
-
-/// Returns a number that differs between a process and its children. Unlike getpid(), it makes no system call.
-std::uint32_t fork_depth() {
-  static std::uint32_t depth = 0;  // Written only in a new child, which has one thread.
-  [[maybe_unused]] static const int registered = ::pthread_atfork(nullptr, nullptr, [] { ++depth; });
-  return depth;
-}
 
 std::uint32_t payload_limit(const wire::HelloOk& node) {
   constexpr std::uint32_t largest_bytes = 32U << 20U;  // No node can be configured to accept more.
@@ -32,40 +20,24 @@ std::uint32_t payload_limit(const wire::HelloOk& node) {
 }  // namespace
 
 struct AsyncClient::Parts {
-  explicit Parts(client::Link::Shared common) : shared(std::move(common)), requester(shared), subscriber(shared) {}
+  explicit Parts(client::Link::Shared shared) : core(std::move(shared)) {}
 
-  client::Link::Shared shared;
-  client::Requester requester;
-  client::Subscriber subscriber;
+  client::Core core;
   std::optional<MessageBuilder> builder;
   std::vector<std::byte> scratch;  // For address_frame().
   std::uint32_t builder_bytes = 0;
-  std::uint32_t owner = fork_depth();
 };
 
-// A child leaks the parts. It shares their sockets, epoll set and rings with its parent, and lacks their threads.
 void AsyncClient::DeleteParts::operator()(Parts* parts) const {
-  if (parts->owner == fork_depth()) delete parts;
+  if (parts->core.require_owner()) delete parts;
 }
 
 ClientResult<void> AsyncClient::require_owner() const {
-  if (parts_->owner == fork_depth()) [[likely]]
-    return {};
-  return std::unexpected(client::make_error(
-      ClientError::Kind::misuse, "the client belongs to the parent process; create a new client after fork()"));
+  return parts_->core.require_owner();
 }
 
 ClientResult<AsyncClient> AsyncClient::create(const ClientOptions& options) {
-  auto tls = client::TlsContext::create(options.security);
-  if (!tls) return std::unexpected(client::make_error(ClientError::Kind::misuse, std::move(tls.error())));
-  Descriptor epoll(::epoll_create1(EPOLL_CLOEXEC));
-  if (!epoll.is_open())
-    return std::unexpected(
-        client::make_error(ClientError::Kind::unreachable,
-                           "cannot create an epoll descriptor: " + std::generic_category().message(errno)));
-  client::NodeList nodes({options.host, options.port}, options.others);
-  return AsyncClient(
-      std::make_unique<Parts>(client::Link::Shared{options, std::move(*tls), std::move(nodes), std::move(epoll)}));
+  return AsyncClient(std::make_unique<Parts>(LOCKSTEP_TRY(client::prepare_links(options))));
 }
 
 AsyncClient::AsyncClient(std::unique_ptr<Parts> parts) : parts_(parts.release()) {}
@@ -74,18 +46,15 @@ AsyncClient& AsyncClient::operator=(AsyncClient&&) noexcept = default;
 AsyncClient::~AsyncClient() = default;
 
 int AsyncClient::descriptor() const {
-  return parts_->shared.epoll.get();
+  return parts_->core.shared().epoll.get();
 }
 
 int AsyncClient::timeout_ms() const {
-  return client::poll_timeout_ms(std::min(requester().deadline(), subscriber().deadline()));
+  return client::poll_timeout_ms(parts_->core.deadline());
 }
 
 void AsyncClient::process() {
-  if (!require_owner()) return;
-  const client::Instant now = std::chrono::steady_clock::now();
-  parts_->requester.process(now);
-  parts_->subscriber.process(now);
+  if (require_owner()) parts_->core.process(std::chrono::steady_clock::now());
 }
 
 ClientResult<std::uint64_t> AsyncClient::send_encoded(wire::FrameKind kind, const Address& to,
@@ -95,29 +64,39 @@ ClientResult<std::uint64_t> AsyncClient::send_encoded(wire::FrameKind kind, cons
   wire::FrameHeader header{.kind = kind, .flags = flags, .message_type = message_type};
   payload = client::address_frame(header, to, payload, parts_->scratch);
   if (payload.size() > payload_limit(node())) return std::unexpected(too_large());
-  return parts_->requester.send(header, payload, std::chrono::steady_clock::now());
+  return parts_->core.requester().send(header, payload, std::chrono::steady_clock::now());
 }
 
 std::optional<AsyncClient::Completion> AsyncClient::next_completion() {
-  return require_owner() ? parts_->requester.next_completion() : std::nullopt;
+  return require_owner() ? parts_->core.requester().next_completion() : std::nullopt;
 }
 
 void AsyncClient::abandon(std::uint64_t request) {
-  parts_->requester.abandon(request);
+  parts_->core.requester().abandon(request);
 }
 
 ClientResult<std::uint64_t> AsyncClient::subscribe(const Address& actor, std::string_view stream,
                                                    const SubscriptionStart& start) {
   LOCKSTEP_TRY(require_owner());
-  return parts_->subscriber.subscribe(actor, stream, start);
+  wire::FrameHeader header{.kind = wire::FrameKind::subscribe, .message_type = name_id(stream)};
+  const auto target = client::address_frame(header, actor, {}, parts_->scratch);
+  return parts_->core.subscriber().add(header, target, start);
+}
+
+ClientResult<std::uint64_t> AsyncClient::watch_encoded(const Address& actor, std::uint32_t message_type,
+                                                       std::span<const std::byte> payload) {
+  LOCKSTEP_TRY(require_owner());
+  wire::FrameHeader header{.kind = wire::FrameKind::watch, .message_type = message_type};
+  const auto target = client::address_frame(header, actor, payload, parts_->scratch);
+  return parts_->core.subscriber().add(header, target, StreamPosition{});
 }
 
 std::optional<SubscriptionItem> AsyncClient::next_item() {
-  return require_owner() ? parts_->subscriber.next_item() : std::nullopt;
+  return require_owner() ? parts_->core.subscriber().next_item() : std::nullopt;
 }
 
 void AsyncClient::unsubscribe(std::uint64_t subscription) {
-  if (require_owner()) parts_->subscriber.unsubscribe(subscription);
+  if (require_owner()) parts_->core.subscriber().unsubscribe(subscription);
 }
 
 std::size_t AsyncClient::in_flight() const {
@@ -149,12 +128,16 @@ ClientError AsyncClient::too_large() const {
                             fmt::format("message exceeds the node's payload limit of {} bytes", payload_limit(node())));
 }
 
+client::Core& AsyncClient::core() {
+  return parts_->core;
+}
+
 const client::Requester& AsyncClient::requester() const {
-  return parts_->requester;
+  return parts_->core.requester();
 }
 
 const client::Subscriber& AsyncClient::subscriber() const {
-  return parts_->subscriber;
+  return parts_->core.subscriber();
 }
 
 }  // namespace lockstep

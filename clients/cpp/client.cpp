@@ -2,7 +2,6 @@
 #include "lockstep/client.hpp"
 
 #include <fmt/format.h>
-#include <poll.h>
 
 #include <algorithm>
 #include <optional>
@@ -10,8 +9,7 @@
 #include <utility>
 
 #include "base/error.hpp"
-#include "clients/cpp/requester.hpp"
-#include "clients/cpp/subscriber.hpp"
+#include "clients/cpp/core.hpp"
 
 namespace lockstep {
 namespace {
@@ -33,9 +31,7 @@ bool Client::run_until(std::chrono::milliseconds timeout, const Condition& is_do
     while (auto done = async_.next_completion()) arrived_.emplace(done->request, std::move(done->result));
     if (is_done()) return true;
     if (std::chrono::steady_clock::now() >= deadline) return false;
-    pollfd entry{async_.descriptor(), POLLIN, 0};
-    const client::Instant wake_at = std::min({deadline, async_.requester().deadline(), async_.subscriber().deadline()});
-    if (const int wait_ms = client::poll_timeout_ms(wake_at); wait_ms != 0) ::poll(&entry, 1, wait_ms);
+    async_.core().wait(deadline);
   }
 }
 
@@ -45,12 +41,19 @@ ClientResult<Client> Client::connect(const ClientOptions& options) {
   unlimited.request_timeout = std::chrono::milliseconds::max();
   Client created(LOCKSTEP_TRY(AsyncClient::create(unlimited)), options.request_timeout);
   const client::Link& link = created.async_.requester().link();
-  std::ignore = created.run_until(std::chrono::milliseconds::max(), [&] { return !link.is_in_first_round(); });
+  // The first round ends after connect_timeout, unless a node asks the client to wait.
+  const auto limit = std::max(2 * options.connect_timeout, options.request_timeout);
+  std::ignore = created.run_until(limit, [&] { return !link.is_in_first_round(); });
   if (link.handshakes() != 0) return created;
   ClientError error = link.error();
+  if (error.code == wire::WireError::token_expired) error.kind = ClientError::Kind::rejected;
   if (error.kind == ClientError::Kind::closed) error.kind = ClientError::Kind::unreachable;
   return std::unexpected(std::move(error));
 }
+
+Client::Client(Client&&) noexcept = default;
+Client& Client::operator=(Client&&) noexcept = default;
+Client::~Client() = default;
 
 ClientResult<std::uint64_t> Client::send_encoded(wire::FrameKind kind, const Address& to, std::uint32_t message_type,
                                                  std::span<const std::byte> payload, std::uint8_t flags) {
@@ -75,8 +78,13 @@ ClientResult<void> Client::flush() {
   LOCKSTEP_TRY(async_.require_owner());
   const client::Requester& requester = async_.requester();
   if (!run_until(request_timeout_, [&] { return requester.is_flushed(); })) return timed_out();
-  if (requester.link().has_failed()) return std::unexpected(requester.link().error());
-  return {};
+  if (!requester.link().has_failed()) return {};
+  ClientError error = requester.link().error();
+  if (in_flight() != 0) {
+    error.kind = ClientError::Kind::closed;
+    error.message += "; collect the requests to learn which may have executed";
+  }
+  return std::unexpected(std::move(error));
 }
 
 ClientResult<void> Client::keep_alive(std::chrono::milliseconds duration) {
@@ -149,24 +157,24 @@ std::unexpected<ClientError> Client::timed_out() const {
 
 ClientResult<std::uint64_t> Client::subscribe(const Address& actor, std::string_view stream,
                                               const SubscriptionStart& start) {
-  const std::uint64_t number = LOCKSTEP_TRY(async_.subscribe(actor, stream, start));
-  std::optional<SubscriptionItem> item;
-  const auto is_answered = [&] {
-    for (item = async_.next_item(); item && item->subscription != number; item = async_.next_item())
-      items_.push_back(std::move(*item));
-    return item.has_value();
-  };
-  if (!run_until(request_timeout_, is_answered)) {
-    unsubscribe(number);
-    return std::unexpected(async_.subscriber().link().error());
+  return wait_for_start(async_.subscribe(actor, stream, start));
+}
+
+ClientResult<std::uint64_t> Client::wait_for_start(ClientResult<std::uint64_t> subscription) {
+  if (!subscription) return subscription;
+  client::Subscriber& subscriber = async_.core().subscriber();
+  if (!run_until(request_timeout_, [&] { return !subscriber.is_starting(*subscription); })) {
+    unsubscribe(*subscription);
+    return std::unexpected(subscriber.link().error());
   }
-  if (item->kind == SubscriptionItem::Kind::failed) return std::unexpected(std::move(item->error));
-  return number;
+  SubscriptionItem first = subscriber.take_first_item(*subscription);
+  if (first.kind == SubscriptionItem::Kind::failed) return std::unexpected(std::move(first.error));
+  return subscription;
 }
 
 ClientResult<SubscriptionItem> Client::next_item(std::chrono::milliseconds timeout) {
   LOCKSTEP_TRY(async_.require_owner());
-  std::optional<SubscriptionItem> item = client::take_front(items_);
+  std::optional<SubscriptionItem> item;
   const auto has_item = [&] { return item || (item = async_.next_item()); };
   if (!has_item() && async_.subscriber().empty())
     return std::unexpected(make_error(ClientError::Kind::misuse, "the client has no subscription"));
@@ -176,7 +184,6 @@ ClientResult<SubscriptionItem> Client::next_item(std::chrono::milliseconds timeo
 
 void Client::unsubscribe(std::uint64_t subscription) {
   async_.unsubscribe(subscription);
-  std::erase_if(items_, [&](const SubscriptionItem& item) { return item.subscription == subscription; });
 }
 
 }  // namespace lockstep

@@ -14,6 +14,16 @@
 
 namespace lockstep::client {
 
+std::optional<NodeAddress> parse_host_and_port(std::string_view text) {
+  const std::size_t colon = text.rfind(':');
+  if (colon == std::string_view::npos) return std::nullopt;
+  std::string_view host = text.substr(0, colon);
+  if (host.starts_with('[') && host.ends_with(']')) host = host.substr(1, host.size() - 2);
+  const auto port = parse_decimal<std::uint16_t>(text.substr(colon + 1));
+  if (!port) return std::nullopt;
+  return NodeAddress{std::string(host), *port};
+}
+
 NodeList::NodeList(const NodeAddress& first, std::span<const NodeAddress> others) {
   add(first);
   for (const NodeAddress& address : others) add(address);
@@ -24,12 +34,7 @@ void NodeList::learn(std::string_view members) {
   while (members.contains('\n') && size() < max_nodes) {
     const std::string_view line = members.substr(0, members.find('\n'));
     members.remove_prefix(line.size() + 1);
-    const std::size_t colon = line.rfind(':');
-    if (colon == std::string_view::npos) continue;
-    std::string_view host = line.substr(0, colon);
-    if (host.starts_with('[') && host.ends_with(']')) host = host.substr(1, host.size() - 2);
-    if (const auto port = parse_decimal<std::uint16_t>(line.substr(colon + 1)); port && !is_local(host))
-      add({std::string(host), *port});
+    if (const auto address = parse_host_and_port(line); address && !is_local(address->host)) add(*address);
   }
 }
 
@@ -45,6 +50,8 @@ Link::Link(Shared& shared, OnResponse on_response)
       session_({shared.nodes.size(), shared.options.connect_timeout, shared.options.silence_timeout},
                shared.options.min_release) {
   session_.set_token(shared.options.security.token);
+  session_.add_capabilities(wire::capability_rate_limits);
+  if (shared.uses_json) session_.add_capabilities(wire::capability_json);
   session_.set_expiry_ms(
       static_cast<std::uint32_t>(std::clamp<std::int64_t>(shared.options.session_timeout.count(), 0, UINT32_MAX)));
   if (shared.options.discover) session_.discover_members();
@@ -92,6 +99,8 @@ void Link::close(Instant now) {
 
 ClientError Link::error() const {
   if (has_failed()) return session_.error();
+  if (session_.needs_token())
+    return {.code = wire::WireError::token_expired, .message = session_.error().message + no_newer_token};
   if (errors_.empty()) return make_error(ClientError::Kind::closed, "timed out waiting for a reply from the node");
   ClientError error =
       make_error(ClientError::Kind::closed, join(errors_, "; ", [](const auto& entry) { return entry.second; }));
@@ -100,7 +109,14 @@ ClientError Link::error() const {
 }
 
 void Link::plan_attempt(Instant now) {
-  attempt_ = session_.next_attempt(now, Instant::max());
+  const auto& current_token = shared_.options.security.current_token;
+  if (current_token && !has_failed()) {
+    if (const std::string token = current_token(); !token.empty()) session_.set_token(token);
+  }
+  if (current_token && session_.needs_token())
+    shared_.lacks_token = true;
+  else
+    attempt_ = session_.next_attempt(now, Instant::max());
   if (!attempt_) retry_at_ = now + std::chrono::milliseconds(100);
 }
 

@@ -41,6 +41,9 @@ inline bool read_some(Session& session, ClientSocket& socket, Instant now) {
   return bytes && *bytes != 0;
 }
 
+/// Parses HOST:PORT, where an IPv6 address may be in brackets.
+[[nodiscard]] std::optional<NodeAddress> parse_host_and_port(std::string_view text);
+
 /// The nodes that a client knows: first the configured ones, then those that cluster members reported. Adding nodes
 /// never invalidates an index or a reference. Not thread-safe.
 class NodeList {
@@ -82,6 +85,8 @@ class Link {
     NodeList nodes;
     Descriptor epoll;
     std::uint64_t cluster_tag = 0;  ///< Of the first cluster that any link has reached.
+    bool uses_json = false;         ///< See wire::capability_json.
+    bool lacks_token = false;       ///< A link sets this whenever it cannot connect because the token has expired.
   };
   using OnResponse = std::function<void(const Response&)>;
 
@@ -124,7 +129,7 @@ class Link {
   std::optional<Connector> connector_;
   std::optional<ClientSocket> socket_;
   std::size_t node_ = 0;  ///< Index of the node of the latest attempt.
-  Instant retry_at_;      ///< When to try all nodes again. Set only while no node has ever been reached.
+  Instant retry_at_;      ///< When to try all nodes again. Set if no node was ever reached, or the token has expired.
   std::uint64_t handshakes_ = 0;
   std::map<std::size_t, std::string> errors_;  ///< The latest error of each node since the last reply.
   std::set<std::size_t>

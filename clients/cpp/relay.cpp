@@ -15,6 +15,7 @@ using LinkFault = DirectionStatus::Fault;
 constexpr std::chrono::milliseconds relay_interval{250};
 /// The pause after a Deliver of which the destination could accept nothing.
 constexpr std::chrono::milliseconds full_link_pause{50};
+constexpr int tolerated_limited_attempts = 10;
 constexpr std::chrono::seconds tolerated_skew{1};
 constexpr std::chrono::seconds longest_clock_pause{5};
 
@@ -127,6 +128,9 @@ void Relay::finish_step(Direction& direction, ClientResult<Reply> result, client
   // A group of lockstep 0.3 does not know SetState. After any other failure, the next receipt shows the old state.
   if (direction.step == Step::report)
     return direction.continue_with(Step::read_receipt, result ? now : now + relay_interval);
+  if (!result && result.error().code == wire::WireError::rate_limited)
+    return on_rate_limit(direction, result.error(), now);
+  direction.limited_attempts = 0;
   if (!result) return on_error(direction, result.error(), now);
   if (const auto* const refusal = result->as<link::Refused>()) return on_refusal(direction, *refusal, now);
   if (const auto* const receipt = result->as<link::Receipt>(); receipt != nullptr && direction.step == Step::deliver)
@@ -157,6 +161,15 @@ void Relay::on_error(Direction& direction, const ClientError& error, client::Ins
         fmt::format("the limits of {} are too low for a link; its leader's log names the [genesis] keys", group), now);
   direction.restart(error.code == wire::WireError::unauthenticated ? LinkFault::misconfigured : LinkFault::unavailable,
                     fmt::format("{}: {}", group, error.message), now);
+}
+
+/// Repeats the step. After a restart, the earlier steps could use up the rate each time.
+void Relay::on_rate_limit(Direction& direction, const ClientError& error, client::Instant now) {
+  direction.continue_with(direction.step, now + error.retry_after);
+  direction.limited_attempts = std::min(direction.limited_attempts + 1, tolerated_limited_attempts);
+  if (direction.limited_attempts != tolerated_limited_attempts || direction.status.fault == LinkFault::diverged) return;
+  direction.status.fault = LinkFault::unavailable;
+  direction.status.problem = fmt::format("{}: {}", groups_[direction.group()].name, error.message);
 }
 
 void Relay::on_refusal(Direction& direction, const link::Refused& refusal, client::Instant now) {

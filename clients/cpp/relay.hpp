@@ -12,8 +12,9 @@
 ///           │   nothing ▼ │ a change
 ///           └── 250 ms ─ idle
 ///
-/// Any failure leads back to the first step. When a direction stops or works again, one more step tells its source, so
-/// that the group's own status shows it. Not thread-safe.
+/// A step that a rate limit rejects is repeated after the wait. Any other failure leads back to the first step. When a
+/// direction stops or works again, one more step tells its source, so that the group's own status shows it. Not
+/// thread-safe.
 
 #include <chrono>
 #include <cstdint>
@@ -99,6 +100,7 @@ class Relay {
     client::Instant receipt_expires_at = {};
     bool is_receipt_fresh = false;  ///< The direction has neither delivered nor been idle since it read the receipt.
     bool suspects_divergence = false;
+    int limited_attempts = 0;                         ///< How many times in a row a rate limit has rejected the step.
     link::State source_state = link::State::Running;  ///< As last seen.
     Reply delivery = {};
 
@@ -113,6 +115,7 @@ class Relay {
   void start_step(Direction& direction, client::Instant now);
   void finish_step(Direction& direction, ClientResult<Reply> result, client::Instant now);
   void on_error(Direction& direction, const ClientError& error, client::Instant now);
+  void on_rate_limit(Direction& direction, const ClientError& error, client::Instant now);
   void on_refusal(Direction& direction, const link::Refused& refusal, client::Instant now);
   void on_fetched(Direction& direction, const link::Deliver& delivery, client::Instant now);
   void on_delivered(Direction& direction, const link::Receipt& receipt, client::Instant now);

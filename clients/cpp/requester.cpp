@@ -7,7 +7,9 @@
 namespace lockstep::client {
 
 Requester::Requester(Link::Shared& shared)
-    : options_(shared.options), link_(shared, [this](const Response& response) { on_response(response); }) {}
+    : options_(shared.options), link_(shared, [this](const Response& response) { on_response(response); }) {
+  if (options_.seq) link_.session().add_capabilities(wire::capability_seq);
+}
 
 ClientResult<std::uint64_t> Requester::send(const wire::FrameHeader& header, std::span<const std::byte> payload,
                                             Instant now) {
@@ -26,6 +28,7 @@ void Requester::abandon(std::uint64_t request) {
 }
 
 void Requester::process(Instant now) {
+  if (now >= session().resend_deadline()) link_.session().resend_limited(now);
   link_.process(now, needs_link());
   if (options_.session_timeout.count() != 0 && now >= session().heartbeat_deadline()) {
     link_.session().send_heartbeat(now);
@@ -48,7 +51,7 @@ void Requester::process(Instant now) {
 
 Instant Requester::deadline() const {
   return std::min({link_.deadline(needs_link()), silence_deadline(), session().heartbeat_deadline(),
-                   timeouts_.empty() ? Instant::max() : timeouts_.front().at});
+                   session().resend_deadline(), timeouts_.empty() ? Instant::max() : timeouts_.front().at});
 }
 
 Instant Requester::silence_deadline() const {
@@ -60,8 +63,8 @@ void Requester::on_response(const Response& response) {
   silent_failovers_ = 0;
   if (!response.was_pending) return;
   if (response.kind == Response::Kind::reply)
-    completions_.push_back(
-        {response.request, Reply(response.request, response.message_type, response.payload, response.is_refusal)});
+    completions_.push_back({response.request, Reply(response.request, response.message_type, response.payload,
+                                                    response.is_refusal, response.seq)});
   else
     completions_.push_back({response.request, std::unexpected(response.to_error())});
 }

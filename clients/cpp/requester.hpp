@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Sends the requests and queries of an AsyncClient, and produces one completion for each. Not thread-safe.
+/// Sends the requests and queries of a client, and produces one completion for each. Not thread-safe.
 
 #include <chrono>
 #include <cstddef>
@@ -18,12 +18,16 @@ namespace lockstep::client {
 class Requester {
  public:
   explicit Requester(Link::Shared& shared);
-  ~Requester() { link_.close(std::chrono::steady_clock::now()); }
+  ~Requester() { close(); }
+
+  /// Asks the node to end the session, and disconnects.
+  void close() { link_.close(std::chrono::steady_clock::now()); }
 
   [[nodiscard]] ClientResult<std::uint64_t> send(const wire::FrameHeader& header, std::span<const std::byte> payload,
                                                  Instant now);
   void abandon(std::uint64_t request);
   [[nodiscard]] std::optional<AsyncClient::Completion> next_completion() { return take_front(completions_); }
+  [[nodiscard]] bool has_completion() const { return !completions_.empty(); }
 
   void process(Instant now);
   /// Returns the time by which process() must be called again.

@@ -29,18 +29,17 @@ Response decode_response(const Frame& frame) {
   return response;
 }
 
-/// Returns the text for people in an error. With capability_json, that is the member "message" of a JSON object.
-/// Escape sequences other than those of a quote and a backslash stay as they are.
-std::string error_message(std::string_view text) {
-  constexpr std::string_view member = R"("message":")";
-  if (!text.starts_with('{') || !text.contains(member)) return std::string(text);
-  text.remove_prefix(text.find(member) + member.size());
-  std::string message;
+/// Returns a string member of an error that is JSON, as with capability_json. `start` has the form "NAME":". Escape
+/// sequences other than those of a quote and a backslash stay as they are.
+std::optional<std::string> json_member(std::string_view text, std::string_view start) {
+  if (!text.starts_with('{') || !text.contains(start)) return std::nullopt;
+  text.remove_prefix(text.find(start) + start.size());
+  std::string value;
   for (; !text.empty() && text.front() != '"'; text.remove_prefix(1)) {
     if (text.starts_with(R"(\")") || text.starts_with(R"(\\)")) text.remove_prefix(1);
-    message += text.front();
+    value += text.front();
   }
-  return message;
+  return value;
 }
 
 ClientError::Kind kind_of(WireError code) {
@@ -62,7 +61,12 @@ ClientError Response::to_error() const {
                       "session expired before the reply arrived; the request may or may not have executed");
   if (kind == Kind::too_large) return make_error(ClientError::Kind::misuse, "message exceeds the node's payload limit");
   if (error.code == WireError{}) return make_error(ClientError::Kind::closed, "node sent a malformed error frame");
-  ClientError result{.kind = kind_of(error.code), .code = error.code, .message = error_message(text), .seq = seq};
+  ClientError result{.kind = kind_of(error.code), .code = error.code, .seq = seq};
+  result.message = json_member(text, R"("message":")").value_or(std::string(text));
+  // A reply that the node cannot convert to JSON has the code of a rejection.
+  const std::string executed = json_member(text, R"("executed":")").value_or("no");
+  if (result.kind == ClientError::Kind::rejected && executed != "no")
+    result.kind = executed == "yes" ? ClientError::Kind::reply_lost : ClientError::Kind::unknown;
   if (error.code == WireError::rate_limited) result.retry_after = retry_after();
   if (spans_upgrade && result.kind == ClientError::Kind::rejected) {
     result.kind = ClientError::Kind::unknown;
@@ -120,16 +124,12 @@ void Session::drop(std::uint64_t request, Response::Kind why) {
   dropped_.push_back({.kind = why, .request = request});
 }
 
-/// Keeps a request pending if `response` is the error rate_limited, and an earlier attempt may have executed.
-bool Session::defer_if_limited(const Response& response) {
-  if (response.error.code != WireError::rate_limited || response.request >= first_request_of_connection_ ||
-      !pending_.is_request(response.request))
-    return false;
-  if (!is_connected()) return true;  // The next handshake resends it.
+/// Keeps a rate-limited request pending for resend_limited().
+void Session::defer(const Response& response) {
+  if (!is_connected()) return;  // The next handshake resends it.
   limited_.insert(response.request);
   limited_for_ = response.retry_after();
   resend_at_ = silent_since_ + limited_for_;  // on_read() set silent_since_ when this error arrived.
-  return true;
 }
 
 void Session::resend_limited(Instant now) {
@@ -152,7 +152,14 @@ std::optional<Response> Session::next_response() {
     if (header.kind == FrameKind::reply || header.kind == FrameKind::stream_item ||
         (header.kind == FrameKind::error && header.request != 0)) {
       Response response = decode_response(*frame);
-      if (header.kind == FrameKind::error && defer_if_limited(response)) continue;
+      if (header.kind == FrameKind::error && was_resent(header.request)) [[unlikely]] {
+        // These two errors say nothing about the earlier attempt.
+        if (response.error.code == WireError::no_session) response.kind = Response::Kind::expired;
+        if (response.error.code == WireError::rate_limited) {
+          defer(response);
+          continue;
+        }
+      }
       response.spans_upgrade = header.request < first_request_of_release_ && pending_.is_request(header.request);
       response.was_pending = pending_.erase(header.request);
       if (response.was_pending || header.kind != FrameKind::error) search_.on_reply();
@@ -192,7 +199,7 @@ void Session::close() {
 std::optional<ConnectAttempt> Session::next_attempt(Instant now, Instant deadline) {
   if (state_ == State::disconnected && needs_token()) {
     state_ = State::failed;
-    error_.message += "; the client has no newer token";
+    error_.message += no_newer_token;
   }
   if (state_ == State::failed) return std::nullopt;
   // A new leader waits one idle time for this client, which must not spend it on a frozen node.

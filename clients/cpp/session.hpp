@@ -334,6 +334,9 @@ struct Response {
 /// How many rate-limited frames a client sends again after each wait. Most of a larger group would be limited again.
 inline constexpr int limited_frames_per_wait = 32;
 
+/// Follows the node's text of the error token_expired.
+inline constexpr const char* no_newer_token = "; the client has no newer token";
+
 class Session {
  public:
   enum class State : std::uint8_t { disconnected, handshaking, ready, opening_session, failed };
@@ -441,8 +444,6 @@ class Session {
   [[nodiscard]] std::uint64_t id() const { return id_; }
   /// Returns the latest handshake reply.
   [[nodiscard]] const wire::HelloOk& node() const { return node_; }
-  /// Returns the size of the largest payload that the node accepts, or 0 before the first handshake.
-  [[nodiscard]] std::uint64_t payload_limit() const { return payload_limit_; }
   [[nodiscard]] const PendingRequests& pending() const { return pending_; }
 
  private:
@@ -452,7 +453,10 @@ class Session {
   }
   void transmit();
   void drop(std::uint64_t request, Response::Kind why);
-  [[nodiscard]] bool defer_if_limited(const Response& response);
+  [[nodiscard]] bool was_resent(std::uint64_t number) const {
+    return number < first_request_of_connection_ && pending_.is_request(number);
+  }
+  void defer(const Response& response);
   void send_hello(State next, Instant now);
   void on_control_frame(const Frame& frame);
   void on_hello_ok(std::span<const std::byte> payload);

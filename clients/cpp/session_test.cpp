@@ -473,6 +473,22 @@ TEST_CASE_FIXTURE(Fixture, "a JSON client sends only to a node that accepts JSON
   CHECK(written().starts_with("1-0:q"));
 }
 
+TEST_CASE_FIXTURE(Fixture, "a resent request whose session has ended has an unknown outcome") {
+  const auto outcome = [&](std::uint64_t request) {
+    return receive(FrameKind::error, request, wire::ErrorBody{WireError::no_session}).at(0).to_error().kind;
+  };
+  open();
+  const std::uint64_t resent = send("a");
+  reconnect();
+  CHECK(outcome(resent) == ClientError::Kind::unknown);
+  CHECK(outcome(send("b")) == ClientError::Kind::rejected);
+}
+
+TEST_CASE("a request whose reply has no JSON form has executed") {
+  const Response response{.error = {WireError::too_large}, .text = R"({"error":{"message":"a","executed":"yes"}})"};
+  CHECK(response.to_error().kind == ClientError::Kind::reply_lost);
+}
+
 TEST_CASE("the message of a JSON error is its text for people") {
   const Response response{.error = {WireError::verification_failed},
                           .text = R"({"status":400,"error":{"message":"no \"a\\\" here","executed":"no"}})"};

@@ -39,11 +39,13 @@ std::expected<void, std::string> load_tls_files(SSL_CTX* context, const ClientSe
 }  // namespace
 
 std::expected<TlsContext, std::string> TlsContext::create(const ClientSecurity& security) {
-  if (security.token.size() > 1024) return std::unexpected("the token is longer than 1024 bytes");
+  if (security.token.size() > max_token_bytes)
+    return std::unexpected(fmt::format("the token is longer than {} bytes", max_token_bytes));
+  const bool has_token = !security.token.empty() || security.current_token;
   if (security.certificate.empty() && !security.key.empty())
     return std::unexpected(fmt::format("the private key {} was given without a client certificate", security.key));
   if (!security.tls && security.authority.empty() && security.certificate.empty() && security.server_name.empty())
-    return TlsContext{.requires_loopback = !security.token.empty() && !security.allow_plaintext_token};
+    return TlsContext{.requires_loopback = has_token && !security.allow_plaintext_token};
   TlsContext made{{SSL_CTX_new(TLS_client_method()), SSL_CTX_free}, security.server_name};
   SSL_CTX* const context = made.openssl.get();
   LOCKSTEP_ASSERT(context != nullptr && SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) == 1,

@@ -19,6 +19,9 @@ struct ssl_ctx_st;
 
 namespace lockstep::client {
 
+/// A hello may have 16 KiB.
+inline constexpr std::size_t max_token_bytes = 16 * 1024 - sizeof(wire::Hello);
+
 /// The OpenSSL context built from a ClientSecurity's files and settings. Copies share the context. Thread-safe.
 struct TlsContext {
   /// Loads the certificate and key files. Returns an error message if a file or the token is invalid.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests send and subscribe, and that the client commands find the leader from one member's address."""
+"""Tests send, query and subscribe, and that the client commands find the leader from one member's address."""
 
 import json
 
@@ -54,6 +54,23 @@ def subscriber_leaves_a_frozen_member(cluster):
     cluster.resume(follower)
 
 
+def watcher_leaves_a_stopped_member(cluster):
+    leader = cluster.leader()
+    follower = (leader + 1) % 3
+    watch = "query", "bank.Branch/4", "bank.GetTotal", "--watch"
+    fails(5, ["does not exist"], *on(cluster, leader, *watch))
+    add = on(cluster, leader, "send", "bank.Branch/4", "bank.Deposit", '{"account": 4, "amount": 5}')
+    run(*add)
+    cluster.wait_converged()
+    with Process(*on(cluster, follower, *watch, "--json")) as watcher:
+        watcher.wait("the first result arrives", watcher.output)
+        cluster.kill(follower)
+        run(*add)
+        watcher.wait("the second result arrives", lambda: watcher.output().count("\n") == 2)
+        assert [json.loads(line)["body"]["amount"] for line in watcher.output().splitlines()] == [5, 10]
+    cluster.start(follower)
+
+
 def bench_finds_the_leader_and_causes_a_gap(cluster):
     (first,) = items(cluster, "--from", "oldest", "--count", "1")
     load(cluster.nodes[(cluster.leader() + 1) % 3], 160_000, "--connections", "2")
@@ -68,5 +85,7 @@ def test_commands_on_a_cluster(new_cluster):
     cluster.wait_converged()
     commands_work_on_every_member(cluster)
     errors_list_the_valid_names(cluster)
+    watcher_leaves_a_stopped_member(cluster)
+    cluster.wait_converged()
     subscriber_leaves_a_frozen_member(cluster)
     bench_finds_the_leader_and_causes_a_gap(cluster)

@@ -102,6 +102,18 @@ def test_a_group_serves_while_the_other_is_stopped_and_its_calls_complete_later(
         groups.relay.stop()
 
 
+def test_a_rate_limit_only_slows_the_relay():
+    os.environ["LOCKSTEP_CLIENTS_RATE_LIMIT"] = "10"
+    with Groups() as groups:
+        groups.link()
+        metrics = groups.nodes["eu"].metrics
+        wait_until(
+            "the relay is limited", lambda: any(count for name, count in metrics().items() if "rate limit" in name)
+        )
+        groups.clients["us"].transfer(1, "eu", 2, 10)
+        wait_until("the call crosses", lambda: groups.metric("received_calls", "us", "eu") == 1)
+
+
 def test_restoring_one_group_stops_the_link_and_restoring_both_resumes_it():
     with Groups() as groups:
         groups.link()

@@ -15,6 +15,7 @@
 #include "base/error.hpp"
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "clients/cpp/subscriber.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/client.hpp"
 #include "lockstep/client_types.hpp"
@@ -71,7 +72,7 @@ Error ClientFlags::error_of(const ClientError& error, const std::string& actor, 
   using Kind = ClientError::Kind;
   using wire::WireError;
   if (error.kind == Kind::incomplete || error.kind == Kind::reply_lost || error.code == WireError::pending ||
-      error.code == WireError::quarantined)
+      error.code == WireError::quarantined || error.code == WireError::rate_limited)
     return {ErrorCode::incomplete, fmt::format("{}: {}", actor, error.message)};
   if (error.trap == TrapKind::no_actor)
     return {ErrorCode::incomplete,
@@ -81,7 +82,8 @@ Error ClientFlags::error_of(const ClientError& error, const std::string& actor, 
   if (error.trap != TrapKind::none)
     return {ErrorCode::incomplete, fmt::format("{}: the {} failed (trap {}: {}); see the node's log", actor, operation,
                                                trap_name(error.trap), trap_text(error.trap))};
-  const bool is_denied = error.code == WireError::unauthenticated || error.code == WireError::forbidden;
+  const bool is_denied = error.code == WireError::unauthenticated || error.code == WireError::forbidden ||
+                         error.code == WireError::token_expired;
   if (error.kind == Kind::misuse ||
       (error.kind == Kind::rejected && (is_denied || error.code == WireError::invalid_key)))
     return {ErrorCode::usage, fmt::format("{}: {}", actor, error.message)};
@@ -133,6 +135,7 @@ struct MessageOptions {
   std::string fields = "{}";  ///< The message's fields, as a JSON object.
   int timeout_ms = default_timeout_ms(10'000);
   bool stale = false;  ///< Allow a stale read from any member.
+  bool watch = false;
   bool json = false;
 
   [[nodiscard]] const char* command() const { return is_query ? "query" : "send"; }
@@ -175,6 +178,43 @@ ClientResult<Reply> exchange_message(ClientOptions nodes, const MessageOptions& 
   return connected.collect(number);
 }
 
+/// Fails if the reply is a refusal.
+Result<void> print_reply(const MessageDecoder& decoder, const MessageOptions& options, const Reply& reply) {
+  JsonMembers members{{"schema", fmt::format("lockstep.{}/1", options.command())}};
+  Result<std::string> text = "no reply";
+  if (reply.is_empty()) {
+    members.emplace_back("type", "");
+    members.emplace_back("body", nullptr);
+  } else {
+    text = received_text(decoder, reply, members);
+  }
+  if (!text)
+    return fail(text.error().code, fmt::format("the {} {}, but its reply cannot be printed: {}", options.noun(),
+                                               reply.is_refusal() ? "was refused" : "succeeded", text.error().message));
+  fmt::print("{}\n", options.json ? json_object_text(members) : *text);
+  if (!reply.is_refusal()) return {};
+  std::fflush(stdout);
+  return fail(ErrorCode::incomplete, fmt::format("{} refused the {}", options.actor, options.noun()));
+}
+
+/// Prints each result of a query, until the query fails.
+Result<void> watch_query(const ClientOptions& nodes, const MessageDecoder& decoder, const MessageOptions& options,
+                         const Address& actor, std::uint32_t message_type, std::span<const std::byte> payload) {
+  const auto failure = [&](const ClientError& error) {
+    return std::unexpected(options.client.error_of(error, options.actor, options.noun()));
+  };
+  auto connected = Client::connect(nodes);
+  if (!connected) return failure(connected.error());
+  if (const auto id = connected->watch_encoded(actor, message_type, payload); !id) return failure(id.error());
+  for (;;) {
+    const auto item = connected->next_item();
+    if (!item) return failure(item.error());
+    if (item->kind == SubscriptionItem::Kind::failed && !item->message.is_refusal()) return failure(item->error);
+    LOCKSTEP_TRY(print_reply(decoder, options, item->message));
+    LOCKSTEP_TRY(flush_stdout());
+  }
+}
+
 Result<void> send_and_print(const Application& application, const MessageOptions& options) {
   const auto nodes = LOCKSTEP_TRY(options.client.resolve(options.timeout_ms));
   const auto actor = LOCKSTEP_TRY(find_named_actor(application, options.actor));
@@ -187,24 +227,10 @@ Result<void> send_and_print(const Application& application, const MessageOptions
   const auto payload =
       LOCKSTEP_TRY(decoder.encode(type, options.fields == "-" ? read_standard_input() : options.fields));
 
+  if (options.watch) return watch_query(nodes, decoder, options, actor.address, type, payload);
   const auto reply = exchange_message(nodes, options, actor.address, type, payload);
   if (!reply) return std::unexpected(options.client.error_of(reply.error(), options.actor, options.noun()));
-  JsonMembers members{{"schema", fmt::format("lockstep.{}/1", options.command())}};
-  Result<std::string> text = "no reply";
-  if (reply->is_empty()) {
-    members.emplace_back("type", "");
-    members.emplace_back("body", nullptr);
-  } else {
-    text = received_text(decoder, *reply, members);
-  }
-  if (!text)
-    return fail(text.error().code,
-                fmt::format("the {} {}, but its reply cannot be printed: {}", options.noun(),
-                            reply->is_refusal() ? "was refused" : "succeeded", text.error().message));
-  fmt::print("{}\n", options.json ? json_object_text(members) : *text);
-  if (!reply->is_refusal()) return {};
-  std::fflush(stdout);
-  return fail(ErrorCode::incomplete, fmt::format("{} refused the {}", options.actor, options.noun()));
+  return print_reply(decoder, options, *reply);
 }
 
 void add_message_command(cli::Command parent, const Application& application, bool is_query, const char* help) {
@@ -219,6 +245,8 @@ void add_message_command(cli::Command parent, const Application& application, bo
                "Message fields as a JSON object, or - to read standard input (default: empty)");
   options->client.add_to(command);
   if (is_query) command.flag("--stale", &options->stale, "Allow a stale read from the first reachable member");
+  if (is_query)
+    command.flag("--watch", &options->watch, "Print the reply again whenever it changes, until interrupted");
   command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the reply", 1, 600'000);
   command.json_flag(&options->json);
 }
@@ -232,13 +260,6 @@ struct SubscribeOptions {
   int timeout_ms = default_timeout_ms(10'000);
   bool json = false;
 };
-
-Result<SubscriptionStart> parse_subscription_start(const std::string& text) {
-  if (text == "end") return StreamStart::end;
-  if (text == "oldest") return StreamStart::oldest;
-  if (const auto position = StreamPosition::parse(text)) return *position;
-  return fail(ErrorCode::usage, fmt::format("invalid --from '{}'; use end, oldest or the position of an event", text));
-}
 
 Result<void> check_stream_name(const ActorType& actor, const std::string& name) {
   std::vector<std::string> available;
@@ -270,7 +291,10 @@ Result<void> follow_stream(const Application& application, const SubscribeOption
   const auto nodes = LOCKSTEP_TRY(options.client.resolve(options.timeout_ms));
   const auto actor = LOCKSTEP_TRY(find_named_actor(application, options.actor));
   LOCKSTEP_TRY(check_stream_name(*actor.type, options.stream));
-  const auto start = LOCKSTEP_TRY(parse_subscription_start(options.from));
+  const auto start = client::parse_subscription_start(options.from);
+  if (!start)
+    return fail(ErrorCode::usage,
+                fmt::format("invalid --from '{}'; use end, oldest or the position of an event", options.from));
   const auto decoder = LOCKSTEP_TRY(MessageDecoder::from_schema(application.schema()));
   const auto failure = [&](const ClientError& error) {
     return std::unexpected(options.client.error_of(error, options.actor, "subscription"));
@@ -278,7 +302,7 @@ Result<void> follow_stream(const Application& application, const SubscribeOption
 
   auto connected = Client::connect(nodes);
   if (!connected) return failure(connected.error());
-  if (const auto id = connected->subscribe(actor.address, options.stream, start); !id) return failure(id.error());
+  if (const auto id = connected->subscribe(actor.address, options.stream, *start); !id) return failure(id.error());
   for (std::uint64_t events = 0; events != options.count;) {
     const auto item = connected->next_item();
     if (!item) return failure(item.error());

@@ -2,6 +2,7 @@
 #include "tools/cli/connection_flags.hpp"
 
 #include <cstdlib>
+#include <filesystem>
 #include <sstream>
 
 #include "clients/cpp/socket.hpp"
@@ -24,12 +25,24 @@ std::string with_group(std::string text, std::string_view group) {
   return text;
 }
 
+std::string without_line_end(std::string token) {
+  token.erase(token.find_last_not_of(" \r\n") + 1);
+  return token;
+}
+
+Result<std::string> read_client_token(const std::string& file) {
+  std::string token = without_line_end(LOCKSTEP_TRY(io::read_private_file("the token file", file)));
+  if (token.empty()) return fail(ErrorCode::usage, "the token file " + file + " is empty");
+  return token;
+}
+
 }  // namespace
 
 void ConnectionFlags::add_to(cli::Command command) {
   command.flag("--no-discover", &no_discover_, "Use only the given addresses, not those that the members report");
   command.text("--token-file", &token_file_,
-               "File with the client's token (default: $LOCKSTEP_TOKEN_FILE, or the token in $LOCKSTEP_TOKEN)");
+               "File with the client's token, which is read for each connection (default: $LOCKSTEP_TOKEN_FILE, or the "
+               "token in $LOCKSTEP_TOKEN)");
   command.flag("--tls", &given_.tls, "Connect with TLS; implied by the other --tls options");
   command.text("--tls-ca", &given_.authority,
                "PEM file with the trusted CAs (default: $LOCKSTEP_TLS_CA, or the system's CAs)");
@@ -45,11 +58,12 @@ Result<ClientSecurity> ConnectionFlags::security(std::string_view group) const {
   security.authority = flag_or_variable(given_.authority, "LOCKSTEP_TLS_CA");
   for (std::string* const value : {&security.authority, &security.certificate, &security.key, &security.server_name})
     *value = with_group(*value, group);
-  security.token = flag_or_variable("", "LOCKSTEP_TOKEN");
+  security.token = without_line_end(flag_or_variable("", "LOCKSTEP_TOKEN"));
   const std::string file = with_group(flag_or_variable(token_file_, "LOCKSTEP_TOKEN_FILE"), group);
-  if (!file.empty()) security.token = LOCKSTEP_TRY(io::read_private_file("the token file", file));
-  security.token.erase(security.token.find_last_not_of(" \r\n") + 1);
-  if (!file.empty() && security.token.empty()) return fail(ErrorCode::usage, "the token file " + file + " is empty");
+  if (!file.empty()) security.token = LOCKSTEP_TRY(read_client_token(file));
+  // A pipe can be read only once. If a file becomes unreadable, the client keeps its token until a node rejects it.
+  if (std::error_code error; std::filesystem::is_regular_file(file, error))
+    security.current_token = [file] { return read_client_token(file).value_or(""); };
   if (const auto loaded = client::TlsContext::create(security); !loaded) return fail(ErrorCode::usage, loaded.error());
   return security;
 }

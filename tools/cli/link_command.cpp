@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 #include <poll.h>
+#include <nlohmann/json.hpp>
 
 #include <algorithm>
 #include <deque>
@@ -11,6 +12,7 @@
 #include <memory>
 #include <set>
 #include <sstream>
+#include <thread>
 
 #include "base/log.hpp"
 #include "base/text.hpp"
@@ -281,8 +283,12 @@ class LinkCommand {
 
 ClientResult<Reply> ask_link(Client& client, wire::FrameKind kind, const Address& link, std::uint32_t message_type,
                              std::span<const std::byte> payload) {
-  const auto request = client.send_encoded(kind, link, message_type, payload);
-  return request ? client.collect(*request) : std::unexpected(request.error());
+  constexpr int max_attempts = 100;  // A running relay may use up the rate of the same principal.
+  for (int attempt = 1;; ++attempt) {
+    ClientResult<Reply> reply = client.collect(LOCKSTEP_TRY(client.send_encoded(kind, link, message_type, payload)));
+    if (reply || reply.error().code != wire::WireError::rate_limited || attempt == max_attempts) return reply;
+    std::this_thread::sleep_for(reply.error().retry_after);
+  }
 }
 
 std::string link_key_text(std::uint64_t key, const flatbuffers::String* string_key) {

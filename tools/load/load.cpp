@@ -68,6 +68,7 @@ class LoadWorker {
   std::int64_t send_due(std::int64_t now_ns);
   void receive(Member& member);
   void count(const LoadReply& reply, std::int64_t now_ns);
+  void on_closed(Member& member);
   void retire(Member& member);
   void watch(std::size_t index, bool for_write);
   void wait(std::int64_t until_ns);
@@ -158,7 +159,7 @@ std::int64_t LoadWorker::send_due(std::int64_t now_ns) {
       if (++gathered % sends_per_flush == 0) watch(i, !member.connection.flush());
     }
     if (member.is_writable && gathered % sends_per_flush != 0) watch(i, !member.connection.flush());
-    if (member.connection.close_reason()) retire(member);
+    if (member.connection.close_reason()) on_closed(member);
   }
   return next_plan_ns;
 }
@@ -200,7 +201,7 @@ void LoadWorker::receive(Member& member) {
     if (now_ns == 0) now_ns = steady_ns();
     count(*reply, now_ns);
   }
-  if (member.connection.close_reason()) retire(member);
+  if (member.connection.close_reason()) on_closed(member);
 }
 
 void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
@@ -214,6 +215,13 @@ void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
   }
   ++(reply.status == LoadReply::Status::trapped ? result_.trapped : result_.rejected);
   if (result_.first_error.empty()) result_.first_error = reply.error;
+}
+
+void LoadWorker::on_closed(Member& member) {
+  if (member.is_retired || !member.connection.reopen()) return retire(member);
+  member.is_writable = false;  // The resent requests go first.
+  epoll_event event{EPOLLIN | EPOLLOUT, {.u64 = static_cast<std::uint64_t>(&member - members_.data())}};
+  if (::epoll_ctl(epoll_, EPOLL_CTL_ADD, member.connection.descriptor(), &event) != 0) retire(member);
 }
 
 /// Stops using a closed or timed-out connection and counts its in-flight requests as lost.
@@ -245,7 +253,8 @@ bool LoadWorker::is_done() const {
 }
 
 /// One load generator connection. Drives a client::Session and tracks the scheduled time of each in-flight request. It
-/// never reconnects: after a disconnect, unanswered requests are reported as lost. Not thread-safe.
+/// reconnects only to present a new token. After any other disconnect, unanswered requests are reported as lost. Not
+/// thread-safe.
 class LoadConnection {
  public:
   /// Finds the leader and opens `options.connections` sessions with it. Waits up to 10 s for an election.
@@ -260,6 +269,8 @@ class LoadConnection {
   bool flush();
   /// Closes the session if no requests are in flight.
   void send_goodbye();
+  /// Resumes the session on the same node if the token has been replaced. Returns true on success.
+  [[nodiscard]] bool renew_token();
 
   struct Reply {
     std::int64_t planned_ns = 0;
@@ -282,13 +293,20 @@ class LoadConnection {
   struct Search;
   [[nodiscard]] static Result<LoadConnection> open_on_leader(const LoadOptions& options, Search& search);
   [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options, Search& search);
-  explicit LoadConnection(client::ClientSocket socket) : socket_(std::move(socket)) {}
-  [[nodiscard]] Result<void> handshake(client::Deadline deadline, const LoadOptions& options);
+  LoadConnection(const LoadOptions& options, client::TlsContext tls, NodeAddress node)
+      : options_(options), tls_(std::move(tls)), node_(std::move(node)), token_(options.security.token) {}
+  bool refresh_token();
+  [[nodiscard]] Result<void> connect();
+  [[nodiscard]] Result<void> handshake(client::Deadline deadline);
   [[nodiscard]] std::size_t slot(std::uint64_t request) const { return request & (planned_ns_.size() - 1); }
 
   static constexpr std::int64_t unused = INT64_MIN;
 
-  client::ClientSocket socket_;
+  const LoadOptions& options_;
+  client::TlsContext tls_;
+  NodeAddress node_;
+  std::string token_;
+  client::ClientSocket socket_{-1};
   client::Session session_;
   std::uint32_t depth_ = 0;
   std::uint32_t in_flight_ = 0;
@@ -307,7 +325,8 @@ Error handshake_error(const client::Session& session) {
       return {ErrorCode::incompatible, "server is not a lockstep node"};
     return {ErrorCode::io, error.message};
   }
-  if (error.code == wire::WireError::unauthenticated) return {ErrorCode::usage, error.message};
+  if (error.code == wire::WireError::unauthenticated || error.code == wire::WireError::token_expired)
+    return {ErrorCode::usage, error.message};
   const bool mismatch = error.code == wire::WireError::version || error.code == wire::WireError::malformed;
   return {mismatch ? ErrorCode::incompatible : ErrorCode::busy, "connection rejected: " + error.message};
 }
@@ -346,41 +365,70 @@ Result<LoadConnection> LoadConnection::open_on_leader(const LoadOptions& options
 }
 
 Result<LoadConnection> LoadConnection::open(const LoadOptions& options, Search& search) {
-  const auto& [host, port] = search.nodes[search.node].address;
-  const client::Deadline deadline = std::chrono::steady_clock::now() + options.connect_timeout;
-  auto socket = client::ClientSocket::connect(host, port, deadline);
-  if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
-  socket->start_tls(search.tls, host);
-  LoadConnection connection(std::move(*socket));
-  connection.session_.set_token(options.security.token);
+  LoadConnection connection(options, search.tls, search.nodes[search.node].address);
+  connection.refresh_token();
+  connection.session_.add_capabilities(wire::capability_rate_limits);
   if (options.discover) connection.session_.discover_members();
-  const auto done = connection.handshake(deadline, options);
-  if (options.spin) connection.socket_.start_spinning();
-  if (done) return connection;
-  const Error error{done.error().code, fmt::format("handshake with {} failed: {}", client::address_text(host, port),
-                                                   done.error().message)};
-  if (connection.session_.error().code == wire::WireError::not_leader) search.redirect = error;
-  search.nodes.learn(connection.session_.take_members());
-  return std::unexpected(error);
+  connection.session_.prepare_request(no_time);
+  if (const auto connected = connection.connect(); !connected) {
+    if (connection.session_.error().code == wire::WireError::not_leader) search.redirect = connected.error();
+    search.nodes.learn(connection.session_.take_members());
+    return std::unexpected(connected.error());
+  }
+  const wire::HelloOk& node = connection.session_.node();
+  connection.depth_ =
+      std::max(1U, std::min({options.depth, node.max_in_flight, node.reply_window, std::uint32_t{UINT16_MAX} / 2}));
+  connection.planned_ns_.assign(std::bit_ceil(std::size_t{connection.depth_} * 2), unused);
+  return connection;
 }
 
-Result<void> LoadConnection::handshake(client::Deadline deadline, const LoadOptions& options) {
-  session_.prepare_request(no_time);
+/// Returns true if the token has changed.
+bool LoadConnection::refresh_token() {
+  std::string current = options_.security.current_token ? options_.security.current_token() : "";
+  if (current.empty() || current == token_) return false;
+  token_ = std::move(current);
+  return true;
+}
+
+// A failed write can hide the error token_expired, so any disconnect may be an expiry.
+bool LoadConnection::renew_token() {
+  return session_.id() != 0 && refresh_token() && connect();
+}
+
+/// Opens or resumes the session. Waits and tries again if the node's rate limit rejects that.
+Result<void> LoadConnection::connect() {
+  const client::Deadline deadline = std::chrono::steady_clock::now() + options_.connect_timeout;
+  for (;;) {
+    auto socket = client::ClientSocket::connect(node_.host, node_.port, deadline);
+    if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
+    socket_ = std::move(*socket);
+    socket_.start_tls(tls_, node_.host);
+    const auto done = handshake(deadline);
+    if (options_.spin) socket_.start_spinning();
+    if (done) return {};
+    const client::Deadline retry_at = std::chrono::steady_clock::now() + session_.error().retry_after;
+    if (session_.error().code != wire::WireError::rate_limited || retry_at >= deadline)
+      return fail(done.error().code, fmt::format("handshake with {} failed: {}",
+                                                 client::address_text(node_.host, node_.port), done.error().message));
+    std::this_thread::sleep_until(retry_at);
+  }
+}
+
+Result<void> LoadConnection::handshake(client::Deadline deadline) {
+  session_.set_token(token_);
   session_.on_connected();
   while (session_.state() == client::Session::State::handshaking) {
     const bool has_output = !flush();
-    if (!is_closed() && !socket_.wait(has_output, deadline))
+    if (!is_closed() && !socket_.wait(has_output, deadline)) {
+      session_.on_disconnected("the handshake timed out");
       return fail(ErrorCode::io, fmt::format("no reply within {} ms; check that the server is a lockstep node and that "
                                              "its disk is not full (see its log or /status)",
-                                             options.connect_timeout.count()));
+                                             options_.connect_timeout.count()));
+    }
     receive();
     std::ignore = next_reply();
   }
   if (is_closed()) return std::unexpected(handshake_error(session_));
-  const wire::HelloOk& node = session_.node();
-  depth_ =
-      std::max(1U, std::min({options.depth, node.max_in_flight, node.reply_window, std::uint32_t{UINT16_MAX} / 2}));
-  planned_ns_.assign(std::bit_ceil(std::size_t{depth_} * 2), unused);
   return {};
 }
 
@@ -419,6 +467,10 @@ std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
                  .error = response->error,
                  .text = response->text};
   }
+  // The other connections of this thread have the same principal, so they lose nothing by the wait.
+  const auto has_limited = [&] { return session_.resend_deadline() != client::Instant::max(); };
+  if (has_limited()) std::this_thread::sleep_for(session_.resend_deadline() - no_time);
+  while (has_limited()) session_.resend_limited(no_time);
   return std::nullopt;
 }
 
@@ -466,6 +518,7 @@ class NativeAdapter final : public LoadAdapter {
     if (!connection_.is_closed()) return std::nullopt;
     return connection_.reason();
   }
+  bool reopen() override { return connection_.renew_token(); }
 
  private:
   LoadConnection connection_;

@@ -55,6 +55,9 @@ class LoadAdapter {
   [[nodiscard]] virtual int descriptor() const = 0;
   /// Returns why the connection closed, or nullopt while it is open.
   [[nodiscard]] virtual std::optional<std::string_view> close_reason() const = 0;
+  /// Replaces a closed connection, and keeps its requests in flight. May block. Returns true on success, after which
+  /// descriptor() is a new descriptor.
+  [[nodiscard]] virtual bool reopen() { return false; }
 };
 using LoadAdapters = std::vector<std::unique_ptr<LoadAdapter>>;
 

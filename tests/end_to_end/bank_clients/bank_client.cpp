@@ -12,12 +12,11 @@
 #include <cstdio>
 #include <cstdlib>
 #include <deque>
+#include <fstream>
 #include <lockstep/async_client.hpp>
 #include <lockstep/client.hpp>
-#include <map>
 #include <mutex>
 #include <random>
-#include <set>
 #include <sstream>
 #include <string>
 #include <string_view>
@@ -32,7 +31,7 @@ constexpr std::string_view usage = R"(usage: bank_client exactly-once NODES REQU
        bank_client failover NODES
        bank_client history NODES CLIENTS SEED PAUSE_US
        bank_client balances NODES
-       bank_client scenario NODES ACCOUNT AUTHORITY
+       bank_client scenario NODES ACCOUNT CLIENTS AUTHORITY TOKEN_FILE
 NODES is a comma-separated list of PORT, HOST:PORT or ipc:PATH.)";
 
 [[noreturn]] void die(const std::string& message) {
@@ -326,12 +325,14 @@ void record_history(const lockstep::ClientOptions& options, std::size_t clients,
 /// The C++ client of client_scenario_test.py, which describes the rules.
 class ScenarioClient {
  public:
-  ScenarioClient(const lockstep::ClientOptions& options, std::uint64_t account)
-      : client_(lockstep::AsyncClient::create(options).value()), account_(account) {}
+  ScenarioClient(const lockstep::ClientOptions& options, std::uint64_t account, std::uint64_t clients)
+      : client_(lockstep::AsyncClient::create(options).value()), account_(account), events_(clients) {}
 
   void run() {
     require(client_.subscribe(branch(), "postings", lockstep::StreamStart::oldest).has_value(), "cannot subscribe");
-    while (!is_stopping_ || lowest() < sent_ || client_.in_flight() != 0) {
+    require(client_.watch<bank::GetTotal>(branch()).has_value(), "cannot watch");
+    send_deposits();
+    while (!is_stopping_ || lowest() < sent_ || replies_ < sent_ || total_ != std::ssize(events_) * sent_ + 1) {
       pollfd entry{client_.descriptor(), POLLIN, 0};
       ::poll(&entry, 1, client_.timeout_ms());
       client_.process();
@@ -339,37 +340,53 @@ class ScenarioClient {
       while (const auto item = client_.next_item()) on_item(*item);
       std::fflush(stdout);
     }
-    require(std::ssize(replies_) == sent_ && *replies_.rbegin() == sent_, "the replies are not consecutive balances");
+    fmt::print("session {}\n", client_.session());
   }
 
  private:
   static lockstep::Ref<bank::Branch> branch() { return lockstep::ref<bank::Branch>(0); }
-  std::int64_t lowest() { return std::min({balances_[16], balances_[32], balances_[48]}); }
+  [[nodiscard]] std::int64_t lowest() const { return std::ranges::min(events_); }
 
-  void on_reply(const lockstep::ClientResult<lockstep::Reply>& reply) {
-    require(reply && reply->as<bank::Balance>() != nullptr, reply ? "a deposit was rejected" : reply.error().message);
-    replies_.insert(reply->as<bank::Balance>()->amount());
-  }
-
-  void on_item(const lockstep::SubscriptionItem& item) {
-    if (const auto* posted = item.as<bank::Posted>()) {
-      fmt::print("{} {} {}\n", item.position.text(), posted->account(), posted->balance());
-      ++balances_[posted->account()];
-      is_stopping_ |= posted->account() == 0;
-    } else {
-      require(item.kind == lockstep::SubscriptionItem::Kind::start, "unexpected item: " + item.error.message);
-    }
+  void send_deposits() {
     for (; !is_stopping_ && sent_ < lowest() + 8; ++sent_)
       require(client_.send<bank::Deposit>(branch(), account_, std::int64_t{1}).has_value(), "cannot send");
   }
 
+  void on_reply(const lockstep::ClientResult<lockstep::Reply>& reply) {
+    require(reply && reply->as<bank::Balance>() != nullptr, reply ? "a deposit was rejected" : reply.error().message);
+    fmt::print("reply {}\n", reply->as<bank::Balance>()->amount());
+    ++replies_;
+    if (replies_ == 1) fmt::print("session {}\n", client_.session());
+  }
+
+  void on_item(const lockstep::SubscriptionItem& item) {
+    if (const auto* posted = item.as<bank::Posted>()) {
+      fmt::print("event {} {} {}\n", item.position.text(), posted->account(), posted->balance());
+      is_stopping_ |= posted->account() == 0;
+      if (posted->account() != 0) ++events_.at(posted->account() / bank::branches - 1);
+      send_deposits();
+    } else if (const auto* total = item.as<bank::Total>()) {
+      total_ = total->amount();
+      fmt::print("total {}\n", total_);
+    } else {
+      require(item.kind == lockstep::SubscriptionItem::Kind::start, "unexpected item: " + item.error.message);
+    }
+  }
+
   lockstep::AsyncClient client_;
   std::uint64_t account_;
-  std::map<std::uint64_t, std::int64_t> balances_;
-  std::set<std::int64_t> replies_;
+  std::vector<std::int64_t> events_;  ///< The number of events of each client's account.
   std::int64_t sent_ = 0;
+  std::int64_t replies_ = 0;
+  std::int64_t total_ = -1;
   bool is_stopping_ = false;
 };
+
+std::string first_word_of(const char* path) {
+  std::string word;
+  std::ifstream(path) >> word;
+  return word;
+}
 
 lockstep::Client connect_with_long_timeout(lockstep::ClientOptions options) {
   options.request_timeout = std::chrono::seconds(60);
@@ -390,12 +407,10 @@ int main(int argc, char** argv) {
     record_history(options, std::stoull(argv[3]), std::stoull(argv[4]), std::chrono::microseconds(std::stoll(argv[5])));
   } else if (command == "balances" && argc == 3) {
     print_balances(options);
-  } else if (command == "scenario" && argc == 5) {
-    const char* token = std::getenv("LOCKSTEP_TOKEN");
-    require(token != nullptr, "LOCKSTEP_TOKEN is not set");
+  } else if (command == "scenario" && argc == 7) {
     options.request_timeout = std::chrono::seconds(120);
-    options.security = {.token = token, .authority = argv[4]};
-    ScenarioClient(options, std::stoull(argv[3])).run();
+    options.security = {.authority = argv[5], .current_token = [path = argv[6]] { return first_word_of(path); }};
+    ScenarioClient(options, std::stoull(argv[3]), std::stoull(argv[4])).run();
   } else {
     die(std::string(usage));
   }

@@ -32,6 +32,7 @@
 namespace lockstep {
 
 namespace client {
+class Core;
 class Requester;
 class Subscriber;
 }  // namespace client
@@ -100,9 +101,27 @@ class AsyncClient {
   }
   [[nodiscard]] ClientResult<std::uint64_t> subscribe(const Address& actor, std::string_view stream,
                                                       const SubscriptionStart& start = StreamStart::end);
+  /// Subscribes to the results of a query, and returns the subscription's number. Each result is an item of the kind
+  /// `event`. The first follows `start`, and another arrives after each change; see ClientOptions::watch_interval. Only
+  /// the latest unread result is kept. No result is older than the one before, even after a move to another member.
+  /// An error or a refusal of the query ends the subscription. The encoded query may have up to 1,024 bytes.
+  template <Message M, class Actor, class Key, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> watch(Ref<Actor, Key> actor, const Args&... fields) {
+    static_assert(detail::check_accepted<Actor, M>());
+    static_assert(is_query<M, Actor>, "lockstep: watch() requires a message that the actor handles as a query");
+    const auto payload = build<M>(fields...);
+    if (!payload) return std::unexpected(payload.error());
+    return watch_encoded(actor.address(), message_id<M>, *payload);
+  }
+  template <Message M, class Actor, class Key>
+  [[nodiscard]] ClientResult<std::uint64_t> watch(Ref<Actor, Key> actor, const Fields<M>& named) {
+    return detail::with_arguments<M>(named, [&](const auto&... fields) { return watch<M>(actor, fields...); });
+  }
+  [[nodiscard]] ClientResult<std::uint64_t> watch_encoded(const Address& actor, std::uint32_t message_type,
+                                                          std::span<const std::byte> payload);
   /// Returns the next item of any subscription, if any. A subscription pauses while it has 256 KiB of unread events.
   [[nodiscard]] std::optional<SubscriptionItem> next_item();
-  /// Ends a subscription and discards its unread items.
+  /// Ends a subscription or a watch, and discards its unread items.
   void unsubscribe(std::uint64_t subscription);
 
   /// Returns the number of requests that next_completion() has yet to return.
@@ -130,9 +149,16 @@ class AsyncClient {
   template <Message M, class Actor, class Key, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> queue(std::uint8_t flags, Ref<Actor, Key> to, const Args&... fields) {
     static_assert(detail::check_accepted<Actor, M>());
+    const auto payload = build<M>(fields...);
+    if (!payload) return std::unexpected(payload.error());
+    return send_encoded(is_query<M, Actor> ? wire::FrameKind::query : wire::FrameKind::request, to.address(),
+                        message_id<M>, *payload, flags);
+  }
+  /// Encodes a message, which is valid until the next call.
+  template <Message M, class... Args>
+  [[nodiscard]] ClientResult<std::span<const std::byte>> build(const Args&... fields) {
     try {
-      return send_encoded(is_query<M, Actor> ? wire::FrameKind::query : wire::FrameKind::request, to.address(),
-                          message_id<M>, builder().template encode<M>(fields...), flags);
+      return builder().template encode<M>(fields...);
     } catch (const TrapError& trap) {
       detail::clear_trap();
       if (trap.kind == TrapKind::misuse)
@@ -144,6 +170,7 @@ class AsyncClient {
   [[nodiscard]] ClientResult<void> require_owner() const;
   [[nodiscard]] MessageBuilder& builder();
   [[nodiscard]] ClientError too_large() const;
+  [[nodiscard]] client::Core& core();
   [[nodiscard]] const client::Requester& requester() const;
   [[nodiscard]] const client::Subscriber& subscriber() const;
 

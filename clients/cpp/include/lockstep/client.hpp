@@ -26,7 +26,6 @@
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
-#include <deque>
 #include <expected>
 #include <span>
 #include <string_view>
@@ -42,6 +41,10 @@ class Client {
  public:
   /// Connects and performs the handshake.
   [[nodiscard]] static ClientResult<Client> connect(const ClientOptions& options);
+  // These are not inline, because g++ 12 would then warn wrongly in code that moves a Client out of its result.
+  Client(Client&&) noexcept;
+  Client& operator=(Client&&) noexcept;
+  ~Client();
 
   /// Builds `M` from `fields`, sends it and waits for the reply. Abandons the request on timeout. If the actor handles
   /// `M` as a query, it reads committed state and is not journaled.
@@ -104,11 +107,25 @@ class Client {
   }
   [[nodiscard]] ClientResult<std::uint64_t> subscribe(const Address& actor, std::string_view stream,
                                                       const SubscriptionStart& start = StreamStart::end);
+  /// Subscribes to the results of a query; see AsyncClient::watch(). Returns the subscription's number once the query
+  /// has run. next_item() returns its results, or its refusal as a `failed` item.
+  template <Message M, class Actor, class Key, class... Args>
+  [[nodiscard]] ClientResult<std::uint64_t> watch(Ref<Actor, Key> actor, const Args&... fields) {
+    return wait_for_start(async_.watch<M>(actor, fields...));
+  }
+  template <Message M, class Actor, class Key>
+  [[nodiscard]] ClientResult<std::uint64_t> watch(Ref<Actor, Key> actor, const Fields<M>& named) {
+    return wait_for_start(async_.watch<M>(actor, named));
+  }
+  [[nodiscard]] ClientResult<std::uint64_t> watch_encoded(const Address& actor, std::uint32_t message_type,
+                                                          std::span<const std::byte> payload) {
+    return wait_for_start(async_.watch_encoded(actor, message_type, payload));
+  }
   /// Waits for the next item of any subscription. Fails with `timeout`, after which the call can be retried, or with
   /// `misuse` if there is no subscription.
   [[nodiscard]] ClientResult<SubscriptionItem> next_item(
       std::chrono::milliseconds timeout = std::chrono::milliseconds::max());
-  /// Ends a subscription and discards its unread items.
+  /// Ends a subscription or a watch, and discards its unread items.
   void unsubscribe(std::uint64_t subscription);
 
   /// Returns the number of requests queued or sent but not yet collected.
@@ -129,13 +146,13 @@ class Client {
   template <class Condition>
   [[nodiscard]] bool run_until(std::chrono::milliseconds timeout, const Condition& is_done);
   [[nodiscard]] ClientResult<std::uint64_t> wait_for_room(ClientResult<std::uint64_t> queued);
+  [[nodiscard]] ClientResult<std::uint64_t> wait_for_start(ClientResult<std::uint64_t> subscription);
   [[nodiscard]] ClientResult<Reply> collect_or_abandon(const ClientResult<std::uint64_t>& queued);
   [[nodiscard]] std::unexpected<ClientError> timed_out() const;
 
   AsyncClient async_;
   std::chrono::milliseconds request_timeout_;
   std::unordered_map<std::uint64_t, ClientResult<Reply>> arrived_;
-  std::deque<SubscriptionItem> items_;  // Items that arrived while subscribe() waited.
 };
 
 }  // namespace lockstep

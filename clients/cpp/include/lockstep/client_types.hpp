@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <expected>
+#include <functional>
 #include <memory>
 #include <span>
 #include <string>
@@ -23,7 +24,7 @@ namespace lockstep {
 /// How a client authenticates itself and the node. The default is an anonymous client without TLS.
 /// The files are in PEM format, and are read once when the client is created.
 struct ClientSecurity {
-  std::string token = {};  ///< A token created by the `credentials add` command. Takes precedence over `certificate`.
+  std::string token = {};  ///< A signed token, or one from `credentials add`. Takes precedence over `certificate`.
   /// Enables TLS 1.3, which verifies the node's certificate and host name. Setting any of the next four fields also
   /// enables TLS.
   bool tls = false;
@@ -32,6 +33,12 @@ struct ClientSecurity {
   std::string key = {};          ///< Path of its unencrypted private key. If empty, `certificate` must contain the key.
   std::string server_name = {};  ///< The name that a node's certificate must have. If empty, the node's host is used.
   bool allow_plaintext_token = false;  ///< Allows sending `token` to a non-loopback address without TLS.
+  /// Returns the token for a new connection, or "" to keep the previous one. The client calls it on its own thread
+  /// before each attempt to connect, so it must not block or use the client. When a token expires, the client resumes
+  /// its session with the next one, which must have the same principal. Until there is one, the client asks every 100
+  /// ms. Requests wait for it until their timeout, and subscriptions for 10 s. Without this function, the expiry of
+  /// `token` ends the client.
+  std::function<std::string()> current_token = {};
 };
 
 /// The host `ipc:PATH` selects shared memory with a node on this host that runs with `--ipc PATH`. The port is then
@@ -67,6 +74,10 @@ struct ClientOptions {
   /// wire::Hello. The client sends a heartbeat after each third of this time. AsyncClient::process() does that. With a
   /// Client, call keep_alive() or wait for a reply or an item at least that often.
   std::chrono::milliseconds session_timeout{0};
+  /// The least time between two results of a watch. The node clamps it to the range from 20 ms to 1 s.
+  std::chrono::milliseconds watch_interval{100};
+  bool seq =
+      false;  ///< Asks for the sequence numbers of requests, which costs the node a little time. See Reply::seq().
 };
 
 struct ClientError {
@@ -77,7 +88,7 @@ struct ClientError {
     rejected,     ///< The request was not executed. See `code`.
     trapped,      ///< The handler failed and its changes were rolled back.
     incomplete,   ///< The request's handler took effect, but a later handler that the request triggered failed.
-    reply_lost,   ///< The request executed, but its reply was too large to cache.
+    reply_lost,   ///< The request executed, but its reply was too large to cache or to convert.
     /// The request may or may not have executed: its session expired, the node halted, or the node was upgraded to a
     /// release that rejects the message. If `code` is `pending`, it has begun and may still complete.
     unknown,
@@ -98,9 +109,13 @@ using ClientResult = std::expected<T, ClientError>;
 class Reply {
  public:
   Reply() = default;
-  Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload, bool is_refusal = false);
+  Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload, bool is_refusal = false,
+        std::uint64_t seq = 0);
 
   [[nodiscard]] std::uint64_t request() const { return request_; }
+  /// Returns the request's sequence number, for `replay trace`. It is 0 without ClientOptions::seq, for a query, and
+  /// sometimes for a request that the client had to resend.
+  [[nodiscard]] std::uint64_t seq() const { return seq_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
   /// Returns true if the request executed but the actor sent no reply message.
   [[nodiscard]] bool is_empty() const { return message_type_ == 0; }
@@ -122,6 +137,7 @@ class Reply {
     std::byte bytes[16];
   };
   std::uint64_t request_ = 0;
+  std::uint64_t seq_ = 0;
   std::uint32_t message_type_ = 0;
   bool is_refusal_ = false;
   std::size_t bytes_ = 0;
@@ -131,24 +147,24 @@ class Reply {
 /// Where a subscription starts: StreamStart::end, StreamStart::oldest, or after a position.
 using SubscriptionStart = std::variant<StreamStart, StreamPosition>;
 
-/// An event of a stream, or a notice about the subscription.
+/// An event of a stream, a result of a watched query, or a notice about the subscription.
 struct SubscriptionItem {
   enum class Kind {
-    start,  ///< A member has accepted the subscription. Client::subscribe() consumes this item.
+    start,  ///< A member has accepted the subscription. Client::subscribe() and watch() consume this item.
     event,
     gap,  ///< The stream dropped unread events. The subscription continues with the oldest remaining event.
     /// The actor that owns the stream stopped, or the subscriber's position does not belong to this stream (for
     /// example, after a restore from a backup). The subscription continues with the oldest event.
     reset,
-    failed,  ///< The subscription has ended. See `error`.
+    failed,  ///< The subscription has ended. See `error`. If the actor refused a watched query, see `message` too.
   };
-  std::uint64_t subscription = 0;  ///< The result of subscribe().
+  std::uint64_t subscription = 0;  ///< The result of subscribe() or watch().
   Kind kind = Kind::event;
   StreamPosition position = {};  ///< To resume after this item, subscribe from this position.
-  Reply message = {};            ///< Empty unless the item is an event.
+  Reply message = {};            ///< Empty unless the item is an event or a refusal.
   ClientError error = {};
 
-  /// Returns nullptr unless the item is an event of type `M`. The pointer is valid for the lifetime of the item.
+  /// Returns nullptr unless the item has a message of type `M`. The pointer is valid for the lifetime of the item.
   template <Message M>
   [[nodiscard]] const M* as() const {
     return message.as<M>();

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+// The link simulation tests the relay against real groups.
+#include "clients/cpp/relay.hpp"
+
+#include <doctest/doctest.h>
+
+#include <optional>
+#include <utility>
+
+namespace lockstep::relay_test {
+
+using namespace std::chrono_literals;
+
+/// Rejects each message with rate_limited.
+struct LimitedGroup final : RelayClient {
+  ClientResult<std::uint64_t> send(wire::FrameKind, const Address&, std::uint32_t,
+                                   std::span<const std::byte>) override {
+    const ClientError limited{
+        .kind = ClientError::Kind::rejected, .code = wire::WireError::rate_limited, .retry_after = 7ms};
+    completion = {++sent, std::unexpected(limited)};
+    return sent;
+  }
+  std::optional<AsyncClient::Completion> next_completion() override { return std::exchange(completion, std::nullopt); }
+  bool take_change(const Address&) override { return false; }
+
+  std::uint64_t sent = 0;
+  std::optional<AsyncClient::Completion> completion;
+};
+
+TEST_CASE("a relay repeats a limited step after the wait, and reports only a lasting limit") {
+  LimitedGroup group;
+  client::Instant now;
+  Relay relay({{"eu", &group}}, now);
+  for (std::uint64_t attempt = 1; attempt <= 10; ++attempt) {
+    CHECK(relay.status(0).fault == DirectionStatus::Fault::none);
+    relay.poll(now);
+    relay.poll(now);
+    CHECK(group.sent == attempt);
+    now += 7ms;
+    CHECK(relay.deadline() == now);
+  }
+  CHECK(relay.status(0).fault == DirectionStatus::Fault::unavailable);
+}
+
+}  // namespace lockstep::relay_test

@@ -78,11 +78,12 @@ def test_references_from_sources():
 
 
 def test_metrics():
-    # lockstep_add_schema is a CMake function.
+    # lockstep_add_schema is a CMake function, and the C API has the same prefix.
+    c_names = set(re.findall(r"\w+", read(ROOT / "clients/c/include/lockstep/client.h")))
     check(
         [*PAGES, ALERTS],
         r"(?<![\w/])lockstep_(?!add_schema)\w+",
-        lambda _, name: f'"{name.removesuffix("_bucket")}"' in CODE,
+        lambda _, name: name in c_names or f'"{name.removesuffix("_bucket")}"' in CODE,
     )
 
 

@@ -24,8 +24,11 @@ meson install -C "$build" --no-rebuild --quiet --destdir "$work/stage"
 tool=$(find stage -path '*/bin/lockstep')
 mv "${tool%/bin/lockstep}" $root/usr
 pc=$root/usr/lib/pkgconfig/lockstep.pc
-sed -i 's|^prefix=.*|prefix=/usr|' $pc
+sed -i 's|^prefix=.*|prefix=/usr|' $root/usr/lib/pkgconfig/*.pc
 strip --remove-section=.comment --remove-section=.note $root/usr/bin/lockstep
+client=$root/usr/lib/liblockstep_client.so.0
+strip --strip-unneeded --remove-section=.comment --remove-section=.note $client
+chmod 644 $client
 strip --strip-debug --remove-section=.comment --enable-deterministic-archives $root/usr/lib/liblockstep.a
 
 version=$(pkg-config --modversion $pc)
@@ -49,7 +52,9 @@ for library in $(pkg-config --print-requires $pc | cut -d ' ' -f 1); do
     die "the library $library is not from a Debian package; install its -dev package and build again"
   owners+=("${owner%%:*}")
 done
-dpkg-shlibdeps $root/usr/bin/lockstep
+dpkg-shlibdeps $root/usr/bin/lockstep $client
+echo "liblockstep_client 0 lockstep (>= $version)" >$root/DEBIAN/shlibs
+echo 'activate-noawait ldconfig' >$root/DEBIAN/triggers
 dpkg-gencontrol -P$root "-Vpkgconfig:Depends=$(IFS=,; echo "${owners[*]}")"
 (cd $root && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
 

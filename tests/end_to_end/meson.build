@@ -16,7 +16,7 @@ alias_target('groups_demo', regions)
 alias_target('upgrade_demo', ledgers, ledger_client)
 
 # The tests share one installed SDK and one compiled TypeScript client.
-sdk = custom_target(output: 'sdk', depends: [installed_lib, lockstep], build_always_stale: true, build_by_default: false,
+sdk = custom_target(output: 'sdk', depends: [installed_lib, c_client_lib, lockstep], build_always_stale: true, build_by_default: false,
   command: ['sh', '-c', 'rm -rf "$1" && "$0" install --no-rebuild --quiet --destdir "$PWD/$1"', find_program('meson'), '@OUTPUT@'])
 typescript = custom_target(output: 'typescript', build_always_stale: true, build_by_default: false,
   command: [find_program('compile_typescript.sh'), '@OUTPUT@'])
@@ -29,6 +29,7 @@ end_to_end = {
   'actor_log': [poison],
   'admin_access': [poison],
   'authentication': [bank, kv],
+  'c_client': [bank, matching_engine, sdk],
   'changed_program': [poison],
   'checked_replay': [poison],
   'client_packages': [bank, kv, matching_engine, outbox, canvas, typescript],
@@ -37,6 +38,7 @@ end_to_end = {
   'dev': [bank, kv],
   'full_disk': [poison, kv, lockstep],
   'gdb': [poison, inspected],
+  'go_and_java': [bank, sdk],
   'hash_secret': [kv, lockstep],
   'host': [poison],
   'hostile_clients': [kv],
@@ -77,6 +79,7 @@ end_to_end += {
   'bisect': [cards, bank],
   'certificates': [bank, lockstep, bank_client],
   'client_commands': [bank],
+  'client_limits': [bank],
   'client_scenario': [bank, bank_client, typescript],
   'cluster': [bank, lockstep, bank_client],
   'deploy': [bank, lockstep],
@@ -104,7 +107,7 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
-campaigns = ['client_packages', 'hostile_clients', 'kv_commands', 'memory']
+campaigns = ['client_packages', 'go_and_java', 'hostile_clients', 'kv_commands', 'memory']
 foreach name, programs : end_to_end
   test(name, python, args: [pytest, files(name + '_test.py')], env: pytest_env, depends: programs,
     suite: name in campaigns ? 'campaign' : 'end_to_end', timeout: 900, priority: name in long_tests ? 10 : 0)

@@ -60,7 +60,7 @@ def test_installed_files(work):
     prefix = shutil.copytree(sdk_prefix(), work / "copy")
     assert os.listdir(prefix / "include") == ["lockstep"]
     # Strip the debug information, which legitimately contains source paths. Nothing else may contain them.
-    run("strip", "--strip-debug", prefix / "bin/lockstep", *prefix.rglob("*.a"))
+    run("strip", "--strip-debug", prefix / "bin/lockstep", *prefix.rglob("*.a"), *prefix.rglob("*.so.0"))
     for file in filter(Path.is_file, prefix.rglob("*")):
         for path in (f"{build}/", f"{source}/base", "/.cache/"):
             assert path.encode() not in file.read_bytes(), f"{file} names {path}"

@@ -1,0 +1,3 @@
+module deposit
+
+go 1.19

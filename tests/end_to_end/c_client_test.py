@@ -1,0 +1,242 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the installed liblockstep_client.so. client_scenario_test.py runs it through failures."""
+
+import ctypes
+import json
+import os
+import re
+import struct
+import sys
+from ctypes import c_char_p, c_int32, c_int64, c_uint32, c_uint64, c_void_p
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from node import free_ports, run, timeout_s, wait_until
+from programs import bank, matching_engine, root, sdk_prefix
+from support import serve
+from tokens import Issuer, require_signed_tokens
+
+HEADER = (root / "clients/c/include/lockstep/client.h").read_text()
+C = SimpleNamespace(**{name: int(value) for name, value in re.findall(r"LOCKSTEP_(\w+) = (\d+)", HEADER)})
+DEPOSIT = "bank.Branch", 3, "bank.Deposit", b'{"account": 3, "amount": 5}'
+
+
+def library_path():
+    return str(next(sdk_prefix().rglob("liblockstep_client.so.0")))
+
+
+class Event(ctypes.Structure):
+    _fields_ = [
+        *[("kind", c_int32), ("executed", c_int32), ("id", c_int64), ("seq", c_uint64)],
+        *[("payload", c_void_p), ("payload_bytes", c_uint32), ("message_type", c_uint32)],
+        *[("position", c_char_p), ("error", c_char_p), ("error_code", c_uint32), ("retry_after_ms", c_uint32)],
+    ]
+
+
+class Client:
+    """A binding through ctypes. A failed function raises RuntimeError."""
+
+    def __init__(self, **options):
+        self.library = ctypes.CDLL(library_path())
+        self.library.lockstep_create.restype = c_void_p
+        self.library.lockstep_last_error.restype = c_char_p
+        self.library.lockstep_next_event.restype = ctypes.POINTER(Event)
+        self.library.lockstep_name_id.restype = c_uint32
+        self.handle = c_void_p(self.library.lockstep_create())
+        for name, value in options.items():
+            self.call("set_option", name, str(value))
+
+    def call(self, name, *arguments):
+        encoded = (each.encode() if isinstance(each, str) else each for each in arguments)
+        result = getattr(self.library, "lockstep_" + name)(self.handle, *encoded)
+        if result == -1:
+            raise RuntimeError(self.library.lockstep_last_error(self.handle).decode())
+        return result
+
+    def destroy(self):
+        self.library.lockstep_destroy(self.handle)
+
+    def send(self, actor, key, message, payload=b"", how=C.REQUEST):
+        keys = (c_uint64(0), key) if isinstance(key, str) else (c_uint64(key), None)
+        return self.call("send", how, actor, *keys, message, payload, len(payload))
+
+    def next(self):
+        assert self.call("process", timeout_s * 1000) == 1
+        event = self.call("next_event").contents
+        copy = SimpleNamespace(**{name: getattr(event, name) for name, _ in Event._fields_})
+        copy.payload = ctypes.string_at(event.payload, event.payload_bytes)
+        assert event.payload % 16 == 0 and ctypes.string_at(event.payload + event.payload_bytes, 1) == b"\0"
+        return copy
+
+    def ask(self, *request, **options):
+        number = self.send(*request, **options)
+        event = self.next()
+        assert event.id == number
+        return event
+
+
+def connect(node, **options):
+    client = Client(nodes=node.addresses["listen"], **{"request_timeout_ms": timeout_s * 1000} | options)
+    client.call("start")
+    return client
+
+
+def body(event):
+    return json.loads(event.payload)["body"]
+
+
+def test_the_library_exports_only_its_header_and_needs_few_libraries():
+    symbols = [line.split() for line in run("nm", "--dynamic", "--defined-only", library_path()).splitlines()]
+    exported = {name.split("@")[0] for _, _, name in symbols} - {"LOCKSTEP_CLIENT_0"}
+    assert exported == set(re.findall(r"(?m)^\w.* (lockstep_\w+)\(", HEADER))
+    dynamic = run("readelf", "--dynamic", library_path())
+    assert "[liblockstep_client.so.0]" in dynamic
+    needed = set(re.findall(r"NEEDED.*\[(?:lib)?(.+?)\.so", dynamic))
+    assert (
+        {"ssl"}
+        <= needed
+        <= {"ssl", "crypto", "fmt", "stdc++", "gcc_s", "m", "c", "ld-linux-x86-64", "ld-linux-aarch64"}
+    )
+    assert not re.search(r" (exit|__assert_fail|malloc|raft_\w+)\n", run("nm", "--defined-only", library_path()))
+
+
+def test_the_example_of_the_guide():
+    code = re.search(r"(?s)```c\n(.*?)```", (root / "docs/guides/clients.md").read_text())[1]
+    libraries = Path(library_path()).parent
+    os.environ.update(PKG_CONFIG_PATH=f"{libraries}/pkgconfig", LD_LIBRARY_PATH=str(libraries))
+    with serve(bank, "data") as node:
+        Path("deposit.c").write_text(code.replace("127.0.0.1:7070", node.addresses["listen"]))
+        flags = run("pkg-config", "--cflags", "--libs", "lockstep-client").split()
+        run("gcc", "-std=c99", "-pedantic", "-Wall", "-Wextra", "-Werror", "deposit.c", *flags, "-o", "deposit")
+        assert json.loads(run("./deposit")) == {"type": "bank.Balance", "body": {"account": "3", "amount": "50"}}
+
+
+def test_each_outcome_says_whether_the_request_executed():
+    with serve(bank, "data") as node:
+        client = connect(node, seq="true", session_timeout_ms=60_000)
+        reply = client.ask(*DEPOSIT)
+        assert (reply.kind, reply.executed, body(reply)["amount"]) == (C.REPLY, C.EXECUTED_YES, "5")
+        assert client.call("session") != 0 and 0 < client.call("session_confirmed_ms") <= 60_000
+        refusal = client.ask("bank.Branch", 3, "bank.Withdraw", b'{"account": 3, "amount": 6}')
+        assert (refusal.kind, refusal.executed, body(refusal)["reason"]) == (
+            C.REFUSAL,
+            C.EXECUTED_NO,
+            "InsufficientFunds",
+        )
+        assert refusal.seq > reply.seq > 0
+        invalid = client.ask(*DEPOSIT[:3], b'{"amuont": 1}')
+        assert (invalid.kind, invalid.executed) == (C.FAILED, C.EXECUTED_NO)
+        assert b"amuont" in invalid.error and b'"status"' not in invalid.error
+        for how in C.QUERY, C.STALE_QUERY:
+            assert body(client.ask("bank.Branch", 3, "bank.GetTotal", how=how))["amount"] == "5"
+        client.destroy()
+
+
+def test_subscriptions_and_watches():
+    with serve(bank, "data") as node:
+        writer, reader = connect(node), connect(node)
+        writer.ask(*DEPOSIT)
+        postings = reader.call("subscribe", "bank.Branch", c_uint64(3), None, "postings", "oldest")
+        assert reader.next().kind == C.STARTED
+        first = reader.next()
+        reader.call("unsubscribe", c_int64(postings))
+        total = reader.call("watch", "bank.Branch", c_uint64(3), None, "bank.GetTotal", None, 0)
+        assert reader.next().kind == C.STARTED
+        assert body(reader.next())["amount"] == "5"
+        writer.ask(*DEPOSIT)
+        result = reader.next()
+        assert (result.kind, result.id, body(result)["amount"]) == (C.ITEM, total, "10")
+        reader.call("subscribe", "bank.Branch", c_uint64(3), None, "postings", first.position)
+        assert reader.next().kind == C.STARTED
+        assert body(reader.next())["balance"] == "10"
+        reader.call("subscribe", "bank.Branch", c_uint64(3), None, "news", "end")
+        assert reader.next().kind == C.ENDED
+
+
+def test_flatbuffers():
+    with serve(bank, "data") as node:
+        client = connect(node, payloads="flatbuffers")
+        deposit = struct.pack("<I4HiQq", 12, 8, 20, 4, 12, 8, 3, 50)  # Balance has the same fields.
+        reply = client.ask("bank.Branch", 3, "bank.Deposit", deposit)
+        assert (reply.message_type, reply.payload) == (client.library.lockstep_name_id(b"bank.Balance"), deposit)
+
+
+def test_string_keys_name_the_same_actor_with_both_kinds_of_payload():
+    with serve(matching_engine, "data") as node:
+        client, key = connect(node), "A/é %41"
+        order = client.ask(
+            "matching.OrderBook", key, "matching.NewOrder", b'{"account": 1, "order": 1, "price": "1", "quantity": 1}'
+        )
+        assert order.kind == C.REPLY, order
+        empty_table = struct.pack("<I2Hi", 8, 4, 4, 4)
+        depth = connect(node, payloads="flatbuffers").ask(
+            "matching.OrderBook", key, "matching.GetDepth", empty_table, how=C.QUERY
+        )
+        assert depth.kind == C.REPLY, depth
+
+
+def test_a_limited_request_has_the_time_to_wait():
+    with serve(bank, "data", "--rate-limit", "1") as node:
+        client = connect(node)
+        event = wait_until("a request is limited", lambda: (each := client.ask(*DEPOSIT)).kind == C.FAILED and each)
+        assert (event.executed, event.error_code) == (C.EXECUTED_NO, 27) and event.retry_after_ms > 0
+
+
+def test_a_request_waits_for_a_new_token():
+    require_signed_tokens(bank)
+    issuer = Issuer("issuer")
+    with serve(bank, "data", *issuer.flags) as node:
+        client = connect(node, token=issuer.token("ann", expires_in=-3600))
+        assert client.send(*DEPOSIT) == 1
+        assert client.next().kind == C.TOKEN_EXPIRED
+        assert client.call("process", 250) == 0
+        client.call("set_option", "token", issuer.token("ann", expires_in=-3600))
+        assert client.next().kind == C.TOKEN_EXPIRED
+        client.call("set_option", "token", issuer.token("ann"))
+        assert client.next().kind == C.REPLY
+
+
+def test_misuse_is_an_error():
+    client = Client(request_timeout_ms=1)
+
+    def fails(text, *call):
+        with pytest.raises(RuntimeError, match=text):
+            client.call(*call)
+
+    fails("unknown option 'host'", "set_option", "host", "a")
+    fails("true or false", "set_option", "tls", "1")
+    fails("HOST:PORT", "set_option", "nodes", "a:1,")
+    fails("NULL", "set_option", "token", None)
+    fails("set the option nodes", "start")
+    fails("has not started", "process", 0)
+    client.call("set_option", "nodes", f"127.0.0.1:{free_ports(1)[0]}")
+    client.call("set_option", "authority", "missing.pem")
+    fails("missing.pem", "start")
+    client.call("set_option", "authority", "")
+    client.call("start")
+    fails("before lockstep_start", "set_option", "tls", "true")
+    fails("`how` must be", "send", 0, "a", c_uint64(0), None, "b", None, 0)
+    fails("string key", "send", C.REQUEST, "a", c_uint64(0), "k" * 65, "b", None, 0)
+    fails("invalid start", "subscribe", "a", c_uint64(0), None, "b", "7")
+    unsent = client.ask(*DEPOSIT)
+    assert (unsent.kind, unsent.executed) == (C.FAILED, C.EXECUTED_NO)
+    client.destroy()
+
+
+def test_an_exception_does_not_leave_the_library():
+    script = f"""
+import ctypes, resource
+library = ctypes.CDLL("{library_path()}")
+library.lockstep_create.restype = ctypes.c_void_p
+library.lockstep_last_error.restype = ctypes.c_char_p
+client = ctypes.c_void_p(library.lockstep_create())
+large = b"a" * (64 << 20)
+resource.setrlimit(resource.RLIMIT_AS, (0, 0))
+assert library.lockstep_set_option(client, b"token", large) == -1
+assert library.lockstep_set_option(client, b"tls", b"true") == -1
+assert b"bad_alloc" in library.lockstep_last_error(client)
+library.lockstep_destroy(client)
+"""
+    run(sys.executable, "-c", script)

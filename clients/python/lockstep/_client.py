@@ -1,60 +1,71 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sends requests and queries, and decides when a retry is safe."""
+"""The blocking client. It hands its calls to a Requester and a Subscriber on the background loop."""
 
-import base64
-import decimal
-import json
-import re
-import ssl
-import time
-import uuid
-from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, Self
-from urllib.parse import quote
+import asyncio
+import atexit
+import os
+import threading
+import weakref
+from typing import Any, Generic, Self
 
-from ._errors import ATTEMPT_ERRORS, OutcomeUnknown, RequestFailed, Unavailable
-from ._members import Members, retry_pause, seq_of
-from ._subscription import Subscription
+from ._background import background
+from ._base_client import BaseClient
+from ._messages import Fields, Key, Reply, StreamItem, encode_call, path_of
+from ._requester import GOODBYE_TIMEOUT_S, Call, Requester
+from ._subscriber import Feed, Item, StreamFeed, WatchFeed
 
 
-class _TypeAndBody(NamedTuple):
-    type: str | None
-    body: Any
+class _Waiter:
+    """Passes the result of one call from the background loop to the calling thread."""
+
+    __slots__ = ("_is_abandoned", "_pending", "_result")
+    _result: Reply | BaseException
+
+    def __init__(self) -> None:
+        self._is_abandoned = False
+        self._pending = threading.Lock()
+        self._pending.acquire()
+
+    def done(self) -> bool:
+        return self._is_abandoned
+
+    def set_result(self, result: Reply | BaseException, /) -> None:
+        self._result = result
+        self._pending.release()
+
+    set_exception = set_result
+
+    def wait(self) -> Reply:
+        try:
+            self._pending.acquire()
+        finally:  # A signal handler may have raised an exception.
+            self._is_abandoned = True
+        if isinstance(self._result, Reply):
+            return self._result
+        raise self._result
 
 
-class Reply(_TypeAndBody):
-    """An actor's reply: the tuple of `type` and `body`, which are None if it sent none. In `body`, 64-bit integers and
-    decimals are strings. `seq` is the request's sequence number, for `replay trace`. A query has none."""
+class _Reader(Generic[Item]):
+    def __init__(self, client: "Client", feed: Feed[Item]):
+        self._client, self._feed = client, feed
+        self._attach()
+        try:
+            while not feed.poll_start():
+                self._wait()
+        except BaseException:
+            self.close()
+            raise
 
-    seq: int | None = None
+    def _attach(self) -> None:
+        self._loop, self._changed = self._client._loop(), threading.Event()
+        self._feed.attach(self._loop, self._client._subscriber, self._changed.set)
 
+    def _is_inherited(self) -> bool:
+        return self._loop is not background.started
 
-class Client:
-    """A client of one node or cluster. Safe to share between threads, and across fork(). It connects on first use.
-    It stays with the cluster that it first reaches, so create a new client after a restore. Times are in seconds.
-
-    urls             The URL of one or more members, as a list or separated by commas.
-    token            A bearer token, or a function that returns the current token. Sending it to a non-loopback
-                     address requires https:// or allow_plaintext_token.
-    tls              An SSLContext with a private CA or a client certificate, for https:// URLs.
-    timeout          The time limit of a call, including retries.
-    silence_timeout  The client tries another member after this long without data. Must exceed the 2 s between the
-                     heartbeats of a subscription.
-    discover         Also use the URLs of other members, which the cluster reports. Turn this off behind a proxy."""
-
-    def __init__(
-        self,
-        urls: str | Iterable[str],
-        *,
-        token: str | Callable[[], str] | None = None,
-        tls: ssl.SSLContext | None = None,
-        timeout: float = 30,
-        silence_timeout: float = 5,
-        discover: bool = True,
-        allow_plaintext_token: bool = False,
-    ):
-        self._members = Members(urls, token, tls, discover, allow_plaintext_token)
-        self._timeout, self._silence_timeout = timeout, silence_timeout
+    def _wait(self) -> None:
+        self._changed.wait()
+        self._changed.clear()
 
     def __enter__(self) -> Self:
         return self
@@ -62,148 +73,149 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def __del__(self) -> None:
+        self.close()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Item:
+        if self._is_inherited() and not self._feed.is_closed:  # After fork(), continue on a connection of the child.
+            self._feed = self._feed.successor()
+            self._feed.has_started = True
+            self._attach()
+        while (item := self._feed.take()) is None:
+            if self._feed.is_closed:
+                raise StopIteration
+            self._wait()
+        return item
+
     def close(self) -> None:
-        """Closes the idle connections. Subscriptions stay open."""
-        self._members.close()
+        """Ends the iteration, even if another thread is waiting for an item."""
+        self._feed.close()
+
+
+class Subscription(_Reader[StreamItem]):
+    """An iterator of StreamItem that reconnects without a time limit, and resumes where it stopped.
+
+    Iteration raises RequestFailed if access is denied, or if only another cluster responds. Only close() may be called
+    from another thread."""
+
+
+class Watch(_Reader[Reply]):
+    """An iterator of the replies to a query, which reconnects as a Subscription does. It keeps only the latest unread
+    reply. A reply is never from an older state than the previous one.
+
+    Iteration raises the RequestFailed that the query would. Only close() may be called from another thread."""
+
+
+class Client(BaseClient):
+    """A client of one node or cluster. Safe to share between threads, and across fork().
+
+    The session ends when the client is closed or destroyed, or when the interpreter exits."""
+
+    _is_used = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __del__(self) -> None:
+        if self._is_used and background.started:
+            background.started.call_soon_threadsafe(_start_closing, self._requester)
+
+    def close(self) -> None:
+        """Waits for the calls in progress, and ends the session. Subscriptions and watches stay open."""
+        self._http.close()
+        if self._is_used:
+            asyncio.run_coroutine_threadsafe(self._close(), background.get()).result()
 
     def request(
-        self,
-        actor: str,
-        key: int | str | uuid.UUID,
-        message: str,
-        fields: dict[str, Any] | None = None,
-        *,
-        idempotency_key: str | None = None,
+        self, actor: str, key: Key, message: str, fields: Fields = None, *, idempotency_key: str | None = None
     ) -> Reply:
-        """Executes a request at most once, across retries and failovers. The default idempotency key is random.
+        """Executes a request at most once, across retries and failovers.
 
-        Raises RequestFailed, Unavailable or OutcomeUnknown."""
-        call = _Call(self._members, _path(actor, key, message), fields, idempotency_key)
-        return call.run(self._timeout, self._silence_timeout)
+        With an idempotency key, that also holds for several calls within the cluster's idempotency window. Such a
+        request uses HTTP, and has no session. Raises RequestFailed, Unavailable or OutcomeUnknown."""
+        if idempotency_key is None:
+            return self._send(encode_call(actor, key, message, fields), is_request=True)
+        _clients.add(self)
+        request = self._keyed(actor, key, message, fields, idempotency_key)
+        return request.run(self._timeouts.call, self._timeouts.silence)
 
-    def query(
-        self,
-        actor: str,
-        key: int | str | uuid.UUID,
-        message: str,
-        fields: dict[str, Any] | None = None,
-        *,
-        stale: bool = False,
-    ) -> Reply:
+    def query(self, actor: str, key: Key, message: str, fields: Fields = None, *, stale: bool = False) -> Reply:
         """Reads linearizably, or from any member's state if `stale` is set. Raises RequestFailed or Unavailable."""
-        call = _Call(self._members, _path(actor, key, message), fields, is_query=True, stale=stale)
-        return call.run(self._timeout, self._silence_timeout)
+        return self._send(encode_call(actor, key, message, fields), is_request=False, stale=stale)
 
-    def subscribe(self, actor: str, key: int | str | uuid.UUID, stream: str, *, start: str = "end") -> Subscription:
+    def subscribe(self, actor: str, key: Key, stream: str, *, start: str = "end") -> Subscription:
         """Subscribes to an event stream at "end", "oldest" or a position. Returns once a member has accepted.
 
         Raises RequestFailed or Unavailable."""
-        path = _path(actor, key, "streams", stream)
-        return Subscription(self._members, path, start, self._timeout, self._silence_timeout)
+        return Subscription(self, StreamFeed(path_of(actor, key, "streams", stream), start))
+
+    def watch(self, actor: str, key: Key, message: str, fields: Fields = None, *, interval: float = 0.05) -> Watch:
+        """Starts a live query, which yields the query's reply at once and whenever it changes. Returns once a member
+        has accepted. `interval` is the least time between two replies, from 0.02 to 1 s.
+
+        Raises RequestFailed or Unavailable."""
+        return Watch(self, WatchFeed(encode_call(actor, key, message, fields), interval))
+
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        if not self._is_used:
+            _clients.add(self)
+            self._is_used = True
+        return background.get()
+
+    def _send(self, payload: bytes, *, is_request: bool, stale: bool = False) -> Reply:
+        waiter = _Waiter()
+        self._loop().call_soon_threadsafe(self._submit, Call(waiter, payload, is_request=is_request, stale=stale))
+        return waiter.wait()
+
+    def _submit(self, call: Call) -> None:
+        self._requester.send(call)
+
+    async def _close(self) -> None:
+        if task := _start_closing(self._detach_requester()):
+            await asyncio.wait([task])
+
+    def _after_fork(self) -> None:
+        self._members.after_fork()
+        self._http.after_fork()
+        self._create_links()
 
 
-def _path(*parts: object) -> str:
-    return "/v1/" + "/".join(quote(str(part), safe="") for part in parts)
+_clients: weakref.WeakSet[Client] = weakref.WeakSet()  # Those that may have connections.
+_closing: set[asyncio.Task[Any]] = set()  # The tasks of the sessions that are ending. Only the loop uses this set.
 
 
-def _encode_decimal(value: decimal.Decimal) -> str:
-    """Returns the exact value without an exponent or trailing zeros. Decimal.normalize() could round it."""
-    if value.is_zero():
-        return "0"
-    if not value.is_finite() or abs(value.adjusted()) > 100:
-        return str(value)  # No decimal field can hold the value. The node's error names the field.
-    text = format(value, "f")
-    return text.rstrip("0").rstrip(".") if "." in text else text
+def _start_closing(requester: Requester) -> asyncio.Task[None] | None:
+    if task := requester.close():
+        _closing.add(task)
+        task.add_done_callback(_closing.discard)
+    return task
 
 
-def _encode_value(value: object) -> str:
-    if isinstance(value, decimal.Decimal):
-        return _encode_decimal(value)
-    if not isinstance(value, (bytes, bytearray, memoryview)):
-        raise TypeError(f"a message field cannot have the type {type(value).__name__}")
-    return base64.b64encode(value).decode()
+async def _close_all() -> None:
+    for client in list(_clients):
+        _start_closing(client._detach_requester())
+    if _closing:
+        await asyncio.wait(_closing, timeout=GOODBYE_TIMEOUT_S)
 
 
-class _Stopwatch:
-    """Measures elapsed time with two clocks, and reports the larger value.
-
-    The monotonic clock stops while the machine is suspended, and the wall clock can be set back."""
-
-    def __init__(self) -> None:
-        self._monotonic, self._wall = time.monotonic(), time.time()
-
-    def elapsed(self) -> float:
-        return max(time.monotonic() - self._monotonic, time.time() - self._wall)
+@atexit.register
+def _at_exit() -> None:
+    if background.started:
+        asyncio.run_coroutine_threadsafe(_close_all(), background.started).result()
 
 
-class _Call:
-    """Runs one request or query, including its retries."""
+def _after_fork() -> None:
+    background.after_fork()
+    _closing.clear()
+    for client in list(_clients):
+        client._after_fork()
 
-    def __init__(
-        self,
-        members: Members,
-        path: str,
-        fields: dict[str, Any] | None,
-        key: str | None = None,
-        *,
-        is_query: bool = False,
-        stale: bool = False,
-    ):
-        self._members, self._path, self._is_query = members, path, is_query
-        self._body = json.dumps(fields or {}, default=_encode_value).encode()
-        self._key = str(uuid.uuid4()) if key is None else key
-        if not re.fullmatch("[!-~]{1,255}", self._key):
-            raise ValueError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces")
-        self._headers = {"Content-Type": "application/json"}
-        if is_query:
-            self._headers["Lockstep-Read"] = "stale" if stale else "linearizable"
-        else:
-            self._headers["Idempotency-Key"] = self._key
-        self._in_doubt: _Stopwatch | None = None  # Measures the time since the first attempt that may have executed.
 
-    def run(self, timeout: float, silence_timeout: float) -> Reply:
-        started, reason = time.monotonic(), "the timeout is not positive"
-        while (left := started + timeout - time.monotonic()) > 0:
-            url = self._members.current
-            try:
-                return self._attempt(url, min(left, silence_timeout))
-            except ATTEMPT_ERRORS as error:
-                reason = f"{url}{self._path}: {error}"
-                if isinstance(error, RequestFailed) and self._members.is_final(url, error):
-                    # This attempt was rejected, but an earlier attempt may still have executed.
-                    is_outcome = error.executed == "yes" or error.trap or error.code == "refused"
-                    if error.code == "pending" or (self._in_doubt and not is_outcome):
-                        unknown = OutcomeUnknown(reason, self._key)
-                        unknown.seq = error.seq
-                        raise unknown from error
-                    raise
-                if isinstance(error, TimeoutError):
-                    silence_timeout *= 1.5  # Wait longer next time, in case the handler is just slow.
-                self._members.fail_over(url, error)
-            time.sleep(retry_pause(time.monotonic() - started))
-        reason = f"no reply within {timeout:g} s; last error: {reason}{self._members.timeout_advice()}"
-        raise OutcomeUnknown(reason, self._key) if self._in_doubt else Unavailable(reason)
-
-    def _attempt(self, url: str, timeout: float) -> Reply:
-        connection = self._members.connect(url, timeout)
-        sent = _Stopwatch()
-        try:
-            # The cluster detects duplicates only during the idempotency window. Retry only in its first half, to allow
-            # for network delay and for clock differences between leaders.
-            if self._in_doubt and self._in_doubt.elapsed() >= self._members.idempotency_window / 2:
-                raise OutcomeUnknown(
-                    f"{self._path} was not retried, because a retry could arrive after the "
-                    "idempotency window and execute twice",
-                    self._key,
-                )
-            response = self._members.send(connection, "POST", url + self._path, self._headers, self._body)
-            message = json.load(response)
-        except BaseException as error:
-            connection.close()
-            if not self._is_query and getattr(error, "executed", "unknown") != "no":
-                self._in_doubt = self._in_doubt or sent
-            raise
-        self._members.release(url, connection)
-        reply = Reply(message["type"], message["body"])
-        reply.seq = seq_of(response)
-        return reply
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The exceptions of this package."""
 
+import copy
 import http.client
 import json
 from typing import Any
@@ -21,11 +22,12 @@ class Unavailable(Error):
 class OutcomeUnknown(Error):
     """The request may or may not have executed.
 
-    Repeating it with `idempotency_key` is safe within the cluster's idempotency window, counted from the first call."""
+    `idempotency_key` is the key that the caller gave the request, or None. Repeating the request with its key is safe
+    within the cluster's idempotency window, counted from the first call."""
 
     executed = "unknown"
 
-    def __init__(self, reason: str, idempotency_key: str):
+    def __init__(self, reason: str, idempotency_key: str | None = None):
         super().__init__(reason, idempotency_key)
         self.idempotency_key = idempotency_key
 
@@ -38,7 +40,7 @@ class RequestFailed(Error):
 
     `code` is a stable name, such as "invalid_field". `field` is the path of an invalid field, and `trap` tells how a
     handler failed. If the code is "refused", `refusal` is the actor's error: a dict with "type" and "body".
-    `status` is the HTTP status, or 200 if the error ended a running subscription."""
+    If it is "rate_limited", `retry_after` is the time to wait in seconds. `status` is the HTTP status of the error."""
 
     code: str
     message: str
@@ -46,6 +48,7 @@ class RequestFailed(Error):
     trap: str | None
     leader: str | None
     refusal: dict[str, Any] | None
+    retry_after: float | None
 
     def __init__(self, status: int, body: bytes | str):
         super().__init__(status, body)
@@ -59,6 +62,7 @@ class RequestFailed(Error):
         self.status = status
         self.field, self.trap, self.leader = error.get("field"), error.get("trap"), error.get("leader")
         self.refusal = error.get("refusal")
+        self.retry_after = error["retry_after_ms"] / 1000 if "retry_after_ms" in error else None
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}" + ("" if self.seq is None else f" (seq {self.seq})")
@@ -66,6 +70,16 @@ class RequestFailed(Error):
 
 # The errors with which one attempt can fail. A ValueError means that a response is not valid JSON.
 ATTEMPT_ERRORS = (RequestFailed, OSError, http.client.HTTPException, ValueError)
+
+
+def request_failed(status: int, code: str, message: str, **details: object) -> RequestFailed:
+    """Returns an error for which the node has sent no JSON. `details` are further members of the JSON error."""
+    return RequestFailed(status, json.dumps({"error": {"code": code, "message": message, "executed": "no"} | details}))
+
+
+def copy_of(error: BaseException) -> BaseException:
+    """Returns an error for one of several callers, so that their tracebacks stay separate."""
+    return copy.copy(error) if isinstance(error, Error) else error
 
 
 def is_wrong_cluster(error: BaseException) -> bool:

@@ -1,39 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tracks the members of a cluster and keeps connections to them."""
+"""Tracks the members of a cluster, and decides which one to try next."""
 
-import http.client
-import json
-import math
-import os
 import random
 import re
-import selectors
 import ssl
 import threading
-import time
-import weakref
-from collections.abc import Callable, Iterable
-from typing import Any, Protocol
+from collections.abc import Callable, Collection, Iterable
 from urllib.parse import urlsplit
 
 from ._errors import RequestFailed, is_wrong_cluster
 
-_REFRESH_INTERVAL_S = 10
-
-
-class _ConnectionOwner(Protocol):
-    def forget_connections(self) -> None: ...
-
-
-def _forget_connections() -> None:
-    for owner in list(connection_owners):
-        owner.forget_connections()
-
-
-# After fork(), the child calls forget_connections() on each of these objects, because the parent uses the same sockets.
-connection_owners: weakref.WeakSet[_ConnectionOwner] = weakref.WeakSet()
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_connections)
+_MAX_URLS = 256
 
 
 def retry_pause(outage: float) -> float:
@@ -41,21 +18,16 @@ def retry_pause(outage: float) -> float:
     return min(max(outage / 8, 0.005), 0.25) * random.uniform(0.5, 1)
 
 
-def seq_of(response: http.client.HTTPResponse) -> int | None:
-    """Returns the sequence number of the request, or None if the response has none."""
-    text = response.getheader("Lockstep-Seq", "")
-    return int(text) if re.fullmatch("[0-9]{1,20}", text) else None
-
-
-def _is_closed(connection: http.client.HTTPConnection) -> bool:
-    """Returns true if the server has closed an idle connection."""
-    with selectors.DefaultSelector() as selector:
-        selector.register(connection.sock, selectors.EVENT_READ)
-        return bool(selector.select(0))
+def is_transient(error: BaseException) -> bool:
+    """Returns true if waiting or trying another member can help after a network error or an HTTP response."""
+    return not isinstance(error, RequestFailed) or error.status in (429, 502, 503, 504)
 
 
 class Members:
-    """The known cluster members. Thread-safe. `current` is the URL of the member to try next."""
+    """The known cluster members and the credentials for them. All connections of a client share it. Thread-safe.
+
+    `current` is the URL of the member to try next. `cluster` is the tag of the cluster that the client first reached,
+    or 0."""
 
     def __init__(
         self,
@@ -71,84 +43,51 @@ class Members:
             raise ValueError(f"invalid URLs {urls!r}; all must start with http://, or all with https://")
         if tls and schemes == {"http"}:
             raise ValueError("the tls argument requires URLs that start with https://")
-        self._tls = (tls or ssl.create_default_context()) if schemes == {"https"} else None
-        self._requires_loopback = token and not self._tls and not allow_plaintext_token
+        self.tls = (tls or ssl.create_default_context()) if schemes == {"https"} else None
+        self._requires_loopback = token and not self.tls and not allow_plaintext_token
         if not all(map(self._is_safe, self._seeds)):
             raise ValueError("the token would cross the network in plaintext; use https:// or allow_plaintext_token")
         self._token, self._discover = token, discover
         self._lock = threading.Lock()
         self._urls = self._seeds
-        self._cluster: str | None = None  # The tag of the cluster that the client first reached.
-        self._foreign: set[str] = set()  # The URLs at which another cluster has responded since the last refresh.
-        self._idle: list[http.client.HTTPConnection] = []  # Connections to `current`.
-        self._refresh_at = -math.inf
+        self._foreign: set[str] = set()  # The URLs at which another cluster has responded since the own one did.
+        self.can_renew_token = callable(token)
+        self.cluster = 0
         self.current = self._seeds[0]
-        self.idempotency_window = 0.0  # In seconds. Set by connect().
-        connection_owners.add(self)
 
-    def forget_connections(self) -> None:
+    def after_fork(self) -> None:
         self._lock = threading.Lock()  # Another thread of the parent may have held it.
-        self._close_idle()
 
-    def close(self) -> None:
+    def token(self) -> str:
+        """Returns the current token, or an empty string. Can block if `can_renew_token` is set."""
+        return ((self._token() if callable(self._token) else self._token) or "").strip()
+
+    def join(self, cluster: int) -> bool:
+        """Adopts the tag of a member that has responded. Returns false if the client has another cluster already."""
+        if cluster == 0:
+            raise ConnectionError("the node has not joined a cluster yet")
         with self._lock:
-            self._close_idle()
+            self.cluster = self.cluster or cluster
+            return self.cluster == cluster
 
-    def connect(self, url: str, timeout: float) -> http.client.HTTPConnection:
-        """Returns an open connection. The caller must release or close it."""
-        connection = self._take_idle(url) or self._new_connection(url)
-        try:
-            connection.timeout = timeout
-            if connection.sock:
-                connection.sock.settimeout(timeout)
-            if time.monotonic() >= self._refresh_at:
-                self._refresh(json.load(self.send(connection, "GET", f"{url}/v1", {})))
-            if not connection.sock:
-                connection.connect()
-        except BaseException:
-            connection.close()
-            raise
-        return connection
-
-    def release(self, url: str, connection: http.client.HTTPConnection) -> None:
+    def learn(self, members: Collection[str], is_current: bool) -> None:
+        """Adds the URLs that a member of the own cluster has reported. If the list is current, removes the other
+        discovered URLs."""
         with self._lock:
-            if url == self.current and connection.sock:
-                self._idle.append(connection)
-            else:
-                connection.close()
+            self._foreign.clear()
+            kept = [url for url in self._urls if url in self._seeds or url in members or not is_current]
+            new = [url for url in members if url not in kept and self._may_use(url)]
+            self._urls = kept + new[: max(_MAX_URLS - len(kept), 0)]
 
-    def send(
-        self,
-        connection: http.client.HTTPConnection,
-        method: str,
-        url: str,
-        headers: dict[str, str],
-        body: bytes | None = None,
-    ) -> http.client.HTTPResponse:
-        """Returns the response, or raises RequestFailed unless its status is 200."""
-        headers = headers | {"Lockstep-Redirect": "no"}
-        if self._cluster:
-            headers["Lockstep-Cluster"] = self._cluster
-        if token := self._token() if callable(self._token) else self._token:
-            headers["Authorization"] = f"Bearer {token.strip()}"
-        connection.request(method, urlsplit(url)._replace(scheme="", netloc="").geturl(), body, headers)
-        response = connection.getresponse()
-        if response.status != 200:
-            error = RequestFailed(response.status, response.read())
-            error.seq = seq_of(response)
-            raise error
-        return response
+    def are_all(self, urls: Collection[str]) -> bool:
+        """Returns true if `urls` has every known URL."""
+        with self._lock:
+            return all(url in urls for url in self._urls)
 
-    def is_final(self, url: str, error: BaseException) -> bool:
-        """Returns true if neither waiting nor trying another member can help after `error` from `url`."""
-        if is_wrong_cluster(error):
-            with self._lock:
-                return all(each == url or each in self._foreign for each in self._urls)
-        return (
-            isinstance(error, RequestFailed)
-            and error.status not in (429, 502, 503, 504)
-            and error.code not in ("not_leader", "unavailable", "interrupted")
-        )
+    def is_last_of_cluster(self, url: str) -> bool:
+        """Returns true if another cluster has responded at every other known URL."""
+        with self._lock:
+            return all(each == url or each in self._foreign for each in self._urls)
 
     def timeout_advice(self) -> str:
         """Returns the end of a timeout's message, which names the URLs of other clusters."""
@@ -161,13 +100,11 @@ class Members:
         with self._lock:
             if is_wrong_cluster(error):
                 self._foreign.add(url)
-            if url != self.current:  # Another thread has already switched to a different member.
+            if url != self.current:  # Another connection has already switched to a different member.
                 return
             self._urls = sorted(self._urls, key=lambda each: each == url)
             leader = getattr(error, "leader", None)
             self.current = leader if leader and leader != url and self._may_use(leader) else self._urls[0]
-            self._refresh_at = -math.inf
-            self._close_idle()
 
     def _may_use(self, url: str) -> bool:
         return url in self._seeds or (self._discover and self._is_safe(url))
@@ -175,35 +112,4 @@ class Members:
     def _is_safe(self, url: str) -> bool:
         """Returns false if using `url` would switch between http and https, or send the token in plaintext."""
         is_loopback = re.fullmatch(r"127(\.\d+){3}|::1|localhost", urlsplit(url).hostname or "") is not None
-        return url.startswith("https://" if self._tls else "http://") and (is_loopback or not self._requires_loopback)
-
-    def _refresh(self, description: dict[str, Any]) -> None:
-        with self._lock:
-            if "cluster" in description:  # A node of an earlier version reports no tag.
-                if description["cluster"] is None:
-                    raise ConnectionError("the node has not joined a cluster yet")
-                self._cluster = self._cluster or description["cluster"]
-                if description["cluster"] != self._cluster:  # Another thread has reached a different cluster first.
-                    return
-            self._foreign.clear()
-            if description.get("leader"):  # A member without a leader may have an outdated list.
-                self._urls = [url for url in self._urls if url in self._seeds or url in description["members"]]
-            self.idempotency_window = description["idempotency_window_ms"] / 1000
-            new = [url for url in description["members"] if url not in self._urls and self._may_use(url)]
-            self._urls = self._urls + new
-            self._refresh_at = time.monotonic() + _REFRESH_INTERVAL_S
-
-    def _take_idle(self, url: str) -> http.client.HTTPConnection | None:
-        with self._lock:
-            connection = self._idle.pop() if url == self.current and self._idle else None
-        if connection and _is_closed(connection):
-            connection.close()
-        return connection
-
-    def _new_connection(self, url: str) -> http.client.HTTPConnection:
-        host = urlsplit(url).netloc
-        return http.client.HTTPSConnection(host, context=self._tls) if self._tls else http.client.HTTPConnection(host)
-
-    def _close_idle(self) -> None:
-        while self._idle:
-            self._idle.pop().close()
+        return url.startswith("https://" if self.tls else "http://") and (is_loopback or not self._requires_loopback)

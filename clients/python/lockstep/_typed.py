@@ -4,6 +4,7 @@
 The annotations of a generated class drive the conversion. Each member of a union is Annotated with its tag."""
 
 import base64
+import contextlib
 import dataclasses
 import enum
 import functools
@@ -11,14 +12,17 @@ import math
 import types
 import typing
 import uuid
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Iterator, Mapping, Set
 from typing import Annotated, Any, ClassVar, Generic, Literal, NamedTuple, Self, TypeVar
 
-from ._client import Client, Reply
+from ._async_client import AsyncClient, AsyncSubscription, AsyncWatch
+from ._client import Client, Subscription, Watch
 from ._errors import Error, RequestFailed
-from ._subscription import Subscription
+from ._messages import Reply, StreamItem
 
 Body = TypeVar("Body", covariant=True)
+Source = TypeVar("Source", Subscription, Watch)
+AsyncSource = TypeVar("AsyncSource", AsyncSubscription, AsyncWatch)
 Key = TypeVar("Key", int, str, uuid.UUID)
 
 
@@ -69,11 +73,49 @@ class UnknownMessage(Error):
         return f"the generated classes cannot hold this {self.type}; generate them from the running release"
 
 
-class TypedSubscription(Generic[Body]):
-    """Like Subscription, with generated classes. After UnknownMessage, iteration continues with the next item."""
+class _Decoder:
+    """Converts results to the generated classes of one module."""
 
-    def __init__(self, items: Subscription, decode: Callable[[str, Any], Body]):
-        self._items, self._decode = items, decode
+    def __init__(self, messages: Mapping[str, type[Message]]):
+        self._messages = messages
+
+    def reply(self, reply: Reply, executed: Literal["no", "yes"] = "no") -> TypedReply[Any]:
+        body = None if reply.type is None else self._message(reply.type, reply.body, reply.seq, executed)
+        return TypedReply(body, reply.seq)
+
+    def item(self, item: StreamItem) -> StreamEvent[Any] | StreamNotice:
+        if item.kind != "event":
+            return StreamNotice(item.kind, item.position)
+        assert item.type is not None
+        return StreamEvent(item.kind, item.position, self._message(item.type, item.body))
+
+    @contextlib.contextmanager
+    def refusals(self) -> Iterator[None]:
+        """Raises a refusal as Refused."""
+        try:
+            yield
+        except RequestFailed as error:
+            if error.refusal is None:
+                raise
+            refused = Refused(*error.args)
+            refused.body = self._message(error.refusal["type"], error.refusal["body"], error.seq)
+            refused.seq = error.seq
+            raise refused from None
+
+    def _message(self, name: str, body: Any, seq: int | None = None, executed: Literal["no", "yes"] = "no") -> Message:
+        try:
+            message: Message = _decode_message(self._messages[name], body)
+        except (ArithmeticError, LookupError, TypeError, ValueError) as cause:
+            error = UnknownMessage(name, body)
+            error.seq, error.executed = seq, executed
+            raise error from cause
+        return message
+
+
+class _TypedReader(Generic[Source]):
+    def __init__(self, source: Source, decoder: _Decoder):
+        self._source: Source = source
+        self._decoder = decoder
 
     def __enter__(self) -> Self:
         return self
@@ -84,60 +126,123 @@ class TypedSubscription(Generic[Body]):
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> StreamEvent[Body] | StreamNotice:
-        item = next(self._items)
-        if item.kind != "event":
-            return StreamNotice(item.kind, item.position)
-        assert item.type is not None
-        return StreamEvent(item.kind, item.position, self._decode(item.type, item.body))
-
     def close(self) -> None:
         """Ends the iteration, even if another thread is waiting for an item."""
-        self._items.close()
+        self._source.close()
 
 
-class Actor(Generic[Key]):
-    """The base class of the generated actor types. An instance refers to one actor, and threads can share it.
+class TypedSubscription(_TypedReader[Subscription], Generic[Body]):
+    """Like Subscription, with generated classes. After UnknownMessage, iteration continues with the next item."""
 
-    request(), query() and subscribe() work as those of Client do. They also raise Refused and UnknownMessage."""
+    def __next__(self) -> StreamEvent[Body] | StreamNotice:
+        return self._decoder.item(next(self._source))
 
+
+class TypedWatch(_TypedReader[Watch], Generic[Body]):
+    """Like Watch, with generated classes. After UnknownMessage, iteration continues with the next reply."""
+
+    def __next__(self) -> TypedReply[Body]:
+        with self._decoder.refusals():
+            return self._decoder.reply(next(self._source))
+
+
+class _AsyncTypedReader(Generic[AsyncSource]):
+    def __init__(self, source: AsyncSource, decoder: _Decoder):
+        self._source: AsyncSource = source
+        self._decoder = decoder
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    def close(self) -> None:
+        """Ends the iteration, even if another task is waiting for an item."""
+        self._source.close()
+
+
+class AsyncTypedSubscription(_AsyncTypedReader[AsyncSubscription], Generic[Body]):
+    """Like TypedSubscription, for `async for`."""
+
+    async def __anext__(self) -> StreamEvent[Body] | StreamNotice:
+        return self._decoder.item(await anext(self._source))
+
+
+class AsyncTypedWatch(_AsyncTypedReader[AsyncWatch], Generic[Body]):
+    """Like TypedWatch, for `async for`."""
+
+    async def __anext__(self) -> TypedReply[Body]:
+        with self._decoder.refusals():
+            return self._decoder.reply(await anext(self._source))
+
+
+class _BaseActor:
     _name: ClassVar[str]
     _messages: ClassVar[Mapping[str, type[Message]]]
+    key: Any
+
+    @property
+    def _decoder(self) -> _Decoder:
+        return _Decoder(self._messages)
+
+    def _call(self, message: Message) -> tuple[str, Any, str, dict[str, Any]]:
+        """Returns the arguments of a client's method."""
+        return self._name, self.key, message._name, _encode_message(message)
+
+
+class Actor(_BaseActor, Generic[Key]):
+    """The base class of the generated actor types. An instance refers to one actor, and threads can share it.
+
+    Its methods work as those of Client do. They also raise Refused and UnknownMessage."""
 
     def __init__(self, client: Client, key: Key):
         self.client = client
         self.key: Key = key
 
     def _request(self, message: Message, idempotency_key: str | None) -> TypedReply[Any]:
-        return self._call(functools.partial(self.client.request, idempotency_key=idempotency_key), message, "yes")
+        with self._decoder.refusals():
+            reply = self.client.request(*self._call(message), idempotency_key=idempotency_key)
+        return self._decoder.reply(reply, executed="yes")
 
     def _query(self, message: Message, stale: bool) -> TypedReply[Any]:
-        return self._call(functools.partial(self.client.query, stale=stale), message, "no")
+        with self._decoder.refusals():
+            return self._decoder.reply(self.client.query(*self._call(message), stale=stale))
 
     def _subscribe(self, stream: str, start: str) -> TypedSubscription[Any]:
-        return TypedSubscription(self.client.subscribe(self._name, self.key, stream, start=start), self._decode)
+        return TypedSubscription(self.client.subscribe(self._name, self.key, stream, start=start), self._decoder)
 
-    def _call(self, send: Callable[..., Reply], message: Message, executed: Literal["no", "yes"]) -> TypedReply[Any]:
-        try:
-            reply = send(self._name, self.key, message._name, _encode_message(message))
-        except RequestFailed as error:
-            if error.refusal is None:
-                raise
-            refused = Refused(*error.args)
-            refused.body = self._decode(error.refusal["type"], error.refusal["body"], error.seq)
-            refused.seq = error.seq
-            raise refused from None
-        body = None if reply.type is None else self._decode(reply.type, reply.body, reply.seq, executed)
-        return TypedReply(body, reply.seq)
+    def _watch(self, message: Message, interval: float) -> TypedWatch[Any]:
+        with self._decoder.refusals():
+            return TypedWatch(self.client.watch(*self._call(message), interval=interval), self._decoder)
 
-    def _decode(self, name: str, body: Any, seq: int | None = None, executed: Literal["no", "yes"] = "no") -> Message:
-        try:
-            message: Message = _decode_message(self._messages[name], body)
-        except (ArithmeticError, LookupError, TypeError, ValueError) as cause:
-            error = UnknownMessage(name, body)
-            error.seq, error.executed = seq, executed
-            raise error from cause
-        return message
+
+class AsyncActor(_BaseActor, Generic[Key]):
+    """Like Actor, for an AsyncClient."""
+
+    def __init__(self, client: AsyncClient, key: Key):
+        self.client = client
+        self.key: Key = key
+
+    async def _request(self, message: Message, idempotency_key: str | None) -> TypedReply[Any]:
+        with self._decoder.refusals():
+            reply = await self.client.request(*self._call(message), idempotency_key=idempotency_key)
+        return self._decoder.reply(reply, executed="yes")
+
+    async def _query(self, message: Message, stale: bool) -> TypedReply[Any]:
+        with self._decoder.refusals():
+            return self._decoder.reply(await self.client.query(*self._call(message), stale=stale))
+
+    async def _subscribe(self, stream: str, start: str) -> AsyncTypedSubscription[Any]:
+        items = await self.client.subscribe(self._name, self.key, stream, start=start)
+        return AsyncTypedSubscription(items, self._decoder)
+
+    async def _watch(self, message: Message, interval: float) -> AsyncTypedWatch[Any]:
+        with self._decoder.refusals():
+            return AsyncTypedWatch(await self.client.watch(*self._call(message), interval=interval), self._decoder)
 
 
 @dataclasses.dataclass(frozen=True)

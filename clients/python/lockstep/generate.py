@@ -41,19 +41,23 @@ _STRING_FORMATS = {
 
 
 class _Method(NamedTuple):
-    """A method of the generated actor types. The result is generic."""
+    """A method of the generated actor types. The result is generic. `async_result` is the result for asyncio."""
 
     parameter: str
     parameter_type: str
     option: str
     option_type: str
     result: str
+    async_result: str
 
 
 _METHODS = {
-    "request": _Method("message", "_lockstep.Message", "idempotency_key", "str | None = None", "TypedReply"),
-    "query": _Method("message", "_lockstep.Message", "stale", "bool = False", "TypedReply"),
-    "subscribe": _Method("stream", "str", "start", "str = 'end'", "TypedSubscription"),
+    "request": _Method(
+        "message", "_lockstep.Message", "idempotency_key", "str | None = None", "TypedReply", "TypedReply"
+    ),
+    "query": _Method("message", "_lockstep.Message", "stale", "bool = False", "TypedReply", "TypedReply"),
+    "subscribe": _Method("stream", "str", "start", "str = 'end'", "TypedSubscription", "AsyncTypedSubscription"),
+    "watch": _Method("message", "_lockstep.Message", "interval", "float = 0.05", "TypedWatch", "AsyncTypedWatch"),
 }
 
 
@@ -113,6 +117,8 @@ class _Generator:
             name: short + "Actor" if short in reserved else short for name, short in _short_names(self._actors).items()
         }
         self._actor_names = _identifiers(actors, reserved)
+        reserved.update(self._actor_names.values())
+        self._async_names = _identifiers({name: "Async" + each for name, each in self._actor_names.items()}, reserved)
 
     def module(self) -> str:
         blocks = [
@@ -125,7 +131,7 @@ class _Generator:
                 *(f"    {name!r}: {self._names[name]}," for name in self._objects),
                 "}",
             ],
-            *map(self._actor, self._actors),
+            *(self._actor(name, is_async) for name in self._actors for is_async in (False, True)),
         ]
         return "\n\n\n".join("\n".join(lines) for lines in blocks) + "\n"
 
@@ -218,7 +224,7 @@ class _Generator:
         bodies = [each["properties"]["body"] for each in alternatives]
         return " | ".join(self._type(body) if "$ref" in body else "None" for body in bodies)
 
-    def _actor(self, name: str) -> Iterator[str]:
+    def _actor(self, name: str, is_async: bool) -> Iterator[str]:
         paths = self._actors[name]
         overloads: dict[str, list[tuple[str, str, str]]] = {method: [] for method in _METHODS}
         for path, operations in paths.items():
@@ -230,14 +236,16 @@ class _Generator:
                 responses = operations["post"]["responses"]
                 replies = self._bodies(_alternatives(responses["200"])) or "_lockstep.Message | None"
                 refusals = self._bodies(_alternatives(responses.get("409", {}), "error", "refusal"))
-                overloads["query" if "get" in operations else "request"].append((self._names[path], replies, refusals))
+                for method in ("query", "watch") if "get" in operations else ("request",):
+                    overloads[method].append((self._names[path], replies, refusals))
         operation = next(iter(next(iter(paths.values())).values()))
-        yield f"class {self._actor_names[name]}(_lockstep.Actor[{self._type(operation['parameters'][0]['schema'])}]):"
+        cls, base = (self._async_names[name], "AsyncActor") if is_async else (self._actor_names[name], "Actor")
+        yield f"class {cls}(_lockstep.{base}[{self._type(operation['parameters'][0]['schema'])}]):"
         yield f"    _name = {name!r}"
         yield "    _messages = _MESSAGES"
         for method, signatures in overloads.items():
             if signatures:
-                yield from _method(method, signatures)
+                yield from _method(method, signatures, is_async)
 
 
 def _alternatives(response: Schema, *properties: str) -> list[Schema]:
@@ -250,13 +258,14 @@ def _alternatives(response: Schema, *properties: str) -> list[Schema]:
     return []
 
 
-def _method(name: str, overloads: list[tuple[str, str, str]]) -> Iterator[str]:
+def _method(name: str, overloads: list[tuple[str, str, str]], is_async: bool) -> Iterator[str]:
     """Yields the lines of a method. Each overload has the annotations of the argument, the result and the refusals."""
     method = _METHODS[name]
+    define, wait, generic = ("async def", "await ", method.async_result) if is_async else ("def", "", method.result)
 
     def signature(argument: str, result: str, refusals: str) -> Iterator[str]:
-        yield f"    def {name}(self, {method.parameter}: {argument}, *, {method.option}: {method.option_type}"
-        yield f"            ) -> _lockstep.{method.result}[{result}]:"
+        yield f"    {define} {name}(self, {method.parameter}: {argument}, *, {method.option}: {method.option_type}"
+        yield f"            ) -> _lockstep.{generic}[{result}]:"
         if refusals:
             yield f'        """Can raise lockstep.Refused with the body {refusals}."""'
 
@@ -269,7 +278,7 @@ def _method(name: str, overloads: list[tuple[str, str, str]]) -> Iterator[str]:
             yield from signature(*overload)
             yield "        ..."
         yield from signature(method.parameter_type, "object", "")
-    yield f"        return self._{name}({method.parameter}, {method.option})"
+    yield f"        return {wait}self._{name}({method.parameter}, {method.option})"
 
 
 def main() -> None:

@@ -3,6 +3,7 @@
 
 usage: calls.py URL"""
 
+import asyncio
 import decimal
 import math
 import sys
@@ -83,7 +84,33 @@ def check_errors(shelf: api.ShelfActor) -> None:
         assert (invalid.code, invalid.field, invalid.seq) == ("invalid_field", "price", None)
 
 
+def check_watch(shelf: api.ShelfActor) -> None:
+    with shelf.watch(api.Shelf(), interval=0.02) as replies:
+        assert assert_type(next(replies).body, api.catalog_old_Item).code == 7
+
+
+async def check_asyncio(url: str) -> None:
+    async with lockstep.AsyncClient(url) as client:
+        shelf, item = api.AsyncShelfActor(client, "b"), api.catalog_Item(from_="here")
+        async with await shelf.subscribe("items") as items:
+            assert assert_type((await shelf.request(item)).body, api.catalog_Item).from_ == "here"
+            event = await anext(items)
+            assert event.kind == "event" and assert_type(event.body, api.catalog_Item).from_ == "here"
+        async with await shelf.watch(api.Shelf()) as replies:
+            async for reply in replies:
+                assert assert_type(reply.body, api.catalog_old_Item) == (await shelf.query(api.Shelf())).body
+                break
+        try:
+            await shelf.request(api.catalog_Item(from_="", price=Decimal(-1)))
+        except lockstep.Refused as refused:
+            assert isinstance(refused.body, api.TooCheap)
+        else:
+            raise AssertionError("a negative price was accepted")
+
+
 with lockstep.Client(sys.argv[1]) as client:
     check_every_kind_of_field(api.Canvas(client, 1))
     check_names_and_decimals(api.ShelfActor(client, "a/b ü"))
     check_errors(api.ShelfActor(client, "a"))
+    check_watch(api.ShelfActor(client, "a/b ü"))
+asyncio.run(check_asyncio(sys.argv[1]))

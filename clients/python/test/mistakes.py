@@ -28,6 +28,10 @@ account.request(api.Settle())  # type: ignore[call-overload]
 account.request(api.GetHoldings())  # type: ignore[call-overload]
 account.query(api.DepositCash())  # type: ignore[arg-type]
 shelf.subscribe("news")  # type: ignore[arg-type]
+account.watch(api.DepositCash())  # type: ignore[arg-type]
+next(account.watch(api.GetHoldings())).body.reports  # type: ignore[attr-defined]
+api.AsyncAccount(client, 1)  # type: ignore[arg-type]
+api.AsyncAccount(lockstep.AsyncClient(""), 1).query(api.GetHoldings())  # type: ignore[unused-coroutine]
 
 holdings = account.request(api.DepositCash(amount=Decimal(1))).body
 holdings.reports  # type: ignore[attr-defined]

@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A fake cluster member that speaks the native protocol with JSON, after `Upgrade: lockstep` or over a WebSocket.
+
+A *response* is a step or a list of steps. A step is a function of the connection and the frame that it answers."""
+
+import base64
+import collections
+import contextlib
+import hashlib
+import http.client
+import json
+import socket
+import socketserver
+import struct
+import threading
+
+header = struct.Struct("<IBBHQ8xQ")
+kinds = "- hello hello_ok request query reply error goodbye subscribe credit unsubscribe item members watch".split()
+# The wire code, the HTTP status, and the code and `executed` of the JSON.
+errors = {
+    "invalid_field": (5, 400, "invalid_field", "no"),
+    "overload": (6, 503, "unavailable", "no"),
+    "trapped": (8, 500, "trapped", "no"),
+    "no_session": (13, 410, "no_session", "no"),
+    "reply_lost": (14, 410, "reply_lost", "yes"),
+    "not_leader": (16, 503, "not_leader", "no"),
+    "unauthenticated": (19, 401, "unauthenticated", "no"),
+    "forbidden": (21, 403, "forbidden", "no"),
+    "pending": (22, 202, "pending", "unknown"),
+    "behind": (24, 503, "unavailable", "no"),
+    "wrong_cluster": (25, 421, "wrong_cluster", "no"),
+    "token_expired": (26, 401, "token_expired", "no"),
+    "rate_limited": (27, 429, "rate_limited", "no"),
+}
+
+Frame = collections.namedtuple("Frame", "kind number ack_distance payload session connection")
+Hello = collections.namedtuple("Hello", "capabilities session expiry_ms cluster token")
+
+
+def hello_of(frame):
+    capabilities, session, token_bytes, expiry_ms, cluster = struct.unpack_from("<12xIQ16xIIQ", frame.payload)
+    return Hello(capabilities, session, expiry_ms, cluster, frame.payload[len(frame.payload) - token_bytes :].decode())
+
+
+def message(body):
+    return json.dumps({"type": "T", "body": body}).encode()
+
+
+def reply(body="done", seq=0, is_refusal=False):
+    return lambda connection, frame: connection.send("reply", frame.number, message(body), is_refusal, seq)
+
+
+def error(name, seq=0, **details):
+    """Rejects the frame. For a hello, that also ends the connection."""
+    wire_code, status, code, executed = errors[name]
+    text = json.dumps(
+        {"status": status, "error": {"code": code, "message": "scripted", "executed": executed} | details}
+    )
+
+    def step(connection, frame):
+        payload = struct.pack("<II", wire_code, details.get("retry_after_ms", 0)) + text.encode()
+        connection.send("error", frame.number, payload, key=seq)
+        connection.is_over = frame.number == 0
+
+    return step
+
+
+def fatal(name, **details):
+    """Ends the connection with an error whose request number is 0."""
+    return lambda connection, frame: error(name, **details)(connection, frame._replace(number=0))
+
+
+def item(kind, number, body=None):
+    """Sends an item with the position 1-NUMBER-1."""
+    start = struct.pack("<3QI4x", 1, number, 1, ["event", "heartbeat", "gap", "reset"].index(kind) + 1)
+    return lambda connection, frame: connection.send("item", frame.number, start + (message(body) if body else b""))
+
+
+def event(number, body):
+    return item("event", number, body)
+
+
+def change(**attributes):
+    """Changes attributes of the member, such as `cluster`."""
+    return lambda connection, _: vars(connection.server).update(attributes)
+
+
+def disconnect(connection, _):
+    connection.is_over = True
+
+
+def goodbye(connection, _):
+    connection.send("goodbye")
+    connection.is_over = True
+
+
+def half_a_reply(connection, frame):
+    connection.write(header.pack(100, kinds.index("reply"), 0, 0, frame.number, 0) + b"{")
+
+
+def welcome(connection, frame):
+    member, hello = connection.server, hello_of(frame)
+    if hello.capabilities & 2 and not hello.session:
+        member.last_session += 1
+    connection.session = hello.session or (member.last_session if hello.capabilities & 2 else 0)
+    if member.members and hello.capabilities & 4:
+        connection.send("members", 0, "".join(url + "\n" for url in member.members).encode())
+    expiry_ms = hello.expiry_ms if hello.capabilities & 8 else member.expiry_ms
+    session = (connection.session, connection.session * 7, member.schema)
+    limits = (1024, 64, member.window, expiry_ms, 0, member.cluster)
+    connection.send(
+        "hello_ok", 0, struct.pack("<8sHHI3Q4I2Q", b"LOCKSTEP", 2, 1, hello.capabilities, *session, *limits)
+    )
+
+
+ok, hang = reply(), []
+
+
+class Member(socketserver.ThreadingTCPServer):
+    """Answers the requests, queries, subscriptions and watches with the responses of `script` in order, and then repeats
+    the last one. `hellos` does the same for the hellos that ask for a session. `frames` has all received frames.
+
+    `refusal` is the status and the error code of a member that declines the upgrade."""
+
+    daemon_threads = True
+
+    def __init__(self, *script, hellos=(welcome,), **attributes):
+        super().__init__(("127.0.0.1", 0), Connection)
+        self.url, self.frames = f"http://127.0.0.1:{self.server_address[1]}", []
+        self.script, self.hellos = list(script), list(hellos)
+        self.cluster, self.schema, self.members, self.window, self.expiry_ms = 0xA, 1, [], 64, 600_000
+        self.refusal, self.expired_tokens, self.last_session = None, [], 0
+        vars(self).update(attributes)
+        threading.Thread(target=self.serve_forever, args=(60,), daemon=True).start()
+
+    def received(self, *wanted):
+        return [frame for frame in self.frames if frame.kind in wanted]
+
+    def calls(self):
+        return self.received("request", "query", "subscribe", "watch")
+
+    def starts(self):
+        """Returns the middle number of the position of each subscription and watch."""
+        return [struct.unpack_from("<8xQ", frame.payload)[0] for frame in self.received("subscribe", "watch")]
+
+    def response_to(self, frame):
+        def take(script):
+            return script.pop(0) if len(script) > 1 else script[0]
+
+        if frame.kind in ("goodbye", "credit", "unsubscribe"):
+            return disconnect if frame.kind == "goodbye" else hang
+        if frame.kind != "hello":
+            return take(self.script)
+        hello = hello_of(frame)
+        if hello.cluster not in (0, self.cluster):
+            return error("wrong_cluster")
+        if hello.token in self.expired_tokens:
+            return error("token_expired")
+        return take(self.hellos) if hello.capabilities & 2 else welcome
+
+
+class Connection(socketserver.StreamRequestHandler):
+    disable_nagle_algorithm = True
+    is_websocket = is_over = False
+    session, unread = 0, b""
+
+    def handle(self):
+        with contextlib.suppress(OSError, EOFError):  # The client may abandon the connection at any time.
+            self.is_over = not self.upgrade()
+            while not self.is_over:
+                length, kind, _, ack_distance, number, _ = header.unpack(self.read(header.size))
+                frame = Frame(kinds[kind], number, ack_distance, self.read(length), self.session, self)
+                self.server.frames.append(frame)
+                response = self.server.response_to(frame)
+                for step in response if isinstance(response, list) else [response]:
+                    step(self, frame)
+            if self.is_websocket:
+                self.wfile.write(b"\x88\0")
+            # Closing with unread input would reset the connection, and could discard the last frames.
+            self.connection.shutdown(socket.SHUT_WR)
+            self.rfile.read()
+
+    def upgrade(self):
+        request = self.rfile.readline()
+        headers = http.client.parse_headers(self.rfile)
+        status, code = self.server.refusal or (101 if request.startswith(b"GET /v1/session ") else 404, "not_found")
+        if status != 101:
+            body = json.dumps({"error": {"code": code, "message": "scripted", "executed": "no"}})
+            self.wfile.write(f"HTTP/1.1 {status} No\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+            return False
+        lines = ["HTTP/1.1 101 Switching Protocols", "Connection: Upgrade", f"Upgrade: {headers['Upgrade']}"]
+        if key := headers["Sec-WebSocket-Key"]:
+            digest = hashlib.sha1(f"{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11".encode()).digest()
+            lines.append(f"Sec-WebSocket-Accept: {base64.b64encode(digest).decode()}")
+        self.wfile.write("\r\n".join([*lines, "", ""]).encode())
+        self.is_websocket = bool(key)
+        return True
+
+    def read(self, size):
+        if not self.is_websocket:
+            return self.read_socket(size)
+        while len(self.unread) < size:
+            opcode, length = self.read_socket(2)
+            if opcode & 15 == 8:
+                raise EOFError
+            length &= 127
+            if length >= 126:
+                length = int.from_bytes(self.read_socket(2 if length == 126 else 8), "big")
+            mask = self.read_socket(4)
+            self.unread += bytes(byte ^ mask[i % 4] for i, byte in enumerate(self.read_socket(length)))
+        data, self.unread = self.unread[:size], self.unread[size:]
+        return data
+
+    def read_socket(self, size):
+        if len(data := self.rfile.read(size)) < size:
+            raise EOFError
+        return data
+
+    def send(self, kind, number=0, payload=b"", flags=0, key=0):
+        self.write(header.pack(len(payload), kinds.index(kind), flags, 0, number, key) + payload)
+
+    def write(self, data):
+        if self.is_websocket:
+            data = b"\x82" + (bytes([len(data)]) if len(data) < 126 else struct.pack(">BH", 126, len(data))) + data
+        self.wfile.write(data)

@@ -1,0 +1,247 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the same cases with the sessions of the Python and the TypeScript client, against scripted members and a node."""
+
+import pytest
+
+from client_calls import call, closed_port, typescript_driver  # pytest finds the fixtures here.
+from node import run
+from programs import bank
+from scripted_member import (
+    Member,
+    change,
+    disconnect,
+    error,
+    event,
+    fatal,
+    goodbye,
+    half_a_reply,
+    hang,
+    hello_of,
+    item,
+    ok,
+    reply,
+    welcome,
+)
+from support import serve
+
+started = item("heartbeat", 0)
+
+
+def attempts(member):
+    return [(frame.session, frame.number) for frame in member.received("request")]
+
+
+def test_retries_keep_the_session_and_the_number(call):
+    member = Member(disconnect, [half_a_reply, disconnect], fatal("overload"), goodbye, hang, ok)
+    assert call(member.url, silence_timeout=0.5, calls=2) == ["done", "done"]
+    session = attempts(member)[0][0]
+    assert attempts(member)[:6] == [(session, 1)] * 6 and set(attempts(member)) == {(session, 1), (session, 2)}
+    assert member.frames[-1].kind == "goodbye"
+
+
+def test_queries_need_no_session(call):
+    member = Member(disconnect, ok)
+    assert call(member.url, "query") == ["done"] and member.last_session == 0
+
+
+def test_a_request_is_never_resent_in_another_session(call):
+    for member in (
+        Member(disconnect, ok, hellos=[welcome, error("no_session"), welcome]),
+        Member(error("no_session"), ok),
+    ):
+        assert call(member.url, calls=2) == ["OutcomeUnknown", "done"]
+        assert attempts(member) == [(1, 1), (2, 2)]
+
+
+def test_a_rejection_after_an_upgrade_says_nothing_about_the_first_attempt(call):
+    upgrade = [change(schema=2), disconnect]
+    assert call(Member(disconnect, error("invalid_field")).url) == ["invalid_field"]
+    assert call(Member(upgrade, error("invalid_field")).url, calls=2) == ["OutcomeUnknown", "invalid_field"]
+    assert call(Member(upgrade, error("trapped", trap="exception")).url) == ["trapped"]
+    assert call(Member(upgrade, error("invalid_field")).url, "query") == ["invalid_field"]
+
+
+def test_client_finds_other_members(call):
+    leader = Member(ok)
+    redirect = error("not_leader", leader=leader.url)
+    follower = Member(ok, hellos=[redirect, welcome], members=[leader.url])
+    assert call(follower.url, discover=False) == ["done"] and not leader.frames
+    assert call([closed_port, Member(hellos=[redirect]).url]) == ["done"]
+    assert call(Member(hellos=[disconnect], members=[closed_port, leader.url]).url) == ["done"]
+    assert call([Member(refusal=(502, "proxy")).url, leader.url]) == ["done"]
+
+
+def test_client_leaves_a_frozen_member(call):
+    for frozen in Member(hang), Member(hellos=[hang]):
+        assert call([frozen.url, Member(ok).url], silence_timeout=0.3) == ["done"]
+
+
+@pytest.mark.parametrize("discover", [True, False])
+def test_client_skips_another_cluster(call, discover):
+    for method, response in ("request", ok), ("query", ok), ("subscribe", [started, event(1, "done")]):
+        own, other = Member(goodbye, goodbye, response), Member(response, cluster=0xB)
+        assert call([own.url, other.url], method, count=1, discover=discover) == ["done"]
+        assert other.frames and not other.calls()
+
+
+def test_a_redirect_cannot_lead_to_another_cluster(call):
+    other = Member(ok, cluster=0xB)
+    assert call(Member(ok, hellos=[error("not_leader", leader=other.url), welcome]).url) == ["done"]
+    assert other.frames and not other.calls()
+
+
+def test_client_fails_if_only_another_cluster_responds(call):
+    restore = [change(cluster=0xB), disconnect]
+    subscribed = [started, event(1, "a"), *restore]
+    assert call([Member(hellos=[restore]).url, Member(ok, cluster=0xB).url]) == ["wrong_cluster"]
+    assert call(Member(restore).url) == ["OutcomeUnknown"]
+    assert call(Member(subscribed).url, "subscribe") == ["a", "wrong_cluster"]
+    member = Member(subscribed)
+    assert call([member.url, closed_port], "subscribe", timeout=1) in (["a", "wrong_cluster"], ["Unavailable"])
+
+
+def test_client_skips_a_node_that_has_no_cluster_yet(call):
+    joining = Member(ok, cluster=0)
+    assert call([joining.url, Member(ok).url]) == ["done"]
+    assert not joining.calls()
+
+
+def test_client_forgets_a_member_that_left_the_cluster(call):
+    removed = Member(ok)
+    first = Member(goodbye, ok, members=[removed.url])
+    second = Member([change(members=[]), goodbye], members=[first.url])
+    assert call([first.url, second.url]) == ["done"]
+    assert not removed.frames
+
+
+def test_an_earlier_version_is_reported_at_once(call):
+    for refusal in (404, "not_found"), (401, "unauthenticated"):
+        assert call(Member(refusal=refusal).url, timeout=1000) == ["unsupported"]
+    assert call([Member(refusal=(404, "not_found")).url, Member(ok).url]) == ["done"]
+
+
+def test_errors_tell_whether_the_request_executed(call):
+    assert call(closed_port, timeout=0.05) == call(closed_port, "subscribe", timeout=0.05) == ["Unavailable"]
+    assert call(Member(hellos=[hang]).url, timeout=0.2) == ["Unavailable"]
+    assert call(Member(hang).url, "query", timeout=0.2) == ["Unavailable"]
+    member = Member(hang)
+    assert call(member.url, timeout=0.5) == ["OutcomeUnknown"] or not member.calls()
+    revoked = Member(disconnect, ok, hellos=[welcome, error("unauthenticated"), welcome])
+    assert call(revoked.url, calls=2) == ["OutcomeUnknown", "done"]
+    assert call(Member(disconnect, error("trapped", trap="exception")).url) == ["trapped"]
+    assert call(Member(disconnect, error("reply_lost")).url) == ["reply_lost"]
+    assert call(Member(error("pending", trap="exception")).url) == ["OutcomeUnknown"]
+
+
+def test_replies_and_errors_have_the_sequence_number(call):
+    member = Member(reply(seq=17), ok, error("trapped", seq=18), error("pending", seq=19), reply("no", 20, True))
+    outcome = call(member.url, with_seq=True, calls=5)
+    assert outcome == ["done", 17, "done", None, "trapped", 18, "OutcomeUnknown", 19, "no", 20]
+
+
+def test_a_refusal_belongs_to_its_call(call):
+    refused = reply("no funds", is_refusal=True)
+    assert call(Member(refused).url) == call(Member(disconnect, refused).url) == ["no funds"]
+    assert call(Member(refused).url, name="bank.Withdraw") == ["refused"]
+
+
+def test_a_limited_retry_is_never_reported_as_not_run(call):
+    limited = error("rate_limited", retry_after_ms=40)
+    assert call(Member(limited, ok).url, calls=2) == ["rate_limited", 40, "done"]
+    assert call(Member(disconnect, limited).url, "query") == ["rate_limited", 40]
+    member = Member(disconnect, limited, limited, ok)
+    assert call(member.url) == ["done"] and attempts(member) == [(1, 1)] * 4
+    member = Member(disconnect, limited)
+    assert call(member.url, timeout=0.5) == ["OutcomeUnknown"] or not member.calls()
+
+
+def test_a_limited_hello_or_subscription_is_repeated(call):
+    limited = error("rate_limited", retry_after_ms=40)
+    assert call(Member(ok, hellos=[limited, welcome]).url) == ["done"]
+    member = Member(limited, [started, event(1, "a")])
+    assert call(member.url, "subscribe", count=1) == ["a"]
+    assert len({frame.connection for frame in member.frames}) == 1
+
+
+def test_a_session_resumes_with_a_new_token(call):
+    expiry = [change(expired_tokens=["old"]), fatal("token_expired")]
+    member = Member(expiry, ok)
+    assert call(member.url, tokens=["old", "old", "old", "new"]) == ["done"]
+    assert attempts(member) == [(1, 1)] * 2
+    tokens = {(frame.connection, hello_of(frame).token) for frame in member.received("hello")}
+    assert len(tokens) == len(dict(tokens)) == 4, "each connection has one token"
+    assert call(Member(fatal("unauthenticated"), ok).url, tokens=["revoked", "new"]) == ["done"]
+    member = Member([started, event(1, "a"), *expiry], [started, event(2, "b")])
+    assert call(member.url, "subscribe", tokens=["old", "new"], count=2) == ["a", "b"]
+
+
+def test_a_constant_token_that_expires_fails(call):
+    expiry = [change(expired_tokens=["old"]), fatal("token_expired")]
+    assert call(Member(expiry).url, token="old", calls=2) == ["OutcomeUnknown", "token_expired"]
+    assert call(Member([started, *expiry]).url, "subscribe", token="old") == ["token_expired"]
+
+
+def test_an_unanswered_heartbeat_moves_the_session_to_another_member(call):
+    frozen, other = Member(hang, hellos=[welcome, welcome, hang]), Member(ok)
+    assert call([frozen.url, other.url], session_timeout=0.3) == ["done"]
+    hellos = [hello_of(frame) for frame in other.received("hello")]
+    assert {(hello.session, hello.expiry_ms) for hello in hellos} == {(1, 300)}
+
+
+def test_an_idle_session_is_replaced_before_it_can_expire(call):
+    member = Member(ok, expiry_ms=0)
+    assert call(member.url, calls=2) == ["done", "done"]
+    assert attempts(member) == [(1, 1), (2, 2)]
+
+
+def test_subscription_resumes_after_the_last_complete_item(call):
+    member = Member(
+        [item("heartbeat", 1), disconnect],
+        [event(2, "b"), half_a_reply, disconnect],
+        [item("gap", 4), item("heartbeat", 5), error("not_leader")],
+        [item("reset", 6), event(7, "g"), error("forbidden")],
+    )
+    assert call(member.url, "subscribe") == ["b", "gap", "reset", "g", "forbidden"]
+    assert member.starts() == [0, 1, 2, 5]
+
+
+def test_subscription_passes_an_event_that_is_too_large(call):
+    member = Member([started, item("gap", 1), event(2, "c"), error("forbidden")])
+    assert call(member.url, "subscribe") == ["gap", "c", "forbidden"]
+
+
+def test_subscription_leaves_a_member_that_is_silent_or_behind(call):
+    for response in started, [started, error("behind")]:
+        members = [Member(response).url, Member(error("forbidden")).url]
+        assert call(members, "subscribe", silence_timeout=0.3) == ["forbidden"]
+
+
+def test_watch_resumes_and_drops_a_repeated_result(call):
+    member = Member(
+        [event(1, "a"), item("heartbeat", 2), disconnect],
+        [event(3, "a"), disconnect],
+        [event(4, "a"), reply("denied", is_refusal=True)],
+    )
+    assert call(member.url, "watch", "bank.GetTotal") == ["a", "refused"]
+    assert member.starts() == [0, 2, 3]
+
+
+def test_watch_ends_with_the_error_of_its_query(call):
+    assert call(Member(error("trapped")).url, "watch") == ["trapped"]
+    assert call(Member([event(1, "a"), item("gap", 2)]).url, "watch") == ["a", "too_large"]
+
+
+def test_real_node(work, call):
+    token = run(bank, "credentials", "add", f"{work}/tokens", "--principal", "7")
+    with serve(bank, f"{work}/data", "--http", "127.0.0.1:0", "--credentials", f"{work}/tokens") as node:
+        url, account = f"http://127.0.0.1:{node.port('http')}", {"account": str(2**64 - 1)}
+        deposit = account | {"amount": "5"}
+        assert call(url) == call(url, "subscribe", "postings", token="wrong") == ["unauthenticated"]
+        assert call(url, token=token, fields={"amuont": 1}) == ["invalid_field"]
+        assert call(url, token=token, fields=deposit) == [deposit]
+        assert call(url, "query", token=token, fields=deposit) == ["invalid_header"]
+        assert call(url, "query", "bank.GetBalance", token=token, fields=account) == [deposit]
+        assert call(url, "watch", "bank.GetBalance", token=token, fields=account, count=1) == [deposit]
+        assert call(url, "subscribe", "postings", token=token, start="1-1") == ["invalid_field"]
+        items = call(url, "subscribe", "postings", token=token, start="1-1-1", count=2)
+        assert items == ["reset", deposit | {"balance": "5"}], items

@@ -1,100 +1,221 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the C++, Python and TypeScript clients together through leaders that die or hang, with TLS and a token.
+"""The conformance scenario. Runs every client library at once against three members, with TLS and signed tokens.
 
-Each client gets the address of one member. It deposits 1 repeatedly into its own account, and prints every event of the
-branch. It stays at most 8 deposits ahead of the lowest balance that it has seen, so that no subscriber falls far enough
-behind to miss events.
-A deposit into account 0 stops the clients. Each client checks that its replies are the balances 1, 2, 3 and so on."""
+A *driver* is a program that uses one client. Its arguments are the address of one member, its account, the number of
+drivers, the CA certificate, and a file with the current token. The accounts are 16, 32 and so on, all in branch 0.
 
+A driver subscribes to the postings of the branch, and watches the branch's total. It deposits 1 repeatedly into its
+account. After each event, it sends until it is 8 deposits ahead of the lowest balance that it has seen, so that no
+subscriber falls far enough behind to miss events. A deposit into account 0 stops the sending. The driver exits once it
+has all replies, all events and the final total, and fails on any error. It prints these lines:
+
+    event POSITION ACCOUNT BALANCE
+    reply BALANCE
+    total AMOUNT
+    session ID    after the first reply, and at the end"""
+
+import contextlib
 import os
 import sys
+import time
+from pathlib import Path
 
 from client_packages import TypeScriptPackage, python_env
-from node import Process, run
-from programs import bank, bank_client, root
-from support import run_json
+from node import Process, capture, free_ports, run
+from programs import bank, bank_client, bank_second, root, scenario_client
+from scenario_browser import BrowserDriver
+from support import run_json, serve
+from tokens import Issuer, require_signed_tokens
+
+http_port, admin_port = 8080, 7171
+short_lifetime_s = 2
 
 
-def start_cluster(work, new_cluster, authority):
-    run(
-        "openssl",
-        "req",
-        "-x509",
-        "-newkey",
-        "ed25519",
-        "-nodes",
-        "-subj",
-        "/CN=node",
-        "-addext",
-        "subjectAltName=IP:127.0.0.1",
-        "-keyout",
-        f"{work}/node.key",
-        "-out",
-        authority,
+class Scenario:
+    def __init__(self, work, new_cluster):
+        self.work, self.drivers = work, {}
+        self.authority, self.token_file = f"{work}/node.pem", f"{work}/token"
+        self.issuer, self.page_port = Issuer(f"{work}/issuer"), free_ports(1)[0]
+        self.token = self.issuer.token("customer")
+        run(
+            *("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"),
+            *("-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1"),
+            *("-keyout", f"{work}/node.key", "-out", self.authority),
+        )
+        self.client_settings = self.issuer.settings | {
+            "clients.certificate": self.authority,
+            "clients.certificate_key": f"{work}/node.key",
+            "http.origins": f"http://127.0.0.1:{self.page_port}",
+        }
+        self.cluster = self._start_cluster(new_cluster)
+
+    def _start_cluster(self, new_cluster):
+        os.mkdir(releases := f"{self.work}/releases")
+        os.symlink(bank, f"{releases}/bank-1")
+        os.symlink(bank_second, f"{releases}/bank-2")
+        settings = self.client_settings | {"cluster.election_ms": 300, "node.releases": releases}
+        cluster = new_cluster(f"{releases}/bank-1", settings, start=False)
+        # The upgrade command reconnects to each member after it restarts.
+        cluster.admin_to_bind = lambda i: cluster.network.address(i, admin_port)
+        for i in range(3):
+            cluster.overrides[i] = {"http.listen": cluster.network.address(i, http_port)}
+        cluster.start(0, 1, 2)
+        cluster.wait_converged()
+        return cluster
+
+    def start_drivers(self, stack):
+        package = TypeScriptPackage(self.work)
+        script = package.compile("scenario", bank)
+        python = sys.executable, f"{root}/tests/end_to_end/bank_clients/scenario_client.py"
+        urls = [f"https://{self.cluster.network.address(i, http_port)}" for i in range(3)]
+
+        def process(*command):
+            return lambda *more: Process(*command, *more, env=python_env | {"NODE_EXTRA_CA_CERTS": self.authority})
+
+        starters = {
+            "Chromium": lambda *more: BrowserDriver(package, self.page_port, urls[0], *more),
+            "Node": process("node", script, urls[1]),
+            "Python": process(*python, "blocking", urls[2]),
+            "asyncio": process(*python, "asyncio", urls[0]),
+            "C++": process(bank_client, "scenario", str(self.cluster.port(1))),
+            "C": process(scenario_client, self.cluster.address(2)),
+        }
+        for number, (name, start) in enumerate(starters.items(), 1):
+            driver = start(str(16 * number), str(len(starters)), self.authority, self.token_file)
+            self.drivers[name] = stack.enter_context(driver)
+
+    def publish(self, token):
+        Path(self.token_file + ".new").write_text(token)
+        os.replace(self.token_file + ".new", self.token_file)
+
+    def ask(self, command, message, fields, subject="customer"):
+        os.environ["LOCKSTEP_TOKEN"] = self.issuer.token(subject)
+        target = "--connect", self.cluster.address(0), "--tls-ca", self.authority
+        return run_json(bank, command, "bank.Branch/0", message, fields, *target)["body"]
+
+    def counts(self, kind):
+        for driver in self.drivers.values():
+            driver.check_running()
+        return [driver.output().count(kind) for driver in self.drivers.values()]
+
+    def wait_for_progress(self, meanwhile=lambda: None):
+        """Waits until every driver has seen more events than the deposits in flight can cause, and a new total."""
+        events, totals = max(self.counts("event")) + 20 * len(self.drivers), self.counts("total")
+
+        def has_progressed():
+            meanwhile()
+            return min(self.counts("event")) >= events and all(map(int.__gt__, self.counts("total"), totals))
+
+        self.cluster.wait("every client makes progress", has_progressed)
+
+
+def count_rejections(node, reason):
+    return sum(value for name, value in node.metrics().items() if "rejections_total" in name and reason in name)
+
+
+def expire_tokens(scenario):
+    """Every connection has a token that expires soon. When the last one expires, the next token is late."""
+    expires_at = 0
+
+    def renew():
+        nonlocal expires_at
+        if time.time() > expires_at - short_lifetime_s / 2:
+            scenario.publish(scenario.issuer.token("customer", expires_in=short_lifetime_s))
+            expires_at = time.time() + short_lifetime_s
+
+    def rejections():
+        return sum(count_rejections(node, "token has expired") for node in scenario.cluster.nodes)
+
+    scenario.wait_for_progress(renew)
+    time.sleep(max(expires_at - time.time(), 0))
+    before = rejections()
+    scenario.cluster.wait("a client presents the expired token", lambda: rejections() > before)
+    scenario.publish(scenario.token)
+
+
+def kill_leader(scenario):
+    leader = scenario.cluster.leader()
+    scenario.cluster.kill(leader)
+    scenario.wait_for_progress()
+    scenario.cluster.start(leader)
+
+
+def freeze_leader(scenario):
+    leader = scenario.cluster.leader()
+    scenario.cluster.pause(leader)
+    scenario.wait_for_progress()
+    scenario.cluster.resume(leader)
+
+
+def upgrade(scenario):
+    cluster = scenario.cluster
+    cluster.wait(
+        "all members are connected",
+        lambda: all(member.get("connected", True) for member in cluster.status(cluster.leader())["members"]),
     )
-    os.environ["LOCKSTEP_TOKEN"] = run(bank, "credentials", "add", f"{work}/credentials", "--principal", "7").strip()
-    settings = {
-        "cluster.election_ms": 300,
-        "clients.credentials": f"{work}/credentials",
-        "clients.certificate": authority,
-        "clients.certificate_key": f"{work}/node.key",
-    }
-    cluster = new_cluster(bank, settings, start=False)
-    for i in range(3):
-        cluster.overrides[i] = {"http.listen": cluster.network.address(i, 8080)}
-    cluster.start(0, 1, 2)
-    cluster.wait_converged()
-    return cluster
+
+    def is_upgraded():  # An election abandons the upgrade.
+        done = capture(cluster.program, "upgrade", "2", "--admin", ",".join(cluster.admins()), "--max-pause", "100")
+        assert done.returncode in (0, 5), done
+        return done.returncode == 0
+
+    cluster.wait("the cluster is upgraded", is_upgraded)
 
 
-def start_clients(cluster, authority, script):
-    urls = [f"https://{cluster.network.address(i, 8080)}" for i in range(3)]
-    commands = [
-        (bank_client, "scenario", str(cluster.port(0)), "16"),
-        (sys.executable, f"{root}/tests/end_to_end/bank_clients/scenario_client.py", urls[1], "32"),
-        ("node", script, urls[2], "48"),
-    ]
-    env = python_env | {"NODE_EXTRA_CA_CERTS": authority}
-    return [Process(*command, authority, env=env) for command in commands]
-
-
-def wait_for_progress(cluster, clients):
-    def events():
-        for client in clients:
-            client.check_running()
-        return [client.output().count("\n") for client in clients]
-
-    goal = max(events()) + 100
-    cluster.wait("every client makes progress", lambda: min(events()) >= goal)
-
-
-def ask(cluster, authority, command, message, fields):
-    return run_json(
-        bank, command, "bank.Branch/0", message, fields, "--connect", cluster.address(0), "--tls-ca", authority
-    )["body"]
-
-
-def test_clients_survive_failovers(work, new_cluster, rounds):
-    authority = f"{work}/node.pem"
-    script = TypeScriptPackage(work).compile("scenario", bank)
-    cluster = start_cluster(work, new_cluster, authority)
-    clients = start_clients(cluster, authority, script)
-    for _ in range(rounds):
-        wait_for_progress(cluster, clients)
-        leader = cluster.leader()
+def reuse_address(scenario):
+    """A node of another cluster takes the addresses of a member, and accepts the same tokens. While the own cluster has
+    no quorum, it is the only node that could serve the clients."""
+    cluster, leader = scenario.cluster, scenario.cluster.leader()
+    removed = (leader + 1) % 3
+    cluster.kill(removed)
+    settings = scenario.client_settings | cluster.overrides[removed]
+    with serve(bank, f"{scenario.work}/other", settings=settings, listen=cluster.address(removed)) as other:
         cluster.kill(leader)
-        wait_for_progress(cluster, clients)
+        goal = 10 * len(scenario.drivers)
+        cluster.wait("the clients try the other cluster", lambda: count_rejections(other, "first reached") >= goal)
         cluster.start(leader)
-    cluster.pause(leader := cluster.leader())
-    wait_for_progress(cluster, clients)
-    cluster.resume(leader)
-    ask(cluster, authority, "send", "bank.Deposit", '{"account": 0, "amount": 1}')
+        scenario.wait_for_progress()
+        for counter in "requests", "queries", "session_records", "stream_events_sent":
+            assert other.metrics()[f"lockstep_{counter}_total"] == 0, f"the other cluster has served {counter}"
+    cluster.start(removed)
 
-    outputs = {client.finish() for client in clients}
-    assert len(outputs) == 1, "the clients saw different events"
-    events = [line.split() for line in outputs.pop().splitlines()]
-    deposits = len(events) // 3
-    for account in ("16", "32", "48"):
-        assert [int(balance) for _, owner, balance in events if owner == account] == list(range(1, deposits + 1))
-        assert ask(cluster, authority, "query", "bank.GetBalance", f'{{"account": {account}}}')["amount"] == deposits
+
+def lines_of(output, kind):
+    return [words[1:] for words in map(str.split, output.splitlines()) if words[0] == kind]
+
+
+def numbers_of(output, kind):
+    return [int(number) for (number,) in lines_of(output, kind)]
+
+
+def check(scenario, outputs):
+    events = lines_of(outputs["Python"], "event")
+    deposits = len(events) // len(outputs)
+    balances = list(range(1, deposits + 1))
+    for number, (name, output) in enumerate(outputs.items(), 1):
+        account = str(16 * number)
+        assert lines_of(output, "event") == events, f"{name} saw other events"
+        assert [int(balance) for _, owner, balance in events if owner == account] == balances, name
+        assert sorted(numbers_of(output, "reply")) == balances, name
+        assert scenario.ask("query", "bank.GetBalance", f'{{"account": {account}}}')["amount"] == deposits, name
+        totals = numbers_of(output, "total")
+        assert totals == sorted(totals) and totals[-1] == len(events), f"the watch of {name} went back or ended early"
+        first, last = numbers_of(output, "session")
+        assert first == last != 0, f"{name} did not keep its session"
     print(f"each client made {deposits} deposits and saw {len(events)} events")
+
+
+def test_clients_survive_every_fault(work, new_cluster, rounds):
+    require_signed_tokens(bank)
+    scenario = Scenario(work, new_cluster)
+    # Only an actor that exists can be watched. The branch hides the postings of this other client from the drivers.
+    for message in "bank.Deposit", "bank.Withdraw":
+        scenario.ask("send", message, '{"account": 1600, "amount": 1}', subject="founder")
+    scenario.publish(scenario.issuer.token("customer", expires_in=-1))
+    with contextlib.ExitStack() as stack:
+        scenario.start_drivers(stack)
+        for fault in [expire_tokens, *[kill_leader] * rounds, freeze_leader, upgrade, reuse_address]:
+            fault(scenario)
+            scenario.wait_for_progress()
+        scenario.ask("send", "bank.Deposit", '{"account": 0, "amount": 1}')
+        check(scenario, {name: driver.finish() for name, driver in scenario.drivers.items()})

@@ -82,7 +82,7 @@ end_to_end += {
   'certificates': [bank, lockstep, bank_client],
   'client_commands': [bank],
   'client_limits': [bank],
-  'client_scenario': [bank, bank_client, typescript],
+  'client_scenario': [bank, bank_second, bank_client, scenario_client, typescript],
   'cluster': [bank, lockstep, bank_client],
   'deploy': [bank, lockstep],
   'durability': [kv, lockstep, poison],

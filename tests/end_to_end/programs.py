@@ -18,6 +18,8 @@ canvas, cards, echo, market, poison = (
     f"{build}/tests/end_to_end/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison")
 )
 bank_client = f"{build}/tests/end_to_end/bank_clients/bank_client"
+bank_second = f"{build}/tests/end_to_end/bank_clients/bank_second"
+scenario_client = f"{build}/tests/end_to_end/bank_clients/scenario_client"
 sample_journal = f"{build}/tests/end_to_end/bank_clients/sample_journal"
 inspected = [f"{build}/tests/end_to_end/inspected/inspected_O{level}" for level in (0, 3)]
 ledgers = [f"{build}/tests/end_to_end/ledger/ledger-{release}" for release in (1, 2, 3)]

@@ -6,3 +6,4 @@ sample_journal = executable('sample_journal', 'sample_journal.cpp', dependencies
 add_languages('c', native: false)
 scenario_client = executable('scenario_client', 'scenario_client.c', dependencies: c_client_dep,
   override_options: 'c_std=c99')
+bank_second = executable('bank_second', 'bank_second.cpp', dependencies: [bank_dep, tools_dep], override_options: cold_code)

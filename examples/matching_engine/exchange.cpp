@@ -61,10 +61,25 @@ void Account::reply_holdings(auto& context) const {
 }
 
 void Account::on(const GetHoldings&, lockstep::Query& q) const {
+  if (!may_use(q.self().key, q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
   reply_holdings(q);
 }
 
+void Account::on(const ListOrders&, lockstep::Query& q) const {
+  if (!may_use(q.self().key, q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
+  const auto listed = [](const Reservation& each) {
+    return lockstep::table<ListedOrder>({.order = each.order,
+                                         .symbol = each.symbol.view(),
+                                         .side = each.side,
+                                         .price = each.price,
+                                         .remaining = each.remaining});
+  };
+  q.reply<OrderList>({.orders = reservations | std::views::take(max_listed_orders) | std::views::transform(listed),
+                      .open = reservations.size()});
+}
+
 void Account::on(const DepositCash& m, Context& cx) {
+  if (!is_operator(cx.principal())) return cx.refuse<Rejected>(Reason::NotAllowed);
   const Price amount = m.amount();
   if (amount <= Price() || cash + amount.units() > INT64_MAX) return cx.refuse<Rejected>(Reason::BadAmount);
   cash += amount.units();
@@ -72,6 +87,7 @@ void Account::on(const DepositCash& m, Context& cx) {
 }
 
 void Account::on(const DepositShares& m, Context& cx) {
+  if (!is_operator(cx.principal())) return cx.refuse<Rejected>(Reason::NotAllowed);
   if (!ref<OrderBook>(m.symbol()).is_valid()) return cx.refuse<Rejected>(Reason::BadSymbol);
   shares[m.symbol()->string_view()] += m.quantity();
   reply_holdings(cx);
@@ -79,6 +95,7 @@ void Account::on(const DepositShares& m, Context& cx) {
 
 /// A refusal discards the handler's writes, so the checks can follow the changes.
 void Account::on(const PlaceOrder& m, Transaction& tx) {
+  if (!may_use(tx.self().key, tx.principal())) return tx.refuse<Rejected>(Reason::NotAllowed);
   const auto book = ref<OrderBook>(m.symbol());
   const Price price = m.price();
   if (!book.is_valid()) return tx.refuse<Rejected>(Reason::BadSymbol);
@@ -110,6 +127,7 @@ void Account::on(const PlaceOrder& m, Transaction& tx) {
 }
 
 void Account::on(const CancelOrder& m, Transaction& tx) {
+  if (!may_use(tx.self().key, tx.principal())) return tx.refuse<Rejected>(Reason::NotAllowed);
   const Reservation* const open = reservations.get_if(m.order());
   if (open == nullptr) return tx.refuse<Rejected>(Reason::UnknownOrder);
   const Reports* const reports =

@@ -6,8 +6,7 @@
 /// own orders from the book's reports.
 ///
 /// Trades between accounts conserve cash and shares. An order that a client sends directly to a book has no account, so
-/// a trade with it changes the totals. The example has no access control. A real exchange would check cx.principal() in
-/// each request.
+/// a trade with it changes the totals. Only operators may send such orders; see access.hpp.
 
 #include <lockstep/actor.hpp>
 
@@ -30,13 +29,15 @@ struct Reservation {
 struct Account {
   static constexpr auto name = "matching.Account";
   static constexpr bool queries_initial_state = true;
-  using Accepts = lockstep::Accepts<DepositCash, DepositShares, PlaceOrder, CancelOrder, GetHoldings>;
+  static constexpr std::uint32_t max_listed_orders = 200;
+  using Accepts = lockstep::Accepts<DepositCash, DepositShares, PlaceOrder, CancelOrder, GetHoldings, ListOrders>;
   using Receives = lockstep::Receives<Settle>;
   using Replies = lockstep::Replies<lockstep::ReplyTo<DepositCash, Holdings, lockstep::Refusal<Rejected>>,
                                     lockstep::ReplyTo<DepositShares, Holdings, lockstep::Refusal<Rejected>>,
                                     lockstep::ReplyTo<PlaceOrder, Reports, lockstep::Refusal<Rejected>>,
                                     lockstep::ReplyTo<CancelOrder, Reports, lockstep::Refusal<Rejected>>,
-                                    lockstep::ReplyTo<GetHoldings, Holdings>>;
+                                    lockstep::ReplyTo<GetHoldings, Holdings, lockstep::Refusal<Rejected>>,
+                                    lockstep::ReplyTo<ListOrders, OrderList, lockstep::Refusal<Rejected>>>;
   using Schema = NewOrderBinarySchema;
 
   /// Cash that no order has reserved, in units of Price. With 128 bits, a settlement cannot overflow and fail.
@@ -53,6 +54,7 @@ struct Account {
   void on(const CancelOrder& m, lockstep::Transaction& tx);
   void on(const Settle& m, lockstep::Context& cx);
   void on(const GetHoldings& m, lockstep::Query& q) const;
+  void on(const ListOrders& m, lockstep::Query& q) const;
 
  private:
   void settle_and_reply(const Reports& reports, lockstep::Context& cx);

@@ -132,6 +132,66 @@ TEST_CASE("an order is cancelled when its session ends, unless it has traded") {
   CHECK(kit.expect_no_traps());
 }
 
+TEST_CASE("an account lists its open orders, up to a limit") {
+  Kit kit;
+  kit.fund(1, "AAPL");
+  kit.place(1, 7, Side::Sell, "10.25", 30);
+  kit.place(1, 8, Side::Buy, "11", 10);  // Trades with order 7.
+  for (int reply = 0; reply < 2; ++reply) kit.expect<Reports>();
+  kit.query<ListOrders>(ref<Account>(1));
+  kit.expect<OrderList>([](const OrderList& m) {
+    REQUIRE(m.orders()->size() == 1);
+    const ListedOrder& open = *m.orders()->Get(0);
+    CHECK((open.order() == 7 && open.symbol()->str() == "AAPL" && open.side() == Side::Sell));
+    CHECK((open.price() == *Price::parse("10.25") && open.remaining() == 20));
+  });
+  for (std::uint64_t order = 0; order < Account::max_listed_orders; ++order) {
+    kit.place(1, 100 + order, Side::Buy, "1", 1);
+    kit.expect<Reports>();
+  }
+  kit.query<ListOrders>(ref<Account>(1));
+  kit.expect<OrderList>([](const OrderList& m) {
+    CHECK(m.orders()->size() == Account::max_listed_orders);
+    CHECK(m.open() == Account::max_listed_orders + 1);
+  });
+}
+
+TEST_CASE("a user can only trade, and only through the user's own account") {
+  constexpr std::uint64_t alice = first_user, bob = first_user + 1;
+  const auto book = ref<OrderBook>("AAPL");
+  Kit kit;
+  kit.act_as(first_user - 1);
+  kit.fund(alice, "AAPL");
+  kit.fund(bob, "AAPL");
+  kit.act_as(alice);
+  kit.place(alice, 1, Side::Sell, "10", 30);
+  kit.expect<Reports>();
+
+  kit.act_as(bob);
+  kit.place(alice, 2, Side::Sell, "1", 1);
+  kit.send<CancelOrder>(ref<Account>(alice), {.order = 1});
+  kit.query<GetHoldings>(ref<Account>(alice));
+  kit.query<ListOrders>(ref<Account>(alice));
+  kit.send<DepositCash>(ref<Account>(bob), {.amount = Price::of(1)});
+  kit.send<DepositShares>(ref<Account>(bob), {.symbol = "AAPL", .quantity = 1});
+  kit.send<NewOrder>(book, {.account = bob, .order = 1, .price = Price::of(10), .quantity = 1});
+  kit.send<Cancel>(book, {.account = alice, .order = 1});
+  kit.send<Reduce>(book, {.account = alice, .order = 1, .by = 1});
+  kit.send<Execute>(book, {.account = alice, .order = 1, .quantity = 1});
+  kit.send<SetTrading>(book, {.halted = true});
+  kit.query<GetOrder>(book, {.account = alice, .order = 1});
+  for (int refusal = 0; refusal < 12; ++refusal) kit.expect_reason(Reason::NotAllowed);
+
+  kit.query<GetDepth>(book, {.levels = 1});
+  kit.expect<Depth>([](const Depth& m) { CHECK((!m.halted() && m.asks()->Get(0)->quantity() == 30)); });
+  kit.place(bob, 1, Side::Buy, "10", 5);  // Settles in the other user's account too.
+  kit.expect<Reports>();
+  CHECK(kit.holdings(bob) == "950.0000+0.0000 105+0");
+  kit.act_as(alice);
+  CHECK(kit.holdings(alice) == "1050.0000+0.0000 70+25");
+  CHECK(kit.expect_no_traps());
+}
+
 TEST_CASE("the ticker list is in the order of the symbols, in pages") {
   Kit kit;
   kit.fund(1, "AAPL");

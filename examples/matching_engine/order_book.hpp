@@ -11,6 +11,7 @@
 #include <cstdint>
 #include <span>
 
+#include "access.hpp"
 #include "book.hpp"
 #include "matching_engine_bfbs_generated.h"
 #include "matching_engine_generated.h"
@@ -83,6 +84,7 @@ struct OrderBook {
   }
 
   void on(const GetOrder& m, lockstep::Query& q) const {
+    if (!may_use(m.account(), q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
     const Order* const order = book.find({m.account(), m.order()});
     if (order == nullptr) return q.reply<NoOrder>();
     q.reply<OpenOrder>(
@@ -107,7 +109,9 @@ struct OrderBook {
   void settle(const ExecutionReport& report, lockstep::Transaction& tx);
 
   /// Settles and answers. Publishes each trade and one update for each level that changed.
+  /// Every request ends here, so this function also refuses the requests of users, which undoes their changes.
   void announce(std::span<const ExecutionReport> reports, lockstep::Transaction& tx) {
+    if (!is_operator(tx.principal()) && tx.sender().type == 0) return tx.refuse<Rejected>(Reason::NotAllowed);
     for (const ExecutionReport& report : reports) settle(report, tx);
     tx.answer<Reports>({.reports = reports, .symbol = tx.self().string_key.view()});
     for (auto report = reports.begin(); report != reports.end(); ++report) {

@@ -43,14 +43,15 @@ def end_with_parent():
     ctypes.CDLL(None).prctl(pr_set_pdeathsig, signal.SIGTERM)
 
 
-class LocalBank:
-    """Runs `bank dev --nodes 3` in the background."""
+class LocalCluster:
+    """Runs `EXAMPLE dev --nodes 3` in the background."""
 
-    def __init__(self, build, outlives_demo, free_ports):
-        self.program, self._output, self._shown = f"{build}/examples/bank/bank", tempfile.TemporaryFile("a"), 0
-        print("$ bank dev --nodes 3")
+    def __init__(self, build, example, *flags, outlives_demo=False, free_ports=False):
+        self.name, self.program = example, f"{build}/examples/{example}/{example}"
+        self._output, self._shown = tempfile.TemporaryFile("a"), 0
+        print(f"$ {example} dev --nodes 3", *flags)
         # The data goes into the build directory because /tmp may be a tmpfs, where syncs cost nothing.
-        command = [self.program, "dev", "--nodes", "3", *(["--free-ports"] if free_ports else [])]
+        command = [self.program, "dev", "--nodes", "3", *flags, *(["--free-ports"] if free_ports else [])]
         self.process = subprocess.Popen(
             command,
             env=os.environ | {"TMPDIR": build},
@@ -68,10 +69,10 @@ class LocalBank:
             is_running = self.process.poll() is None
             text = os.pread(self._output.fileno(), 1 << 20, self._shown).decode()
             found = re.search(f"{pattern}.*\n", text)
-            assert found or is_running, f"`bank dev` has exited:\n{text}"
+            assert found or is_running, f"`{self.name} dev` has exited:\n{text}"
             return found and text[: found.end()]
 
-        text = wait_for(f"'{pattern}' from `bank dev`", find)
+        text = wait_for(f"'{pattern}' from `{self.name} dev`", find)
         self._shown += len(text.encode())
         return text
 
@@ -85,7 +86,7 @@ class LocalBank:
 
     def show(self, *arguments):
         """Prints a command and runs it in the cluster's directory."""
-        print("$ bank", *arguments)
+        print("$", self.name, *arguments)
         subprocess.run([self.program, *arguments], cwd=self.data, timeout=600, check=True)
 
     def wait_caught_up(self):
@@ -206,7 +207,7 @@ def main():
     options = parser.parse_args()
     heading("1. Start a three-node cluster")
     print("Each node runs the bank example. A request is acknowledged once two nodes have synced it to disk.")
-    bank = LocalBank(options.build, options.keep, options.free_ports)
+    bank = LocalCluster(options.build, "bank", outlives_demo=options.keep, free_ports=options.free_ports)
     try:
         bank.wait_ready()
         print(bank.summary)

@@ -20,6 +20,7 @@ sdk = custom_target(output: 'sdk', depends: [installed_lib, c_client_lib, lockst
   command: ['sh', '-c', 'rm -rf "$1" && "$0" install --no-rebuild --quiet --destdir "$PWD/$1"', find_program('meson'), '@OUTPUT@'])
 typescript = custom_target(output: 'typescript', build_always_stale: true, build_by_default: false,
   command: [find_program('compile_typescript.sh'), '@OUTPUT@'])
+alias_target('exchange_demo', matching_engine, typescript)
 
 test('readme', python, args: [pytest, files('readme_test.py')], env: pytest_env, suite: 'readme', timeout: 900, priority: 10,
   depends: [bank, cards, ledgers, ledger_client, broker, regions])
@@ -87,6 +88,7 @@ end_to_end += {
   'deploy': [bank, lockstep],
   'durability': [kv, lockstep, poison],
   'console': [cards, bank, kv, lockstep, market, matching_engine, planted_programs, regions],
+  'exchange_demo': [bank, matching_engine, typescript],
   'groups': [regions, bank, lockstep],
   'health': [poison, bank, lockstep],
   'membership': [bank, lockstep, bank_client],

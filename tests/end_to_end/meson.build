@@ -104,6 +104,7 @@ end_to_end += {
   'transactions': [market, bank, wallets, lockstep],
   'tutorial': [sdk],
   'two_builds': [bank, lockstep, bank_client],
+  'websocket': [bank, lockstep, typescript],
 }
 # libfaketime and the sanitizers both intercept clock_gettime.
 if get_option('b_sanitize') == 'none'

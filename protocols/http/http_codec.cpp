@@ -51,6 +51,7 @@ struct Exchange final : CodecState {
   Request request;
   RequestParser parser;
   Stage stage = Stage::reading;
+  bool awaits_token = false;       ///< The request must be served again once its token has been verified.
   bool is_origin_allowed = false;  ///< The response needs CORS headers.
   std::uint64_t requests = 0;      ///< Counter from which this connection's requests get their numbers.
   std::uint64_t awaited = 0;       ///< Number of the running request. A reply with another number is ignored.
@@ -353,7 +354,7 @@ Consumed HttpCodec::take_request(Connection& connection, std::string_view input,
   if (exchange.stage == Stage::reading) polled_bytes_ += *bytes;
   if (const Checked<void> served = serve(connection, arrival_ns); !served) report(connection, served.error());
   polled_bytes_ += connection.output.size() - output_before;
-  if (std::exchange(awaits_token_, false)) return {0, Then::wait_token};
+  if (std::exchange(exchange.awaits_token, false)) return {0, Then::wait_token};
   return exchange.stage == Stage::encoded ? Consumed{0, Then::wait_capacity} : Consumed{*bytes};
 }
 
@@ -368,8 +369,8 @@ Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) 
   // Check the cluster first. Another cluster may reject the token, and a client does not retry after that error.
   if (exchange.request.has(Header::cluster)) LOCKSTEP_TRY(check_cluster(exchange.request, limits_.cluster_tag));
   if (exchange.request.target == "/v1/session") return accept_upgrade(connection);
-  LOCKSTEP_TRY(authenticate(connection));
-  if (awaits_token_) return {};
+  exchange.awaits_token = LOCKSTEP_TRY(authenticate(connection)) == Authentication::pending;
+  if (exchange.awaits_token) return {};
   if (exchange.stage == Stage::reading) LOCKSTEP_TRY(check_rate(connection));
   if (exchange.lookup == nullptr) {
     const Checked<void> served = serve_resource(connection, arrival_ns);
@@ -411,7 +412,7 @@ void HttpCodec::switch_protocol(Connection& connection) {
   connection.framing = framing.get();
   connection.state = std::move(framing);
   connection.codec = &native_;
-  connection.is_upgraded = true;
+  connection.is_on_http_port = true;
 }
 
 Checked<void> HttpCodec::check_rate(Connection& connection) {
@@ -470,7 +471,8 @@ Checked<void> HttpCodec::serve_resource(Connection& connection, std::int64_t arr
   return {};
 }
 
-Checked<void> HttpCodec::authenticate(Connection& connection) {
+/// Returns `accepted` or `pending`.
+Checked<Authentication> HttpCodec::authenticate(Connection& connection) {
   constexpr std::string_view scheme = "Bearer ";
   const Request& request = exchange_of(connection).request;
   const std::string_view value = request[Header::authorization];
@@ -488,8 +490,7 @@ Checked<void> HttpCodec::authenticate(Connection& connection) {
   const std::string_view token = value.substr(std::min(value.size(), value.find_first_not_of(' ', scheme.size())));
   if (const Authentication outcome = authenticator_.authenticate(connection, token);
       outcome != Authentication::accepted) {
-    awaits_token_ = outcome == Authentication::pending;
-    if (awaits_token_) return {};
+    if (outcome == Authentication::pending) return outcome;
     if (!token.empty()) return deny(report_of(outcome).text, report_of(outcome).error);
     return deny(
         "the request has no valid credentials; send 'Authorization: Bearer TOKEN', also after "
@@ -497,8 +498,9 @@ Checked<void> HttpCodec::authenticate(Connection& connection) {
   }
   // Only anonymous plaintext requests need the Host check against DNS rebinding. An attacking web page cannot present
   // credentials, and with TLS its host name would not match the node's certificate.
-  if (connection.principal != anonymous || authenticator_.uses_tls()) return {};
-  return options_.browsers.check_host(request);
+  if (connection.principal == anonymous && !authenticator_.uses_tls())
+    LOCKSTEP_TRY(options_.browsers.check_host(request));
+  return Authentication::accepted;
 }
 
 /// Encodes and submits the request's message. If the node's queue is full, the exchange stays in Stage::encoded, and a

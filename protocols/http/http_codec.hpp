@@ -87,7 +87,7 @@ class HttpCodec final : public Codec {
   [[nodiscard]] bool may_have_run(const Request& request, const Problem& problem, std::int64_t arrival_ns) const;
   [[nodiscard]] Checked<void> look_up(Connection& connection, std::int64_t arrival_ns);
   [[nodiscard]] Checked<void> await_reply(Connection& connection, const InboundMessage& message, Admission admission);
-  [[nodiscard]] Checked<void> authenticate(Connection& connection);
+  [[nodiscard]] Checked<Authentication> authenticate(Connection& connection);
   [[nodiscard]] Checked<void> submit(Connection& connection, const Resource& resource, std::int64_t arrival_ns);
   [[nodiscard]] Problem admission_problem(const Request& request, Admission admission) const;
   [[nodiscard]] std::string describe_node() const;
@@ -109,7 +109,6 @@ class HttpCodec final : public Codec {
   /// Bytes of requests and immediate responses handled in this poll iteration. Limited, so that HTTP clients cannot
   /// occupy the thread indefinitely.
   std::size_t polled_bytes_ = 0;
-  bool awaits_token_ = false;  ///< The current request must be served again once its token has been verified.
 };
 
 }  // namespace lockstep::http

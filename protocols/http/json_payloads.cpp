@@ -20,7 +20,9 @@ Problem session_problem(const wire::ErrorBody& error) {
   const std::string text(rejection_text(error.code));
   if (error.code == window || error.code == stale) return {problems::malformed, text};
   if (error.code == too_large) return {problems::too_large, text};
-  return problem_of(error);
+  Problem problem = problem_of(error);
+  if (error.code == halted) problem.kind.executed = "unknown";
+  return problem;
 }
 
 }  // namespace

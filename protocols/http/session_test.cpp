@@ -96,11 +96,15 @@ TEST_CASE("a WebSocket ends with a close frame that gives the reason") {
 
 TEST_CASE("a goodbye that arrives together with the close frame ends the session") {
   if (lacks_websocket()) return;
-  Connected node;
-  node.talk(node.socket.wrap(json_hello()));
-  REQUIRE(node.routes.size() == 1);
-  node.talk(node.socket.wrap(frame({.kind = FrameKind::goodbye}, "")) + websocket_frame(Opcode::close, ""));
-  CHECK(node.routes.empty());
+  for (const bool has_request : {false, true}) {
+    Connected node;
+    node.talk(node.socket.wrap(json_hello()));
+    REQUIRE(node.routes.size() == 1);
+    const std::string request = has_request ? rank_frame(1) : "";
+    node.talk(node.socket.wrap(request + frame({.kind = FrameKind::goodbye}, "")) + websocket_frame(Opcode::close, ""));
+    CHECK(node.routes.empty());
+    CHECK(node.socket.close_status);
+  }
 }
 
 TEST_CASE("a WebSocket without a hello is closed at the frame timeout, whatever pings it sends") {
@@ -178,6 +182,33 @@ TEST_CASE("JSON frames that wait for capacity keep their own messages") {
     REQUIRE(replies.size() == 100);
     for (const ReadFrame& reply : replies) REQUIRE(reply.payload.contains(entry(client, reply.header.request)));
   }
+}
+
+TEST_CASE("a JSON frame that waits for capacity and is then limited does not run in place of the next") {
+  const auto rates = std::make_shared<RateTable>(1000, std::set<Principal>());
+  HttpFixture node(nullptr, 0, rates);
+  const io::ConnectionId client = node.network.connect();
+  node.exchange(client, json_hello(wire::capability_rate_limits));
+  const auto entry = [](std::uint64_t number) {
+    return fmt::format(R"({{"name":"{}{}"}})", number, std::string(1000, 'x'));
+  };
+  const auto entry_frame = [&](std::uint64_t number) {
+    return json_frame(FrameKind::request, number, "/v1/Canvas/1/Entry\n" + entry(number));
+  };
+  std::uint64_t number = 0;
+  while (node.stamped() == number) {
+    ++number;
+    node.send_and_poll(client, entry_frame(number), 2);
+  }
+  // Another thread of the node uses up the limit.
+  const std::string host = node.network.endpoints(client).remote.host;
+  const std::uint64_t source = siphash13(test_hash_secret, std::as_bytes(std::span(host)));
+  rates->find(anonymous, source, 0)->messages_ns = 1'000'000'000;
+  REQUIRE(std::ranges::any_of(frames_of(node.exchange(client, "")), [&](const ReadFrame& each) {
+    return each.header.request == number && each.error().code == WireError::rate_limited;
+  }));
+  node.steady_ns += 1'000'000'000;
+  CHECK(frames_of(node.exchange(client, entry_frame(number + 1))).at(0).payload.contains(entry(number + 1)));
 }
 
 TEST_CASE("a connection to the HTTP port learns the URLs of the members and of the leader") {

@@ -636,6 +636,7 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
   committed_ = participants_.all();
   for (Participant* const each : committed_) {
     if (has_created_) each->shard->memory.reattach(each->arena);
+    if (each->shard->is_watched) has_participant_output_ = true;
     if (!each->actor.type->indexes.empty()) derived_.update_indexes(each->actor);
     commit<Path::general>(*each, each->timers, [&] {
       // The undo log of the first actor may be in the recorder's memory.
@@ -643,7 +644,7 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
       recorder_->commit(*each);
     });
   }
-  if (has_participant_output_ || changes_.watches_handlers()) apply_participant_output(cause);
+  if (has_participant_output_) apply_participant_output(cause);
   end_transaction();
 }
 

@@ -317,7 +317,7 @@ class ActorHost final : private detail::Invoker {
   std::vector<std::unique_ptr<Frame>> frames_;  // Empty if the application has no transactions.
   std::uint32_t depth_ = 0;                     // The number of frames in use.
   bool has_created_ = false;
-  bool has_participant_output_ = false;  // A participant has sent a message, set a timer, published or stopped.
+  bool has_participant_output_ = false;  // A participant has sent, set a timer, published, stopped or is watched.
   const Frame* failed_frame_ = nullptr;  // Where the pending trap began, if that was an invoked handler.
   TrapKind frame_trap_ = TrapKind::none;
   std::span<Participant* const> committed_;

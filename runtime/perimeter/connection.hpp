@@ -156,8 +156,8 @@ struct Connection {
   std::uint32_t allowance = 0;          ///< The current limit on `in_flight`.
   std::uint32_t subscriptions = 0;      ///< Subscriptions and live queries, which `in_flight` does not count.
   Codec* codec = nullptr;
-  Framing* framing = nullptr;  ///< Null, or the same object as `state`.
-  bool is_upgraded = false;    ///< The connection has switched from HTTP to the native protocol.
+  Framing* framing = nullptr;    ///< Null, or the same object as `state`.
+  bool is_on_http_port = false;  ///< The connection has switched from HTTP to the native protocol.
   ConnectionStage stage = ConnectionStage::open;
   Hold hold = Hold::none;
   bool awaits_output = false;          ///< `input` holds commands that wait until the client reads its replies.

@@ -219,7 +219,7 @@ void NativeCodec::send_members(Connection& connection) {
   if ((connection.capabilities & wire::capability_members) == 0) return;
   std::string addresses;
   for (const MemberAddresses& member : intake_.members()) {
-    const std::string& address = connection.is_upgraded ? member.http : member.native;
+    const std::string& address = connection.is_on_http_port ? member.http : member.native;
     if (!address.empty()) addresses += address + '\n';
   }
   if (addresses.empty()) return;
@@ -298,12 +298,13 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
     rates_.refund_message(connection);
     return Then::wait_capacity;
   }
-  if (json_target_route_ != connection.route && !read_json(connection, header, payload)) return Then::more;
+  const std::pair frame(connection.route, header.request);
+  if (waiting_json_ != frame && !read_json(connection, header, payload)) return Then::more;
   InboundMessage message = message_of(connection, header, json_target_.message);
   message.message_type = json_target_.id;
   message.address_to(json_target_.actor);
   const Then then = submit(connection, header, message, json_target_.is_query, arrival_ns);
-  json_target_route_ = then == Then::wait_capacity ? connection.route : RouteId::none;
+  waiting_json_ = then == Then::wait_capacity ? std::optional(frame) : std::nullopt;
   return then;
 }
 
@@ -311,7 +312,7 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
 bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, std::span<const std::byte> payload) {
   constexpr std::size_t overhead_bytes = 128;  // A frame takes time even if it is empty.
   polled_json_bytes_ += payload.size() + overhead_bytes;
-  json_target_route_ = RouteId::none;
+  waiting_json_.reset();
   const auto target = json_->read(header.kind, {reinterpret_cast<const char*>(payload.data()), payload.size()});
   if (!target) {
     polled_json_bytes_ += target.error().text.size();
@@ -332,7 +333,7 @@ bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, s
   }
   // Another client would take an error for one request to mean that no attempt has run. It must reconnect and resend
   // instead. It first gets the replies to its other requests, or it would resend those for ever.
-  if (connection.in_flight != 0) return Then::wait_replies;
+  if (!is_understood && connection.in_flight != 0) return Then::wait_replies;
   write_error(connection, 0, is_understood ? WireError::rate_limited : WireError::overload, wait_ms,
               rate_limit_text(wait_ms));
   return Then::close;
@@ -585,7 +586,7 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
 }
 
 std::optional<std::string> NativeCodec::save(const Connection& connection) const {
-  if (connection.is_upgraded) return std::nullopt;
+  if (connection.is_on_http_port) return std::nullopt;
   return "";
 }
 

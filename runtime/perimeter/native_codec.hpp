@@ -144,8 +144,8 @@ class NativeCodec final : public Codec, private StreamSink {
 
   std::unique_ptr<PayloadConverter> json_;
   PayloadConverter::Target json_target_;  // The result of read_json().
-  // The connection whose next frame is in json_target_, because that frame waits for capacity.
-  RouteId json_target_route_ = RouteId::none;
+  // The connection and the number of the frame in json_target_, if that frame waits for capacity.
+  std::optional<std::pair<RouteId, std::uint64_t>> waiting_json_;
   std::size_t polled_json_bytes_ = 0;
 };
 

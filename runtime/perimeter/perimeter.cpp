@@ -235,7 +235,7 @@ inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
 [[gnu::noinline]] void Perimeter::deliver_other(Connection* connection, const ReplyFrame& reply,
                                                 std::span<const std::byte> payload) {
   if (reply.outcome == Outcome::stream_page) {
-    if (subscriptions_.deliver(reply, payload)) end(*connection);
+    if (subscriptions_.deliver(reply, payload, now_.steady_ns)) end(*connection);
   } else if (connection == nullptr || connection->is_closed()) {
     shares_.note_orphan(now_.steady_ns);
   } else {
@@ -370,7 +370,8 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   const Framing::Decoded decoded = connection.framing->decode(bytes);
   if (decoded.needs_answer) connection.framing->answer(outbox_.open(connection));
   if (!decoded.bytes.empty()) take_input(connection, decoded.bytes);
-  if (decoded.is_last) end(connection);
+  // Input that has to wait may end with a goodbye, which then ends the connection.
+  if (decoded.is_last && (connection.hold == Hold::none || connection.hold == Hold::ended)) end(connection);
   limit_memory(connection);
 }
 
@@ -684,7 +685,7 @@ void Perimeter::adopt_inherited() {
     const io::ConnectionId id = network_.adopt(std::move(kept.socket));
     Connection* const connection = id == io::ConnectionId::none ? nullptr : admit(id, **codec);
     if (connection == nullptr) continue;
-    if (!authenticator_.restore(*connection, kept)) end(*connection);
+    if (!authenticator_.restore(*connection, kept) && !(*codec)->traits.has_token_per_request) end(*connection);
     update_frame_deadline(*connection, false);
     if (!(*codec)->restore(*connection, kept.state, now_)) end(*connection);
     if (!kept.input.empty()) on_received(*connection, bytes_of(kept.input));

@@ -20,7 +20,10 @@ std::shared_ptr<RateUsage> RateTable::find(Principal principal, std::uint64_t so
   const std::lock_guard lock(mutex_);
   forget_idle(now_ns);
   std::shared_ptr<RateUsage>& usage = usage_[{principal, principal == anonymous ? source : 0}];
-  if (usage == nullptr) usage = std::make_shared<RateUsage>(principal, exempt_.contains(principal));
+  if (usage != nullptr) return usage;
+  const bool is_exempt = exempt_.contains(principal);
+  usage = std::make_shared<RateUsage>(principal, is_exempt,
+                                      is_exempt ? UINT32_MAX : std::max(per_second_, min_subscriptions));
   return usage;
 }
 

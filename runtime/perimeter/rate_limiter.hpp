@@ -21,18 +21,23 @@ namespace lockstep {
 
 struct Connection;
 
-/// What one principal has used. Each field is the monotonic time at which the principal has its whole burst again.
-/// Relaxed, because they guard no data.
+/// What one principal has used. Each time is the monotonic time at which the principal has its whole burst again. The
+/// atomics are relaxed, because they guard no data.
 struct RateUsage {
   Principal principal = anonymous;
   bool is_exempt = false;
+  std::uint32_t max_subscriptions = 0;
   std::atomic<std::int64_t> messages_ns{0};
   std::atomic<std::int64_t> hellos_ns{0};
+  std::atomic<std::uint32_t> subscriptions{0};  ///< Maintained by Subscriptions.
 };
 
 /// The RateUsage of all principals, which the client I/O threads of a node share. Thread-safe.
 class RateTable {
  public:
+  /// A principal may hold this many subscriptions and live queries, or as many as it may open in a second.
+  static constexpr std::uint32_t min_subscriptions = 256;
+
   /// `per_second` must be positive.
   RateTable(std::uint32_t per_second, std::set<Principal> exempt)
       : per_second_(per_second), exempt_(std::move(exempt)) {}

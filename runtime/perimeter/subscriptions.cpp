@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "runtime/perimeter/rate_limiter.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -26,9 +28,14 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
   if (const auto error = unavailability()) return error;
   if (connection.subscriptions >= (all_.size() < max_total ? max_per_connection : min_per_connection))
     return wire::ErrorBody{overload};
+  const std::shared_ptr<RateUsage>& rate = connection.rate;
+  if (rate != nullptr && rate->subscriptions.load(std::memory_order_relaxed) >= rate->max_subscriptions)
+    return wire::ErrorBody{rate_limited, 1000};
+  subscription.rate = rate;
   const auto [entry, is_new] = all_.try_emplace({connection.route, request.id}, std::move(subscription));
   if (!is_new) return wire::ErrorBody{malformed};
   ++connection.subscriptions;
+  if (rate != nullptr) rate->subscriptions.fetch_add(1, std::memory_order_relaxed);
   metrics_.subscriptions.set(all_.size());
   start_read(entry);
   return std::nullopt;
@@ -94,9 +101,14 @@ void Subscriptions::remove(Entry entry) {
   subscription.sink = nullptr;
   blocked_.erase(blocked_key(entry));
   if (subscription.is_reading) return;
-  if (subscription.connection != nullptr) --subscription.connection->subscriptions;
+  if (subscription.rate != nullptr) subscription.rate->subscriptions.fetch_sub(1, std::memory_order_relaxed);
+  Connection* const connection = subscription.connection;
+  const bool owes_output = subscription.discarded_bytes != 0;
   all_.erase(entry);
   metrics_.subscriptions.set(all_.size());
+  if (connection == nullptr) return;
+  --connection->subscriptions;
+  if (owes_output && connection->unsent_bytes() == 0) resume(*connection);  // Others may wait for that output.
 }
 
 void Subscriptions::schedule(Entry entry) {
@@ -106,10 +118,16 @@ void Subscriptions::schedule(Entry entry) {
   blocked_.insert(blocked_key(entry));
 }
 
+/// Repeats only as many discarded reads as the connection has room for. The send of their output resumes the others.
 [[gnu::noinline]] void Subscriptions::resume(const Connection& connection) {
-  for (auto key = blocked_.lower_bound({connection.route, 0, 0});
-       key != blocked_.end() && key->route == connection.route;)
-    start_read(all_.find({connection.route, key++->id}));
+  std::size_t expected_bytes = 0;
+  auto key = blocked_.lower_bound({connection.route, 0, 0});
+  while (key != blocked_.end() && key->route == connection.route && expected_bytes < subscriber_discard_bytes) {
+    const Entry entry = all_.find({connection.route, key->id});
+    ++key;
+    expected_bytes += entry->second.discarded_bytes;
+    start_read(entry);
+  }
 }
 
 void Subscriptions::start_read(Entry entry) {
@@ -167,7 +185,8 @@ std::uint32_t Subscriptions::page_limit(const Subscription& subscription) const 
   return static_cast<std::uint32_t>(std::min(bytes, subscription.credit_bytes));
 }
 
-bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> payload) {
+bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> payload, std::int64_t now_ns) {
+  now_ns_ = now_ns;
   const Entry entry = all_.find({reply.route, reply.request});
   if (entry == all_.end()) return false;
   Subscription& subscription = entry->second;
@@ -185,7 +204,9 @@ bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> 
     return must_close;
   }
   const std::span<const std::byte> events = payload.subspan(sizeof page);
-  if (events.empty() || subscription.connection->unsent_bytes() < subscriber_discard_bytes) {
+  const bool has_room = subscription.connection->unsent_bytes() < subscriber_discard_bytes;
+  subscription.discarded_bytes = has_room ? 0 : events.size();
+  if (subscription.discarded_bytes == 0) {
     write_notice(entry, page, events);
     if (subscription.read.is_query) {
       take_result(entry, page, events, static_cast<TrapKind>(reply.detail) == TrapKind::refused);

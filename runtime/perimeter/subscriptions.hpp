@@ -14,6 +14,7 @@
 #include <cstdint>
 #include <deque>
 #include <map>
+#include <memory>
 #include <optional>
 #include <queue>
 #include <set>
@@ -96,7 +97,7 @@ class Subscriptions {
   /// Continues the connection's subscriptions after a send has completed.
   void resume(const Connection& connection);
   /// Encodes the events that an executor returned for a subscription. Returns true if the connection must close.
-  [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload);
+  [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload, std::int64_t now_ns);
   /// Asks the executors for the next events of each subscription that is ready for more. Returns the number of reads
   /// sent. Call once per poll.
   int send_reads();
@@ -117,6 +118,8 @@ class Subscriptions {
     bool is_reading = false;        // The next read is queued in `paced_` or `ready_`, or running on an executor.
     std::vector<std::byte> query = {};
     std::int64_t interval_ns = 0;
+    std::size_t discarded_bytes = 0;       // The size of the last page, if the connection had no room for it.
+    std::shared_ptr<RateUsage> rate = {};  // Counts this subscription. Null without a rate limit.
   };
   using Entry = std::map<Key, Subscription>::iterator;
   /// Sort key that puts a connection's least recently served subscription first, so that subscriptions take turns on a

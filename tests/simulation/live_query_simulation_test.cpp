@@ -19,7 +19,7 @@ std::uint64_t query_runs = 0;
 /// GetBalance divides the count by its `account`.
 struct Meter {
   static constexpr auto name = "meter";
-  using Accepts = lockstep::Accepts<Do, GetBalance, Deposit>;
+  using Accepts = lockstep::Accepts<Do, GetBalance, Deposit, Look>;
   using Schema = OrderBinarySchema;
 
   std::int64_t count = 0;
@@ -36,6 +36,10 @@ struct Meter {
     if (m.account() == 0) throw std::runtime_error("division by zero");
     if (is_locked != 0) return query.refuse<Count>(-1);
     query.reply<Count>(count / static_cast<std::int64_t>(m.account()));
+  }
+  void on(const Look& m, Query& query) const {
+    ++query_runs;
+    query.reply<Do>(0U, 0U, 0U, std::string(m.what(), 'x'));
   }
   void on(const Deposit&, GlobalQuery& query) const { query.reply<Count>(0); }
 };
@@ -89,8 +93,11 @@ using Results = std::vector<std::int64_t>;
 /// Meter 1 starts with a count of 1.
 class Cluster : public SimulatedMembers {
  public:
-  Cluster() : SimulatedMembers(application<Meter>(), 0, 1) {
-    before_starts([](NodeConfig& config) { config.executors = 1; });
+  explicit Cluster(std::uint32_t rate_limit = 0) : SimulatedMembers(application<Meter>(), 0, 1) {
+    before_starts([=](NodeConfig& config) {
+      config.executors = 1;
+      config.rate_limit = rate_limit;
+    });
     found(3, 1);
     set_idling(Idling::sleep);
     until([&] { return all_caught_up(); });
@@ -271,6 +278,57 @@ TEST_CASE("a watch that is closed between two runs of its query does not run it 
     cluster.idle(1000);
     CHECK(query_runs == 0);
   }
+}
+
+std::string watches_of_text(std::uint64_t first, std::uint64_t last, std::uint32_t text_bytes) {
+  const wire::Watch start{.credit_bytes = ample_credit};
+  const std::string payload =
+      std::string(reinterpret_cast<const char*>(&start), sizeof start) + payload_of<Look>(text_bytes);
+  std::string frames;
+  for (std::uint64_t id = first; id <= last; ++id)
+    frames += frame(
+        {.kind = FrameKind::watch, .request = id, .message_type = message_id<Look>, .actor_type = meter_type, .key = 1},
+        payload);
+  return frames;
+}
+
+TEST_CASE("many large results for one slow connection take a linear number of runs") {
+  constexpr std::uint64_t watches = 300;
+  Cluster cluster;
+  FakeNetwork& network = cluster.at(cluster.follower()).network();
+  const io::ConnectionId id = network.connect();
+  network.client_sends(id, hello_frame({}) + watches_of_text(1, watches, 100'000));
+  std::string input;
+  for (int round = 0; round != 500 && input.size() < watches * 100'000; ++round) {
+    network.set_reading(id, false);
+    cluster.idle(100);
+    network.set_reading(id, true);
+    cluster.step();
+    input += network.client_reads(id);
+  }
+  CHECK(input.size() >= watches * 100'000);
+  CHECK(query_runs <= 4 * watches);
+}
+
+TEST_CASE("a principal with a rate limit can hold only so many watches, over all its connections") {
+  Cluster cluster(200);
+  SimulatedNode& node = cluster.at(cluster.follower());
+  io::ConnectionId ids[3];
+  const auto count_limited = [&](std::uint64_t client) {
+    FakeNetwork& network = node.network(client);
+    ids[client] = network.connect();
+    network.client_sends(ids[client],
+                         hello_frame({.capabilities = wire::capability_rate_limits}) + watches_of_text(1, 150, 1));
+    cluster.idle(1500);
+    return std::ranges::count_if(frames_of(network.client_reads(ids[client])), [](const ReadFrame& each) {
+      return each.header.kind == FrameKind::error && each.error().code == WireError::rate_limited;
+    });
+  };
+  CHECK(count_limited(0) == 0);
+  CHECK(count_limited(1) == 300 - RateTable::min_subscriptions);
+  node.network(0).client_closes(ids[0]);
+  cluster.idle(1500);
+  CHECK(count_limited(2) == 0);
 }
 
 }  // namespace lockstep::live_query_simulation_test

@@ -99,8 +99,11 @@ void Link::close(Instant now) {
 
 ClientError Link::error() const {
   if (has_failed()) return session_.error();
-  if (session_.needs_token())
-    return {.code = wire::WireError::token_expired, .message = session_.error().message + no_newer_token};
+  if (session_.needs_token()) {
+    const bool is_revoked = session_.error().code == wire::WireError::unauthenticated;
+    return {.code = is_revoked ? wire::WireError::unauthenticated : wire::WireError::token_expired,
+            .message = session_.error().message + no_newer_token};
+  }
   if (errors_.empty()) return make_error(ClientError::Kind::closed, "timed out waiting for a reply from the node");
   ClientError error =
       make_error(ClientError::Kind::closed, join(errors_, "; ", [](const auto& entry) { return entry.second; }));

@@ -338,9 +338,14 @@ void Session::on_connection_error(ClientError cause) {
     case WireError::rate_limited:
       search_.on_rate_limit(silent_since_ + cause.retry_after);
       break;
+    case WireError::unauthenticated:
+      // A token that the node accepted at first has been revoked. Like an expired token, it may have a successor.
+      if (state_ == State::handshaking || token_.empty()) return end_connection(State::failed, std::move(cause));
+      [[fallthrough]];
     case WireError::token_expired:
       has_token_expired_ = true;
       break;
+    case WireError::session_moved:  // The node has handled the hello of an abandoned connection late.
     case WireError::stopping:
     case WireError::wrong_cluster:
       break;

@@ -459,6 +459,44 @@ TEST_CASE_FIXTURE(Fixture, "an expired token is not presented again") {
   CHECK(session.error().code == WireError::token_expired);
 }
 
+TEST_CASE_FIXTURE(Fixture, "a session outlives a revoked token only if the node accepts the next one") {
+  session.set_token("old");
+  open();
+  send("a");
+  CHECK(reject(WireError::unauthenticated).empty());
+  REQUIRE(session.needs_token());
+  SUBCASE("the next token is valid") {
+    session.set_token("new");
+    dial();
+    CHECK(token == "new");
+    CHECK(hello.resume_session == 7);
+    accept(7);
+    CHECK(written() == "1-0:a ");
+  }
+  SUBCASE("it is invalid") {
+    session.set_token("new");
+    dial();
+    reject(WireError::unauthenticated);
+    CHECK(session.state() == State::failed);
+  }
+  SUBCASE("there is none") {
+    CHECK_FALSE(session.next_attempt(now, Instant::max()).has_value());
+    CHECK(session.state() == State::failed);
+    CHECK(session.error().code == WireError::unauthenticated);
+  }
+}
+
+TEST_CASE_FIXTURE(Fixture, "a session that has moved to an abandoned connection is resumed") {
+  open();
+  send("a");
+  CHECK(reject(WireError::session_moved).empty());
+  REQUIRE(session.state() == State::disconnected);
+  CHECK(dial().node == 0);
+  CHECK(hello.resume_session == 7);
+  accept(7);
+  CHECK(written() == "1-0:a ");
+}
+
 TEST_CASE_FIXTURE(Fixture, "a JSON client sends only to a node that accepts JSON, which allows larger payloads") {
   session.add_capabilities(wire::capability_json);
   send(std::string(4112, 'q'), FrameKind::query);

@@ -49,8 +49,8 @@ enum {
   LOCKSTEP_RESET = 7,   /* The actor stopped, or the position is from another history. */
   LOCKSTEP_ENDED = 8,   /* The subscription failed. If the actor refused a watched query, `payload` has its message. */
 
-  /* The client cannot connect until the option "token" has a new value. Requests wait until their timeout, and
-   * subscriptions for 10 s. The event occurs again if the next value has expired too. */
+  /* The token has expired or was revoked. The client cannot connect until the option "token" has a new value. Requests
+   * wait until their timeout, and subscriptions for 10 s. The event occurs again if the next value has expired too. */
   LOCKSTEP_TOKEN_EXPIRED = 9
 };
 

@@ -7,7 +7,8 @@ drivers, the CA certificate, and a file with the current token. The accounts are
 A driver subscribes to the postings of the branch, and watches the branch's total. It deposits 1 repeatedly into its
 account. After each event, it sends until it is 8 deposits ahead of the lowest balance that it has seen, so that no
 subscriber falls far enough behind to miss events. A deposit into account 0 stops the sending. The driver exits once it
-has all replies, all events and the final total, and fails on any error. It prints these lines:
+has all replies, all events and the final total, and fails on any error. In Python and TypeScript, every fourth deposit
+after the first 8 has an idempotency key, and therefore uses HTTP. A driver prints these lines:
 
     event POSITION ACCOUNT BALANCE
     reply BALANCE
@@ -15,17 +16,21 @@ has all replies, all events and the final total, and fails on any error. It prin
     session ID    after the first reply, and at the end"""
 
 import contextlib
+import http.client
 import os
+import ssl
 import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from client_packages import TypeScriptPackage, python_env
-from node import Process, capture, free_ports, run
+from node import Process, capture, free_ports, run, timeout_s
 from programs import bank, bank_client, bank_second, root, scenario_client
 from scenario_browser import BrowserDriver
 from support import run_json, serve
-from tokens import Issuer, require_signed_tokens
+from tokens import Issuer, accepts_signed_tokens
 
 http_port, admin_port = 8080, 7171
 short_lifetime_s = 2
@@ -35,19 +40,35 @@ class Scenario:
     def __init__(self, work, new_cluster):
         self.work, self.drivers = work, {}
         self.authority, self.token_file = f"{work}/node.pem", f"{work}/token"
-        self.issuer, self.page_port = Issuer(f"{work}/issuer"), free_ports(1)[0]
-        self.token = self.issuer.token("customer")
+        self.page_port = free_ports(1)[0]
+        self.skipped = []  # The parts that need a library which the build lacks.
+        self.issuer = Issuer(f"{work}/issuer") if accepts_signed_tokens(bank) else None
+        token_settings = self._create_tokens()
         run(
             *("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"),
             *("-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1"),
             *("-keyout", f"{work}/node.key", "-out", self.authority),
         )
-        self.client_settings = self.issuer.settings | {
+        self.client_settings = token_settings | {
             "clients.certificate": self.authority,
             "clients.certificate_key": f"{work}/node.key",
             "http.origins": f"http://127.0.0.1:{self.page_port}",
         }
         self.cluster = self._start_cluster(new_cluster)
+
+    def _create_tokens(self):
+        """Sets `tokens`, and returns the settings with which a node accepts them."""
+        subjects = "customer", "founder"
+        if self.issuer:
+            self.tokens = {subject: self.issuer.token(subject) for subject in subjects}
+            return self.issuer.settings
+        self.skipped.append("token expiry, because the programs were built without libjose")
+        path = f"{self.work}/credentials"
+        self.tokens = {
+            subject: run(bank, "credentials", "add", path, "--principal", str(principal))
+            for principal, subject in enumerate(subjects, 1)
+        }
+        return {"clients.credentials": path}
 
     def _start_cluster(self, new_cluster):
         os.mkdir(releases := f"{self.work}/releases")
@@ -63,18 +84,27 @@ class Scenario:
         cluster.wait_converged()
         return cluster
 
+    def _serves_websocket(self):
+        address, tls = self.cluster.network.address(0, http_port), ssl.create_default_context(cafile=self.authority)
+        with contextlib.closing(http.client.HTTPSConnection(address, timeout=timeout_s, context=tls)) as connection:
+            connection.request("GET", "/v1/session", headers={"Connection": "Upgrade", "Upgrade": "websocket"})
+            return connection.getresponse().status != http.HTTPStatus.NOT_IMPLEMENTED
+
     def start_drivers(self, stack):
-        package = TypeScriptPackage(self.work)
-        script = package.compile("scenario", bank)
         python = sys.executable, f"{root}/tests/end_to_end/bank_clients/scenario_client.py"
         urls = [f"https://{self.cluster.network.address(i, http_port)}" for i in range(3)]
 
         def process(*command):
             return lambda *more: Process(*command, *more, env=python_env | {"NODE_EXTRA_CA_CERTS": self.authority})
 
-        starters = {
-            "Chromium": lambda *more: BrowserDriver(package, self.page_port, urls[0], *more),
-            "Node": process("node", script, urls[1]),
+        starters = {}
+        if self._serves_websocket():
+            package = TypeScriptPackage(self.work)
+            starters["Chromium"] = lambda *more: BrowserDriver(package, self.page_port, urls[0], *more)
+            starters["Node"] = process("node", package.compile("scenario", bank), urls[1])
+        else:
+            self.skipped.append("the TypeScript clients, because the programs were built without wslay")
+        starters |= {
             "Python": process(*python, "blocking", urls[2]),
             "asyncio": process(*python, "asyncio", urls[0]),
             "C++": process(bank_client, "scenario", str(self.cluster.port(1))),
@@ -89,7 +119,7 @@ class Scenario:
         os.replace(self.token_file + ".new", self.token_file)
 
     def ask(self, command, message, fields, subject="customer"):
-        os.environ["LOCKSTEP_TOKEN"] = self.issuer.token(subject)
+        os.environ["LOCKSTEP_TOKEN"] = self.tokens[subject]
         target = "--connect", self.cluster.address(0), "--tls-ca", self.authority
         return run_json(bank, command, "bank.Branch/0", message, fields, *target)["body"]
 
@@ -130,7 +160,7 @@ def expire_tokens(scenario):
     time.sleep(max(expires_at - time.time(), 0))
     before = rejections()
     scenario.cluster.wait("a client presents the expired token", lambda: rejections() > before)
-    scenario.publish(scenario.token)
+    scenario.publish(scenario.tokens["customer"])
 
 
 def kill_leader(scenario):
@@ -206,16 +236,24 @@ def check(scenario, outputs):
 
 
 def test_clients_survive_every_fault(work, new_cluster, rounds):
-    require_signed_tokens(bank)
     scenario = Scenario(work, new_cluster)
     # Only an actor that exists can be watched. The branch hides the postings of this other client from the drivers.
     for message in "bank.Deposit", "bank.Withdraw":
         scenario.ask("send", message, '{"account": 1600, "amount": 1}', subject="founder")
-    scenario.publish(scenario.issuer.token("customer", expires_in=-1))
+    faults = [*[kill_leader] * rounds, freeze_leader, upgrade, reuse_address]
+    if scenario.issuer:
+        faults.insert(0, expire_tokens)
+        scenario.publish(scenario.issuer.token("customer", expires_in=-1))
+    else:
+        scenario.publish(scenario.tokens["customer"])
     with contextlib.ExitStack() as stack:
         scenario.start_drivers(stack)
-        for fault in [expire_tokens, *[kill_leader] * rounds, freeze_leader, upgrade, reuse_address]:
+        if not scenario.issuer:
+            scenario.wait_for_progress()  # A driver knows only one member until it has connected.
+        for fault in faults:
             fault(scenario)
             scenario.wait_for_progress()
         scenario.ask("send", "bank.Deposit", '{"account": 0, "amount": 1}')
         check(scenario, {name: driver.finish() for name, driver in scenario.drivers.items()})
+    if scenario.skipped:
+        pytest.skip("the scenario passed without " + ", and without ".join(scenario.skipped))

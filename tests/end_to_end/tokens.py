@@ -20,10 +20,14 @@ def openssl(*arguments, data=b""):
     return subprocess.run(["openssl", *map(str, arguments)], input=data, capture_output=True, check=True).stdout
 
 
-def require_signed_tokens(program):
-    """Skips the test if `program` was built without libjose."""
+def accepts_signed_tokens(program):
+    """Returns false if `program` was built without libjose."""
     command = [program, "serve", "--dump-config", "--jwks", "keys", "--token-issuer", "a", "--token-audience", "b"]
-    if "libjose" in subprocess.run(command, capture_output=True, text=True, check=False).stderr:
+    return "libjose" not in subprocess.run(command, capture_output=True, text=True, check=False).stderr
+
+
+def require_signed_tokens(program):
+    if not accepts_signed_tokens(program):
         raise unittest.SkipTest("the programs were built without libjose")
 
 

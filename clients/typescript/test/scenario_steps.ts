@@ -19,10 +19,11 @@ export async function runScenario(
 
   async function deposit(): Promise<void> {
     sent += 1;
-    const reply = await client.request("bank.Branch", 0, "bank.Deposit", { account, amount: "1" });
+    const idempotencyKey = sent > 8 && sent % 4 === 0 ? `${account}-${sent}` : undefined;
+    const reply = await client.request("bank.Branch", 0, "bank.Deposit", { account, amount: "1" }, { idempotencyKey });
     if (reply.type !== "bank.Balance") throw new Error(`unexpected reply ${reply.type}`);
     print(`reply ${reply.body.amount}`);
-    if (replies === 0) print(`session ${client.sessionId}`);
+    if (reply.body.amount === "1") print(`session ${client.sessionId}`);
     replies += 1;
   }
 

@@ -30,9 +30,11 @@ class Progress:
         self.sent, self.is_stopping = 0, False
 
     def due_deposits(self):
+        """Returns the idempotency key of each deposit to send now, or None for a deposit without a key."""
         due = 0 if self.is_stopping else min(self.events.values()) + 8 - self.sent
+        numbers = range(self.sent + 1, self.sent + due + 1)
         self.sent += due
-        return range(due)
+        return [f"{account}-{number}" if number > 8 and number % 4 == 0 else None for number in numbers]
 
     def has_all_events(self):
         return self.is_stopping and min(self.events.values()) == self.sent
@@ -68,9 +70,9 @@ class Totals:
 
 
 def run_blocking():
-    def or_exit(function):
+    def or_exit(function, *arguments):
         try:
-            function()
+            function(*arguments)
         except BaseException:
             traceback.print_exc()
             os._exit(1)
@@ -78,8 +80,8 @@ def run_blocking():
     def follow_total():
         any(map(totals.on_reply, watch))
 
-    def send():
-        progress.on_reply(client, client.request(*deposit))
+    def send(key):
+        progress.on_reply(client, client.request(*deposit, idempotency_key=key))
 
     progress, totals = Progress(), Totals()
     with lockstep.Client(url, **options) as client:
@@ -88,8 +90,8 @@ def run_blocking():
         pool = ThreadPoolExecutor(5)
         pool.submit(or_exit, follow_total)
         while not progress.has_all_events():
-            for _ in progress.due_deposits():
-                pool.submit(or_exit, send)
+            for key in progress.due_deposits():
+                pool.submit(or_exit, send, key)
             or_exit(lambda: progress.on_item(next(postings)))
         if totals.expect(progress):
             watch.close()
@@ -103,8 +105,8 @@ async def run_asyncio():
             if totals.on_reply(reply):
                 break
 
-    async def send():
-        progress.on_reply(client, await client.request(*deposit))
+    async def send(key):
+        progress.on_reply(client, await client.request(*deposit, idempotency_key=key))
 
     progress, totals = Progress(), Totals()
     async with lockstep.AsyncClient(url, **options) as client:
@@ -113,8 +115,8 @@ async def run_asyncio():
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(follow_total())
             while not progress.has_all_events():
-                for _ in progress.due_deposits():
-                    tasks.create_task(send())
+                for key in progress.due_deposits():
+                    tasks.create_task(send(key))
                 progress.on_item(await anext(postings))
             if totals.expect(progress):
                 watch.close()

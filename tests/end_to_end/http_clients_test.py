@@ -158,6 +158,7 @@ def test_a_limited_request_waits_and_is_never_reported_as_not_run(send):
     limited = error(429, "rate_limited", "unknown", retry_after_ms=20)
     member, unused = Member(limited, limited, ok), Member(ok)
     assert send([member.url, unused.url]) == ["done"] and not unused.keys
+    assert send(Member(limited, error(403, "forbidden")).url) == ["OutcomeUnknown"]
     member = Member(limited)
     assert send(member.url, timeout=0.5) == ["OutcomeUnknown"] or not member.keys
 

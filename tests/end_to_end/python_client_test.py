@@ -7,14 +7,19 @@ import multiprocessing
 import re
 import struct
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from client_packages import lockstep, python_env
+from lockstep._connection import Ending
+from lockstep._link import Timeouts
+from lockstep._members import Members
+from lockstep._subscriber import Subscriber
 from node import Process, free_ports, run, timeout_s, wait_until
 from programs import bank, root
-from scripted_member import Member, disconnect, error, event, hang, item, ok, reply, welcome
+from scripted_member import Member, disconnect, error, event, goodbye, hang, hello_of, item, ok, reply, welcome
 from support import serve
 
 patient = {"timeout": timeout_s, "silence_timeout": timeout_s}
@@ -34,7 +39,9 @@ def answer(frame, step=ok):
 
 
 def run_script(text):
-    with Process(sys.executable, "-B", "-W", "error::ResourceWarning", "-c", text, env=python_env) as script:
+    # Since version 3.12, Python warns about fork() in a process that has threads.
+    warnings = "-W", "error::ResourceWarning", "-W", "ignore:This process:DeprecationWarning"
+    with Process(sys.executable, "-B", *warnings, "-c", text, env=python_env) as script:
         output = script.finish()
         assert not script.log_text()
         return output
@@ -102,12 +109,54 @@ def test_close_waits_for_the_calls_of_other_threads():
 
 
 def test_an_idle_client_keeps_its_session_and_learns_of_its_end():
-    member = Member(ok, hellos=[welcome, welcome, disconnect, welcome, error("no_session"), welcome])
+    member = Member(ok)
     with lockstep.Client(member.url, session_timeout=0.3, **patient) as client:
         client.request("A", 1, "M")
+        first = client.session
+        member.hellos = [welcome, disconnect, welcome, error("no_session")]
         wait_until("the session ends", lambda: client.session == 0)
+        member.hellos = [welcome]
         client.request("A", 1, "M")
-        assert client.session == 2
+        assert client.session > first > 0
+
+
+def test_a_stale_query_needs_no_leader_and_keeps_the_session():
+    leader, follower = Member(ok, goodbye, ok), Member(ok, hellos=[error("not_leader")])
+    with lockstep.Client([leader.url, follower.url], **patient) as client:
+        client.request("A", 1, "M")
+        client.query("A", 1, "Q", stale=True)
+        assert follower.received("query") and client.session == 1
+        client.request("A", 1, "M")
+    resumed = hello_of(leader.received("hello")[-1])
+    assert (resumed.session, resumed.secret) == (1, 7)
+
+
+def test_the_silence_timeout_stops_growing_at_the_call_timeout():
+    url = "http://127.0.0.1:1"
+    link = Subscriber(Members(url, None, None, True, False), Timeouts(call=30, silence=5, session=None))
+    for _ in range(100):
+        link._prepare_retry(url, Ending(TimeoutError(), "next member"))
+    assert 30 <= link._silence_timeout() < 45
+
+
+def token_function(*steps):
+    """Returns a function that calls one of `steps` each time, and returns a token after the last one."""
+    left = list(steps)
+    return lambda: left.pop(0)() if left else "token"
+
+
+def test_a_token_function_that_hangs_is_called_again():
+    release = threading.Event()
+    token = token_function(release.wait)
+    with lockstep.Client(Member(ok).url, token=token, timeout=timeout_s, silence_timeout=0.1) as client:
+        assert client.query("A", 1, "Q").body == "done"
+    release.set()
+
+
+def test_a_client_that_has_connected_outlasts_an_error_of_the_token_function():
+    token = token_function(lambda: "token", lambda: 1 / 0)
+    with lockstep.Client(Member(disconnect, ok).url, token=token, **patient) as client:
+        assert client.request("A", 1, "M").body == "done"
 
 
 def test_an_error_of_the_token_function_reaches_the_caller():

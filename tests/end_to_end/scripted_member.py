@@ -21,8 +21,10 @@ errors = {
     "invalid_field": (5, 400, "invalid_field", "no"),
     "overload": (6, 503, "unavailable", "no"),
     "trapped": (8, 500, "trapped", "no"),
+    "halted": (10, 503, "unavailable", "no"),
     "no_session": (13, 410, "no_session", "no"),
     "reply_lost": (14, 410, "reply_lost", "yes"),
+    "session_moved": (15, 410, "no_session", "no"),
     "not_leader": (16, 503, "not_leader", "no"),
     "unauthenticated": (19, 401, "unauthenticated", "no"),
     "forbidden": (21, 403, "forbidden", "no"),
@@ -34,12 +36,13 @@ errors = {
 }
 
 Frame = collections.namedtuple("Frame", "kind number ack_distance payload session connection")
-Hello = collections.namedtuple("Hello", "capabilities session expiry_ms cluster token")
+Hello = collections.namedtuple("Hello", "capabilities session secret expiry_ms cluster token")
 
 
 def hello_of(frame):
-    capabilities, session, token_bytes, expiry_ms, cluster = struct.unpack_from("<12xIQ16xIIQ", frame.payload)
-    return Hello(capabilities, session, expiry_ms, cluster, frame.payload[len(frame.payload) - token_bytes :].decode())
+    capabilities, session, secret, token_bytes, expiry_ms, cluster = struct.unpack_from("<12xIQQ8xIIQ", frame.payload)
+    token = frame.payload[len(frame.payload) - token_bytes :].decode()
+    return Hello(capabilities, session, secret, expiry_ms, cluster, token)
 
 
 def message(body):
@@ -100,9 +103,10 @@ def half_a_reply(connection, frame):
 
 def welcome(connection, frame):
     member, hello = connection.server, hello_of(frame)
-    if hello.capabilities & 2 and not hello.session:
+    opens_session = hello.capabilities & 2 and not member.is_halted
+    if opens_session and not hello.session:
         member.last_session += 1
-    connection.session = hello.session or (member.last_session if hello.capabilities & 2 else 0)
+    connection.session = hello.session or (member.last_session if opens_session else 0)
     if member.members and hello.capabilities & 4:
         connection.send("members", 0, "".join(url + "\n" for url in member.members).encode())
     expiry_ms = hello.expiry_ms if hello.capabilities & 8 else member.expiry_ms
@@ -130,6 +134,7 @@ class Member(socketserver.ThreadingTCPServer):
         self.script, self.hellos = list(script), list(hellos)
         self.cluster, self.schema, self.members, self.window, self.expiry_ms = 0xA, 1, [], 64, 600_000
         self.refusal, self.expired_tokens, self.last_session = None, [], 0
+        self.is_halted = False  # A halted member accepts a hello, but opens no new session.
         vars(self).update(attributes)
         threading.Thread(target=self.serve_forever, args=(60,), daemon=True).start()
 

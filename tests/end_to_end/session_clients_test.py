@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the same cases with the sessions of the Python and the TypeScript client, against scripted members and a node."""
 
+import time
+
 import pytest
 
 from client_calls import call, closed_port, typescript_driver  # pytest finds the fixtures here.
@@ -74,6 +76,32 @@ def test_client_finds_other_members(call):
 def test_client_leaves_a_frozen_member(call):
     for frozen in Member(hang), Member(hellos=[hang]):
         assert call([frozen.url, Member(ok).url], silence_timeout=0.3) == ["done"]
+
+
+def test_client_leaves_a_halted_member(call):
+    for method in "request", "query":
+        halted = Member(error("halted"), is_halted=True)
+        assert call([halted.url, Member(ok).url], method) == ["done"]
+        assert not halted.received("request")
+    halting, healthy = Member(error("halted")), Member(ok)
+    assert call([halting.url, healthy.url]) == ["done"]
+    assert attempts(halting) == attempts(healthy) == [(1, 1)]
+
+
+def test_a_session_that_has_moved_is_resumed(call):
+    member, unused = Member(fatal("session_moved"), ok), Member(ok)
+    assert call([member.url, unused.url]) == ["done"]
+    assert attempts(member) == [(1, 1)] * 2 and not unused.frames
+
+
+def test_a_call_is_repeated_after_an_overload(call):
+    overload = error("overload")
+    member = Member(overload, overload, ok)
+    assert call(member.url) == ["done"] and attempts(member) == [(1, 1)] * 3
+    assert call(Member(overload, ok).url, "query") == ["done"]
+    # The request may have run only if an attempt has had no answer.
+    assert call(Member(disconnect, [overload, fatal("forbidden")]).url) == ["OutcomeUnknown"]
+    assert call(Member(overload, error("rate_limited", retry_after_ms=40), ok).url) == ["rate_limited", 40]
 
 
 @pytest.mark.parametrize("discover", [True, False])
@@ -181,6 +209,25 @@ def test_a_constant_token_that_expires_fails(call):
     assert call(Member([started, *expiry]).url, "subscribe", token="old") == ["token_expired"]
 
 
+def test_a_subscription_reports_a_token_that_stays_expired(call):
+    member = Member([started, change(expired_tokens=["old"]), fatal("token_expired")])
+    assert call(member.url, "subscribe", tokens=["old"], timeout=0.5) in (["token_expired"], ["Unavailable"])
+
+
+def test_a_slow_request_leaves_time_to_answer_a_heartbeat(call):
+    def answer_slowly(connection, hello):
+        time.sleep(0.05)
+        welcome(connection, hello)
+        ok(connection, connection.server.calls()[0])
+
+    def keeps_its_connection(session_timeout):
+        member = Member(hang, ok, hellos=[welcome, answer_slowly, welcome])
+        return call(member.url, session_timeout=session_timeout) == ["done"] and len(member.calls()) == 1
+
+    # A stall of the machine can outlast a short timeout.
+    assert any(map(keeps_its_connection, [3, 30]))
+
+
 def test_an_unanswered_heartbeat_moves_the_session_to_another_member(call):
     frozen, other = Member(hang, hellos=[welcome, welcome, hang]), Member(ok)
     assert call([frozen.url, other.url], session_timeout=0.3) == ["done"]
@@ -228,7 +275,6 @@ def test_watch_resumes_and_drops_a_repeated_result(call):
 
 def test_watch_ends_with_the_error_of_its_query(call):
     assert call(Member(error("trapped")).url, "watch") == ["trapped"]
-    assert call(Member([event(1, "a"), item("gap", 2)]).url, "watch") == ["a", "too_large"]
 
 
 def test_real_node(work, call):

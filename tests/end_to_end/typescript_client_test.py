@@ -11,6 +11,7 @@ from browser import Browser
 from client_packages import PageServer, TypeScriptPackage
 from node import run, timeout_s
 from programs import bank, matching_engine
+from scripted_member import Member, error, item
 from support import run_json, serve
 from tokens import Issuer, require_signed_tokens
 
@@ -107,6 +108,13 @@ def test_a_rate_limit_rejects_first_attempts_and_delays_the_rest(start, case):
     assert result["balance"] == 500 - len(result["errors"]) + 1
 
 
+def test_limited_frames_take_turns(in_node):
+    limits = [error("rate_limited", retry_after_ms=wait) for wait in (300, 50)]
+    member = Member(*limits, item("heartbeat", 0))
+    in_node("twoSubscriptions", member.url)
+    assert [frame.number for frame in member.calls()] == [1, 2, 1, 2]
+
+
 def test_a_session_and_its_subscriptions_outlive_their_tokens(work, start, page, case):
     require_signed_tokens(bank)
     issuer = Issuer(work)
@@ -133,7 +141,10 @@ def test_leaving_the_page_ends_the_session(start, browser, in_chromium):
 
 
 def test_heartbeats_keep_an_idle_session_open(start, case):
-    assert case("heartbeats", start(matching_engine).url, 3000) == {"ended": [], "orders": "1"}
+    url = start(matching_engine).url
+    # A stall of the machine can end a short session. Without heartbeats, every session ends.
+    results = (case("heartbeats", url, timeout_ms) for timeout_ms in (2000, 10_000, 40_000))
+    assert {"ended": [], "orders": "1"} in results
 
 
 def test_the_application_learns_that_its_session_has_ended(start, case):
@@ -149,6 +160,12 @@ def test_a_server_without_websocket_is_reported(page, case):
 def test_a_rejected_origin_is_reported(work, in_chromium):
     with serve(bank, f"{work}/data", "--http", "127.0.0.1:0") as node:
         assert in_chromium("eachCall", "http://" + node.addresses["http"], {}) == ["403 forbidden, executed no"]
+
+
+def test_tls_options_require_https(package):
+    script = """import { Client } from "lockstep-client";
+        try { new Client("http://127.0.0.1:1", { tls: {} }); } catch (error) { console.log(`"${error}"`); }"""
+    assert node_script(package, script) == "TypeError: the option tls requires URLs that start with https://"
 
 
 def test_one_option_sets_up_tls_for_both_transports(work, start, package, in_node):

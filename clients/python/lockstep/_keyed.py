@@ -144,8 +144,6 @@ class KeyedRequest:
             raise ValueError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces")
         self._pool, self._members, self._path, self._body, self._key = pool, pool.members, path, body.encode(), key
         self._in_doubt: _Stopwatch | None = None  # Measures the time since the first attempt that may have executed.
-        # A rate limit does not run the attempt. It hides whether an earlier call with this key has run.
-        self._was_limited = False
         self._cancelled = threading.Event()
 
     def cancel(self) -> None:
@@ -174,7 +172,7 @@ class KeyedRequest:
             elapsed = time.monotonic() - started
             self._cancelled.wait(min(max(wait, retry_pause(elapsed)), timeout - elapsed))
         reason = f"no reply within {timeout:g} s; last error: {reason}{self._members.timeout_advice()}"
-        raise OutcomeUnknown(reason, self._key) if self._in_doubt or self._was_limited else Unavailable(reason)
+        raise OutcomeUnknown(reason, self._key) if self._in_doubt else Unavailable(reason)
 
     def _is_final(self, url: str, error: RequestFailed) -> bool:
         if is_wrong_cluster(error):
@@ -186,7 +184,6 @@ class KeyedRequest:
     def _prepare_retry(self, url: str, error: BaseException) -> float:
         """Chooses the member for the next attempt, and returns the least time to wait."""
         if isinstance(error, RequestFailed) and error.code in ("rate_limited", "token_expired"):
-            self._was_limited |= error.code == "rate_limited"
             return error.retry_after or 0
         self._members.fail_over(url, error)
         self._pool.close()
@@ -209,7 +206,7 @@ class KeyedRequest:
             reply = decode_reply(response.read())
         except BaseException as error:
             connection.close()
-            if not isinstance(error, RequestFailed) or (error.executed != "no" and error.code != "rate_limited"):
+            if not isinstance(error, RequestFailed) or error.executed != "no":
                 self._in_doubt = self._in_doubt or sent
             raise
         self._pool.release(url, connection)

@@ -43,6 +43,7 @@ class Link(abc.ABC):
         self._task: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
+        self._has_connected = False
         # These describe the time since a member last sent a result. `_outage_since` is None if nothing has failed.
         self._outage_since: float | None = None
         self._errors: dict[str, Exception] = {}
@@ -112,8 +113,8 @@ class Link(abc.ABC):
         self._connection, self._reported_members, self._is_greeted = connection, [], False
         self._last_turn_at = 0.0
         try:
-            token = self._members.token
-            self._token = (await asyncio.to_thread(token) if self._members.can_renew_token else token()).encode()
+            if failure := await self._fetch_token():
+                return Ending(failure, "same member")
             async with asyncio.timeout(self._silence_timeout()):
                 await connection.connect(self._members.tls)
             self._wake_at(self._silence_deadline())
@@ -126,6 +127,20 @@ class Link(abc.ABC):
         finally:
             connection.end(Ending(ConnectionError("the client closed the connection"), "same member"))
 
+    async def _fetch_token(self) -> Exception | None:
+        """Sets the token of the next connection. Returns the error if the token function may succeed later."""
+        token = self._members.token
+        try:
+            async with asyncio.timeout(self._patient_timeout()):
+                self._token = (await asyncio.to_thread(token) if self._members.can_renew_token else token()).encode()
+        except TimeoutError:
+            return TimeoutError("the token function timed out")
+        except Exception as error:
+            if not self._has_connected and not isinstance(error, (OSError, ValueError)):
+                raise
+            return ConnectionError(f"the token function failed: {error!r}")
+        return None
+
     def _on_cancel(self) -> None:
         """Writes the last frames of a connection whose task is cancelled, as at the end of asyncio.run()."""
 
@@ -135,9 +150,9 @@ class Link(abc.ABC):
         self._errors[url] = error
         if then == "declined":
             self._check_response(url, error)
-        if then == "fail" or (is_wrong_cluster(error) and self._has_lost_cluster(url)):
+        if then == "fail" or self._is_final(url, error):
             raise error
-        if isinstance(error, TimeoutError):
+        if isinstance(error, TimeoutError) and self._patient_timeout() < self._timeouts.call:
             self._patience *= 1.5
         # A member that served the connection until it was lost probably serves the next one too.
         if then != "same member" and (then != "lost" or self._outage_since is not None):
@@ -158,12 +173,17 @@ class Link(abc.ABC):
         elif not is_transient(error):
             raise error
 
-    def _has_lost_cluster(self, url: str) -> bool:
-        """Returns true if the link should give up, now that another cluster has responded at `url`."""
-        return self._members.is_last_of_cluster(url)
+    def _is_final(self, url: str, error: Exception) -> bool:
+        """Returns true if the link should give up after an error from `url` that it would normally retry."""
+        return is_wrong_cluster(error) and self._members.is_last_of_cluster(url)
 
     def _outage(self) -> float:
         return 0 if self._outage_since is None else time.monotonic() - self._outage_since
+
+    def _record_failure(self, url: str, error: Exception) -> None:
+        self._errors[url] = error
+        if self._outage_since is None:
+            self._outage_since = time.monotonic()
 
     def _end_outage(self) -> None:
         if self._outage_since is not None:
@@ -214,6 +234,7 @@ class Link(abc.ABC):
         # Only the leader grants a session. Another member may have an outdated list.
         self._members.learn(self._reported_members, is_current=node.session != 0 and bool(self._reported_members))
         is_first, self._is_greeted = not self._is_greeted, True
+        self._has_connected = True
         self._on_hello_ok(node, is_first)
 
     def _on_connection_error(self, rejection: wire.Rejection) -> None:
@@ -234,8 +255,11 @@ class Link(abc.ABC):
 
     # Time.
 
-    def _silence_timeout(self) -> float:
+    def _patient_timeout(self) -> float:
         return self._timeouts.silence * self._patience
+
+    def _silence_timeout(self) -> float:
+        return self._patient_timeout()
 
     def _silence_deadline(self) -> float:
         if self._connection is None or self._connection.ended.done():
@@ -250,8 +274,8 @@ class Link(abc.ABC):
             self._connection.heard_at = time.monotonic()
             self._wake_at(self._connection.heard_at + self._silence_timeout())
 
-    def _after_rate_limit(self, wait: float, resend: Callable[[], None]) -> None:
-        """Calls `resend` later. Limited frames take turns, because one wait makes room for only one of them."""
+    def _resend_in_turn(self, wait: float, resend: Callable[[], None]) -> None:
+        """Calls `resend` later. Rejected frames take turns, because one wait makes room for only one of them."""
         now = time.monotonic()
         self._last_turn_at = max(self._last_turn_at, now) + wait
         asyncio.get_running_loop().call_later(self._last_turn_at - now, resend)

@@ -20,6 +20,7 @@ from ._wire import Capability, Code, Kind
 
 GOODBYE_TIMEOUT_S = 1.0
 _CLOSE_POLL_INTERVAL_S = 0.01
+_OVERLOAD_PAUSE_S = 0.01
 
 
 class Waiter(Protocol):
@@ -40,7 +41,7 @@ class Call:
         self.flags = wire.STALE if stale else 0
         self.number = 0
         self.deadline = math.inf
-        self.sent_to: wire.HelloOk | None = None  # The node that got the first attempt.
+        self.sent_to: wire.HelloOk | None = None  # The node that got the first attempt that may have run.
         self.is_resent = False
 
     def may_have_run(self) -> bool:
@@ -53,6 +54,7 @@ class Requester(Link):
     def __init__(self, members: Members, timeouts: Timeouts):
         super().__init__(members, timeouts)
         self.session = 0
+        self._secret = 0
         self._node = wire.HelloOk()
         self._calls: dict[int, Call] = {}  # In the order of their numbers, which is that of their deadlines.
         self._next_number = 1
@@ -145,7 +147,7 @@ class Requester(Link):
                 self._unsent.appendleft(call)
                 self._schedule_flush()
 
-        self._after_rate_limit(wait, resend)
+        self._resend_in_turn(wait, resend)
 
     # Results.
 
@@ -167,8 +169,13 @@ class Requester(Link):
 
     def _on_rejection(self, call: Call, rejection: wire.Rejection) -> None:
         code, wait, error = rejection
-        if code == Code.NO_SESSION:
+        if code in (Code.NO_SESSION, Code.HALTED):
             return self._on_connection_error(rejection)
+        if code == Code.OVERLOAD:
+            if not call.is_resent:
+                call.sent_to = None
+            self._record_failure(self._members.current, error)
+            return self._resend_later(call, _OVERLOAD_PAUSE_S)
         self._end_outage()
         if code == Code.RATE_LIMITED and call.is_request and call.is_resent:
             return self._resend_later(call, wait)
@@ -180,7 +187,7 @@ class Requester(Link):
         # The next release may reject a message that the previous one has executed.
         first = call.sent_to or self._node
         spans_upgrade = (first.release, first.schema_id) != (self._node.release, self._node.schema_id)
-        if code in (Code.PENDING, Code.HALTED) or error.executed != "no" or spans_upgrade:
+        if code == Code.PENDING or error.executed != "no" or spans_upgrade:
             return self._give_up(call, error)
         self._complete(call, error)
 
@@ -225,8 +232,10 @@ class Requester(Link):
         self._unsent = collections.deque(self._calls.values())
         self._unanswered = self._hellos = 0
         self._has_asked_for_session = self._is_opening = False
-        # Any member answers a hello without a session. The client thus learns the cluster's tag before a redirect.
-        self._send_hello(asks_for_session=self.session != 0 or (self._members.cluster != 0 and self._has_requests()))
+        # Any member answers a hello without a session. It can then serve stale queries, and the client learns the
+        # cluster's tag before a redirect.
+        needs_session = self._has_requests() or self._needs_heartbeats()
+        self._send_hello(asks_for_session=needs_session and self._members.cluster != 0)
 
     def _send_hello(self, asks_for_session: bool) -> None:
         self._expect_input()
@@ -239,16 +248,21 @@ class Requester(Link):
         if self._timeouts.session is not None:
             capabilities |= Capability.HEARTBEATS
             expiry_ms = math.ceil(min(self._timeouts.session * 1000, 2**32 - 1))
-        self._write_hello(capabilities, self.session, self._node.secret if self.session else 0, expiry_ms)
+        session = self.session if asks_for_session else 0
+        self._write_hello(capabilities, session, self._secret if session else 0, expiry_ms)
 
     def _on_hello_ok(self, node: wire.HelloOk, is_first: bool) -> None:
         self._hellos -= 1
         if not is_first and not self._is_opening:  # This answers a heartbeat.
             return self._end_outage()
         self._fastest_handshake = min(self._fastest_handshake, time.monotonic() - self._hello_at)
-        self._is_opening = False
+        if self._is_opening and node.session == 0:
+            return self._end(Ending(ConnectionError("the member has halted, and opens no session"), "next member"))
         if self._leave_at == math.inf:
-            self._node, self.session = node, node.session
+            self._node = node
+            if self._is_opening:
+                self.session, self._secret = node.session, node.secret
+        self._is_opening = False
         self._wake_at(self._heartbeat_deadline())
         # Wait for the frames that have arrived with this one. A request must not follow an error that ends the session.
         self._schedule_flush()

@@ -49,7 +49,7 @@ class Feed(abc.ABC, Generic[Item]):
 
     @abc.abstractmethod
     def add(self, kind: int, position: Position, message: bytes) -> None:
-        """Takes an item from the node. Sets `error` if the item ends the feed."""
+        """Takes an item from the node."""
 
     @abc.abstractmethod
     def successor(self) -> "Feed[Item]":
@@ -162,8 +162,6 @@ class WatchFeed(Feed[Reply]):
         if reply:
             self._items.append((reply, 0))
             self._last_result = message
-        elif kind == ItemKind.GAP:
-            self.error = request_failed(500, "too_large", "the JSON of the query's reply exceeds its limit")
 
     def successor(self) -> "WatchFeed":
         feed = WatchFeed(self._query, self._interval)
@@ -236,9 +234,10 @@ class Subscriber(Link):
         """A node sends events or heartbeats only for a feed that has credit."""
         return any((feed.credit_bytes or 0) > 0 for feed in self._feeds.values())
 
-    def _has_lost_cluster(self, url: str) -> bool:
-        """A running feed has no deadline, but it must not wait for ever for a cluster that was restored."""
-        return super()._has_lost_cluster(url) or self._outage() >= self._timeouts.call
+    def _is_final(self, url: str, error: Exception) -> bool:
+        """A running feed has no deadline, but it must not wait for ever for a restored cluster or for a valid token."""
+        needs_attention = not self._is_greeted and getattr(error, "code", "") in ("wrong_cluster", "token_expired")
+        return super()._is_final(url, error) or (needs_attention and self._outage() >= self._timeouts.call)
 
     def _on_open(self) -> None:
         for feed in self._feeds.values():
@@ -258,8 +257,6 @@ class Subscriber(Link):
         if kind == Kind.STREAM_ITEM:
             born, count, time_ns, item_kind = wire.STREAM_ITEM.unpack_from(payload)
             feed.add(item_kind, (born, count, time_ns), payload[wire.STREAM_ITEM.size :])
-            if feed.error:
-                return self.remove(feed)
             feed.has_started, feed.start_deadline = True, math.inf
             feed.notify()
             self._end_outage()
@@ -278,7 +275,7 @@ class Subscriber(Link):
             self._end(Ending(rejection.error, "next member"))
         elif rejection.code == Code.RATE_LIMITED:
             feed.credit_bytes = None
-            self._after_rate_limit(rejection.wait, lambda: self._start(feed))
+            self._resend_in_turn(rejection.wait, lambda: self._start(feed))
         else:
             self._finish(feed, rejection.error)
 

@@ -19,11 +19,21 @@ import {
 const stableAfterMs = 1000;
 const longestSleepMs = 60_000;
 const shortestResendPauseMs = 20;
+/** The time between two resent frames, if their errors name no wait. */
+const defaultTurnMs = 10;
 
 /** Returns true if the error is about the member that sent it, so that another member may serve the client. */
 export function isMemberError(code: number): boolean {
   const { notLeader, halted, behind, overload, stopping } = WireError;
   return [notLeader, halted, behind, overload, stopping].some((each) => each === code);
+}
+
+/**
+ * Returns true if the error is about the session, so that the same member can serve the next connection. A session has
+ * moved if the member has handled the hello of an abandoned connection late.
+ */
+function isSessionError(code?: number): boolean {
+  return code === WireError.noSession || code === WireError.sessionMoved;
 }
 
 /**
@@ -47,7 +57,9 @@ export abstract class Link {
   private isWaiting = false;
   /** The time of the last data, or the start of the wait if that is later. */
   private quietSince = 0;
+  private helloSentAt = 0;
   private acceptedAt = 0;
+  private lastTurnAt = 0;
   private outageSince?: number;
   private retryAt = 0;
   private timer?: Timer;
@@ -106,6 +118,7 @@ export abstract class Link {
 
   protected greet(): void {
     this.isGreeting = true;
+    this.helloSentAt = performance.now();
     this.connection!.sendHello(this.sessionRequest());
     this.expectData();
     this.renewTimer();
@@ -122,7 +135,10 @@ export abstract class Link {
     this.isWaiting = !this.node || this.isGreeting || this.awaitsData();
   }
 
-  /** Calls `resend` after the wait that `error` asks for, unless the connection has ended by then. */
+  /**
+   * Calls `resend` after the wait that `error` asks for, unless the connection has ended by then. Rejected frames take
+   * turns, because one wait makes room for only one of them.
+   */
   protected resendLater(error: RequestFailed, resend: () => void): void {
     const connection = this.connection!;
     this.lastError = `${connection.url}: ${error.message}`;
@@ -131,7 +147,9 @@ export abstract class Link {
       resend();
       this.update();
     };
-    holdProcess(setTimeout(resume, Math.max(error.retryAfterMs ?? 0, shortestResendPauseMs)), false);
+    const now = performance.now();
+    this.lastTurnAt = Math.max(this.lastTurnAt, now) + (error.retryAfterMs ?? defaultTurnMs);
+    holdProcess(setTimeout(resume, Math.max(this.lastTurnAt - now, shortestResendPauseMs)), false);
   }
 
   protected outageMs(): number {
@@ -144,6 +162,7 @@ export abstract class Link {
     this.connection = this.node = undefined;
     this.isGreeting = this.isWaiting = false;
     this.reportedUrls = [];
+    this.lastTurnAt = 0;
     return connection;
   }
 
@@ -158,7 +177,7 @@ export abstract class Link {
     const isFinal = error instanceof RequestFailed && this.isFinal(url, error, code);
     this.lastError = `${url}: ${error.message}`;
     this.detach()!.close();
-    if (code !== WireError.noSession) this.members.failOver(url, error);
+    if (!isSessionError(code)) this.members.failOver(url, error);
     const askedMs = hasCode(error, "rate_limited") ? (error.retryAfterMs ?? 0) : 0;
     this.retryAt = now + askedMs + retryPauseMs(this.outageMs());
     if (isFinal) this.urlsWithoutWebSocket.clear();
@@ -168,7 +187,7 @@ export abstract class Link {
   }
 
   private isFinal(url: string, error: RequestFailed, code?: number): boolean {
-    if (code === WireError.noSession || (code !== undefined && isMemberError(code))) return false;
+    if (isSessionError(code) || (code !== undefined && isMemberError(code))) return false;
     if (error.code === "unsupported") return this.members.urls.every((each) => this.urlsWithoutWebSocket.has(each));
     // The connection's token was revoked, but the application may have rotated it since.
     if (error.code === "unauthenticated" && this.node && this.members.renewsToken) return false;
@@ -242,8 +261,10 @@ export abstract class Link {
   /** Returns the time at which to connect, to leave a silent member, or to close an idle connection. */
   private nextDeadline(): number {
     if (!this.connection) return this.retryAt;
-    if (this.isWaiting) return this.quietSince + Math.min(this.silenceTimeoutMs, this.silenceLimitMs());
-    return this.needsConnection() ? Infinity : this.quietSince + this.node!.sessionExpiryMs / 2;
+    if (!this.isWaiting) return this.needsConnection() ? Infinity : this.quietSince + this.node!.sessionExpiryMs / 2;
+    // A heartbeat gets the whole limit, even if the member has long been quiet because of a slow request.
+    const limitStart = this.node ? Math.max(this.quietSince, this.helloSentAt) : this.quietSince;
+    return Math.min(this.quietSince + this.silenceTimeoutMs, limitStart + this.silenceLimitMs());
   }
 
   private startTimer(at: number): void {

@@ -41,6 +41,7 @@ export class Members {
     this.timeoutMs = options.timeoutMs ?? 30_000;
     this.silenceTimeoutMs = options.silenceTimeoutMs ?? 5_000;
     this.#options = options;
+    if (this.tls && scheme === "http://") throw new TypeError("the option tls requires URLs that start with https://");
     this.#fetch = options.fetch ?? (options.tls && httpsFetch(options.tls));
     this.#scheme = scheme;
     this.#seeds = seeds;

@@ -24,7 +24,7 @@ interface PendingCall {
   /** The path, a newline and the JSON of the fields. */
   text: string;
   deadline: number;
-  /** The number of times that the call has been sent. */
+  /** The number of times that the call has been sent, not counting first attempts that met an overload. */
   attempts: number;
   /** The node's program at the first attempt. */
   program: string;
@@ -232,16 +232,18 @@ export class Requester extends Link {
   protected onFailure(request: number, { code, error }: Failure): void {
     const call = this.calls.get(request);
     if (!call) return;
+    if (code === WireError.overload && call.attempts === 1) call.attempts = 0;
     // The rate limit says nothing about earlier attempts, so only the reply to a later one can settle a resent request.
-    if (code === WireError.rateLimited && call.kind === "request" && call.attempts > 1)
+    const isLimitedRetry = code === WireError.rateLimited && call.kind === "request" && call.attempts > 1;
+    if (isLimitedRetry || code === WireError.overload)
       return this.resendLater(error, () => {
         if (this.calls.has(request)) this.send(call, this.node!);
       });
-    if (code === WireError.noSession) return this.disconnect(error, code);
+    if (code === WireError.noSession || code === WireError.halted) return this.disconnect(error, code);
     // The release before an upgrade may have executed a request that this release rejects.
     const isOutcome = code === WireError.trapped || error.executed === "yes";
     const spansUpgrade = call.program !== this.node!.program;
-    const isUnknown = error.executed === "unknown" || code === WireError.halted || (spansUpgrade && !isOutcome);
+    const isUnknown = error.executed === "unknown" || (spansUpgrade && !isOutcome);
     this.remove(call);
     call.reject(call.kind === "request" && isUnknown ? unknownOutcome(call, error, error.seq) : error);
     this.transmit();

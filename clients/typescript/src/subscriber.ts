@@ -71,8 +71,7 @@ export class Subscriber extends Link {
     if (kind === Kind.reply) return this.end(entry, refused(JSON.parse(decodeText(payload))));
     const item = decodeItem(payload);
     entry.creditBytes -= item.costBytes;
-    const error = entry.feed.add(item);
-    if (error) return this.end(entry, error);
+    entry.feed.add(item);
     if (entry.feed.hasStarted) {
       entry.opening?.resolve();
       entry.opening = undefined;

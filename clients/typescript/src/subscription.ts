@@ -60,8 +60,8 @@ export abstract class Feed<Value> implements AsyncIterable<Value> {
   /** @internal Returns the frame that starts or resumes the feed. */
   abstract subscribeFrame(creditBytes: number): OutgoingFrame;
 
-  /** @internal Takes an item from the member. Returns an error if the feed cannot continue. */
-  abstract add(item: Item): Error | undefined;
+  /** @internal Takes an item from the member. */
+  abstract add(item: Item): void;
 
   /** @internal Makes the iteration throw `error` after the unread values. */
   fail(error: Error): void {
@@ -115,7 +115,7 @@ export class Subscription<Event> extends Feed<StreamItem<Event>> {
   }
 
   /** @internal */
-  add({ kind, position, json, costBytes }: Item): undefined {
+  add({ kind, position, json, costBytes }: Item): void {
     if (kind === ItemKind.event) this.append({ kind: "event", position, ...JSON.parse(json) }, costBytes);
     if (kind === ItemKind.gap) this.append({ kind: "gap", position }, costBytes);
     if (kind === ItemKind.reset) this.append({ kind: "reset", position }, costBytes);
@@ -151,15 +151,13 @@ export class Watch<Result> extends Feed<Result> {
   }
 
   /** @internal */
-  add({ kind, position, json }: Item): Error | undefined {
-    if (kind === ItemKind.gap) return rejection(500, "too_large", "the result cannot be converted to JSON");
+  add({ kind, position, json }: Item): void {
     this.position = position;
     // The first result after a reconnect may repeat the previous one.
-    if (kind !== ItemKind.event || json === this.latestJson) return undefined;
+    if (kind !== ItemKind.event || json === this.latestJson) return;
     this.replace(JSON.parse(json));
     this.latestJson = json;
     this.hasStarted = true;
-    return undefined;
   }
 
   /** @internal */

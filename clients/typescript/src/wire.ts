@@ -26,6 +26,7 @@ export const WireError = {
   stopping: 9,
   halted: 10,
   noSession: 13,
+  sessionMoved: 15,
   notLeader: 16,
   behind: 24,
   rateLimited: 27,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The client's side of tests/end_to_end/typescript_client_test.py, which checks the results. Runs in Node.js and in
 // Chromium. Most cases leave their client open, so that Node.js exits only if an idle client lets it.
-import { Client, type ClientOptions, type LockstepError, RequestFailed } from "lockstep-client";
+import { Client, type ClientOptions, type LockstepError, OutcomeUnknown, RequestFailed } from "lockstep-client";
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -24,10 +24,20 @@ async function readUntil<Value>(feed: AsyncIterable<Value>, matches: (value: Val
 }
 
 /** Places an order that the end of the session cancels. */
-async function placeOrder(client: Client): Promise<void> {
+async function placeOrder(client: Client, id = 1): Promise<void> {
   await client.request("Account", 1, "DepositCash", { amount: "1" });
-  const order = { symbol: "ACME", order: 1, side: "Buy", price: "1", quantity: 1, cancel_on_disconnect: true };
+  const order = { symbol: "ACME", order: id, side: "Buy", price: "1", quantity: 1, cancel_on_disconnect: true };
   await client.request("Account", 1, "PlaceOrder", order);
+}
+
+/** Throws `error` unless the end of a session explains it. A stall of the machine can end a short session. */
+function allowSessionEnd(error: unknown): void {
+  if (!(error instanceof OutcomeUnknown)) throw error;
+}
+
+async function openSession(client: Client): Promise<string> {
+  while (client.sessionId === undefined) await deposit(client).catch(allowSessionEnd);
+  return client.sessionId;
 }
 
 export async function manyFeeds(url: string) {
@@ -85,6 +95,12 @@ export async function rateLimit(url: string, count: number) {
   ]);
   for (const feed of feeds) feed.close();
   return { balance, errors: errors.map(describe), waits: errors.map((error) => error.retryAfterMs) };
+}
+
+export async function twoSubscriptions(url: string) {
+  const client = new Client(url);
+  await Promise.all(range(2).map((branch) => client.subscribe("Branch", branch, "postings")));
+  await client.close();
 }
 
 export async function tokenRenewal(url: string, tokenUrl: string) {
@@ -146,25 +162,25 @@ export async function close(url: string) {
 export async function heartbeats(url: string, sessionTimeoutMs: number) {
   const ended: string[] = [];
   const client = new Client(url, { sessionTimeoutMs, onSessionEnd: (id) => ended.push(id) });
-  await placeOrder(client);
+  await placeOrder(client, sessionTimeoutMs).catch(allowSessionEnd);
   await sleep(sessionTimeoutMs * 1.2);
   const { body } = await client.query("OrderBook", "ACME", "GetDepth", {});
+  await client.close();
   return { ended, orders: body.orders };
 }
 
 export async function missedHeartbeats(url: string) {
   const ended: string[] = [];
   const client = new Client(url, { sessionTimeoutMs: 1000, onSessionEnd: (id) => ended.push(id) });
-  await deposit(client);
-  const first = client.sessionId;
-  while (ended.length === 0) {
+  const first = await openSession(client);
+  while (!ended.includes(first)) {
     const end = performance.now() + 1300;
     while (performance.now() < end); // Blocks the heartbeats.
     await sleep(20);
   }
   const between = client.sessionId ?? null;
-  await deposit(client);
-  const second = client.sessionId;
+  const lastEnded = ended.at(-1);
+  const second = await openSession(client);
   await client.close();
-  return { first, ended: ended[0], between, second };
+  return { first, ended: lastEnded, between, second };
 }

@@ -89,12 +89,17 @@ const char* assign_payloads(Settings& settings, std::string_view value) {
   return nullptr;
 }
 
+/// A token often comes from a file or from the output of a command.
+std::string_view without_line_end(std::string_view token) {
+  return token.substr(0, token.find_last_not_of(" \r\n") + 1);
+}
+
 /// Returns nothing if there is no such option.
 std::optional<const char*> assign_option(Settings& settings, std::string_view name, std::string_view value) {
   ClientOptions& options = settings.options;
   if (name == "nodes") return assign_nodes(settings, value);
   if (name == "payloads") return assign_payloads(settings, value);
-  if (name == "token") return assign(options.security.token, value);
+  if (name == "token") return assign(options.security.token, without_line_end(value));
   if (name == "tls") return assign(options.security.tls, value);
   if (name == "authority") return assign(options.security.authority, value);
   if (name == "certificate") return assign(options.security.certificate, value);
@@ -301,7 +306,7 @@ class CClient {
       return misuse(fmt::format("set the option {} before lockstep_start()", name));
     if (token.empty() || token.size() > max_token_bytes)
       return misuse(fmt::format("a token must have from 1 to {} bytes", max_token_bytes));
-    security.token = token;
+    security.token = without_line_end(token);
     shared.lacks_token = has_reported_token_ = false;
     return 0;
   }

@@ -38,7 +38,8 @@ void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
   add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
   add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
   add(Kind::gauge, "lockstep_subscriptions", "Open subscriptions and live queries.", &M::subscriptions);
-  add(Kind::counter, "lockstep_stream_events_sent_total", "Events and results of live queries sent to subscribers.", &M::stream_events_total);
+  add(Kind::counter, "lockstep_stream_events_sent_total", "Events and results of live queries sent to subscribers.",
+      &M::stream_events_total);
   add(Kind::counter, "lockstep_stream_gaps_total", "Times that a subscriber missed events.", &M::stream_gaps_total);
   add(Kind::counter, "lockstep_requests_total", "Requests accepted for the journal.", &M::requests_total);
   add(Kind::counter, "lockstep_queries_total", "Queries accepted.", &M::queries_total);

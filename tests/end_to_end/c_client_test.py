@@ -194,7 +194,7 @@ def test_a_request_waits_for_a_new_token():
         assert client.call("process", 250) == 0
         client.call("set_option", "token", issuer.token("ann", expires_in=-3600))
         assert client.next().kind == C.TOKEN_EXPIRED
-        client.call("set_option", "token", issuer.token("ann"))
+        client.call("set_option", "token", issuer.token("ann") + "\n")
         assert client.next().kind == C.REPLY
 
 

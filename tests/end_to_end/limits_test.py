@@ -160,7 +160,7 @@ def test_every_valid_configuration_runs(work, keys):
         print(settings, flush=True)
         size = settings.get("genesis.message_bytes", keys["genesis.message_bytes"][0])
         size = min(size, settings.get("limits.max_frame_bytes") or size) // 4 * 4
-        with serve(echo, work + "/random", settings=settings) as node:
+        with serve(echo, work + "/random", settings=settings | {"clients.rate_limit_exempt": "0"}) as node:
             assert send(node.port("listen"), size) == 1
             node.stop()
         shutil.rmtree(work + "/random")

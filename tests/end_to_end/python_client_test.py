@@ -145,6 +145,25 @@ def token_function(*steps):
     return lambda: left.pop(0)() if left else "token"
 
 
+def test_an_async_token_function_runs_on_the_loop_of_the_client(work):
+    token = run(bank, "credentials", "add", f"{work}/credentials", "--principal", "7")
+
+    async def scenario(url):
+        loop = asyncio.get_running_loop()
+
+        async def current_token():
+            assert asyncio.get_running_loop() is loop
+            return token
+
+        async with lockstep.AsyncClient(url, token=current_token, **patient) as client:
+            for key in "a", None:
+                await client.request("bank.Branch", 3, "bank.Deposit", {"account": 3, "amount": 1}, idempotency_key=key)
+            assert client.principal == 7
+
+    with serve(bank, f"{work}/data", "--http", "127.0.0.1:0", "--credentials", f"{work}/credentials") as node:
+        run_async(scenario("http://" + node.addresses["http"]))
+
+
 def test_a_token_function_that_hangs_is_called_again():
     release = threading.Event()
     token = token_function(release.wait)

@@ -93,6 +93,7 @@ class AsyncClient(BaseClient):
         """See Client.request(). A request with an idempotency key occupies a thread of the loop's default executor."""
         if idempotency_key is None:
             return await self._send(encode_call(actor, key, message, fields), is_request=True)
+        self._members.loop = asyncio.get_running_loop()
         request = self._keyed(actor, key, message, fields, idempotency_key)
         try:
             return await asyncio.to_thread(request.run, self._timeouts.call, self._timeouts.silence)

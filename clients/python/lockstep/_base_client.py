@@ -2,11 +2,11 @@
 """The options and the state that Client and AsyncClient have in common."""
 
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from ._keyed import HttpPool, KeyedRequest
 from ._link import Timeouts
-from ._members import Members
+from ._members import Members, Token
 from ._messages import Fields, Key, encode_fields, path_of
 from ._requester import Requester
 from ._subscriber import Subscriber
@@ -17,7 +17,7 @@ class BaseClient:
         self,
         urls: str | Iterable[str],
         *,
-        token: str | Callable[[], str] | None = None,
+        token: Token = None,
         tls: ssl.SSLContext | None = None,
         timeout: float = 30,
         silence_timeout: float = 5,
@@ -30,8 +30,8 @@ class BaseClient:
 
         urls             The URL of the --http port of one or more members, as a list or separated by commas.
         token            A bearer token, or a function that returns the current token. The client calls the function
-                         for each connection, on any thread. Sending a token to a non-loopback address requires
-                         https:// or allow_plaintext_token.
+                         for each connection, on any thread. An `async` function runs on the client's event loop.
+                         Sending a token to a non-loopback address requires https:// or allow_plaintext_token.
         tls              An SSLContext with a private CA or a client certificate, for https:// URLs.
         timeout          The time limit of a call, including retries.
         silence_timeout  The client tries another member after this long without data. Must exceed the 2 s between
@@ -51,6 +51,11 @@ class BaseClient:
         """The ID of the session, as a handler gets it from cx.session(). It is 0 before the first request, and after
         the client has learnt that the session has ended. The next request then opens another session."""
         return self._requester.session
+
+    @property
+    def principal(self) -> int | None:
+        """The number that a handler gets from cx.principal(), or None until the client has connected."""
+        return self._members.principal
 
     def _create_links(self) -> None:
         self._requester = Requester(self._members, self._timeouts)

@@ -130,6 +130,7 @@ class Link(abc.ABC):
     async def _fetch_token(self) -> Exception | None:
         """Sets the token of the next connection. Returns the error if the token function may succeed later."""
         token = self._members.token
+        self._members.loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(self._patient_timeout()):
                 self._token = (await asyncio.to_thread(token) if self._members.can_renew_token else token()).encode()
@@ -231,6 +232,7 @@ class Link(abc.ABC):
                 raise request_failed(421, "wrong_cluster", "the node belongs to another cluster")
         except (ConnectionError, RequestFailed) as error:
             return self._end(Ending(error, "next member"))
+        self._members.principal = node.principal
         # Only the leader grants a session. Another member may have an outdated list.
         self._members.learn(self._reported_members, is_current=node.session != 0 and bool(self._reported_members))
         is_first, self._is_greeted = not self._is_greeted, True

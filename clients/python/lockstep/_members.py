@@ -1,14 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tracks the members of a cluster, and decides which one to try next."""
 
+import asyncio
 import random
 import re
 import ssl
 import threading
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Coroutine, Iterable
+from typing import Any
 from urllib.parse import urlsplit
 
 from ._errors import RequestFailed, is_wrong_cluster
+
+Token = str | Callable[[], str | Coroutine[Any, Any, str]] | None
 
 _MAX_URLS = 256
 
@@ -32,7 +36,7 @@ class Members:
     def __init__(
         self,
         urls: str | Iterable[str],
-        token: str | Callable[[], str] | None,
+        token: Token,
         tls: ssl.SSLContext | None,
         discover: bool,
         allow_plaintext_token: bool,
@@ -52,15 +56,23 @@ class Members:
         self._urls = self._seeds
         self._foreign: set[str] = set()  # The URLs at which another cluster has responded since the own one did.
         self.can_renew_token = callable(token)
+        self.loop: asyncio.AbstractEventLoop | None = None  # Where a coroutine of the token function runs.
+        self.principal: int | None = None
         self.cluster = 0
         self.current = self._seeds[0]
 
     def after_fork(self) -> None:
         self._lock = threading.Lock()  # Another thread of the parent may have held it.
+        self.loop = None
 
     def token(self) -> str:
         """Returns the current token, or an empty string. Can block if `can_renew_token` is set."""
-        return ((self._token() if callable(self._token) else self._token) or "").strip()
+        token = self._token() if callable(self._token) else self._token
+        if not isinstance(token, Coroutine):
+            return (token or "").strip()
+        if self.loop is None:
+            return asyncio.run(token).strip()
+        return asyncio.run_coroutine_threadsafe(token, self.loop).result().strip()
 
     def join(self, cluster: int) -> bool:
         """Adopts the tag of a member that has responded. Returns false if the client has another cluster already."""

@@ -11,7 +11,7 @@ HEADER = struct.Struct("<IBBHQ8xQ")  # Length, kind, flags, ack_distance, reques
 STREAM_ITEM = struct.Struct("<3QI4x")  # Position, kind.
 START = struct.Struct("<3QII")  # Position, a subscription's start or a watch's interval, credit.
 _HELLO = struct.Struct("<8sHHIQQ8xIIQ")
-_HELLO_OK = struct.Struct("<8s2xHIQQQI4xII8xQ")
+_HELLO_OK = struct.Struct("<8s2xHIQQQI4xIIQQ")
 _ERROR = struct.Struct("<II")
 _MAGIC, _VERSION = b"LOCKSTEP", 2
 
@@ -95,6 +95,7 @@ class HelloOk(NamedTuple):
     max_payload_bytes: int = 0
     reply_window: int = 0
     session_expiry_ms: int = 0
+    principal: int = 0
     cluster_tag: int = 0
 
     @classmethod

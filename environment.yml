@@ -5,7 +5,8 @@
 #     micromamba create -f environment.yml
 #     micromamba activate lockstep
 #
-# conda and mamba read the same file. It has the groups build, ccache, npm, test and gdb of packages.list.
+# conda and mamba read the same file. It has the groups build, ccache, npm, test and gdb of packages.list,
+# without the optional wslay (WebSocket) and libjose (signed tokens), which conda-forge lacks.
 name: lockstep
 channels:
   - conda-forge

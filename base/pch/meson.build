@@ -14,8 +14,13 @@ if get_option('precompiled')
       include_directories: '../../actors', dependencies: [root_dep, control_messages_dep, fmt_dep, json_dep, thread_dep],
       build_by_default: false)
     ready = custom_target(output: name + '_ready.h', depends: library, command: ['touch', '@OUTPUT@'])
-    set_variable(name + '_dep', declare_dependency(sources: ready,
-      compile_args: ['-include', 'base/pch/lib@0@.a.p/@1@'.format(name, header)]))
+    includes = ['-include', 'base/pch/lib@0@.a.p/@1@'.format(name, header)]
+    # g++ leaves the contents of a precompiled header out of an object's dependencies. Meson 1.0 rebuilds the object if
+    # `ready` changes, but later versions do so only if the object includes that file.
+    if meson.version().version_compare('>=1.1')
+      includes += ['-include', 'base/pch/@0@_ready.h'.format(name)]
+    endif
+    set_variable(name + '_dep', declare_dependency(sources: ready, compile_args: includes))
   endforeach
 endif
 

@@ -195,6 +195,12 @@ class GroupClient final : public RelayClient {
     session_.set_token(token);
   }
 
+  /// Loses the connection, with the replies that have arrived on it.
+  void reset_connection() {
+    disconnect();
+    if (session_.is_connected()) session_.on_disconnected("the connection was reset");
+  }
+
   void step() {
     session_.set_nodes(members_.size());
     if (session_.is_connected() && !is_same_process()) session_.on_disconnected("the member has crashed");
@@ -384,6 +390,8 @@ class LinkedGroups {
       for (std::uint32_t i = 0; i != groups[group].size(); ++i)
         if (groups[group].wants_reopening(i)) groups[group].reopen(i);
       if (has_load && customers_[group].in_flight() < 30 && below(8) == 0) send_transfer(group);
+      // A new leader has a whole burst for the retries. Only the same one limits the retry of a request that has run.
+      if (has_load && setup_.rate_limit != 0 && below(100) == 0) customers_[group].reset_connection();
       customers_[group].step();
       while (const auto done = customers_[group].next_completion()) {
         const auto transfer = transfers_[group].extract(done->request);

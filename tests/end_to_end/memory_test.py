@@ -2,12 +2,14 @@
 """Runs each member of a cluster under a real cgroup limit. No member may be killed. tests/vm runs this file on cgroup v2,
 where memory.oom.group makes the kernel kill a node together with its children."""
 
+import contextlib
 import http.client
 import json
 import os
 import shutil
 import signal
 import tempfile
+import time
 from pathlib import Path
 
 import pytest
@@ -78,7 +80,13 @@ def fill(cluster, is_enough):
                 "8",
                 env={"LEDGER_FILL": "1000"},
             )
-        return is_enough()
+        started = time.monotonic()
+        # The admin port closes a connection that is slow, as on a busy emulated CPU.
+        with contextlib.suppress(ConnectionError):
+            if is_enough():
+                return True
+        time.sleep(4 * (time.monotonic() - started))  # There, polling would also take most of the nodes' CPU time.
+        return False
 
     cluster.wait("the state has grown", has_filled, seconds=1200)
     load.kill()

@@ -78,7 +78,11 @@ def start_with_a_late_address_and_secret():
 
 
 def crash_the_leader():
-    leader = json.loads(sh(f"lockstep cluster status --json --admin {admins}"))["leader"]
+    def find_leader():
+        return json.loads(capture("lockstep", "cluster", "status", "--json", "--admin", admins).stdout)["leader"]
+
+    # On a busy emulated CPU, a TLS handshake can exceed the admin port's time limit.
+    leader = wait_until("the leader answers", find_leader, seconds=300)
     sh(f"systemctl kill --kill-whom=main --signal=KILL bank{leader}")
 
 

@@ -33,6 +33,10 @@ if get_option('unity') != 'off'
 endif
 # This halves the code of a test's assertions.
 add_project_arguments('-DDOCTEST_CONFIG_SUPER_FAST_ASSERTS', language: 'cpp')
+if get_option('b_coverage')
+  # With -pthread, g++ would make each counter atomic, which is several times slower.
+  add_project_arguments('-fprofile-update=single', language: 'cpp')
+endif
 if get_option('fuzz')
   add_project_arguments('-fsanitize=fuzzer-no-link', language: 'cpp')
 endif

@@ -30,6 +30,9 @@ base_sources = files(
   'temporary_directory.cpp',
   'text.cpp',
 )
+if get_option('b_coverage')
+  base_sources += files('coverage.cpp')
+endif
 base_deps = [root_dep, fmt_dep, thread_dep]
 base_lib = static_library('lockstep_base', base_sources, dependencies: [base_deps, json_dep, xxhash_dep, pch_dep],
   link_with: bulk_hash_libs)

@@ -4,8 +4,11 @@
 Each test runs in its own temporary directory. When it ends, its processes are killed, and the environment variables and
 the umask are restored. A failure shows the logs of its processes."""
 
+import contextlib
 import ctypes
 import os
+import signal
+import subprocess
 import tempfile
 from unittest import mock
 
@@ -41,6 +44,17 @@ def pytest_configure():
         processes[:] = [each for each in processes if each not in exited[:-max_logs]] + [process]
 
     Process.on_start = staticmethod(remember)
+    if os.environ.get("TEST_COVERAGE"):
+        Process.kill = kill_after_writing_line_counts
+
+
+def kill_after_writing_line_counts(self):
+    """See base/coverage.cpp. A process that is stopped or deadlocked loses its counts."""
+    self.process.send_signal(signal.SIGRTMAX)
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        self.process.wait(timeout=5)
+    self.process.kill()
+    self.process.wait()
 
 
 @pytest.hookimpl(hookwrapper=True)

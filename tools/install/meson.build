@@ -47,7 +47,8 @@ public_args += actor_args + clang_args + '-specs=${libdir}/lockstep/gcc.specs'
 
 # Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.
 import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
-  libraries: ['-L${libdir}', '-llockstep', wslay_dep.found() ? '-lwslay' : [], '-pthread', build_id_arg],
+  libraries: ['-L${libdir}', '-llockstep', wslay_dep.found() ? '-lwslay' : [], '-pthread', build_id_arg,
+    get_option('b_coverage') ? '-lgcov' : []],
   requires: requires, extra_cflags: public_args,
   unescaped_variables: {'flatc_options': flatc_options, 'flatc': '${prefix}' / get_option('bindir') / 'lockstep-flatc'})
 

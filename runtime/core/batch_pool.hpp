@@ -13,7 +13,7 @@
 ///             sealed = N    durable = N - 2   committed = N - 3   executed[i] = N - 4
 ///
 /// A batch is "sealed" once the sequencer has finished filling it. Invariants: durable <= sealed and executed[i] <=
-/// committed <= sealed. Slab reuse does not depend on `committed`, which runs ahead of `durable` with durability=none.
+/// committed <= sealed. Buffer reuse ignores `committed`, which runs ahead of `durable` with durability=none.
 /// Cursors only increase, except that truncate() lowers `sealed` and `durable` in a cluster.
 ///
 /// Only the sequencer thread calls can_open, payload, header, publish_sealed, release and truncate. Any thread may read

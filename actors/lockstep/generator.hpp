@@ -35,7 +35,7 @@ class Generator {
     const auto first = static_cast<std::uint64_t>(low);
     return static_cast<std::int64_t>(first + below(static_cast<std::uint64_t>(high) - first + 1));
   }
-  /// These functions return a value that a field of this name had earlier in the run, in a request or a reply.
+  /// These functions return a value of a field with this name: in the state, or in an accepted request or its reply.
   [[nodiscard]] virtual std::optional<std::uint64_t> earlier_number(std::string_view field) = 0;
   [[nodiscard]] virtual std::optional<std::string> earlier_string(std::string_view field) = 0;
 

@@ -20,6 +20,7 @@
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_access.hpp"
 #include "server/admin/admin_client.hpp"
+#include "server/admin/http.hpp"
 #include "server/admin/metrics.hpp"
 
 namespace lockstep::admin_server_test {
@@ -284,6 +285,11 @@ TEST_CASE("binding to an address in use fails and reports the address") {
 
 TEST_CASE("an unreachable admin address yields ErrorCode::incomplete") {
   check_error(admin_get(io::Endpoint{"127.0.0.1", 1}, "/status", 500), ErrorCode::incomplete, "127.0.0.1:1");
+}
+
+TEST_CASE("an HTTPS call loads its certificates before it connects") {
+  const HttpCall call{.to = {"127.0.0.1", 1}, .uses_tls = true, .ca_file = "/nonexistent.pem", .target = "/status"};
+  check_error(send_http_call(call), ErrorCode::usage, "/nonexistent.pem");
 }
 
 TEST_CASE("parse_endpoint accepts only HOST:PORT") {

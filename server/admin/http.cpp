@@ -441,16 +441,16 @@ std::shared_ptr<ssl_ctx_st> HttpServer::tls_context() {
 }
 
 Result<HttpResponse> send_http_call(const HttpCall& call) {
+  // Loading the certificates is slow, and a server closes a connection that stays silent. So it comes first.
+  const auto context =
+      client::TlsContext::create({.tls = call.uses_tls, .authority = call.uses_tls ? call.ca_file : ""});
+  if (!context) return fail(ErrorCode::usage, context.error() + "; check --ca-file");
   const auto deadline = [&] { return SteadyClock::now() + std::chrono::milliseconds(call.timeout_ms); };
   auto socket = client::ClientSocket::connect(call.to.host, call.to.port, deadline());
   if (!socket)
     return fail(ErrorCode::incomplete,
                 socket.error() + "; check that the node is running and that this is its admin address");
-  if (call.uses_tls) {
-    const auto context = client::TlsContext::create({.tls = true, .authority = call.ca_file});
-    if (!context) return fail(ErrorCode::usage, context.error() + "; check --ca-file");
-    socket->start_tls(*context, call.to.host);
-  }
+  if (call.uses_tls) socket->start_tls(*context, call.to.host);
   // Without TLS, the server accepts only localhost or an IP address as the Host.
   std::string request =
       fmt::format("{} {} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n", call.method,

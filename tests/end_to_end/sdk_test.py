@@ -57,6 +57,7 @@ def pkg_config_path(prefix):
     return next(prefix.rglob("lockstep.pc")).parent
 
 
+@pytest.mark.skipif("TEST_COVERAGE" in os.environ, reason="a build with line counters names the files of its counts")
 def test_installed_files(work):
     prefix = shutil.copytree(sdk_prefix(), work / "copy")
     assert os.listdir(prefix / "include") == ["lockstep"]

@@ -82,10 +82,6 @@ Option Option::comma_separated() {
   return Option(option_->delimiter(','));
 }
 
-Option Option::single() {
-  return Option(option_->expected(1));
-}
-
 Option Option::show_default() {
   return Option(option_->capture_default_str());
 }

@@ -37,8 +37,6 @@ class Option {
   Option comma_separated();
   /// Rejects a value for which `problem` returns a non-empty text.
   Option check(std::string (*problem)(const std::string&));
-  /// Makes an option that was declared with list() accept exactly one value.
-  Option single();
   /// Shows the bound variable's initial value as the default in the help text.
   Option show_default();
   /// Describes the valid values of an integer in the help text.

@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the command line: exit statuses, JSON output, and error messages that name the object and the remedy."""
 
+import contextlib
+import http.server
 import json
 import os
 import re
 import shutil
 import socket
 import struct
+import threading
 import time
 from pathlib import Path
 
@@ -72,6 +75,129 @@ def test_usage_and_help(work):
     fails(2, ["0..65535"], lockstep, "hash", "compare", "--last=1", "--admin", "127.0.0.1:99999")
     assert not os.path.exists(work + "/never3")
     assert "durability" in run(bank, "serve", "--data", "x", "--dump-config")
+
+
+def test_options_that_cannot_work_are_rejected():
+    nobody = "--admin", "127.0.0.1:1"
+    for phrase, *command in (
+        ("no application to describe", lockstep, "manifest"),
+        ("either --data for a stopped node, or --admin", lockstep, "skip", "5.0.1"),
+        ("either --data for a stopped node, or --admin", lockstep, "skip", "5.0.1", "--data", "x", *nobody),
+        ("either a data directory, or --admin", bank, "ui"),
+        ("either a data directory, or --admin", bank, "ui", "x", *nobody),
+        ("remove RANGE, --since and --until", lockstep, "journal", "dump", "x", "1..5", "--follow"),
+        ("--last must be at least 1", lockstep, "journal", "dump", "x", "--last", "0"),
+        ("add --data DIR", bank, "state", "diff", "5", "9"),
+        ("--at cannot be used with --data", bank, "state", "diff", "5", "9", "--data", "x", "--at", "7"),
+        ("use --at for the state", bank, "state", "export", "--data", "x", "--from", "5"),
+        ("use --at for the state", bank, "state", "export", "--data", "x", "--requests", "--at", "5"),
+        ("need actor code", lockstep, "state", "export", "--data", "x", "--requests"),
+        ("--matrix chooses its own settings", bank, "replay", "verify", "--data", "x", "--matrix", "--checked"),
+        ("--matrix covers one release", bank, "replay", "verify", "--data", "x", "--matrix", "--releases", "."),
+        ("--follow needs either --admin", bank, "replay", "diff", "--follow", "--with", bank),
+        ("'upgrade --check' needs actor code", lockstep, "upgrade", "--check", "x"),
+        ("'upgrade --data' needs actor code", lockstep, "upgrade", "--data", "x"),
+        ("use: upgrade RELEASE --admin", lockstep, "upgrade", "2"),
+        ("use: upgrade RELEASE --admin", lockstep, "upgrade", *nobody),
+        ("cannot be combined with --data or --check", bank, "upgrade", "2", *nobody, "--data", "x"),
+        ("at most 16 groups", lockstep, "link", *(f"g{port}=127.0.0.1:{port}" for port in range(1, 18))),
+        ("use limits, failed-calls", bank, "explore", "--runs", "1", "--skip", "limits,timers"),
+    ):
+        fails(2, [phrase], *command)
+    assert os.listdir() == []
+
+
+@contextlib.contextmanager
+def scripted_admin(*pages):
+    """Answers each request with the next page, and then repeats the last one. Yields its address and the requests."""
+    requests = []
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            body = json.dumps(pages[min(len(requests), len(pages) - 1)]).encode()
+            requests.append(f"{self.command} {self.path}")
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+        do_POST = do_GET
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield f"127.0.0.1:{server.server_port}", requests
+        finally:
+            server.shutdown()
+
+
+def cluster_page(verb, outcome, **fields):
+    return {"schema": f"lockstep.cluster.{verb}/1", "outcome": outcome, "message": f"it is {outcome}", **fields}
+
+
+def test_a_decision_goes_to_each_member_until_the_leader_takes_it():
+    call, encoded = "shop.Order/7#16", "shop.Order%2F7%2316"
+    for command, query, report in (
+        (["unban", "8.5.1"], "invocation=8.5.1", {"invocation": "8.5.1"}),
+        *(
+            (["resolve", call, "--" + how], f"call={encoded}&resolution={how}", {"call": call, "resolution": how})
+            for how in ("retry", "abandon", "fail", "discard")
+        ),
+    ):
+        verb = command[0]
+        with (
+            scripted_admin(cluster_page(verb, "not_leader")) as (follower, _),
+            scripted_admin(cluster_page(verb, "done")) as (leader, requests),
+        ):
+            others = f"127.0.0.1:1,{follower}"
+            phrases = ["cannot connect", f"{follower}: it is not_leader", "addresses of all members"]
+            fails(5, phrases, lockstep, *command, "--admin", others)
+            printed = run_json(lockstep, *command, "--admin", f"{others},{leader},{leader}")
+            assert printed == {"schema": f"lockstep.{verb}/1", **report}
+            assert requests == [f"POST /cluster/{verb}?{query}"]
+
+
+def test_skip_names_the_member_that_took_the_decision():
+    with scripted_admin(cluster_page("skip", "done")) as (admin, requests):
+        printed = run_json(lockstep, "skip", "8.5.1", "--admin", f"127.0.0.1:1,{admin}")
+        assert printed == {"schema": "lockstep.skip/2", "invocation": "8.5.1", "admin": admin}
+        assert requests == ["POST /cluster/skip?invocation=8.5.1"]
+
+
+def test_a_membership_change_is_sent_once_and_then_polled():
+    waiting = cluster_page("change", "waiting", change=4)
+    remove = lockstep, "cluster", "remove", "3", "--admin"
+    with scripted_admin(waiting, waiting, cluster_page("change", "done", change=4)) as (admin, requests):
+        assert run(*remove, admin) == "done: it is done\n"
+        assert requests[0].startswith("POST ") and requests[1:] == ["GET /cluster"] * 2, requests
+
+
+def test_a_membership_change_is_not_repeated_after_a_newer_one():
+    pages = cluster_page("change", "waiting", change=4), cluster_page("change", "done", change=5)
+    with scripted_admin(*pages) as (admin, requests):
+        fails(5, ["unknown: another change has started"], lockstep, "cluster", "remove", "3", "--admin", admin)
+        assert requests[1:] == ["GET /cluster"], requests
+
+
+def test_an_abandoned_snapshot_is_an_error():
+    page = {"schema": "lockstep.snapshot/1", "requested": 2, "done": 1}
+    with scripted_admin(page, page | {"done": 2, "failure": "the disk is full"}) as (admin, _):
+        fails(7, ["the snapshot was abandoned: the disk is full"], lockstep, "snapshot", "take", admin)
+
+
+def test_the_reply_of_another_service_is_not_a_success():
+    for page in "ok", cluster_page("other", "done", change=1, requested=0):
+        with scripted_admin(page) as (admin, _):
+            for phrase, *command in (
+                ("not valid lockstep.cluster.skip/1", "skip", "8.5.1"),
+                ("not valid lockstep.cluster.unban/1", "unban", "8.5.1"),
+                ("not valid lockstep.clock.accept/1", "clock", "accept"),
+                ("not from a lockstep node", "snapshot", "take"),
+            ):
+                fails(5, [f"{admin}: the reply is {phrase}"], lockstep, *command, "--admin", admin)
+
+
+def test_manifest_prints_the_same_as_text_and_as_json():
+    manifest = run_json(bank, "manifest")
+    lines = [f"{key} = {value}" for key, value in manifest["properties"].items()]
+    assert lines and run(bank, "manifest").splitlines() == [f"digest = {manifest['digest']}", *lines]
 
 
 def test_versions():
@@ -336,6 +462,13 @@ def test_replay_and_dump(work):
     fails(2, ["'Nope'"], lockstep, "journal", "dump", first, "2..9", "--type", "Nope", "--json")
     fails(2, ["'Nope'"], lockstep, "journal", "dump", "--follow", first, "--type", "Nope")
     run(lockstep, "journal", "dump", first, "1..2", "--type", "Transfer")
+    fails(2, ["takes TYPE or TYPE/KEY"], lockstep, "journal", "dump", first, "--actor", "bank.Branch/3.accounts")
+    fails(2, ["needs actor code"], lockstep, "journal", "cut", first, "9000..end", "--new-snapshot", "-o", "cut")
+    assert not os.path.exists("cut")
+    for command in ("replay", "profile"), ("state", "export", "--requests"):
+        fails(2, ["--from must not be later"], bank, *command, "--data", first, "--from", str(last), "--to", "100")
+    for path in "missing/trace.json", "/dev/full":
+        fails(7, [f"cannot write {path}"], bank, "replay", "trace", "100", "--data", first, "--perfetto", path)
     run(lockstep, "journal", "verify", first)
 
 

@@ -64,10 +64,12 @@ Result<ChangeReply> send_change(const std::string& admin, const std::string& pat
     const nlohmann::json change = reply->page["change"];
     std::this_thread::sleep_for(retry_interval);
     reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
+    // This must be a reply, because the caller sends the change again after an error.
     if (reply && reply->page["change"] != change)
-      return fail(
-          ErrorCode::incomplete,
-          fmt::format("{}: outcome unknown, because another change has started; run `lockstep cluster status`", admin));
+      reply->page.update({{"change", change},
+                          {"outcome", "unknown"},
+                          {"message", "another change has started; run `lockstep cluster status`"},
+                          {"batch", 0}});
   }
   return reply;
 }

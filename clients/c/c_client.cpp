@@ -213,7 +213,7 @@ class CClient {
  public:
   ClientResult<int> set_option(const char* name, const char* value) {
     if (name == nullptr || value == nullptr) return misuse("the name and the value of an option must not be NULL");
-    if (core_) return replace_token(name, value);
+    if (core_) return replace_token(name, without_line_end(value));
     const std::optional<const char*> form = assign_option(settings_, name, value);
     if (!form) return misuse(fmt::format("unknown option '{}'; see lockstep/client.h", name));
     if (*form != nullptr) return misuse(fmt::format("invalid value '{}' of the option {}; use {}", value, name, *form));
@@ -306,7 +306,7 @@ class CClient {
       return misuse(fmt::format("set the option {} before lockstep_start()", name));
     if (token.empty() || token.size() > max_token_bytes)
       return misuse(fmt::format("a token must have from 1 to {} bytes", max_token_bytes));
-    security.token = without_line_end(token);
+    security.token = token;
     shared.lacks_token = has_reported_token_ = false;
     return 0;
   }

@@ -192,6 +192,9 @@ def test_a_request_waits_for_a_new_token():
         assert client.send(*DEPOSIT) == 1
         assert client.next().kind == C.TOKEN_EXPIRED
         assert client.call("process", 250) == 0
+        for invalid in "", "\n", "x" * 16384:
+            with pytest.raises(RuntimeError, match="a token must have from 1 to"):
+                client.call("set_option", "token", invalid)
         client.call("set_option", "token", issuer.token("ann", expires_in=-3600))
         assert client.next().kind == C.TOKEN_EXPIRED
         client.call("set_option", "token", issuer.token("ann") + "\n")
@@ -207,6 +210,7 @@ def test_misuse_is_an_error():
 
     fails("unknown option 'host'", "set_option", "host", "a")
     fails("true or false", "set_option", "tls", "1")
+    fails("up to 65535", "set_option", "min_release", "65536")
     fails("HOST:PORT", "set_option", "nodes", "a:1,")
     fails("NULL", "set_option", "token", None)
     fails("set the option nodes", "start")
@@ -219,9 +223,48 @@ def test_misuse_is_an_error():
     fails("before lockstep_start", "set_option", "tls", "true")
     fails("`how` must be", "send", 0, "a", c_uint64(0), None, "b", None, 0)
     fails("string key", "send", C.REQUEST, "a", c_uint64(0), "k" * 65, "b", None, 0)
+    for actor, message, payload_bytes in (None, "b", 0), ("a", None, 0), ("a", "b", 1):
+        fails("must not be NULL", "send", C.REQUEST, actor, c_uint64(0), None, message, None, payload_bytes)
+    assert client.library.lockstep_start(None) == -1
     fails("invalid start", "subscribe", "a", c_uint64(0), None, "b", "7")
     unsent = client.ask(*DEPOSIT)
     assert (unsent.kind, unsent.executed) == (C.FAILED, C.EXECUTED_NO)
+    client.destroy()
+
+
+def test_a_node_with_an_earlier_release_than_min_release_gets_no_request():
+    with serve(bank, "data") as node:
+        newer = connect(node, min_release=65535)
+        newer.send(*DEPOSIT)
+        assert newer.call("process", 250) == 0
+        assert body(connect(node, min_release=1).ask(*DEPOSIT))["amount"] == "5"
+
+
+def test_unusable_credentials_prevent_the_start():
+    new_key = "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"
+    for name in "ann", "bob":
+        run("openssl", "req", "-x509", *new_key, "-keyout", f"{name}.key", "-out", f"{name}.pem", "-subj", "/CN=test")
+    for text, options in [
+        ("the token is longer than", {"token": "x" * 16384}),
+        ("ann.key was given without a client certificate", {"key": "ann.key"}),
+        ("cannot load the client certificate missing.pem", {"certificate": "missing.pem"}),
+        ("private key from ann.pem", {"certificate": "ann.pem"}),
+        ("private key from bob.key", {"certificate": "ann.pem", "key": "bob.key"}),
+    ]:
+        with pytest.raises(RuntimeError, match=text):
+            Client(nodes="127.0.0.1:1", **options).call("start")
+    Client(nodes="127.0.0.1:1", certificate="ann.pem", key="ann.key").call("start")
+
+
+def test_a_client_has_at_most_4096_subscriptions():
+    client = Client(nodes="127.0.0.1:1")
+    client.call("start")
+    subscribe = "subscribe", "a", c_uint64(0), None, "b", "end"
+    subscriptions = [client.call(*subscribe) for _ in range(4096)]
+    with pytest.raises(RuntimeError, match="has 4,096 subscriptions"):
+        client.call(*subscribe)
+    client.call("unsubscribe", c_int64(subscriptions[0]))
+    assert client.call(*subscribe) not in subscriptions
     client.destroy()
 
 

@@ -1,8 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include <malloc.h>
+
+#include <algorithm>
+#include <cstdlib>
+#include <stdexcept>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/temporary_directory.hpp"
+#include "base/testing/results.hpp"
 #include "lockstep/actor.hpp"
+#include "lockstep/generator.hpp"
 #include "lockstep/test_kit.hpp"
+#include "test_kit/explore/explorer.hpp"
+#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::invariants_test {
@@ -82,6 +96,177 @@ TEST_CASE_FIXTURE(Purses, "skip_time() leaves a due timer for the next batch") {
   kit.send<Do>(first, expire, 0U, 0U, "");
   CHECK(failure_of([&] { kit.skip_time(2h); }) == "");
   CHECK(failure_of([&] { kit.advance(0s); }).contains("the surplus is -10"));
+}
+
+struct Nested {
+  static constexpr auto name = "nested";
+  using Accepts = lockstep::Accepts<Do>;
+
+  void on(const Do&, Context&) {}
+  static void idle_invariants(GlobalInvariants& check) {
+    check.for_each<Nested>([&](const Nested&) { check.for_each<Nested>([](const Nested&) {}); });
+  }
+};
+
+TEST_CASE("an invariant that nests for_each() fails the test") {
+  TestKit<Nested> kit;
+  CHECK_THROWS_WITH(kit.send<Do>(ref<Nested>(1), 0U, 0U, 0U, ""), doctest::Contains("for_each() cannot be nested"));
+}
+
+/// Breaks its invariant when it gets an M for which `breaks` is true.
+template <class M, bool (*breaks)(const M&, const Context&)>
+struct Fragile {
+  static constexpr auto name = "fragile";
+  using Accepts = lockstep::Accepts<M>;
+  using Schema = OrderBinarySchema;
+
+  String ticket{"blue-7391"};
+  bool is_broken = false;
+
+  void on(const M& m, Context& cx) { is_broken = breaks(m, cx); }
+  void invariants(Invariants& check) const { check("intact", !is_broken); }
+};
+
+/// Explores `Actor`, and returns the last request of the shrunk scenario that breaks its invariant.
+template <class Actor>
+explore::Step breaking_request(void (*generate)(Generator&) = nullptr) {
+  const auto scratch = must(TemporaryDirectory::create("lockstep-test"));
+  const explore::Report report = must(explore::explore(
+      application<Actor>(), {.max_runs = 2000, .directory = scratch.path() + "/failure", .generate = generate}));
+  // explore() stops malloc from filling its blocks, which the other cases rely on.
+  if (const char* const fill = std::getenv("MALLOC_PERTURB_")) ::mallopt(M_PERTURB, std::atoi(fill));
+  REQUIRE(report.failure.has_value());
+  REQUIRE(report.failure->title.contains("intact"));
+  const std::vector<explore::Step>& steps = report.scenario.steps;
+  return *std::ranges::find(steps.rbegin(), steps.rend(), explore::Action::Kind::request, &explore::Step::kind);
+}
+
+struct Gauge {
+  static constexpr auto name = "gauge";
+  using Accepts = lockstep::Accepts<Scalars>;
+  using Schema = OrderBinarySchema;
+
+  void on(const Scalars&, Context&) {}
+};
+
+TEST_CASE("explore sends fractions, infinities and NaN in floating-point fields") {
+  std::vector<explore::Job> jobs;
+  for (std::uint64_t seed = 1; seed <= 20; ++seed)
+    jobs.push_back({.seed = seed, .habit_seed = seed, .added_requests = 40, .start = explore::Job::Start::any_process});
+  const auto results =
+      must(explore::run_jobs({.application = application<Gauge>()}, jobs, [](const auto&) { return false; }));
+  std::string sent;
+  for (const explore::RunResult& result : results) {
+    CHECK_FALSE((result.failure || result.error));
+    for (const explore::Step& step : result.scenario.steps) sent += step.fields;
+  }
+  for (const std::string_view value : {".25", "inf", "nan"}) CHECK_MESSAGE(sent.contains(value), std::string(value));
+}
+
+constexpr Principal auditor = 987'654'321;
+
+bool is_signed_by_auditor(const Do& m, const Context& cx) {
+  return cx.principal() == auditor && m.text() != nullptr && m.text()->string_view() == "signed blue-7391";
+}
+
+TEST_CASE("a Generator reads a string of the state and chooses the principal") {
+  using Actor = Fragile<Do, is_signed_by_auditor>;
+  const explore::Step request = breaking_request<Actor>([](Generator& g) {
+    g.act_as(auditor);
+    g.send<Do>(ref<Actor>(1), 0U, 0U, 0U, "signed " + g.earlier_string("ticket").value_or("nothing"));
+  });
+  CHECK(request.principal == auditor);
+  CHECK(request.fields.contains("signed blue-7391"));
+}
+
+bool has_unlucky_number(const Order& m, const Context&) {
+  return m.numbers() != nullptr && std::count(m.numbers()->begin(), m.numbers()->end(), 987'654U) != 0;
+}
+
+TEST_CASE("explore shrinks a vector to the element that breaks the invariant") {
+  using Actor = Fragile<Order, has_unlucky_number>;
+  const explore::Step request = breaking_request<Actor>([](Generator& g) {
+    const std::vector<std::uint32_t> numbers{11, 12, 987'654, 13, 14, 15, 16};
+    g.send<Order>(ref<Actor>(1), {.numbers = numbers});
+  });
+  CHECK_MESSAGE(request.fields.contains("[987654]"), request.fields);
+}
+
+TEST_CASE("the test of a scenario declares its session variable once") {
+  using Kind = explore::Action::Kind;
+  explore::Scenario scenario;
+  for (const Kind kind : {Kind::open_session, Kind::end_session, Kind::open_session, Kind::end_batch})
+    scenario.steps.push_back({{.kind = kind}});
+  const std::string code = explore::test_code(scenario, {.kind = "stuck_call", .title = "a call is stuck"},
+                                              application<Purse>(), "repeat", "");
+  CHECK_MESSAGE(code.ends_with("  [[maybe_unused]] auto session = kit.open_session();\n"
+                               "  kit.end_session(session);\n"
+                               "  session = kit.open_session();\n"
+                               "  kit.together([] {});\n"
+                               "  kit.expect_no_stuck_calls();\n"
+                               "}\n"),
+                code);
+}
+
+/// A request selects the way in which the invariants fail, or sets a timer.
+struct Sleeper {
+  static constexpr auto name = "sleeper";
+  using Accepts = lockstep::Accepts<Do>;
+  using Receives = lockstep::Receives<Accrue>;
+  static constexpr std::uint32_t arm = 0, throw_error = 1, throw_number = 2, ask_for_all_timers = 3;
+
+  std::uint32_t op = arm;
+  Time due = Time::max();
+
+  void on(const Do& m, Context& cx) {
+    op = m.op();
+    if (op != arm) return;
+    due = cx.now() + 1h;
+    cx.after<Accrue>(1h, 7U);
+  }
+  void on(const Accrue&, Context&) { due = Time::max(); }
+
+  static void invariants(GlobalInvariants& check) {
+    const Time now = check.now();
+    std::uint32_t fault = arm;
+    check.for_each<Sleeper>([&](const Sleeper& sleeper) {
+      fault = sleeper.op;
+      check("no timer is overdue", now < sleeper.due);
+      const auto timers = check.pending_timers();
+      const bool is_set = timers.size() == 1 && timers[0].deadline == sleeper.due && timers[0].as<Accrue>() != nullptr;
+      check("the timer is pending", sleeper.due == Time::max() ? timers.empty() : is_set);
+    });
+    if (fault == throw_error) throw std::runtime_error("out of range");
+    if (fault == throw_number) throw 7;
+    if (fault == ask_for_all_timers) static_cast<void>(check.pending_timers());
+  }
+};
+
+TEST_CASE("an invariant across all actors sees their pending timers, and none of them is overdue") {
+  TestKit<Sleeper> kit;
+  CHECK_NOTHROW(kit.send<Do>(ref<Sleeper>(1), Sleeper::arm, 0U, 0U, ""));
+  CHECK_NOTHROW(kit.skip_time(2h));
+  CHECK_NOTHROW(kit.advance(0s));
+}
+
+TEST_CASE("an invariant that throws or misuses its argument is reported as broken") {
+  const std::pair<std::uint32_t, const char*> cases[] = {
+      {Sleeper::throw_error, "out of range"},
+      {Sleeper::throw_number, "exception"},
+      {Sleeper::ask_for_all_timers, "pending_timers() needs an actor"},
+  };
+  for (const auto& [op, reason] : cases) {
+    TestKit<Sleeper> kit;
+    std::string failure;
+    try {
+      kit.send<Do>(ref<Sleeper>(1), op, 0U, 0U, "");
+    } catch (const TestFailure& error) {
+      failure = error.what();
+    }
+    CAPTURE(failure);
+    CHECK(failure.contains("the invariants of sleeper can be evaluated"));
+    CHECK(failure.contains(reason));
+  }
 }
 
 }  // namespace lockstep::invariants_test

@@ -8,6 +8,7 @@
 
 #include "lockstep/map.hpp"
 #include "runtime/core/genesis.hpp"
+#include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
 namespace lockstep::test_kit_test {
@@ -183,6 +184,131 @@ TEST_CASE("traps are reported with their cause, and catching one does not preven
   }
   kit.query<Look>(actor, 0U);
   CHECK(kit.expect<Done>([](const Done& done) { CHECK(done.a() == 1); }));
+}
+
+struct Inbox {
+  static constexpr auto name = "inbox";
+  using Keys = StringKeys<>;
+  using Receives = lockstep::Receives<Do>;
+
+  std::uint64_t messages = 0;
+
+  void on(const Do&, Context&) { ++messages; }
+};
+
+struct Clerk {
+  static constexpr auto name = "clerk";
+  using Accepts = lockstep::Accepts<Do, Look>;
+  using Receives = lockstep::Receives<Pass, Alarm>;
+  using Sends = lockstep::Sends<Do, Alarm>;
+  using Calls = lockstep::Calls<Call<Pass, Done>>;
+  using Schema = OrderBinarySchema;
+  enum Op : std::uint32_t { add, tell_session, call_and_refuse, send_alarm, send_to_inbox };
+
+  std::uint64_t total = 0;
+
+  void on(const Do& m, Context& cx) {
+    if (m.op() == add) total += m.a();
+    if (m.op() == tell_session) cx.reply<Done>(0U, cx.session(), 0U);
+    if (m.op() == call_and_refuse) cx.call<Pass>(ref<Clerk>(2), 0U, 0U, 0U);
+    if (m.op() == send_alarm) cx.send<Alarm>(ref<Clerk>(2), 0U);
+    if (m.op() != send_to_inbox) return;
+    for (std::uint64_t i = 0; i < m.a(); ++i) cx.reply<Count>(0);
+    cx.send<Do>(ref<Inbox>(m.text()), 0U, 0U, 0U, "");
+  }
+  void on(const Look& m, Query& query) const { query.reply<Done>(m.what(), total, 0U); }
+  void on(const Alarm&, Context&) { throw std::runtime_error("alarm failed"); }
+  void on(const Pass&, Context& cx) { cx.answer<Done>(0U, 0U, 0U); }
+  void answered(const Pass&, const Done&, Context& cx) { cx.refuse<Rejected>(0U, 0); }
+  void failed(const Pass&, TrapKind, Context&) {}
+};
+
+struct Office {
+  explicit Office(const TestKitOptions& options = {}) : kit(options) {}
+  void tell(Clerk::Op op, std::uint64_t a = 0, std::string_view text = "") {
+    kit.send<Do>(clerk, std::uint32_t{op}, a, 0U, text);
+  }
+
+  TestKit<Clerk, Inbox> kit;
+  const Ref<Clerk> clerk = ref<Clerk>(1);
+};
+
+TEST_CASE_FIXTURE(Office, "send_json() runs a request or a query, and rejects invalid fields") {
+  kit.send_json<Do>(clerk, R"({"a": 40})");
+  CHECK(kit.expect_no_reply());
+  kit.send_json<Look>(clerk, R"({"what": 3})");
+  CHECK(kit.expect<Done>([](const Done& done) { return done.op() == 3 && done.a() == 40; }));
+  CHECK_THROWS_WITH(kit.send_json<Do>(clerk, R"({"amuont": 1})"), doctest::Contains("invalid lockstep.testing.Do: "));
+  CHECK_THROWS_WITH(kit.send_json<Do>(ref<Bank>(1), "{}"), doctest::Contains("needs the actor type in the TestKit"));
+  CHECK(kit.expect_none());
+}
+
+TEST_CASE_FIXTURE(Office, "use_session() selects the session of the following requests") {
+  const std::uint64_t first = kit.open_session();
+  const std::uint64_t second = kit.open_session();
+  REQUIRE(first != second);
+  for (const std::uint64_t session : {first, std::uint64_t{0}, second, first}) {
+    kit.use_session(session);
+    tell(Clerk::tell_session);
+    CHECK(kit.expect<Done>([&](const Done& done) { CHECK(done.a() == session); }));
+  }
+}
+
+TEST_CASE_FIXTURE(Office, "a refusal in answered() traps and leaves the call stuck") {
+  CHECK(kit.expect_no_stuck_calls());
+  tell(Clerk::call_and_refuse);
+  CHECK(kit.traps().at(0).what.contains("answered() and failed() cannot refuse()"));
+  CHECK_THROWS_WITH(kit.expect_no_reply(), doctest::Contains("but got a stuck call with trap misuse"));
+  CHECK_THROWS_WITH(kit.expect_no_stuck_calls(), doctest::Contains("expected no stuck calls, but got 1"));
+  kit.abandon_stuck_calls();
+  CHECK(kit.expect_no_stuck_calls());
+}
+
+TEST_CASE_FIXTURE(Office, "expect_no_traps() with a kind ignores the other kinds") {
+  tell(Clerk::send_alarm);
+  CHECK_THROWS_WITH(kit.expect_no_reply(), doctest::Contains("but got an incomplete request with trap exception"));
+  CHECK(kit.expect_no_traps(TrapKind::misuse));
+  CHECK_THROWS_WITH(kit.expect_no_traps(TrapKind::exception),
+                    doctest::Contains("expected no exception trap, but got one; seq 2 clerk/2"));
+}
+
+TEST_CASE_FIXTURE(Office, "with on_failure(), a failed expectation calls the handler and returns false") {
+  std::vector<std::string> failures;
+  kit.on_failure([&](const std::string& text) { failures.push_back(text); });
+  CHECK_FALSE(kit.expect<Done>());
+  tell(Clerk::add);
+  CHECK_FALSE(kit.expect_none());
+  CHECK_FALSE(kit.expect_trap(TrapKind::exception));
+  tell(Clerk::tell_session);
+  CHECK_FALSE(kit.expect<Done>([](const Done&) { return false; }));
+  tell(Clerk::call_and_refuse);
+  CHECK_FALSE(kit.expect_no_traps());
+  CHECK_FALSE(kit.expect_no_traps(TrapKind::misuse));
+  CHECK_FALSE(kit.expect_no_stuck_calls());
+  kit.on_failure({});
+  REQUIRE(failures.size() == 7);
+  CHECK(failures[2] == "lockstep test kit: expected trap exception, but got no reply");
+  CHECK(failures[3] == "lockstep test kit: the check of the reply lockstep.testing.Done returned false");
+}
+
+TEST_CASE("handler_effect_bytes limits a handler's replies, messages and string keys together") {
+  constexpr std::uint32_t limit_bytes = 1024;
+  Office office({.limits = {.message_bytes = 512, .handler_effect_bytes = limit_bytes}});
+  MessageBuilder builder(512);
+  const std::size_t send_bytes = effect_bytes(builder.encode<Do>(0U, 0U, 0U, "").size());
+  // Leaves room for the message and a short key, but not for the longest key.
+  const std::size_t replies = (limit_bytes - send_bytes - 16) / effect_bytes(sizeof(Count));
+  office.tell(Clerk::send_to_inbox, replies, "a");
+  CHECK(office.kit.expect<Count>());
+  office.tell(Clerk::send_to_inbox, replies, std::string(max_key_bytes, 'a'));
+  office.tell(Clerk::send_to_inbox, replies + 2, "a");
+  REQUIRE(office.kit.traps().size() == 2);
+  for (const TrapReport& trap : office.kit.traps()) {
+    CHECK(office.kit.expect_trap(TrapKind::effect_bytes));
+    CHECK(trap.what == "handler_effect_bytes");
+    CHECK(trap.limit == limit_bytes);
+  }
+  CHECK(office.kit.state(ref<Inbox>("a"))["messages"].as<int>() == 1);
 }
 
 TEST_CASE("replay detects a nondeterministic actor") {

@@ -112,6 +112,13 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
   CHECK(twins.owns_nothing());
 }
 
+struct Seat {
+  std::uint8_t hall = 0;
+  String label;
+  std::uint8_t floor = 0;
+  auto operator<=>(const Seat&) const = default;
+};
+
 TEST_SUITE("hash_map") {
   TEST_CASE("random operations on integer keys match std::unordered_map, with rollbacks and memory relocation") {
     run_random_operations<Numbers>(7, 1000, 500);
@@ -162,6 +169,29 @@ TEST_SUITE("hash_map") {
     for (int n = 0; n < 5000; ++n) backward["other" + std::to_string(n)] = false;
     for (auto key = keys.rbegin(); key != keys.rend(); ++key) backward[*key] = true;
     CHECK(backward.erase_if([](const String&, bool kept) { return !kept; }) == 5000);
+    CHECK(std::ranges::equal(forward, backward));
+  }
+
+  TEST_CASE("composite keys with the same hash have one order, in which the first differing field decides") {
+    using Traits = detail::KeyTraits<Seat>;
+    StandaloneArena fixture;
+    const Seat sorted[] = {{1, "a", 9}, {1, "b", 1}, {1, "b", 2}, {2, "a", 0}};
+    for (const Seat& a : sorted)
+      for (const Seat& b : sorted) CHECK(Traits::bytes_less(a, b) == (&a < &b));
+
+    const auto seat = [](int n) { return Seat{1, String(std::to_string(n)), 2}; };
+    std::unordered_map<std::uint32_t, int> seen;
+    const auto first_with_hash_of = [&](int n) {
+      const auto hash = static_cast<std::uint32_t>(Traits::keyed_hash(detail::thread_hash_secret, seat(n)));
+      return seen.emplace(hash, n).first->second;
+    };
+    int later = 0;
+    while (first_with_hash_of(later) == later) ++later;
+    const int earlier = first_with_hash_of(later);
+    HashMap<Seat, int> forward, backward;
+    for (const int n : {earlier, later}) forward[seat(n)] = n;
+    for (const int n : {later, earlier}) backward[seat(n)] = n;
+    CHECK(forward.size() == 2);
     CHECK(std::ranges::equal(forward, backward));
   }
 

@@ -365,6 +365,35 @@ TEST_CASE("a field is dropped only if it is retired") {
   CHECK(converted<Micros>(Cents{}) == "{value: {holder: 4, micros: 30000}}");
 }
 
+TEST_CASE("a rename cannot merge two fields") {
+  struct Merged {
+    int64_t owner = 0;
+    using Renames [[maybe_unused]] = lockstep::Renames<"cents", "owner">;
+  };
+  CHECK(converted<Merged>(Cents{}).starts_with("rejected: state field value.cents cannot be renamed to owner"));
+}
+
+TEST_CASE("a failed conversion names the index of the element") {
+  const auto fill = [](Box<Vector<Cents>>& old) {
+    old.value.resize(3);
+    old.value[1].cents = 99'999;
+  };
+  CHECK(migrated<Box<Vector<Cents>>, Box<Vector<Micros>>>(fill).starts_with("failed: .value[1]: 99999 is"));
+}
+
+TEST_CASE("an upgrade fails if a hook copies to a narrower type or throws an unknown type") {
+  struct Narrowing {
+    int16_t value = 0;
+    void migrate(From<1>, StateView old) { old.copy_to(value); }
+  };
+  struct Throwing {
+    int16_t value = 0;
+    void migrate(From<1>, StateView) { throw 7; }
+  };
+  CHECK(converted<Narrowing>(7).starts_with("failed: .value: in copy_to(), the value cannot be converted from int32"));
+  CHECK(converted<Throwing>(7) == "failed: .value: migrate() threw an exception of an unknown type");
+}
+
 struct TwoHooks {
   int64_t value = 0;
   void migrate(From<7>, StateView) { value += 7; }
@@ -464,6 +493,28 @@ TEST_CASE("an enum is a name in text, a number in JSON, and either in a path") {
   const StateView view(layout, memory.arena().image());
   CHECK(view["value[closed]"].json() == "1");
   CHECK(view["value[-2]"].text() == "closed");
+}
+
+TEST_CASE("enumerator() returns the name of a value, or nothing if it has none") {
+  struct State {
+    Reordered negative = Reordered::closed;
+    Scope<int, long>::Member wide = Scope<int, long>::Member::bit;
+    Status unnamed = Status{5};
+    String text;
+  };
+  StandaloneArena memory;
+  construct_root<State>(memory);
+  const StateDescriptor layout = describe_state<State>();
+  const StateView view(layout, memory.arena().image());
+  CHECK(view["negative"].enumerator() == "closed");
+  CHECK(view["wide"].enumerator() == "bit");
+  CHECK(view["unnamed"].enumerator() == "");
+  CHECK_THROWS_AS(static_cast<void>(view["text"].enumerator()), StateError);
+}
+
+TEST_CASE("comparing state descriptors names a lost enumerator") {
+  const auto changes = compare(describe_state<Box<Status>>(), describe_state<Box<Renamed>>());
+  CHECK(std::ranges::count(changes, "lost the enumerator closed", &StateChange::what) == 1);
 }
 
 }  // namespace lockstep::migrate_test

@@ -8,6 +8,7 @@
 #include <set>
 
 #include "actors/testing/sample_state.hpp"
+#include "lockstep/address.hpp"
 
 namespace lockstep::state_view_test {
 
@@ -92,6 +93,8 @@ TEST_CASE("a state view prints values and explains invalid paths") {
   CHECK(error_of(view, "list[1") == "list[1: expected ']' at the end");
   CHECK(error_of(view, "list.x") == "list.x: expected a struct, but the value has type vector<int16>");
   CHECK(error_of(view, "last.cents") == "last.cents: no such element");
+  CHECK(error_of(view, R"(tokens["\n"])").contains("a string has an invalid escape"));
+  CHECK(error_of(view, R"(tokens["\xf"])").contains("a string has an invalid escape"));
   CHECK_THROWS_AS(static_cast<void>(view["list[1]"].as<unsigned>()), StateError);
 }
 
@@ -126,6 +129,29 @@ TEST_CASE("a state view prints time points as exact dates, which paths accept") 
   CHECK(view["instants[-1]"].text() == "-1");
   for (const std::string invalid : {"2023-02-29T12:00:00.000000001Z", "2262-04-11T23:47:16.854775808Z", "T"})
     CHECK(error_of(view, "instants[" + invalid + "]").contains("write it like 1970-01-01T00:00:00.000000000Z"));
+}
+
+TEST_CASE("a path finds an entry by an actor's string key") {
+  struct Contacts {
+    Map<Address, Optional<std::int32_t>> calls;
+  };
+  StandaloneArena memory;
+  std::byte* const block = memory.arena().at(memory.arena().allocate(sizeof(ActorHeader) + sizeof(Contacts)));
+  Contacts& contacts = *::new (block + sizeof(ActorHeader)) Contacts{};
+  contacts.calls[{.type = 1, .string_key = StringKey::of("ann")}] = 3;
+  contacts.calls[{.type = 1, .string_key = StringKey::of("b, {c}")}] = 4;
+  const StateDescriptor descriptor = describe_state<Contacts>();
+  const StateView view(descriptor, memory.arena().image());
+  std::string values;
+  for (const StateEntry& entry : view["calls"].entries()) values += view[entry.path("calls")].json();
+  CHECK(values == "34");
+}
+
+TEST_CASE("a state view rejects an image that is smaller than the struct") {
+  const auto image = sample_image([](SampleState&) {});
+  const std::size_t bytes = StateView(sample_descriptor(), image).offset() + sizeof(SampleState);
+  CHECK_NOTHROW(StateView(sample_descriptor(), std::span(image).first(bytes)));
+  CHECK_THROWS_AS(StateView(sample_descriptor(), std::span(image).first(bytes - 1)), StateError);
 }
 
 TEST_CASE("a state diff lists differing values and ignores placement") {

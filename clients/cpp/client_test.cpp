@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include <memory>
+#include <string>
 #include <thread>
 #include <vector>
 
@@ -123,6 +124,44 @@ TEST_CASE("a message over the payload limit is not sent") {
       must_fail(client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), message_id<Deposit>, large));
   CHECK(sent.kind == Kind::misuse);
   CHECK(client.in_flight() == 0);
+}
+
+TEST_CASE("a message that cannot be encoded is not sent, and the next one is") {
+  ServedFixture node;
+  Client client = connected(node);
+  const std::string memo(client.node().max_payload_bytes, 'x');
+  const auto large = must_fail(client.send<Order>(ref<Teller>(1), {.memo = memo}));
+  CHECK(large.kind == Kind::misuse);
+  CHECK(large.message.contains("exceeds the node's payload limit"));
+  CHECK(client.in_flight() == 0);
+  CHECK(must(client.request<Order>(ref<Teller>(1), {.id = 7})).as<Order>()->id() == 7);
+}
+
+TEST_CASE("a client that is assigned another takes over its requests") {
+  ServedFixture node;
+  Client client = connected(node);
+  {
+    Client other = connected(node);
+    must(other.send<Bump>(ref<Teller>(1), std::int64_t{7}));
+    client = std::move(other);
+  }
+  CHECK(must(client.collect_any()).as<Bump>()->amount() == 7);
+}
+
+TEST_CASE("a subscription that no node accepts in time is removed") {
+  ServedFixture node;
+  Client client = connected(node, std::chrono::milliseconds(50));
+  node.set_silent(true);
+  CHECK(must_fail(client.watch<GetBalance>(ref<Teller>(1), std::uint64_t{44})).kind == Kind::closed);
+  CHECK(must_fail(client.next_item(std::chrono::milliseconds(0))).kind == Kind::misuse);
+}
+
+TEST_CASE("unsubscribe() ends a watch and discards its unread items") {
+  ServedFixture node;
+  Client client = connected(node);
+  const std::uint64_t watch = must(client.watch<GetBalance>(ref<Teller>(1), std::uint64_t{44}));
+  client.unsubscribe(watch);
+  CHECK(must_fail(client.next_item(std::chrono::milliseconds(0))).kind == Kind::misuse);
 }
 
 TEST_CASE("collect() fails for a request that was never sent") {

@@ -71,12 +71,22 @@ struct TwentyBatches {
   ~TwentyBatches() { std::filesystem::remove_all(directory); }
 
   std::string add(BackupObject::Kind kind, std::uint64_t first, std::uint64_t last) {
-    ChunkWriter chunk(7, {1, 2}, first == 1 ? JournalPosition{} : position_after(batches[first - 2].header));
-    for (std::uint64_t i = first; i <= last; ++i) chunk.add(batches[i - 1].view(), bytes_in(manifest));
     auto writer = must(ObjectWriter::create({.kind = kind, .first_batch = first, .history = 7}));
-    REQUIRE(writer.append(std::move(chunk).finish(), Position::after(position_after(batches[last - 1].header))));
+    REQUIRE(writer.append(chunk_of(first, last), Position::after(position_after(batches[last - 1].header))));
     REQUIRE(writer.store_in(store));
     return store.path_of(writer.object().name());
+  }
+  /// Stores `bytes` under the name of a log from batch `first` to batch `last`.
+  void add_log(const std::string& bytes, std::uint64_t first, std::uint64_t last, std::uint64_t history = 7) {
+    auto writer =
+        must(ObjectWriter::create({.kind = BackupObject::Kind::log, .first_batch = first, .history = history}));
+    REQUIRE(writer.append(bytes, Position::after(position_after(batches[last - 1].header))));
+    REQUIRE(writer.store_in(store));
+  }
+  std::string chunk_of(std::uint64_t first, std::uint64_t last) const {
+    ChunkWriter chunk(7, {1, 2}, first == 1 ? JournalPosition{} : position_after(batches[first - 2].header));
+    for (std::uint64_t i = first; i <= last; ++i) chunk.add(batches[i - 1].view(), bytes_in(manifest));
+    return std::move(chunk).finish();
   }
   Result<std::uint64_t> extract_all(Backup backup) {
     const std::string data = directory + "/data";
@@ -137,6 +147,36 @@ TEST_CASE_FIXTURE(TwentyBatches, "the listing of a backup names its oldest objec
   CHECK(holes() == "snapshot-000000000004-*: no snapshot precedes batches 5 to 12, after seq 4");
   add(snapshot, 4, 4);
   CHECK(holes() == "");
+}
+
+TEST_CASE_FIXTURE(TwentyBatches, "a location that holds the backups of two clusters is rejected") {
+  add_log(chunk_of(1, 8), 1, 8);
+  REQUIRE(Backup::open(store));
+  add_log(chunk_of(9, 20), 9, 20, 8);
+  check_error(Backup::open(store), ErrorCode::incompatible, "mixes the backups of two clusters");
+}
+
+TEST_CASE_FIXTURE(TwentyBatches, "a log that does not hold the batches in its name is not restored") {
+  std::string bytes;
+  SUBCASE("it starts later") {
+    bytes = chunk_of(2, 20);
+  }
+  SUBCASE("it ends earlier") {
+    bytes = chunk_of(1, 19);
+  }
+  SUBCASE("it omits a batch") {
+    bytes = chunk_of(1, 8) + chunk_of(10, 20);
+  }
+  add_log(bytes, 1, 20);
+  check_error(extract_all(must(Backup::open(store))), ErrorCode::corrupt, "does not hold the batches in its name");
+}
+
+TEST_CASE_FIXTURE(TwentyBatches, "a log that continues from other batches is not restored") {
+  add_log(chunk_of(1, 8), 1, 8);
+  BatchMaker other(1, {}, xxh3_64(bytes_in(manifest)));
+  for (OwnedBatch& batch : batches) batch = other.make({16});
+  add_log(chunk_of(9, 20), 9, 20);
+  check_error(extract_all(must(Backup::open(store))), ErrorCode::corrupt, "does not continue from batch 8");
 }
 
 }  // namespace lockstep::backup_test

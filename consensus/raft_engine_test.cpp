@@ -196,6 +196,50 @@ TEST_CASE("a membership change must alter one member, promote only a caught-up l
   CHECK(pair[1].status().commit_index == pair[1].status().last_index);
 }
 
+TEST_CASE("a membership change that alters no member or two members is rejected") {
+  EngineGroup group({});
+  start_all(group, 5);
+  group.elect(1);
+  Membership replaced = voters(5);
+  replaced.back() = {6, "node-6", MemberRole::learner};
+  Membership demoted = voters(5);
+  demoted[3].role = demoted[4].role = MemberRole::learner;
+  for (const Membership& next : {voters(5), voters(3), replaced, demoted})
+    check_error(group.change(1, next), ErrorCode::usage, "exactly one member");
+  CHECK(group[1].membership() == voters(5));
+}
+
+TEST_CASE("after a promotion, only the removal of the new voter is accepted until it has stored the entry") {
+  EngineGroup group({});
+  Membership members = voters(4);
+  members.back().role = MemberRole::learner;
+  for (NodeId id = 1; id <= 4; ++id) group.add(id, bootstrap_state(members));
+  group.elect(1);
+  group.pass(500);
+  group.cut(1, 4);
+  const Index promotion = must(group.change(1, voters(4)));
+  REQUIRE(group[1].status().commit_index == promotion);
+  Membership without_third = voters(4);
+  without_third.erase(without_third.begin() + 2);
+  check_error(group.change(1, without_third), ErrorCode::busy, "has not yet stored the entry");
+  SUBCASE("the voter returns") {
+    group.heal(1, 4);
+    group.pass(500);
+    CHECK(group.change(1, without_third));
+  }
+  SUBCASE("the voter is removed") {
+    CHECK(group.change(1, voters(3)));
+  }
+}
+
+TEST_CASE("catch_up() rejects a voter and a node that is not a member") {
+  LoneEngine engine(bootstrap_state(voters(3)));
+  engine.elect(2);
+  Update update;
+  for (NodeId id = 1; id <= 4; ++id)
+    check_error(engine->catch_up(engine.now_ms(), id, update), ErrorCode::usage, "not a non-voting peer");
+}
+
 TEST_CASE("only the new leader accepts submissions after a leadership transfer") {
   EngineGroup group({});
   start_all(group, 3);
@@ -305,7 +349,30 @@ TEST_CASE("start() rejects inconsistent stored state") {
   StoredState recovering = bootstrap_state(voters(1));
   recovering.recovery_target_index = 3;
   CHECK(error_of(recovering) == ErrorCode::ambiguous);
+  recovering.recovery_target_index = unknown_recovery_target;
+  CHECK(error_of(recovering) == ErrorCode::ambiguous);
+  StoredState duplicate = bootstrap_state(voters(3));
+  duplicate.entries.front().membership.back().id = 1;
+  CHECK(error_of(duplicate) == ErrorCode::corrupt);
+  StoredState no_voters = bootstrap_state(voters(3));
+  no_voters.snapshot = snapshot_at(1, 1, {});
+  CHECK(error_of(no_voters) == ErrorCode::corrupt);
+  StoredState other_term = bootstrap_state(voters(3));
+  other_term.vote.term = 2;
+  other_term.snapshot = snapshot_at(1, 2, voters(3));
+  CHECK(error_of(other_term) == ErrorCode::corrupt);
   CHECK(!make_raft_engine({}));
+}
+
+TEST_CASE("a sole voter that may have lost unsynced entries starts and leads") {
+  StoredState state = bootstrap_state(voters(1));
+  state.lost_unsynced = true;
+  state.recovery_target_index = unknown_recovery_target;
+  EngineGroup group({});
+  group.add(1, state);
+  group.elect(1);
+  const Index index = must(group.submit(1, 7));
+  CHECK(group[1].status().commit_index == index);
 }
 
 TEST_CASE("the engine is deterministic") {

@@ -166,6 +166,13 @@ TEST_CASE("a hard state with a newer version, unknown flags or nonzero reserved 
   }
 }
 
+TEST_CASE("a hard state of an older journal format is rejected, and the error names that format") {
+  MemoryDisk disk = new_disk();
+  rewrite(disk, [](HardState& state) { state.version = journal_version - 1; }, true);
+  check_error(HardStateFile::open(disk, "data"), ErrorCode::incompatible,
+              "has journal format " + std::to_string(journal_version - 1));
+}
+
 TEST_CASE("a failed hard state write leaves the in-memory value unchanged") {
   MemoryDisk disk = new_disk();
   auto file = must(HardStateFile::open(disk, "data"));

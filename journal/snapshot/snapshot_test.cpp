@@ -140,7 +140,7 @@ TEST_CASE("a snapshot does not store pages of zeros") {
   }
 }
 
-TEST_CASE("invalid holes are rejected even with valid checksums") {
+TEST_CASE("an invalid table of contents is rejected even with valid checksums") {
   MemoryDisk disk = empty_directory();
   const auto is_zero = [](std::uint64_t page) { return page != 0; };
   REQUIRE(ExampleSnapshot(somewhere, cluster, {{16, 260 * 4096}}, 1, is_zero).write(disk, directory));
@@ -150,12 +150,12 @@ TEST_CASE("invalid holes are rejected even with valid checksums") {
     SnapshotArena arenas[2];
     SnapshotHole holes[2];
   };
-  const auto open_with = [&](auto change) {
+  const auto open_changed = [&](auto change) {
     std::vector<std::byte> content = valid;
     std::byte* const stored = &content[4096 + header_of(content).image_bytes];
     Contents table;
     std::memcpy(&table, stored, sizeof table);
-    change(table.holes[0], table.holes[1]);
+    change(table);
     std::memcpy(stored, &table, sizeof table);
     Digest digest = chain_table_entry({}, table.shard);
     for (const SnapshotArena& arena : table.arenas) digest = chain_table_entry(digest, arena);
@@ -164,6 +164,20 @@ TEST_CASE("invalid holes are rejected even with valid checksums") {
     fix_checksums(content, header_of(content));
     disk.put("x", content);
     return SnapshotReader::open(disk, "x");
+  };
+  const auto check_rejected = [&](void (*change)(Contents&), const char* reason) {
+    check_error(open_changed(change), ErrorCode::corrupt, reason);
+  };
+  check_rejected([](Contents& table) { table.shard.arenas = 0; }, "invalid shard entry");
+  check_rejected([](Contents& table) { table.shard.arenas = 3; }, "invalid shard entry");
+  check_rejected([](Contents& table) { table.shard.arenas = 1; }, "the totals");
+  check_rejected([](Contents& table) { table.arenas[0].image_bytes = 0; }, "invalid arena entry");
+  check_rejected([](Contents& table) { table.arenas[0].offset += 16; }, "invalid arena entry");
+  check_rejected([](Contents& table) { table.arenas[1].image_bytes += 8192; }, "invalid arena entry");
+  check_rejected([](Contents& table) { table.arenas[1].zero = 1; }, "invalid arena entry");
+
+  const auto open_with = [&](auto change) {
+    return open_changed([&](Contents& table) { change(table.holes[0], table.holes[1]); });
   };
   using Change = void (*)(SnapshotHole&, SnapshotHole&);
   CHECK(open_with([](SnapshotHole&, SnapshotHole&) {}));
@@ -213,6 +227,15 @@ TEST_CASE("T46: an empty, truncated, extended or footerless snapshot is rejected
   CHECK(rejection_of(without_footer) == ErrorCode::corrupt);
 }
 
+TEST_CASE("a snapshot with the header of another snapshot is rejected") {
+  MemoryDisk disk = empty_directory();
+  REQUIRE(ExampleSnapshot({43, 1001, 78, {7, 8}}, cluster, small_state).write(disk, directory));
+  disk.put("x", small_snapshot());
+  const std::vector<std::byte> other = bytes_of(disk, path_of(43));
+  disk.overwrite("x", 0, std::span(other).first(4096));
+  check_error(SnapshotReader::open(disk, "x"), ErrorCode::corrupt, "belong to different snapshots");
+}
+
 TEST_CASE("invalid header fields are rejected even with valid checksums") {
   const std::vector<std::byte> valid = small_snapshot();
   const auto rejected = [&](auto change) {
@@ -232,6 +255,7 @@ TEST_CASE("invalid header fields are rejected even with valid checksums") {
   CHECK(rejected([](SnapshotHeader& h) { h.image_bytes += 4096; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.total_bytes = huge; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.genesis_bytes = UINT32_MAX; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.genesis_bytes = 0; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.root.low += 1; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.effects.low += 1; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.version = 1; }) == ErrorCode::incompatible);
@@ -348,6 +372,15 @@ TEST_CASE("T48: startup falls back from corrupt snapshots to older ones, then to
   const auto none = must(data.choose());
   CHECK(!none.snapshot);
   CHECK(none.skip_reasons.size() == 3);
+}
+
+TEST_CASE("startup skips a snapshot whose name states another batch") {
+  Directory data(20);
+  data.snapshot(5);
+  data.disk.put(path_of(12), bytes_of(data.disk, path_of(5)));
+  const auto chosen = must(data.choose());
+  CHECK(chosen.snapshot->path() == path_of(5));
+  CHECK(chosen.skip_reasons.at(0).contains("is misnamed: it holds the state at batch 5"));
 }
 
 TEST_CASE("T49: a snapshot is rejected if it is from another cluster, conflicts with the journal or is ahead of it") {

@@ -1,8 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "replay/core/replayer.hpp"
 
+#include <chrono>
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
+#include <map>
+
+#include "base/testing/results.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "journal/repair/slice.hpp"
+#include "journal/testing/scratch_directory.hpp"
+#include "replay/core/actor_hashes.hpp"
+#include "replay/core/journal_range.hpp"
 #include "replay/core/record_printer.hpp"
+#include "replay/core/replay_cache.hpp"
+#include "replay/core/replica_pair.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/testing/tally_history.hpp"
 
@@ -90,6 +103,107 @@ TEST_CASE_FIXTURE(TallyHistory, "the digests of two runs differ at the invocatio
     ++Tally::bias;
   }
   for (std::size_t i = 0; i < 3; ++i) CHECK((digests[0].at(i) == digests[1].at(i)) == (i != 1));
+}
+
+TEST_CASE_FIXTURE(TallyHistory, "a period that starts before a pruned journal selects the records that remain") {
+  for (int i = 0; i < 20; ++i) batch(1, Tally::add, 1);
+  write({8});
+  REQUIRE(cut_slice(disk, {.from = "data", .to = "slice", .first_seq = 12}));
+  const SeqRange range = must(limit_to_times({}, "1970-01-01T00:00:03Z", "1970-01-01T00:00:15Z", disk, "slice"));
+  CHECK(range.first == 9);
+  CHECK(range.last == 15);
+  check_error(limit_to_times({}, "", "1970-01-01T00:00:03Z", disk, "slice"), ErrorCode::usage,
+              "its timestamps run from 1970-01-01T00:00:08");
+  check_error(limit_to_times({}, "yesterday", "", disk, "slice"), ErrorCode::usage, "is not a timestamp");
+}
+
+TEST_CASE_FIXTURE(TallyHistory, "the actors that differ are found in the next snapshot that both replicas have") {
+  batch(1, Tally::add, 1);
+  batch(2, Tally::add_bias);
+  batch(3, Tally::add_bias);
+  batch(4, Tally::add_bias);
+  const ScratchDirectory scratch;
+  const std::string one = scratch.file("one"), other = scratch.file("other");
+  PosixDisk files;
+  REQUIRE(testing::write_data_directory(files, one, program, journal, {2, 3, 4}));
+  ++Tally::bias;
+  REQUIRE(testing::write_data_directory(files, other, program, journal, {2, 4, 5}));
+  CHECK(must(differing_actors_in_snapshots(one, other, 2)).empty());
+  CHECK(summarize_actors(must(differing_actors_in_snapshots(one, other, 3))) == "tally/2 (state), tally/3 (state)");
+  check_error(differing_actors_in_snapshots(one, other, 5), ErrorCode::incomplete, "no snapshot in common");
+}
+
+TEST_CASE_FIXTURE(TallyHistory, "the directories of two clusters are not opened as replicas") {
+  batch(1, Tally::add, 1);
+  write();
+  REQUIRE(testing::write_data_directory(disk, "other", program, journal));
+  check_error(open_replica_pair(disk, {"data", "other"}, {}), ErrorCode::incompatible, "different clusters");
+}
+
+/// Unsets the variables that locate the cache. The destructor turns the cache off and restores them.
+struct Cached : TallyHistory {
+  Cached() {
+    for (const char* name : variables) {
+      if (const char* value = std::getenv(name)) saved[name] = value;
+      ::unsetenv(name);
+    }
+  }
+  ~Cached() {
+    enable("LOCKSTEP_CACHE", "");
+    for (const char* name : variables) ::unsetenv(name);
+    for (const auto& [name, value] : saved) ::setenv(name.c_str(), value.c_str(), 1);
+  }
+  static void enable(const char* name, const std::string& value) {
+    ::setenv(name, value.c_str(), 1);
+    ReplayCache::enable();
+  }
+  /// Returns the path at which the cache has stored the state of `index`, or "".
+  std::string store(std::uint64_t index, std::uint64_t bytes = 1) {
+    std::filesystem::path stored;
+    ReplayCache::of(directory).value().add(index, bytes, [&](const std::filesystem::path& to) -> Result<void> {
+      std::ofstream(to / snapshot_name(index)) << 'x';
+      stored = to.parent_path() / snapshot_name(index);
+      return {};
+    });
+    return stored;
+  }
+
+  static constexpr const char* variables[] = {"LOCKSTEP_CACHE", "XDG_CACHE_HOME", "HOME"};
+  std::map<std::string, std::string> saved;
+  const ScratchDirectory scratch;
+  const DataDirectory directory = write();
+};
+
+TEST_CASE_FIXTURE(Cached, "the cache is in $LOCKSTEP_CACHE, or else in $XDG_CACHE_HOME, or else in ~/.cache") {
+  enable("HOME", scratch.file("home"));
+  CHECK(store(1).starts_with(scratch.file("home/.cache/lockstep/")));
+  enable("XDG_CACHE_HOME", scratch.file("xdg"));
+  CHECK(store(1).starts_with(scratch.file("xdg/lockstep/")));
+  enable("LOCKSTEP_CACHE", scratch.file("own"));
+  CHECK(store(1).starts_with(scratch.file("own/cached-states-")));
+  enable("LOCKSTEP_CACHE", "");
+  CHECK_FALSE(ReplayCache::of(directory));
+}
+
+TEST_CASE_FIXTURE(Cached, "a full cache removes its least recently used state, and no file of others") {
+  namespace fs = std::filesystem;
+  constexpr std::uint64_t too_many_bytes = 5ULL << 30U;
+  enable("LOCKSTEP_CACHE", scratch.path());
+  const std::string recent = store(1), stale = store(2);
+  fs::create_directory(scratch.file("data"));
+  const std::string foreign[] = {scratch.file(snapshot_name(1)), scratch.file("data/" + snapshot_name(1))};
+  for (const std::string& path : foreign) {
+    std::ofstream(path) << 'x';
+    fs::last_write_time(path, fs::last_write_time(recent) - std::chrono::hours(2));
+  }
+  fs::resize_file(stale, too_many_bytes);  // The file is sparse.
+  fs::last_write_time(stale, fs::last_write_time(recent) - std::chrono::hours(1));
+
+  CHECK(store(3, too_many_bytes) == "");
+  CHECK(fs::exists(stale));
+  CHECK(fs::exists(store(3)));
+  CHECK_FALSE(fs::exists(stale));
+  for (const std::string& path : {recent, foreign[0], foreign[1]}) CHECK(fs::exists(path));
 }
 
 }  // namespace lockstep::replayer_test

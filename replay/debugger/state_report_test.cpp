@@ -4,9 +4,11 @@
 #include <doctest/doctest.h>
 
 #include "base/testing/results.hpp"
+#include "base/text.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "lockstep/table.hpp"
 #include "replay/testing/journal_directory.hpp"
+#include "replay/testing/tally_history.hpp"
 #include "runtime/testing/purse.hpp"
 
 namespace lockstep::state_diff_test {
@@ -69,6 +71,90 @@ TEST_CASE_FIXTURE(Purses, "a corrupt image in a snapshot is neither shown nor co
   check_error(diff_states(*pair.left, *pair.right, ""), ErrorCode::corrupt, "purse/1");
   check_error(show_state(*pair.left, "purse/2"), ErrorCode::corrupt, "purse/2");
   CHECK(must(show_state(*must(open_state(access, "a", "4")), "purse/1.balance")).value->text == "70");
+}
+
+TEST_CASE_FIXTURE(Purses, "two directories are compared at the given position, or at their newest common snapshot") {
+  write("a");
+  write("b");
+  const auto seq_of = [](const StatePair& pair) {
+    CHECK(pair.left->position() == pair.right->position());
+    return pair.left->position().seq;
+  };
+  CHECK(seq_of(must(open_replicas(access, "a", "b", "3"))) == 3);
+  CHECK(seq_of(must(open_replicas(access, "a", "b", "start"))) == 0);
+  CHECK(seq_of(must(open_replicas({disk}, "a", "b", ""))) == 4);
+  REQUIRE(disk.remove("b/" + snapshot_name(4)));
+  check_error(open_replicas({disk}, "a", "b", ""), ErrorCode::incomplete, "executable");
+}
+
+TEST_CASE_FIXTURE(Purses, "a position or an offset that a snapshot does not have is rejected") {
+  write("a");
+  const std::string path = "a/" + snapshot_name(4);
+  check_error(open_state(access, path, "3"), ErrorCode::usage, "holds only the state at");
+  check_error(show_state(*must(open_state(access, path, "4")), "", {.offset = 2}), ErrorCode::usage,
+              "offset 2 is past the end");
+}
+
+TEST_CASE_FIXTURE(TallyHistory, "a state diff lists a cancelled timer and a call that awaits its outcome") {
+  for (const std::uint64_t key : {1U, 2U}) send<Purse, Deposit>(key, 0U, 50);
+  batch(1, Tally::arm, 60);
+  batch(1, Tally::disarm);
+  send<Purse, Do>(1, std::to_underlying(PayFault::none), 2U, 10U, "");
+  seal();
+  write();
+  const auto last_difference = [&](const char* from, const char* to, const char* path) {
+    const StateAccess access{disk, &program};
+    const StateDiff diff =
+        must(diff_states(*must(open_state(access, "data", from)), *must(open_state(access, "data", to)), path));
+    REQUIRE(!diff.entries.empty());
+    return diff.entries.back();
+  };
+  const StateDiff::Entry timer = last_difference("4", "5", "tally/1");
+  CHECK(timer.path.starts_with("tally/1 timer "));
+  CHECK(timer.left.value().text.ends_with(R"(Alarm {"tag": 7} at 1970-01-01T00:01:03.000000000Z, every 1min)"));
+  CHECK_FALSE(timer.right);
+  const StateDiff::Entry calls = last_difference("5", "6", "purse/1");
+  CHECK(calls.path == "purse/1 open calls");
+  CHECK_FALSE(calls.left);
+  CHECK(calls.right.value().text == "1 awaiting its outcome");
+}
+
+/// A test changes the static members to make replicas diverge, while their fields stay equal.
+struct Fickle {
+  static constexpr auto name = "fickle";
+  using Accepts = lockstep::Accepts<Alarm>;
+  using Schema = OrderBinarySchema;
+
+  static inline std::uint32_t capacity = 0;
+  static inline std::int64_t reply = 0;
+
+  Vector<std::uint64_t> numbers;
+
+  void on(const Alarm&, Context& cx) {
+    numbers.reserve(capacity);
+    cx.reply<Count>(reply);
+  }
+};
+
+TEST_CASE("replicas with equal fields differ if their memory layout or their replies differ") {
+  const Application& program = application<Fickle>();
+  MemoryJournal journal(Genesis({.shards = 1}, program.digest()), program.schema_id(), 0);
+  MessageBuilder builder(256);
+  journal.add({ref<Fickle>(1).address(), message_id<Alarm>}, builder.encode<Alarm>(0U), 0);
+  journal.seal(0);
+  MemoryDisk disk;
+  const auto differences = [&](const char* path, std::uint32_t capacity, std::int64_t reply) {
+    Fickle::capacity = capacity;
+    Fickle::reply = reply;
+    REQUIRE(write_data_directory(disk, path, program, journal, {2}));
+    const StatePair pair = must(open_replicas({disk}, "a", path, ""));
+    const StateDiff diff = must(diff_states(*pair.left, *pair.right, ""));
+    CHECK((diff.verdict == StateDiff::Verdict::equal) == diff.entries.empty());
+    return join(diff.entries, ", ", &StateDiff::Entry::path);
+  };
+  CHECK(differences("a", 4, 0) == "");
+  CHECK(differences("b", 400, 0) == "fickle/1 image hash (message counters or memory layout)");
+  CHECK(differences("c", 4, 1) == "effects hash (past replies and messages)");
 }
 
 struct Shelf {

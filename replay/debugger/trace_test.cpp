@@ -3,6 +3,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/testing/results.hpp"
 #include "replay/testing/tally_history.hpp"
 
 namespace lockstep::trace_test {
@@ -37,7 +38,10 @@ TEST_CASE_FIXTURE(Traced, "a trace follows one request's messages into later bat
   CHECK(shape({"2"}) == "2.0.1 2.0.3<2.0.1 3.0.1<2.0.3 3.0.3<3.0.1 ");
   CHECK(shape({"3.0.2"}) == "3.0.2 3.0.4<3.0.2 ");
   CHECK(trees({"3"}).at(0).pending == 1);
-  CHECK(trees({.target = "2", .max_invocations = 2}).at(0).is_truncated);
+  const CausalTree truncated = trees({.target = "2", .max_invocations = 2}).at(0);
+  CHECK(truncated.is_truncated);
+  CHECK(truncated.text(0).ends_with("only the first 2 invocations are shown; raise --max-invocations\n"));
+  CHECK(nlohmann::json(truncated).contains("omitted"));
   CHECK(trees({"1"}).empty());
   CHECK(summary.note.contains("initial configuration"));
 
@@ -83,6 +87,31 @@ TEST_CASE_FIXTURE(Traced, "a trace is withheld if the next recorded hash differs
   CHECK(trees({"2"}).empty());
   CHECK(trees({.target = "2", .ignore_mismatch = true}).size() == 1);
   CHECK(summary.verification.verdict == Verification::Verdict::diverged);
+}
+
+TEST_CASE_FIXTURE(Traced, "the trace of a record that ran no handler says what the record is") {
+  batch(1, Tally::add, 1);
+  const std::uint64_t session = journal.add_session_open(5, {}, now_ns);
+  journal.add_resolve(ref<Tally>(1).address(), 9, control::Resolution::retry, now_ns);
+  journal.add_session_close(session, {}, now_ns);
+  seal();
+  for (const auto& [seq, text] : {std::pair{"3", "seq 3 ran no handler: the record opens or resumes a client session"},
+                                  std::pair{"4", "decision about a stuck call"}, std::pair{"5", "closes a client"}}) {
+    CHECK(trees({seq}).empty());
+    CHECK_MESSAGE(summary.note.contains(text), summary.note);
+  }
+}
+
+TEST_CASE_FIXTURE(Traced, "a target that cannot be traced is rejected with the reason") {
+  for (int i = 0; i < 3; ++i) batch(1, Tally::add, 1);
+  directory = write();
+  const auto check_rejected = [&](const TraceOptions& options, const char* reason) {
+    check_error(trace(*directory, program, options, [](const CausalTree&) {}), ErrorCode::usage, reason);
+  };
+  check_rejected({.target = "2..4", .timer_firings = 1}, "omit --follow-timers");
+  check_rejected({"4..2"}, "the range 4..2 ends before it starts");
+  check_rejected({"start"}, "use a sequence number from 1 to 4");
+  check_rejected({"2.0.9"}, "batch 2 does not contain");
 }
 
 }  // namespace lockstep::trace_test

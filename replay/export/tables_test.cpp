@@ -2,13 +2,25 @@
 #include "replay/export/tables.hpp"
 
 #include <doctest/doctest.h>
+#include <sqlite3.h>
+
+#include <filesystem>
+#include <fstream>
 
 #include "base/testing/results.hpp"
 #include "base/text.hpp"
 #include "journal/testing/memory_disk.hpp"
+#include "journal/testing/scratch_directory.hpp"
 #include "replay/export/table_writers.hpp"
 #include "replay/testing/journal_directory.hpp"
 #include "runtime/testing/purse.hpp"
+
+namespace lockstep::tables_test {
+struct Gauge;
+}
+
+template <>
+inline constexpr bool lockstep::allow_floating_point<lockstep::tables_test::Gauge> = true;
 
 namespace lockstep::tables_test {
 
@@ -194,6 +206,14 @@ TEST_CASE_FIXTURE(ExportedMarket, "every part of a query computes with exact num
       {"7 / 2 || ''", "3"},
       {"cast(7 as real) / 2 + 7.5 % 2 + mod(0.3, 0.1)", "5.0"},
       {"1 / 0", "NULL"},
+      {"1 -- + 2\n + 4 /* + 8 */ + 16 -- it's the end", "21"},
+      {"'--' || '/*' /* it's not closed", "--/*"},
+      {"cast(price as text) from L order by price", "-0.05; 9.50; 92233720368547758.07"},
+      {"typeof(cast(price as varchar(9))) || typeof(cast(price as blob)) from L limit 1", "textblob"},
+      {"cast('92233720368547758.07' as decimal(20, 2)) - max(price) from L", "0.00"},
+      {"count(*) from L where price notnull and price not null and 1 / 0 isnull", "3"},
+      {"\"price\" from (select L.\"price\" from L) where \"price\" < 0", "-0.05"},
+      {"printf('%s and %d', 123456789012345678, 123456789012345678)", "123456789012345678 and 123456789012345678"},
       {"round(abs(price), 1) from L order by cast(price as integer)", "0.1; 9.5; 92233720368547758.1"},
       {"group_concat(price) || length(max(price)) from L where price like '%.5_' or price < 0", "9.50,-0.054"},
       {"sum(value) from json_each('[1, 2.5]') where key >= 0", "3.5"},
@@ -209,6 +229,7 @@ TEST_CASE_FIXTURE(ExportedMarket, "every part of a query computes with exact num
       {"* from Market_levels where price || '' = 9.5", "compares the number 9.5 with the text"},
       {"* from Market_levels where key_side > (select avg(price) from Market_levels)", "'buy' is not a decimal"},
       {"printf('%d', 10000000000000000000)", "too many digits"},
+      {"1e300 * 1e300 * 1e300 * 1e300", "a number has more than"},
       {"* from json_each('[5]') natural join (select 5 value)", "NATURAL"},
       {"printf('%.2f', price) from Market_levels", "too many digits"},
       {"sum(price) over (order by price range 1 preceding) from Market_levels", "RANGE"},
@@ -275,6 +296,66 @@ TEST_CASE_FIXTURE(ExportedMarket, "a query can only read") {
        {"", "delete from Market", "select 1; drop table Market", "attach 'x' as y", "vacuum into 'x'"})
     check_error(query(text), ErrorCode::usage, "only reads");
   check_error(query("select * from Orders"), ErrorCode::usage, "the tables are Market, ");
+}
+
+struct Gauge {
+  static constexpr auto name = "test.Gauge";
+  using Accepts = lockstep::Accepts<Do>;
+  using Schema = OrderBinarySchema;
+
+  double level = 0;
+  String label;
+
+  void on(const Do&, Context&) {
+    level = 0.1;
+    label = "\f\r\f12i000";  // A query stores its numbers in this form.
+  }
+};
+
+TEST_CASE("a query does not mistake text for one of its own numbers") {
+  ExportedMarket state(application<Gauge>(), {ref<Gauge>(1).address()});
+  CHECK(must(state.query("select hex(label) from Gauge")) == "0C0D0C313269303030");
+  CHECK(must(state.query("select count(*) from Gauge where label = 12")) == "0");
+}
+
+TEST_CASE("an exported SQLite file holds a double as a real number") {
+  ExportedMarket state(application<Gauge>(), {ref<Gauge>(1).address()});
+  const ScratchDirectory scratch;
+  const std::string path = scratch.file("state.db");
+  REQUIRE(state.export_to(*must(make_table_writer({TableFormat::sqlite, path}))));
+  sqlite3* database = nullptr;
+  sqlite3_stmt* row = nullptr;
+  REQUIRE(sqlite3_open(path.c_str(), &database) == SQLITE_OK);
+  REQUIRE(sqlite3_prepare_v2(database, "select level from Gauge", -1, &row, nullptr) == SQLITE_OK);
+  REQUIRE(sqlite3_step(row) == SQLITE_ROW);
+  CHECK(sqlite3_column_type(row, 0) == SQLITE_FLOAT);
+  CHECK(sqlite3_column_double(row, 0) == 0.1);
+  sqlite3_finalize(row);
+  sqlite3_close(database);
+}
+
+TEST_CASE_FIXTURE(ExportedMarket, "a JSON export writes text that is not UTF-8 in hexadecimal") {
+  const ScratchDirectory scratch;
+  const std::string path = scratch.file("state.jsonl");
+  REQUIRE(export_to(*must(make_table_writer({TableFormat::jsonl, path, {"Market"}}))));
+  std::ifstream file(path);
+  std::string line;
+  std::getline(file, line);
+  CHECK(line.contains(R"({"hex": "636166ff"})"));
+}
+
+TEST_CASE_FIXTURE(ExportedMarket, "an export that fails leaves no file, and never replaces one") {
+  const ScratchDirectory scratch;
+  const std::string path = scratch.file("state.jsonl");
+  check_error(export_to(*must(make_table_writer({TableFormat::jsonl, path, {"Orders"}}))), ErrorCode::usage,
+              "there is no table Orders; the tables are: Market, ");
+  CHECK(std::filesystem::is_empty(scratch.path()));
+  check_error(export_to(*must(make_table_writer({TableFormat::csv}))), ErrorCode::usage, "holds one table");
+
+  const auto writer = must(make_table_writer({TableFormat::jsonl, path}));
+  std::ofstream(path) << "mine";
+  CHECK_FALSE(export_to(*writer));
+  CHECK(std::filesystem::file_size(path) == 4);
 }
 
 }  // namespace lockstep::tables_test

@@ -80,6 +80,7 @@ TEST_CASE("a node that does not know its cluster is unavailable to a client that
 TEST_CASE("an invalid request names its fault and is not journaled") {
   HttpFixture node;
   const std::string search = "GET /v1/Canvas/1/Search";
+  const std::string stream = "GET /v1/Canvas/1/streams/drawings";
   const struct {
     std::string request, status, phrase;
   } cases[] = {{http_request(post_index, R"({"ranks":[{"score":1e10}]})"), "400", R"("field":"ranks[0].score")"},
@@ -90,7 +91,13 @@ TEST_CASE("an invalid request names its fault and is not journaled") {
                {http_request(search + "?text=a&text=b"), "400", "text is given twice"},
                {http_request(search + "?bytes=A"), "400", "bytes must be a base64"},
                {http_request(search, "{}"), "400", "has a body"},
-               {http_request("GET /v1/Canvas/1/streams/drawings?from=7"), "400", R"("field":"from")"},
+               {http_request(stream + "?from=7"), "400", R"("field":"from")"},
+               {http_request(stream + "?form=oldest"), "400", R"("field":"form")"},
+               {http_request(stream + "?from=oldest&from=end"), "400", "takes one parameter"},
+               {http_request(stream, "", "Last-Event-ID: oldest\r\n"), "400", "must be a stream position"},
+               {http_request(search, "", "Lockstep-Read: any\r\n"), "400", "'linearizable', 'stale' or absent"},
+               {rank(1, "Lockstep-Read: stale\r\n"), "400", "is not a query"},
+               {rank(1, "Lockstep-Redirect: yes\r\n"), "400", "must be 'no' or absent"},
                {http_request("POST /v1/Canvas/10/Index"), "400", "from 0 to 9"},
                {http_request("POST /v1/Canvas/1/Options"), "404", "unknown message 'Options'"},
                {http_request("GET /v1/Canvas/1/Index"), "405", "Allow: POST"},
@@ -203,6 +210,24 @@ TEST_CASE("a deposed leader reports an unknown outcome, and then redirects") {
 TEST_CASE("an event that no member can send is a final error") {
   CHECK(http::problem_of({wire::WireError::too_large}).kind.code == "too_large");
   CHECK(http::problem_of({wire::WireError::halted}).kind.code == "unavailable");
+}
+
+TEST_CASE("an error says whether the request took effect") {
+  using enum wire::WireError;
+  const struct {
+    wire::WireError error;
+    std::string_view status, code, executed;
+  } cases[] = {{incomplete, "500", "incomplete", "yes"},
+               {reply_lost, "410", "reply_lost", "yes"},
+               {pending, "202", "pending", "unknown"},
+               {quarantined, "422", "quarantined", "no"},
+               {unsupported, "400", "unsupported", "no"}};
+  for (const auto& each : cases) {
+    const auto kind = http::problem_of({each.error}).kind;
+    CHECK(kind.code == each.code);
+    CHECK(kind.status.starts_with(each.status));
+    CHECK(kind.executed == each.executed);
+  }
 }
 
 TEST_CASE("randomly edited requests get well-formed responses") {

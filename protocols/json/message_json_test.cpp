@@ -153,6 +153,22 @@ TEST_CASE("nested buffers and FlexBuffers are verified") {
   CHECK(printed<Envelope>(foreign_envelope(nullptr, &key)) == "rejected");
 }
 
+TEST_CASE("FlexBuffer typed vectors, blobs and large integers survive JSON") {
+  const auto envelope = [](const auto& write) {
+    flexbuffers::Builder flex;
+    write(flex);
+    flex.Finish();
+    return foreign_envelope(nullptr, &flex.GetBuffer());
+  };
+  const std::int32_t numbers[] = {-1, 2, 300};
+  CHECK(printed<Envelope>(envelope([&](auto& flex) { flex.Vector(numbers, 3); })) == R"({"extra": [-1,2,300]})");
+  const Bytes blob = envelope([](auto& flex) { flex.Blob("\xff", 1); });
+  CHECK(printed<Envelope>(blob).starts_with(R"({"extra": {"base64": "/w=="},"$raw": ")"));
+  CHECK(must(parsed<Envelope>(printed<Envelope>(blob))) == blob);
+  const auto* const large = R"({"extra": 18446744073709551615})";
+  CHECK(printed<Envelope>(must(parsed<Envelope>(large))) == large);
+}
+
 TEST_CASE("the depth limit applies across nested buffers") {
   Bytes payload = must(parsed<Drawing>(R"({"options": {}})"));
   for (unsigned depth = 2; depth <= max_message_depth; depth += 2) {
@@ -195,6 +211,11 @@ TEST_CASE("a JSON error names the field") {
            {R"({"options": {"color": "Pink"}})", "color must be one of Red, Green, Blue"},
            {R"({"figure": {"shape": {}}})", "shape_type is required"},
            {R"({"figure": {"shape": {},"shape_type": "Label"}})", "shape.text is required"},
+           {R"({"figure": {"shape": {},"shape_type": "NONE"}})", "shape_type must name a member of the union"},
+           {R"({"figure": {"parts": [{},{}],"parts_type": ["Circle"]}})", "parts_type must be an array with one type"},
+           {R"({"numbers": {"matrix": {"cells": [1,2,3],"corners": []}}})", "cells must be an array of 2 elements"},
+           {R"({"lists": {"names": [1]}})", "names[0] must be a string"},
+           {R"({"lists": {"names": [{"base64": " /w=="}]}})", "base64 must be a base64 string"},
            {R"({"envelope": {"inner": {"x": 1}}})", "inner.x is not a field"}})
     check_error(parsed<Drawing>(json), ErrorCode::usage, error);
 }

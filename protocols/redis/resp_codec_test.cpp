@@ -92,6 +92,7 @@ TEST_CASE_FIXTURE(Connected, "common client setup commands are supported") {
   CHECK(fixture.talk(client, "PING\r\n") == "+PONG\r\n");
   CHECK(fixture.talk(client, "PING \"a b\"\r\n") == "$3\r\na b\r\n");
   CHECK(fixture.talk(client, "COMMAND\r\n") == "*0\r\n");
+  CHECK(fixture.talk(client, "COMMAND COUNT\r\n") == ":0\r\n");
   CHECK(fixture.talk(client, "CLIENT SETNAME me\r\nCLIENT GETNAME\r\n") == "+OK\r\n$2\r\nme\r\n");
   CHECK(fixture.talk(client, "CLIENT SETINFO LIB-NAME x\r\n") == "+OK\r\n");
   CHECK(fixture.talk(client, "CONFIG GET save\r\n") == "*2\r\n$4\r\nsave\r\n$0\r\n\r\n");
@@ -100,6 +101,32 @@ TEST_CASE_FIXTURE(Connected, "common client setup commands are supported") {
   CHECK(fixture.talk(client, "HELLO 4\r\n") == "-NOPROTO unsupported protocol version\r\n");
   CHECK(fixture.talk(client, "HELLO 2\r\n").substr(0, 5) == "*14\r\n");
   CHECK(fixture.talk(client, "HELLO 3\r\n").starts_with("%7\r\n"));
+}
+
+TEST_CASE_FIXTURE(Connected, "a rejected setup command changes neither the client's name nor its protocol") {
+  CHECK(fixture.talk(client, "CLIENT SETNAME me\r\n") == "+OK\r\n");
+  for (const auto& [command, error] : {std::pair{"CLIENT", "-ERR wrong number of arguments"},
+                                       {"CLIENT SETNAME \"a b\"", "-ERR Client names cannot contain spaces"},
+                                       {"HELLO 3 SETNAME \"a\\nb\"", "-ERR Client names cannot contain spaces"},
+                                       {"HELLO 3 SETNAME", "-ERR Syntax error in HELLO option"},
+                                       {"HELLO 3 AUTH default", "-ERR Syntax error in HELLO option"},
+                                       {"AUTH", "-ERR wrong number of arguments"},
+                                       {"AUTH secret", "-ERR AUTH <password> called without any password"}}) {
+    const std::string reply = fixture.talk(client, std::string(command) + "\r\n");
+    CHECK_MESSAGE(reply.starts_with(error), reply);
+  }
+  // RESP3 would write the empty map as %0.
+  CHECK(fixture.talk(client, "CLIENT GETNAME\r\nCONFIG GET nothing\r\n") == "$2\r\nme\r\n*0\r\n");
+}
+
+TEST_CASE("ROLE reports the leader as a master, and a follower as a replica without a link") {
+  Leadership leadership;
+  leadership.sequencing = true;
+  RespFixture fixture({.leadership = &leadership});
+  CHECK(fixture.talk(fixture.client(), "ROLE\r\n") == "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n");
+  leadership.step_down();
+  fixture.poll();
+  CHECK(fixture.talk(fixture.client(), "ROLE\r\n") == "*5\r\n$5\r\nslave\r\n$1\r\n?\r\n:0\r\n$7\r\nconnect\r\n:-1\r\n");
 }
 
 TEST_CASE("client ids are positive and unique, and CLIENT ID and HELLO report the same id") {
@@ -131,6 +158,28 @@ TEST_CASE_FIXTURE(Connected, "a failed handler returns an error and a handler th
   CHECK(fixture.network.client_reads(client) ==
         "-ERR the operation failed and changed no state (trap effect_bytes): the output exceeds [genesis] "
         "message_bytes or handler_effect_bytes; request less data at a time\r\n+OK\r\n");
+}
+
+TEST_CASE_FIXTURE(Connected, "the error for an exceeded limit names the setting") {
+  for (const auto& [trap, setting] : {std::pair{TrapKind::write_budget, "[genesis] handler_write_bytes"},
+                                      {TrapKind::message_flood, "[genesis] cascade_bytes"},
+                                      {TrapKind::arena_exhausted, "its arena_bytes"},
+                                      {TrapKind::shard_full, "[genesis] shard_memory_bytes"}}) {
+    fixture.send_and_poll(client, "DEPOSIT 1 1\r\n", 2);
+    fixture.send_reply(fixture.waiting().at(0), {}, Outcome::trapped, static_cast<std::uint32_t>(trap));
+    fixture.poll_times(2);
+    const std::string reply = fixture.network.client_reads(client);
+    CHECK_MESSAGE(reply.contains(setting), reply);
+  }
+}
+
+TEST_CASE_FIXTURE(Connected, "a refusal is an error, and is not rendered as a reply") {
+  fixture.send_and_poll(client, "DEPOSIT 1 1\r\n", 2);
+  const std::string refusal = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
+  fixture.send_reply(fixture.waiting().at(0), std::as_bytes(std::span(refusal)), Outcome::reply, 1);
+  fixture.poll_times(2);
+  // The test application has no Schema, so the error cannot name the type of the refusal.
+  CHECK(fixture.network.client_reads(client) == "-REFUSED by the actor; the command changed nothing\r\n");
 }
 
 TEST_CASE("an exception in translate() or render() fails only that command") {
@@ -270,6 +319,16 @@ TEST_CASE("no line of an HTTP or TLS request runs as a command") {
 TEST_CASE_FIXTURE(Connected, "an application without transactions runs no command between MULTI and EXEC") {
   CHECK(fixture.talk(client, "MULTI\r\nDEPOSIT 1 1\r\nEXEC\r\n").contains("-EXECABORT"));
   CHECK(fixture.stamped() == 0);
+}
+
+TEST_CASE("a nested MULTI is an error that keeps the transaction and its commands") {
+  resp::Application commands = bank_resp_application();
+  commands.combine = [](resp::Command& command, const Address&, std::span<const resp::Queued> queued) {
+    command.reply().error("COMBINED " + std::to_string(queued.size()));
+  };
+  RespFixture fixture({}, commands);
+  CHECK(fixture.talk(fixture.client(), "MULTI\nDEPOSIT 1 1\nMULTI\nDEPOSIT 1 2\nEXEC\n") ==
+        "+OK\r\n+QUEUED\r\n-ERR MULTI calls can not be nested\r\n+QUEUED\r\n-COMBINED 2\r\n");
 }
 
 TEST_CASE("a transaction is bounded in targets, size and time") {

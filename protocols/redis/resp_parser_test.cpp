@@ -71,6 +71,7 @@ TEST_CASE("inline commands are split at spaces, with Redis' quoting") {
   CHECK(split("\r\n").empty());
   CHECK(split("set \"a b\" 'c d'\r\n") == Words{"set", "a b", "c d"});
   CHECK(split("echo \"\\x41\\n\\\"\" 'it\\'s' \"\"\r\n") == Words{"echo", "A\n\"", "it's", ""});
+  CHECK(split("\"\\r\\t\\b\\a\\z\" '\\r'\r\n") == Words{"\r\t\b\az", "\\r"});
 }
 
 TEST_CASE("invalid RESP is rejected with Redis-compatible errors") {

@@ -87,6 +87,7 @@ TEST_CASE("a long chain of messages does not delay the empty replies of other re
     const Requester requester = kind == 0   ? Requester::of_session(load.open_session())
                                 : kind == 1 ? Requester::of_key(0)
                                             : Requester::of_connection(Chains::default_route);
+    REQUIRE(requester.is_connection() == (kind == 2));
     load.add({.requester = requester, .request = 100, .ack_distance = 100, .hops = 17});
     // Request N has its last message delivered in batch N.
     for (std::uint32_t request = 1; request <= 6; ++request)

@@ -121,6 +121,26 @@ TEST_CASE("closing a session frees all its memory") {
   CHECK(fixture.table().digest(0) == 0);
 }
 
+TEST_CASE("the queues of past bursts shrink and keep their unacknowledged requests") {
+  constexpr std::uint32_t burst = 4100;  // Grows a queue to 8192 entries. The table tolerates 32 such queues.
+  SessionTableFixture fixture({.reply_window = 2 * burst});
+  for (std::uint64_t session = 1; session <= 33; ++session) {
+    REQUIRE(fixture.table().open(session, 99, route_a, 10));
+    for (std::uint32_t request = 1; request <= burst; ++request) fixture.admit(session, request, request - 1);
+    REQUIRE(fixture.reply(session, burst, "kept"));
+    REQUIRE(fixture.admit(session, burst + 1, 1).verdict == Verdict::fresh);
+    REQUIRE(fixture.table().find(session)->replies.capacity() > burst);
+    fixture.next_batch();
+  }
+  for (std::uint64_t session = 1; session <= 33; ++session) {
+    CHECK(fixture.table().find(session)->replies.capacity() == 2);
+    CHECK(fixture.admit(session, burst - 1, 0).verdict == Verdict::stale);
+    CHECK(fixture.text_of(fixture.admit(session, burst, 0)) == "kept");
+    CHECK(fixture.admit(session, burst + 1, 1).verdict == Verdict::attached);
+    CHECK(fixture.admit(session, burst + 2, 2).verdict == Verdict::fresh);
+  }
+}
+
 TEST_CASE("a reply that does not fit the cache is delivered once, and a retry reports it as lost") {
   Fixture fixture;
   std::uint64_t request = 0;

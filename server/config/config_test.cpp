@@ -112,6 +112,30 @@ TEST_CASE("validation errors name the invalid setting") {
   CHECK(validate(config).error().message.find("'many'") != std::string::npos);
 }
 
+TEST_CASE("validation rejects malformed and contradictory settings") {
+  for (const auto& [text, error] :
+       {std::pair{"clients.rate_limit_exempt = '7, ops'", "rate_limit_exempt: 'ops' is not a principal"},
+        {"clients.certificate = 'node.pem'", "[clients] TLS needs certificate"},
+        {"admin.certificate_key = 'node.key'", "[admin] TLS needs certificate"},
+        {"http.advertise = 'https://db1/v1'", "advertise must be a URL without a path"},
+        {"http.hosts = 'db1 db2:80'", "hosts: 'db2:80' is not a host name"},
+        {"node.io = 'epoll'\nthreads.sqpoll_cpu = 0", "sqpoll_cpu requires io_uring"},
+        {"node.on_crash = 'retry'", "on_crash must be skip or halt, not 'retry'"},
+        {"genesis.session_reply_bytes = 256", "session_reply_bytes is 256, but must be at least message_bytes"},
+        {"genesis.handler_write_bytes = 1048577", "handler_write_bytes is 1048577, but must be a multiple of 16"}}) {
+    NodeConfig config;
+    config.data = "d";
+    REQUIRE_MESSAGE(parse_config(text, "node.toml", config), std::string(text));
+    check_error(validate(config), ErrorCode::usage, error);
+  }
+}
+
+TEST_CASE("an admin address may be a URL with a final slash") {
+  const AdminAddress address = must(parse_admin_address("https://127.0.0.1:9000/"));
+  CHECK(address.endpoint.text() == "127.0.0.1:9000");
+  CHECK(address.uses_tls);
+}
+
 TEST_CASE("the number of batch buffers can be set by its name in version 0.3") {
   NodeConfig config;
   REQUIRE(parse_config("[batches]\nslabs = 32\n", "node.toml", config));

@@ -2,6 +2,7 @@
 #include "server/host/resources.hpp"
 
 #include <doctest/doctest.h>
+#include <pthread.h>
 
 #include <filesystem>
 #include <fstream>
@@ -61,6 +62,30 @@ TEST_CASE("the automatic number of threads fits the cores, the memory and the th
   CHECK(perimeter_count({}, {.cpus = {}, .cores = 64}) == 8);
   CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64, .memory_bytes = 512 << 20}).executors() == 6);
   CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64, .threads = 64}).max_threads() == 32);
+}
+
+TEST_CASE("a node needs a minimum of memory") {
+  NodeConfig config;
+  check_error(fit_to_host(config, {.cpus = {}, .cores = 1, .memory_bytes = 95 << 20}), ErrorCode::usage, "96 MiB");
+}
+
+TEST_CASE("under a low thread limit, a node checks that it can start its threads") {
+  NodeConfig config;
+  const HostLimits host{.cpus = {}, .cores = 1, .threads = 64};
+  CHECK(fit_to_host(config, host));
+
+  // RLIMIT_NPROC does not apply to root. A stack that exceeds the address space stops new threads for every user.
+  pthread_attr_t usual;
+  pthread_attr_t oversized;
+  REQUIRE(pthread_getattr_default_np(&usual) == 0);
+  pthread_attr_init(&oversized);
+  pthread_attr_setstacksize(&oversized, std::size_t{1} << 60U);
+  REQUIRE(pthread_setattr_default_np(&oversized) == 0);
+  const Result<void> fitted = fit_to_host(config, host);
+  pthread_setattr_default_np(&usual);
+  pthread_attr_destroy(&oversized);
+  pthread_attr_destroy(&usual);
+  check_error(fitted, ErrorCode::full, "raise ulimit -u");
 }
 
 }  // namespace lockstep::resources_test

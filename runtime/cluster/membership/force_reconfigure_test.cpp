@@ -113,4 +113,25 @@ TEST_CASE("force_reconfigure requires accept_tail if acknowledged batches may be
   CHECK(log_of(disk).state.recovery_target_index == 0);
 }
 
+TEST_CASE("force_reconfigure accepts a loss of unknown size only if it can be a corrupt tail") {
+  for (const bool has_groups : {false, true}) {
+    MemoryDisk disk;
+    make_member(disk, 1);
+    {
+      auto file = must(HardStateFile::open(disk, directory));
+      HardState state = file.value();
+      state.recovery_state = RecoveryState::recovering;
+      state.recovery_target_index = unknown_recovery_target;
+      if (has_groups) state.flags |= hard_state_has_groups;
+      REQUIRE(file.store(state));
+    }
+    std::vector<Finding> findings;
+    check_error(force_reconfigure(disk, {.directory = directory, .address = ""}, &findings), ErrorCode::usage,
+                has_groups ? "pass --accept-tail" : "had not caught up");
+    const auto done = force_reconfigure(disk, {.directory = directory, .address = "", .accept_tail = true}, &findings);
+    CHECK(done.has_value() == has_groups);
+    CHECK(log_of(disk).state.entries.size() == (has_groups ? 3 : 2));
+  }
+}
+
 }  // namespace lockstep::force_reconfigure_test

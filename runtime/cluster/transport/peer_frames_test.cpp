@@ -11,6 +11,7 @@
 #include "journal/testing/batches.hpp"
 #include "journal/testing/golden.hpp"
 #include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/snapshot/snapshot_frames.hpp"
 #include "runtime/upgrade/upgrade_group.hpp"
 
 namespace lockstep::peer_frames_test {
@@ -229,6 +230,44 @@ TEST_CASE("a malformed body is rejected") {
   CHECK_FALSE(read_message(3, PeerFrameKind::hello, body));
   const VoteReplyBody vote{.term = 1, .granted = 2};
   CHECK_FALSE(read_message(3, PeerFrameKind::vote_reply, object_bytes(vote)));
+}
+
+TEST_CASE("a client address frame has two visible addresses and a bounded size") {
+  const auto read = [](const std::string& text) { return read_client_addresses(2, std::as_bytes(std::span(text))); };
+  CHECK(read("db2:7070 http://db2").value().http == "http://db2");
+  CHECK_FALSE(read("db2:7070"));
+  CHECK_FALSE(read("db2:7070 http://db2 more"));
+  CHECK_FALSE(read("db2:7070 http://db2\r\nSet-Cookie:a"));  // The address becomes a Location header.
+  CHECK_FALSE(read("db2:7070 " + std::string(1024, 'a')));
+}
+
+TEST_CASE("a snapshot frame must have the length that its header implies") {
+  const auto body = [](std::uint32_t length, std::size_t data_bytes) {
+    SnapshotPiece piece;
+    piece.index = 1;
+    piece.length = length;
+    std::vector<std::byte> bytes(sizeof piece + data_bytes);
+    std::memcpy(bytes.data(), &piece, sizeof piece);
+    return bytes;
+  };
+  CHECK(read_snapshot_fetch(body(4096, 0)));
+  CHECK_FALSE(read_snapshot_fetch(body(0, 0)));
+  CHECK_FALSE(read_snapshot_fetch(body(4096, 4096)));
+  CHECK(read_snapshot_piece(body(4096, 4096)));
+  CHECK_FALSE(read_snapshot_piece(body(4096, 4095)));
+  CHECK_FALSE(read_snapshot_piece(body(4096, 4097)));
+}
+
+TEST_CASE("an upgrade message of an unknown version or step is rejected") {
+  const auto read = [](std::uint32_t version, std::uint32_t step) {
+    const UpgradeMessageHeader header{.version = version, .step = static_cast<UpgradeStep>(step)};
+    return decode_upgrade_message(lockstep::encode(UpgradeMessage{header}));
+  };
+  CHECK(read(1, 1));
+  CHECK(read(1, 7));
+  CHECK_FALSE(read(2, 1));
+  CHECK_FALSE(read(1, 0));
+  CHECK_FALSE(read(1, 8));
 }
 
 TEST_CASE("the entry kind is derived from the batch's records") {

@@ -144,6 +144,7 @@ def test_a_variation_that_fails_is_not_equal(work):
         assert reason in matrix(corpus, data, *only("build"), "--with", other, status=5)["build"]["reason"]
         fails(status, [reason], corpus, "replay", "diff", "--data", data, "--with", other)
     fails(2, ["heap-order"], corpus, "replay", "verify", "--matrix", "--skip", "heap", "--data", data)
+    fails(2, ["omits every"], corpus, "replay", "verify", "--matrix", "--skip", ",".join(VARIATIONS), "--data", data)
     fails(2, ["--matrix"], corpus, "replay", "verify", "--with", second, "--data", data)
 
 

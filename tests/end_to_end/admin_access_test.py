@@ -4,6 +4,7 @@
 import contextlib
 import http.client
 import http.server
+import json
 import os
 import socket
 import ssl
@@ -36,6 +37,27 @@ def write_secret(work, name, text):
     return str(path)
 
 
+def invalid_parameters_are_rejected(node):
+    for request, advice in (
+        ("skip?invocation=1.2", "skip takes invocation="),
+        ("skip?invocation=1.0.1&confirm=no", "skip takes invocation="),
+        ("skip?invocation=1.0.1&force=yes", "skip takes invocation="),
+        ("skip?invocation=1.0.1&confirm=yes", "no crash is recorded for invocation 1.0.1"),
+        ("unban?invocation=1.2", "invalid invocation"),
+        ("unban?invocation=1.0.1&force=yes", "invalid invocation"),
+        ("resolve?call=faulty/1&resolution=retry", "invalid call 'faulty/1'"),
+        ("resolve?call=nobody/1%231&resolution=retry", "invalid call 'nobody/1#1'"),
+        ("resolve?call=faulty/1%231&resolution=forget", "resolve takes call="),
+    ):
+        reply = json.loads(node.post("/cluster/" + request))
+        assert reply["outcome"] == "rejected" and advice in reply["message"], (request, reply)
+    upgrade = "/upgrade?release=2&dry_run=0&max_pause_ms=1&timeout_ms=1&"
+    for rest in ("attempt=0&without=", "attempt=1&without=2,x", "attempt=1&without=&force=1"):
+        assert "needs the numeric parameters" in json.loads(node.post(upgrade + rest))["error"], rest
+    for query in ("after=0", "after=0&last=x", "after=0&last=1&last=2"):
+        assert "exactly two query parameters" in node.get("/hash/actors?" + query, 400)
+
+
 def test_local_requests(work):
     with serve(program, work + "/data", "--monitoring", "127.0.0.1:0") as node:
         port, monitoring, token = node.port("admin"), node.port("monitoring"), Path(work, "data/admin.token")
@@ -61,6 +83,7 @@ def test_local_requests(work):
             )
         for request in ("GET /status", "GET /hash", "POST /snapshot"):
             assert status(monitoring, request, Authorization=bearer) == 404
+        invalid_parameters_are_rejected(node)
     with serve(program, work + "/data") as node:
         assert bearer.split("@")[0] != "Bearer " + token.read_text().split("@")[0]
 

@@ -279,3 +279,22 @@ def test_no_certificate_is_both_client_and_peer(new_cluster):
             assert not native_admits(connect(port, "member"), "")
         capture("openssl", "s_client", "-quiet", "-cert", "user.pem", "-key", "user.key", "-connect", cluster.peers[0])
         cluster.wait_log("certificate purpose", 0)
+
+
+def test_a_rejected_edit_leaves_the_credentials_unchanged():
+    listed = add(8, issue("client"))["id"]
+    before = Path("credentials").read_text()
+    for phrase, verb, *arguments in (
+        ("already lists", "add", "--principal", "9", "--certificate", "client.pem"),
+        ("cannot read a PEM certificate from client.key", "add", "--principal", "9", "--certificate", "client.key"),
+        ("cannot read a PEM certificate from missing", "add", "--principal", "9", "--certificate", "missing"),
+        ("control characters", "add", "--principal", "9", "--label", "a\n1 token:" + "0" * 64),
+        ("pass either an ID", "revoke"),
+        ("pass either an ID", "revoke", listed, "--principal", "8"),
+        ("no such credential", "revoke", "--principal", "9"),
+        ("no such credential", "revoke", listed[:-1]),
+    ):
+        fails(2, [phrase], bank, "credentials", verb, "credentials", *arguments)
+        assert Path("credentials").read_text() == before, arguments
+    fails(7, ["missing", "No such file"], bank, "credentials", "revoke", "missing", "--principal", "8")
+    assert not os.path.exists("missing")

@@ -494,6 +494,8 @@ def test_queries_need_the_token_and_only_read(work):
             "bisect?job=1&other=127.0.0.1:1",
         ):
             node.get(f"/ui/api/{text}", status=400)
+        for path in "bank.Branch%00", "x" * 4097:
+            assert "too long or contains a null byte" in node.get(f"/ui/api/state?job=1&path={path}", status=400)
         load(node, 10)
         job = query(node, f"trace?at=--perfetto={work}/written")
         assert "is not a position" in job["output"] + job["errors"] and not os.path.exists(f"{work}/written"), job

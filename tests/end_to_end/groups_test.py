@@ -171,6 +171,10 @@ def test_an_operator_resumes_a_link_and_decides_the_calls_in_doubt():
         assert "the link to eu has stopped" in capture(*strict, status=5).stdout
         listing = run(*resume)
         assert "lost by the callee: numbers 1 to 1" in listing and listing.count("in doubt: ") == 2, listing
+        ways = {way["from"]: way for way in map(json.loads, run(*resume, "--json").splitlines())}
+        assert (ways["us"]["to"], ways["us"]["lost_by_callee"]) == ("eu", [{"first": 1, "count": 1}]), ways
+        doubts = [(str(call["seq"]), call["caller_key"], call["callee_key"]) for call in ways["eu"]["in_doubt"]]
+        assert doubts == [(seq, "2", "3") for seq in re.findall(r"made at seq (\d+)", listing)], ways
         capture(*strict, status=5)
         run(*resume, "--confirm")
         groups.settle()
@@ -237,6 +241,10 @@ def test_the_relay_names_its_mistakes():
         fails(2, ["repeats the name or an address"], lockstep, "link", group, "eu=" + us.addresses["listen"])
     fails(2, ["use NAME=HOST:PORT"], lockstep, "link", "127.0.0.1:7070")
     fails(2, ["needs a program with a GroupLink"], bank, "dev", "--groups", "us,eu")
+    fails(2, ["different names"], regions, "dev", "--free-ports", "--groups", "us,us")
+    os.mkdir("single")
+    Path("single/dev.json").write_text('{"peer_ports": []}')
+    fails(2, ["has the data of one group"], regions, "dev", "--free-ports", "--groups", "us,eu", "--data", "single")
 
 
 def test_the_deployment_files_link_groups_over_tls():

@@ -3,6 +3,7 @@
 In both cases it must still count towards the quorum, and must converge after `cluster unfence`."""
 
 import os
+import shutil
 
 from node import run, wait_until
 from programs import lockstep, poison
@@ -26,7 +27,13 @@ def unfence(cluster):
     command = [lockstep, "cluster", "unfence", "--data", cluster.data(faulty)]
     run(*command, status=7)  # The running node holds the directory lock.
     cluster.stop(faulty)
+    text = run(*command[:-1], shutil.copytree(cluster.data(faulty), "copy"))
     report = run_json(*command)
+    assert (f"diverged at batch {report['diverged_at_batch']} to copy/" in text) == bool(report["evidence"]), text
+    assert ("must match the majority's hash" in text) == report["compared"], text
+    assert (f"invocation {report['crashed_invocation']}, which crashed" in text) == bool(report["crashed_invocation"])
+    start = f"the snapshot of batch {report['from_snapshot']}" if report["from_snapshot"] else "the first batch"
+    assert f"replays the journal from {start};" in text, text
     cluster.env[faulty] = cluster.env[0]
     cluster.start(faulty)
     assert not {"fenced", "halted"} & cluster.nodes[faulty].status().keys()

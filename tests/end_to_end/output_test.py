@@ -7,11 +7,12 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 
 import pytest
 
-from node import Redis, run, timeout_s
+from node import Process, Redis, run, timeout_s, wait_until
 from programs import bank, kv, lockstep
 from support import load, serve, with_resp
 
@@ -33,6 +34,44 @@ def run_on_terminal(*command):
         while part := file.read(4096):
             output += part
     return output.decode()
+
+
+def watch_progress(command, pattern, stop):
+    """Runs a command whose stderr is a terminal, and calls `stop` with it once the terminal shows `pattern`.
+    Returns the process and everything that the terminal has received."""
+    reader, terminal = os.openpty()
+    os.set_blocking(reader, False)
+    shown = bytearray()
+    with open(reader, "rb", buffering=0) as file, open(terminal, "wb", buffering=0) as writer:
+
+        def shows(expected):
+            shown.extend(file.read(4096) or b"")
+            return re.search(expected, shown.decode(errors="replace"))
+
+        process = Process("sh", "-c", f'exec "$@" 2>{os.ttyname(terminal)}', "sh", *command)
+        process.wait("the progress is shown", lambda: shows(pattern))
+        stop(process)
+        wait_until("the command exits", lambda: shows("") and not process.running())
+        writer.write(b"\0")
+        wait_until("all output is read", lambda: shows("\0"))
+    return process, shown[:-1].decode()
+
+
+def test_a_terminal_shows_a_progress_bar_that_is_erased_at_the_end():
+    with serve(bank, "data") as node:
+        command = bank, "bench", "--connect", node.addresses["listen"], "--requests", "100000", "--rate", "100"
+        bar = r"\r\x1b\[Kloading [━─]{32} +\d+%  [1-9][\d,]*/100,000 requests .* ETA \d+ s"
+        bench, shown = watch_progress((*command, "--json"), bar, lambda _: node.stop())
+    assert shown.endswith("\r\x1b[K") and "\n" not in shown, shown
+    assert json.loads(bench.finish(7))["replied"] > 0
+
+
+def test_a_terminal_shows_the_progress_of_a_search():
+    command = bank, "explore", "--seed", "7", "--seconds", "1000", "--jobs", "1", "--json"
+    line = r"\r\x1b\[Kexploring with seed 7: [\d,]+ runs? in \d+ s; Ctrl-C stops"
+    search, shown = watch_progress(command, line, lambda search: search.process.send_signal(signal.SIGINT))
+    assert shown.endswith("\r\x1b[K") and "\n" not in shown, shown
+    assert json.loads(search.output())["seed"] == 7
 
 
 @pytest.fixture

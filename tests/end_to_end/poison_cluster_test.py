@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A cluster skips a crashing request, or halts until one `lockstep skip` resumes it. No query can stop a member."""
 
+import json
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -8,7 +9,7 @@ from pathlib import Path
 
 from node import Redis, capture, run, wait_until
 from programs import lockstep, poison
-from support import fails, poison_add, poison_probe, poison_total
+from support import fails, poison_add, poison_probe, poison_total, reload
 
 crash_value = 666  # See poison/poison.cpp.
 fixed = {"POISON_FIXED": "1"}
@@ -134,24 +135,55 @@ def test_a_burst_is_skipped_without_an_operator(new_cluster):
     cluster.stop_and_verify()
 
 
+def stop_and_corrupt(cluster, i):
+    cluster.stop(i)
+    with min(Path(cluster.data(i)).glob("seg-*.jnl")).open("r+b") as segment:
+        segment.seek(8192)
+        segment.write(bytes(1 << 20))
+
+
+def admin_port_reports_the_repair(node, admin):
+    node.addresses = {"admin": admin}  # The node writes its ready file only after the repair.
+    status, metrics = node.status(), node.metrics()
+    assert status["live"] and not status["ready"] and not status["failed"], status
+    assert (status["cluster"]["node"], status["cluster"]["role"]) == (3, "repairing"), status
+    assert status["cluster"]["repairing"]["gaps"] == metrics["lockstep_repairing"] == 1, (status, metrics)
+    assert metrics["lockstep_ready"] == 0
+    assert "repairing its journal" in node.get("/readyz", 503)
+    assert "being repaired" in json.loads(node.post("/snapshot"))["failure"]
+    reload(node)
+    node.addresses = None
+
+
 def test_a_confirmed_skip_ends_a_halt_while_a_member_awaits_repair(new_cluster):
     """The repair needs a leader, and the automatic skip needs the vote of the member under repair."""
     cluster = new_cluster(poison, {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}, resp=True)
     assert poison_add(cluster, 1) == 1
     cluster.wait_converged()
-    cluster.stop(2)
-    with min(Path(cluster.data(2)).glob("seg-*.jnl")).open("r+b") as segment:
-        segment.seek(8192)
-        segment.write(bytes(1 << 20))
+    stop_and_corrupt(cluster, 2)
     invocation, admin = halt(cluster)
+    cluster.admin_to_bind = lambda i: cluster.network.address(i, "admin")
     cluster.launch(2)
     cluster.wait_log("journal repair is waiting for a leader", 2)
+    admin_port_reports_the_repair(cluster.nodes[2], cluster.admin_to_bind(2))
     assert "node 3 did not reply" in capture(lockstep, "skip", invocation, "--admin", admin, status=5).stderr
     skip(cluster, invocation, admin, "--confirm")
     assert poison_add(cluster, 1) == 2
     cluster.wait("the member is repaired", lambda: cluster.status(2)["role"] == "follower")
     cluster.wait_converged()
     cluster.stop_and_verify()
+
+
+def test_a_removed_member_gives_up_its_repair(new_cluster):
+    cluster = new_cluster(poison, {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}, resp=True)
+    assert poison_add(cluster, 1) == 1
+    cluster.wait_converged()
+    stop_and_corrupt(cluster, 2)
+    cluster.change("remove", 3, "--force-below-three")
+    cluster.launch(2)
+    node = cluster.wait_exit(2)
+    assert node.process.returncode == 4, node.log_text()
+    assert "until it is repaired" in node.log_text() and "node 3 was removed from the cluster" in node.log_text()
 
 
 def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):

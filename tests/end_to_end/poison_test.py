@@ -271,6 +271,9 @@ def test_stuck_calls_are_listed_and_resolved(data):
         fails(2, ["is not stuck"], lockstep, "resolve", first, "--discard", *admin)
         assert poison_probe(node)["skipped_calls"] == 1
         node.stop()
+    records = map(json.loads, run(lockstep, "journal", "dump", data, "--type", "resolve", "--json").splitlines())
+    calls = {record["body"]["resolution"]: record["body"]["call"] for record in records}
+    assert calls.keys() == {"retry", "abandon", "discard"} and calls["retry"] == calls["abandon"] != calls["discard"]
     assert run_json(poison, "replay", "verify", "--data", data, "--executors", "3")["verdict"] == "equal"
 
 

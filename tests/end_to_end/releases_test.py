@@ -84,6 +84,7 @@ def history(module_work):
 
 def test_repeated_upgrade_changes_nothing(history):
     assert run_json(third, "upgrade", "--data", history)["outcome"] == "unchanged"
+    assert "needs no upgrade: it already matches this program (release 3)" in run(third, "upgrade", "--data", history)
 
 
 def test_verify_across_releases(work, history):
@@ -116,6 +117,24 @@ def test_trace_and_blame_across_releases(work, history):
         == "incomplete"
     )
     fails(5, ["of release 1 did not run"], third, "replay", "trace", str(deposits[0]), "--data", history)
+
+
+def test_a_profile_covers_each_release(history):
+    profile = run_json(third, "replay", "profile", "--data", history, *installed)
+    handlers = sorted((each["release"], each["message"], each["invocations"]) for each in profile["handlers"])
+    assert handlers == [(release, "ledger.Deposit", 1) for release in (1, 2, 3)], profile
+    assert profile["verification"]["verdict"] == "equal" and not profile["not_run"], profile
+
+
+def test_an_export_cannot_span_releases(history):
+    to_second, to_third = (record["seq"] for record in records(history, "activate"))
+    export = third, "state", "export", "--requests", "--data", history
+    fails(2, [f"use --to {to_third - 1} and then --from {to_third + 1}"], *export)
+    assert run(*export, "--from", str(to_third + 1)).count("ledger.Deposit") == 1
+    trace = third, "replay", "trace", "start..end", "--data", history, *installed, "--perfetto", "trace.json"
+    error = f"--perfetto cannot span releases; split the range at seq {to_second}"
+    assert run_json(*trace, status=2) == {"schema": "lockstep.trace/1", "verdict": "failed", "error": error}
+    assert not os.path.exists("trace.json")
 
 
 def test_other_commands(work, history):

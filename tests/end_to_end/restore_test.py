@@ -95,6 +95,24 @@ def test_without_lists_the_replies_that_change():
     assert end_of(lockstep, "restored")["seq"] == run_json(lockstep, "backup", "status", "backup")["end"]["seq"]
 
 
+def test_without_rejects_a_retry_and_a_request_after_the_end():
+    with serve(bank, "data", "--http", "127.0.0.1:0") as node:
+        with client_package.Client("http://" + node.addresses["http"]) as client:
+            for _ in range(2):
+                client.request("bank.Branch", 3, "bank.Deposit", {"account": 3, "amount": 5}, idempotency_key="k")
+        node.stop()
+    records = run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--json").splitlines()
+    first, retry = (str(json.loads(line)["seq"]) for line in records)
+    for phrase, *options in (
+        (f"seq {retry} is a retry", "--without", retry),
+        (f"--without {retry}: the restore ends at seq", "--without", retry, "--before", retry),
+    ):
+        fails(2, [phrase], bank, "restore", "data", *options, "--data", "rejected")
+        assert not os.path.exists("rejected")
+    run(bank, "restore", "data", "--without", first, "--data", "restored")
+    assert sql("select value from Branch_accounts", "--data", "restored") == []
+
+
 def greet(node, session=bytes(16)):
     """Opens or resumes a native session. Returns the connection, and the kind and the payload of the answer."""
     connection = socket.create_connection(("127.0.0.1", node.port("listen")))

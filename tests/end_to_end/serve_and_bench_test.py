@@ -7,13 +7,14 @@ import re
 import shutil
 import signal
 import socket
+from pathlib import Path
 
 import pytest
 
 from cluster import write_config
 from node import Node, Process, free_ports, run
 from programs import bank
-from support import any_ports, load, serve
+from support import any_ports, fails, load, serve
 
 
 def expect_exit(process, status, *patterns):
@@ -40,6 +41,25 @@ def test_bench_reports_json(work):
         assert report["unsent"] == 0 and report["ended_by"] == "", report
         expect_exit(Process(bank, "bench", "--connect", node.addresses["listen"], "--json", "--rate", "nan"), 2, "rate")
         node.stop()
+
+
+def test_bench_writes_the_latency_distribution():
+    with serve(bank, "data") as node:
+        load(node, 200, "--hgrm", "latency.hgrm")
+        bench = bank, "bench", "--connect", node.addresses["listen"], "--requests", "1"
+        for path in "missing/latency.hgrm", "/dev/full":
+            fails(7, [f"cannot write {path}"], *bench, "--hgrm", path)
+    heading, *rows = (line.split() for line in Path("latency.hgrm").read_text().splitlines() if line[:1] not in "#")
+    assert heading[:3] == ["Value", "Percentile", "TotalCount"]
+    values, percentiles, counts = ([float(row[column]) for row in rows] for column in range(3))
+    assert all(column == sorted(column) for column in (values, percentiles, counts)), rows
+    assert (percentiles[-1], counts[-1]) == (1, 200), rows
+
+
+def test_bench_explains_a_server_that_never_replies():
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        bench = bank, "bench", "--connect", "%s:%d" % silent.getsockname()
+        fails(7, ["no reply within 300 ms", "is a lockstep node"], "env", "LOCKSTEP_TIMEOUT_MS=300", *bench)
 
 
 def test_copies_of_a_directory_give_their_connections_different_ids():

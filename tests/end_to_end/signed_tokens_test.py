@@ -216,6 +216,7 @@ def test_incomplete_settings_are_rejected(issuer):
 def test_dev_issues_tokens(work, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(work))
     fails(2, ["dev --sign-in"], bank, "dev", "token", "alice")
+    fails(2, ["with this --data first"], bank, "dev", "token", "alice", "--data", work)
     with Dev(bank, "--free-ports", "--sign-in") as dev:
         port = int(dev.nodes[0]["native"].split(":")[1])
         assert dev.curl()["type"] and Native(port, "").error == unauthenticated

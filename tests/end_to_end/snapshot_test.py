@@ -77,7 +77,10 @@ def test_take_verify_and_restore(work):
 
     # Restore only a snapshot.
     snapshot_only = os.path.join(work, "snapshot_only")
-    run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only)
+    restored = run_json(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only)
+    recorded = run_json(lockstep, "hash", "compare", "--last=1", "--at", str(first["batch"]), data)["checkpoints"][0]
+    assert (restored["data"], restored["batch"]) == (snapshot_only, first["batch"]), restored
+    assert all(restored[name] == recorded["hashes"][0][name] for name in ("root", "chain")), (restored, recorded)
     run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only, status=2)
     compared = run_json(lockstep, "hash", "compare", data, snapshot_only)
     assert compared["verdict"] == "equal" and compared["batch"] == first["batch"], compared
@@ -85,6 +88,10 @@ def test_take_verify_and_restore(work):
     check(snapshot_only)
     replayed = run_json(kv, "replay", "verify", "--data", snapshot_only)
     assert replayed["from_batch"] == first["batch"] and replayed["verdict"] == "equal", replayed
+    # In a journal without its first batches, "start" is the oldest snapshot.
+    run(lockstep, "journal", "cut", snapshot_only, "start..end", "-o", "cut")
+    cut = run_json(kv, "replay", "verify", "--data", "cut")
+    assert all(cut[name] == replayed[name] for name in ("from_batch", "seq", "root")), (cut, replayed)
 
     # Restore a snapshot and the journal after it.
     with_journal = os.path.join(work, "with_journal")

@@ -90,6 +90,9 @@ def test_errors_say_what_is_available(data):
     fails(5, ["snapshots only at seq", "executable"], lockstep, "state", "show", "--data", data, "--at", "50")
     fails(2, ["same file or directory"], bank, "state", "diff", data, data + "/.")
     fails(4, ["different application"], poison, "state", "show", "--data", data, "--at", "50")
+    fails(2, ["KEY is a number"], bank, "replay", "blame", "bank.Branch/three", "--data", data)
+    fails(2, ["is empty"], bank, "replay", "blame", "bank.Branch/3", "--from", "60", "--to", "50", "--data", data)
+    fails(2, ["are: bank.Branch.postings"], bank, "state", "export", "--events", "bank.Branch.posts", "--data", data)
 
 
 def test_a_snapshot_needs_no_actor_code_and_equals_the_replay(work, data):

@@ -82,6 +82,9 @@ def test_trace_shows_the_participants(data):
 def test_blame_names_the_line_in_a_participant(data):
     output = run(market, "replay", "blame", "market.Player/ann.cents", "--lines", "--data", data)
     assert "market.Credit" in output and f"market.cpp:{line('credit')}" in output, output
+    report = run_json(market, "replay", "blame", "market.Player/ann.cents", "--lines", "--data", data)
+    stores = [store for each in report["invocations"] for store in each.get("stores", [])]
+    assert any(store["file"].endswith("market.cpp") and store["line"] == line("credit") for store in stores), report
 
 
 def test_gdb_steps_through_a_participant(data):

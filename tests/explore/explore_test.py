@@ -161,8 +161,24 @@ def test_a_search_starts_from_a_snapshot_and_history_is_checked():
     amended = run_json(broker, "journal", "dump", "data", "--type", "Amend")["seq"]
     for every in "1", "7":
         fails(1, [f"is broken first by seq {amended}:"], broker, "replay", "check", "--data", "data", "--every", every)
+    report = run_json(broker, "replay", "check", "--data", "data", status=1)
+    violation = report["violation"]
+    assert (report["verdict"], violation["invariant"], violation["seq"]) == ("broken", "credit is conserved", amended)
+    assert (violation["actor"], violation["idle"], violation["at_start"]) == ("broker.Trader/987654321", False, False)
+    assert violation["invocation"].startswith(f"{violation['batch']}."), violation
     run(broker, "replay", "check", "--data", "data", "--to", str(amended - 1))
     fails(2, ["invariants"], kv, "replay", "check", "--data", "data")
+
+
+def test_a_search_keeps_files_that_it_did_not_save():
+    os.environ["BUG"] = "lost_timer"
+    os.makedirs("explore/1")
+    notes = Path("explore/1/notes.txt")
+    notes.write_text("mine")
+    search = faulty, "explore", "--seed", "1", "--runs", "300"
+    fails(2, ["explore/1 exists and is not a failure"], *search)
+    fails(7, [f"cannot write to the directory {notes}"], *search, "--out", str(notes))
+    assert os.listdir("explore/1") == ["notes.txt"] and notes.read_text() == "mine"
 
 
 def test_a_signal_ends_the_search_with_a_report():

@@ -201,7 +201,10 @@ def test_changed_message(work, changed, renamed):
 
 def test_cluster_member(new_cluster, rebuilt, changed):
     with new_cluster(poison, {"cluster.upgrade": True}, tool=poison, resp=True) as cluster:
-        assert poison_add(cluster, host_value, 3) == total
+        poison_add(cluster, host_value, 2)
+        # A journal records the commit index with its next batch, and only committed batches need hashes.
+        cluster.wait_converged()
+        assert poison_add(cluster, host_value) == total
         cluster.wait_converged()
         member = (cluster.leader() + 1) % 3
         cluster.kill(member)

@@ -115,6 +115,8 @@ Result<void> RecordLog::close() {
   const std::lock_guard lock(mutex_);
   closed_ = true;
   writer_.reset();
+  // Closing may not release the lock, because io_uring can refer to the file after a write has completed. See flock(2).
+  ::flock(file_.get(), LOCK_UN);
   file_.reset();
   return flushed;
 }

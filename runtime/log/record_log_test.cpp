@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/log/record_log.hpp"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <filesystem>
 #include <thread>
@@ -131,6 +133,21 @@ TEST_CASE("a reopened log appends to the existing file") {
     append_records(*log, 0, 10, 10);
     REQUIRE(log->close());
     CHECK(content(options.path) == records(0, 0, 20));
+  });
+}
+
+TEST_CASE("a closed log is unlocked while the kernel still refers to its file") {
+  with_each_writer([](const RecordLogOptions& options) {
+    const auto log = open_log(options);
+    // A duplicate descriptor keeps the file open, as a completed io_uring request briefly can.
+    Descriptor duplicate;
+    std::error_code ignored;
+    for (const auto& entry : std::filesystem::directory_iterator("/proc/self/fd"))
+      if (std::filesystem::equivalent(entry, options.path, ignored) && !duplicate.is_open())
+        duplicate = Descriptor(::dup(std::stoi(entry.path().filename())));
+    REQUIRE(duplicate.is_open());
+    REQUIRE(log->close());
+    CHECK(RecordLog::open(options));
   });
 }
 

@@ -10,6 +10,7 @@ cd "$(dirname "$(readlink -f "$0")")/../.."
 [[ $(uname -m) == x86_64 ]] || { echo "skipped: the host is not x86-64"; exit 77; }
 cross=$build/aarch64
 probe=$cross/tests/determinism/replay_probe
+objects=()
 mkdir -p "$(dirname "$probe")"
 
 # unit NAME SOURCE...: compiles the sources as one translation unit, except tests and the code that needs libdw.
@@ -18,18 +19,21 @@ unit() {
   printf '#include "%s"\n' "${@:2}" | grep -v -e _test.cpp -e /symbolizer.cpp |
     aarch64-linux-gnu-g++ -x c++ -std=c++23 -O2 -ffp-contract=off -fsigned-char -ffunction-sections -fdata-sections \
       -Wno-psabi -Wno-subobject-linkage -DFMT_HEADER_ONLY -DFLATBUFFERS_LOCALE_INDEPENDENT=0 \
-      -I. -Ibase/include -Iactors -Iexamples/bank -I"$build/schemas" -I"$build/examples/bank" -idirafter /usr/include \
-      -c - -o "$cross/$1.o"
+      -I. -Ibase/include -Iactors -Iexamples/bank -I"$build/actors" -I"$build/schemas" -I"$build/examples/bank" \
+      -idirafter /usr/include -c - -o "$cross/$1.o"
+  objects+=("$cross/$1.o")
 }
 
 unit actors actors/src/!(group_link|state_view|upgrade_plan).cpp
-unit journal base/*.cpp journal/{disk,format,read}/*.cpp journal/snapshot/snapshots.cpp
-# executor.cpp inlines all that it can see, which takes very long if that includes the code of fmt's callers.
-unit executor runtime/executor/executor.cpp
-unit runtime runtime/{core,crash,memory}/*.cpp runtime/executor/!(executor).cpp \
+unit journal base/!(coverage).cpp journal/{disk,format,read}/*.cpp journal/{repair/skips,snapshot/snapshots}.cpp
+# A flattened function inlines all that it can see, which takes very long if that includes the code of fmt's callers.
+mapfile -t flattened < <(grep -l gnu::flatten runtime/executor/*.cpp)
+mapfile -t others < <(grep -L gnu::flatten runtime/executor/*.cpp)
+for source in "${flattened[@]}"; do unit "$(basename "$source" .cpp)" "$source"; done
+unit runtime runtime/{core,crash,memory}/*.cpp "${others[@]}" \
   replay/core/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
 # Unused functions refer to sources that were not compiled, so the linker must discard them.
-aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "$cross"/{actors,journal,executor,runtime}.o -o "$probe.aarch64"
+aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "${objects[@]}" -o "$probe.aarch64"
 
 printf '#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "$0.aarch64" "$@"\n' >"$probe"
 chmod +x "$probe"

@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "actors/src/calls.hpp"
+#include "actors/src/messages/calls.hpp"
 #include "lockstep/application.hpp"
 
 namespace lockstep {

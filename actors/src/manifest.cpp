@@ -7,8 +7,8 @@
 #include <charconv>
 #include <cstring>
 
-#include "actors/src/binary_schema.hpp"
-#include "actors/src/canonical_schema.hpp"
+#include "actors/src/messages/binary_schema.hpp"
+#include "actors/src/messages/canonical_schema.hpp"
 #include "lockstep/detail/actor_type.hpp"
 
 namespace lockstep {

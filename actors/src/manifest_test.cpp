@@ -4,7 +4,7 @@
 #include <doctest/doctest.h>
 #include <flatbuffers/idl.h>
 
-#include "actors/src/upgrade_plan.hpp"
+#include "actors/src/state/upgrade_plan.hpp"
 #include "journal/testing/golden.hpp"
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"

@@ -8,7 +8,7 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
-#include "actors/src/calls.hpp"
+#include "actors/src/messages/calls.hpp"
 #include "actors/src/trap_landing.hpp"
 #include "base/child_process.hpp"
 #include "lockstep/group_link.hpp"

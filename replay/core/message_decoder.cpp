@@ -3,7 +3,7 @@
 
 #include <fmt/format.h>
 
-#include "actors/src/link_trailer.hpp"
+#include "actors/src/links/link_trailer.hpp"
 #include "base/json_writer.hpp"
 #include "lockstep/detail/message_types.hpp"
 #include "lockstep/group_link.hpp"

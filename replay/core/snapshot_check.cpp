@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "actors/src/arena_check.hpp"
+#include "actors/src/state/arena_check.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "lockstep/manifest.hpp"
 #include "replay/core/replay_start.hpp"

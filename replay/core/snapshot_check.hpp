@@ -13,8 +13,8 @@
 namespace lockstep {
 
 /// Reads the whole snapshot. Fails with ErrorCode::corrupt if the memory of an actor is malformed
-/// (actors/src/arena_check.hpp). `application` may be null. If it has the snapshot's layout, the check also covers the
-/// indexes of tables.
+/// (actors/src/state/arena_check.hpp). `application` may be null. If it has the snapshot's layout, the check also
+/// covers the indexes of tables.
 [[nodiscard]] Result<void> check_snapshot_structure(Disk& disk, const std::string& path,
                                                     const Application* application);
 

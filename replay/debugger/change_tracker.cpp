@@ -5,7 +5,7 @@
 #include <cstring>
 #include <iterator>
 
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_text.hpp"
 #include "base/aligned_buffer.hpp"
 #include "lockstep/detail/stored_containers.hpp"
 

@@ -12,7 +12,7 @@
 #include <span>
 #include <vector>
 
-#include "actors/src/state_reader.hpp"
+#include "actors/src/state/state_reader.hpp"
 #include "lockstep/detail/write_observer.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/debugger/invocation_record.hpp"

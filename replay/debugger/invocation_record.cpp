@@ -6,7 +6,7 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
-#include "actors/src/link_trailer.hpp"
+#include "actors/src/links/link_trailer.hpp"
 #include "base/json_text.hpp"
 #include "replay/core/record_printer.hpp"
 #include "runtime/core/frames.hpp"

@@ -8,8 +8,8 @@
 #include <cstring>
 #include <iterator>
 
-#include "actors/src/arena_check.hpp"
-#include "actors/src/calls.hpp"
+#include "actors/src/messages/calls.hpp"
+#include "actors/src/state/arena_check.hpp"
 #include "base/json_text.hpp"
 #include "base/state_digest.hpp"
 #include "base/text.hpp"

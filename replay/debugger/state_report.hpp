@@ -31,7 +31,7 @@ struct StateValue {
 /// Shortens the text of a value for a list, without splitting a UTF-8 character.
 [[nodiscard]] std::string abbreviated(const std::string& text);
 
-/// A pending timer, or a stuck call (actors/src/calls.hpp).
+/// A pending timer, or a stuck call (actors/src/messages/calls.hpp).
 struct StoredTimer {
   TimerSlot slot;
   std::span<const std::byte> payload;  ///< Points into the image.

@@ -14,7 +14,7 @@
 #include <cstdio>
 #include <filesystem>
 
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_text.hpp"
 #include "base/json_writer.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"

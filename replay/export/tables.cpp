@@ -7,8 +7,8 @@
 #include <algorithm>
 #include <cmath>
 
-#include "actors/src/state_reader.hpp"
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_reader.hpp"
+#include "actors/src/state/state_text.hpp"
 #include "base/text.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/request_log.hpp"

@@ -8,7 +8,7 @@
 #include <new>
 #include <ranges>
 
-#include "actors/src/calls.hpp"
+#include "actors/src/messages/calls.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/timers.hpp"

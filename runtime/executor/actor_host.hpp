@@ -7,7 +7,7 @@
 /// A handler that throws, exhausts its actor's memory or exceeds a limit is rolled back, including its writes,
 /// allocations, timers, counters, effects and the creation of the actor. Only a failure report (`trap`) remains. If the
 /// message was a call, that report is the call's outcome. If the handler was answered() or failed(), the outcome is
-/// stored and retried by a timer (actors/src/calls.hpp).
+/// stored and retried by a timer (actors/src/messages/calls.hpp).
 ///
 /// A handler and those that it invokes (lockstep/transaction.hpp) are one transaction. The ActorStep of each actor
 /// stays open until the first handler returns. All steps are then committed, which cannot fail, or all are undone.

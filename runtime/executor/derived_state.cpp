@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "actors/src/calls.hpp"
+#include "actors/src/messages/calls.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/group_link.hpp"
 #include "runtime/core/frames.hpp"

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Lists the stuck calls of one executor's actors (actors/src/calls.hpp), for the admin port. Thread-safe. The executor
-/// takes the lock only when a call becomes stuck, is retried or ends.
+/// Lists the stuck calls of one executor's actors (actors/src/messages/calls.hpp), for the admin port. Thread-safe. The
+/// executor takes the lock only when a call becomes stuck, is retried or ends.
 
 #include <cstddef>
 #include <cstdint>
@@ -12,7 +12,7 @@
 #include <utility>
 #include <vector>
 
-#include "actors/src/calls.hpp"
+#include "actors/src/messages/calls.hpp"
 
 namespace lockstep {
 

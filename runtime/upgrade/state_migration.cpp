@@ -12,11 +12,11 @@
 #include <optional>
 #include <thread>
 
-#include "actors/src/calls.hpp"
-#include "actors/src/conversion_plan.hpp"
-#include "actors/src/link_trailer.hpp"
-#include "actors/src/state_converter.hpp"
-#include "actors/src/upgrade_plan.hpp"
+#include "actors/src/links/link_trailer.hpp"
+#include "actors/src/messages/calls.hpp"
+#include "actors/src/state/conversion_plan.hpp"
+#include "actors/src/state/state_converter.hpp"
+#include "actors/src/state/upgrade_plan.hpp"
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
 #include "base/state_digest.hpp"

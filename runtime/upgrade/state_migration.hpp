@@ -5,7 +5,7 @@
 /// release's settings (`genesis`). Timers, open calls, deferred messages and client sessions are kept. All functions
 /// block.
 
-#include "actors/src/upgrade_plan.hpp"
+#include "actors/src/state/upgrade_plan.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/upgrade/memory_snapshot.hpp"

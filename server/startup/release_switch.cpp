@@ -7,7 +7,7 @@
 #include <ranges>
 #include <utility>
 
-#include "actors/src/upgrade_plan.hpp"
+#include "actors/src/state/upgrade_plan.hpp"
 #include "base/log.hpp"
 #include "journal/disk/directory_lock.hpp"
 #include "replay/core/release_executable.hpp"

@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <bit>
 
-#include "actors/src/state_reader.hpp"
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_reader.hpp"
+#include "actors/src/state/state_text.hpp"
 #include "base/json_text.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/digest.hpp"

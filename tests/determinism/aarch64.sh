@@ -24,7 +24,7 @@ unit() {
   objects+=("$cross/$1.o")
 }
 
-unit actors actors/src/!(group_link|state_view|upgrade_plan).cpp
+unit actors actors/src/*.cpp actors/src/!(links)/!(state_view|upgrade_plan).cpp
 unit journal base/!(coverage).cpp journal/{disk,format,read}/*.cpp journal/{repair/skips,snapshot/snapshots}.cpp
 # A flattened function inlines all that it can see, which takes very long if that includes the code of fmt's callers.
 mapfile -t flattened < <(grep -l gnu::flatten runtime/executor/*.cpp)

@@ -10,7 +10,7 @@
 #include <fstream>
 #include <iostream>
 
-#include "actors/src/state_reader.hpp"
+#include "actors/src/state/state_reader.hpp"
 #include "base/child_process.hpp"
 #include "base/error.hpp"
 #include "base/json_text.hpp"

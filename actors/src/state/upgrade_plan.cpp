@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/upgrade_plan.hpp"
+#include "actors/src/state/upgrade_plan.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <cstdlib>
 
-#include "actors/src/canonical_schema.hpp"
-#include "actors/src/conversion_plan.hpp"
+#include "actors/src/messages/canonical_schema.hpp"
+#include "actors/src/state/conversion_plan.hpp"
 
 namespace lockstep {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/calls.hpp"
+#include "actors/src/messages/calls.hpp"
 
 #include <algorithm>
 #include <cstring>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/conversion_plan.hpp"
+#include "actors/src/state/conversion_plan.hpp"
 
 #include <fmt/format.h>
 

@@ -5,8 +5,8 @@
 
 #include <algorithm>
 
-#include "actors/src/state_reader.hpp"
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_reader.hpp"
+#include "actors/src/state/state_text.hpp"
 #include "base/json_writer.hpp"
 #include "lockstep/detail/actor_header.hpp"
 

@@ -7,7 +7,7 @@
 #include <bit>
 #include <optional>
 
-#include "actors/src/binary_schema.hpp"
+#include "actors/src/messages/binary_schema.hpp"
 #include "lockstep/detail/flat_view.hpp"
 #include "lockstep/detail/message.hpp"
 

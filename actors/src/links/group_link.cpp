@@ -8,8 +8,8 @@
 #include <cstring>
 #include <ranges>
 
-#include "actors/src/calls.hpp"
-#include "actors/src/link_trailer.hpp"
+#include "actors/src/links/link_trailer.hpp"
+#include "actors/src/messages/calls.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/detail/digest.hpp"
 

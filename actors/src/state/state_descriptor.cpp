@@ -10,7 +10,7 @@
 #include <map>
 #include <set>
 
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_text.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/event_log.hpp"
 

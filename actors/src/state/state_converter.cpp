@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/state_converter.hpp"
+#include "actors/src/state/state_converter.hpp"
 
 #include "lockstep/detail/effects.hpp"
 
@@ -8,8 +8,8 @@
 #include <bit>
 #include <cstring>
 
-#include "actors/src/state_copier.hpp"
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_copier.hpp"
+#include "actors/src/state/state_text.hpp"
 #include "lockstep/detail/stored_containers.hpp"
 #include "lockstep/string.hpp"
 

@@ -8,7 +8,7 @@
 #include <cstdint>
 #include <span>
 
-#include "actors/src/conversion_plan.hpp"
+#include "actors/src/state/conversion_plan.hpp"
 
 namespace lockstep::detail {
 

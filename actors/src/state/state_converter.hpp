@@ -10,8 +10,8 @@
 /// Containers keep their capacity. Each Pool object keeps its index and each Ring element its position, so handles and
 /// cursors stay valid. Not thread-safe.
 
-#include "actors/src/conversion_plan.hpp"
-#include "actors/src/state_reader.hpp"
+#include "actors/src/state/conversion_plan.hpp"
+#include "actors/src/state/state_reader.hpp"
 
 namespace lockstep::detail {
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/canonical_schema.hpp"
+#include "actors/src/messages/canonical_schema.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <string_view>
 
-#include "actors/src/binary_schema.hpp"
+#include "actors/src/messages/binary_schema.hpp"
 
 namespace lockstep::detail {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/state_reader.hpp"
+#include "actors/src/state/state_reader.hpp"
 
 #include <fmt/format.h>
 
@@ -7,7 +7,7 @@
 #include <bit>
 #include <cstring>
 
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_text.hpp"
 #include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
 #include "lockstep/detail/map_tree.hpp"

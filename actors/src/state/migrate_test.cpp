@@ -5,8 +5,8 @@
 
 #include <random>
 
-#include "actors/src/arena_check.hpp"
-#include "actors/src/state_converter.hpp"
+#include "actors/src/state/arena_check.hpp"
+#include "actors/src/state/state_converter.hpp"
 #include "actors/testing/sample_state.hpp"
 #include "lockstep/set.hpp"
 #include "lockstep/table.hpp"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/state_text.hpp"
+#include "actors/src/state/state_text.hpp"
 
 #include <fmt/format.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/state_copier.hpp"
+#include "actors/src/state/state_copier.hpp"
 
 #include <fmt/format.h>
 
@@ -8,7 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "actors/src/state_reader.hpp"
+#include "actors/src/state/state_reader.hpp"
 #include "base/aligned_buffer.hpp"
 #include "lockstep/detail/event_log.hpp"
 #include "lockstep/detail/hash_buckets.hpp"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/arena_check.hpp"
+#include "actors/src/state/arena_check.hpp"
 
 #include <fmt/format.h>
 
@@ -11,8 +11,8 @@
 #include <utility>
 #include <vector>
 
-#include "actors/src/calls.hpp"
-#include "actors/src/state_reader.hpp"
+#include "actors/src/messages/calls.hpp"
+#include "actors/src/state/state_reader.hpp"
 #include "base/aligned_buffer.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/delivery.hpp"

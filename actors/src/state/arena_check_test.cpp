@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "actors/src/arena_check.hpp"
+#include "actors/src/state/arena_check.hpp"
 
 #include <doctest/doctest.h>
 

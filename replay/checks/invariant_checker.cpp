@@ -19,7 +19,7 @@ namespace lockstep {
 namespace {
 
 std::vector<PendingTimer> timers_in(std::span<const std::byte> image) {
-  const auto block = [&](BlockRef ref) { return image.data() + std::uint64_t{ref.units} * 16; };
+  const auto block = [&](BlockRef ref) { return image.data() + ref.offset(); };
   const auto& header = frame_at<ActorHeader>(image.subspan(sizeof(ArenaHeader)));
   std::vector<PendingTimer> timers;
   for (const TimerSlot& slot :

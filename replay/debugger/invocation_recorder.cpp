@@ -144,7 +144,7 @@ void InvocationRecorder::on_write_event(const Arena& arena, WriteEvent event, st
   open->writes.push_back({offset, bytes, event});
   if (event != WriteEvent::declare || bytes != sizeof(TimerSlot)) return;
   const ActorHeader& header = open->actor->header();
-  if (offset - (std::uint64_t{header.timer_slots.units} << 4U) >= header.timer_capacity * sizeof(TimerSlot)) return;
+  if (offset - header.timer_slots.offset() >= header.timer_capacity * sizeof(TimerSlot)) return;
   // The write is to an entry of the timer table. A handler writes to a pending timer's entry only to cancel the timer.
   // Entries with message type 0 are unused or belong to calls.
   const auto& slot = *reinterpret_cast<const TimerSlot*>(arena.at_offset(offset));

@@ -50,10 +50,6 @@ T timer_object(std::span<const std::byte> bytes, std::uint64_t offset) {
   return object;
 }
 
-std::uint64_t ref_offset(BlockRef ref) {
-  return std::uint64_t{ref.units} * 16;
-}
-
 StateValue describe_stored_timer(const StoredTimer& timer, const MessageDecoder& decoder) {
   const TimerSlot& slot = timer.slot;
   const std::string message = decoder.name(slot.message_type);
@@ -444,8 +440,8 @@ std::vector<StoredTimer> stored_timers(std::span<const std::byte> image) {
   const auto header = timer_object<ActorHeader>(image, sizeof(ArenaHeader));
   std::vector<StoredTimer> timers;
   for (std::uint64_t i = 0; i < header.timer_capacity; ++i) {
-    const auto slot = timer_object<TimerSlot>(image, ref_offset(header.timer_slots) + i * sizeof(TimerSlot));
-    if (slot.id != TimerId::none) timers.push_back({slot, timer_bytes(image, ref_offset(slot.payload), slot.length)});
+    const auto slot = timer_object<TimerSlot>(image, header.timer_slots.offset() + i * sizeof(TimerSlot));
+    if (slot.id != TimerId::none) timers.push_back({slot, timer_bytes(image, slot.payload.offset(), slot.length)});
   }
   std::ranges::sort(timers, {}, [](const StoredTimer& timer) { return timer.slot.id; });
   return timers;

@@ -80,6 +80,7 @@ struct BlockRef {
   std::uint32_t units = 0;
   friend bool operator==(const BlockRef&, const BlockRef&) = default;
   [[nodiscard]] bool is_null() const { return units == 0; }
+  [[nodiscard]] std::uint64_t offset() const { return std::uint64_t{units} << 4; }
 };
 
 /// The header of a free block; the rest of the block is zero. The free blocks of one size class form a stack. For a
@@ -210,9 +211,9 @@ class Arena {
   }
   /// Returns current().at(ref). Containers call this for every access.
   [[nodiscard, gnu::always_inline]] static std::byte* current_at(BlockRef ref) {
-    if (offset_of(ref) >= current_.contiguous_bytes) [[unlikely]]
+    if (ref.offset() >= current_.contiguous_bytes) [[unlikely]]
       return current_overflow_at(ref);
-    return current_.base + offset_of(ref);
+    return current_.base + ref.offset();
   }
 
   /// Returns true if current_at() is always current_base() plus an offset. A search can then skip its checks.
@@ -317,8 +318,8 @@ class Arena {
   /// Keeps `bytes` of the capacity from this step's allocations. A FinalStep may use them.
   void reserve_capacity(std::uint64_t bytes) { reserved_bytes_ = bytes; }
 
-  [[nodiscard]] std::byte* at(BlockRef ref) { return at_offset(offset_of(ref)); }
-  [[nodiscard]] const std::byte* at(BlockRef ref) const { return at_offset(offset_of(ref)); }
+  [[nodiscard]] std::byte* at(BlockRef ref) { return at_offset(ref.offset()); }
+  [[nodiscard]] const std::byte* at(BlockRef ref) const { return at_offset(ref.offset()); }
   [[nodiscard]] std::byte* at_offset(std::uint64_t offset) const {
     if (offset >= contiguous_bytes_) [[unlikely]]
       return overflow_.at(offset);
@@ -437,7 +438,6 @@ class Arena {
   [[nodiscard]] std::uint64_t distance_to(const void* address) const {
     return reinterpret_cast<std::uintptr_t>(address) - reinterpret_cast<std::uintptr_t>(base_);
   }
-  [[nodiscard]] static std::uint64_t offset_of(BlockRef ref) { return std::uint64_t{ref.units} << 4; }
   [[nodiscard]] static BlockRef ref_at(std::uint64_t offset) { return {static_cast<std::uint32_t>(offset >> 4)}; }
   [[nodiscard, gnu::pure, gnu::cold]] static std::byte* current_overflow_at(BlockRef ref) noexcept;
   void publish() { publish(overflow_.empty()); }
@@ -460,7 +460,7 @@ class Arena {
   }
   /// Returns true if a block lies in the body, and a write to it needs only an undo entry.
   [[nodiscard]] bool is_unwatched(BlockRef ref, std::uint64_t bytes) const {
-    return offset_of(ref) >= body_begin_ && offset_of(ref) + bytes - body_begin_ <= unwatched_bytes_;
+    return ref.offset() >= body_begin_ && ref.offset() + bytes - body_begin_ <= unwatched_bytes_;
   }
   void before_other_write(void* address, std::size_t bytes);
   [[nodiscard]] bool save(const void* address, std::size_t bytes);
@@ -502,7 +502,7 @@ class Arena {
     std::atomic_signal_fence(std::memory_order_seq_cst);  // As in UndoLog::append().
   }
   [[nodiscard]] FreeBlock& free_block(BlockRef ref) const {
-    return *reinterpret_cast<FreeBlock*>(at_offset(offset_of(ref)));
+    return *reinterpret_cast<FreeBlock*>(at_offset(ref.offset()));
   }
   [[nodiscard]] bool is_block(BlockRef ref, std::uint64_t bytes) const;
   [[nodiscard]] FreeList find_free_list(std::uint32_t list) const;
@@ -567,7 +567,7 @@ inline BlockRef Arena::allocate_inline(std::uint32_t bytes, std::uint32_t writte
   if (list >= small_classes || outgrown_count_ != 0) return allocate_other(bytes, written_bytes);
   const BlockRef ref = header().small_blocks[list];
   if (!is_unwatched(ref, padded_bytes(bytes))) return allocate_other(bytes, written_bytes);
-  auto& block = *reinterpret_cast<FreeBlock*>(base_ + offset_of(ref));
+  auto& block = *reinterpret_cast<FreeBlock*>(base_ + ref.offset());
   if (!block.is_plain(ref) ||
       !log_.try_save(&block, ref.units, padded_bytes(written_bytes != 0 ? written_bytes : bytes) / 16))
     return allocate_other(bytes, written_bytes);
@@ -580,7 +580,7 @@ inline BlockRef Arena::allocate_inline(std::uint32_t bytes, std::uint32_t writte
 inline void Arena::free_inline(BlockRef ref, std::uint32_t bytes, std::uint32_t used_bytes) noexcept {
   const std::size_t list = (bytes - 1) / 16;
   if (list >= small_classes || !is_unwatched(ref, padded_bytes(bytes))) return free_other(ref, bytes, used_bytes);
-  std::byte* const block = base_ + offset_of(ref);
+  std::byte* const block = base_ + ref.offset();
   if (!log_.try_save(block, ref.units, padded_bytes(used_bytes) / 16)) return free_other(ref, bytes, used_bytes);
   use_allocator();
   zero_units(block, padded_bytes(used_bytes));

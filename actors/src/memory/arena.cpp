@@ -213,7 +213,7 @@ void Arena::note_padded(const void* first, std::size_t count, ClearPadding clear
 }
 
 void Arena::forget_padded(BlockRef ref, std::uint32_t bytes) noexcept {
-  if (!padding_notes_.empty() && !ref.is_null()) add_padding_note({offset_of(ref), block_bytes_for(bytes), nullptr});
+  if (!padding_notes_.empty() && !ref.is_null()) add_padding_note({ref.offset(), block_bytes_for(bytes), nullptr});
 }
 
 /// Removes duplicates before the list grows, so that its size depends on the number of objects and not of writes.
@@ -443,7 +443,7 @@ void Arena::inspect_free_list(std::uint32_t list) const {
 }
 
 inline bool Arena::is_block(BlockRef ref, std::uint64_t bytes) const {
-  return offset_of(ref) >= sizeof(ArenaHeader) && offset_of(ref) + bytes <= header().high_water_bytes;
+  return ref.offset() >= sizeof(ArenaHeader) && ref.offset() + bytes <= header().high_water_bytes;
 }
 
 /// Returns true if `ref` refers to a plausible free block of `bytes` that is not an anchor.
@@ -560,7 +560,7 @@ void Arena::free(BlockRef ref, std::uint32_t bytes) noexcept {
   use_allocator();
   const std::uint32_t list = size_class(bytes);
   LOCKSTEP_ASSERT(is_block(ref, class_bytes(list)), "a freed block must belong to the current arena");
-  const bool is_fresh = offset_of(ref) >= fresh_begin_;
+  const bool is_fresh = ref.offset() >= fresh_begin_;
   if (!is_fresh && mode_ == Mode::query) return detail::note_trap(TrapKind::misuse, query_wrote);
   if (is_observed_) [[unlikely]] {
     inspect_free_list(list);
@@ -608,8 +608,8 @@ void Arena::free(BlockRef ref, std::uint32_t bytes) noexcept {
   };
   hash_logged_writes();  // A destructor may have written to the block.
   const std::size_t logged_bytes = std::min<std::size_t>(used_bytes, 1024);
-  const std::uint64_t end = offset_of(ref) + used_bytes;
-  for (std::uint64_t begin = offset_of(ref) + logged_bytes; begin < end; begin += page_bytes - begin % page_bytes) {
+  const std::uint64_t end = ref.offset() + used_bytes;
+  for (std::uint64_t begin = ref.offset() + logged_bytes; begin < end; begin += page_bytes - begin % page_bytes) {
     const std::span piece(base_ + begin, std::min(end - begin, page_bytes - begin % page_bytes));
     if (std::memcmp(piece.data(), zero_page, piece.size()) == 0) continue;
     if (owner_->watches_writes) owner_->before_change(index_, begin, begin + piece.size());

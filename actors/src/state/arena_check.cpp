@@ -92,7 +92,7 @@ class ArenaCheck {
   }
   /// Claims the block that an allocation of `count` bytes has returned. A reference is null only if `count` is 0.
   Offset claim(BlockRef ref, std::uint64_t count) {
-    const Offset at = std::uint64_t{ref.units} * 16;
+    const Offset at = ref.offset();
     require(ref.is_null() == (count == 0) && count <= UINT32_MAX, at, "a reference does not match its size");
     if (count == 0) return 0;
     const std::uint64_t block_bytes = block_bytes_for(static_cast<std::uint32_t>(count));
@@ -104,7 +104,7 @@ class ArenaCheck {
   // The allocator and the timers.
 
   FreeBlock claim_free(BlockRef ref, std::uint32_t size_class) {
-    const Offset at = std::uint64_t{ref.units} * 16;
+    const Offset at = ref.offset();
     claim_range(at, class_bytes(size_class));
     require_zero(at + sizeof(FreeBlock), at + class_bytes(size_class));
     return load<FreeBlock>(at);
@@ -112,7 +112,7 @@ class ArenaCheck {
   void check_free_stack(BlockRef ref, std::uint32_t size_class) {
     while (!ref.is_null()) {
       const FreeBlock block = claim_free(ref, size_class);
-      require(block.is_plain(ref), ref.units * 16ULL, "a free block is invalid");
+      require(block.is_plain(ref), ref.offset(), "a free block is invalid");
       ref = block.next;
     }
   }
@@ -120,9 +120,9 @@ class ArenaCheck {
     std::uint32_t size_class = 0;
     for (const BlockRef top : arena.small_blocks) check_free_stack(top, size_class++);
     for (BlockRef ref = arena.anchors; !ref.is_null();) {
-      const auto anchor = load<FreeBlock>(ref.units * 16ULL);
-      require(anchor.size_class >= size_class && anchor.size_class < size_class_count && anchor.zero == 0,
-              ref.units * 16ULL, "a free block is invalid");
+      const auto anchor = load<FreeBlock>(ref.offset());
+      require(anchor.size_class >= size_class && anchor.size_class < size_class_count && anchor.zero == 0, ref.offset(),
+              "a free block is invalid");
       claim_free(ref, anchor.size_class);
       check_free_stack(anchor.next, anchor.size_class);
       size_class = anchor.size_class + 1;
@@ -349,7 +349,7 @@ class ArenaCheck {
     std::vector<Offset> linked;
     const auto check_entry = [&](Offset block) {
       check_key(block);
-      linked.push_back(load<BlockRef>(block + ref_at).units * 16ULL);
+      linked.push_back(load<BlockRef>(block + ref_at).offset());
     };
     check_tree(at, {index.key_bytes, ref_at + sizeof(BlockRef), check_key, check_entry});
     std::ranges::sort(linked);
@@ -360,7 +360,7 @@ class ArenaCheck {
     tree.next_leaf = map.first;
     if (!map.root.is_null()) {
       constexpr std::uint32_t max_levels = 32;
-      const auto level = load<MapLeaf>(map.root.units * 16ULL).level;
+      const auto level = load<MapLeaf>(map.root.offset()).level;
       require(level < max_levels, at, "a Map is too deep");
       level == 0 ? check_leaf(map.root, tree) : check_inner(map.root, level, tree);
     }

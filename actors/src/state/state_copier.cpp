@@ -61,7 +61,7 @@ class StateCopier {
   std::byte* copy_block(BlockRef& ref, std::uint64_t bytes, std::uint64_t used_bytes) {
     require(used_bytes <= bytes && ref.is_null() == (bytes == 0));
     if (bytes == 0) return nullptr;
-    const std::byte* const old = old_bytes(ref.units * 16ULL, bytes);
+    const std::byte* const old = old_bytes(ref.offset(), bytes);
     ref = allocate_block(bytes, used_bytes);
     return static_cast<std::byte*>(std::memcpy(block_at<std::byte>(ref), old, used_bytes));
   }
@@ -182,7 +182,7 @@ class StateCopier {
     const StoredMap old = std::exchange(tree.map, {.root = tree.map.root, .first = {}, .last = {}, .size = 0});
     if (!old.root.is_null()) {
       std::uint32_t level = 0;
-      std::memcpy(&level, old_bytes(old.root.units * 16ULL + offsetof(MapLeaf, level), sizeof level), sizeof level);
+      std::memcpy(&level, old_bytes(old.root.offset() + offsetof(MapLeaf, level), sizeof level), sizeof level);
       require(level < max_levels);
       relocate_node(tree, tree.map.root, level);
     }

@@ -113,7 +113,7 @@ StateReader::StateReader(const StateView& view, StateWalk& walk)
 
 std::uint64_t StateReader::follow(BlockRef ref) const {
   require(ref.units > Arena::first_block.units, "a reference is null or points to a header");
-  return std::uint64_t{ref.units} << 4;
+  return ref.offset();
 }
 
 /// Returns true if the reference stored at offset `ref_at` should not be followed. That is the case if the traversal
@@ -179,7 +179,7 @@ void StateReader::visit_segments() const {
 }
 
 std::uint64_t StateReader::storage() const {
-  return kind_ == Kind::array ? view_.offset_ : std::uint64_t{load<BlockRef>(view_.offset_).units} << 4;
+  return kind_ == Kind::array ? view_.offset_ : load<BlockRef>(view_.offset_).offset();
 }
 
 std::uint32_t StateReader::front() const {

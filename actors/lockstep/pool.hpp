@@ -14,13 +14,12 @@
 /// Non-const find() and operator[] copy the object to the undo log, so that a failed handler can be rolled back. The
 /// handler fails if that log fills, so use peek() to read.
 ///
-/// Slots are allocated on demand, in chunks of 8, 16, 32 and so on. A slot holds a generation (odd while in use), a
+/// Slots are allocated on demand, in segments of 8, 16, 32 and so on. A slot holds a generation (odd while in use), a
 /// free-list reference and the object. The most recently freed slot is reused first.
-
-#include <bit>
 
 #include "lockstep/cursor.hpp"
 #include "lockstep/detail/elements.hpp"
+#include "lockstep/detail/stored_containers.hpp"
 
 namespace lockstep {
 
@@ -185,19 +184,13 @@ class alignas(8) Pool {
     [[nodiscard]] T& object() { return *reinterpret_cast<T*>(bytes); }
     [[nodiscard]] const T& object() const { return *reinterpret_cast<const T*>(bytes); }
   };
-  static constexpr std::uint32_t first_slots = 8;
-  static constexpr std::uint32_t max_chunks = 28;
 
-  [[nodiscard]] static std::uint32_t chunk_of(std::uint32_t index) {
-    return static_cast<std::uint32_t>(std::bit_width(index + first_slots)) - 4;
-  }
-  [[nodiscard]] static std::uint64_t chunk_bytes(std::uint32_t chunk) {
-    return (std::uint64_t{first_slots} << chunk) * sizeof(Slot);
+  [[nodiscard]] static std::uint64_t segment_bytes(std::uint32_t segment) {
+    return detail::segment_slots(segment) * sizeof(Slot);
   }
   [[nodiscard]] BlockRef* directory() const { return detail::block_at<BlockRef>(directory_); }
   [[nodiscard]] Slot* slot(std::uint32_t index) const {
-    const std::uint32_t chunk = chunk_of(index);
-    return detail::block_at<Slot>(directory()[chunk]) + (index + first_slots - (first_slots << chunk));
+    return detail::block_at<Slot>(directory()[detail::segment_of(index)]) + detail::index_in_segment(index);
   }
   [[nodiscard]] Slot* lookup(Handle<T> handle) const {
     if (handle.index >= high_ || handle.generation % 2 == 0) return nullptr;
@@ -212,13 +205,13 @@ class alignas(8) Pool {
 
   /// Appends a slot and saves it in the undo log, so that the caller can write to it without calling before_write().
   Slot* append_slot() {
-    const std::uint32_t chunk = chunk_of(high_);
-    if (directory_.is_null()) directory_ = detail::allocate_block(max_chunks * sizeof(BlockRef));
-    if (chunk == max_chunks) detail::trap_oversized_block();
-    if (directory()[chunk].is_null()) {
-      const BlockRef ref = detail::allocate_block(chunk_bytes(chunk));
-      detail::record_write(directory() + chunk, 1);
-      directory()[chunk] = ref;
+    const std::uint32_t segment = detail::segment_of(high_);
+    if (directory_.is_null()) directory_ = detail::allocate_block(detail::pool_directory_bytes);
+    if (segment == detail::directory_refs) detail::trap_oversized_block();
+    if (directory()[segment].is_null()) {
+      const BlockRef ref = detail::allocate_block(segment_bytes(segment));
+      detail::record_write(directory() + segment, 1);
+      directory()[segment] = ref;
     }
     Slot* const result = slot(high_);
     detail::record_write(result, 1);
@@ -232,11 +225,11 @@ class alignas(8) Pool {
         if (slot(index)->in_use()) detail::destroy(&slot(index)->object(), 1);
       }
     }
-    for (std::uint32_t chunk = 0; chunk < max_chunks && !directory()[chunk].is_null(); ++chunk) {
-      detail::forget_padding<T>(directory()[chunk], chunk_bytes(chunk));
-      detail::free_block(directory()[chunk], chunk_bytes(chunk));
+    for (std::uint32_t segment = 0; segment < detail::directory_refs && !directory()[segment].is_null(); ++segment) {
+      detail::forget_padding<T>(directory()[segment], segment_bytes(segment));
+      detail::free_block(directory()[segment], segment_bytes(segment));
     }
-    detail::free_block(directory_, max_chunks * sizeof(BlockRef));
+    detail::free_block(directory_, detail::pool_directory_bytes);
   }
 
   BlockRef directory_;

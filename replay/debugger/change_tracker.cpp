@@ -5,9 +5,8 @@
 #include <cstring>
 #include <iterator>
 
+#include "actors/src/state/container_layout.hpp"
 #include "actors/src/state/state_text.hpp"
-#include "base/aligned_buffer.hpp"
-#include "lockstep/detail/stored_containers.hpp"
 
 namespace lockstep {
 namespace {
@@ -329,10 +328,9 @@ std::optional<StateEntry> ValueLocator::take_step(const StateView& view, const P
 void ValueLocator::watch_entry(const StateType& map, std::string_view key, const std::optional<StateEntry>& entry) {
   if (entry) return blocks_.push_back(entry->key->offset());
   const StateType& key_type = descriptor_.type(map.parts[0]);
-  const StateType& value_type = descriptor_.type(map.parts[1]);
-  const std::uint64_t key_bytes = map.has_keys_in_rows() ? 0 : round_up(key_type.bytes, value_type.alignment);
+  const auto layout = detail::EntryLayout::of_map(map, key_type, descriptor_.type(map.parts[1]));
   missing_ = {key, key_type.is_string() && !key_type.is_fixed_string(), detail::is_packed(descriptor_, key_type),
-              round_up(key_bytes + value_type.bytes, key_type.alignment)};
+              layout.bytes - layout.key_at};
 }
 
 bool ValueLocator::may_have_moved(const WrittenImage& image) const {

@@ -63,20 +63,13 @@ class HashBuckets {
   void free_all(void (*free_node)(BlockRef)) const noexcept;
 
  private:
-  static constexpr std::uint32_t first_buckets = 8;
-  static constexpr std::uint32_t max_segments = directory_refs;
-
-  [[nodiscard]] static std::uint32_t segment_of(std::uint32_t index) {
-    return static_cast<std::uint32_t>(std::bit_width(index + first_buckets)) - 4;
-  }
   [[nodiscard]] static std::uint64_t segment_bytes(std::uint32_t segment) {
-    return first_buckets * sizeof(BlockRef) << segment;
+    return segment_slots(segment) * sizeof(BlockRef);
   }
   [[nodiscard]] const HashDirectory& directory() const { return *block_at<HashDirectory>(directory_); }
   [[nodiscard]] const BlockRef* segments() const { return directory().segments; }
   [[nodiscard]] const BlockRef& bucket(std::uint32_t index) const {
-    const std::uint32_t segment = segment_of(index);
-    return block_at<BlockRef>(segments()[segment])[index + first_buckets - (first_buckets << segment)];
+    return block_at<BlockRef>(segments()[segment_of(index)])[index_in_segment(index)];
   }
   [[nodiscard]] std::uint32_t mask_for(std::uint32_t hash) const { return bucket_mask(hash, buckets_); }
   [[nodiscard]] const BlockRef& split_point(std::uint32_t index) const;

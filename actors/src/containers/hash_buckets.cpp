@@ -52,7 +52,7 @@ void HashBuckets::free_all(void (*free_node)(BlockRef)) const noexcept {
   for (std::uint32_t index = 0; index < buckets_; ++index) {
     for (BlockRef ref = bucket(index); !ref.is_null();) free_node(std::exchange(ref, node(ref).next));
   }
-  for (std::uint32_t segment = 0; segment < max_segments && !segments()[segment].is_null(); ++segment) {
+  for (std::uint32_t segment = 0; segment < directory_refs && !segments()[segment].is_null(); ++segment) {
     free_block(segments()[segment], segment_bytes(segment));
   }
   free_block(directory_, sizeof(HashDirectory));

@@ -12,14 +12,12 @@
 #include <vector>
 
 #include "actors/src/messages/calls.hpp"
+#include "actors/src/state/container_layout.hpp"
 #include "actors/src/state/state_reader.hpp"
 #include "base/aligned_buffer.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/event_log.hpp"
-#include "lockstep/detail/hash_buckets.hpp"
-#include "lockstep/detail/map_tree.hpp"
-#include "lockstep/detail/stored_containers.hpp"
 
 namespace lockstep::detail {
 namespace {
@@ -255,7 +253,7 @@ class ArenaCheck {
   void check_ring(const StateType& element, Offset at) {
     const auto queue = load<StoredRing>(at);
     require(queue.log2_capacity < (queue.data.is_null() ? 1U : 32U), at, "the capacity of a Ring is invalid");
-    const std::uint64_t capacity = queue.data.is_null() ? 0 : std::uint64_t{1} << queue.log2_capacity;
+    const std::uint64_t capacity = queue.capacity();
     require(queue.size <= capacity, at, "the size of a Ring exceeds its capacity");
     const Offset data = claim(queue.data, capacity * element.bytes);
     for (std::uint64_t i = 0; i < capacity; ++i) {
@@ -270,10 +268,10 @@ class ArenaCheck {
     std::vector<Offset> slots;
     if (ref.is_null() && used == 0) return slots;
     const Offset directory = claim(ref, directory_bytes);
-    for (std::uint64_t number = 0; number < directory_refs; ++number) {
+    for (std::uint32_t number = 0; number < directory_refs; ++number) {
       const auto segment_ref = load<BlockRef>(directory + number * sizeof(BlockRef));
       if (segment_ref.is_null() && slots.size() == used) continue;
-      const std::uint64_t count = first_segment_slots << number;
+      const std::uint64_t count = segment_slots(number);
       const Offset segment = claim(segment_ref, count * slot_bytes);
       const std::uint64_t taken = std::min(count, used - slots.size());
       for (std::uint64_t i = 0; i < taken; ++i) slots.push_back(segment + i * slot_bytes);
@@ -283,20 +281,16 @@ class ArenaCheck {
     return slots;
   }
   void check_pool(const StateType& object, Offset at) {
-    struct SlotPrefix {
-      std::uint32_t generation, next_free;
-    };
     const auto pool = load<StoredPool>(at);
     const EntryLayout layout = EntryLayout::of_pool(object);
-    const std::vector<Offset> slots =
-        claim_slots(pool.directory, directory_refs * sizeof(BlockRef), pool.slots, layout.bytes);
-    const auto is_used = [&](Offset slot) { return load<SlotPrefix>(slot).generation % 2 != 0; };
+    const std::vector<Offset> slots = claim_slots(pool.directory, pool_directory_bytes, pool.slots, layout.bytes);
+    const auto is_used = [&](Offset slot) { return load<PoolSlotHeader>(slot).in_use(); };
     for (const Offset slot : slots)
       is_used(slot) ? check_value(object, slot + layout.value_at) : check_vacant(object, slot + layout.value_at);
     require(std::ranges::count_if(slots, is_used) == pool.size && pool.base_generation % 2 == 0, at,
             "the size of a Pool is wrong");
     std::uint64_t free = 0;
-    for (std::uint32_t next = pool.free; next != 0; next = load<SlotPrefix>(slots[next - 1]).next_free)
+    for (std::uint32_t next = pool.free; next != 0; next = load<PoolSlotHeader>(slots[next - 1]).next_free)
       require(next <= slots.size() && !is_used(slots[next - 1]) && ++free <= slots.size(), at,
               "the free list of a Pool is invalid");
   }
@@ -340,18 +334,17 @@ class ArenaCheck {
     for (const IndexLayout& index : type.indexes) check_index(index, at += sizeof(StoredMap), rows);
     if (type.bytes > (1 + type.indexes.size()) * sizeof(StoredMap)) omits_indexes_ = true;
   }
-  /// An index of a Table maps copies of fields to the references of the rows.
   void check_index(const IndexLayout& index, Offset at, const std::vector<Offset>& rows) {
     const auto check_key = [&](Offset key) {
       for (const std::uint32_t offset : index.string_offsets) check_string(key + offset);
     };
-    const std::uint64_t ref_at = round_up(index.key_bytes, alignof(BlockRef));
+    const EntryLayout entry = EntryLayout::of_index(index);
     std::vector<Offset> linked;
     const auto check_entry = [&](Offset block) {
       check_key(block);
-      linked.push_back(load<BlockRef>(block + ref_at).offset());
+      linked.push_back(load<BlockRef>(block + entry.value_at).offset());
     };
-    check_tree(at, {index.key_bytes, ref_at + sizeof(BlockRef), check_key, check_entry});
+    check_tree(at, {index.key_bytes, entry.bytes, check_key, check_entry});
     std::ranges::sort(linked);
     require(linked == rows, at, "an index of a Table does not match its rows");
   }
@@ -359,9 +352,8 @@ class ArenaCheck {
     const auto map = load<StoredMap>(at);
     tree.next_leaf = map.first;
     if (!map.root.is_null()) {
-      constexpr std::uint32_t max_levels = 32;
       const auto level = load<MapLeaf>(map.root.offset()).level;
-      require(level < max_levels, at, "a Map is too deep");
+      require(level < max_tree_levels, at, "a Map is too deep");
       level == 0 ? check_leaf(map.root, tree) : check_inner(map.root, level, tree);
     }
     require(tree.entries == map.size && tree.previous_leaf == map.last && tree.next_leaf.is_null(), at,
@@ -381,21 +373,16 @@ class ArenaCheck {
     tree.entries += leaf.count;
   }
   void check_inner(BlockRef ref, std::uint32_t level, Tree& tree) {
-    struct NodeHeader {
-      std::uint32_t count, level;
-      BlockRef prev, next;
-    };
-    const std::uint64_t capacity = map_inner_capacity(tree.key_bytes);
-    const std::uint64_t refs_at = round_up(sizeof(NodeHeader) + capacity * tree.key_bytes, alignof(BlockRef));
-    const Offset at = claim(ref, refs_at + capacity * sizeof(BlockRef));
-    const auto node = load<NodeHeader>(at);
-    require(
-        node.level == level && node.count != 0 && node.count <= capacity && node.prev.is_null() && node.next.is_null(),
-        at, "a node of a Map is invalid");
-    require_zero(at + sizeof node + node.count * tree.key_bytes, at + refs_at);
+    const InnerNodeLayout inner{tree.key_bytes};
+    const Offset at = claim(ref, inner.bytes());
+    const auto node = load<MapLeaf>(at);
+    const bool has_valid_count = node.count != 0 && node.count <= inner.capacity();
+    const bool is_unlinked = node.prev.is_null() && node.next.is_null();
+    require(node.level == level && has_valid_count && is_unlinked, at, "a node of a Map is invalid");
+    require_zero(at + inner.label_at(node.count), at + inner.ref_at(0));
     for (std::uint32_t i = 0; i < node.count; ++i) {
-      tree.check_key(at + sizeof node + i * tree.key_bytes);
-      const auto child = load<BlockRef>(at + refs_at + i * sizeof(BlockRef));
+      tree.check_key(at + inner.label_at(i));
+      const auto child = load<BlockRef>(at + inner.ref_at(i));
       level == 1 ? check_leaf(child, tree) : check_inner(child, level - 1, tree);
     }
   }

@@ -8,9 +8,9 @@
 #include <bit>
 #include <cstring>
 
+#include "actors/src/state/container_layout.hpp"
 #include "actors/src/state/state_copier.hpp"
 #include "actors/src/state/state_text.hpp"
-#include "lockstep/detail/stored_containers.hpp"
 #include "lockstep/string.hpp"
 
 namespace lockstep::detail {
@@ -238,13 +238,13 @@ void StateConverter::convert_pool(const Conversion& how, const StateReader& old,
   const Conversion& object = *how.parts[0].conversion;
   const auto [key_at, object_at, slot_bytes] = EntryLayout::of_pool(*how.is.part(0));
   auto pool = stored_header<StoredPool>(old);
-  pool.directory = pool.slots == 0 ? BlockRef{} : allocate_block(directory_refs * sizeof(BlockRef));
+  pool.directory = pool.slots == 0 ? BlockRef{} : allocate_block(pool_directory_bytes);
   BlockRef* segment = block_at<BlockRef>(pool.directory);
   for (std::uint64_t index = 0, count = first_segment_slots; index < pool.slots; count *= 2, ++segment) {
     *segment = allocate_block(count * slot_bytes);
     std::byte* slot = block_at<std::byte>(*segment);
     for (const auto end = std::min<std::uint64_t>(index + count, pool.slots); index < end; ++index) {
-      std::memcpy(slot, bytes(old.slot_offset(index), slot_prefix_bytes).data(), slot_prefix_bytes);
+      std::memcpy(slot, bytes(old.slot_offset(index), sizeof(PoolSlotHeader)).data(), sizeof(PoolSlotHeader));
       if (const std::optional<StateEntry> entry = old.at(index)) {
         construct_value(object.is, slot + object_at);
         convert_element(object, entry->value.offset(), slot + object_at, index);

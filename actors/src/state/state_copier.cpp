@@ -8,12 +8,9 @@
 #include <utility>
 #include <vector>
 
+#include "actors/src/state/container_layout.hpp"
 #include "actors/src/state/state_reader.hpp"
-#include "base/aligned_buffer.hpp"
 #include "lockstep/detail/event_log.hpp"
-#include "lockstep/detail/hash_buckets.hpp"
-#include "lockstep/detail/map_tree.hpp"
-#include "lockstep/detail/stored_containers.hpp"
 
 namespace lockstep::detail {
 namespace {
@@ -102,11 +99,11 @@ class StateCopier {
     } else if (how.step == Step::ring) {
       auto& queue = stored_at<StoredRing>(value);
       require(queue.log2_capacity < 32);
-      const std::uint64_t capacity = queue.data.is_null() ? 0 : std::uint64_t{1} << queue.log2_capacity;
+      const std::uint64_t capacity = queue.capacity();
       relocate_elements(element, copy_block(queue.data, capacity * element_bytes), capacity);
     } else if (how.step == Step::pool) {
       const EntryLayout slot = EntryLayout::of_pool(*how.is.part(0));
-      relocate_segments(stored_at<StoredPool>(value).directory, directory_refs * sizeof(BlockRef), slot.bytes,
+      relocate_segments(stored_at<StoredPool>(value).directory, pool_directory_bytes, slot.bytes,
                         [&](std::byte* at) { relocate(element, at + slot.value_at); });
     } else if (StateReader::kind_of(*how.is) == StateReader::Kind::hash_map) {
       relocate_hash_map(how, stored_at<StoredHashMap>(value));
@@ -123,9 +120,9 @@ class StateCopier {
                          const auto& relocate_slot) {
     if (directory.is_null()) return;
     BlockRef* const segments = &stored_at<BlockRef>(copy_block(directory, directory_bytes));
-    for (std::uint64_t number = 0; number < directory_refs; ++number) {
+    for (std::uint32_t number = 0; number < directory_refs; ++number) {
       if (segments[number].is_null()) continue;
-      const std::uint64_t count = first_segment_slots << number;
+      const std::uint64_t count = segment_slots(number);
       std::byte* const slots = copy_block(segments[number], count * slot_bytes);
       for (std::uint64_t i = 0; i < count; ++i) relocate_slot(slots + i * slot_bytes);
     }
@@ -161,44 +158,40 @@ class StateCopier {
     std::ranges::sort(rows, {}, &Move::old_units);
     for (const IndexLayout& index : how.is->indexes) relocate_index(index, *++maps, rows);
   }
-  /// An entry of an index has a key, followed by the reference of a row.
   void relocate_index(const IndexLayout& index, StoredMap& map, std::span<const Move> rows) {
     const auto relocate_key = [&](std::byte* key) {
       for (const std::uint32_t offset : index.string_offsets) relocate_string(key + offset);
     };
-    const std::uint64_t ref_at = round_up(index.key_bytes, alignof(BlockRef));
+    const EntryLayout layout = EntryLayout::of_index(index);
     const auto relocate_entry = [&](std::byte* entry, Move) {
       relocate_key(entry);
-      BlockRef& row = stored_at<BlockRef>(entry + ref_at);
+      BlockRef& row = stored_at<BlockRef>(entry + layout.value_at);
       const auto found = std::ranges::lower_bound(rows, row.units, {}, &Move::old_units);
       require(found != rows.end() && found->old_units == row.units);
       row = found->ref;
     };
-    relocate_tree(Tree{map, index.key_bytes, ref_at + sizeof(BlockRef), relocate_key, relocate_entry});
+    relocate_tree(Tree{map, index.key_bytes, layout.bytes, relocate_key, relocate_entry});
   }
 
   void relocate_tree(const auto& tree) {
-    constexpr std::uint32_t max_levels = 32;
     const StoredMap old = std::exchange(tree.map, {.root = tree.map.root, .first = {}, .last = {}, .size = 0});
     if (!old.root.is_null()) {
       std::uint32_t level = 0;
       std::memcpy(&level, old_bytes(old.root.offset() + offsetof(MapLeaf, level), sizeof level), sizeof level);
-      require(level < max_levels);
+      require(level < max_tree_levels);
       relocate_node(tree, tree.map.root, level);
     }
     require(tree.map.size == old.size);
   }
   void relocate_node(const auto& tree, BlockRef& ref, std::uint32_t level) {
     if (level == 0) return relocate_leaf(tree, ref);
-    constexpr std::uint64_t labels_at = offsetof(MapLeaf, labels);
-    const std::uint64_t capacity = map_inner_capacity(tree.key_bytes);
-    const std::uint64_t refs_at = round_up(labels_at + capacity * tree.key_bytes, alignof(BlockRef));
-    std::byte* const node = copy_block(ref, refs_at + capacity * sizeof(BlockRef));
-    const auto& header = stored_at<MapLeaf>(node);  // An inner node is larger than a leaf and starts in the same way.
-    require(header.count != 0 && header.count <= capacity && header.level == level);
+    const InnerNodeLayout inner{tree.key_bytes};
+    std::byte* const node = copy_block(ref, inner.bytes());
+    const auto& header = stored_at<MapLeaf>(node);
+    require(header.count != 0 && header.count <= inner.capacity() && header.level == level);
     for (std::uint32_t i = 0; i < header.count; ++i) {
-      tree.relocate_key(node + labels_at + i * tree.key_bytes);
-      relocate_node(tree, stored_at<BlockRef>(node + refs_at + i * sizeof(BlockRef)), level - 1);
+      tree.relocate_key(node + inner.label_at(i));
+      relocate_node(tree, stored_at<BlockRef>(node + inner.ref_at(i)), level - 1);
     }
   }
   void relocate_leaf(const auto& tree, BlockRef& ref) {

@@ -4,25 +4,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <bit>
 #include <cstring>
 
+#include "actors/src/state/container_layout.hpp"
 #include "actors/src/state/state_text.hpp"
-#include "lockstep/detail/hash_buckets.hpp"
 #include "lockstep/detail/key.hpp"
-#include "lockstep/detail/map_tree.hpp"
-#include "lockstep/detail/stored_containers.hpp"
 
 namespace lockstep::detail {
 namespace {
-
-constexpr std::uint32_t max_tree_levels = 32;
-
-/// Rounds `bytes` up to a multiple of `alignment`, a power of two. Avoids a division, which would dominate the cost of
-/// visiting a map entry.
-std::uint64_t align_up(std::uint64_t bytes, std::uint64_t alignment) {
-  return (bytes + alignment - 1) & ~(alignment - 1);
-}
 
 void append_key(const StateView& key, bool is_nested, std::string& bytes) {
   StateWalk walk;
@@ -40,19 +29,6 @@ std::string key_bytes(const StateView& key) {
 }
 
 }  // namespace
-
-EntryLayout EntryLayout::of_pool(const StateType& object) {
-  const std::uint64_t value_at = align_up(slot_prefix_bytes, object.alignment);
-  return {.value_at = value_at, .bytes = align_up(value_at + object.bytes, alignof(std::uint32_t))};
-}
-
-EntryLayout EntryLayout::of_map(const StateType& map, const StateType& key, const StateType& value) {
-  if (map.has_keys_in_rows()) return {.bytes = value.bytes};
-  const std::uint64_t alignment = std::max(key.alignment, value.alignment);
-  const std::uint64_t key_at = map.kind.starts_with("hash") ? align_up(sizeof(HashNode), alignment) : 0;
-  const std::uint64_t value_at = align_up(key_at + key.bytes, value.alignment);
-  return {key_at, value_at, align_up(value_at + value.bytes, alignment)};
-}
 
 StateReader::Kind StateReader::kind_of(const StateType& type) {
   static constexpr std::pair<std::string_view, Kind> kinds[] = {
@@ -154,9 +130,8 @@ void StateReader::visit_storage() const {
   } else if (kind_ == Kind::ring) {
     const auto queue = header<StoredRing>();
     require(queue.log2_capacity < 32, "the capacity is invalid");
-    const std::uint64_t capacity = queue.data.is_null() ? 0 : 1U << queue.log2_capacity;
-    require(queue.size <= capacity, "the size exceeds the capacity");
-    visit_block(view_.offset_, capacity * part(0).bytes);
+    require(queue.size <= queue.capacity(), "the size exceeds the capacity");
+    visit_block(view_.offset_, queue.capacity() * part(0).bytes);
   } else if (kind_ == Kind::pool || kind_ == Kind::hash_map) {
     visit_segments();
   } else if (kind_ == Kind::stream) {
@@ -170,12 +145,10 @@ void StateReader::visit_storage() const {
 
 void StateReader::visit_segments() const {
   if (slots() == 0) return;
-  std::uint64_t ref_at =
-      visit_block(view_.offset_, kind_ == Kind::hash_map ? sizeof(HashDirectory) : directory_refs * sizeof(BlockRef));
-  for (std::uint64_t count = first_segment_slots; count - first_segment_slots < slots(); count *= 2) {
-    visit_block(ref_at, count * slot_bytes());
-    ref_at += sizeof(BlockRef);
-  }
+  const std::uint64_t directory_bytes = kind_ == Kind::hash_map ? sizeof(HashDirectory) : pool_directory_bytes;
+  const std::uint64_t directory = visit_block(view_.offset_, directory_bytes);
+  for (std::uint32_t segment = 0; segment <= segment_of(slots() - 1); ++segment)
+    visit_block(directory + segment * sizeof(BlockRef), segment_slots(segment) * slot_bytes());
 }
 
 std::uint64_t StateReader::storage() const {
@@ -191,7 +164,7 @@ StoredStream StateReader::stream() const {
 }
 
 std::uint64_t StateReader::slots() const {
-  if (kind_ == Kind::ring) return size() == 0 ? 0 : 1U << header<StoredRing>().log2_capacity;
+  if (kind_ == Kind::ring) return size() == 0 ? 0 : header<StoredRing>().capacity();
   if (kind_ == Kind::hash_map) return header<StoredHashMap>().buckets;
   return kind_ == Kind::pool ? header<StoredPool>().slots : size();
 }
@@ -202,10 +175,8 @@ std::uint64_t StateReader::slot_bytes() const {
 }
 
 std::uint64_t StateReader::slot_offset(std::uint64_t index) const {
-  const std::uint64_t count = std::bit_floor(index + first_segment_slots);
-  const auto segment = static_cast<std::uint64_t>(std::countr_zero(count / first_segment_slots));
-  return follow(load<BlockRef>(storage() + segment * sizeof(BlockRef))) +
-         (index + first_segment_slots - count) * slot_bytes();
+  const auto segment = load<BlockRef>(storage() + segment_of(index) * sizeof(BlockRef));
+  return follow(segment) + index_in_segment(index) * slot_bytes();
 }
 
 const StateType& StateReader::part(std::size_t index) const {
@@ -272,7 +243,7 @@ std::optional<StateEntry> StateReader::at(std::uint64_t index) const {
   if (kind_ == Kind::ring) {
     const auto queue = header<StoredRing>();
     data = follow(queue.data);
-    slot = (queue.head + index) % (1U << queue.log2_capacity);
+    slot = (queue.head + index) % queue.capacity();
   }
   return StateEntry{.value = child(0, data + slot * part(0).bytes), .index = index};
 }
@@ -281,10 +252,10 @@ std::optional<StateEntry> StateReader::pool_slot(std::uint64_t index) const {
   const auto stored = header<StoredPool>();
   if (index >= stored.slots) return std::nullopt;
   const std::uint64_t slot = slot_offset(index);
-  const auto generation = load<std::uint32_t>(slot);
-  if (generation % 2 == 0) return std::nullopt;
-  return StateEntry{
-      .value = child(0, slot + EntryLayout::of_pool(part(0)).value_at), .index = index, .generation = generation};
+  const auto state = load<PoolSlotHeader>(slot);
+  if (!state.in_use()) return std::nullopt;
+  const StateView object = child(0, slot + EntryLayout::of_pool(part(0)).value_at);
+  return StateEntry{.value = object, .index = index, .generation = state.generation};
 }
 
 std::optional<StateEntry> StateReader::event(std::uint64_t number) const {
@@ -307,11 +278,10 @@ StateEntry StateReader::visit_pair(std::uint64_t ref_at, const EntryLayout& layo
 /// Visits the entries of a subtree or, if `key` is not null, only those of the leaf that may hold the key.
 bool StateReader::visit_tree(std::uint64_t ref_at, std::uint32_t parent_level, const std::string_view* key,
                              const Visit& visit) const {
-  constexpr std::uint64_t labels_at = offsetof(MapLeaf, labels);
-  // An inner node is larger than a leaf and starts with the same fields.
+  const InnerNodeLayout inner{part(0).bytes};
   const auto node = load<MapLeaf>(follow(load<BlockRef>(ref_at)));
   require(node.level < parent_level, "tree nodes form a cycle");
-  const std::uint64_t capacity = node.level == 0 ? MapLeaf::capacity : map_inner_capacity(part(0).bytes);
+  const std::uint64_t capacity = node.level == 0 ? MapLeaf::capacity : inner.capacity();
   require(node.count <= capacity, "a tree node has too many entries");
   if (node.level == 0) {
     const EntryLayout layout = EntryLayout::of_map(type_, part(0), part(1));
@@ -321,15 +291,14 @@ bool StateReader::visit_tree(std::uint64_t ref_at, std::uint32_t parent_level, c
     }
     return true;
   }
-  const std::uint64_t refs_at = align_up(labels_at + capacity * part(0).bytes, alignof(BlockRef));
-  const std::uint64_t block = visit_block(ref_at, refs_at + capacity * sizeof(BlockRef));
+  const std::uint64_t block = visit_block(ref_at, inner.bytes());
   for (std::uint64_t i = 0; i < node.count; ++i) {
     if (key != nullptr && i + 1 < node.count) {
-      const StateView next_label = child(0, block + labels_at + (i + 1) * part(0).bytes);
+      const StateView next_label = child(0, block + inner.label_at(i + 1));
       const auto order = compare_keys(view_.descriptor(), part(0), *key, key_bytes(next_label));
       if (type_.kind == "map/3" && type_.parameter != 0 ? order <= 0 : order >= 0) continue;
     }
-    const std::uint64_t subtree = block + refs_at + i * sizeof(BlockRef);
+    const std::uint64_t subtree = block + inner.ref_at(i);
     if (skips(subtree)) continue;
     if (!visit_tree(subtree, node.level, key, visit) || key != nullptr) return false;
   }

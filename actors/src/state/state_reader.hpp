@@ -47,16 +47,7 @@ struct TouchedUnits {
   }
 };
 
-/// The layout of an entry of a map, or of a slot of a Pool. Offsets and sizes are in bytes.
-struct EntryLayout {
-  std::uint64_t key_at = 0;
-  std::uint64_t value_at = 0;
-  std::uint64_t bytes = 0;
-
-  [[nodiscard]] static EntryLayout of_pool(const StateType& object);
-  /// `map` is a Map, a HashMap or a Table.
-  [[nodiscard]] static EntryLayout of_map(const StateType& map, const StateType& key, const StateType& value);
-};
+struct EntryLayout;
 
 struct StateBlock {
   std::uint64_t offset = 0;

@@ -10,6 +10,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <type_traits>
 #include <utility>
 #include <vector>
 
@@ -24,6 +25,42 @@ struct Op {
   std::uint64_t key;
   std::uint64_t value;
 };
+
+/// The number of kinds of Op that all maps support: assign, insert, erase and update, in that order.
+inline constexpr std::uint32_t common_map_ops = 4;
+
+/// Applies a common operation to `state.map`. State::key() and State::value() convert the numbers of `op`.
+template <class State>
+void apply_to_map(State& state, const Op& op) {
+  const auto key = State::key(op.key);
+  using Value = std::remove_cvref_t<decltype(*state.map.peek(key))>;
+  const auto value = [&op] { return Value(State::value(op.value)); };
+  if (op.kind == 0) {
+    state.map[key] = value();
+  } else if (op.kind == 1) {
+    static_cast<void>(state.map.insert(key, value()));
+  } else if (op.kind == 2) {
+    static_cast<void>(state.map.erase(key));
+  } else if (auto* const found = state.map.get_if(key)) {
+    *found = value();
+  }
+}
+
+/// Applies a common operation to the standard map that models `State::map`.
+template <class State>
+void apply_to_model(typename State::Model& model, const Op& op) {
+  const auto key = State::key(op.key);
+  const typename State::Model::mapped_type value(State::value(op.value));
+  if (op.kind == 0) {
+    model[key] = value;
+  } else if (op.kind == 1) {
+    model.try_emplace(key, value);
+  } else if (op.kind == 2) {
+    model.erase(key);
+  } else if (const auto found = model.find(key); found != model.end()) {
+    found->second = value;
+  }
+}
 
 [[nodiscard]] inline std::uint64_t allocated_bytes(StandaloneArena& fixture) {
   return std::as_const(fixture.arena()).header().allocated_bytes;

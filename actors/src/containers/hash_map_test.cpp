@@ -32,46 +32,13 @@ struct Strings {
 
 template <class State>
 void run(State& state, const Op& op) {
-  using Value = std::remove_cvref_t<decltype(*state.map.peek(State::key(0)))>;
-  const auto key = State::key(op.key);
-  switch (op.kind) {
-    case 0:
-      state.map[key] = Value(State::value(op.value));
-      break;
-    case 1:
-      static_cast<void>(state.map.insert(key, Value(State::value(op.value))));
-      break;
-    case 2:
-      static_cast<void>(state.map.erase(key));
-      break;
-    case 3:
-      if (auto* value = state.map.get_if(key)) *value = Value(State::value(op.value));
-      break;
-    default:
-      if (op.value % 100 == 0) state.map = state.map.clone();
-      break;
-  }
+  if (op.kind < testing::common_map_ops) return testing::apply_to_map(state, op);
+  if (op.value % 100 == 0) state.map = state.map.clone();
 }
 
 template <class State>
 void run_on_model(typename State::Model& model, const Op& op) {
-  const auto key = State::key(op.key);
-  switch (op.kind) {
-    case 0:
-      model[key] = State::value(op.value);
-      break;
-    case 1:
-      model.try_emplace(key, State::value(op.value));
-      break;
-    case 2:
-      model.erase(key);
-      break;
-    case 3:
-      if (const auto at = model.find(key); at != model.end()) at->second = State::value(op.value);
-      break;
-    default:
-      break;
-  }
+  if (op.kind < testing::common_map_ops) testing::apply_to_model<State>(model, op);
 }
 
 template <class State>

@@ -53,48 +53,14 @@ struct Sides {
 
 template <class State>
 void run(State& state, const Op& op) {
-  const auto key = State::key(op.key);
-  switch (op.kind) {
-    case 0:
-      state.map[key] = State::value(op.value);
-      break;
-    case 1:
-      static_cast<void>(state.map.insert(key, State::value(op.value)));
-      break;
-    case 2:
-      static_cast<void>(state.map.erase(key));
-      break;
-    case 3:
-      if (auto* value = state.map.get_if(key)) *value = State::value(op.value);
-      break;
-    default:
-      if (const auto at = state.map.lower_bound(key); at != state.map.end()) state.map.erase(at);
-      break;
-  }
+  if (op.kind < testing::common_map_ops) return testing::apply_to_map(state, op);
+  if (const auto at = state.map.lower_bound(State::key(op.key)); at != state.map.end()) state.map.erase(at);
 }
 
 template <class State>
-void apply_to_model(typename State::Model& model, const Op& op) {
-  const auto key = State::key(op.key);
-  using Value = typename State::Model::mapped_type;
-  const auto value = [&op] { return Value(State::value(op.value)); };
-  switch (op.kind) {
-    case 0:
-      model[key] = value();
-      break;
-    case 1:
-      model.try_emplace(key, value());
-      break;
-    case 2:
-      model.erase(key);
-      break;
-    case 3:
-      if (const auto at = model.find(key); at != model.end()) at->second = value();
-      break;
-    default:
-      if (const auto at = model.lower_bound(key); at != model.end()) model.erase(at);
-      break;
-  }
+void run_on_model(typename State::Model& model, const Op& op) {
+  if (op.kind < testing::common_map_ops) return testing::apply_to_model<State>(model, op);
+  if (const auto at = model.lower_bound(State::key(op.key)); at != model.end()) model.erase(at);
 }
 
 template <class State>
@@ -135,7 +101,7 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
       for (const Op& op : ops) run(state, op);
     });
     if (keep)
-      for (const Op& op : ops) apply_to_model<State>(model, op);
+      for (const Op& op : ops) run_on_model<State>(model, op);
     if (step % 5 == 0) check_equal(twins.state(), model, random() % keys);
     if (step % 50 == 0) twins.relocate();
   }

@@ -110,6 +110,7 @@ execution_sources = files(
   'executor/evidence_recorder.cpp',
   'executor/executor.cpp',
   'executor/query_runner.cpp',
+  'executor/query_server.cpp',
   'executor/reply_store.cpp',
   'executor/session_table.cpp',
 )

@@ -26,13 +26,14 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
                                .message_rings = message_rings_ ? &*message_rings_ : nullptr,
                                .collector = &collector_,
                                .due = &due_[index],
-                               .directory = directory_ ? &*directory_ : nullptr,
                                .monitor = {.skips = options.skips}};
     if (options.replies != nullptr) executor.replies.push_back(options.replies);
-    if (options.queries != nullptr) executor.queries.push_back(options.queries);
     executors_.push_back(std::make_unique<Executor>(executor));
-    executors_.back()->log_to(options.log);
-    executors_.back()->traps().report_to(options.traps);
+    host(index).log_to(options.log);
+    host(index).traps().report_to(options.traps);
+    QueryServer::Options server{.directory = directory_ ? &*directory_ : nullptr};
+    if (options.queries != nullptr) server.queries.push_back(options.queries);
+    query_servers_.push_back(std::make_unique<QueryServer>(*executors_.back(), server));
   }
 }
 
@@ -81,12 +82,6 @@ bool InlineReplayer::poll_once(const BatchView& batch) {
   while (const std::optional<Checkpoint> checkpoint = collector_.poll()) checkpoints_.push_back(*checkpoint);
   if (all_done) done_.assign(done_.size(), false);
   return all_done;
-}
-
-int InlineReplayer::serve_queries() {
-  int replied = 0;
-  for (const auto& executor : executors_) replied += executor->serve_queries();
-  return replied;
 }
 
 Checkpoint InlineReplayer::end() {

@@ -15,6 +15,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/executor/query_server.hpp"
 
 namespace lockstep {
 
@@ -61,11 +62,9 @@ class InlineReplayer {
     run(batch, [] {});
   }
 
-  /// Serves pending queries and returns their count.
-  int serve_queries();
-
   [[nodiscard]] std::span<const std::unique_ptr<Executor>> all_executors() { return executors_; }
   [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
+  [[nodiscard]] QueryServer& query_server(std::uint32_t executor) { return *query_servers_[executor]; }
   /// Returns the checkpoints so far, in order.
   [[nodiscard]] const std::vector<Checkpoint>& checkpoints() const { return checkpoints_; }
   /// Computes the state hashes after the last executed batch, even if no periodic hash is due there.
@@ -84,6 +83,7 @@ class InlineReplayer {
   std::vector<NextDue> due_;
   std::optional<ActorDirectory> directory_;
   std::vector<std::unique_ptr<Executor>> executors_;
+  std::vector<std::unique_ptr<QueryServer>> query_servers_;
   std::vector<bool> done_;
   BatchHeader last_;
   std::vector<Checkpoint> checkpoints_;

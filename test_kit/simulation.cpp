@@ -156,7 +156,7 @@ std::vector<std::byte> Simulation::query_link(std::string_view group, const link
   const auto payload = std::as_bytes(std::span(request.GetBufferPointer(), request.GetSize()));
   std::vector<std::byte> delivery;
   run_query(detail::link_to(group), message_id<link::Fetch>, payload, relay_principal(), [&](const Delivery& query) {
-    const EffectHeader& reply = node_->host(0).queries().reply(query);
+    const EffectHeader& reply = node_->query_server(0).runner().reply(query);
     if (reply.message_type == message_id<link::Deliver>)
       delivery.assign(reply.payload().begin(), reply.payload().end());
   });
@@ -404,7 +404,7 @@ UntrackedWrite Simulation::watch_write(UntrackedWrite write) {
     for (; next != queries_.end() && next->batches == batches; ++next) {
       Delivery query = next->delivery;
       query.payload = next->payload;
-      static_cast<void>(again->host(0).queries().reply(query));
+      static_cast<void>(again->query_server(0).runner().reply(query));
       if (checker.has_finding()) write = *checker.take_finding();
     }
   }

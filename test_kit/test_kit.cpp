@@ -264,7 +264,7 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
   query.write(slot.data(), key, payload);
   core_->queries.publish();
   core_->simulation.run_query(to, message_type, payload, core_->principal,
-                              [this](const Delivery&) { core_->live->serve_queries(); });
+                              [this](const Delivery&) { core_->live->query_server(0).serve_queries(); });
 }
 
 std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::string_view stream,
@@ -277,7 +277,7 @@ std::vector<TestStreamItem> TestKitCore::events_of(const Address& actor, std::st
   const JournalPosition end = core_->journal.end();
   const StreamRead read{
       .position = after, .principal = core_->principal, .stream = name_id(stream), .max_bytes = UINT32_MAX};
-  StreamReader reader(core_->live->host(0));
+  StreamReader reader(core_->live->host(0), core_->live->query_server(0).runner());
   StreamReader::Page page;
   core_->simulation.run_checked(
       [&] { page = reader.read(actor, read, {end.index, end.seq, end.time_ns}, Simulation::client); });

@@ -34,10 +34,11 @@ std::uint64_t total_requests(const CountedWorkload& workload) {
 
 /// Runs a relay's queries on the workload's link, and verifies their result as a perimeter would. The returned Deliver
 /// is valid until the next handler runs.
-std::span<const std::byte> fetch_delivery(const CountedWorkload& workload, ActorHost& host, MessageBuilder& builder) {
+std::span<const std::byte> fetch_delivery(const CountedWorkload& workload, QueryRunner& runner,
+                                          MessageBuilder& builder) {
   const Application& application = workload.application;
   const auto fetch = [&](const link::Receipt* destination) {
-    return host.queries()
+    return runner
         .reply({.target = detail::link_to(workload.group),
                 .message_type = message_id<link::Fetch>,
                 .payload = builder.encode<link::Fetch>(destination),
@@ -75,7 +76,7 @@ MemoryJournal generate(const CountedWorkload& workload) {
                    .requester = Requester::of_connection(route_id(1, 0, 0)),
                    .request = journal.size(),
                    .prefix = {workload.application.actor(detail::link_type)->relay}},
-                  fetch_delivery(workload, linked->host(0), builder), time_ns);
+                  fetch_delivery(workload, linked->query_server(0).runner(), builder), time_ns);
     }
     const std::uint64_t records = 1 + random_at(journal.size()) % (2 * mean_batch_records - 1);
     for (const std::uint64_t end = std::min(index + records, total_requests(workload)); index < end; ++index) {
@@ -152,7 +153,7 @@ class CountingWindow {
   std::uint64_t counted_ = 0;
 };
 
-std::uint64_t count_queries(const CountedWorkload& workload, ActorHost& host) {
+std::uint64_t count_queries(const CountedWorkload& workload, QueryRunner& runner) {
   MessageBuilder builder(4096);
   LoadCommand command(builder);
   workload.query(command);
@@ -160,7 +161,7 @@ std::uint64_t count_queries(const CountedWorkload& workload, ActorHost& host) {
   CALLGRIND_START_INSTRUMENTATION;
   CALLGRIND_ZERO_STATS;
   for (std::uint64_t i = 0; i < workload.counted_requests; ++i)
-    if (host.queries().reply(query).kind != EffectKind::reply) fatal("the query did not reply");
+    if (runner.reply(query).kind != EffectKind::reply) fatal("the query did not reply");
   CALLGRIND_DUMP_STATS;
   CALLGRIND_STOP_INSTRUMENTATION;
   return workload.counted_requests;
@@ -185,14 +186,14 @@ std::uint64_t replay_counted(const CountedWorkload& workload, const std::string&
     if (workload.query != nullptr || execution.pool().executed_by_all() != reader.position().index) return false;
     if (workload.group != nullptr && fetched_batch != reader.position().index) {
       fetched_batch = reader.position().index;
-      fetch_delivery(workload, execution.host(0), builder);
+      fetch_delivery(workload, execution.query_server(0).runner(), builder);
     }
     window.advance_to(reader.position().seq);
     return false;
   };
   SystemClock clock;
   const ReplayResult run = or_exit(replay_journal(reader, execution, clock, settings));
-  if (workload.query != nullptr) return count_queries(workload, execution.host(0));
+  if (workload.query != nullptr) return count_queries(workload, execution.query_server(0).runner());
   if (run.traps != 0 || run.handlers < total_requests(workload) || run.checkpoints == 0 || window.counted() == 0)
     fatal(fmt::format("{}: the replay is not valid: {} requests, {} counted, {} handlers, {} traps, {} checkpoints",
                       directory, total_requests(workload), window.counted(), run.handlers, run.traps, run.checkpoints));

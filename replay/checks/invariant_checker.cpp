@@ -265,7 +265,7 @@ class CheckedReplay final : DeliveryObserver {
 
  private:
   void check_state() {
-    checker_.note_time(replayer_.execution().executor(0).executed_ns());
+    checker_.note_time(replayer_.execution().executor(0).executed().time_ns);
     if (!result_.violation) result_.violation = checker_.check();
     if (result_.violation || !is_idle(replayer_.execution()) || checker_.has_remote_calls()) return;
     result_.violation = checker_.check_idle();

@@ -204,7 +204,8 @@ struct Unchecked {
     return trap_of(host.deliver<Path::general>({.id = {1, 0, 1}}, request, host.shard_of(address)));
   }
   TrapKind look(std::uint32_t what) {
-    return host.queries()
+    return replayer.query_server(0)
+        .runner()
         .reply({.target = address, .message_type = message_id<Look>, .payload = builder.encode<Look>(what)})
         .trap;
   }

@@ -170,7 +170,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
     LOCKSTEP_TRY(take_checkpoints(execution, options, run));
   }
   executor_threads.stop();
-  for (const auto& executor : execution.all_executors()) executor->release_replies();
+  for (const auto& executor : execution.all_executors()) executor->router().release_replies();
   for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
   LOCKSTEP_TRY(take_checkpoints(execution, options, run));
   run.last = feed.last();

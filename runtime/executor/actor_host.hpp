@@ -36,7 +36,6 @@
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/participants.hpp"
-#include "runtime/executor/query_runner.hpp"
 #include "runtime/executor/random_numbers.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/trap_reporter.hpp"
@@ -163,7 +162,9 @@ class ActorHost final : private detail::Invoker {
   /// can only be saved afterwards.
   void renew_streams(std::uint64_t batch);
 
-  [[nodiscard]] QueryRunner& queries() { return queries_; }
+  /// Returns the handle that find() attaches between handlers.
+  [[nodiscard]] Arena& arena() { return first_.arena; }
+  [[nodiscard]] HandlerEnvironment& environment() { return environment_; }
   [[nodiscard]] DerivedState& derived() { return derived_; }
   [[nodiscard]] ChangeWatch& changes() { return changes_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
@@ -192,7 +193,7 @@ class ActorHost final : private detail::Invoker {
   /// Returns the invocation that is running. In a transaction, that is the first.
   [[nodiscard]] const InvocationInfo& invocation() const { return monitor_.current(); }
 
-  /// Sets the sink for Context::log(). Null disables logging.
+  /// Sets the sink for Context::log(). Null (the default) disables logging. Call between batches.
   void log_to(LogSink* sink);
 
   /// Adds an actor from a snapshot to a new host; call in snapshot order, once the sessions have been restored. The
@@ -299,7 +300,6 @@ class ActorHost final : private detail::Invoker {
   RandomNumbers random_;
   ShardSet shards_;
   DerivedState derived_{application_, shards_};
-  QueryRunner queries_{application_, genesis_.hash_secret, *this, first_.arena, environment_};
   std::uint64_t actor_count_ = 0;
   std::vector<std::byte> timer_payload_;
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.

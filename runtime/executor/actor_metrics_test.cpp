@@ -38,7 +38,7 @@ struct Counted {
   }
   void look(std::uint32_t what) {
     const CurrentArena current = node.host(0).enter_thread();
-    static_cast<void>(node.host(0).queries().reply(
+    static_cast<void>(node.query_server(0).runner().reply(
         {.target = ref<Teller>(1).address(), .message_type = message_id<Look>, .payload = builder.encode<Look>(what)}));
   }
   /// Returns the invocations, the outcomes and the refusals.

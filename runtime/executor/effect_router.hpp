@@ -78,7 +78,8 @@ class EffectRouter {
   void publish();
   /// Reports that another writer has added frames to the reply rings.
   void note_replies() { holds_replies_ = true; }
-  /// Makes the frames of the released batches visible to the client I/O threads.
+  /// Makes the frames of the released batches visible to the client I/O threads. Call whenever an executor has finished
+  /// a batch.
   void release_replies() {
     if (holds_replies_) release_held();
   }

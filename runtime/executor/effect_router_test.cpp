@@ -207,7 +207,7 @@ TEST_CASE("replies wait for the other executors, unless they overflow the ring, 
                        .gate = &gate});
     std::uint64_t received = 0;
     const auto receive = [&] {
-      executor.release_replies();
+      executor.router().release_replies();
       for (; !ring.peek().empty(); ring.release()) ++received;
     };
     for (std::size_t i = 0; i < journal.size(); ++i) {

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Owns everything that applies batches to actor state: the executors, their queues, the batch buffers and the state
-/// hash collector. Live operation, recovery and multi-threaded replay differ only in how they supply the batches.
+/// Owns everything that applies batches to actor state: the executors, their query servers and queues, the batch
+/// buffers and the state hash collector. Live operation, recovery and multi-threaded replay differ only in how they
+/// supply the batches.
 ///
 /// One thread constructs and destroys it. Each ExecutorAgent is used only by the thread that polls it.
 
@@ -23,6 +24,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/executor/query_server.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
@@ -33,21 +35,23 @@ namespace lockstep {
 class ExecutorAgent final : public Agent {
  public:
   /// `directory` is null unless the application has global queries, and `rendezvous` unless several executors run them.
-  ExecutorAgent(Executor& executor, BatchPool& pool, std::uint32_t index, ActorDirectory* directory = nullptr,
-                QueryRendezvous* rendezvous = nullptr)
+  ExecutorAgent(Executor& executor, QueryServer& queries, BatchPool& pool, ActorDirectory* directory,
+                QueryRendezvous* rendezvous)
       : executor_(executor),
+        queries_(queries),
         pool_(pool),
+        capture_(executor.options().capture),
         directory_(directory),
         rendezvous_(rendezvous),
-        index_(index),
-        executed_(pool.executed(index).read()) {}
+        index_(executor.options().index),
+        executed_(pool.executed(index_).read()) {}
 
   [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
   void prepare() override { executor_.prepare(); }
   [[nodiscard]] bool may_have_work() const override;
   [[nodiscard]] std::int64_t deadline_ns() const override {
-    return std::min(executor_.streams().deadline_ns(), next_scrub_ns());
+    return std::min(queries_.streams().deadline_ns(), next_scrub_ns());
   }
   /// Returns the number of batches that had to wait for a snapshot. Thread-safe.
   [[nodiscard]] std::uint64_t delayed_batches() const { return delayed_batches_.value(); }
@@ -55,6 +59,8 @@ class ExecutorAgent final : public Agent {
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
+  [[nodiscard]] bool has_input() const;
+  [[nodiscard]] bool has_blocked_output() const;
   int serve(const Now& now, bool may_run_global);
   int share_time(const Now& now);
   int execute(const Now& now, std::uint64_t last_batch);
@@ -62,11 +68,13 @@ class ExecutorAgent final : public Agent {
   /// Returns the time of the next check for memory corruption. The checks pause while queries are stopped, because
   /// another thread may then be hashing the state.
   [[nodiscard]] std::int64_t next_scrub_ns() const {
-    return executor_.has_stopped_queries() ? INT64_MAX : executor_.scrubber().deadline_ns();
+    return queries_.has_stopped() ? INT64_MAX : executor_.scrubber().deadline_ns();
   }
 
   Executor& executor_;
+  QueryServer& queries_;
   BatchPool& pool_;
+  SnapshotCapture* capture_;  // Null if snapshots are disabled.
   ActorDirectory* directory_;
   QueryRendezvous* rendezvous_;
   std::uint32_t index_;
@@ -128,8 +136,9 @@ class Execution {
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
   [[nodiscard]] Executor& executor(std::uint32_t executor) { return *executors_[executor]; }
+  [[nodiscard]] QueryServer& query_server(std::uint32_t executor) { return *query_servers_[executor]; }
   [[nodiscard]] std::span<const std::unique_ptr<Executor>> all_executors() { return executors_; }
-  [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return executors_[executor]->traps(); }
+  [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return host(executor).traps(); }
   /// Returns the number of calls between actors whose answered() or failed() handler trapped and is waiting to be
   /// retried. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const {
@@ -157,7 +166,7 @@ class Execution {
   }
 
   /// Sets an executor's sink for Context::log(). Null (the default) disables logging. All executors must be idle.
-  void log_to(std::uint32_t executor, LogSink* sink) { executors_[executor]->log_to(sink); }
+  void log_to(std::uint32_t executor, LogSink* sink) { host(executor).log_to(sink); }
 
   /// Discards the replies queued for one client I/O thread. Used during replay, when no client is waiting.
   void discard_replies(std::uint32_t perimeter);
@@ -192,6 +201,7 @@ class Execution {
   SnapshotControl snapshots_;
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Must be destroyed before executors_.
+  std::vector<std::unique_ptr<QueryServer>> query_servers_;
   std::vector<std::unique_ptr<ExecutorAgent>> agents_;
 };
 

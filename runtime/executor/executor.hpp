@@ -15,7 +15,6 @@
 ///
 /// Results are independent of the number of executors (docs/reference/determinism.md, "Order"). Not thread-safe.
 
-#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
@@ -27,22 +26,26 @@
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/next_due.hpp"
-#include "runtime/core/postponed_queries.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/backlog.hpp"
 #include "runtime/executor/effect_router.hpp"
-#include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/prefetcher.hpp"
 #include "runtime/executor/scrubber.hpp"
 #include "runtime/executor/session_table.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
-#include "runtime/executor/stream_server.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
+
+/// The end of the last batch that an executor has run.
+struct ExecutedPoint {
+  std::uint64_t batch = 0;
+  std::uint64_t seq = 0;
+  std::int64_t time_ns = 0;
+};
 
 class Executor {
  public:
@@ -55,14 +58,11 @@ class Executor {
     SharedReplyStore* reply_store = nullptr;
     MessageRings* message_rings = nullptr;  ///< Required if multiple executors exchange messages.
     std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
-    std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
     RouteFilter own_routes = {};
-    ReleaseGate* gate = nullptr;                         ///< If null, step() releases the replies as it ends.
-    const std::atomic<std::uint64_t>* synced = nullptr;  ///< BatchPool::synced(). If null, no output waits for a sync.
+    ReleaseGate* gate = nullptr;  ///< If null, step() releases the replies as it ends.
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
-    ActorDirectory* directory = nullptr;  ///< Required if the application has global queries.
     InvocationMonitor::Options monitor = {};
   };
 
@@ -75,14 +75,10 @@ class Executor {
   /// returns false for the batch that completes an upgrade, because only the new release may continue past it.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
-  /// Does a part of the next step() in advance. The same thread must make that call, and run no other application code
-  /// before it.
+  /// Does a part of the next step() in advance. The same thread must make that call, and call cancel_prepare() if it
+  /// runs application code before it.
   void prepare();
-
-  /// Makes the replies of released batches visible. Call whenever an executor has finished a batch.
-  void release_replies() { router_.release_replies(); }
-  /// Returns the batch that all executors must finish before this one can release more replies, or UINT64_MAX.
-  [[nodiscard]] std::uint64_t awaited_batch() const { return router_.awaited_batch(); }
+  void cancel_prepare() { is_prepared_ = false; }
 
   /// To load a snapshot into a new executor, call restore_tables() for every shard in ascending order, and
   /// ActorHost::restore_actor() for each of its own actors. Then call resume(). The executor is unusable after an
@@ -92,9 +88,6 @@ class Executor {
   /// Returns the tables of the owned shards, indexed by shard number. Call between batches.
   [[nodiscard]] std::vector<SavedTables> save_tables();
 
-  /// Sets the sink for Context::log(). Null (the default) disables logging. Call between batches.
-  void log_to(LogSink* sink) { host_.log_to(sink); }
-
   /// Sets the observer of all invocations, which may be null. Call only between handlers.
   void observe_deliveries(DeliveryObserver* observer) { observer_ = observer; }
   /// Resumes a paused executor and sets the next breakpoint: step() will pause after record `seq` or after
@@ -102,24 +95,6 @@ class Executor {
   void pause_after(std::uint64_t seq, const InvocationId& invocation);
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] bool has_backlog() const { return !backlog_.empty(); }
-
-  /// Runs pending queries and returns their count. Does nothing during a batch. Runs global queries for one
-  /// turn (see ActorDirectory), and only if `may_run_global`. If it stops at one, has_global_query() is true.
-  int serve_queries(bool may_run_global = true);
-  [[nodiscard]] bool has_global_query() const { return has_global_query_; }
-  [[nodiscard]] bool is_in_batch() const { return phase_ != Phase::idle; }
-  /// Serves some of the stream reads that serve_queries() has queued, and returns their count. `now_ns` is monotonic.
-  int serve_streams(std::int64_t now_ns) { return streams_.has_reads() ? serve_stream_reads(now_ns) : 0; }
-  [[nodiscard]] const StreamServer& streams() const { return streams_; }
-  /// Returns true if another thread has queued a query, asked for queries to stop or for evidence, or forced a
-  /// snapshot. New batches do not count. Thread-safe.
-  [[nodiscard]] bool has_input() const;
-  /// Returns true if the executor has work that can continue only after another thread empties a ring.
-  [[nodiscard]] bool has_blocked_output() const;
-  /// Stops running queries while `hold` is true. They stay queued. Thread-safe.
-  void hold_queries(bool hold) { queries_.store(hold ? Queries::stopping : Queries::served); }
-  /// Returns true once hold_queries(true) has taken effect, which guarantees that no query is running. Thread-safe.
-  [[nodiscard]] bool has_stopped_queries() const { return queries_.load() == Queries::stopped; }
 
   /// Advances the current snapshot capture and returns the amount of work done. May be called during a batch. That
   /// avoids a deadlock when this executor waits for another executor, which in turn waits for the snapshot to advance.
@@ -132,16 +107,19 @@ class Executor {
   /// Writes the digests of the owned shards into `shards`, indexed by shard number. Call between batches.
   void digest_shards(std::span<ShardDigests> shards);
 
-  /// Returns the time of the latest finished batch.
-  [[nodiscard]] std::int64_t executed_ns() const { return executed_ns_; }
+  [[nodiscard]] bool is_in_batch() const { return phase_ != Phase::idle; }
+  /// Returns the end of the latest finished batch. During a batch, `batch` is that of the running one.
+  [[nodiscard]] ExecutedPoint executed() const { return {batch_.index, executed_seq_, executed_ns_}; }
   [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_ + host_.invoked_handlers(); }
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
   [[nodiscard]] std::uint64_t progress() const { return progress_ + handlers_run_ + router_.progress(); }
+  [[nodiscard]] const Options& options() const { return options_; }
   [[nodiscard]] ActorHost& host() { return host_; }
+  [[nodiscard]] EffectRouter& router() { return router_; }
+  [[nodiscard]] Prefetcher& prefetcher() { return prefetcher_; }
   [[nodiscard]] SessionTable& sessions() { return sessions_; }
   [[nodiscard]] Scrubber& scrubber() { return scrubber_; }
-  [[nodiscard]] TrapReporter& traps() { return host_.traps(); }
 
  private:
   enum class Phase : std::uint8_t {
@@ -159,7 +137,6 @@ class Executor {
   };
 
   [[nodiscard]] bool read_bans(const BatchView& batch);
-  int serve_stream_reads(std::int64_t now_ns);
   void begin(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
   void finish_after_jump();
@@ -172,7 +149,6 @@ class Executor {
   [[nodiscard, gnu::noinline, gnu::flatten]] bool run_records();
   void prefetch_records();
   void prefetch_messages();
-  [[nodiscard]] int prefetch_queries(ByteRing& ring);
   template <Path path>
   [[nodiscard]] bool accept_request(const RecordHeader& header);
   void delay_request(const RecordHeader& header, std::uint32_t shard);
@@ -201,7 +177,6 @@ class Executor {
   void finish();
   [[nodiscard]] std::int64_t earliest_deadline_ns();
   void publish_due();
-  [[nodiscard]] bool postpone(std::span<const std::byte> frame, ByteRing& ring);
 
   template <Path path>
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
@@ -223,7 +198,6 @@ class Executor {
   SessionTable sessions_;
   Backlog backlog_;
   EffectRouter router_;
-  StreamServer streams_{host_, options_.replies, options_.synced};
   Scrubber scrubber_{*options_.application, host_, sessions_};
   Prefetcher prefetcher_{*options_.application, host_, options_.genesis.shards};
 
@@ -238,7 +212,6 @@ class Executor {
   Delivery request_;
   Delivery message_;
   std::uint8_t message_key_units_ = 0;  // Not 0 if message_ holds a string key.
-  Delivery query_;
   std::optional<Delivery> timer_;
   const std::byte* prefetched_ = nullptr;  // The records before this address have been prefetched.
   bool prefetches_messages_ = false;
@@ -246,19 +219,12 @@ class Executor {
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
-  enum class Queries : std::uint8_t { served, stopping, stopped };
-  std::atomic<Queries> queries_ = Queries::served;  // Sequentially consistent.
   std::size_t next_message_ = 0;
   std::vector<std::uint32_t> deferred_;  // Shards that hold messages deferred from one batch to the next.
   std::size_t next_deferred_ = 0;        // Offset of the next message in the last of those shards.
   std::optional<Backlog::Work> work_;    // The running item of the backlog, which its blocked output refers to.
   std::vector<const Envelope*> unannounced_;
   std::vector<EffectRouter::Waiting> unanswered_;
-
-  std::vector<ByteRing*> query_order_ = options_.queries;
-  LargeReplies large_replies_;
-  bool has_global_query_ = false;
-  std::vector<std::byte> postponed_;  // The frame of the latest postponed query, which blocked output refers to.
 
   // Used only by offline tools.
   DeliveryObserver* observer_ = nullptr;
@@ -273,18 +239,6 @@ class Executor {
   std::uint64_t handlers_run_ = 0;
   std::uint64_t progress_ = 0;
 };
-
-inline bool Executor::has_input() const {
-  for (const ByteRing* ring : options_.queries)
-    if (ring->has_frames()) return true;
-  return queries_.load() == Queries::stopping || (host_.recorder() != nullptr && host_.recorder()->is_requested()) ||
-         (options_.capture != nullptr && options_.capture->is_forced());
-}
-
-inline bool Executor::has_blocked_output() const {
-  return !router_.is_flushed() || (streams_.has_reads() && streams_.has_ready_reads()) ||
-         (options_.capture != nullptr && options_.capture->active());
-}
 
 inline int Executor::capture() {
   if (options_.capture == nullptr) return 0;

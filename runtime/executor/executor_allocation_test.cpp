@@ -69,7 +69,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
                      .replies = {&replies},
                      .collector = &collector});
   LineCounter lines;
-  executor.log_to(&lines);
+  executor.host().log_to(&lines);
   std::uint64_t while_running = 0;
   std::uint64_t executed = 0;
   const auto run = [&](std::size_t i) {
@@ -91,7 +91,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
     for (std::size_t i = 1; i < history.size(); ++i) run(i);
   }
   CHECK(while_running == 0);
-  CHECK(executor.traps().total() > 0);
+  CHECK(executor.host().traps().total() > 0);
   CHECK(lines.count > messages / 2);
 }
 

@@ -403,7 +403,7 @@ struct QueryFixture {
     std::memcpy(buffer.data(), &query, sizeof query);
     std::memcpy(buffer.data() + sizeof query, payload.data(), payload.size());
     queries.publish();
-    CHECK(replica.serve_queries() == 1);
+    CHECK(replica.query_server(0).serve_queries() == 1);
     const auto frame = replies.peek();
     REQUIRE_FALSE(frame.empty());
     return *reinterpret_cast<const ReplyFrame*>(frame.data());

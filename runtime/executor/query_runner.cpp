@@ -5,16 +5,16 @@
 
 #include "actors/src/trap_landing.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/actor_host.hpp"
 
 namespace lockstep {
 
-QueryRunner::QueryRunner(const Application& application, const HashSecret& hash_secret, ActorHost& host, Arena& arena,
-                         HandlerEnvironment& environment)
+QueryRunner::QueryRunner(const Application& application, const HashSecret& hash_secret, ActorHost& host,
+                         ActorDirectory* directory)
     : application_(application),
       host_(host),
-      arena_(arena),
-      environment_(environment),
+      arena_(host.arena()),
+      environment_(host.environment()),
+      directory_(directory),
       empty_actor_(UINT64_MAX, hash_secret) {
   static_cast<void>(empty_actor_.create({}, Arena::max_capacity_bytes, sizeof(ActorHeader)));
 }

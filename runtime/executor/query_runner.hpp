@@ -6,22 +6,16 @@
 
 #include "lockstep/application.hpp"
 #include "lockstep/detail/delivery.hpp"
+#include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/global_queries.hpp"
-#include "runtime/executor/handler_environment.hpp"
-#include "runtime/executor/shard.hpp"
 
 namespace lockstep {
 
-class ActorHost;
-
 class QueryRunner {
  public:
-  /// `arena` is the handle that ActorHost::find() attaches. The referenced objects must outlive this one.
-  QueryRunner(const Application& application, const HashSecret& hash_secret, ActorHost& host, Arena& arena,
-              HandlerEnvironment& environment);
-
-  /// Sets the object through which a GlobalQuery reads other actors.
-  void read_others_through(ActorDirectory* directory) { directory_ = directory; }
+  /// A GlobalQuery reads other actors through `directory`. The referenced objects must outlive this one.
+  QueryRunner(const Application& application, const HashSecret& hash_secret, ActorHost& host,
+              ActorDirectory* directory);
 
   /// Runs a query on the current state. Returns its first reply, a failure report or an empty reply. The result is
   /// valid until the next handler or query.
@@ -41,7 +35,7 @@ class QueryRunner {
   ActorHost& host_;
   Arena& arena_;
   HandlerEnvironment& environment_;
-  ActorDirectory* directory_ = nullptr;
+  ActorDirectory* directory_;
   ShardMemory empty_actor_;  // Holds one empty arena, for queries on actors that do not exist.
 };
 

@@ -35,13 +35,13 @@ const StreamReader::Page& StreamReader::run_query(const Address& address, const 
   header.seen.invocations = actor != nullptr ? actor->header().invocations : 0;
   if (header.seen == request.seen && request.seen.result_hash != 0) return page_;
 
-  const EffectHeader& result = host_.queries().reply({.target = address,
-                                                      .message_type = request.stream,
-                                                      .payload = message,
-                                                      .cause_seq = executed.seq,
-                                                      .stamp_ns = executed.time_ns,
-                                                      .requester = Requester::of_connection(route),
-                                                      .principal = request.principal});
+  const EffectHeader& result = runner_.reply({.target = address,
+                                              .message_type = request.stream,
+                                              .payload = message,
+                                              .cause_seq = executed.seq,
+                                              .stamp_ns = executed.time_ns,
+                                              .requester = Requester::of_connection(route),
+                                              .principal = request.principal});
   page_.trap = result.trap;
   page_.examined_bytes = result.length;
   if (result.kind == EffectKind::trap) {
@@ -75,15 +75,14 @@ const StreamReader::Page& StreamReader::read(const Address& address, const Strea
     (*reinterpret_cast<StreamReader* const*>(payload))->read_actor(root, query);
   };
   StreamReader* const self = this;
-  page_.trap =
-      host_.queries().inspect(*actor, {.message_type = stream_->id, .message_name = "may_read()", .reply = run},
-                              {.target = address,
-                               .message_type = stream_->id,
-                               .payload = std::as_bytes(std::span(&self, 1)),
-                               .cause_seq = executed.seq,
-                               .stamp_ns = executed.time_ns,
-                               .requester = Requester::of_connection(route),
-                               .principal = request.principal});
+  page_.trap = runner_.inspect(*actor, {.message_type = stream_->id, .message_name = "may_read()", .reply = run},
+                               {.target = address,
+                                .message_type = stream_->id,
+                                .payload = std::as_bytes(std::span(&self, 1)),
+                                .cause_seq = executed.seq,
+                                .stamp_ns = executed.time_ns,
+                                .requester = Requester::of_connection(route),
+                                .principal = request.principal});
   if (page_.trap != TrapKind::none) page_.header.error = wire::WireError::trapped;
   page_.needs_sync = stream_->is_held && !page_.events.empty();
   return page_;
@@ -153,9 +152,9 @@ void StreamReader::copy_events(const std::byte* root, const Query& query) {
   });
 }
 
-StreamServer::StreamServer(ActorHost& host, std::span<ByteRing* const> replies,
+StreamServer::StreamServer(ActorHost& host, QueryRunner& runner, std::span<ByteRing* const> replies,
                            const std::atomic<std::uint64_t>* synced)
-    : host_(host), reader_(host), synced_(synced) {
+    : host_(host), reader_(host, runner), synced_(synced) {
   for (ByteRing* const ring : replies) queues_.push_back({ring});
 }
 

@@ -19,17 +19,11 @@
 #include <vector>
 
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/executor.hpp"
+#include "runtime/executor/query_runner.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
-
-/// The end of the last batch that an executor has run.
-struct ExecutedPoint {
-  std::uint64_t batch = 0;
-  std::uint64_t seq = 0;
-  std::int64_t time_ns = 0;
-};
 
 /// Reads one page of events from an actor's event stream: checks the subscriber's position, applies the actor's
 /// may_read() and copies the events. A read runs as a query, so a may_read() that throws, crashes or loops fails only
@@ -46,7 +40,7 @@ class StreamReader {
     bool needs_sync = false;         ///< It has events of a HeldStream.
   };
 
-  explicit StreamReader(ActorHost& host) : host_(host) {}
+  StreamReader(ActorHost& host, QueryRunner& runner) : host_(host), runner_(runner) {}
 
   /// Reads the next page of `request.stream`, which the actor's type must declare.
   /// The result is valid until the next call.
@@ -66,6 +60,7 @@ class StreamReader {
   void copy_events(const std::byte* root, const Query& query);
 
   ActorHost& host_;
+  QueryRunner& runner_;
   const StreamType* stream_ = nullptr;
   StreamRead request_;
   ExecutedPoint executed_;
@@ -75,7 +70,8 @@ class StreamReader {
 class StreamServer {
  public:
   /// Serves the streams of the actors in `host`. Sends the results through `replies`, one ring per client I/O thread.
-  StreamServer(ActorHost& host, std::span<ByteRing* const> replies, const std::atomic<std::uint64_t>* synced);
+  StreamServer(ActorHost& host, QueryRunner& runner, std::span<ByteRing* const> replies,
+               const std::atomic<std::uint64_t>* synced);
 
   [[nodiscard]] bool is_synced(std::uint64_t batch) const {
     return synced_ == nullptr || batch <= synced_->load(std::memory_order_relaxed);

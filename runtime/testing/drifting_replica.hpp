@@ -63,7 +63,7 @@ class DriftingReplica final : private LogSink {
                                                                         .message_rings = &rings_,
                                                                         .replies = {&replies_},
                                                                         .own_routes = options.own_routes}));
-      executors_.back()->log_to(this);
+      executors_.back()->host().log_to(this);
     }
   }
 

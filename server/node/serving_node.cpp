@@ -528,7 +528,7 @@ bool ServingNode::has_overdue_work() const {
 }
 
 void ServingNode::hold_queries(bool hold) {
-  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) state_->execution().executor(i).hold_queries(hold);
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) state_->execution().query_server(i).hold_queries(hold);
 }
 
 /// Waits until a standalone node has elected itself and, if `is_overdue`, has fired the timers that expired while it

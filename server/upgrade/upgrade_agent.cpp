@@ -173,7 +173,7 @@ bool MemberMigration::start_migration() {
     return true;
   }
   for (std::uint32_t i = 0; i < execution.executors(); ++i)
-    if (!is_frozen || !execution.executor(i).has_stopped_queries()) return false;
+    if (!is_frozen || !execution.query_server(i).has_stopped()) return false;
 
   log(LogLevel::info, "upgrade", "migrating the state of batch {} to release {}", frozen->batch, order_.release);
   const SnapshotHeader header = snapshot_header_of(*frozen, state_.identity().cluster_id, encode(state_.genesis()));
@@ -197,7 +197,8 @@ Result<void> MemberMigration::copy_state(const SnapshotHeader& header) {
 /// Pauses or resumes queries. A query may write to an arena temporarily, so none may run while the state is copied.
 void MemberMigration::hold_queries(bool hold) {
   holds_queries_ = hold;
-  for (std::uint32_t i = 0; i < state_.execution().executors(); ++i) state_.execution().executor(i).hold_queries(hold);
+  for (std::uint32_t i = 0; i < state_.execution().executors(); ++i)
+    state_.execution().query_server(i).hold_queries(hold);
 }
 
 void MemberMigration::finish(UpgradeMessage result) {

@@ -424,7 +424,7 @@ class Run final : Simulation::Listener {
     }
     simulation_.run_query(step.target, step.message_type, *payload, step.principal, [&](const Delivery& query) {
       enter({.kind = InvocationKind::query}, query, &request);
-      const EffectHeader& reply = host().queries().reply(query);
+      const EffectHeader& reply = simulation_.node().query_server(0).runner().reply(query);
       leave(reply.trap);
       answer(request, reply);
     });

@@ -24,7 +24,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/skips.hpp"
-#include "runtime/executor/execution.hpp"
+#include "runtime/execution/execution.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 

@@ -17,13 +17,13 @@ runtime_sources = files(
   'core/checkpoint.cpp',
   'core/runner.cpp',
   'crash/invocation_monitor.cpp',
-  'executor/execution.cpp',
-  'executor/global_queries.cpp',
+  'execution/execution.cpp',
   'executor/prefetcher.cpp',
   'executor/page_collapser.cpp',
   'executor/scrubber.cpp',
   'executor/snapshot_capture.cpp',
-  'executor/stream_server.cpp',
+  'queries/global_queries.cpp',
+  'queries/stream_server.cpp',
   'io/epoll/disk_threads.cpp',
   'io/epoll/epoll_network.cpp',
   'io/epoll/epoll_reactor.cpp',
@@ -109,10 +109,10 @@ execution_sources = files(
   'executor/effect_router.cpp',
   'executor/evidence_recorder.cpp',
   'executor/executor.cpp',
-  'executor/query_runner.cpp',
-  'executor/query_server.cpp',
   'executor/reply_store.cpp',
   'executor/session_table.cpp',
+  'queries/query_runner.cpp',
+  'queries/query_server.cpp',
 )
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
 # between object files, so these stay out of unity builds.
@@ -203,7 +203,6 @@ runtime_tests = files(
 threads_tests += files(
   'core/runner_test.cpp',
   'executor/executor_threads_test.cpp',
-  'executor/global_queries_test.cpp',
   'io/connection_test.cpp',
   'io/disk_test.cpp',
   'io/network_test.cpp',
@@ -212,6 +211,7 @@ threads_tests += files(
   'log/log_fault_test.cpp',
   'log/record_log_test.cpp',
   'perimeter/perimeter_threads_test.cpp',
+  'queries/global_queries_test.cpp',
   'ring/byte_ring_test.cpp',
 )
 allocation_tests += files('executor/executor_allocation_test.cpp')

@@ -15,7 +15,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/query_server.hpp"
+#include "runtime/queries/query_server.hpp"
 
 namespace lockstep {
 

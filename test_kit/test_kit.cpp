@@ -16,7 +16,7 @@
 #include "lockstep/test_kit.hpp"
 #include "protocols/json/message_json.hpp"
 #include "replay/core/record_printer.hpp"
-#include "runtime/executor/stream_server.hpp"
+#include "runtime/queries/stream_server.hpp"
 #include "test_kit/simulation.hpp"
 
 namespace lockstep {

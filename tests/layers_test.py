@@ -39,6 +39,8 @@ LAYERS = {
         "crash",
         "perimeter",
         "executor",
+        "queries",
+        "execution",
         "storage",
         "upgrade",
         "cluster",

@@ -13,7 +13,7 @@
 #include "replay/checks/call_checker.hpp"
 #include "replay/checks/handler_heap.hpp"
 #include "replay/checks/stack_filler.hpp"
-#include "runtime/executor/execution.hpp"
+#include "runtime/execution/execution.hpp"
 
 namespace lockstep {
 

@@ -11,7 +11,7 @@
 #include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/execution.hpp"
+#include "runtime/execution/execution.hpp"
 
 namespace lockstep {
 

@@ -22,7 +22,7 @@
 #include "replay/core/data_directory.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/replay_start.hpp"
-#include "runtime/executor/execution.hpp"
+#include "runtime/execution/execution.hpp"
 
 namespace lockstep {
 

@@ -30,7 +30,7 @@
 #include "journal/snapshot/snapshot_writer.hpp"
 #include "journal/write/maintenance.hpp"
 #include "runtime/core/agent.hpp"
-#include "runtime/executor/execution.hpp"
+#include "runtime/execution/execution.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep {

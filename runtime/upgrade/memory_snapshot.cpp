@@ -10,7 +10,7 @@
 #include <cstring>
 
 #include "base/error.hpp"
-#include "runtime/executor/execution.hpp"
+#include "runtime/execution/execution.hpp"
 
 namespace lockstep {
 namespace {

@@ -27,8 +27,8 @@ unit() {
 unit actors actors/src/*.cpp actors/src/!(links)/!(state_view|upgrade_plan).cpp
 unit journal base/!(coverage).cpp journal/{disk,format,read}/*.cpp journal/{repair/skips,snapshot/snapshots}.cpp
 # A flattened function inlines all that it can see, which takes very long if that includes the code of fmt's callers.
-mapfile -t flattened < <(grep -l gnu::flatten runtime/executor/*.cpp)
-mapfile -t others < <(grep -L gnu::flatten runtime/executor/*.cpp)
+mapfile -t flattened < <(grep -l gnu::flatten runtime/{execution,executor,queries}/*.cpp)
+mapfile -t others < <(grep -L gnu::flatten runtime/{execution,executor,queries}/*.cpp)
 for source in "${flattened[@]}"; do unit "$(basename "$source" .cpp)" "$source"; done
 unit runtime runtime/{core,crash,memory}/*.cpp "${others[@]}" \
   replay/core/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/query_runner.hpp"
+#include "runtime/queries/query_runner.hpp"
 
 #include <memory>
 

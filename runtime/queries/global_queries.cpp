@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/global_queries.hpp"
+#include "runtime/queries/global_queries.hpp"
 
 #include <algorithm>
 

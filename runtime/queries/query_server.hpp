@@ -13,8 +13,8 @@
 
 #include "runtime/core/postponed_queries.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/query_runner.hpp"
-#include "runtime/executor/stream_server.hpp"
+#include "runtime/queries/query_runner.hpp"
+#include "runtime/queries/stream_server.hpp"
 
 namespace lockstep {
 

@@ -24,8 +24,8 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/query_server.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
+#include "runtime/queries/query_server.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {

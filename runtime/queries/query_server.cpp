@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/query_server.hpp"
+#include "runtime/queries/query_server.hpp"
 
 #include <algorithm>
 

@@ -7,7 +7,7 @@
 #include "lockstep/application.hpp"
 #include "lockstep/detail/delivery.hpp"
 #include "runtime/executor/actor_host.hpp"
-#include "runtime/executor/global_queries.hpp"
+#include "runtime/queries/global_queries.hpp"
 
 namespace lockstep {
 

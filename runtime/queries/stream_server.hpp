@@ -20,7 +20,7 @@
 
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/executor.hpp"
-#include "runtime/executor/query_runner.hpp"
+#include "runtime/queries/query_runner.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/executor/stream_server.hpp"
+#include "runtime/queries/stream_server.hpp"
 
 #include <algorithm>
 #include <cstring>

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/executor/snapshot_load.hpp"
 
 namespace lockstep {
@@ -45,7 +46,7 @@ Result<void> InlineReplayer::restore(SnapshotReader& snapshot) {
 }
 
 InlineReplayer::SavedState InlineReplayer::save(const JournalPosition& position) {
-  SavedState saved{position, executors_.front()->save_tables(), {}, {}};
+  SavedState saved{position, save_tables(*executors_.front()), {}, {}};
   for (std::uint32_t number = 0; number < shards_; ++number) {
     const Shard& shard = host(0).shard(number);
     saved.effects.push_back(shard.effects);
@@ -61,7 +62,7 @@ Result<void> InlineReplayer::restore(const SavedState& saved) {
   Executor& executor = *executors_.front();
   for (std::uint32_t shard = 0; shard < shards_; ++shard)
     LOCKSTEP_TRY(
-        executor.restore_tables(shard, TablesView::of(saved.tables[shard].image).value(), saved.effects[shard]));
+        restore_tables(executor, shard, TablesView::of(saved.tables[shard].image).value(), saved.effects[shard]));
   for (const auto& [shard, address, image] : saved.actors) {
     GrowingBuffer buffer(image.size());
     std::ranges::copy(image, buffer.data());

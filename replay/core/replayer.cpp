@@ -358,7 +358,7 @@ Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std:
                          const SnapshotHeader& header, const Application& application) {
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, header.index));
   std::vector<std::vector<SavedTables>> saved;
-  for (const auto& executor : executors) saved.push_back(executor->save_tables());
+  for (const auto& executor : executors) saved.push_back(save_tables(*executor));
   for (std::uint32_t number = 0; number < saved[0].size(); ++number) {
     const std::uint32_t owner = executor_of(number, static_cast<std::uint32_t>(executors.size()));
     LOCKSTEP_TRY(save_shard(executors[owner]->host().shard(number), saved[owner][number], writer));

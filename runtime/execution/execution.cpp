@@ -86,7 +86,7 @@ int ExecutorAgent::follow_rendezvous(const Now& now, bool may_run_global) {
   if (order.kind == stop) {
     is_stopped_ = true;
     const std::unique_lock lock(rendezvous_->memory_mutex(), std::try_to_lock);
-    return done + (lock ? executor_.capture() : 0);
+    return done + (lock ? advance_snapshot() : 0);
   }
   if (order.kind == query) {
     const std::lock_guard lock(rendezvous_->memory_mutex());
@@ -100,11 +100,11 @@ int ExecutorAgent::follow_rendezvous(const Now& now, bool may_run_global) {
 
 int ExecutorAgent::execute(const Now& now, std::uint64_t last_batch) {
   const std::uint64_t committed = std::min(last_batch, pool_.committed().read());
-  // capture() starts a snapshot if the journal has requested an immediate one. Call it after reading `committed`, so
+  // This starts a snapshot if the journal has requested an immediate one. Call it after reading `committed`, so
   // that no batch committed after that request can run before the snapshot starts.
-  int done = executor_.capture();
+  int done = advance_snapshot();
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
-    if (executor_.waits_for_snapshot()) [[unlikely]] {
+    if (waits_for_snapshot()) [[unlikely]] {
       if (delayed_ != executed_) delayed_batches_.add();
       delayed_ = executed_;
       break;

@@ -35,10 +35,11 @@
 #include "runtime/executor/prefetcher.hpp"
 #include "runtime/executor/scrubber.hpp"
 #include "runtime/executor/session_table.hpp"
-#include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
+
+class SnapshotCapture;
 
 /// The end of the last batch that an executor has run.
 struct ExecutedPoint {
@@ -80,13 +81,8 @@ class Executor {
   void prepare();
   void cancel_prepare() { is_prepared_ = false; }
 
-  /// To load a snapshot into a new executor, call restore_tables() for every shard in ascending order, and
-  /// ActorHost::restore_actor() for each of its own actors. Then call resume(). The executor is unusable after an
-  /// error.
-  [[nodiscard]] Result<void> restore_tables(std::uint32_t shard, const TablesView& tables, const Digest& effects);
+  /// Continues after `position`. Call once, when a snapshot has been loaded into a new executor (snapshot_load.hpp).
   void resume(const JournalPosition& position);
-  /// Returns the tables of the owned shards, indexed by shard number. Call between batches.
-  [[nodiscard]] std::vector<SavedTables> save_tables();
 
   /// Sets the observer of all invocations, which may be null. Call only between handlers.
   void observe_deliveries(DeliveryObserver* observer) { observer_ = observer; }
@@ -96,20 +92,14 @@ class Executor {
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] bool has_backlog() const { return !backlog_.empty(); }
 
-  /// Advances the current snapshot capture and returns the amount of work done. May be called during a batch. That
-  /// avoids a deadlock when this executor waits for another executor, which in turn waits for the snapshot to advance.
-  int capture();
-  /// Returns true if the next batch must wait until more of the snapshot in progress has been written.
-  [[nodiscard]] bool waits_for_snapshot() const {
-    return phase_ == Phase::idle && options_.capture != nullptr && options_.capture->is_behind();
-  }
-
   /// Writes the digests of the owned shards into `shards`, indexed by shard number. Call between batches.
   void digest_shards(std::span<ShardDigests> shards);
 
   [[nodiscard]] bool is_in_batch() const { return phase_ != Phase::idle; }
   /// Returns the end of the latest finished batch. During a batch, `batch` is that of the running one.
   [[nodiscard]] ExecutedPoint executed() const { return {batch_.index, executed_seq_, executed_ns_}; }
+  /// Returns the header of the latest batch that has begun.
+  [[nodiscard]] const BatchHeader& batch() const { return batch_; }
   [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_ + host_.invoked_handlers(); }
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
@@ -191,7 +181,6 @@ class Executor {
     return (path == Path::general && is_paused_) || !router_.flush();
   }
   [[nodiscard]] ShardDigests digests_of(Shard& shard);
-  void begin_snapshot();
 
   Options options_;
   ActorHost host_;
@@ -239,11 +228,5 @@ class Executor {
   std::uint64_t handlers_run_ = 0;
   std::uint64_t progress_ = 0;
 };
-
-inline int Executor::capture() {
-  if (options_.capture == nullptr) return 0;
-  if (options_.capture->take_forced()) begin_snapshot();
-  return options_.capture->active() ? options_.capture->capture() : 0;
-}
 
 }  // namespace lockstep

@@ -8,6 +8,8 @@
 #include <vector>
 
 #include "journal/testing/golden.hpp"
+#include "runtime/executor/snapshot_capture.hpp"
+#include "runtime/executor/snapshot_load.hpp"
 #include "runtime/testing/replier.hpp"
 #include "test_kit/inline_replayer.hpp"
 
@@ -36,7 +38,7 @@ std::vector<std::byte> example() {
   load.seal();
   InlineReplayer replica(application<Forwarder>(), load.journal().genesis(), {});
   for (std::size_t i = 0; i < load.journal().size(); ++i) replica.run(load.journal().batch(i));
-  return replica.all_executors()[0]->save_tables()[0].image;
+  return save_tables(*replica.all_executors()[0])[0].image;
 }
 
 /// Returns the tables after a restore of `image`, or no bytes if the image is rejected.
@@ -45,8 +47,8 @@ std::vector<std::byte> restored(const std::vector<std::byte>& image) {
   if (!view) return {};
   InlineReplayer replica(application<Forwarder>(), Genesis(limits, application<Forwarder>().digest()), {});
   Executor& executor = *replica.all_executors()[0];
-  if (!executor.restore_tables(0, *view, {})) return {};
-  return executor.save_tables()[0].image;
+  if (!restore_tables(executor, 0, *view, {})) return {};
+  return save_tables(executor)[0].image;
 }
 
 TEST_CASE("the tables of a shard match their golden file") {

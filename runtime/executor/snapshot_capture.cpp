@@ -6,9 +6,24 @@
 
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/executor.hpp"
 
 namespace lockstep {
+
+std::vector<SavedTables> save_tables(Executor& executor) {
+  std::vector<SavedTables> tables(executor.options().genesis.shards);
+  for (const std::uint32_t number : executor.host().owned()) {
+    const Shard& shard = executor.host().shard(number);
+    const TablesHeader header{.deferred_bytes = shard.deferred.size()};
+    std::vector<std::byte>& image = tables[number].image;
+    image.reserve(sizeof header + shard.deferred.size() + executor.sessions().saved_bytes(number));
+    image.insert(image.end(), object_bytes(header).begin(), object_bytes(header).end());
+    image.insert(image.end(), shard.deferred.begin(), shard.deferred.end());
+    tables[number].digest = digest_of_deferred(shard.deferred);
+  }
+  executor.sessions().save(tables);
+  return tables;
+}
 
 SnapshotCapture::Part::Part(Shard& shard, SavedTables saved, CopyPool& pool)
     : number(shard.number),
@@ -23,10 +38,13 @@ SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& option
                   "the snapshot ring must hold at least four full frames of pages");
 }
 
-void SnapshotCapture::begin(const BatchHeader& batch, ActorHost& host, std::vector<SavedTables> tables) {
+[[gnu::noinline]] void SnapshotCapture::begin(Executor& executor) {
   LOCKSTEP_ASSERT(!active(), "previous snapshot must end before the next begins");
-  batch_ = batch.index;
-  if (host.owns(0)) control_.batch = batch;
+  executor.digest_shards(control_.shards);
+  std::vector<SavedTables> tables = save_tables(executor);
+  ActorHost& host = executor.host();
+  batch_ = executor.batch().index;
+  if (host.owns(0)) control_.batch = executor.batch();
   std::uint64_t state_bytes = 0;
   for (const std::uint32_t number : host.owned()) {
     Shard& shard = host.shard(number);
@@ -55,8 +73,7 @@ void SnapshotCapture::stop_capture() {
   step_ = Step::end;
 }
 
-int SnapshotCapture::capture() {
-  if (!active()) return 0;
+int SnapshotCapture::put_frames() {
   if (step_ != Step::end && control_.abandoned.load(std::memory_order_relaxed)) stop_capture();
   if (pool_.used_bytes > allowed_bytes() / 2) control_.hurried.store(true, std::memory_order_relaxed);
   std::size_t frames = 0;

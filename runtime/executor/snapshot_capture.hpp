@@ -27,8 +27,11 @@
 
 namespace lockstep {
 
-class ActorHost;
+class Executor;
 struct Shard;
+
+/// Returns the tables of the executor's shards, indexed by shard number. Call between batches.
+[[nodiscard]] std::vector<SavedTables> save_tables(Executor& executor);
 
 struct CaptureFrame {
   enum class Kind : std::uint32_t { begin, shard, arena, pages, end };
@@ -60,22 +63,18 @@ class SnapshotCapture {
   SnapshotCapture(const SnapshotCapture&) = delete;
   SnapshotCapture& operator=(const SnapshotCapture&) = delete;
 
-  /// Returns the place for the digests of all shards. Write those of this executor before calling begin().
-  [[nodiscard]] std::span<ShardDigests> digests() { return control_.shards; }
-  /// Starts a snapshot of the state after `batch`. Call between batches. `host` must outlive the capture. `tables` is
-  /// the result of Executor::save_tables().
-  void begin(const BatchHeader& batch, ActorHost& host, std::vector<SavedTables> tables);
-  /// Queues the next part of the snapshot for writing. Returns the number of frames queued. Call between handlers.
-  int capture();
+  /// Starts a snapshot of the state after the executor's latest batch, whose handlers must all have run. `executor`
+  /// must outlive the capture.
+  void begin(Executor& executor);
+  /// Begins a forced snapshot, and queues the next part of the current one. Returns the number of frames queued. Call
+  /// between handlers, also during a batch: another executor that this one waits for may itself wait for the snapshot.
+  int capture(Executor& executor) {
+    if (take_forced()) begin(executor);
+    return active() ? put_frames() : 0;
+  }
   [[nodiscard]] bool active() const { return step_ != Step::idle; }
   /// Returns true if the next batch must wait until more of the snapshot is written.
   [[nodiscard]] bool is_behind() const { return active() && pool_.used_bytes > allowed_bytes(); }
-  /// Returns true, once per request, if a snapshot must start now instead of at the next checkpoint. Such a request is
-  /// made when a full disk keeps the journal from reaching that checkpoint.
-  [[nodiscard]] bool take_forced() {
-    const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
-    return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
-  }
   /// Returns true if an immediate snapshot has been requested. Does not consume the request. Thread-safe.
   [[nodiscard]] bool is_forced() const {
     return control_.forced.load(std::memory_order_relaxed) != forced_.load(std::memory_order_relaxed);
@@ -95,7 +94,14 @@ class SnapshotCapture {
     FrozenMemory memory;
   };
 
+  /// Returns true, once per request, if a snapshot must start now instead of at the next checkpoint. Such a request is
+  /// made when a full disk keeps the journal from reaching that checkpoint.
+  [[nodiscard]] bool take_forced() {
+    const std::uint64_t forced = control_.forced.load(std::memory_order_acquire);
+    return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
+  }
   [[nodiscard]] std::uint64_t allowed_bytes() const;
+  int put_frames();
   [[nodiscard]] bool advance();
   [[nodiscard]] bool put(const CaptureFrame& frame, Step next);
   [[nodiscard]] bool put_arena();

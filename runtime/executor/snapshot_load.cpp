@@ -37,11 +37,26 @@ Result<void> load_tables(SnapshotReader& snapshot, std::uint32_t shard, const Sn
   const std::optional<TablesView> tables = entry.actor_type == 0 ? TablesView::of(image) : std::nullopt;
   if (!tables) return fail(ErrorCode::corrupt, fmt::format("the tables of shard {} are malformed", shard));
   for (const auto& executor : executors)
-    LOCKSTEP_TRY(executor->restore_tables(shard, *tables, snapshot.shards()[shard].effects));
+    LOCKSTEP_TRY(restore_tables(*executor, shard, *tables, snapshot.shards()[shard].effects));
   return {};
 }
 
 }  // namespace
+
+Result<void> restore_tables(Executor& executor, std::uint32_t shard, const TablesView& tables, const Digest& effects) {
+  LOCKSTEP_TRY(executor.sessions().restore_sessions(tables.sessions));
+  if (!executor.host().owns(shard)) return {};
+  executor.host().shard(shard).effects = effects;
+  for (const Envelope& message : tables.deferred) {
+    if (message.shard != shard || message.origin >= executor.options().genesis.shards)
+      return fail(ErrorCode::corrupt, fmt::format("a deferred message of shard {} names an invalid shard", shard));
+  }
+  executor.host().shard(shard).deferred.assign(tables.deferred.rest.begin(), tables.deferred.rest.end());
+  for (const SavedReply& saved : tables.replies)
+    if (saved.state == RequestState::running)
+      executor.router().restore_waiting({saved.requester, saved.request, shard});
+  return executor.sessions().restore_replies(shard, tables.replies);
+}
 
 Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors,
                            bool take_memory) {

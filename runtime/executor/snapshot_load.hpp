@@ -9,6 +9,11 @@
 
 namespace lockstep {
 
+/// Loads the tables of a shard into a new executor, which is unusable after an error. Call it for every shard in
+/// ascending order, and ActorHost::restore_actor() for each of the executor's own actors. Then call Executor::resume().
+[[nodiscard]] Result<void> restore_tables(Executor& executor, std::uint32_t shard, const TablesView& tables,
+                                          const Digest& effects);
+
 /// Loads a verified snapshot into all the executors of a node, which must be new and have the snapshot's number of
 /// shards. The executors are unusable after an error. If `take_memory` is set and the snapshot is in memory, the
 /// executors take ownership of its large arenas instead of copying them. The snapshot is then unusable.

@@ -17,7 +17,8 @@
 #include <vector>
 
 #include "runtime/core/placement.hpp"
-#include "runtime/executor/executor.hpp"
+#include "runtime/executor/snapshot_capture.hpp"
+#include "runtime/executor/snapshot_load.hpp"
 #include "test_kit/memory_journal.hpp"
 
 namespace lockstep::testing {
@@ -73,7 +74,7 @@ class DriftingReplica final : private LogSink {
       Shard& shard = source.owner_of(number).host().shard(number);
       const SavedTables tables = source.tables_of(number);
       for (const auto& executor : executors_)
-        REQUIRE(executor->restore_tables(number, TablesView::of(tables.image).value(), shard.effects));
+        REQUIRE(restore_tables(*executor, number, TablesView::of(tables.image).value(), shard.effects));
       for (std::uint32_t i = 0; i < shard.memory.arena_count(); ++i) {
         const std::span<const std::byte> image = shard.memory.image(i);
         GrowingBuffer buffer(image.size());
@@ -102,7 +103,7 @@ class DriftingReplica final : private LogSink {
   [[nodiscard]] Executor& owner_of(std::uint32_t shard) {
     return *executors_[executor_of(shard, static_cast<std::uint32_t>(executors_.size()))];
   }
-  [[nodiscard]] SavedTables tables_of(std::uint32_t shard) { return owner_of(shard).save_tables()[shard]; }
+  [[nodiscard]] SavedTables tables_of(std::uint32_t shard) { return save_tables(owner_of(shard))[shard]; }
   /// Returns the state of each shard, by the position of the batch.
   [[nodiscard]] const std::map<std::size_t, std::vector<ShardState>>& states() const { return states_; }
   /// Returns the frames in sorted order.
@@ -142,7 +143,7 @@ class DriftingReplica final : private LogSink {
     if (!is_done) return false;
     std::vector<ShardDigests> digests(journal_.genesis().shards);
     executor.digest_shards(digests);
-    const std::vector<SavedTables> tables = executor.save_tables();
+    const std::vector<SavedTables> tables = save_tables(executor);
     states_[batch].resize(digests.size());
     for (const std::uint32_t shard : executor.host().owned()) {
       const std::vector<std::byte>& image = tables[shard].image;

@@ -70,7 +70,7 @@ Result<void> MemorySnapshot::capture(Execution& execution, const SnapshotHeader&
   const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(header.genesis, header.genesis_bytes))));
   SnapshotContents contents{header, {manifest.begin(), manifest.end()}};
   std::vector<std::vector<SavedTables>> saved;
-  for (std::uint32_t i = 0; i < execution.executors(); ++i) saved.push_back(execution.executor(i).save_tables());
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) saved.push_back(save_tables(execution.executor(i)));
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
     const std::uint32_t executor = executor_of(number, execution.executors());
     const SavedTables tables = std::move(saved[executor][number]);

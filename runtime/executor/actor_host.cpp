@@ -387,7 +387,7 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   stage_.replace_by(report);
   if (is_call) stage_.send_to(stage_.first(), delivery.sender, MessageRole::outcome);
   if (delivery.is_outcome()) {
-    postpone(delivery, shard, trap);
+    store_stuck_call(delivery, shard, trap);
   } else if (trap == TrapKind::skipped && delivery.is_timer()) {
     change_actor(shard, shard.memory.find(delivery.target),
                  [&](const Actor& actor) { timers_of(actor).note_skip(delivery.timer); });
@@ -396,7 +396,7 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
 
 /// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that
 /// was skipped because it crashes the node is not retried automatically, nor is a call in doubt.
-[[gnu::noinline]] void ActorHost::postpone(const Delivery& outcome, Shard& shard, TrapKind trap) {
+[[gnu::noinline]] void ActorHost::store_stuck_call(const Delivery& outcome, Shard& shard, TrapKind trap) {
   const std::uint32_t index = shard.memory.find(outcome.target);
   LOCKSTEP_ASSERT(index != ShardMemory::none, "an actor must exist until it has handled the results of all its calls");
   change_actor(shard, index, [&](const Actor& actor) {
@@ -529,7 +529,7 @@ const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& sh
                                         const Application::Dispatch& dispatch) {
   metrics_.count_invocation(dispatch);
   if (observer_ != nullptr || recorder_ != nullptr) [[unlikely]]
-    announce(frame, shard, step.actor, *dispatch.handler, visit == Visit::first);
+    observe_invoked(frame, shard, step.actor, *dispatch.handler, visit == Visit::first);
   frame.mark = stage_.mark();
   if (visit != Visit::self) stage_.clear_notes();
   ++depth_;
@@ -556,8 +556,8 @@ const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& sh
 }
 
 /// Tells the observer and the evidence recorder about a handler that is about to run.
-[[gnu::noinline]] void ActorHost::announce(Frame& frame, const Shard& shard, const Actor& actor, const Handler& handler,
-                                           bool is_first) {
+[[gnu::noinline]] void ActorHost::observe_invoked(Frame& frame, const Shard& shard, const Actor& actor,
+                                                  const Handler& handler, bool is_first) {
   const Delivery& delivery = frame.delivery;
   frame.info = {{monitor_.current().id.batch, shard.number, services_.invocations[shard.number]},
                 delivery.target.key,

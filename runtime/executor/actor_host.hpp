@@ -214,7 +214,7 @@ class ActorHost final : private detail::Invoker {
   void roll_back(TrapKind trap, Shard& shard);
   [[nodiscard]] std::span<const std::byte> end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap);
   void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
-  void postpone(const Delivery& outcome, Shard& shard, TrapKind trap);
+  void store_stuck_call(const Delivery& outcome, Shard& shard, TrapKind trap);
 
   // The rest of a transaction.
   const std::byte* invoke(const Address& target, std::uint32_t message_type, std::span<const std::byte> request,
@@ -226,7 +226,7 @@ class ActorHost final : private detail::Invoker {
   template <Visit visit>
   [[nodiscard]] const std::byte* run_invoked(Frame& frame, ActorStep& step, Shard& shard,
                                              const Application::Dispatch& dispatch);
-  void announce(Frame& frame, const Shard& shard, const Actor& actor, const Handler& handler, bool is_first);
+  void observe_invoked(Frame& frame, const Shard& shard, const Actor& actor, const Handler& handler, bool is_first);
   [[nodiscard]] const std::byte* finish_invoked(Frame& frame, bool is_self);
   [[nodiscard]] const std::byte* take_output(const Frame& frame, bool is_self);
   void note_failure(const Frame& frame);

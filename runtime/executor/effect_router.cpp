@@ -309,7 +309,7 @@ inline void EffectRouter::await_reply(const Delivery& request) {
     found->is_answered = true;
 }
 
-bool EffectRouter::announce(const Envelope& deferred) {
+bool EffectRouter::report_deferred(const Envelope& deferred) {
   std::byte* const space = claim_message(deferred.origin, 0, sizeof(Envelope));
   if (space == nullptr) return false;
   ::new (static_cast<void*>(space)) Envelope{.requester = deferred.requester,
@@ -326,12 +326,12 @@ void EffectRouter::take_unanswered(std::vector<Waiting>& unanswered) {
 }
 
 [[gnu::noinline]] void EffectRouter::find_unanswered(std::vector<Waiting>& unanswered) {
-  announced_.clear();
+  carried_over_.clear();
   for (const Mailbox::Entry& entry : received())
-    announced_.emplace_back(entry.message->requester, entry.message->request, entry.message->shard);
-  std::ranges::sort(announced_);
+    carried_over_.emplace_back(entry.message->requester, entry.message->request, entry.message->shard);
+  std::ranges::sort(carried_over_);
   const auto take = [&](const Waiting& each) {
-    if (std::ranges::binary_search(announced_, std::tuple(each.requester, each.request, each.shard))) return false;
+    if (std::ranges::binary_search(carried_over_, std::tuple(each.requester, each.request, each.shard))) return false;
     unanswered.push_back(each);
     return true;
   };

@@ -99,7 +99,7 @@ class EffectRouter {
   void clear_received() { mailboxes_[(pass_ - 1) % 2].clear(); }
 
   /// Tells the origin of a deferred message that its request may still get a reply. Returns false if a ring is full.
-  [[nodiscard]] bool announce(const Envelope& deferred);
+  [[nodiscard]] bool report_deferred(const Envelope& deferred);
   /// A client's request whose handler sent messages and no reply.
   struct Waiting {
     Requester requester = {};
@@ -111,8 +111,9 @@ class EffectRouter {
   };
   /// Adds a running request from a snapshot.
   void restore_waiting(const Waiting& request) { waiting_.push_back(request); }
-  /// Call at the end of a batch, when received() holds the announcements of all executors. Appends to `unanswered` the
-  /// requests that can no longer get a reply from a handler. Pass each to route_request(), with no effects.
+  /// Call at the end of a batch, when received() holds what all executors passed to report_deferred(). Appends to
+  /// `unanswered` the requests that can no longer get a reply from a handler. Pass each to route_request(), with no
+  /// effects.
   void take_unanswered(std::vector<Waiting>& unanswered);
 
   /// Returns a count that grows whenever blocked output is routed, or a ring is written or read between handlers.
@@ -183,7 +184,7 @@ class EffectRouter {
   // The other requests, sorted by seq. They are not replicated, because their connections do not survive a restart.
   std::vector<Waiting> sessionless_;
   // Scratch space: the requester, number and shard of each request that has a deferred message.
-  std::vector<std::tuple<Requester, std::uint64_t, std::uint32_t>> announced_;
+  std::vector<std::tuple<Requester, std::uint64_t, std::uint32_t>> carried_over_;
 
   // Messages sent in pass n are buffered in mailbox n mod 2 and delivered in pass n + 1.
   std::uint64_t pass_ = 0;

@@ -121,8 +121,8 @@ class Executor {
     backlog,
     close_pass,
     await_peers,
-    announce,
-    settle,
+    report_deferred,
+    send_empty_reply,
     checkpoint
   };
 
@@ -160,8 +160,8 @@ class Executor {
   [[nodiscard]] bool await_peers();
   void end_passes();
   void defer();
-  [[nodiscard]] bool announce();
-  void settle();
+  [[nodiscard]] bool report_deferred();
+  void send_empty_reply();
   [[nodiscard]] bool checkpoint();
   void audit_end_of_batch();
   void finish();
@@ -212,7 +212,7 @@ class Executor {
   std::vector<std::uint32_t> deferred_;  // Shards that hold messages deferred from one batch to the next.
   std::size_t next_deferred_ = 0;        // Offset of the next message in the last of those shards.
   std::optional<Backlog::Work> work_;    // The running item of the backlog, which its blocked output refers to.
-  std::vector<const Envelope*> unannounced_;
+  std::vector<const Envelope*> unreported_;
   std::vector<EffectRouter::Waiting> unanswered_;
 
   // Used only by offline tools.

@@ -87,6 +87,68 @@ void ActorHost::log_to(LogSink* sink) {
   for (const auto& frame : frames_) frame->context.log_ = sink;
 }
 
+// The handler of the delivered message.
+
+template <Path path>
+std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard) {
+  stage_.begin();
+  monitor_.enter(info);
+  const bool is_skipped = path == Path::general && monitor_.is_skipped(info.id, delivery);
+  const TrapKind trap = is_skipped ? TrapKind::skipped : run<path>(delivery, shard);
+  return end_delivery(delivery, shard, trap);
+}
+
+template <Path path>
+inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
+  const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
+  const bool is_outcome = path != Path::request && delivery.is_outcome();
+  if (dispatch.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
+  std::uint32_t index = shard.memory.find(delivery.target);
+  if (index == ShardMemory::none) [[unlikely]] {
+    if (const TrapKind trap = create(delivery, shard, dispatch); trap != TrapKind::none) return trap;
+    index = shard.memory.arena_count() - 1;
+    shard.memory.attach(first_.arena, index);
+    first_.actor.type = dispatch.type;
+    add_actor(first_.actor, delivery.target);
+  }
+  first_.attach(shard, index, *dispatch.type, dispatch.first_block_bytes);
+  if (const ActorHeader& header = first_.header(); (header.stopped | header.stopping) != 0) [[unlikely]] {
+    if (header.stopped != 0 || !is_outcome) return TrapKind::no_actor;
+    stage_.note_stop();
+  }
+
+  const bool is_observed = path == Path::general && observer_ != nullptr;
+  if (is_observed)
+    observer_->before({first_.actor,
+                       is_outcome ? dispatch.type->find_call(delivery.message_type)->outcome : *dispatch.handler,
+                       delivery, monitor_.current()});
+  const TrapKind trap = traps_.guard([&] {
+    const TrapLanding landing(landing_);
+    call_handler<path, Visit::delivered>(first_, context_, delivery, dispatch);
+    if (stage_.has_stopped_or_indexed() || (path != Path::request && (context_.owes_answer_ || delivery.is_runaway)))
+        [[unlikely]]
+      prepare_commit(delivery);
+  });
+  if (trap != TrapKind::none) [[unlikely]] {
+    roll_back(trap, shard);
+    return trap;
+  }
+  if (is_observed) observer_->after(TrapKind::none, stage_.staged());
+  metrics_.count_invocation(dispatch, path != Path::request && delivery.is_outcome());
+  commit<path>(first_, stage_.timers(), [this] { recorder_->commit(monitor_.current(), first_.arena, stage_); });
+  if (stage_.has_notes() || !stage_.timers().empty() || shard.is_watched ||
+      (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
+    finish_commit(delivery);
+  return TrapKind::none;
+}
+
+inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap) {
+  monitor_.leave();
+  if (trap != TrapKind::none) [[unlikely]]
+    stage_failure(delivery, shard, trap);
+  return stage_.staged();
+}
+
 // The life cycle of every handler.
 
 /// Runs the application's code for one message: the constructor and start() of a new actor, and then the handler.
@@ -168,135 +230,7 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
   }
 }
 
-// The life cycle of an actor.
-
-/// Appends the arena of a new actor to its shard. Call add_actor() next.
-[[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard,
-                                             const Application::Dispatch& dispatch) {
-  const ActorType& type = *dispatch.type;
-  if (delivery.is_outcome()) return TrapKind::no_actor;
-  if (!type.keys.contains(delivery.target)) return TrapKind::invalid_key;
-  if (!dispatch.handler->creates) return TrapKind::no_actor;
-  if (Arena::initial_bytes(type.first_block_bytes()) > type.arena_bytes) {
-    detail::note_trap(TrapKind::arena_exhausted, "arena_bytes", type.arena_bytes);
-    return TrapKind::arena_exhausted;
-  }
-  const std::uint32_t index = shard.memory.create(delivery.target, type.arena_bytes, type.first_block_bytes());
-  if (index == ShardMemory::none) {
-    detail::note_trap(TrapKind::shard_full, "shard_memory_bytes", genesis_.shard_memory_bytes);
-    return TrapKind::shard_full;
-  }
-  return TrapKind::none;
-}
-
-[[gnu::noinline]] void ActorHost::add_actor(const Actor& actor, const Address& address) {
-  ::new (static_cast<void*>(&actor.header())) ActorHeader{.born = monitor_.current().id.batch};
-  actor.header().set_address(address, actor.type->first_block_bytes());
-  derived_.add_new(actor);
-  metrics_.add(actor);
-  ++actor_count_;
-}
-
-/// Undoes create() and add_actor(), if the step has created its actor.
-inline void ActorHost::remove_if_new(const ActorStep& step, Shard& shard) {
-  if (step.header().invocations != 0) return;
-  LOCKSTEP_ASSERT(step.is_closed() && first_.is_closed(), "a shard must remove an arena only after all steps end");
-  LOCKSTEP_ASSERT(step.arena.index() == shard.memory.arena_count() - 1, "new actors must be removed in reverse order");
-  metrics_.remove(step.actor);
-  derived_.remove_new(step.actor);
-  shard.memory.remove(step.arena.index());
-  --actor_count_;
-}
-
-void ActorHost::note_stop(const Actor& actor) {
-  changes_.note(actor.address(), ChangeWatch::Change::event);
-  changes_.note(actor.address(), ChangeWatch::Change::handler);
-  metrics_.remove(actor);
-  derived_.remove(actor);
-  stopped_.push_back(actor.address());
-}
-
-void ActorHost::remove_stopped() {
-  if (stopped_.empty()) return;
-  for (const Address& address : stopped_) shard_of(address).memory.remove(shard_of(address).memory.find(address));
-  actor_count_ -= stopped_.size();
-  stopped_.clear();
-}
-
-/// Calls change(actor) in a step that is never rolled back.
-void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& change) {
-  LOCKSTEP_ASSERT(first_.is_closed(), "the executor must change an actor only between handlers");
-  const ActorType& type = *application_.actor(shard.memory.short_owner_of(index).type);
-  first_.attach(shard, index, type, type.first_block_bytes());
-  const ArenaHeader before = first_.arena.header();
-  {
-    const FinalStep step(first_.arena, type.first_block_bytes());
-    change(first_.actor);
-  }
-  metrics_.of(type).update(first_.actor, before, first_.arena.header());
-}
-
-// The handler of the delivered message.
-
-template <Path path>
-std::span<const std::byte> ActorHost::deliver(const InvocationInfo& info, const Delivery& delivery, Shard& shard) {
-  stage_.begin();
-  monitor_.enter(info);
-  const bool is_skipped = path == Path::general && monitor_.is_skipped(info.id, delivery);
-  const TrapKind trap = is_skipped ? TrapKind::skipped : run<path>(delivery, shard);
-  return end_delivery(delivery, shard, trap);
-}
-
-inline std::span<const std::byte> ActorHost::end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap) {
-  monitor_.leave();
-  if (trap != TrapKind::none) [[unlikely]]
-    stage_failure(delivery, shard, trap);
-  return stage_.staged();
-}
-
-template <Path path>
-inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
-  const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
-  const bool is_outcome = path != Path::request && delivery.is_outcome();
-  if (dispatch.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
-  std::uint32_t index = shard.memory.find(delivery.target);
-  if (index == ShardMemory::none) [[unlikely]] {
-    if (const TrapKind trap = create(delivery, shard, dispatch); trap != TrapKind::none) return trap;
-    index = shard.memory.arena_count() - 1;
-    shard.memory.attach(first_.arena, index);
-    first_.actor.type = dispatch.type;
-    add_actor(first_.actor, delivery.target);
-  }
-  first_.attach(shard, index, *dispatch.type, dispatch.first_block_bytes);
-  if (const ActorHeader& header = first_.header(); (header.stopped | header.stopping) != 0) [[unlikely]] {
-    if (header.stopped != 0 || !is_outcome) return TrapKind::no_actor;
-    stage_.note_stop();
-  }
-
-  const bool is_observed = path == Path::general && observer_ != nullptr;
-  if (is_observed)
-    observer_->before({first_.actor,
-                       is_outcome ? dispatch.type->find_call(delivery.message_type)->outcome : *dispatch.handler,
-                       delivery, monitor_.current()});
-  const TrapKind trap = traps_.guard([&] {
-    const TrapLanding landing(landing_);
-    call_handler<path, Visit::delivered>(first_, context_, delivery, dispatch);
-    if (stage_.has_stopped_or_indexed() || (path != Path::request && (context_.owes_answer_ || delivery.is_runaway)))
-        [[unlikely]]
-      prepare_commit(delivery);
-  });
-  if (trap != TrapKind::none) [[unlikely]] {
-    roll_back(trap, shard);
-    return trap;
-  }
-  if (is_observed) observer_->after(TrapKind::none, stage_.staged());
-  metrics_.count_invocation(dispatch, path != Path::request && delivery.is_outcome());
-  commit<path>(first_, stage_.timers(), [this] { recorder_->commit(monitor_.current(), first_.arena, stage_); });
-  if (stage_.has_notes() || !stage_.timers().empty() || shard.is_watched ||
-      (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
-    finish_commit(delivery);
-  return TrapKind::none;
-}
+// The rare ends of a delivery.
 
 [[gnu::noinline]] std::span<const std::byte> ActorHost::finish_after_jump() {
   const TrapKind trap = detail::pending_trap();
@@ -413,41 +347,77 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   });
 }
 
-void ActorHost::renew_streams(std::uint64_t batch) {
-  const CurrentArena current = enter_thread();
-  for (const std::uint32_t number : owned()) {
-    for (std::uint32_t index = 0; index < shard(number).memory.arena_count(); ++index) {
-      if (!application_.actor(shard(number).memory.short_owner_of(index).type)->streams.empty())
-        change_actor(shard(number), index, [&](const Actor& actor) { actor.header().born = batch; });
-    }
-  }
-}
-
-void ActorHost::resolve(const Address& address, TimerId id, control::Resolution resolution, Shard& shard,
-                        std::int64_t now_ns) {
-  if (!derived_.stuck_calls().find(address, id)) return;
-  change_actor(shard, shard.memory.find(address), [&](const Actor& actor) {
-    ActorCalls calls = calls_of(actor);
-    if (resolution == control::Resolution::discard) {
-      calls.remove(id);
-      derived_.stuck_calls().erase(address, id);
-      if (calls.has_any() || actor.header().stopping == 0) return;
-      actor.header().stopping = 0;
-      actor.header().stopped = has_held_events(actor) ? 0 : 1;
-      return;
-    }
-    if (resolution == control::Resolution::abandon) calls.abandon(id);
-    if (resolution == control::Resolution::fail) calls.fail(id);
-    if (calls.next_attempt_ns(id) <= now_ns) return;
-    calls.retry_at(id, now_ns);
-    derived_.timers().add({now_ns, address, id, actor.header().born});
-  });
-  if (first_.header().stopped != 0) note_stop(first_.actor);
-}
-
 template std::span<const std::byte> ActorHost::deliver<Path::request>(const InvocationInfo&, const Delivery&, Shard&);
 template std::span<const std::byte> ActorHost::deliver<Path::message>(const InvocationInfo&, const Delivery&, Shard&);
 template std::span<const std::byte> ActorHost::deliver<Path::general>(const InvocationInfo&, const Delivery&, Shard&);
+
+// The life cycle of an actor.
+
+/// Appends the arena of a new actor to its shard. Call add_actor() next.
+[[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard,
+                                             const Application::Dispatch& dispatch) {
+  const ActorType& type = *dispatch.type;
+  if (delivery.is_outcome()) return TrapKind::no_actor;
+  if (!type.keys.contains(delivery.target)) return TrapKind::invalid_key;
+  if (!dispatch.handler->creates) return TrapKind::no_actor;
+  if (Arena::initial_bytes(type.first_block_bytes()) > type.arena_bytes) {
+    detail::note_trap(TrapKind::arena_exhausted, "arena_bytes", type.arena_bytes);
+    return TrapKind::arena_exhausted;
+  }
+  const std::uint32_t index = shard.memory.create(delivery.target, type.arena_bytes, type.first_block_bytes());
+  if (index == ShardMemory::none) {
+    detail::note_trap(TrapKind::shard_full, "shard_memory_bytes", genesis_.shard_memory_bytes);
+    return TrapKind::shard_full;
+  }
+  return TrapKind::none;
+}
+
+[[gnu::noinline]] void ActorHost::add_actor(const Actor& actor, const Address& address) {
+  ::new (static_cast<void*>(&actor.header())) ActorHeader{.born = monitor_.current().id.batch};
+  actor.header().set_address(address, actor.type->first_block_bytes());
+  derived_.add_new(actor);
+  metrics_.add(actor);
+  ++actor_count_;
+}
+
+/// Undoes create() and add_actor(), if the step has created its actor.
+inline void ActorHost::remove_if_new(const ActorStep& step, Shard& shard) {
+  if (step.header().invocations != 0) return;
+  LOCKSTEP_ASSERT(step.is_closed() && first_.is_closed(), "a shard must remove an arena only after all steps end");
+  LOCKSTEP_ASSERT(step.arena.index() == shard.memory.arena_count() - 1, "new actors must be removed in reverse order");
+  metrics_.remove(step.actor);
+  derived_.remove_new(step.actor);
+  shard.memory.remove(step.arena.index());
+  --actor_count_;
+}
+
+void ActorHost::note_stop(const Actor& actor) {
+  changes_.note(actor.address(), ChangeWatch::Change::event);
+  changes_.note(actor.address(), ChangeWatch::Change::handler);
+  metrics_.remove(actor);
+  derived_.remove(actor);
+  stopped_.push_back(actor.address());
+}
+
+void ActorHost::remove_stopped() {
+  if (stopped_.empty()) return;
+  for (const Address& address : stopped_) shard_of(address).memory.remove(shard_of(address).memory.find(address));
+  actor_count_ -= stopped_.size();
+  stopped_.clear();
+}
+
+/// Calls change(actor) in a step that is never rolled back.
+void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& change) {
+  LOCKSTEP_ASSERT(first_.is_closed(), "the executor must change an actor only between handlers");
+  const ActorType& type = *application_.actor(shard.memory.short_owner_of(index).type);
+  first_.attach(shard, index, type, type.first_block_bytes());
+  const ArenaHeader before = first_.arena.header();
+  {
+    const FinalStep step(first_.arena, type.first_block_bytes());
+    change(first_.actor);
+  }
+  metrics_.of(type).update(first_.actor, before, first_.arena.header());
+}
 
 // The rest of a transaction.
 
@@ -752,6 +722,38 @@ Actor* ActorHost::find(const Address& address) {
   memory.attach(*actor.arena, index);
   actor.type = application_.actor(address.type);
   return actor.header().stopped == 0 ? &actor : nullptr;
+}
+
+void ActorHost::renew_streams(std::uint64_t batch) {
+  const CurrentArena current = enter_thread();
+  for (const std::uint32_t number : owned()) {
+    for (std::uint32_t index = 0; index < shard(number).memory.arena_count(); ++index) {
+      if (!application_.actor(shard(number).memory.short_owner_of(index).type)->streams.empty())
+        change_actor(shard(number), index, [&](const Actor& actor) { actor.header().born = batch; });
+    }
+  }
+}
+
+void ActorHost::resolve(const Address& address, TimerId id, control::Resolution resolution, Shard& shard,
+                        std::int64_t now_ns) {
+  if (!derived_.stuck_calls().find(address, id)) return;
+  change_actor(shard, shard.memory.find(address), [&](const Actor& actor) {
+    ActorCalls calls = calls_of(actor);
+    if (resolution == control::Resolution::discard) {
+      calls.remove(id);
+      derived_.stuck_calls().erase(address, id);
+      if (calls.has_any() || actor.header().stopping == 0) return;
+      actor.header().stopping = 0;
+      actor.header().stopped = has_held_events(actor) ? 0 : 1;
+      return;
+    }
+    if (resolution == control::Resolution::abandon) calls.abandon(id);
+    if (resolution == control::Resolution::fail) calls.fail(id);
+    if (calls.next_attempt_ns(id) <= now_ns) return;
+    calls.retry_at(id, now_ns);
+    derived_.timers().add({now_ns, address, id, actor.header().born});
+  });
+  if (first_.header().stopped != 0) note_stop(first_.actor);
 }
 
 Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& expected, std::uint64_t image_bytes,

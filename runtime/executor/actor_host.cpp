@@ -113,6 +113,7 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   }
   first_.attach(shard, index, *dispatch.type, dispatch.first_block_bytes);
   if (const ActorHeader& header = first_.header(); (header.stopped | header.stopping) != 0) [[unlikely]] {
+    // An actor whose stop waits for its open calls takes only their outcomes.
     if (header.stopped != 0 || !is_outcome) return TrapKind::no_actor;
     stage_.note_stop();
   }
@@ -125,8 +126,9 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   const TrapKind trap = traps_.guard([&] {
     const TrapLanding landing(landing_);
     call_handler<path, Visit::delivered>(first_, context_, delivery, dispatch);
-    if (stage_.has_stopped_or_indexed() || (path != Path::request && (context_.owes_answer_ || delivery.is_runaway)))
-        [[unlikely]]
+    const bool needs_checks =
+        stage_.has_stopped_or_indexed() || (path != Path::request && (context_.owes_answer_ || delivery.is_runaway));
+    if (needs_checks) [[unlikely]]
       prepare_commit(delivery);
   });
   if (trap != TrapKind::none) [[unlikely]] {
@@ -136,8 +138,9 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   if (is_observed) observer_->after(TrapKind::none, stage_.staged());
   metrics_.count_invocation(dispatch, path != Path::request && delivery.is_outcome());
   commit<path>(first_, stage_.timers(), [this] { recorder_->commit(monitor_.current(), first_.arena, stage_); });
-  if (stage_.has_notes() || !stage_.timers().empty() || shard.is_watched ||
-      (path == Path::general && delivery.role == MessageRole::retry)) [[unlikely]]
+  const bool has_more_to_apply = stage_.has_notes() || !stage_.timers().empty() || shard.is_watched ||
+                                 (path == Path::general && delivery.role == MessageRole::retry);
+  if (has_more_to_apply) [[unlikely]]
     finish_commit(delivery);
   return TrapKind::none;
 }
@@ -185,7 +188,11 @@ inline void ActorHost::call_handler(ActorStep& step, Transaction& context, const
   }
   if (path == Path::general && observer_ != nullptr) [[unlikely]]
     observer_->prepare_stack();
-  visit == Visit::delivered ? environment_.reset() : environment_.reset_errno();
+  if constexpr (visit == Visit::delivered) {
+    environment_.reset();
+  } else {
+    environment_.reset_errno();
+  }
   handle(reinterpret_cast<std::byte*>(&header + 1), message, context);
   if constexpr (visit != Visit::self) step.end_handler();
 }
@@ -206,7 +213,10 @@ inline void ActorHost::call_handler(ActorStep& step, Transaction& context, const
 template <Path path>
 inline void ActorHost::commit(ActorStep& step, const auto& timers, const auto& record) {
   const bool has_used_allocator = step.arena.has_used_allocator();
-  step.commit<path == Path::general>([&] { recorder_ == nullptr ? step.arena.commit() : record(); });
+  step.commit<path == Path::general>([&] {
+    if (recorder_ == nullptr) return step.arena.commit();
+    record();
+  });
   if (path == Path::general && observer_ != nullptr) [[unlikely]]
     observer_->settled(step.actor, TrapKind::none, timers);
   if (has_used_allocator)
@@ -448,7 +458,9 @@ void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& chan
   if (index == ShardMemory::none) [[unlikely]]
     return invoke_new_actor(frame, shard, dispatch);
   const auto& header = frame_at<ActorHeader>(shard.memory.image(index).subspan(sizeof(ArenaHeader)));
-  if ((header.stopped | header.stopping) != 0 && (header.stopped != 0 || target != cause.target)) [[unlikely]]
+  // An actor whose stop waits for its open calls may still invoke itself.
+  const bool is_gone = (header.stopped | header.stopping) != 0 && (header.stopped != 0 || target != cause.target);
+  if (is_gone) [[unlikely]]
     return reject(frame, TrapKind::no_actor);
   frame.participant = participants_.find(shard, index);
   if (frame.participant != nullptr || &header == &first_.header()) [[unlikely]]
@@ -508,7 +520,9 @@ const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& sh
   // The invoker could catch an exception, so it must not get one.
   const TrapKind trap = traps_.guard([&] {
     call_handler<Path::general, visit>(step, frame.context, frame.delivery, dispatch);
-    if (visit != Visit::self && stage_.has_stopped() && detail::pending_trap() == TrapKind::none) [[unlikely]]
+    const bool must_check_stop =
+        visit != Visit::self && stage_.has_stopped() && detail::pending_trap() == TrapKind::none;
+    if (must_check_stop) [[unlikely]]
       check_stop(step.actor, /*is_outcome=*/false);
   });
   if (observer_ != nullptr) [[unlikely]]
@@ -516,7 +530,9 @@ const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& sh
   --depth_;
   frame.invoker->arena_->make_current();
   const std::byte* answer = scratch_.data();
-  if (trap == TrapKind::none && frame.delivery.answer.type == 0 && stage_.has_at_most_a_reply_since(frame.mark)) {
+  const bool has_nothing_to_keep =
+      trap == TrapKind::none && frame.delivery.answer.type == 0 && stage_.has_at_most_a_reply_since(frame.mark);
+  if (has_nothing_to_keep) {
     stage_.rewind(frame.mark);
   } else {
     answer = finish_invoked(frame, visit == Visit::self);
@@ -565,12 +581,14 @@ inline const std::byte* ActorHost::take_output(const Frame& frame, bool is_self)
     const auto& effect = frame_at<EffectHeader>(effects.subspan(at));
     bytes = effect.size();
     if (effect.kind == EffectKind::reply) {
-      if (replies++ != 0 || answer_type == 0) continue;
+      ++replies;
+      if (replies != 1 || answer_type == 0) continue;
       std::byte* const copy = allocate(bytes);
       std::memcpy(copy, &effects[at], bytes);
       answer = reinterpret_cast<const EffectHeader*>(copy);
     } else if (is_self) {
-      std::memmove(&effects[std::exchange(kept_bytes, kept_bytes + bytes)], &effects[at], bytes);
+      std::memmove(&effects[kept_bytes], &effects[at], bytes);
+      kept_bytes += bytes;
     } else {
       static_cast<void>(allocate(bytes));  // Counts the message against handler_effect_bytes.
       frame.participant->sends.insert(frame.participant->sends.end(), &effects[at], &effects[at] + bytes);
@@ -579,7 +597,8 @@ inline const std::byte* ActorHost::take_output(const Frame& frame, bool is_self)
     }
   }
   stage_.drop_effects_since(frame.mark, kept_bytes, replies);
-  if (answer_type != 0 && (answer == nullptr || answer->message_type != answer_type))
+  const bool is_bad_answer = answer_type != 0 && (answer == nullptr || answer->message_type != answer_type);
+  if (is_bad_answer)
     detail::trap(TrapKind::bad_answer, answer == nullptr ? "the invoked handler returned without answer()"
                                                          : "the answer's type differs from the type in invoke()");
   if (!is_self) {
@@ -590,9 +609,8 @@ inline const std::byte* ActorHost::take_output(const Frame& frame, bool is_self)
     stage_.drop_timers_since(frame.mark);
   }
   if (answer == nullptr) return scratch_.data();
-  if (Participant* const invoker = depth_ != 0 ? frames_[depth_ - 1]->participant : nullptr;
-      invoker != nullptr && recorder_ != nullptr)
-    invoker->input_hash = xxh3_64(answer->body(), invoker->input_hash);
+  Participant* const invoker = depth_ != 0 ? frames_[depth_ - 1]->participant : nullptr;
+  if (invoker != nullptr && recorder_ != nullptr) invoker->input_hash = xxh3_64(answer->body(), invoker->input_hash);
   return answer->body().data();
 }
 
@@ -627,15 +645,15 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
       services_.router->route_for_participant(each->sends, each->actor.address(), *each->shard, cause);
     note_committed(*each, each->has_events, each->timers);
   }
-  if (stage_.has_participant_sends() && stage_.staged().empty() && cause.sender.type == 0)
-    services_.router->delay_empty_reply();
+  const bool may_reply_later = stage_.has_participant_sends() && stage_.staged().empty() && cause.sender.type == 0;
+  if (may_reply_later) services_.router->delay_empty_reply();
 }
 
 void ActorHost::roll_back_participants(TrapKind trap) {
   LOCKSTEP_ASSERT(first_.is_closed() && depth_ == 0, "the first actor of a transaction must be undone first");
   for (Participant* const each : participants_.all()) {
-    if (recorder_ != nullptr && failed_frame_ != nullptr && failed_frame_->participant == each)
-      recorder_->record_trap(*each, trap);
+    const bool has_failed = failed_frame_ != nullptr && failed_frame_->participant == each;
+    if (recorder_ != nullptr && has_failed) recorder_->record_trap(*each, trap);
     undo(*each, trap);
   }
   if (has_created_) {
@@ -675,7 +693,8 @@ void ActorHost::close() {
   // The reader may have used temporary containers or `mutable` members, after the actor's last handler.
   if (read_step_->has_returned()) read_step_->arena.finish_handler();
   read_step_ = nullptr;
-  (depth_ == 0 ? context_ : frames_[depth_ - 1]->context).arena_->make_current();
+  const Transaction& running = depth_ == 0 ? context_ : frames_[depth_ - 1]->context;
+  running.arena_->make_current();
 }
 
 // Timers.
@@ -773,9 +792,10 @@ Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& 
   if (memory.find(address) != ShardMemory::none) return reject("occurs twice");
   if (image_bytes < sizeof(ArenaHeader) + type->first_block_bytes()) return reject("is truncated");
   const auto& header = frame_at<ActorHeader>(buffer.bytes().subspan(sizeof(ArenaHeader)));
-  if (key.empty() != type->keys.is_integer() ||
-      header.key_offset != (key.empty() ? 0 : type->first_block_bytes() - sizeof key) || header.address() != address)
-    return reject("has an invalid header");
+  const std::uint64_t key_offset = key.empty() ? 0 : type->first_block_bytes() - sizeof key;
+  const bool has_valid_key =
+      key.empty() == type->keys.is_integer() && header.key_offset == key_offset && header.address() == address;
+  if (!has_valid_key) return reject("has an invalid header");
   LOCKSTEP_TRY(memory.restore(address, type->arena_bytes, image_bytes, std::move(buffer)));
   const Actor* const actor = find(address);
   if (actor == nullptr || actor->is_new()) return reject("has an invalid header");

@@ -32,7 +32,8 @@ namespace lockstep {
   rank = {std::max(rank.seq, message.cause_seq), false, ++arrivals_};
   auto& round = is_first_pass_ ? queue.this_round : queue.next_round;
   round.emplace_hint(round.end(), rank, Message{{frame.begin(), frame.end()}, stamp_ns});
-  const std::uint64_t bytes = queue.cascade_bytes[cascade_of(message)] += frame.size();
+  std::uint64_t& bytes = queue.cascade_bytes[cascade_of(message)];
+  bytes += frame.size();
   report_.largest = std::max(report_.largest, CascadeSize{bytes, cascade_of(message)});
 }
 
@@ -49,9 +50,10 @@ namespace lockstep {
 }
 
 [[gnu::noinline]] Backlog::Work Backlog::pop(Queue& queue) const {
-  const bool advances = queue.next_round.empty() ||
-                        (!queue.this_round.empty() &&
-                         (queue.is_starved || queue.this_round.begin()->first < queue.next_round.begin()->first));
+  const auto is_this_round_first = [&] {
+    return queue.is_starved || queue.this_round.begin()->first < queue.next_round.begin()->first;
+  };
+  const bool advances = queue.next_round.empty() || (!queue.this_round.empty() && is_this_round_first());
   if (advances) queue.advanced_pass = pass_;
   auto& round = advances ? queue.this_round : queue.next_round;
   auto entry = round.extract(round.begin());

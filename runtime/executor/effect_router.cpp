@@ -88,10 +88,10 @@ void EffectRouter::route(std::span<const std::byte> effects, const Delivery& cau
     const std::uint64_t hash = effect_hash(effect, cause.requester, cause.request);
     // Several actors may reply to one request. Its origin chooses the first reply, which makes the choice
     // deterministic.
-    const bool is_routed =
-        effect.kind == EffectKind::send || (cause.origin != shard.number && !cause.requester.is_none())
-            ? put_message(effect, cause, shard.number)
-            : put_reply(effect, cause, hash, std::exchange(stored, nullptr));
+    const bool goes_to_shard =
+        effect.kind == EffectKind::send || (cause.origin != shard.number && !cause.requester.is_none());
+    const bool is_routed = goes_to_shard ? put_message(effect, cause, shard.number)
+                                         : put_reply(effect, cause, hash, std::exchange(stored, nullptr));
     if (!is_routed) [[unlikely]]
       return block({at, end}, cause, shard);
     // Only the node that has the connection knows when the request of a connection needs an empty reply.
@@ -305,8 +305,8 @@ inline void EffectRouter::await_reply(const Delivery& request) {
 
 [[gnu::noinline]] void EffectRouter::mark_answered(const Delivery& cause) {
   const auto found = std::ranges::lower_bound(sessionless_, cause.cause_seq, {}, &Waiting::seq);
-  if (found != sessionless_.end() && found->requester == cause.requester && found->request == cause.request)
-    found->is_answered = true;
+  if (found == sessionless_.end()) return;
+  if (found->requester == cause.requester && found->request == cause.request) found->is_answered = true;
 }
 
 bool EffectRouter::report_deferred(const Envelope& deferred) {
@@ -385,7 +385,8 @@ std::optional<PassReport> EffectRouter::finish_pass() {
     all.merge(peer.reports[pass_ % 2]);
   }
   if (all.sent) sending_->sort(all.out_of_order);
-  sending_ = &mailboxes_[++pass_ % 2];
+  ++pass_;
+  sending_ = &mailboxes_[pass_ % 2];
   return all;
 }
 

@@ -83,7 +83,8 @@ class PartWriter {
 
   void add(PartKind kind, std::uint64_t offset, std::span<const std::byte> data) {
     put(part_header(kind, offset, data.size()));
-    std::memcpy(std::exchange(top_, top_ + data.size()), data.data(), data.size());
+    std::memcpy(top_, data.data(), data.size());
+    top_ += data.size();
   }
   void add_hash(PartKind kind, std::uint64_t offset, std::uint64_t hash) {
     put(part_header(kind, offset, sizeof hash));
@@ -246,7 +247,8 @@ template <class GetEffects>
   step()->bytes_and_kind =
       part_header(PartKind::step, 0, static_cast<std::size_t>(end - step()->data().data())).bytes_and_kind;
   const std::span<const std::byte> effects = get_effects();
-  new (std::exchange(end, end + sizeof(EvidencePart))) EvidencePart(part_header(PartKind::effect, 0, effects.size()));
+  new (end) EvidencePart(part_header(PartKind::effect, 0, effects.size()));
+  end += sizeof(EvidencePart);
   reinterpret_cast<EvidenceRecord*>(top_)->bytes = static_cast<std::uint32_t>(end + effects.size() - top_);
   top_ = end + effects.size();
   std::memcpy(end, effects.data(), effects.size());
@@ -255,8 +257,9 @@ template <class GetEffects>
 /// The undo log is usually in place already, because each call lends it the space of the next record.
 void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage) {
   UndoLog& log = arena.undo_log();
-  if (!fits_step(arena, stage.staged()) || stage.has_stopped() || (log.contents().data() != top_ && !copy_log(log)))
-      [[unlikely]] {
+  const bool is_step = fits_step(arena, stage.staged()) && !stage.has_stopped();
+  const bool is_in_place = is_step && (log.contents().data() == top_ || copy_log(log));
+  if (!is_in_place) [[unlikely]] {
     commit_in_parts(info, arena, stage.staged());
   } else {
     commit_as_step(info, arena, [&] { return stage.staged(); });
@@ -268,7 +271,8 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
 [[gnu::noinline]] void EvidenceRecorder::commit(Participant& participant) {
   Arena& arena = participant.arena;
   const std::span<const std::byte> sends = participant.sends;
-  if (!fits_step(arena, sends) || participant.actor.header().stopped != 0 || !copy_log(arena.undo_log()))
+  const bool is_step = fits_step(arena, sends) && participant.actor.header().stopped == 0;
+  if (!is_step || !copy_log(arena.undo_log()))
     return add_input_hash(commit_in_parts(participant.info, arena, sends), participant);
   auto& record = *reinterpret_cast<EvidenceRecord*>(top_);
   commit_as_step(participant.info, arena, [&] { return std::span(sends.empty() ? top_ : sends.data(), sends.size()); });

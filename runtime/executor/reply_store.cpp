@@ -35,7 +35,8 @@ ReplyStore::ReplyStore(const Limits& limits, SharedReplyStore& shared, std::uint
 void ReplyStore::end_batch(std::uint64_t running) {
   // Return the chunks first. Otherwise an executor that borrows the freed memory could allocate new chunks for it.
   while (free_count_ > max_kept_chunks) return_list();
-  history_.usages[++batches_ & (history_.usages.size() - 1)] = measure(running);
+  ++batches_;
+  history_.usages[batches_ & (history_.usages.size() - 1)] = measure(running);
   history_.count.publish(batches_ + 1);
   offer_.reset();
 }
@@ -60,7 +61,8 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
 
 [[gnu::noinline]] ReplyStore::Room ReplyStore::borrow(Pool pool, std::uint32_t shard, std::uint64_t bytes,
                                                       std::uint64_t held_bytes) {
-  if (!offer_ && !(offer_ = compute_offer())) return Room::unknown;
+  if (!offer_) offer_ = compute_offer();
+  if (!offer_) return Room::unknown;
   may_have_borrowed_ = true;
   const std::uint64_t limit = limit_bytes(pool, shard);
   if (used_bytes(pool, shard) + bytes > limit) return Room::no;
@@ -112,7 +114,8 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
   ReplyChunk* last = free_;
   for (std::size_t i = 1; i < chunks_per_list; ++i) last = last->next;
   free_count_ -= chunks_per_list;
-  ReplyChunk* const list = std::exchange(free_, std::exchange(last->next, nullptr));
+  ReplyChunk* const list = free_;
+  free_ = std::exchange(last->next, nullptr);
   const std::lock_guard lock(shared_.mutex_);
   shared_.free_lists_.push_back(list);
 }

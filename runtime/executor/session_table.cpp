@@ -243,6 +243,7 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
   StoredReply* const stored = &create(Requester::of_session(session.number), record.request, session.route, shard);
   if (session.replies.size() == session.replies.capacity()) [[unlikely]]
     make_queue_room(session);
+  // This lets the compiler drop the reallocation from push_back().
   if (session.replies.size() == session.replies.capacity()) std::unreachable();
   session.replies.push_back(stored);
   return {Verdict::fresh, stored};
@@ -304,7 +305,7 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
   return admit_older(*session, record, shard);
 }
 
-/// Removes and returns a connection that waits for a key's reply. Returns 0 if there is none.
+/// Removes and returns a connection that waits for a key's reply. Returns nullopt if there is none.
 [[gnu::noinline]] std::optional<RouteId> SessionTable::take_key_waiter(const StoredReply& stored) {
   const auto waiter = key_waiters_.extract(&stored);
   return waiter ? std::optional(waiter.mapped()) : std::nullopt;
@@ -324,11 +325,11 @@ StoredReply*& SessionTable::bucket_of(Requester requester, std::uint64_t request
 /// Ignores a key that has expired at `now_ns` but has not been removed yet.
 [[gnu::noinline]] StoredReply* SessionTable::find_key(Requester requester, std::uint64_t request, std::uint32_t shard,
                                                       std::int64_t now_ns) {
-  StoredReply* stored = bucket_of(requester, request);
-  while (stored != nullptr && (stored->request != request || stored->requester != requester || stored->shard != shard ||
-                               has_expired(*stored, now_ns)))
-    stored = stored->keyed.next_in_bucket;
-  return stored;
+  for (StoredReply* stored = bucket_of(requester, request); stored != nullptr; stored = stored->keyed.next_in_bucket) {
+    const bool is_same_key = stored->request == request && stored->requester == requester && stored->shard == shard;
+    if (is_same_key && !has_expired(*stored, now_ns)) return stored;
+  }
+  return nullptr;
 }
 
 bool SessionTable::has_expired(const StoredReply& stored, std::int64_t now_ns) const {
@@ -354,9 +355,10 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
   next_expiry_ns_ = INT64_MAX;
   for (std::uint32_t shard = executor_; shard < genesis_.shards; shard += executors_) {
     std::deque<StoredReply*>& queue = keys_[shard].by_expiry;
-    for (std::uint64_t left = std::min<std::uint64_t>(limit, queue.size());
-         left != 0 && now_ns > queue.front()->keyed.use.time_ns + window_ns; --left, queue.pop_front()) {
+    for (std::uint64_t left = std::min<std::uint64_t>(limit, queue.size()); left != 0; --left) {
       StoredReply& stored = *queue.front();
+      if (now_ns <= stored.keyed.use.time_ns + window_ns) break;
+      queue.pop_front();
       if (stored.state == RequestState::running) {
         queue.push_back(&stored);
         continue;
@@ -647,8 +649,9 @@ Result<void> SessionTable::restore_replies(std::uint32_t shard, PackedItems<Save
   for (const SavedReply& saved : replies) {
     Session* const session = look_up(saved.requester.session());
     const bool is_new = session != nullptr && find_request(*session, saved.request, shard) == nullptr;
-    if (!(is_new || saved.requester.is_key()) || saved.state > RequestState::lost ||
-        saved.reply.length > genesis_.message_bytes)
+    const bool is_valid = (is_new || saved.requester.is_key()) && saved.state <= RequestState::lost &&
+                          saved.reply.length <= genesis_.message_bytes;
+    if (!is_valid)
       return fail(ErrorCode::corrupt, fmt::format("the stored reply to request {} of session {} is invalid",
                                                   saved.request, saved.requester.bits()));
     StoredReply& stored = create(saved.requester, saved.request, saved.route, shard);

@@ -188,6 +188,17 @@ class ActorHost final : private detail::Invoker {
     self,       ///< It is invoked by a running handler of the same actor.
   };
 
+  // The handler of the delivered message.
+  template <Path path>
+  [[nodiscard]] TrapKind run(const Delivery& delivery, Shard& shard);
+  void prepare_commit(const Delivery& delivery);
+  void check_runaway(const Delivery& delivery);
+  void finish_commit(const Delivery& delivery);
+  void roll_back(TrapKind trap, Shard& shard);
+  [[nodiscard]] std::span<const std::byte> end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap);
+  void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
+  void store_stuck_call(const Delivery& outcome, Shard& shard, TrapKind trap);
+
   // The life cycle of every handler.
   template <Path path, Visit visit>
   void call_handler(ActorStep& step, Transaction& context, const Delivery& delivery,
@@ -204,17 +215,6 @@ class ActorHost final : private detail::Invoker {
   void remove_if_new(const ActorStep& step, Shard& shard);
   void note_stop(const Actor& actor);
   void change_actor(Shard& shard, std::uint32_t index, const auto& change);
-
-  // The handler of the delivered message.
-  template <Path path>
-  [[nodiscard]] TrapKind run(const Delivery& delivery, Shard& shard);
-  void prepare_commit(const Delivery& delivery);
-  void check_runaway(const Delivery& delivery);
-  void finish_commit(const Delivery& delivery);
-  void roll_back(TrapKind trap, Shard& shard);
-  [[nodiscard]] std::span<const std::byte> end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap);
-  void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
-  void store_stuck_call(const Delivery& outcome, Shard& shard, TrapKind trap);
 
   // The rest of a transaction.
   const std::byte* invoke(const Address& target, std::uint32_t message_type, std::span<const std::byte> request,

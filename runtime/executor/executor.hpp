@@ -126,29 +126,37 @@ class Executor {
     checkpoint
   };
 
-  [[nodiscard]] bool read_bans(const BatchView& batch);
   void begin(const BatchView& batch);
+  [[nodiscard]] bool read_bans(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
-  void finish_after_jump();
-  [[nodiscard]] std::optional<Skip::Request> find_request(const Delivery& delivery) const;
   [[nodiscard]] bool advance();
-  void run_deferred();
-  [[nodiscard]] bool run_timers();
-  void run_timer(const TimerIndex::Entry& entry, Shard& shard);
   template <Path path>
   [[nodiscard, gnu::noinline, gnu::flatten]] bool run_records();
-  void prefetch_records();
-  void prefetch_messages();
   template <Path path>
   [[nodiscard]] bool accept_request(const RecordHeader& header);
-  void delay_request(const RecordHeader& header, std::uint32_t shard);
-  [[nodiscard]] bool answer_without_running(const RecordHeader& header, RequestAdmission admission, Shard& shard);
   template <Path path>
   void run_request(const RecordHeader& header, Shard& shard, StoredReply* stored);
+  template <Path path>
+  [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
+  [[nodiscard]] InvocationInfo next_invocation(const Delivery& delivery, Shard& shard, InvocationKind kind);
+  void delay_request(const RecordHeader& header, std::uint32_t shard);
+  [[nodiscard]] bool answer_without_running(const RecordHeader& header, RequestAdmission admission, Shard& shard);
+  void finish_after_jump();
+  [[nodiscard]] std::optional<Skip::Request> find_request(const Delivery& delivery) const;
+  void prefetch_records();
+  void prefetch_messages();
+  [[nodiscard]] std::span<const std::byte> deliver_observed(const Delivery& delivery, Shard& shard,
+                                                            InvocationKind kind);
+  void end_observed(const ObservedDelivery& observed, std::span<const std::byte> effects);
+  [[nodiscard]] bool has_reached_breakpoint() const;
+  void report_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects);
   void run_control_record(const RecordHeader& header);
   void open_session(const RecordView& record);
   void close_session(const RecordView& record);
   void notify(std::uint64_t session, RouteId route, SessionEvent event);
+  [[nodiscard]] bool run_timers();
+  void run_timer(const TimerIndex::Entry& entry, Shard& shard);
+  void run_deferred();
   template <Path path>
   [[nodiscard, gnu::noinline, gnu::flatten]] bool run_messages();
   template <Path path>
@@ -167,15 +175,6 @@ class Executor {
   void finish();
   [[nodiscard]] std::int64_t earliest_deadline_ns();
   void publish_due();
-
-  template <Path path>
-  [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, Shard& shard, InvocationKind kind);
-  [[nodiscard]] std::span<const std::byte> deliver_observed(const Delivery& delivery, Shard& shard,
-                                                            InvocationKind kind);
-  void end_observed(const ObservedDelivery& observed, std::span<const std::byte> effects);
-  [[nodiscard]] bool has_reached_breakpoint() const;
-  void report_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects);
-  [[nodiscard]] InvocationInfo next_invocation(const Delivery& delivery, Shard& shard, InvocationKind kind);
   template <Path path = Path::general>
   [[nodiscard]] bool must_stop() {
     return (path == Path::general && is_paused_) || !router_.flush();

@@ -68,7 +68,8 @@ COMPONENTS = {
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
     "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|tpcc|wallets)::|detail::handle",
-    "dispatch": r"Executor|Actor(Host|Metrics|Step)|DerivedState|Query(Runner|Server)|Mailbox|Backlog|InvocationMonitor",
+    "dispatch": r"Executor|Actor(Host|Metrics|Step)|DerivedState|Query(Runner|Server)|Mailbox|Backlog"
+    r"|InvocationMonitor",
 }
 OTHER = "other"
 REPORTED = [*list(COMPONENTS)[1:], OTHER]

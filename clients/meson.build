@@ -3,7 +3,7 @@ client_core_sources = files(
   'cpp/client_types.cpp',
   'cpp/core.cpp',
   'cpp/channel.cpp',
-  'cpp/requester.cpp',
+  'cpp/request_channel.cpp',
   'cpp/session.cpp',
   'cpp/socket.cpp',
   'cpp/subscriber.cpp',

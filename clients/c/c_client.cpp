@@ -235,7 +235,7 @@ class CClient {
   bool close() {
     if (!core_) return true;
     if (!core_->require_owner()) return false;
-    core_->requester().close();
+    core_->requests().close();
     return true;
   }
 
@@ -246,13 +246,13 @@ class CClient {
   }
 
   ClientResult<std::uint64_t> send(std::int32_t how, const Target& target, const void* payload, std::uint32_t bytes) {
-    Requester& requester = LOCKSTEP_TRY(core())->requester();
+    RequestChannel& requests = LOCKSTEP_TRY(core())->requests();
     if (how != LOCKSTEP_REQUEST && how != LOCKSTEP_QUERY && how != LOCKSTEP_STALE_QUERY)
       return misuse("`how` must be LOCKSTEP_REQUEST, LOCKSTEP_QUERY or LOCKSTEP_STALE_QUERY");
     wire::FrameHeader header{.kind = how == LOCKSTEP_REQUEST ? wire::FrameKind::request : wire::FrameKind::query,
                              .flags = how == LOCKSTEP_STALE_QUERY ? wire::flag_stale : std::uint8_t{0}};
     const auto encoded = LOCKSTEP_TRY(encode(header, target, payload, bytes));
-    return requester.send(header, encoded, std::chrono::steady_clock::now());
+    return requests.send(header, encoded, std::chrono::steady_clock::now());
   }
 
   ClientResult<std::uint64_t> subscribe(const Target& target, std::string_view from) {
@@ -293,7 +293,7 @@ class CClient {
       has_reported_token_ = true;
       return event_.assign_token_expiry();
     }
-    if (auto done = core_->requester().next_completion()) return event_.assign(std::move(*done));
+    if (auto done = core_->requests().next_completion()) return event_.assign(std::move(*done));
     if (auto item = core_->subscriber().next_item()) return event_.assign(std::move(*item));
     return nullptr;
   }
@@ -313,7 +313,7 @@ class CClient {
 
   [[nodiscard]] bool must_report_token() { return core_->shared().lacks_token && !has_reported_token_; }
   [[nodiscard]] bool has_event() {
-    return must_report_token() || core_->requester().has_completion() || core_->subscriber().has_item();
+    return must_report_token() || core_->requests().has_completion() || core_->subscriber().has_item();
   }
 
   /// Completes `header`, and returns the bytes that name the target and hold the message. They are valid until the next
@@ -453,13 +453,13 @@ int32_t lockstep_timeout_ms(lockstep_client* client) {
 
 uint64_t lockstep_session(lockstep_client* client) {
   return call_guarded(client, uint64_t{0}, [](CClient& state) -> ClientResult<uint64_t> {
-    return LOCKSTEP_TRY(state.core())->requester().session().id();
+    return LOCKSTEP_TRY(state.core())->requests().session().id();
   });
 }
 
 uint32_t lockstep_session_confirmed_ms(lockstep_client* client) {
   return call_guarded(client, uint32_t{0}, [](CClient& state) -> ClientResult<int64_t> {
-    const auto until = LOCKSTEP_TRY(state.core())->requester().session().confirmed_until();
+    const auto until = LOCKSTEP_TRY(state.core())->requests().session().confirmed_until();
     const auto left = std::chrono::floor<std::chrono::milliseconds>(until - std::chrono::steady_clock::now());
     return std::max<int64_t>(left.count(), 0);
   });

@@ -64,15 +64,15 @@ ClientResult<std::uint64_t> AsyncClient::send_encoded(wire::FrameKind kind, cons
   wire::FrameHeader header{.kind = kind, .flags = flags, .message_type = message_type};
   payload = client::address_frame(header, to, payload, parts_->scratch);
   if (payload.size() > payload_limit(node())) return std::unexpected(too_large());
-  return parts_->core.requester().send(header, payload, std::chrono::steady_clock::now());
+  return parts_->core.requests().send(header, payload, std::chrono::steady_clock::now());
 }
 
 std::optional<AsyncClient::Completion> AsyncClient::next_completion() {
-  return require_owner() ? parts_->core.requester().next_completion() : std::nullopt;
+  return require_owner() ? parts_->core.requests().next_completion() : std::nullopt;
 }
 
 void AsyncClient::abandon(std::uint64_t request) {
-  parts_->core.requester().abandon(request);
+  parts_->core.requests().abandon(request);
 }
 
 ClientResult<std::uint64_t> AsyncClient::subscribe(const Address& actor, std::string_view stream,
@@ -100,19 +100,19 @@ void AsyncClient::unsubscribe(std::uint64_t subscription) {
 }
 
 std::size_t AsyncClient::in_flight() const {
-  return require_owner() ? requester().in_flight() : 0;
+  return require_owner() ? requests().in_flight() : 0;
 }
 
 std::uint64_t AsyncClient::session() const {
-  return requester().session().id();
+  return requests().session().id();
 }
 
 std::chrono::steady_clock::time_point AsyncClient::session_confirmed_until() const {
-  return requester().session().confirmed_until();
+  return requests().session().confirmed_until();
 }
 
 const wire::HelloOk& AsyncClient::node() const {
-  return requester().session().node();
+  return requests().session().node();
 }
 
 MessageBuilder& AsyncClient::builder() {
@@ -132,8 +132,8 @@ client::Core& AsyncClient::core() {
   return parts_->core;
 }
 
-const client::Requester& AsyncClient::requester() const {
-  return parts_->core.requester();
+const client::RequestChannel& AsyncClient::requests() const {
+  return parts_->core.requests();
 }
 
 const client::Subscriber& AsyncClient::subscriber() const {

@@ -40,7 +40,7 @@ ClientResult<Client> Client::connect(const ClientOptions& options) {
   ClientOptions unlimited = options;
   unlimited.request_timeout = std::chrono::milliseconds::max();
   Client created(LOCKSTEP_TRY(AsyncClient::create(unlimited)), options.request_timeout);
-  const client::Channel& channel = created.async_.requester().channel();
+  const client::Channel& channel = created.async_.requests().channel();
   // The first round ends after connect_timeout, unless a node asks the client to wait.
   const auto limit = std::max(2 * options.connect_timeout, options.request_timeout);
   std::ignore = created.run_until(limit, [&] { return !channel.is_in_first_round(); });
@@ -63,7 +63,7 @@ ClientResult<std::uint64_t> Client::send_encoded(wire::FrameKind kind, const Add
 /// Blocks until the queued request is allowed to be sent, so that the queue of unsent requests stays bounded.
 ClientResult<std::uint64_t> Client::wait_for_room(ClientResult<std::uint64_t> queued) {
   if (!queued) return queued;
-  const client::Session& session = async_.requester().session();
+  const client::Session& session = async_.requests().session();
   if (!run_until(request_timeout_, [&] { return !session.is_held(*queued); })) {
     abandon(*queued);
     return timed_out();
@@ -76,10 +76,10 @@ ClientResult<std::uint64_t> Client::wait_for_room(ClientResult<std::uint64_t> qu
 
 ClientResult<void> Client::flush() {
   LOCKSTEP_TRY(async_.require_owner());
-  const client::Requester& requester = async_.requester();
-  if (!run_until(request_timeout_, [&] { return requester.is_flushed(); })) return timed_out();
-  if (!requester.channel().has_failed()) return {};
-  ClientError error = requester.channel().error();
+  const client::RequestChannel& requests = async_.requests();
+  if (!run_until(request_timeout_, [&] { return requests.is_flushed(); })) return timed_out();
+  if (!requests.channel().has_failed()) return {};
+  ClientError error = requests.channel().error();
   if (in_flight() != 0) {
     error.kind = ClientError::Kind::closed;
     error.message += "; collect the requests to learn which may have executed";
@@ -92,7 +92,7 @@ ClientResult<void> Client::keep_alive(std::chrono::milliseconds duration) {
   constexpr std::chrono::seconds election_grace(5);
   const auto has_ended = [&] { return session() == 0; };
   const auto is_in_doubt = [&] {
-    return async_.requester().session().needs_heartbeats() &&
+    return async_.requests().session().needs_heartbeats() &&
            std::chrono::steady_clock::now() >= session_confirmed_until();
   };
   const client::Instant end = client::deadline_after(std::chrono::steady_clock::now(), duration);
@@ -113,7 +113,7 @@ ClientResult<void> Client::keep_alive(std::chrono::milliseconds duration) {
 
 ClientResult<Reply> Client::collect(std::uint64_t request) {
   LOCKSTEP_TRY(async_.require_owner());
-  const client::PendingRequests& pending = async_.requester().session().pending();
+  const client::PendingRequests& pending = async_.requests().session().pending();
   if (!run_until(request_timeout_, [&] { return !pending.contains(request); })) return timed_out();
   if (auto entry = arrived_.extract(request)) return std::move(entry.mapped());
   return std::unexpected(make_error(ClientError::Kind::misuse, fmt::format("request {} is not in flight", request)));
@@ -142,15 +142,15 @@ void Client::abandon(std::uint64_t request) {
 }
 
 std::unexpected<ClientError> Client::timed_out() const {
-  const client::Requester& requester = async_.requester();
-  if (requester.channel().is_ready()) {
+  const client::RequestChannel& requests = async_.requests();
+  if (requests.channel().is_ready()) {
     std::string message = "request timed out; it may or may not have executed";
-    if (const ClientError& last = requester.session().error(); last.code == wire::WireError::overload)
+    if (const ClientError& last = requests.session().error(); last.code == wire::WireError::overload)
       message += "; the previous connection ended with: " + last.message;
     return std::unexpected(make_error(ClientError::Kind::timeout, std::move(message)));
   }
-  ClientError error = requester.channel().error();
-  if (requester.session().pending().window_used() != 0)
+  ClientError error = requests.channel().error();
+  if (requests.session().pending().window_used() != 0)
     error.message += "; pending requests may or may not have executed";
   return std::unexpected(std::move(error));
 }

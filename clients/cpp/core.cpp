@@ -33,7 +33,7 @@ ClientResult<Channel::Shared> prepare_channels(const ClientOptions& options) {
 }
 
 Core::Core(Channel::Shared shared)
-    : shared_(std::move(shared)), requester_(shared_), subscriber_(shared_), owner_(fork_depth()) {}
+    : shared_(std::move(shared)), requests_(shared_), subscriber_(shared_), owner_(fork_depth()) {}
 
 ClientResult<void> Core::require_owner() const {
   if (owner_ == fork_depth()) [[likely]]

@@ -8,7 +8,7 @@
 #include <cstdint>
 
 #include "clients/cpp/channel.hpp"
-#include "clients/cpp/requester.hpp"
+#include "clients/cpp/request_channel.hpp"
 #include "clients/cpp/subscriber.hpp"
 
 namespace lockstep::client {
@@ -24,21 +24,21 @@ class Core {
   /// shares the sockets, the epoll set and the rings with its parent, and lacks the threads.
   [[nodiscard]] ClientResult<void> require_owner() const;
   void process(Instant now) {
-    requester_.process(now);
+    requests_.process(now);
     subscriber_.process(now);
   }
   /// Returns the time by which process() must be called again.
-  [[nodiscard]] Instant deadline() const { return std::min(requester_.deadline(), subscriber_.deadline()); }
+  [[nodiscard]] Instant deadline() const { return std::min(requests_.deadline(), subscriber_.deadline()); }
   /// Blocks until process() has work, a signal arrives, or the time is `until`.
   void wait(Instant until) const;
 
   [[nodiscard]] Channel::Shared& shared() { return shared_; }
-  [[nodiscard]] Requester& requester() { return requester_; }
+  [[nodiscard]] RequestChannel& requests() { return requests_; }
   [[nodiscard]] Subscriber& subscriber() { return subscriber_; }
 
  private:
   Channel::Shared shared_;
-  Requester requester_;
+  RequestChannel requests_;
   Subscriber subscriber_;
   std::uint32_t owner_;
 };

@@ -98,7 +98,7 @@ class ScriptedNode {
 
   /// Sends the first request, and opens the session for it.
   void send_request() {
-    REQUIRE(core->requester().send({.kind = FrameKind::request}, std::as_bytes(std::span("a", 1)), now) == 1);
+    REQUIRE(core->requests().send({.kind = FrameKind::request}, std::as_bytes(std::span("a", 1)), now) == 1);
     accept_hello(receive());
     REQUIRE(receive().payload == "a");
   }
@@ -224,7 +224,7 @@ TEST_CASE_FIXTURE(ScriptedNode, "a limited request that may have executed comple
   advance(300ms);
   CHECK(receive().payload == "a");
   send({.kind = FrameKind::reply, .request = 1}, "done");
-  CHECK(core->requester().next_completion().value().result.has_value());
+  CHECK(core->requests().next_completion().value().result.has_value());
 }
 
 TEST_CASE_FIXTURE(ScriptedNode, "replies and errors have sequence numbers, which only an option asks for") {
@@ -234,11 +234,11 @@ TEST_CASE_FIXTURE(ScriptedNode, "replies and errors have sequence numbers, which
   send_request();
   SUBCASE("reply") {
     send({.kind = FrameKind::reply, .request = 1, .key = 17}, "done");
-    CHECK(core->requester().next_completion().value().result.value().seq() == 17);
+    CHECK(core->requests().next_completion().value().result.value().seq() == 17);
   }
   SUBCASE("error") {
     send({.kind = FrameKind::error, .request = 1, .key = 17}, bytes_of(wire::ErrorBody{WireError::trapped}));
-    CHECK(core->requester().next_completion().value().result.error().seq == 17);
+    CHECK(core->requests().next_completion().value().result.error().seq == 17);
   }
 }
 
@@ -248,7 +248,7 @@ TEST_CASE_FIXTURE(ScriptedNode, "after a constant token has expired, the outcome
   send_request();
   send_error(0, WireError::token_expired);
   advance(0s);
-  const ClientError failure = core->requester().next_completion().value().result.error();
+  const ClientError failure = core->requests().next_completion().value().result.error();
   CHECK(failure.kind == ClientError::Kind::unknown);
   CHECK(failure.code == WireError::token_expired);
 }
@@ -261,7 +261,7 @@ TEST_CASE_FIXTURE(ScriptedNode, "a request waits for a new token until its timeo
   send_error(0, WireError::token_expired);
   advance(5s);
   CHECK(core->shared().lacks_token);
-  CHECK_FALSE(core->requester().has_completion());
+  CHECK_FALSE(core->requests().has_completion());
   SUBCASE("the token arrives") {
     token = "new";
     advance(100ms);
@@ -272,7 +272,7 @@ TEST_CASE_FIXTURE(ScriptedNode, "a request waits for a new token until its timeo
   }
   SUBCASE("it does not") {
     advance(5s);
-    const ClientError failure = core->requester().next_completion().value().result.error();
+    const ClientError failure = core->requests().next_completion().value().result.error();
     CHECK(failure.kind == ClientError::Kind::timeout);
     CHECK(failure.code == WireError::token_expired);
   }

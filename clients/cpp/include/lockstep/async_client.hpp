@@ -33,7 +33,7 @@ namespace lockstep {
 
 namespace client {
 class Core;
-class Requester;
+class RequestChannel;
 class Subscriber;
 }  // namespace client
 
@@ -175,7 +175,7 @@ class AsyncClient {
   [[nodiscard]] MessageBuilder& builder();
   [[nodiscard]] ClientError too_large() const;
   [[nodiscard]] client::Core& core();
-  [[nodiscard]] const client::Requester& requester() const;
+  [[nodiscard]] const client::RequestChannel& requests() const;
   [[nodiscard]] const client::Subscriber& subscriber() const;
 
   struct DeleteParts {

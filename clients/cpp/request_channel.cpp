@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "clients/cpp/requester.hpp"
+#include "clients/cpp/request_channel.hpp"
 
 #include <algorithm>
 #include <vector>
 
 namespace lockstep::client {
 
-Requester::Requester(Channel::Shared& shared)
+RequestChannel::RequestChannel(Channel::Shared& shared)
     : options_(shared.options), channel_(shared, [this](const Response& response) { on_response(response); }) {
   if (options_.seq) channel_.session().add_capabilities(wire::capability_seq);
 }
 
-ClientResult<std::uint64_t> Requester::send(const wire::FrameHeader& header, std::span<const std::byte> payload,
-                                            Instant now) {
+ClientResult<std::uint64_t> RequestChannel::send(const wire::FrameHeader& header, std::span<const std::byte> payload,
+                                                 Instant now) {
   if (channel_.has_failed()) return std::unexpected(channel_.error());
   if (session().is_idle(now)) channel_.close(now);
   if (header.kind == wire::FrameKind::request) channel_.session().prepare_request(now);
@@ -22,12 +22,12 @@ ClientResult<std::uint64_t> Requester::send(const wire::FrameHeader& header, std
   return number;
 }
 
-void Requester::abandon(std::uint64_t request) {
+void RequestChannel::abandon(std::uint64_t request) {
   channel_.session().abandon(request);
   std::erase_if(completions_, [&](const AsyncClient::Completion& done) { return done.request == request; });
 }
 
-void Requester::process(Instant now) {
+void RequestChannel::process(Instant now) {
   if (now >= session().resend_deadline()) channel_.session().resend_limited(now);
   channel_.process(now, needs_channel());
   if (options_.session_timeout.count() != 0 && now >= session().heartbeat_deadline()) {
@@ -49,17 +49,17 @@ void Requester::process(Instant now) {
   give_up(late);
 }
 
-Instant Requester::deadline() const {
+Instant RequestChannel::deadline() const {
   return std::min({channel_.deadline(needs_channel()), silence_deadline(), session().heartbeat_deadline(),
                    session().resend_deadline(), timeouts_.empty() ? Instant::max() : timeouts_.front().at});
 }
 
-Instant Requester::silence_deadline() const {
+Instant RequestChannel::silence_deadline() const {
   if (session().pending().empty() || !session().is_established()) return Instant::max();
   return deadline_after(session().silence_deadline(), options_.silence_timeout * silent_failovers_);
 }
 
-void Requester::on_response(const Response& response) {
+void RequestChannel::on_response(const Response& response) {
   silent_failovers_ = 0;
   if (!response.was_pending) return;
   if (response.kind == Response::Kind::reply)
@@ -69,7 +69,7 @@ void Requester::on_response(const Response& response) {
     completions_.push_back({response.request, std::unexpected(response.to_error())});
 }
 
-void Requester::give_up(std::span<const std::uint64_t> requests) {
+void RequestChannel::give_up(std::span<const std::uint64_t> requests) {
   for (const std::uint64_t request : requests) completions_.push_back({request, std::unexpected(failure_of(request))});
   // Abandon the newest request first. Abandoning an older one first would let the session send the newer ones, which
   // have just been reported as failed.
@@ -77,7 +77,7 @@ void Requester::give_up(std::span<const std::uint64_t> requests) {
 }
 
 /// Returns the error for a request that has timed out, or whose channel has failed.
-ClientError Requester::failure_of(std::uint64_t request) const {
+ClientError RequestChannel::failure_of(std::uint64_t request) const {
   ClientError error = channel_.error();
   const bool was_sent = session().was_sent(request);
   if (!channel_.has_failed()) error.kind = was_sent ? ClientError::Kind::timeout : ClientError::Kind::unreachable;

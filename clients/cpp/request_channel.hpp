@@ -15,10 +15,10 @@
 
 namespace lockstep::client {
 
-class Requester {
+class RequestChannel {
  public:
-  explicit Requester(Channel::Shared& shared);
-  ~Requester() { close(); }
+  explicit RequestChannel(Channel::Shared& shared);
+  ~RequestChannel() { close(); }
 
   /// Asks the node to end the session, and disconnects.
   void close() { channel_.close(std::chrono::steady_clock::now()); }

@@ -316,15 +316,17 @@ Consumed HttpCodec::consume(Connection& connection, std::span<const std::byte> b
   const std::string_view input(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   for (std::size_t used = 0;;) {
     used = std::min(input.size(), input.find_first_not_of("\r\n", used));  // Empty lines may precede a request.
-    if (exchange.stage == Stage::finished) return {input.size(), Then::close};
-    if (exchange.stage == Stage::running && !exchange.request.keeps_alive) return {input.size(), Then::drain};
+    if (exchange.stage == Stage::finished) return {input.size(), Then::close_after_flush};
+    if (exchange.stage == Stage::running && !exchange.request.keeps_alive)
+      return {input.size(), Then::close_after_replies};
     if (used == input.size() || exchange.stage > Stage::running) return {input.size(), Then::more};
     if (exchange.stage == Stage::running) return {used, Then::wait_replies};
     if (connection.should_await_output(input.size() - used)) return {used, Then::wait_output};
     const Consumed taken = take_request(connection, input.substr(used), now.real_ns);
     used += taken.bytes;
     if (exchange.stage == Stage::switching) {
-      if (used != input.size()) return {input.size(), Then::close};  // The client must wait for the response.
+      if (used != input.size())
+        return {input.size(), Then::close_after_flush};  // The client must wait for the response.
       switch_protocol(connection);
       return {used, Then::more};
     }

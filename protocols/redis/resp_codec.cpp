@@ -169,7 +169,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
     if (parsed.status == RespParsed::Status::broken) {
       metrics_.errors_total[static_cast<std::size_t>(wire::WireError::malformed)].add();
       reply_now(connection, fmt::format("-ERR {}\r\n", parsed.error_text));
-      consumed.then = Then::drain;
+      consumed.then = Then::close_after_replies;
       return consumed;
     }
     if (parser_.arguments().empty())
@@ -250,7 +250,7 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
     if (!command.has_reply()) (void)run_built_in(connection, command, now);
   }
   reply_now(connection, reply_);
-  return name_ == "QUIT" ? Then::drain : Then::more;
+  return name_ == "QUIT" ? Then::close_after_replies : Then::more;
 }
 
 /// Writes the command's reply to reply_. Returns false if the command is unknown.

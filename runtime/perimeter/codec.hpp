@@ -30,15 +30,15 @@ class Subscriptions;
 
 struct Consumed {
   enum class Then : std::uint8_t {
-    more,           ///< More input is needed.
-    wait_capacity,  ///< Retry the remaining bytes when the sequencer or executor has capacity.
-    wait_replies,   ///< Retry the remaining bytes after in-flight requests complete.
-    wait_token,     ///< Retry the remaining bytes once the token in them has been verified.
-    wait_output,    ///< Retry the remaining bytes after the client has read some replies.
-    drain,          ///< Complete in-flight requests, then close.
-    close,          ///< Flush the output, then close.
-    /// Like close, but first discard input for a while. Closing with unread input sends a TCP reset, which can make the
-    /// client lose the response.
+    more,                 ///< More input is needed.
+    wait_capacity,        ///< Retry the remaining bytes when the sequencer or executor has capacity.
+    wait_replies,         ///< Retry the remaining bytes after in-flight requests complete.
+    wait_token,           ///< Retry the remaining bytes once the token in them has been verified.
+    wait_output,          ///< Retry the remaining bytes after the client has read some replies.
+    close_after_replies,  ///< Complete in-flight requests, then close.
+    close_after_flush,    ///< Flush the output, then close.
+    /// Like close_after_flush, but first discard input for a while. Closing with unread input sends a TCP reset, which
+    /// can make the client lose the response.
     linger,
   };
   std::size_t bytes = 0;

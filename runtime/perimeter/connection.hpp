@@ -110,19 +110,19 @@ enum class Hold : std::uint8_t {
   replies,   ///< The connection has reached its limit of in-flight requests.
   token,     ///< Another thread verifies the client's signed token.
   handover,  ///< The node is upgrading, and the new executable will process the input.
-  ended,     ///< The connection is closing; input is ignored.
+  ignored,   ///< The connection is going to close, and its input is never read again.
 };
 
 /// The life cycle of a connection. Connection::advance_to() makes every transition.
 ///
-///     open ──▶ draining ──▶ flushing ──▶ closed        Any stage can skip those that follow it.
-///       └────▶ lingering ─────────────────▲
+///     open ──▶ awaiting_replies ──▶ flushing ──▶ closed        Any stage can skip those that follow it.
+///       └────▶ lingering ─────────────────────────▲
 enum class ConnectionStage : std::uint8_t {
   open,
-  draining,   ///< Waits for the replies to the requests in flight.
-  flushing,   ///< Waits until its output is sent, or until close_deadline_ns.
-  lingering,  ///< Discards input until the client closes, or until close_deadline_ns.
-  closed,     ///< Waits for the network to confirm the close.
+  awaiting_replies,  ///< Waits for the replies to the requests in flight.
+  flushing,          ///< Waits until its output is sent, or until close_deadline_ns.
+  lingering,         ///< Discards input until the client closes, or until close_deadline_ns.
+  closed,            ///< Waits for the network to confirm the close.
 };
 
 enum class TlsState : std::uint8_t { off, handshaking, established };
@@ -203,12 +203,12 @@ struct Connection {
 
   void advance_to(ConnectionStage next) {
     const bool may_advance = next == ConnectionStage::lingering ? stage == ConnectionStage::open : next > stage;
-    LOCKSTEP_ASSERT(may_advance, "a connection must not return to an earlier stage, or linger after it has ended");
-    LOCKSTEP_ASSERT(hold == Hold::ended, "only an open connection may have its input processed");
+    LOCKSTEP_ASSERT(may_advance, "a connection must not return to an earlier stage, or linger unless it is open");
+    LOCKSTEP_ASSERT(hold == Hold::ignored, "only an open connection may have its input processed");
     stage = next;
   }
-  /// Returns true if the connection waits for no more replies.
-  [[nodiscard]] bool has_ended() const { return stage >= ConnectionStage::flushing; }
+  /// Returns true if the connection waits for no more replies: it is flushing, lingering or closed.
+  [[nodiscard]] bool is_closing() const { return stage >= ConnectionStage::flushing; }
   [[nodiscard]] bool is_closed() const { return stage == ConnectionStage::closed; }
 
   [[nodiscard]] std::span<const std::byte> pending_input() const {

@@ -66,11 +66,12 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
     FrameHeader header;
     std::memcpy(&header, rest.data(), sizeof header);
     if (!is_valid(connection, header)) {
-      consumed.then = end(connection, 0, WireError::malformed);
+      consumed.then = close_with_error(connection, 0, WireError::malformed);
       return consumed;
     }
     if (header.length > max_length(connection, header.kind)) {
-      consumed.then = end(connection, header.request, WireError::too_large, max_length(connection, header.kind));
+      consumed.then =
+          close_with_error(connection, header.request, WireError::too_large, max_length(connection, header.kind));
       return consumed;
     }
     if (rest.size() < sizeof header + header.length) return consumed;
@@ -137,30 +138,32 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
                                        std::int64_t arrival_ns) {
   if (connection.opening) return Then::wait_replies;
   wire::Hello hello;
-  if (payload.size() < offsetof(wire::Hello, capabilities)) return end(connection, 0, WireError::malformed);
+  if (payload.size() < offsetof(wire::Hello, capabilities))
+    return close_with_error(connection, 0, WireError::malformed);
   std::memcpy(&hello, payload.data(), std::min(payload.size(), sizeof hello));
-  if (hello.magic != wire::protocol_magic) return end(connection, 0, WireError::malformed);
+  if (hello.magic != wire::protocol_magic) return close_with_error(connection, 0, WireError::malformed);
   if (hello.version_min > wire::protocol_version || hello.version_max < wire::protocol_version)
-    return end(connection, 0, WireError::version, wire::protocol_version);
+    return close_with_error(connection, 0, WireError::version, wire::protocol_version);
   if (payload.size() < offsetof(wire::Hello, cluster_tag) + hello.token_bytes)
-    return end(connection, 0, WireError::malformed);
+    return close_with_error(connection, 0, WireError::malformed);
   const std::uint32_t capabilities = hello.capabilities & supported_capabilities();
   if (connection.handshake_done && ((capabilities ^ connection.capabilities) & reply_capabilities) != 0)
-    return end(connection, 0, WireError::malformed);
+    return close_with_error(connection, 0, WireError::malformed);
   connection.capabilities = capabilities;
   // No frame has used the route yet, or this changes nothing.
   connection.route = with_seq(connection.route, (capabilities & wire::capability_seq) != 0);
   const bool has_tag = payload.size() >= sizeof hello + hello.token_bytes && hello.cluster_tag != 0;
-  if (has_tag && hello.cluster_tag != limits_.cluster_tag) return end(connection, 0, WireError::wrong_cluster);
+  if (has_tag && hello.cluster_tag != limits_.cluster_tag)
+    return close_with_error(connection, 0, WireError::wrong_cluster);
   if (connection.session != 0 && hello.resume_session != connection.session)
-    return end(connection, 0, WireError::malformed);
+    return close_with_error(connection, 0, WireError::malformed);
   const auto token = payload.last(hello.token_bytes);
   const Authentication outcome =
       authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()});
   if (outcome == Authentication::pending) return Then::wait_token;
   if (outcome != Authentication::accepted) {
     write_error(connection, 0, report_of(outcome).error, 0, report_of(outcome).text);
-    return Then::close;
+    return Then::close_after_flush;
   }
   connection.session_expiry_ms = 0;
   if ((hello.capabilities & wire::capability_heartbeats) != 0)
@@ -186,11 +189,11 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   }
   if (admission == Admission::not_leader) {
     redirect(connection);
-    return Then::close;
+    return Then::close_after_flush;
   }
   if (admission == Admission::disk_full) {
     report_full_disk(connection);
-    return Then::close;
+    return Then::close_after_flush;
   }
   connection.handshake_done = true;
   if (admission == Admission::halted) {  // The node has stopped applying the log, so it can only serve queries.
@@ -253,7 +256,7 @@ void NativeCodec::send_handshake(Connection& connection) {
 /// Closes the client's session. Waits for in-flight requests first, because closing would discard their replies.
 Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t arrival_ns) {
   if (connection.in_flight != 0) return Then::wait_replies;
-  if (connection.session == 0) return Then::drain;
+  if (connection.session == 0) return Then::close_after_replies;
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::goodbye));
   const Admission admission =
@@ -264,7 +267,7 @@ Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t ar
     ++connection.in_flight;
     metrics_.session_records_total.add();
   }
-  return Then::drain;
+  return Then::close_after_replies;
 }
 
 Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHeader& header,
@@ -336,7 +339,7 @@ bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, s
   if (!is_understood && connection.in_flight != 0) return Then::wait_replies;
   write_error(connection, 0, is_understood ? WireError::rate_limited : WireError::overload, wait_ms,
               rate_limit_text(wait_ms));
-  return Then::close;
+  return Then::close_after_flush;
 }
 
 [[gnu::always_inline]] inline Consumed::Then NativeCodec::submit(Connection& connection, const FrameHeader& header,
@@ -345,7 +348,7 @@ bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, s
   if (is_query && !intake_.takes_queries()) {
     if (!intake_.may_sequence()) {  // This member serves no queries and is not the leader, so redirect the client.
       redirect(connection);
-      return Then::close;
+      return Then::close_after_flush;
     }
     write_error(connection, header.request, WireError::unsupported, 0);
     return Then::more;
@@ -360,11 +363,11 @@ bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, s
   }
   if (admission == Admission::not_leader) {
     redirect(connection);
-    return Then::close;
+    return Then::close_after_flush;
   }
   if (admission == Admission::disk_full) {
     report_full_disk(connection);
-    return Then::close;
+    return Then::close_after_flush;
   }
   if (admission == Admission::accepted) {
     ++connection.in_flight;
@@ -372,7 +375,7 @@ bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, s
   } else if (admission == Admission::memory_full) {
     // An error for this request alone would say that it has not run, but an earlier attempt may have.
     write_error(connection, 0, WireError::overload, 0, memory_full_text);
-    return Then::close;
+    return Then::close_after_flush;
   } else {
     write_error(connection, header.request, rejection(admission), 0);
   }
@@ -386,7 +389,7 @@ bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, s
     return Then::more;
   }
   if (wire::Credit credit; header.kind == FrameKind::credit) {
-    if (payload.size() < sizeof credit) return end(connection, 0, WireError::malformed);
+    if (payload.size() < sizeof credit) return close_with_error(connection, 0, WireError::malformed);
     std::memcpy(&credit, payload.data(), sizeof credit);
     subscriptions_.add_credit(connection, header.request, credit.bytes);
     return Then::more;
@@ -407,9 +410,9 @@ Consumed::Then NativeCodec::take_subscription(Connection& connection, const Fram
       .stream = header.message_type,
       .principal = connection.principal};
   if (has_string_key && request.actor.string_key.empty())
-    return write_end(connection, header.request, {WireError::invalid_key}) ? Then::close : Then::more;
+    return write_end(connection, header.request, {WireError::invalid_key}) ? Then::close_after_flush : Then::more;
   static_assert(sizeof(wire::Subscribe) == sizeof(wire::Watch));
-  if (payload.size() < sizeof(wire::Subscribe)) return end(connection, 0, WireError::malformed);
+  if (payload.size() < sizeof(wire::Subscribe)) return close_with_error(connection, 0, WireError::malformed);
   std::span<const std::byte> message = payload.subspan(sizeof(wire::Subscribe));
   if (uses_json(connection)) {
     if (!read_json(connection, header, message)) return Then::more;
@@ -426,13 +429,13 @@ Consumed::Then NativeCodec::take_subscription(Connection& connection, const Fram
   } else {
     wire::Subscribe subscribe;
     std::memcpy(&subscribe, payload.data(), sizeof subscribe);
-    if (subscribe.start > StreamStart::end) return end(connection, 0, WireError::malformed);
+    if (subscribe.start > StreamStart::end) return close_with_error(connection, 0, WireError::malformed);
     request.position = subscribe.position;
     request.credit_bytes = subscribe.credit_bytes;
     request.start = subscribe.start;
   }
   const auto rejected = subscriptions_.open(connection, request, *this);
-  return rejected && write_end(connection, header.request, *rejected) ? Then::close : Then::more;
+  return rejected && write_end(connection, header.request, *rejected) ? Then::close_after_flush : Then::more;
 }
 
 /// Returns a reply or an event in the form that the client has asked for.
@@ -579,7 +582,7 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
       write_error(connection, 0, WireError::token_expired, 0);
       break;
     case Interruption::shutdown:
-      if (!connection.has_ended()) append(outbox_.open(connection), FrameHeader{.kind = FrameKind::goodbye});
+      if (!connection.is_closing()) append(outbox_.open(connection), FrameHeader{.kind = FrameKind::goodbye});
       break;
   }
   return {.closes = true};
@@ -599,9 +602,10 @@ void NativeCodec::redirect(Connection& connection) {
   write_error(connection, 0, WireError::not_leader, static_cast<std::uint32_t>(intake_.leader()));
 }
 
-Consumed::Then NativeCodec::end(Connection& connection, std::uint64_t request, WireError error, std::uint32_t detail) {
+Consumed::Then NativeCodec::close_with_error(Connection& connection, std::uint64_t request, WireError error,
+                                             std::uint32_t detail) {
   write_error(connection, request, error, detail);
-  return Then::close;
+  return Then::close_after_flush;
 }
 
 [[gnu::noinline]] void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error,

@@ -125,7 +125,7 @@ class NativeCodec final : public Codec, private StreamSink {
   bool write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) override;
   [[nodiscard]] bool is_valid(const Connection& connection, const wire::FrameHeader& header) const;
   [[nodiscard]] std::uint32_t max_length(const Connection& connection, wire::FrameKind kind) const;
-  Then end(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail = 0);
+  Then close_with_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail = 0);
   void write_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail,
                    std::string_view text = {}, std::uint64_t seq = 0);
   void append_error(Connection& connection, std::uint64_t request, const wire::ErrorBody& error, std::string_view text,

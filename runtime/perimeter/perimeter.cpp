@@ -79,21 +79,21 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
 
 /// Returns true if only the network can have work for this thread.
 [[gnu::always_inline]] inline bool Perimeter::is_idle() const {
-  return is_settled_ && now_.steady_ns < deadline_ns_ && stop_by_ns_.load(std::memory_order_relaxed) == INT64_MAX &&
+  return is_steady_ && now_.steady_ns < deadline_ns_ && stop_by_ns_.load(std::memory_order_relaxed) == INT64_MAX &&
          !authenticator_.has_work(now_) && !may_have_work();
 }
 
 void Perimeter::send_output(std::int64_t steady_ns) {
   now_.steady_ns = steady_ns;
   if (drain_replies</*sends=*/true>() == 0) return;
-  is_settled_ = false;
+  is_steady_ = false;
 }
 
 inline void Perimeter::begin_poll() {
   for (const auto& codec : codecs_) codec->begin_poll();
   native_.begin_poll();
   subscriptions_.begin_poll(now_.steady_ns);
-  is_settled_ = false;
+  is_steady_ = false;
 }
 
 [[gnu::noinline]] int Perimeter::serve_all() {
@@ -118,7 +118,7 @@ inline void Perimeter::begin_poll() {
 /// Delivers replies, follows the node's state, and retries the input that had to wait.
 int Perimeter::work_off_backlog() {
   if (subscriptions_.has_fallen_behind()) [[unlikely]]
-    for (Connection* const connection : subscriptions_.end_all()) end(*connection);
+    for (Connection* const connection : subscriptions_.end_all()) close_after_flush(*connection);
   int done = authenticator_.takes_signed_tokens() ? follow_tokens() : 0;
   if (has_replies()) done += drain_replies</*sends=*/false>();
   follow_leadership();
@@ -135,13 +135,14 @@ int Perimeter::work_off_backlog() {
   close_timed_out();
   step_stop();
   if (outbox_.has_output()) outbox_.flush(now_.steady_ns);
-  close_ended();
+  finish_closing();
+  update_deadline();
   metrics_.connections.set(connections_.count());
   metrics_.memory_bytes.set(shares_.memory_bytes());
   metrics_.sent_bytes_total.set(outbox_.bytes_sent());
   is_blocked_.store(!held_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads(),
                     std::memory_order_relaxed);
-  is_settled_ = ended_.empty() && !outbox_.has_output() && leader_by_ns_ == INT64_MAX;
+  is_steady_ = closing_.empty() && !outbox_.has_output() && leader_by_ns_ == INT64_MAX;
   if (audits_.is_due()) audit();
   return ipc_ != nullptr && ipc_->wants_poll() ? 1 : 0;
 }
@@ -149,23 +150,23 @@ int Perimeter::work_off_backlog() {
 [[gnu::noinline]] void Perimeter::audit() {
   std::ptrdiff_t paused = 0;
   std::uint64_t in_flight = 0;
-  std::size_t ended = 0;
+  std::size_t closing = 0;
   for (const Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none) continue;
     LOCKSTEP_ASSERT(connections_.find(connection.route) == &connection, "a reply must find its connection");
-    LOCKSTEP_ASSERT(connection.stage == ConnectionStage::open || connection.hold == Hold::ended,
+    LOCKSTEP_ASSERT(connection.stage == ConnectionStage::open || connection.hold == Hold::ignored,
                     "only an open connection may have its input processed");
     paused += connection.hold == Hold::capacity ? 1 : 0;
     const std::size_t framing_bytes = connection.framing != nullptr ? options_.max_output_bytes / 1024 : 0;
-    LOCKSTEP_ASSERT(connection.has_ended() || connection.unsent_bytes() <= options_.max_output_bytes + framing_bytes,
+    LOCKSTEP_ASSERT(connection.is_closing() || connection.unsent_bytes() <= options_.max_output_bytes + framing_bytes,
                     "the unsent output of a connection must be bounded");
     in_flight += connection.in_flight;
-    ended += connection.has_ended() && !connection.is_closed() ? 1U : 0U;
+    closing += connection.is_closing() && !connection.is_closed() ? 1U : 0U;
   }
   LOCKSTEP_ASSERT(paused <= std::ranges::count(held_, Hold::capacity, &Connection::hold),
                   "a paused connection must wait for its turn");
   LOCKSTEP_ASSERT(in_flight == in_flight_, "each request in flight must belong to a connection");
-  LOCKSTEP_ASSERT(ended == ended_.size(), "each connection that has ended must have a deadline for its close");
+  LOCKSTEP_ASSERT(closing == closing_.size(), "each closing connection must have a deadline for its close");
   audits_.note_audited(connections_.all().size());
 }
 
@@ -219,7 +220,8 @@ inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
   } else {
     metrics_.replies_total.add();
     ClientShares::note_reply(*connection, reply.length);
-    settle(*connection, connection->codec->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)));
+    count_replies(*connection,
+                  connection->codec->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)));
   }
   return connection;
 }
@@ -227,7 +229,7 @@ inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
 [[gnu::noinline]] void Perimeter::deliver_other(Connection* connection, const ReplyFrame& reply,
                                                 std::span<const std::byte> payload) {
   if (reply.outcome == Outcome::stream_page) {
-    if (subscriptions_.deliver(reply, payload, now_.steady_ns)) end(*connection);
+    if (subscriptions_.deliver(reply, payload, now_.steady_ns)) close_after_flush(*connection);
   } else if (connection == nullptr || connection->is_closed()) {
     shares_.note_orphan(now_.steady_ns);
   } else {
@@ -244,8 +246,8 @@ inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
   intake_.resume_queries(connection.postponed.resume());
 }
 
-/// Updates a connection after its codec has answered requests.
-inline void Perimeter::settle(Connection& connection, Codec::Answered answered) {
+/// Takes answered requests out of the in-flight counts, and continues whatever waited for their replies.
+inline void Perimeter::count_replies(Connection& connection, Codec::Answered answered) {
   // A resumed session may get replies to requests that were counted on its previous connection.
   const std::uint32_t requests = std::min(answered.requests, connection.in_flight);
   connection.in_flight -= requests;
@@ -255,7 +257,8 @@ inline void Perimeter::settle(Connection& connection, Codec::Answered answered) 
     hold(connection, Hold::capacity);
   if (connection.postponed.count() != 0) [[unlikely]]
     resume_postponed(connection);
-  if (answered.closes || (connection.stage == ConnectionStage::draining && connection.in_flight == 0)) end(connection);
+  if (answered.closes || (connection.stage == ConnectionStage::awaiting_replies && connection.in_flight == 0))
+    close_after_flush(connection);
 }
 
 int Perimeter::retry_held() {
@@ -291,7 +294,7 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
         outbox_.sent(*connection);
         // The end of a reply needs no further poll.
         if (!connection->dirty && connection->subscriptions == 0 && connection->postponed.count() == 0 &&
-            !connection->awaits_output && !connection->has_ended())
+            !connection->awaits_output && !connection->is_closing())
           --done;
         if (connection->subscriptions != 0) subscriptions_.resume(*connection);
         if (connection->postponed.count() != 0) resume_postponed(*connection);
@@ -352,7 +355,7 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
 void Perimeter::on_received(Connection& connection, std::span<const std::byte> bytes) {
   metrics_.received_bytes_total.add(bytes.size());
   connection.timer.receive(now_.steady_ns);
-  if (connection.hold == Hold::ended) return;
+  if (connection.hold == Hold::ignored) return;
   if (connection.framing != nullptr) [[unlikely]]
     return take_framed(connection, bytes);
   take_input(connection, bytes);
@@ -362,8 +365,9 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   const Framing::Decoded decoded = connection.framing->decode(bytes);
   if (decoded.needs_answer) connection.framing->answer(outbox_.open(connection));
   if (!decoded.bytes.empty()) take_input(connection, decoded.bytes);
-  // Input that has to wait may end with a goodbye, which then ends the connection.
-  if (decoded.is_last && (connection.hold == Hold::none || connection.hold == Hold::ended)) end(connection);
+  // Input that has to wait may end with a goodbye, which then closes the connection.
+  if (decoded.is_last && (connection.hold == Hold::none || connection.hold == Hold::ignored))
+    close_after_flush(connection);
   limit_memory(connection);
 }
 
@@ -416,15 +420,15 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
     case Consumed::Then::wait_token:
       hold(connection, Hold::token);
       break;
-    case Consumed::Then::drain:
-      drain(connection);
+    case Consumed::Then::close_after_replies:
+      close_after_replies(connection);
       break;
     case Consumed::Then::linger:
-      end(connection, ConnectionStage::lingering);
+      close_after_flush(connection, ConnectionStage::lingering);
       network_.resume(connection.id);
       break;
-    case Consumed::Then::close:
-      end(connection);
+    case Consumed::Then::close_after_flush:
+      close_after_flush(connection);
       break;
   }
   // The commands of a transaction count as one frame, so that a client cannot hold its memory for ever.
@@ -459,7 +463,7 @@ void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   const bool was_overdue = std::exchange(connection.is_overdue, false);
   if (was_overdue && (awaits_token || connection.paused_ns < options_.frame_timeout_ns / 2)) {
     metrics_.overdue_total.add();
-    return end(connection);
+    return close_after_flush(connection);
   }
   connection.paused_ns = 0;
   frames_.start(connection, now_.steady_ns);
@@ -498,10 +502,10 @@ void Perimeter::hold(Connection& connection, Hold hold) {
 
 [[gnu::noinline]] void Perimeter::change_hold(Connection& connection, Hold hold) {
   const Hold before = std::exchange(connection.hold, hold);
-  LOCKSTEP_ASSERT(before != Hold::ended, "input that was ignored must not be resumed");
+  LOCKSTEP_ASSERT(before != Hold::ignored, "input that was ignored must not be resumed");
   if (before == Hold::none) {
     network_.pause(connection.id);
-    if (hold != Hold::ended) metrics_.holds_total.add();
+    if (hold != Hold::ignored) metrics_.holds_total.add();
     connection.paused_at_ns = now_.steady_ns;
     if (connection.waiting_since_ns == 0) connection.waiting_since_ns = now_.real_ns;
   }
@@ -510,38 +514,38 @@ void Perimeter::hold(Connection& connection, Hold hold) {
     connection.paused_ns += now_.steady_ns - connection.paused_at_ns;
     connection.resumed_at_ns = now_.steady_ns;
   }
-  if (hold == Hold::ended) frames_.stop(connection);
+  if (hold == Hold::ignored) frames_.stop(connection);
   if (hold == Hold::capacity) held_.push_back(&connection);
 }
 
-/// Stops reading and ends the connection once its requests in flight are answered.
-void Perimeter::drain(Connection& connection) {
-  hold(connection, Hold::ended);
-  connection.advance_to(ConnectionStage::draining);
-  if (connection.in_flight == 0) end(connection);
+/// Stops reading and closes the connection once its requests in flight are answered.
+void Perimeter::close_after_replies(Connection& connection) {
+  hold(connection, Hold::ignored);
+  connection.advance_to(ConnectionStage::awaiting_replies);
+  if (connection.in_flight == 0) close_after_flush(connection);
 }
 
 /// Stops reading and closes the connection once its output is flushed.
-[[gnu::noinline]] void Perimeter::end(Connection& connection, ConnectionStage stage) {
-  hold(connection, Hold::ended);
-  if (connection.has_ended()) return;
+[[gnu::noinline]] void Perimeter::close_after_flush(Connection& connection, ConnectionStage stage) {
+  hold(connection, Hold::ignored);
+  if (connection.is_closing()) return;
   connection.advance_to(stage);
   if (connection.framing != nullptr) connection.framing->close(outbox_.open(connection));
   const bool is_routine =
       connection.codec->traits.closes_routinely && stage == ConnectionStage::flushing && stop_ == Stop::no;
   connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
-  ended_.push_back(&connection);
+  closing_.push_back(&connection);
 }
 
 [[gnu::noinline]] void Perimeter::close(Connection& connection) {
   if (connection.is_closed()) return;
-  retire(connection);
+  free_resources(connection);
   network_.close(connection.id);
 }
 
 /// Releases the connection's resources, except its entry in the connection table and the buffer of a send in flight.
-void Perimeter::retire(Connection& connection) {
-  connection.hold = Hold::ended;
+void Perimeter::free_resources(Connection& connection) {
+  connection.hold = Hold::ignored;
   connection.advance_to(ConnectionStage::closed);
   connection.framing = nullptr;
   connection.state.reset();
@@ -554,9 +558,9 @@ void Perimeter::retire(Connection& connection) {
 }
 
 [[gnu::noinline]] void Perimeter::on_closed(Connection& connection) {
-  if (!connection.is_closed()) retire(connection);
+  if (!connection.is_closed()) free_resources(connection);
   std::erase(held_, &connection);
-  if (connection.close_deadline_ns != 0) std::erase(ended_, &connection);
+  if (connection.close_deadline_ns != 0) std::erase(closing_, &connection);
   outbox_.forget(connection);
   LOCKSTEP_ASSERT(connection.frame_deadline.at_ns == 0 && connection.send_deadline.at_ns == 0,
                   "a connection must leave the deadline lists before it is released");
@@ -584,18 +588,23 @@ void Perimeter::limit_memory(Connection& connection) {
   close(connection);
 }
 
-void Perimeter::close_ended() {
-  for (Connection* const connection : ended_) {
+/// Closes the connections whose output has been sent, or whose deadline for that has passed.
+void Perimeter::finish_closing() {
+  for (Connection* const connection : closing_) {
     const bool is_flushed = connection->stage == ConnectionStage::flushing && connection->unsent_bytes() == 0;
     if (is_flushed || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
   }
-  std::erase_if(ended_, [](const Connection* connection) { return connection->is_closed(); });
+  std::erase_if(closing_, [](const Connection* connection) { return connection->is_closed(); });
+}
+
+/// Sets the time by which this thread must poll again, even without input.
+[[gnu::always_inline]] inline void Perimeter::update_deadline() {
   deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
   deadline_ns_ = std::min({deadline_ns_, authenticator_.deadline_ns(now_), subscriptions_.deadline_ns()});
   if (options_.max_poll_gap_ns != INT64_MAX)
     deadline_ns_ = std::min(deadline_ns_, now_.steady_ns + options_.max_poll_gap_ns / 2);
-  for (const Connection* const connection : ended_)
+  for (const Connection* const connection : closing_)
     deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }
 
@@ -615,12 +624,12 @@ void Perimeter::follow_leadership() {
 
 void Perimeter::expire(Connection& connection) {
   authenticator_.sign_out(connection);
-  if (connection.has_ended()) return;
-  settle(connection, connection.codec->interrupt(connection, Interruption::token_expired));
+  if (connection.is_closing()) return;
+  count_replies(connection, connection.codec->interrupt(connection, Interruption::token_expired));
   if (connection.codec->traits.has_token_per_request)
     update_frame_deadline(connection, false);
   else if (connection.stage == ConnectionStage::open)
-    drain(connection);
+    close_after_replies(connection);
   limit_memory(connection);
 }
 
@@ -628,11 +637,11 @@ void Perimeter::expire(Connection& connection) {
 [[gnu::cold]] void Perimeter::interrupt_all(Interruption why) {
   const bool is_revocation = why == Interruption::credential_revoked;
   for (Connection& connection : connections_.all()) {
-    if (connection.id == io::ConnectionId::none || connection.has_ended()) continue;
+    if (connection.id == io::ConnectionId::none || connection.is_closing()) continue;
     if (why == Interruption::disk_full && connection.in_flight == 0) continue;
     if (is_revocation && !authenticator_.is_revoked(connection)) continue;
     const Codec::Answered answered = connection.codec->interrupt(connection, why);
-    settle(connection, {answered.requests, answered.closes || is_revocation});
+    count_replies(connection, {answered.requests, answered.closes || is_revocation});
     limit_memory(connection);
   }
 }
@@ -647,17 +656,17 @@ bool Perimeter::release_sockets() {
   }
   bool is_done = true;
   for (Connection& connection : connections_.all()) {
-    if (connection.id == io::ConnectionId::none || connection.hold == Hold::ended || connection.handshake_done)
+    if (connection.id == io::ConnectionId::none || connection.hold == Hold::ignored || connection.handshake_done)
       continue;
     if (connection.subscriptions != 0) continue;
     hold(connection, Hold::handover);
-    if (connection.in_flight == 0 && connection.unsent_bytes() == 0) release(connection);
+    if (connection.in_flight == 0 && connection.unsent_bytes() == 0) release_socket(connection);
     is_done = is_done && connection.is_closed();
   }
   return is_done;
 }
 
-void Perimeter::release(Connection& connection) {
+void Perimeter::release_socket(Connection& connection) {
   std::optional<std::string> state = connection.codec->save(connection);
   if (!state) return close(connection);
   connection.drop_decoded_input();
@@ -677,9 +686,10 @@ void Perimeter::adopt_inherited() {
     const io::ConnectionId id = network_.adopt(std::move(kept.socket));
     Connection* const connection = id == io::ConnectionId::none ? nullptr : admit(id, **codec);
     if (connection == nullptr) continue;
-    if (!authenticator_.restore(*connection, kept) && !(*codec)->traits.has_token_per_request) end(*connection);
+    if (!authenticator_.restore(*connection, kept) && !(*codec)->traits.has_token_per_request)
+      close_after_flush(*connection);
     update_frame_deadline(*connection, false);
-    if (!(*codec)->restore(*connection, kept.state, now_)) end(*connection);
+    if (!(*codec)->restore(*connection, kept.state, now_)) close_after_flush(*connection);
     if (!kept.input.empty()) on_received(*connection, bytes_of(kept.input));
   }
 }
@@ -689,18 +699,18 @@ void Perimeter::step_stop() {
   if (stop_by_ns == INT64_MAX || stopped()) return;
   if (stop_ == Stop::no) {
     if (hands_over_ && !release_sockets() && now_.steady_ns < stop_by_ns) return;
-    stop_ = Stop::draining;
+    stop_ = Stop::awaiting_replies;
     network_.stop_listening();
     for (Connection& connection : connections_.all())
-      if (connection.id != io::ConnectionId::none && !connection.is_closed()) hold(connection, Hold::ended);
+      if (connection.id != io::ConnectionId::none && !connection.is_closed()) hold(connection, Hold::ignored);
   }
-  if (stop_ == Stop::draining && (in_flight_ == 0 || hands_over_ || now_.steady_ns >= stop_by_ns)) {
+  if (stop_ == Stop::awaiting_replies && (in_flight_ == 0 || hands_over_ || now_.steady_ns >= stop_by_ns)) {
     stop_ = Stop::closing;
     if (!hands_over_) metrics_.outstanding_total.add(in_flight_);
     for (Connection& connection : connections_.all()) {
       if (connection.id == io::ConnectionId::none || connection.is_closed()) continue;
       connection.codec->interrupt(connection, Interruption::shutdown);
-      end(connection);
+      close_after_flush(connection);
     }
   }
   if (stop_ == Stop::closing && connections_.count() == 0) stopped_.store(true, std::memory_order_release);

@@ -127,22 +127,23 @@ class Perimeter final : public Agent {
   void keep_rest(Connection& connection, std::span<const std::byte> rest);
   void hold(Connection& connection, Hold hold);
   void change_hold(Connection& connection, Hold hold);
-  void drain(Connection& connection);
-  void end(Connection& connection, ConnectionStage stage = ConnectionStage::flushing);
+  void close_after_replies(Connection& connection);
+  void close_after_flush(Connection& connection, ConnectionStage stage = ConnectionStage::flushing);
   void close(Connection& connection);
-  void retire(Connection& connection);
+  void free_resources(Connection& connection);
   void limit_memory(Connection& connection);
   void reclaim_memory();
   void cut_off(Connection& connection);
-  void close_ended();
+  void finish_closing();
+  void update_deadline();
   void update_frame_deadline(Connection& connection, bool restart);
   void close_timed_out();
   void step_stop();
   [[nodiscard]] bool release_sockets();
-  void release(Connection& connection);
+  void release_socket(Connection& connection);
   void adopt_inherited();
   [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
-  void settle(Connection& connection, Codec::Answered answered);
+  void count_replies(Connection& connection, Codec::Answered answered);
   void follow_leadership();
   int follow_tokens();
   void expire(Connection& connection);
@@ -166,12 +167,12 @@ class Perimeter final : public Agent {
   std::vector<Codec*> listeners_;
   std::vector<ByteRing*> replies_;
 
-  std::vector<Connection*> held_;   ///< Connections paused by backpressure, oldest first; some may be closing.
-  std::vector<Connection*> ended_;  ///< Connections that will close once their output is sent.
+  std::vector<Connection*> held_;     ///< Connections paused by backpressure, oldest first; some may be closing.
+  std::vector<Connection*> closing_;  ///< Connections that are flushing or lingering.
   DeadlineList<&Connection::frame_deadline> frames_;
   std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
-  bool is_settled_ = false;           ///< The last poll has left nothing for the next one to do.
+  bool is_steady_ = false;            ///< The last poll has left nothing for the next one to do.
   std::int64_t suspended_at_ns_ = 0;  ///< Cluster time of the last poll before the latest suspension.
   std::int64_t caught_up_at_ns_ = 0;  ///< Monotonic time by which the input of that period has been received.
 
@@ -181,7 +182,7 @@ class Perimeter final : public Agent {
   std::atomic<std::uint64_t> seen_version_{0};
   std::atomic<bool> is_blocked_{false};  ///< Input waits for queue space, an election or a ReadIndex round.
 
-  enum class Stop : std::uint8_t { no, draining, closing };
+  enum class Stop : std::uint8_t { no, awaiting_replies, closing };
   Stop stop_ = Stop::no;
   std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Shutdown deadline. Its release store publishes hands_over_.
   std::atomic<bool> stopped_{false};

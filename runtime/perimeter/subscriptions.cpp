@@ -152,7 +152,7 @@ bool Subscriptions::has_fallen_behind() {
   std::vector<Connection*> closing;
   for (Entry entry = all_.begin(); entry != all_.end();) {
     const Subscription& subscription = entry->second;
-    if (subscription.sink != nullptr && subscription.connection->hold != Hold::ended &&
+    if (subscription.sink != nullptr && subscription.connection->hold != Hold::ignored &&
         subscription.sink->write_end(*subscription.connection, entry->first.second, *unavailability()))
       closing.push_back(subscription.connection);
     remove(entry++);
@@ -192,7 +192,7 @@ bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> 
   Subscription& subscription = entry->second;
   subscription.is_reading = false;
   const auto& page = frame_at<StreamPage>(payload);
-  const bool is_closed = subscription.sink == nullptr || subscription.connection->hold == Hold::ended;
+  const bool is_closed = subscription.sink == nullptr || subscription.connection->hold == Hold::ignored;
   auto error = page.error != wire::WireError{} ? wire::ErrorBody{page.error, reply.detail} : unavailability();
   // End the subscription if the connection has since authenticated as another client (principal). Revoking the
   // credential that opened the subscription would otherwise no longer end it.

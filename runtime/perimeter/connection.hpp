@@ -146,48 +146,57 @@ struct ConnectionUsage {
 };
 
 struct Connection {
+  // Identity and protocol.
   io::ConnectionId id = io::ConnectionId::none;  ///< Id in the network layer, or `none` if this slot is free.
   RouteId route = RouteId::none;
-  std::uint64_t session = 0;            ///< Id of the client's resumable session, or 0 if it has none.
-  std::uint64_t secret = 0;             ///< Token that the client must present to resume its session.
-  std::uint32_t capabilities = 0;       ///< Feature flags agreed in the native protocol's handshake.
-  std::uint32_t session_expiry_ms = 0;  ///< What the client chose, or 0.
-  std::uint32_t in_flight = 0;          ///< Unanswered requests, queries, and session opens or closes.
-  std::uint32_t allowance = 0;          ///< The current limit on `in_flight`.
-  std::uint32_t subscriptions = 0;      ///< Subscriptions and live queries, which `in_flight` does not count.
   Codec* codec = nullptr;
-  Framing* framing = nullptr;    ///< Null, or the same object as `state`.
-  bool is_on_http_port = false;  ///< The connection has switched from HTTP to the native protocol.
+  std::unique_ptr<CodecState> state;  ///< Created by the codec on the first input, if it needs one.
+  Framing* framing = nullptr;         ///< Null, or the same object as `state`.
+
+  // Life cycle. In each stage but `open`, `hold` is Hold::ignored.
+  std::int64_t close_deadline_ns = 0;  ///< Monotonic time at which a closing connection stops waiting to flush.
   ConnectionStage stage = ConnectionStage::open;
   Hold hold = Hold::none;
-  bool awaits_output = false;          ///< `input` holds commands that wait until the client reads its replies.
-  bool handshake_done = false;         ///< The client has sent the native protocol's hello frame.
-  bool opening = false;                ///< Waiting for the record that opens or resumes the session to execute.
-  bool sending = false;                ///< A send is in flight; `outgoing` must not change.
-  bool dirty = false;                  ///< Queued for the next Outbox::flush().
-  std::int64_t close_deadline_ns = 0;  ///< Monotonic time at which a closing connection stops waiting to flush.
-  DeadlineLink frame_deadline;         ///< Deadline for receiving the rest of a frame or handshake.
-  DeadlineLink send_deadline;          ///< Deadline for completing the send in flight.
-  ConnectionUsage usage;
-  std::size_t sent_bytes = 0;         ///< Bytes at the start of `outgoing` that have been sent.
-  std::string input;                  ///< A partial frame, or input buffered while paused.
-  std::size_t decoded_bytes = 0;      ///< Bytes at the start of `input` that the codec has consumed.
-  std::string outgoing;               ///< Bytes being sent.
-  std::string output;                 ///< Bytes queued for the next send.
-  std::unique_ptr<CodecState> state;  ///< Created by the codec on the first input, if it needs one.
-  RequestTimer timer;
-  std::shared_ptr<RateUsage> rate;  ///< Maintained by RateLimiter.
 
+  // The native protocol's handshake and session.
+  bool is_on_http_port = false;         ///< The connection has switched from HTTP to the native protocol.
+  bool handshake_done = false;          ///< The client has sent its hello frame.
+  bool opening = false;                 ///< Waiting for the record that opens or resumes the session to execute.
+  std::uint32_t capabilities = 0;       ///< Feature flags agreed in the handshake.
+  std::uint32_t session_expiry_ms = 0;  ///< What the client chose, or 0.
+  std::uint64_t session = 0;            ///< Id of the client's resumable session, or 0 if it has none.
+  std::uint64_t secret = 0;             ///< Token that the client must present to resume its session.
+
+  // Requests and their limits. The codec raises `in_flight`, and the perimeter lowers it.
+  std::uint32_t in_flight = 0;      ///< Unanswered requests, queries, and session opens or closes.
+  std::uint32_t allowance = 0;      ///< The current limit on `in_flight`.
+  std::uint32_t subscriptions = 0;  ///< Subscriptions and live queries, which `in_flight` does not count.
+  PostponedQueries postponed;       ///< They count as in flight.
+  ConnectionUsage usage;
+  std::shared_ptr<RateUsage> rate;  ///< Maintained by RateLimiter.
+  RequestTimer timer;
+
+  // Output, maintained by Outbox. The bytes of `outgoing` precede those of `output`.
+  std::string output;          ///< Bytes queued for the next send.
+  std::string outgoing;        ///< Bytes being sent.
+  std::size_t sent_bytes = 0;  ///< Bytes at the start of `outgoing` that have been sent.
+  DeadlineLink send_deadline;  ///< Deadline for completing the send in flight.
+  bool sending = false;        ///< A send is in flight; `outgoing` must not change.
+  bool dirty = false;          ///< Queued for the next Outbox::flush().
+
+  // Input and its pauses, maintained by Perimeter. `input` is empty if the codec has consumed all received bytes.
+  bool awaits_output = false;     ///< `input` holds commands that wait until the client reads its replies.
+  bool is_overdue = false;        ///< The frame timeout has expired.
+  std::string input;              ///< A partial frame, or input buffered while paused.
+  std::size_t decoded_bytes = 0;  ///< Bytes at the start of `input` that the codec has consumed.
+  DeadlineLink frame_deadline;    ///< Deadline for receiving the rest of a frame or handshake.
+  /// If nonzero, the next request may have been waiting in the node or its kernel since this cluster time.
+  std::int64_t waiting_since_ns = 0;
   std::int64_t paused_at_ns = 0;   ///< Monotonic time at which the latest pause began.
   std::int64_t resumed_at_ns = 0;  ///< Monotonic time at which it ended.
   std::int64_t paused_ns = 0;      ///< Total length of the pauses since the frame timeout began.
-  bool is_overdue = false;         ///< The frame timeout has expired.
-  /// If nonzero, the next request may have been waiting in the node or its kernel since this cluster time.
-  std::int64_t waiting_since_ns = 0;
 
-  PostponedQueries postponed;  ///< They count as in flight.
-
-  // Maintained by Authenticator.
+  // Authentication, maintained by Authenticator.
   Principal principal = anonymous;
   bool authenticated = false;  ///< The client may send requests, possibly as `anonymous`.
   TlsState tls = TlsState::off;
@@ -210,13 +219,21 @@ struct Connection {
   /// Returns true if the connection waits for no more replies: it is flushing, lingering or closed.
   [[nodiscard]] bool is_closing() const { return stage >= ConnectionStage::flushing; }
   [[nodiscard]] bool is_closed() const { return stage == ConnectionStage::closed; }
+  [[nodiscard]] bool is_free() const { return id == io::ConnectionId::none; }
 
+  [[nodiscard]] bool has_unfinished_request() const { return state != nullptr && state->is_unfinished(); }
+  [[nodiscard]] bool has_partial_input() const { return !input.empty() || has_unfinished_request(); }
   [[nodiscard]] std::span<const std::byte> pending_input() const {
     return std::as_bytes(std::span(input)).subspan(decoded_bytes);
   }
   void drop_decoded_input() {
     input.erase(0, decoded_bytes);
     decoded_bytes = 0;
+  }
+
+  /// Returns true if more output, a subscription, a query, a command or the close waits for a send to complete.
+  [[nodiscard]] bool has_work_after_send() const {
+    return dirty || subscriptions != 0 || postponed.count() != 0 || awaits_output || is_closing();
   }
   [[nodiscard]] std::size_t unsent_bytes() const { return outgoing.size() - sent_bytes + output.size(); }
   /// Returns true if the node should postpone `input_bytes` of received commands until the client has read more
@@ -267,14 +284,14 @@ class DeadlineList {
   void start(Connection& connection, std::int64_t now_ns) {
     stop(connection);
     connection.*link = {now_ns + allowed_ns_, last_, nullptr};
-    (last_ != nullptr ? (last_->*link).next : first_) = &connection;
+    next_of(last_) = &connection;
     last_ = &connection;
   }
   void stop(Connection& connection) {
     DeadlineLink& own = connection.*link;
     if (own.at_ns == 0) return;
-    (own.previous != nullptr ? (own.previous->*link).next : first_) = own.next;
-    (own.next != nullptr ? (own.next->*link).previous : last_) = own.previous;
+    next_of(own.previous) = own.next;
+    previous_of(own.next) = own.previous;
     own = {};
   }
   /// Returns the time since start(), or 0 if the connection is not in the list.
@@ -286,6 +303,9 @@ class DeadlineList {
   [[nodiscard]] std::int64_t next_ns() const { return first_ != nullptr ? (first_->*link).at_ns : INT64_MAX; }
 
  private:
+  Connection*& next_of(Connection* entry) { return entry != nullptr ? (entry->*link).next : first_; }
+  Connection*& previous_of(Connection* entry) { return entry != nullptr ? (entry->*link).previous : last_; }
+
   std::int64_t allowed_ns_;
   Connection* first_ = nullptr;
   Connection* last_ = nullptr;

@@ -152,7 +152,7 @@ int Perimeter::work_off_backlog() {
   std::uint64_t in_flight = 0;
   std::size_t closing = 0;
   for (const Connection& connection : connections_.all()) {
-    if (connection.id == io::ConnectionId::none) continue;
+    if (connection.is_free()) continue;
     LOCKSTEP_ASSERT(connections_.find(connection.route) == &connection, "a reply must find its connection");
     LOCKSTEP_ASSERT(connection.stage == ConnectionStage::open || connection.hold == Hold::ignored,
                     "only an open connection may have its input processed");
@@ -292,10 +292,8 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
         break;
       case io::NetworkEventKind::sent:
         outbox_.sent(*connection);
-        // The end of a reply needs no further poll.
-        if (!connection->dirty && connection->subscriptions == 0 && connection->postponed.count() == 0 &&
-            !connection->awaits_output && !connection->is_closing())
-          --done;
+        // A thread that reports work polls again before it sleeps. The last send of a reply does not need that poll.
+        if (!connection->has_work_after_send()) --done;
         if (connection->subscriptions != 0) subscriptions_.resume(*connection);
         if (connection->postponed.count() != 0) resume_postponed(*connection);
         if (connection->awaits_output && connection->hold == Hold::none) hold(*connection, Hold::capacity);
@@ -431,10 +429,11 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
       close_after_flush(connection);
       break;
   }
-  // The commands of a transaction count as one frame, so that a client cannot hold its memory for ever.
-  update_frame_deadline(
-      connection, consumed.bytes != 0 && (connection.in_flight != in_flight_before || connection.state == nullptr ||
-                                          !connection.state->is_unfinished()));
+  // Only a finished request restarts the timeout. The commands of a transaction count as one frame, so that a client
+  // cannot hold their memory for ever by adding one now and then.
+  const bool has_finished_frame =
+      consumed.bytes != 0 && (connection.in_flight != in_flight_before || !connection.has_unfinished_request());
+  update_frame_deadline(connection, has_finished_frame);
   if (consumed.bytes != 0) {
     ++connection.usage.uses;
     connection.usage.last_use_ns = now_.steady_ns;
@@ -449,11 +448,14 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
 /// the pause. A client can cause a short pause at will. It gets a new timeout only if pauses took half of the last one.
 /// Any stranger can cause the wait for a token's verification, so the timeout is enforced during that pause.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
-  const bool must_send =
-      !connection.authenticated || (connection.codec->traits.has_sessions && !connection.handshake_done) ||
-      (!connection.awaits_output &&
-       (!connection.input.empty() || (connection.state != nullptr && connection.state->is_unfinished())));
-  if (!must_send || (restart && connection.authenticated)) {
+  // A client owes the node its handshake, and the rest of any request that it has begun. Commands that await output are
+  // exempt, because the node postpones them, and the send timeout applies meanwhile.
+  const bool owes_handshake =
+      !connection.authenticated || (connection.codec->traits.has_sessions && !connection.handshake_done);
+  const bool must_send = owes_handshake || (!connection.awaits_output && connection.has_partial_input());
+  // Frames do not restart the timeout before authentication, or a stranger could keep its connection for ever.
+  const bool stops_timeout = !must_send || (restart && connection.authenticated);
+  if (stops_timeout) {
     frames_.stop(connection);
     connection.is_overdue = false;
   }
@@ -637,7 +639,7 @@ void Perimeter::expire(Connection& connection) {
 [[gnu::cold]] void Perimeter::interrupt_all(Interruption why) {
   const bool is_revocation = why == Interruption::credential_revoked;
   for (Connection& connection : connections_.all()) {
-    if (connection.id == io::ConnectionId::none || connection.is_closing()) continue;
+    if (connection.is_free() || connection.is_closing()) continue;
     if (why == Interruption::disk_full && connection.in_flight == 0) continue;
     if (is_revocation && !authenticator_.is_revoked(connection)) continue;
     const Codec::Answered answered = connection.codec->interrupt(connection, why);
@@ -656,8 +658,7 @@ bool Perimeter::release_sockets() {
   }
   bool is_done = true;
   for (Connection& connection : connections_.all()) {
-    if (connection.id == io::ConnectionId::none || connection.hold == Hold::ignored || connection.handshake_done)
-      continue;
+    if (connection.is_free() || connection.hold == Hold::ignored || connection.handshake_done) continue;
     if (connection.subscriptions != 0) continue;
     hold(connection, Hold::handover);
     if (connection.in_flight == 0 && connection.unsent_bytes() == 0) release_socket(connection);
@@ -702,13 +703,13 @@ void Perimeter::step_stop() {
     stop_ = Stop::awaiting_replies;
     network_.stop_listening();
     for (Connection& connection : connections_.all())
-      if (connection.id != io::ConnectionId::none && !connection.is_closed()) hold(connection, Hold::ignored);
+      if (!connection.is_free() && !connection.is_closed()) hold(connection, Hold::ignored);
   }
   if (stop_ == Stop::awaiting_replies && (in_flight_ == 0 || hands_over_ || now_.steady_ns >= stop_by_ns)) {
     stop_ = Stop::closing;
     if (!hands_over_) metrics_.outstanding_total.add(in_flight_);
     for (Connection& connection : connections_.all()) {
-      if (connection.id == io::ConnectionId::none || connection.is_closed()) continue;
+      if (connection.is_free() || connection.is_closed()) continue;
       connection.codec->interrupt(connection, Interruption::shutdown);
       close_after_flush(connection);
     }

@@ -20,6 +20,13 @@ bool has_valid_key(const InboundMessage& message, const Handler& handler) {
                                        : handler.keys.contains(message.string_key->view());
 }
 
+/// Claims a frame. If the ring is full, publishes its earlier frames, so that the reader can make room.
+[[gnu::always_inline]] inline std::span<std::byte> claim_or_publish(ByteRing& ring, std::size_t bytes) {
+  const std::span<std::byte> frame = ring.claim(bytes);
+  if (frame.empty()) ring.publish();
+  return frame;
+}
+
 /// Writes the bytes that follow a record's header. Returns the aligned copy of `payload`.
 std::span<const std::byte> write_body(std::byte* to, const RecordPrefix& prefix, std::span<const std::byte> key,
                                       std::span<const std::byte> payload) {
@@ -65,7 +72,8 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
 [[gnu::always_inline]] inline Admission Intake::submit_to(std::span<const std::byte> key, const InboundMessage& message,
                                                           std::int64_t arrival_ns) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
-  if (handler == nullptr || !handler->from_clients || handler->is_query()) return Admission::unknown_type;
+  const bool is_client_request = handler != nullptr && handler->from_clients && !handler->is_query();
+  if (!is_client_request) return Admission::unknown_type;
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (destinations_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
@@ -91,8 +99,8 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
 
   std::byte* const at = destinations_.sequencer->claim(header.length);
   if (at == nullptr) return Admission::no_capacity;
-  if (!application_.verify(*handler, write_body(at, prefix, key, message.payload)))
-    return Admission::verification_failed;
+  const std::span<const std::byte> aligned = write_body(at, prefix, key, message.payload);
+  if (!application_.verify(*handler, aligned)) return Admission::verification_failed;
   destinations_.sequencer->commit(header, arrival_ns);
   return Admission::accepted;
 }
@@ -100,18 +108,22 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
 Admission Intake::submit_to_ring(const RecordHeader& header, const RecordPrefix& prefix, std::span<const std::byte> key,
                                  std::span<const std::byte> payload, const Handler& handler) {
   if (is_paused()) return Admission::no_capacity;
-  const std::span<std::byte> frame = destinations_.records->claim(sizeof(InboundFrame) + header.length);
-  if (frame.empty()) {
-    destinations_.records->publish();
-    return Admission::no_capacity;
-  }
-  const std::span<std::byte> body = frame.subspan(sizeof(InboundFrame));
-  const bool valid = application_.verify(handler, write_body(body.data(), prefix, key, payload));
+  const std::span<std::byte> frame = claim_or_publish(*destinations_.records, sizeof(InboundFrame) + header.length);
+  if (frame.empty()) return Admission::no_capacity;
+  const std::span<const std::byte> aligned = write_body(frame.data() + sizeof(InboundFrame), prefix, key, payload);
+  const bool valid = application_.verify(handler, aligned);
+  // A claimed frame cannot be withdrawn, so an invalid one tells the sequencer to skip it.
   const InboundFrame inbound{.kind = valid ? InboundFrame::Kind::record : InboundFrame::Kind::rejected,
                              .step_downs = step_downs_,
                              .record = header};
   copy(frame.data(), object_bytes(inbound));
   return valid ? Admission::accepted : Admission::verification_failed;
+}
+
+void Intake::flush() {
+  if (waiting_ != nullptr) waiting_->publish();
+  if (destinations_.records != nullptr) destinations_.records->publish();
+  for (ByteRing* ring : destinations_.queries) ring->publish();
 }
 
 Admission Intake::submit_session(RecordKind kind, std::uint64_t session, RouteId route,
@@ -146,11 +158,8 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
     return Admission::accepted;
   }
   if (is_paused()) return Admission::no_capacity;
-  const std::span<std::byte> frame = destinations_.records->claim(sizeof(InboundFrame) + body.size());
-  if (frame.empty()) {
-    destinations_.records->publish();
-    return Admission::no_capacity;
-  }
+  const std::span<std::byte> frame = claim_or_publish(*destinations_.records, sizeof(InboundFrame) + body.size());
+  if (frame.empty()) return Admission::no_capacity;
   copy(frame.data(), object_bytes(InboundFrame{.step_downs = step_downs_, .record = header}));
   copy(frame.data() + sizeof(InboundFrame), body);
   return Admission::accepted;
@@ -158,7 +167,8 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
 
 Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, bool stale) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
-  if (handler == nullptr || !handler->from_clients || !handler->is_query()) return Admission::unknown_type;
+  const bool is_client_query = handler != nullptr && handler->from_clients && handler->is_query();
+  if (!is_client_query) return Admission::unknown_type;
   if (!has_valid_key(message, *handler)) return Admission::invalid_key;
   if (!takes_queries()) return Admission::not_leader;
   const auto key = message.string_key != nullptr ? message.string_key->stored() : std::span<const std::byte>();
@@ -172,11 +182,8 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   if (!application_.verify(*handler, {aligned, message.payload.size()})) return Admission::verification_failed;
 
   ByteRing& ring = waits ? *waiting_ : ring_to(message.actor_type, message.key);
-  const std::span<std::byte> frame = ring.claim(sizeof(QueryFrame) + key.size() + message.payload.size());
-  if (frame.empty()) {
-    ring.publish();
-    return Admission::no_capacity;
-  }
+  const std::span<std::byte> frame = claim_or_publish(ring, sizeof(QueryFrame) + key.size() + message.payload.size());
+  if (frame.empty()) return Admission::no_capacity;
   QueryFrame header;
   header.route = message.route;
   header.principal = message.principal;
@@ -188,6 +195,36 @@ Admission Intake::query(const InboundMessage& message, std::int64_t arrival_ns, 
   if (waits) header.round = leadership_.reads.join();
   header.write(frame.data(), key, message.payload);
   return Admission::accepted;
+}
+
+int Intake::release_queries() {
+  int released = resumed_.empty() ? 0 : forward_resumed();
+  if (waiting_ == nullptr) return released;
+  for (auto frame = waiting_->peek(); !frame.empty(); frame = waiting_->peek(), ++released) {
+    QueryFrame header;
+    std::memcpy(&header, frame.data(), sizeof header);
+    if (header.round > leadership_.reads.passed()) break;
+    ByteRing& ring = ring_to(header.actor_type, header.key);
+    const std::span<std::byte> to = ring.claim(frame.size());
+    if (to.empty()) break;  // The executor's ring is full; retry on a later poll.
+    copy(to.data(), frame);
+    waiting_->release();
+  }
+  waiting_->flush();
+  return released;
+}
+
+int Intake::forward_resumed() {
+  const auto claim = [this](const QueryFrame& query, std::size_t bytes) {
+    return ring_to(query.actor_type, query.key).claim(bytes);
+  };
+  int forwarded = 0;
+  while (!resumed_.empty()) {
+    forwarded += resumed_.front().forward(claim);
+    if (!resumed_.front().queue.empty()) break;
+    resumed_.pop_front();
+  }
+  return forwarded;
 }
 
 bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, const StreamRead& read,
@@ -211,36 +248,6 @@ bool Intake::read_stream(RouteId route, std::uint64_t id, const Address& actor, 
   return true;
 }
 
-int Intake::forward_resumed() {
-  const auto claim = [this](const QueryFrame& query, std::size_t bytes) {
-    return ring_to(query.actor_type, query.key).claim(bytes);
-  };
-  int forwarded = 0;
-  while (!resumed_.empty()) {
-    forwarded += resumed_.front().forward(claim);
-    if (!resumed_.front().queue.empty()) break;
-    resumed_.pop_front();
-  }
-  return forwarded;
-}
-
-int Intake::release_queries() {
-  int released = resumed_.empty() ? 0 : forward_resumed();
-  if (waiting_ == nullptr) return released;
-  for (auto frame = waiting_->peek(); !frame.empty(); frame = waiting_->peek(), ++released) {
-    QueryFrame header;
-    std::memcpy(&header, frame.data(), sizeof header);
-    if (header.round > leadership_.reads.passed()) break;
-    ByteRing& ring = ring_to(header.actor_type, header.key);
-    const std::span<std::byte> to = ring.claim(frame.size());
-    if (to.empty()) break;  // The executor's ring is full; retry on a later poll.
-    copy(to.data(), frame);
-    waiting_->release();
-  }
-  waiting_->flush();
-  return released;
-}
-
 bool Intake::follow_leadership() {
   // Pairs with the release in Leadership::step_down().
   const std::uint64_t step_downs = leadership_.step_downs.load(std::memory_order_acquire);
@@ -262,17 +269,17 @@ void Intake::follow_pause() {
   pause_number_ = number;
 }
 
+bool Intake::follow_shortage() {
+  const Admission before = std::exchange(shortage_, read_shortage());
+  return shortage_ == Admission::disk_full && before != Admission::disk_full;
+}
+
 Admission Intake::read_shortage() const {
   const auto is_set = [](const std::atomic<bool>* flag) {
     return flag != nullptr && flag->load(std::memory_order_relaxed);
   };
   if (is_set(destinations_.disk_full)) return Admission::disk_full;
   return is_set(destinations_.memory_full) ? Admission::memory_full : Admission::accepted;
-}
-
-bool Intake::follow_shortage() {
-  const Admission before = std::exchange(shortage_, read_shortage());
-  return shortage_ == Admission::disk_full && before != Admission::disk_full;
 }
 
 std::uint64_t Intake::node_version() const {
@@ -287,12 +294,6 @@ bool Intake::is_blocked() const {
   return (waiting_ != nullptr && waiting_->has_frames()) || !resumed_.empty() ||
          (destinations_.pause_number != nullptr &&
           destinations_.pause_number->load(std::memory_order_relaxed) != pause_number_);
-}
-
-void Intake::flush() {
-  if (waiting_ != nullptr) waiting_->publish();
-  if (destinations_.records != nullptr) destinations_.records->publish();
-  for (ByteRing* ring : destinations_.queries) ring->publish();
 }
 
 }  // namespace lockstep

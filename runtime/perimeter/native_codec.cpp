@@ -58,6 +58,8 @@ void append(std::string& output, std::span<const std::byte> bytes) {
 
 }  // namespace
 
+// Requests.
+
 Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
   if (connection.should_await_output(bytes.size())) return {0, Then::wait_output};
   Consumed consumed;
@@ -65,15 +67,9 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
     const std::span<const std::byte> rest = bytes.subspan(consumed.bytes);
     FrameHeader header;
     std::memcpy(&header, rest.data(), sizeof header);
-    if (!is_valid(connection, header)) {
-      consumed.then = close_with_error(connection, 0, WireError::malformed);
-      return consumed;
-    }
-    if (header.length > max_length(connection, header.kind)) {
-      consumed.then =
-          close_with_error(connection, header.request, WireError::too_large, max_length(connection, header.kind));
-      return consumed;
-    }
+    if (!is_valid(connection, header)) return {consumed.bytes, close_with_error(connection, 0, WireError::malformed)};
+    if (const std::uint32_t limit = max_length(connection, header.kind); header.length > limit)
+      return {consumed.bytes, close_with_error(connection, header.request, WireError::too_large, limit)};
     if (rest.size() < sizeof header + header.length) return consumed;
     consumed.then = take(connection, header, rest.subspan(sizeof header, header.length), now.real_ns);
     if (consumed.must_retry()) return consumed;
@@ -84,26 +80,28 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
 }
 
 bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& header) const {
+  if (!connection.handshake_done && header.kind != FrameKind::hello) return false;
+  const auto has_only = [&](unsigned flags) { return (header.flags & ~flags) == 0; };
+  const auto is_unnumbered = [&] { return header.request == 0 && header.ack_distance == 0; };
+  const auto has_number_only = [&] { return header.request != 0 && header.ack_distance == 0; };
   switch (header.kind) {
-    case FrameKind::hello:
-      return ((connection.session == 0 && !connection.opening) ||
-              (connection.capabilities & wire::capability_heartbeats) != 0) &&
-             header.flags == 0 && header.ack_distance == 0 && header.request == 0;
+    case FrameKind::hello: {
+      const bool lacks_session = connection.session == 0 && !connection.opening;
+      const bool may_send_hello = lacks_session || (connection.capabilities & wire::capability_heartbeats) != 0;
+      return may_send_hello && header.flags == 0 && is_unnumbered();
+    }
     case FrameKind::request:
-      return connection.handshake_done && (header.flags & ~wire::flag_string_key) == 0 && header.request != 0 &&
-             header.ack_distance < header.request;
+      return has_only(wire::flag_string_key) && header.ack_distance < header.request;
     case FrameKind::query:
-      return connection.handshake_done && (header.flags & ~(wire::flag_stale | wire::flag_string_key)) == 0 &&
-             header.request != 0 && header.ack_distance == 0;
+      return has_only(wire::flag_stale | wire::flag_string_key) && has_number_only();
     case FrameKind::goodbye:
-      return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request == 0;
+      return header.flags == 0 && is_unnumbered();
     case FrameKind::subscribe:
     case FrameKind::watch:
-      return connection.handshake_done && (header.flags & ~wire::flag_string_key) == 0 && header.ack_distance == 0 &&
-             header.request != 0;
+      return has_only(wire::flag_string_key) && has_number_only();
     case FrameKind::credit:
     case FrameKind::unsubscribe:
-      return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request != 0;
+      return header.flags == 0 && has_number_only();
     case FrameKind::stream_item:
     case FrameKind::members:
     case FrameKind::hello_ok:
@@ -133,154 +131,14 @@ Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& head
   return take_message(connection, header, payload, arrival_ns);
 }
 
-/// Submits a record that opens or resumes the session. hello_ok is sent after that record executes.
-Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const std::byte> payload,
-                                       std::int64_t arrival_ns) {
-  if (connection.opening) return Then::wait_replies;
-  wire::Hello hello;
-  if (payload.size() < offsetof(wire::Hello, capabilities))
-    return close_with_error(connection, 0, WireError::malformed);
-  std::memcpy(&hello, payload.data(), std::min(payload.size(), sizeof hello));
-  if (hello.magic != wire::protocol_magic) return close_with_error(connection, 0, WireError::malformed);
-  if (hello.version_min > wire::protocol_version || hello.version_max < wire::protocol_version)
-    return close_with_error(connection, 0, WireError::version, wire::protocol_version);
-  if (payload.size() < offsetof(wire::Hello, cluster_tag) + hello.token_bytes)
-    return close_with_error(connection, 0, WireError::malformed);
-  const std::uint32_t capabilities = hello.capabilities & supported_capabilities();
-  if (connection.handshake_done && ((capabilities ^ connection.capabilities) & reply_capabilities) != 0)
-    return close_with_error(connection, 0, WireError::malformed);
-  connection.capabilities = capabilities;
-  // No frame has used the route yet, or this changes nothing.
-  connection.route = with_seq(connection.route, (capabilities & wire::capability_seq) != 0);
-  const bool has_tag = payload.size() >= sizeof hello + hello.token_bytes && hello.cluster_tag != 0;
-  if (has_tag && hello.cluster_tag != limits_.cluster_tag)
-    return close_with_error(connection, 0, WireError::wrong_cluster);
-  if (connection.session != 0 && hello.resume_session != connection.session)
-    return close_with_error(connection, 0, WireError::malformed);
-  const auto token = payload.last(hello.token_bytes);
-  const Authentication outcome =
-      authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()});
-  if (outcome == Authentication::pending) return Then::wait_token;
-  if (outcome != Authentication::accepted) {
-    write_error(connection, 0, report_of(outcome).error, 0, report_of(outcome).text);
-    return Then::close_after_flush;
-  }
-  connection.session_expiry_ms = 0;
-  if ((hello.capabilities & wire::capability_heartbeats) != 0)
-    connection.session_expiry_ms =
-        std::min(std::max(hello.session_expiry_ms, wire::min_session_expiry_ms), limits_.session_expiry_ms);
-  if (hello.resume_session == 0 && (hello.capabilities & wire::capability_sessions) == 0) {
-    connection.handshake_done = true;
-    send_handshake(connection);
-    return Then::more;
-  }
-  if (const std::uint32_t wait_ms = rates_.count_hello(connection); wait_ms != 0)
-    return reject_for_rate(connection, 0, wait_ms);
-  connection.secret = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
-  flatbuffers::FlatBufferBuilder fbb;
-  fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(connection.principal, connection.secret),
-                                        connection.session_expiry_ms));
-  const Admission admission = intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.route,
-                                                     std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
-                                                     arrival_ns, connection.principal);
-  if (admission == Admission::no_capacity) {
-    rates_.refund_hello(connection);
-    return Then::wait_capacity;
-  }
-  if (admission == Admission::not_leader) {
-    redirect(connection);
-    return Then::close_after_flush;
-  }
-  if (admission == Admission::disk_full) {
-    report_full_disk(connection);
-    return Then::close_after_flush;
-  }
-  connection.handshake_done = true;
-  if (admission == Admission::halted) {  // The node has stopped applying the log, so it can only serve queries.
-    connection.session = hello.resume_session;
-    send_handshake(connection);
-    return Then::more;
-  }
-  connection.opening = true;
-  ++connection.in_flight;
-  metrics_.session_records_total.add();
-  return Then::more;
-}
-
-/// Returns all but capability_sessions, which hello_ok has only if there is a session.
-std::uint32_t NativeCodec::supported_capabilities() const {
-  std::uint32_t all =
-      wire::capability_members | wire::capability_heartbeats | wire::capability_seq | wire::capability_rate_limits;
-  // A member that serves no queries answers a watch with not_leader, so that the client tries another.
-  all |= wire::capability_watches;
-  if (intake_.takes_queries()) all |= wire::capability_queries;
-  if (json_ != nullptr) all |= wire::capability_json;
-  return all;
-}
-
-void NativeCodec::send_members(Connection& connection) {
-  if ((connection.capabilities & wire::capability_members) == 0) return;
-  std::string addresses;
-  for (const MemberAddresses& member : intake_.members()) {
-    const std::string& address = connection.is_on_http_port ? member.http : member.native;
-    if (!address.empty()) addresses += address + '\n';
-  }
-  if (addresses.empty()) return;
-  std::string& output = outbox_.open(connection);
-  append(output, FrameHeader{.length = static_cast<std::uint32_t>(addresses.size()), .kind = FrameKind::members});
-  output += addresses;
-}
-
-void NativeCodec::send_handshake(Connection& connection) {
-  send_members(connection);
-  wire::HelloOk ok;
-  ok.capabilities = connection.capabilities | (connection.session != 0 ? wire::capability_sessions : 0U);
-  ok.session = connection.session;
-  ok.session_secret = connection.secret;
-  ok.release = static_cast<std::uint16_t>(std::min<std::uint32_t>(intake_.release(), UINT16_MAX));
-  ok.principal = connection.principal;
-  ok.schema_id = schema_id_;
-  ok.cluster_tag = limits_.cluster_tag;
-  ok.max_payload_bytes = static_cast<std::uint32_t>(intake_.max_payload_bytes());
-  ok.max_in_flight = limits_.native_in_flight();
-  ok.reply_window = limits_.reply_window;
-  ok.session_expiry_ms = connection.session_expiry_ms != 0 ? connection.session_expiry_ms : limits_.session_expiry_ms;
-  FrameHeader header;
-  header.kind = FrameKind::hello_ok;
-  header.length = sizeof ok;
-  std::string& output = outbox_.open(connection);
-  append(output, header);
-  append(output, ok);
-}
-
-/// Closes the client's session. Waits for in-flight requests first, because closing would discard their replies.
-Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t arrival_ns) {
-  if (connection.in_flight != 0) return Then::wait_replies;
-  if (connection.session == 0) return Then::close_after_replies;
-  flatbuffers::FlatBufferBuilder fbb;
-  fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::goodbye));
-  const Admission admission =
-      intake_.submit_session(RecordKind::session_close, connection.session, connection.route,
-                             std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), arrival_ns);
-  if (admission == Admission::no_capacity) return Then::wait_capacity;
-  if (admission == Admission::accepted) {
-    ++connection.in_flight;
-    metrics_.session_records_total.add();
-  }
-  return Then::close_after_replies;
-}
-
 Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHeader& header,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns) {
   const bool is_query = header.kind == FrameKind::query;
-  if (!is_query && connection.session == 0 && !intake_.is_halted()) {
-    write_error(connection, header.request, WireError::no_session, 0);
-    return Then::more;
-  }
-  if (header.ack_distance >= limits_.reply_window) {
-    write_error(connection, header.request, WireError::window, limits_.reply_window);
-    return Then::more;
-  }
+  // A halted node opens no sessions. Its clients must learn of the halt instead.
+  const bool lacks_session = !is_query && connection.session == 0 && !intake_.is_halted();
+  if (lacks_session) return reject(connection, header.request, WireError::no_session);
+  if (header.ack_distance >= limits_.reply_window)
+    return reject(connection, header.request, WireError::window, limits_.reply_window);
   if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0) [[unlikely]]
     return reject_for_rate(connection, header.request, wait_ms);
   if (uses_json(connection)) [[unlikely]]
@@ -326,61 +184,260 @@ bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, s
   return true;
 }
 
-/// Answers a frame that exceeds the rate limit. `request` is 0 for a hello.
-[[gnu::noinline]] Consumed::Then NativeCodec::reject_for_rate(Connection& connection, std::uint64_t request,
-                                                              std::uint32_t wait_ms) {
-  const bool is_understood = (connection.capabilities & wire::capability_rate_limits) != 0;
-  if (is_understood && request != 0) {
-    write_error(connection, request, WireError::rate_limited, wait_ms, rate_limit_text(wait_ms));
-    return Then::more;
-  }
-  // Another client would take an error for one request to mean that no attempt has run. It must reconnect and resend
-  // instead. It first gets the replies to its other requests, or it would resend those for ever.
-  if (!is_understood && connection.in_flight != 0) return Then::wait_replies;
-  write_error(connection, 0, is_understood ? WireError::rate_limited : WireError::overload, wait_ms,
-              rate_limit_text(wait_ms));
-  return Then::close_after_flush;
-}
-
 [[gnu::always_inline]] inline Consumed::Then NativeCodec::submit(Connection& connection, const FrameHeader& header,
                                                                  const InboundMessage& message, bool is_query,
                                                                  std::int64_t arrival_ns) {
   if (is_query && !intake_.takes_queries()) {
-    if (!intake_.may_sequence()) {  // This member serves no queries and is not the leader, so redirect the client.
-      redirect(connection);
-      return Then::close_after_flush;
-    }
-    write_error(connection, header.request, WireError::unsupported, 0);
-    return Then::more;
+    if (!intake_.may_sequence()) return redirect(connection);  // The leader may serve queries.
+    return reject(connection, header.request, WireError::unsupported);
   }
   Admission admission = is_query ? intake_.query(message, arrival_ns, (header.flags & wire::flag_stale) != 0)
                                  : intake_.submit(message, arrival_ns);
   if (admission == Admission::banned) [[unlikely]]
     admission = intake_.look_up(message, arrival_ns);
+  if (admission != Admission::accepted) return handle_unadmitted(connection, header.request, admission);
+  ++connection.in_flight;
+  Counter& submitted = is_query ? metrics_.queries_total : metrics_.requests_total;
+  submitted.add();
+  return Then::more;
+}
+
+/// Postpones or answers a message that the intake has not accepted.
+Consumed::Then NativeCodec::handle_unadmitted(Connection& connection, std::uint64_t request, Admission admission) {
   if (admission == Admission::no_capacity) {
     rates_.refund_message(connection);
     return Then::wait_capacity;
   }
-  if (admission == Admission::not_leader) {
-    redirect(connection);
-    return Then::close_after_flush;
+  if (admission == Admission::not_leader) return redirect(connection);
+  if (admission == Admission::disk_full) return report_full_disk(connection);
+  // An error for this request alone would say that it has not run, but an earlier attempt may have.
+  if (admission == Admission::memory_full)
+    return close_with_error(connection, 0, WireError::overload, 0, memory_full_text);
+  return reject(connection, request, rejection(admission));
+}
+
+// Replies.
+
+Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply,
+                                        std::span<const std::byte> payload) {
+  if ((connection.capabilities & reply_capabilities) != 0) [[unlikely]]
+    return send_converted_reply(connection, reply, payload);
+  return write_reply(connection, reply, payload, 0);
+}
+
+[[gnu::noinline]] Codec::Answered NativeCodec::send_converted_reply(Connection& connection, const ReplyFrame& reply,
+                                                                    std::span<const std::byte> payload) {
+  const std::uint64_t seq = take_seq(reply, payload);
+  if (reply.outcome != Outcome::reply && reply.outcome != Outcome::no_reply)
+    return write_reply(connection, reply, payload, seq);
+  const auto message = convert(connection, reply.message_type, payload);
+  if (!message) {
+    append_error(connection, reply.request, {message.error().code}, message.error().text, seq);
+    return {reply.replies};
   }
-  if (admission == Admission::disk_full) {
-    report_full_disk(connection);
-    return Then::close_after_flush;
+  ClientShares::fit_window(connection, static_cast<std::uint32_t>(message->size()));
+  return write_reply(connection, reply, *message, seq);
+}
+
+/// Returns a reply or an event in the form that the client has asked for.
+PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(const Connection& connection,
+                                                                             std::uint32_t message_type,
+                                                                             std::span<const std::byte> message) {
+  if (!uses_json(connection)) return message;
+  const std::string_view text = LOCKSTEP_TRY(json_->print(message_type, message));
+  return std::as_bytes(std::span(text));
+}
+
+[[gnu::always_inline]] inline Codec::Answered NativeCodec::write_reply(Connection& connection, const ReplyFrame& reply,
+                                                                       std::span<const std::byte> payload,
+                                                                       std::uint64_t seq) {
+  switch (reply.outcome) {
+    case Outcome::session:
+      return {reply.replies, take_event(connection, reply)};
+    case Outcome::trapped:
+    case Outcome::incomplete:
+    case Outcome::stuck:
+    case Outcome::rejected:
+      write_error(connection, reply.request, error_of(reply).code, error_of(reply).detail, {}, seq);
+      return {reply.replies};
+    case Outcome::reply:
+    case Outcome::no_reply:
+    case Outcome::stream_page:
+    case Outcome::postponed:
+      break;
   }
-  if (admission == Admission::accepted) {
-    ++connection.in_flight;
-    (is_query ? metrics_.queries_total : metrics_.requests_total).add();
-  } else if (admission == Admission::memory_full) {
-    // An error for this request alone would say that it has not run, but an earlier attempt may have.
-    write_error(connection, 0, WireError::overload, 0, memory_full_text);
-    return Then::close_after_flush;
-  } else {
-    write_error(connection, header.request, rejection(admission), 0);
+  FrameHeader header;
+  header.kind = FrameKind::reply;
+  header.flags = reply.detail != 0 ? wire::flag_refused : 0;
+  header.length = static_cast<std::uint32_t>(payload.size());
+  header.request = reply.request;
+  header.message_type = reply.message_type;
+  header.key = seq;
+  std::string& output = outbox_.open(connection);
+  append(output, header);
+  append(output, payload);
+  return {reply.replies};
+}
+
+// Sessions.
+
+/// Submits a record that opens or resumes the session. hello_ok is sent after that record executes.
+Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const std::byte> payload,
+                                       std::int64_t arrival_ns) {
+  if (connection.opening) return Then::wait_replies;
+  wire::Hello hello;
+  if (payload.size() < offsetof(wire::Hello, capabilities))
+    return close_with_error(connection, 0, WireError::malformed);
+  std::memcpy(&hello, payload.data(), std::min(payload.size(), sizeof hello));
+  if (hello.magic != wire::protocol_magic) return close_with_error(connection, 0, WireError::malformed);
+  if (hello.version_min > wire::protocol_version || hello.version_max < wire::protocol_version)
+    return close_with_error(connection, 0, WireError::version, wire::protocol_version);
+  if (payload.size() < offsetof(wire::Hello, cluster_tag) + hello.token_bytes)
+    return close_with_error(connection, 0, WireError::malformed);
+  const std::uint32_t capabilities = hello.capabilities & supported_capabilities();
+  if (connection.handshake_done && ((capabilities ^ connection.capabilities) & reply_capabilities) != 0)
+    return close_with_error(connection, 0, WireError::malformed);
+  connection.capabilities = capabilities;
+  // No frame has used the route yet, or this changes nothing.
+  connection.route = with_seq(connection.route, (capabilities & wire::capability_seq) != 0);
+  const bool has_tag = payload.size() >= sizeof hello + hello.token_bytes && hello.cluster_tag != 0;
+  if (has_tag && hello.cluster_tag != limits_.cluster_tag)
+    return close_with_error(connection, 0, WireError::wrong_cluster);
+  if (connection.session != 0 && hello.resume_session != connection.session)
+    return close_with_error(connection, 0, WireError::malformed);
+  const auto token = payload.last(hello.token_bytes);
+  const Authentication outcome =
+      authenticator_.authenticate(connection, {reinterpret_cast<const char*>(token.data()), token.size()});
+  if (outcome == Authentication::pending) return Then::wait_token;
+  if (outcome != Authentication::accepted)
+    return close_with_error(connection, 0, report_of(outcome).error, 0, report_of(outcome).text);
+  connection.session_expiry_ms = 0;
+  if ((hello.capabilities & wire::capability_heartbeats) != 0)
+    connection.session_expiry_ms =
+        std::min(std::max(hello.session_expiry_ms, wire::min_session_expiry_ms), limits_.session_expiry_ms);
+  if (hello.resume_session == 0 && (hello.capabilities & wire::capability_sessions) == 0) {
+    connection.handshake_done = true;
+    send_handshake(connection);
+    return Then::more;
   }
+  if (const std::uint32_t wait_ms = rates_.count_hello(connection); wait_ms != 0)
+    return reject_for_rate(connection, 0, wait_ms);
+  connection.secret = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
+  flatbuffers::FlatBufferBuilder fbb;
+  fbb.Finish(control::CreateSessionOpen(fbb, session_verifier(connection.principal, connection.secret),
+                                        connection.session_expiry_ms));
+  const Admission admission = intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.route,
+                                                     std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
+                                                     arrival_ns, connection.principal);
+  if (admission == Admission::no_capacity) {
+    rates_.refund_hello(connection);
+    return Then::wait_capacity;
+  }
+  if (admission == Admission::not_leader) return redirect(connection);
+  if (admission == Admission::disk_full) return report_full_disk(connection);
+  connection.handshake_done = true;
+  if (admission == Admission::halted) {  // The node has stopped applying the log, so it can only serve queries.
+    connection.session = hello.resume_session;
+    send_handshake(connection);
+    return Then::more;
+  }
+  connection.opening = true;
+  ++connection.in_flight;
+  metrics_.session_records_total.add();
   return Then::more;
 }
+
+/// Returns all but capability_sessions, which hello_ok has only if there is a session.
+std::uint32_t NativeCodec::supported_capabilities() const {
+  std::uint32_t all =
+      wire::capability_members | wire::capability_heartbeats | wire::capability_seq | wire::capability_rate_limits;
+  // A member that serves no queries answers a watch with not_leader, so that the client tries another.
+  all |= wire::capability_watches;
+  if (intake_.takes_queries()) all |= wire::capability_queries;
+  if (json_ != nullptr) all |= wire::capability_json;
+  return all;
+}
+
+/// Handles the outcome of a session record. Returns true if the connection must close.
+bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
+  connection.opening = false;
+  switch (static_cast<SessionEvent>(reply.detail)) {
+    case SessionEvent::opened:
+    case SessionEvent::resumed:
+      connection.session = reply.request;
+      send_handshake(connection);
+      return false;
+    case SessionEvent::closed:
+      return true;
+    case SessionEvent::rejected:
+      write_error(connection, 0, WireError::overload, 0);
+      return true;
+    case SessionEvent::moved:
+      write_error(connection, 0, WireError::session_moved, 0);
+      return true;
+    case SessionEvent::unknown:
+    case SessionEvent::expired:
+      break;
+  }
+  write_error(connection, 0, WireError::no_session, 0);
+  return true;
+}
+
+void NativeCodec::send_handshake(Connection& connection) {
+  send_members(connection);
+  wire::HelloOk ok;
+  ok.capabilities = connection.capabilities | (connection.session != 0 ? wire::capability_sessions : 0U);
+  ok.session = connection.session;
+  ok.session_secret = connection.secret;
+  ok.release = static_cast<std::uint16_t>(std::min<std::uint32_t>(intake_.release(), UINT16_MAX));
+  ok.principal = connection.principal;
+  ok.schema_id = schema_id_;
+  ok.cluster_tag = limits_.cluster_tag;
+  ok.max_payload_bytes = static_cast<std::uint32_t>(intake_.max_payload_bytes());
+  ok.max_in_flight = limits_.native_in_flight();
+  ok.reply_window = limits_.reply_window;
+  ok.session_expiry_ms = connection.session_expiry_ms != 0 ? connection.session_expiry_ms : limits_.session_expiry_ms;
+  std::string& output = outbox_.open(connection);
+  append(output, FrameHeader{.length = sizeof ok, .kind = FrameKind::hello_ok});
+  append(output, ok);
+}
+
+void NativeCodec::send_members(Connection& connection) {
+  if ((connection.capabilities & wire::capability_members) == 0) return;
+  std::string addresses;
+  for (const MemberAddresses& member : intake_.members()) {
+    const std::string& address = connection.is_on_http_port ? member.http : member.native;
+    if (!address.empty()) addresses += address + '\n';
+  }
+  if (addresses.empty()) return;
+  std::string& output = outbox_.open(connection);
+  append(output, FrameHeader{.length = static_cast<std::uint32_t>(addresses.size()), .kind = FrameKind::members});
+  output += addresses;
+}
+
+/// Closes the client's session. Waits for in-flight requests first, because closing would discard their replies.
+Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t arrival_ns) {
+  if (connection.in_flight != 0) return Then::wait_replies;
+  if (connection.session == 0) return Then::close_after_replies;
+  flatbuffers::FlatBufferBuilder fbb;
+  fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::goodbye));
+  const Admission admission =
+      intake_.submit_session(RecordKind::session_close, connection.session, connection.route,
+                             std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), arrival_ns);
+  if (admission == Admission::no_capacity) return Then::wait_capacity;
+  if (admission == Admission::accepted) {
+    ++connection.in_flight;
+    metrics_.session_records_total.add();
+  }
+  return Then::close_after_replies;
+}
+
+std::optional<std::string> NativeCodec::save(const Connection& connection) const {
+  if (connection.is_on_http_port) return std::nullopt;
+  return "";
+}
+
+// Subscriptions.
 
 [[gnu::noinline]] Consumed::Then NativeCodec::take_stream_frame(Connection& connection, const FrameHeader& header,
                                                                 std::span<const std::byte> payload) {
@@ -388,13 +445,12 @@ bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, s
     subscriptions_.close(connection, header.request);
     return Then::more;
   }
-  if (wire::Credit credit; header.kind == FrameKind::credit) {
-    if (payload.size() < sizeof credit) return close_with_error(connection, 0, WireError::malformed);
-    std::memcpy(&credit, payload.data(), sizeof credit);
-    subscriptions_.add_credit(connection, header.request, credit.bytes);
-    return Then::more;
-  }
-  return take_subscription(connection, header, payload);
+  if (header.kind != FrameKind::credit) return take_subscription(connection, header, payload);
+  wire::Credit credit;
+  if (payload.size() < sizeof credit) return close_with_error(connection, 0, WireError::malformed);
+  std::memcpy(&credit, payload.data(), sizeof credit);
+  subscriptions_.add_credit(connection, header.request, credit.bytes);
+  return Then::more;
 }
 
 /// Takes a `subscribe` or `watch` frame.
@@ -435,16 +491,8 @@ Consumed::Then NativeCodec::take_subscription(Connection& connection, const Fram
     request.start = subscribe.start;
   }
   const auto rejected = subscriptions_.open(connection, request, *this);
-  return rejected && write_end(connection, header.request, *rejected) ? Then::close_after_flush : Then::more;
-}
-
-/// Returns a reply or an event in the form that the client has asked for.
-PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(const Connection& connection,
-                                                                             std::uint32_t message_type,
-                                                                             std::span<const std::byte> message) {
-  if (!uses_json(connection)) return message;
-  const std::string_view text = LOCKSTEP_TRY(json_->print(message_type, message));
-  return std::as_bytes(std::span(text));
+  const bool must_close = rejected && write_end(connection, header.request, *rejected);
+  return must_close ? Then::close_after_flush : Then::more;
 }
 
 std::size_t NativeCodec::write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
@@ -488,81 +536,7 @@ bool NativeCodec::write_end(Connection& connection, std::uint64_t id, const wire
          error.code == WireError::too_large;
 }
 
-Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply,
-                                        std::span<const std::byte> payload) {
-  if ((connection.capabilities & reply_capabilities) != 0) [[unlikely]]
-    return send_converted_reply(connection, reply, payload);
-  return write_reply(connection, reply, payload, 0);
-}
-
-[[gnu::noinline]] Codec::Answered NativeCodec::send_converted_reply(Connection& connection, const ReplyFrame& reply,
-                                                                    std::span<const std::byte> payload) {
-  const std::uint64_t seq = take_seq(reply, payload);
-  if (reply.outcome != Outcome::reply && reply.outcome != Outcome::no_reply)
-    return write_reply(connection, reply, payload, seq);
-  const auto message = convert(connection, reply.message_type, payload);
-  if (!message) {
-    append_error(connection, reply.request, {message.error().code}, message.error().text, seq);
-    return {reply.replies};
-  }
-  ClientShares::fit_window(connection, static_cast<std::uint32_t>(message->size()));
-  return write_reply(connection, reply, *message, seq);
-}
-
-[[gnu::always_inline]] inline Codec::Answered NativeCodec::write_reply(Connection& connection, const ReplyFrame& reply,
-                                                                       std::span<const std::byte> payload,
-                                                                       std::uint64_t seq) {
-  switch (reply.outcome) {
-    case Outcome::session:
-      return {reply.replies, take_event(connection, reply)};
-    case Outcome::trapped:
-    case Outcome::incomplete:
-    case Outcome::stuck:
-    case Outcome::rejected:
-      write_error(connection, reply.request, error_of(reply).code, error_of(reply).detail, {}, seq);
-      return {reply.replies};
-    case Outcome::reply:
-    case Outcome::no_reply:
-    case Outcome::stream_page:
-    case Outcome::postponed:
-      break;
-  }
-  FrameHeader header;
-  header.kind = FrameKind::reply;
-  header.flags = reply.detail != 0 ? wire::flag_refused : 0;
-  header.length = static_cast<std::uint32_t>(payload.size());
-  header.request = reply.request;
-  header.message_type = reply.message_type;
-  header.key = seq;
-  std::string& output = outbox_.open(connection);
-  append(output, header);
-  append(output, payload);
-  return {reply.replies};
-}
-
-bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
-  connection.opening = false;
-  switch (static_cast<SessionEvent>(reply.detail)) {
-    case SessionEvent::opened:
-    case SessionEvent::resumed:
-      connection.session = reply.request;
-      send_handshake(connection);
-      return false;
-    case SessionEvent::closed:
-      return true;
-    case SessionEvent::rejected:
-      write_error(connection, 0, WireError::overload, 0);
-      return true;
-    case SessionEvent::moved:
-      write_error(connection, 0, WireError::session_moved, 0);
-      return true;
-    case SessionEvent::unknown:
-    case SessionEvent::expired:
-      break;
-  }
-  write_error(connection, 0, WireError::no_session, 0);
-  return true;
-}
+// Errors.
 
 Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why) {
   switch (why) {
@@ -588,23 +562,40 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
   return {.closes = true};
 }
 
-std::optional<std::string> NativeCodec::save(const Connection& connection) const {
-  if (connection.is_on_http_port) return std::nullopt;
-  return "";
+/// Answers a frame that exceeds the rate limit. `request` is 0 for a hello.
+[[gnu::noinline]] Consumed::Then NativeCodec::reject_for_rate(Connection& connection, std::uint64_t request,
+                                                              std::uint32_t wait_ms) {
+  const bool is_understood = (connection.capabilities & wire::capability_rate_limits) != 0;
+  if (is_understood && request != 0)
+    return reject(connection, request, WireError::rate_limited, wait_ms, rate_limit_text(wait_ms));
+  // Another client would take an error for one request to mean that no attempt has run. It must reconnect and resend
+  // instead. It first gets the replies to its other requests, or it would resend those for ever.
+  if (!is_understood && connection.in_flight != 0) return Then::wait_replies;
+  const WireError error = is_understood ? WireError::rate_limited : WireError::overload;
+  return close_with_error(connection, 0, error, wait_ms, rate_limit_text(wait_ms));
 }
 
-void NativeCodec::report_full_disk(Connection& connection) {
-  write_error(connection, 0, WireError::overload, 0, disk_full_text);
+/// Tells the client to reconnect and retry later.
+Consumed::Then NativeCodec::report_full_disk(Connection& connection) {
+  return close_with_error(connection, 0, WireError::overload, 0, disk_full_text);
 }
 
-void NativeCodec::redirect(Connection& connection) {
+/// Sends a not_leader error with the leader's id.
+Consumed::Then NativeCodec::redirect(Connection& connection) {
   send_members(connection);
-  write_error(connection, 0, WireError::not_leader, static_cast<std::uint32_t>(intake_.leader()));
+  return close_with_error(connection, 0, WireError::not_leader, static_cast<std::uint32_t>(intake_.leader()));
+}
+
+/// Sends an error for one request. The connection stays open.
+Consumed::Then NativeCodec::reject(Connection& connection, std::uint64_t request, WireError error, std::uint32_t detail,
+                                   std::string_view text) {
+  write_error(connection, request, error, detail, text);
+  return Then::more;
 }
 
 Consumed::Then NativeCodec::close_with_error(Connection& connection, std::uint64_t request, WireError error,
-                                             std::uint32_t detail) {
-  write_error(connection, request, error, detail);
+                                             std::uint32_t detail, std::string_view text) {
+  write_error(connection, request, error, detail, text);
   return Then::close_after_flush;
 }
 

@@ -84,38 +84,36 @@ class NativeCodec final : public Codec, private StreamSink {
  private:
   using Then = Consumed::Then;
 
+  [[nodiscard]] bool is_valid(const Connection& connection, const wire::FrameHeader& header) const;
+  [[nodiscard]] std::uint32_t max_length(const Connection& connection, wire::FrameKind kind) const;
   [[nodiscard]] Then take(Connection& connection, const wire::FrameHeader& header, std::span<const std::byte> payload,
                           std::int64_t arrival_ns);
-  [[nodiscard]] Then take_hello(Connection& connection, std::span<const std::byte> payload, std::int64_t arrival_ns);
-  [[nodiscard]] Then take_goodbye(Connection& connection, std::int64_t arrival_ns);
-  [[nodiscard]] bool take_event(Connection& connection, const ReplyFrame& reply);
-  /// Sends a not_leader error with the leader's id. The caller closes the connection.
-  void redirect(Connection& connection);
-  /// Tells the client to reconnect and retry later. The caller closes the connection.
-  void report_full_disk(Connection& connection);
-  void send_members(Connection& connection);
-  void send_handshake(Connection& connection);
-  [[nodiscard]] std::uint32_t supported_capabilities() const;
   [[nodiscard]] Then take_message(Connection& connection, const wire::FrameHeader& header,
                                   std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] Then take_json_message(Connection& connection, const wire::FrameHeader& header,
                                        std::span<const std::byte> payload, std::int64_t arrival_ns);
+  [[nodiscard]] bool read_json(Connection& connection, const wire::FrameHeader& header,
+                               std::span<const std::byte> payload);
   [[nodiscard]] Then submit(Connection& connection, const wire::FrameHeader& header, const InboundMessage& message,
                             bool is_query, std::int64_t arrival_ns);
-  [[nodiscard]] Then reject_for_rate(Connection& connection, std::uint64_t request, std::uint32_t wait_ms);
+  [[nodiscard]] Then handle_unadmitted(Connection& connection, std::uint64_t request, Admission admission);
+  [[nodiscard]] Answered send_converted_reply(Connection& connection, const ReplyFrame& reply,
+                                              std::span<const std::byte> payload);
+  [[nodiscard]] PayloadConverter::Converted<std::span<const std::byte>> convert(const Connection& connection,
+                                                                                std::uint32_t message_type,
+                                                                                std::span<const std::byte> message);
+  [[nodiscard]] Answered write_reply(Connection& connection, const ReplyFrame& reply,
+                                     std::span<const std::byte> payload, std::uint64_t seq);
+  [[nodiscard]] Then take_hello(Connection& connection, std::span<const std::byte> payload, std::int64_t arrival_ns);
+  [[nodiscard]] std::uint32_t supported_capabilities() const;
+  [[nodiscard]] bool take_event(Connection& connection, const ReplyFrame& reply);
+  void send_handshake(Connection& connection);
+  void send_members(Connection& connection);
+  [[nodiscard]] Then take_goodbye(Connection& connection, std::int64_t arrival_ns);
   [[nodiscard]] Then take_stream_frame(Connection& connection, const wire::FrameHeader& header,
                                        std::span<const std::byte> payload);
   [[nodiscard]] Then take_subscription(Connection& connection, const wire::FrameHeader& header,
                                        std::span<const std::byte> payload);
-  [[nodiscard]] bool read_json(Connection& connection, const wire::FrameHeader& header,
-                               std::span<const std::byte> payload);
-  [[nodiscard]] Answered send_converted_reply(Connection& connection, const ReplyFrame& reply,
-                                              std::span<const std::byte> payload);
-  [[nodiscard]] Answered write_reply(Connection& connection, const ReplyFrame& reply,
-                                     std::span<const std::byte> payload, std::uint64_t seq);
-  [[nodiscard]] PayloadConverter::Converted<std::span<const std::byte>> convert(const Connection& connection,
-                                                                                std::uint32_t message_type,
-                                                                                std::span<const std::byte> message);
   std::size_t write_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
                          std::uint32_t message_type, std::span<const std::byte> message) override;
   std::optional<std::size_t> write_result(Connection& connection, std::uint64_t id, const PageEvent& result,
@@ -123,9 +121,13 @@ class NativeCodec final : public Codec, private StreamSink {
   std::size_t append_item(Connection& connection, std::uint64_t id, const wire::StreamItem& item,
                           std::uint32_t message_type, std::span<const std::byte> message);
   bool write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) override;
-  [[nodiscard]] bool is_valid(const Connection& connection, const wire::FrameHeader& header) const;
-  [[nodiscard]] std::uint32_t max_length(const Connection& connection, wire::FrameKind kind) const;
-  Then close_with_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail = 0);
+  [[nodiscard]] Then reject_for_rate(Connection& connection, std::uint64_t request, std::uint32_t wait_ms);
+  Then report_full_disk(Connection& connection);
+  Then redirect(Connection& connection);
+  [[nodiscard]] Then reject(Connection& connection, std::uint64_t request, wire::WireError error,
+                            std::uint32_t detail = 0, std::string_view text = {});
+  Then close_with_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail = 0,
+                        std::string_view text = {});
   void write_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail,
                    std::string_view text = {}, std::uint64_t seq = 0);
   void append_error(Connection& connection, std::uint64_t request, const wire::ErrorBody& error, std::string_view text,

@@ -14,26 +14,6 @@ constexpr std::size_t first_bytes = 4096;
 
 }  // namespace
 
-std::string Outbox::take_buffer() {
-  if (spare_.empty()) {
-    std::string buffer;
-    buffer.reserve(first_bytes);
-    return buffer;
-  }
-  std::string buffer = std::move(spare_.back());
-  spare_.pop_back();
-  spare_bytes_ -= buffer.capacity();
-  return buffer;
-}
-
-[[gnu::noinline]] void Outbox::release_buffer(std::string& buffer) {
-  std::string taken = std::exchange(buffer, std::string());
-  if (taken.capacity() < first_bytes || taken.capacity() > largest_kept_bytes || spare_bytes_ > max_spare_bytes) return;
-  taken.clear();
-  spare_bytes_ += taken.capacity();
-  spare_.push_back(std::move(taken));
-}
-
 [[gnu::flatten]] void Outbox::mark(Connection& connection) {
   connection.dirty = true;
   dirty_.push_back(&connection);
@@ -85,6 +65,27 @@ void Outbox::forget(Connection& connection) {
   if (connection.dirty) std::erase(dirty_, &connection);
   discard(connection);
   release_buffer(connection.outgoing);
+}
+
+std::string Outbox::take_buffer() {
+  if (spare_.empty()) {
+    std::string buffer;
+    buffer.reserve(first_bytes);
+    return buffer;
+  }
+  std::string buffer = std::move(spare_.back());
+  spare_.pop_back();
+  spare_bytes_ -= buffer.capacity();
+  return buffer;
+}
+
+[[gnu::noinline]] void Outbox::release_buffer(std::string& buffer) {
+  std::string taken = std::exchange(buffer, std::string());
+  const bool has_pooled_size = taken.capacity() >= first_bytes && taken.capacity() <= largest_kept_bytes;
+  if (!has_pooled_size || spare_bytes_ > max_spare_bytes) return;
+  taken.clear();
+  spare_bytes_ += taken.capacity();
+  spare_.push_back(std::move(taken));
 }
 
 }  // namespace lockstep

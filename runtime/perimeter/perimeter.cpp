@@ -16,10 +16,6 @@ namespace {
 /// entry until the network reports it closed.
 constexpr std::uint32_t closing_slots = 128;
 
-std::span<const std::byte> bytes_of(const std::string& text) {
-  return std::as_bytes(std::span(text));
-}
-
 [[gnu::noinline]] void log_tls_failure(std::span<const std::byte> reason) {
   log(LogLevel::debug, "tls", "closed a client connection: {}",
       std::string_view(reinterpret_cast<const char*>(reason.data()), reason.size()));
@@ -51,22 +47,16 @@ Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, std::unique_ptr<C
   return bound;
 }
 
-void Perimeter::request_stop(std::int64_t deadline_ns) {
-  stop_by_ns_.store(deadline_ns, std::memory_order_release);  // Pairs with the acquire load in step_stop().
-}
-
-void Perimeter::request_handover(std::int64_t deadline_ns) {
-  hands_over_ = true;
-  request_stop(deadline_ns);
-}
-
 void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t leader_by_ns) {
   inherited_ = std::move(connections);
   leader_by_ns_ = leader_by_ns;
 }
 
+// The poll.
+
 [[gnu::flatten]] int Perimeter::do_work(const Now& now) {
-  if (now.real_ns - now_.real_ns > options_.max_poll_gap_ns && now_.real_ns != 0) [[unlikely]] {
+  const bool was_suspended = now.real_ns - now_.real_ns > options_.max_poll_gap_ns && now_.real_ns != 0;
+  if (was_suspended) [[unlikely]] {
     suspended_at_ns_ = now_.real_ns;
     caught_up_at_ns_ = now.steady_ns + 1'000'000'000;
   }
@@ -83,17 +73,26 @@ void Perimeter::inherit(std::vector<KeptConnection> connections, std::int64_t le
          !authenticator_.has_work(now_) && !may_have_work();
 }
 
-void Perimeter::send_output(std::int64_t steady_ns) {
-  now_.steady_ns = steady_ns;
-  if (drain_replies</*sends=*/true>() == 0) return;
-  is_steady_ = false;
+bool Perimeter::may_have_work() const {
+  return is_blocked_.load(std::memory_order_relaxed) ||
+         seen_version_.load(std::memory_order_relaxed) != intake_.node_version() || has_replies() ||
+         authenticator_.has_verified_tokens();
 }
 
-inline void Perimeter::begin_poll() {
-  for (const auto& codec : codecs_) codec->begin_poll();
-  native_.begin_poll();
-  subscriptions_.begin_poll(now_.steady_ns);
-  is_steady_ = false;
+inline bool Perimeter::has_replies() const {
+  for (const ByteRing* ring : replies_)
+    if (ring->has_frames()) return true;
+  return false;
+}
+
+[[gnu::noinline, gnu::flatten]] int Perimeter::serve_events(std::span<const io::NetworkEvent> events) {
+  begin_poll();
+  int done = take_events(events);
+  if (subscriptions_.has_unsent_reads()) done += subscriptions_.send_reads();
+  intake_.flush();
+  // A spinning thread polls again at once, so a lone request need not wait for the rest.
+  if (!now_.may_sleep && done != 0) return done;
+  return done + finish_poll();
 }
 
 [[gnu::noinline]] int Perimeter::serve_all() {
@@ -106,13 +105,11 @@ inline void Perimeter::begin_poll() {
   return done + finish_poll();
 }
 
-[[gnu::noinline, gnu::flatten]] int Perimeter::serve_events(std::span<const io::NetworkEvent> events) {
-  begin_poll();
-  int done = take_events(events);
-  if (subscriptions_.has_unsent_reads()) done += subscriptions_.send_reads();
-  intake_.flush();
-  // A spinning thread polls again at once, so a lone request need not wait for the rest.
-  return !now_.may_sleep && done != 0 ? done : done + finish_poll();
+inline void Perimeter::begin_poll() {
+  for (const auto& codec : codecs_) codec->begin_poll();
+  native_.begin_poll();
+  subscriptions_.begin_poll(now_.steady_ns);
+  is_steady_ = false;
 }
 
 /// Delivers replies, follows the node's state, and retries the input that had to wait.
@@ -140,142 +137,25 @@ int Perimeter::work_off_backlog() {
   metrics_.connections.set(connections_.count());
   metrics_.memory_bytes.set(shares_.memory_bytes());
   metrics_.sent_bytes_total.set(outbox_.bytes_sent());
-  is_blocked_.store(!held_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads(),
-                    std::memory_order_relaxed);
+  const bool is_blocked = !held_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads();
+  is_blocked_.store(is_blocked, std::memory_order_relaxed);
   is_steady_ = closing_.empty() && !outbox_.has_output() && leader_by_ns_ == INT64_MAX;
   if (audits_.is_due()) audit();
   return ipc_ != nullptr && ipc_->wants_poll() ? 1 : 0;
 }
 
-[[gnu::noinline]] void Perimeter::audit() {
-  std::ptrdiff_t paused = 0;
-  std::uint64_t in_flight = 0;
-  std::size_t closing = 0;
-  for (const Connection& connection : connections_.all()) {
-    if (connection.is_free()) continue;
-    LOCKSTEP_ASSERT(connections_.find(connection.route) == &connection, "a reply must find its connection");
-    LOCKSTEP_ASSERT(connection.stage == ConnectionStage::open || connection.hold == Hold::ignored,
-                    "only an open connection may have its input processed");
-    paused += connection.hold == Hold::capacity ? 1 : 0;
-    const std::size_t framing_bytes = connection.framing != nullptr ? options_.max_output_bytes / 1024 : 0;
-    LOCKSTEP_ASSERT(connection.is_closing() || connection.unsent_bytes() <= options_.max_output_bytes + framing_bytes,
-                    "the unsent output of a connection must be bounded");
-    in_flight += connection.in_flight;
-    closing += connection.is_closing() && !connection.is_closed() ? 1U : 0U;
-  }
-  LOCKSTEP_ASSERT(paused <= std::ranges::count(held_, Hold::capacity, &Connection::hold),
-                  "a paused connection must wait for its turn");
-  LOCKSTEP_ASSERT(in_flight == in_flight_, "each request in flight must belong to a connection");
-  LOCKSTEP_ASSERT(closing == closing_.size(), "each closing connection must have a deadline for its close");
-  audits_.note_audited(connections_.all().size());
+/// Sets the time by which this thread must poll again, even without input.
+[[gnu::always_inline]] inline void Perimeter::update_deadline() {
+  deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
+  deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
+  deadline_ns_ = std::min({deadline_ns_, authenticator_.deadline_ns(now_), subscriptions_.deadline_ns()});
+  if (options_.max_poll_gap_ns != INT64_MAX)
+    deadline_ns_ = std::min(deadline_ns_, now_.steady_ns + options_.max_poll_gap_ns / 2);
+  for (const Connection* const connection : closing_)
+    deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }
 
-inline bool Perimeter::has_replies() const {
-  for (const ByteRing* ring : replies_)
-    if (ring->has_frames()) return true;
-  return false;
-}
-
-bool Perimeter::may_have_work() const {
-  return is_blocked_.load(std::memory_order_relaxed) ||
-         seen_version_.load(std::memory_order_relaxed) != intake_.node_version() || has_replies() ||
-         authenticator_.has_verified_tokens();
-}
-
-/// Delivers the replies that the executors have queued. Reads a limited number of bytes from each queue, so that large
-/// replies cannot delay journal writes and Raft traffic on this thread. A codec may expand those bytes many times.
-template <bool sends>
-[[gnu::noinline, gnu::flatten]] int Perimeter::drain_replies() {
-  constexpr std::size_t max_bytes = 128U << 10U;
-  int done = 0;
-  Connection* unmeasured = nullptr;  // Consecutive replies to one connection share a check of its memory.
-  for (ByteRing* const ring : replies_) {
-    for (std::size_t bytes = 0; bytes < max_bytes;) {
-      const std::span<const std::byte> frame = ring->peek();
-      if (frame.empty()) break;
-      bytes += frame.size();
-      Connection* const connection = deliver(frame);
-      if (connection != unmeasured && unmeasured != nullptr) limit_memory(*unmeasured);
-      unmeasured = connection;
-      ring->release();
-      ++done;
-    }
-  }
-  if (sends) outbox_.flush(now_.steady_ns);
-  for (ByteRing* const ring : replies_) ring->flush();
-  if (unmeasured != nullptr) limit_memory(*unmeasured);
-  return done;
-}
-
-/// Returns the connection of the reply, or null if it no longer exists.
-inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
-  ReplyFrame reply;
-  std::memcpy(&reply, frame.data(), sizeof reply);
-  Connection* const connection = connections_.find(reply.route);
-  if (reply.outcome >= Outcome::stream_page) [[unlikely]] {
-    deliver_other(connection, reply, frame.subspan(sizeof reply));
-  } else if (connection == nullptr || connection->is_closed()) {
-    metrics_.orphans_total.add();
-    shares_.note_orphan(now_.steady_ns);
-  } else {
-    metrics_.replies_total.add();
-    ClientShares::note_reply(*connection, reply.length);
-    count_replies(*connection,
-                  connection->codec->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length)));
-  }
-  return connection;
-}
-
-[[gnu::noinline]] void Perimeter::deliver_other(Connection* connection, const ReplyFrame& reply,
-                                                std::span<const std::byte> payload) {
-  if (reply.outcome == Outcome::stream_page) {
-    if (subscriptions_.deliver(reply, payload, now_.steady_ns)) close_after_flush(*connection);
-  } else if (connection == nullptr || connection->is_closed()) {
-    shares_.note_orphan(now_.steady_ns);
-  } else {
-    connection->postponed.add(payload.first(reply.length));
-    resume_postponed(*connection);
-  }
-}
-
-/// Submits the oldest postponed queries again once all have come back, and the client has read its replies.
-[[gnu::noinline]] void Perimeter::resume_postponed(Connection& connection) {
-  if (connection.is_closed() || connection.postponed.count() < connection.in_flight ||
-      connection.unsent_bytes() > Connection::min_output_bytes)
-    return;
-  intake_.resume_queries(connection.postponed.resume());
-}
-
-/// Takes answered requests out of the in-flight counts, and continues whatever waited for their replies.
-inline void Perimeter::count_replies(Connection& connection, Codec::Answered answered) {
-  // A resumed session may get replies to requests that were counted on its previous connection.
-  const std::uint32_t requests = std::min(answered.requests, connection.in_flight);
-  connection.in_flight -= requests;
-  in_flight_ -= requests;
-  connection.timer.finish(requests, now_.steady_ns, metrics_.request_latency);
-  if (connection.hold == Hold::replies && connection.in_flight <= connection.allowance / 2)
-    hold(connection, Hold::capacity);
-  if (connection.postponed.count() != 0) [[unlikely]]
-    resume_postponed(connection);
-  if (answered.closes || (connection.stage == ConnectionStage::awaiting_replies && connection.in_flight == 0))
-    close_after_flush(connection);
-}
-
-int Perimeter::retry_held() {
-  std::size_t tried = 0;
-  while (tried != held_.size()) {
-    Connection& connection = *held_[tried];
-    const std::size_t bytes_before = connection.pending_input().size();
-    if (connection.hold == Hold::capacity) feed(connection, connection.pending_input());
-    if (connection.hold == Hold::capacity && connection.pending_input().size() == bytes_before) break;
-    ++tried;
-    if (connection.hold != Hold::capacity) continue;
-    held_.push_back(&connection);  // It made progress but is blocked again, so move it to the back.
-    break;
-  }
-  held_.erase(held_.begin(), held_.begin() + static_cast<std::ptrdiff_t>(tried));
-  return static_cast<int>(tried);
-}
+// Requests.
 
 int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
   int done = static_cast<int>(events.size());
@@ -338,18 +218,6 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
   return connection->is_closed() ? nullptr : connection;
 }
 
-/// Estimates since when the bytes that have just arrived may have been waiting in the kernel.
-[[gnu::noinline]] void Perimeter::estimate_wait(Connection& connection) {
-  // Bytes that waited during a pause arrive directly after it.
-  constexpr std::int64_t catch_up_ns = 100'000'000;
-  if (now_.steady_ns < caught_up_at_ns_) {
-    if (connection.waiting_since_ns == 0) connection.waiting_since_ns = suspended_at_ns_;
-  } else if (connection.hold == Hold::none && now_.steady_ns - connection.resumed_at_ns > catch_up_ns &&
-             connection.input.empty()) {
-    connection.waiting_since_ns = 0;
-  }
-}
-
 void Perimeter::on_received(Connection& connection, std::span<const std::byte> bytes) {
   metrics_.received_bytes_total.add(bytes.size());
   connection.timer.receive(now_.steady_ns);
@@ -364,28 +232,38 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   if (decoded.needs_answer) connection.framing->answer(outbox_.open(connection));
   if (!decoded.bytes.empty()) take_input(connection, decoded.bytes);
   // Input that has to wait may end with a goodbye, which then closes the connection.
-  if (decoded.is_last && (connection.hold == Hold::none || connection.hold == Hold::ignored))
-    close_after_flush(connection);
+  const bool input_waits = connection.hold != Hold::none && connection.hold != Hold::ignored;
+  if (decoded.is_last && !input_waits) close_after_flush(connection);
   limit_memory(connection);
 }
 
 inline void Perimeter::take_input(Connection& connection, std::span<const std::byte> bytes) {
   if (connection.waiting_since_ns != 0 || now_.steady_ns < caught_up_at_ns_) [[unlikely]]
     estimate_wait(connection);
-  if (connection.hold == Hold::none && connection.input.empty() && !has_queue()) {
-    feed(connection, bytes);
-    return;
-  }
+  const bool is_next_in_line = connection.hold == Hold::none && connection.input.empty() && !has_queue();
+  if (is_next_in_line) return feed(connection, bytes);
   if (connection.input.empty()) connection.input = outbox_.take_buffer();
   connection.input.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   limit_memory(connection);
   if (connection.hold != Hold::none) return;
-  if (!has_queue())
-    feed(connection, connection.pending_input());
-  else
-    hold(connection, Hold::capacity);  // Queue after the connections that are already paused.
+  if (has_queue()) return hold(connection, Hold::capacity);  // Queue after the connections that are already paused.
+  feed(connection, connection.pending_input());
 }
 
+/// Estimates since when the bytes that have just arrived may have been waiting in the kernel.
+[[gnu::noinline]] void Perimeter::estimate_wait(Connection& connection) {
+  // Bytes that waited during a pause arrive directly after it.
+  constexpr std::int64_t catch_up_ns = 100'000'000;
+  if (now_.steady_ns < caught_up_at_ns_) {
+    if (connection.waiting_since_ns == 0) connection.waiting_since_ns = suspended_at_ns_;
+    return;
+  }
+  const bool has_caught_up = connection.hold == Hold::none && now_.steady_ns - connection.resumed_at_ns > catch_up_ns &&
+                             connection.input.empty();
+  if (has_caught_up) connection.waiting_since_ns = 0;
+}
+
+/// Lets the codec consume `bytes`, keeps the rest, and pauses or closes the connection as the codec asks.
 [[gnu::noinline, gnu::flatten]] void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   if (leader_by_ns_ != INT64_MAX && !connection.codec->traits.has_sessions) [[unlikely]] {
     keep_rest(connection, bytes);
@@ -395,9 +273,12 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
   const bool had_no_input = connection.input.empty() && !connection.state;
   connection.allowance =
       std::min(connection.codec->traits.max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
-  if (connection.postponed.count() != 0) connection.allowance = 0;
+  if (connection.postponed.count() != 0) connection.allowance = 0;  // No request may overtake a postponed query.
   const Consumed consumed = connection.codec->consume(connection, bytes, now_);
-  if (connection.waiting_since_ns != 0 && consumed.bytes != 0 && consumed.bytes == bytes.size()) [[unlikely]]
+  // The next request is still in the kernel, where it has waited only since the current pause began.
+  const bool has_cleared_backlog =
+      connection.waiting_since_ns != 0 && consumed.bytes != 0 && consumed.bytes == bytes.size();
+  if (has_cleared_backlog) [[unlikely]]
     connection.waiting_since_ns =
         connection.hold == Hold::none ? 0 : now_.real_ns - (now_.steady_ns - connection.paused_at_ns);
   in_flight_ += connection.in_flight - in_flight_before;
@@ -442,45 +323,6 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
   if (!has_used_no_buffer) limit_memory(connection);
 }
 
-/// Starts, stops or enforces the timeout for receiving a complete frame. `restart` is true if a new frame has begun.
-///
-/// The rest of a paused connection's frame may be unread in the socket buffer, so the timeout is enforced only after
-/// the pause. A client can cause a short pause at will. It gets a new timeout only if pauses took half of the last one.
-/// Any stranger can cause the wait for a token's verification, so the timeout is enforced during that pause.
-void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
-  // A client owes the node its handshake, and the rest of any request that it has begun. Commands that await output are
-  // exempt, because the node postpones them, and the send timeout applies meanwhile.
-  const bool owes_handshake =
-      !connection.authenticated || (connection.codec->traits.has_sessions && !connection.handshake_done);
-  const bool must_send = owes_handshake || (!connection.awaits_output && connection.has_partial_input());
-  // Frames do not restart the timeout before authentication, or a stranger could keep its connection for ever.
-  const bool stops_timeout = !must_send || (restart && connection.authenticated);
-  if (stops_timeout) {
-    frames_.stop(connection);
-    connection.is_overdue = false;
-  }
-  if (!must_send) return;
-  const bool awaits_token = connection.hold == Hold::token;
-  if ((connection.hold != Hold::none && !awaits_token) || connection.frame_deadline.at_ns != 0) return;
-  const bool was_overdue = std::exchange(connection.is_overdue, false);
-  if (was_overdue && (awaits_token || connection.paused_ns < options_.frame_timeout_ns / 2)) {
-    metrics_.overdue_total.add();
-    return close_after_flush(connection);
-  }
-  connection.paused_ns = 0;
-  frames_.start(connection, now_.steady_ns);
-}
-
-/// Closes connections that take too long to send a frame or to read their replies.
-void Perimeter::close_timed_out() {
-  while (Connection* const connection = outbox_.deadlines().overdue(now_.steady_ns)) cut_off(*connection);
-  while (Connection* const connection = frames_.overdue(now_.steady_ns)) {
-    frames_.stop(*connection);
-    connection->is_overdue = true;
-    update_frame_deadline(*connection, false);
-  }
-}
-
 void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> rest) {
   if (rest.empty()) {
     if (connection.input.empty()) return;
@@ -520,6 +362,142 @@ void Perimeter::hold(Connection& connection, Hold hold) {
   if (hold == Hold::capacity) held_.push_back(&connection);
 }
 
+/// Retries the paused connections in order, until one is blocked again.
+int Perimeter::retry_held() {
+  std::size_t tried = 0;
+  while (tried != held_.size()) {
+    Connection& connection = *held_[tried];
+    const std::size_t bytes_before = connection.pending_input().size();
+    if (connection.hold == Hold::capacity) feed(connection, connection.pending_input());
+    if (connection.hold == Hold::capacity && connection.pending_input().size() == bytes_before) break;
+    ++tried;
+    if (connection.hold != Hold::capacity) continue;
+    held_.push_back(&connection);  // It made progress but is blocked again, so move it to the back.
+    break;
+  }
+  held_.erase(held_.begin(), held_.begin() + static_cast<std::ptrdiff_t>(tried));
+  return static_cast<int>(tried);
+}
+
+/// Starts, stops or enforces the timeout for receiving a complete frame. `restart` is true if a new frame has begun.
+///
+/// The rest of a paused connection's frame may be unread in the socket buffer, so the timeout is enforced only after
+/// the pause. A client can cause a short pause at will. It gets a new timeout only if pauses took half of the last one.
+/// Any stranger can cause the wait for a token's verification, so the timeout is enforced during that pause.
+void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
+  // A client owes the node its handshake, and the rest of any request that it has begun. Commands that await output are
+  // exempt, because the node postpones them, and the send timeout applies meanwhile.
+  const bool owes_handshake =
+      !connection.authenticated || (connection.codec->traits.has_sessions && !connection.handshake_done);
+  const bool must_send = owes_handshake || (!connection.awaits_output && connection.has_partial_input());
+  // Frames do not restart the timeout before authentication, or a stranger could keep its connection for ever.
+  const bool stops_timeout = !must_send || (restart && connection.authenticated);
+  if (stops_timeout) {
+    frames_.stop(connection);
+    connection.is_overdue = false;
+  }
+  if (!must_send) return;
+  const bool awaits_token = connection.hold == Hold::token;
+  const bool is_excused = connection.hold != Hold::none && !awaits_token;
+  if (is_excused || connection.frame_deadline.at_ns != 0) return;
+  const bool was_overdue = std::exchange(connection.is_overdue, false);
+  const bool has_timed_out = was_overdue && (awaits_token || connection.paused_ns < options_.frame_timeout_ns / 2);
+  if (has_timed_out) {
+    metrics_.overdue_total.add();
+    return close_after_flush(connection);
+  }
+  connection.paused_ns = 0;
+  frames_.start(connection, now_.steady_ns);
+}
+
+// Replies.
+
+void Perimeter::send_output(std::int64_t steady_ns) {
+  now_.steady_ns = steady_ns;
+  if (drain_replies</*sends=*/true>() != 0) is_steady_ = false;
+}
+
+/// Delivers the replies that the executors have queued. Reads a limited number of bytes from each queue, so that large
+/// replies cannot delay journal writes and Raft traffic on this thread. A codec may expand those bytes many times.
+template <bool sends>
+[[gnu::noinline, gnu::flatten]] int Perimeter::drain_replies() {
+  constexpr std::size_t max_bytes = 128U << 10U;
+  int done = 0;
+  Connection* unmeasured = nullptr;  // Consecutive replies to one connection share a check of its memory.
+  for (ByteRing* const ring : replies_) {
+    for (std::size_t bytes = 0; bytes < max_bytes;) {
+      const std::span<const std::byte> frame = ring->peek();
+      if (frame.empty()) break;
+      bytes += frame.size();
+      Connection* const connection = deliver(frame);
+      if (connection != unmeasured && unmeasured != nullptr) limit_memory(*unmeasured);
+      unmeasured = connection;
+      ring->release();
+      ++done;
+    }
+  }
+  if (sends) outbox_.flush(now_.steady_ns);
+  for (ByteRing* const ring : replies_) ring->flush();
+  if (unmeasured != nullptr) limit_memory(*unmeasured);
+  return done;
+}
+
+/// Returns the connection of the reply, or null if it no longer exists.
+inline Connection* Perimeter::deliver(std::span<const std::byte> frame) {
+  ReplyFrame reply;
+  std::memcpy(&reply, frame.data(), sizeof reply);
+  Connection* const connection = connections_.find(reply.route);
+  if (reply.outcome >= Outcome::stream_page) [[unlikely]] {
+    deliver_other(connection, reply, frame.subspan(sizeof reply));
+  } else if (connection == nullptr || connection->is_closed()) {
+    metrics_.orphans_total.add();
+    shares_.note_orphan(now_.steady_ns);
+  } else {
+    metrics_.replies_total.add();
+    ClientShares::note_reply(*connection, reply.length);
+    const auto answered = connection->codec->send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length));
+    count_replies(*connection, answered);
+  }
+  return connection;
+}
+
+[[gnu::noinline]] void Perimeter::deliver_other(Connection* connection, const ReplyFrame& reply,
+                                                std::span<const std::byte> payload) {
+  if (reply.outcome == Outcome::stream_page) {
+    if (subscriptions_.deliver(reply, payload, now_.steady_ns)) close_after_flush(*connection);
+  } else if (connection == nullptr || connection->is_closed()) {
+    shares_.note_orphan(now_.steady_ns);
+  } else {
+    connection->postponed.add(payload.first(reply.length));
+    resume_postponed(*connection);
+  }
+}
+
+/// Takes answered requests out of the in-flight counts, and continues whatever waited for their replies.
+inline void Perimeter::count_replies(Connection& connection, Codec::Answered answered) {
+  // A resumed session may get replies to requests that were counted on its previous connection.
+  const std::uint32_t requests = std::min(answered.requests, connection.in_flight);
+  connection.in_flight -= requests;
+  in_flight_ -= requests;
+  connection.timer.finish(requests, now_.steady_ns, metrics_.request_latency);
+  // Resuming at half the allowance lets the next read submit many requests. retry_held() resumes it in its turn.
+  if (connection.hold == Hold::replies && connection.in_flight <= connection.allowance / 2)
+    hold(connection, Hold::capacity);
+  if (connection.postponed.count() != 0) [[unlikely]]
+    resume_postponed(connection);
+  const bool was_last_reply = connection.stage == ConnectionStage::awaiting_replies && connection.in_flight == 0;
+  if (answered.closes || was_last_reply) close_after_flush(connection);
+}
+
+/// Submits the oldest postponed queries again once all have come back, and the client has read its replies.
+[[gnu::noinline]] void Perimeter::resume_postponed(Connection& connection) {
+  if (connection.is_closed() || connection.postponed.count() < connection.in_flight) return;
+  if (connection.unsent_bytes() > Connection::min_output_bytes) return;
+  intake_.resume_queries(connection.postponed.resume());
+}
+
+// Closing connections.
+
 /// Stops reading and closes the connection once its requests in flight are answered.
 void Perimeter::close_after_replies(Connection& connection) {
   hold(connection, Hold::ignored);
@@ -537,6 +515,15 @@ void Perimeter::close_after_replies(Connection& connection) {
       connection.codec->traits.closes_routinely && stage == ConnectionStage::flushing && stop_ == Stop::no;
   connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
   closing_.push_back(&connection);
+}
+
+/// Closes the connections whose output has been sent, or whose deadline for that has passed.
+void Perimeter::finish_closing() {
+  for (Connection* const connection : closing_) {
+    const bool is_flushed = connection->stage == ConnectionStage::flushing && connection->unsent_bytes() == 0;
+    if (is_flushed || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
+  }
+  std::erase_if(closing_, [](const Connection* connection) { return connection->is_closed(); });
 }
 
 [[gnu::noinline]] void Perimeter::close(Connection& connection) {
@@ -569,6 +556,16 @@ void Perimeter::free_resources(Connection& connection) {
   connections_.release(connection);
 }
 
+/// Closes connections that take too long to send a frame or to read their replies.
+void Perimeter::close_timed_out() {
+  while (Connection* const connection = outbox_.deadlines().overdue(now_.steady_ns)) cut_off(*connection);
+  while (Connection* const connection = frames_.overdue(now_.steady_ns)) {
+    frames_.stop(*connection);
+    connection->is_overdue = true;
+    update_frame_deadline(*connection, false);
+  }
+}
+
 /// Enforces the memory limits after the connection's buffers have changed. May close any connection.
 void Perimeter::limit_memory(Connection& connection) {
   if (connection.is_closed()) return;
@@ -590,25 +587,7 @@ void Perimeter::limit_memory(Connection& connection) {
   close(connection);
 }
 
-/// Closes the connections whose output has been sent, or whose deadline for that has passed.
-void Perimeter::finish_closing() {
-  for (Connection* const connection : closing_) {
-    const bool is_flushed = connection->stage == ConnectionStage::flushing && connection->unsent_bytes() == 0;
-    if (is_flushed || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
-  }
-  std::erase_if(closing_, [](const Connection* connection) { return connection->is_closed(); });
-}
-
-/// Sets the time by which this thread must poll again, even without input.
-[[gnu::always_inline]] inline void Perimeter::update_deadline() {
-  deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
-  deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
-  deadline_ns_ = std::min({deadline_ns_, authenticator_.deadline_ns(now_), subscriptions_.deadline_ns()});
-  if (options_.max_poll_gap_ns != INT64_MAX)
-    deadline_ns_ = std::min(deadline_ns_, now_.steady_ns + options_.max_poll_gap_ns / 2);
-  for (const Connection* const connection : closing_)
-    deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
-}
+// Interruptions, shutdown and upgrades.
 
 void Perimeter::follow_leadership() {
   if (intake_.may_sequence() || now_.steady_ns >= leader_by_ns_) leader_by_ns_ = INT64_MAX;
@@ -648,6 +627,39 @@ void Perimeter::expire(Connection& connection) {
   }
 }
 
+void Perimeter::request_stop(std::int64_t deadline_ns) {
+  stop_by_ns_.store(deadline_ns, std::memory_order_release);  // Pairs with the acquire load in step_stop().
+}
+
+void Perimeter::request_handover(std::int64_t deadline_ns) {
+  hands_over_ = true;
+  request_stop(deadline_ns);
+}
+
+void Perimeter::step_stop() {
+  const std::int64_t stop_by_ns = stop_by_ns_.load(std::memory_order_acquire);
+  if (stop_by_ns == INT64_MAX || stopped()) return;
+  if (stop_ == Stop::no) {
+    const bool has_busy_sockets = hands_over_ && !release_sockets();
+    if (has_busy_sockets && now_.steady_ns < stop_by_ns) return;
+    stop_ = Stop::awaiting_replies;
+    network_.stop_listening();
+    for (Connection& connection : connections_.all())
+      if (!connection.is_free() && !connection.is_closed()) hold(connection, Hold::ignored);
+  }
+  const bool may_close = in_flight_ == 0 || hands_over_ || now_.steady_ns >= stop_by_ns;
+  if (stop_ == Stop::awaiting_replies && may_close) {
+    stop_ = Stop::closing;
+    if (!hands_over_) metrics_.outstanding_total.add(in_flight_);
+    for (Connection& connection : connections_.all()) {
+      if (connection.is_free() || connection.is_closed()) continue;
+      connection.codec->interrupt(connection, Interruption::shutdown);
+      close_after_flush(connection);
+    }
+  }
+  if (stop_ == Stop::closing && connections_.count() == 0) stopped_.store(true, std::memory_order_release);
+}
+
 /// Moves the listeners, and the connections that stay open across an upgrade, into kept_. Returns false if some are
 /// still busy; call it again on the next poll.
 bool Perimeter::release_sockets() {
@@ -658,8 +670,8 @@ bool Perimeter::release_sockets() {
   }
   bool is_done = true;
   for (Connection& connection : connections_.all()) {
-    if (connection.is_free() || connection.hold == Hold::ignored || connection.handshake_done) continue;
-    if (connection.subscriptions != 0) continue;
+    if (connection.is_free() || connection.hold == Hold::ignored) continue;
+    if (connection.handshake_done || connection.subscriptions != 0) continue;  // Its client reconnects and resumes.
     hold(connection, Hold::handover);
     if (connection.in_flight == 0 && connection.unsent_bytes() == 0) release_socket(connection);
     is_done = is_done && connection.is_closed();
@@ -691,30 +703,31 @@ void Perimeter::adopt_inherited() {
       close_after_flush(*connection);
     update_frame_deadline(*connection, false);
     if (!(*codec)->restore(*connection, kept.state, now_)) close_after_flush(*connection);
-    if (!kept.input.empty()) on_received(*connection, bytes_of(kept.input));
+    if (!kept.input.empty()) on_received(*connection, std::as_bytes(std::span(kept.input)));
   }
 }
 
-void Perimeter::step_stop() {
-  const std::int64_t stop_by_ns = stop_by_ns_.load(std::memory_order_acquire);
-  if (stop_by_ns == INT64_MAX || stopped()) return;
-  if (stop_ == Stop::no) {
-    if (hands_over_ && !release_sockets() && now_.steady_ns < stop_by_ns) return;
-    stop_ = Stop::awaiting_replies;
-    network_.stop_listening();
-    for (Connection& connection : connections_.all())
-      if (!connection.is_free() && !connection.is_closed()) hold(connection, Hold::ignored);
+[[gnu::noinline]] void Perimeter::audit() {
+  std::ptrdiff_t paused = 0;
+  std::uint64_t in_flight = 0;
+  std::size_t closing = 0;
+  for (const Connection& connection : connections_.all()) {
+    if (connection.is_free()) continue;
+    LOCKSTEP_ASSERT(connections_.find(connection.route) == &connection, "a reply must find its connection");
+    LOCKSTEP_ASSERT(connection.stage == ConnectionStage::open || connection.hold == Hold::ignored,
+                    "only an open connection may have its input processed");
+    paused += connection.hold == Hold::capacity ? 1 : 0;
+    const std::size_t framing_bytes = connection.framing != nullptr ? options_.max_output_bytes / 1024 : 0;
+    LOCKSTEP_ASSERT(connection.is_closing() || connection.unsent_bytes() <= options_.max_output_bytes + framing_bytes,
+                    "the unsent output of a connection must be bounded");
+    in_flight += connection.in_flight;
+    closing += connection.is_closing() && !connection.is_closed() ? 1U : 0U;
   }
-  if (stop_ == Stop::awaiting_replies && (in_flight_ == 0 || hands_over_ || now_.steady_ns >= stop_by_ns)) {
-    stop_ = Stop::closing;
-    if (!hands_over_) metrics_.outstanding_total.add(in_flight_);
-    for (Connection& connection : connections_.all()) {
-      if (connection.is_free() || connection.is_closed()) continue;
-      connection.codec->interrupt(connection, Interruption::shutdown);
-      close_after_flush(connection);
-    }
-  }
-  if (stop_ == Stop::closing && connections_.count() == 0) stopped_.store(true, std::memory_order_release);
+  LOCKSTEP_ASSERT(paused <= std::ranges::count(held_, Hold::capacity, &Connection::hold),
+                  "a paused connection must wait for its turn");
+  LOCKSTEP_ASSERT(in_flight == in_flight_, "each request in flight must belong to a connection");
+  LOCKSTEP_ASSERT(closing == closing_.size(), "each closing connection must have a deadline for its close");
+  audits_.note_audited(connections_.all().size());
 }
 
 }  // namespace lockstep

@@ -102,52 +102,52 @@ class Perimeter final : public Agent {
   [[nodiscard]] bool may_have_work() const override;
 
  private:
-  template <bool sends>
-  int drain_replies();
-  [[nodiscard]] Connection* deliver(std::span<const std::byte> frame);
-  void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
-  void resume_postponed(Connection& connection);
-  void estimate_wait(Connection& connection);
-  int retry_held();
   [[nodiscard]] bool is_idle() const;
   [[nodiscard]] bool has_replies() const;
-  void begin_poll();
-  int serve_all();
   int serve_events(std::span<const io::NetworkEvent> events);
+  int serve_all();
+  void begin_poll();
   int work_off_backlog();
   int finish_poll();
-  void audit();
+  void update_deadline();
   int take_events(std::span<const io::NetworkEvent> events);
   Connection* admit(io::ConnectionId id, Codec& codec);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
   void take_framed(Connection& connection, std::span<const std::byte> bytes);
   void take_input(Connection& connection, std::span<const std::byte> bytes);
-  void on_closed(Connection& connection);
+  void estimate_wait(Connection& connection);
   void feed(Connection& connection, std::span<const std::byte> bytes);
   void keep_rest(Connection& connection, std::span<const std::byte> rest);
   void hold(Connection& connection, Hold hold);
   void change_hold(Connection& connection, Hold hold);
+  int retry_held();
+  void update_frame_deadline(Connection& connection, bool restart);
+  template <bool sends>
+  int drain_replies();
+  [[nodiscard]] Connection* deliver(std::span<const std::byte> frame);
+  void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
+  void count_replies(Connection& connection, Codec::Answered answered);
+  void resume_postponed(Connection& connection);
   void close_after_replies(Connection& connection);
   void close_after_flush(Connection& connection, ConnectionStage stage = ConnectionStage::flushing);
+  void finish_closing();
   void close(Connection& connection);
   void free_resources(Connection& connection);
+  void on_closed(Connection& connection);
+  void close_timed_out();
   void limit_memory(Connection& connection);
   void reclaim_memory();
   void cut_off(Connection& connection);
-  void finish_closing();
-  void update_deadline();
-  void update_frame_deadline(Connection& connection, bool restart);
-  void close_timed_out();
-  void step_stop();
-  [[nodiscard]] bool release_sockets();
-  void release_socket(Connection& connection);
-  void adopt_inherited();
-  [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
-  void count_replies(Connection& connection, Codec::Answered answered);
   void follow_leadership();
   int follow_tokens();
   void expire(Connection& connection);
   void interrupt_all(Interruption why);
+  void step_stop();
+  [[nodiscard]] bool release_sockets();
+  void release_socket(Connection& connection);
+  void adopt_inherited();
+  void audit();
+  [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
 
   std::unique_ptr<io::IpcNetwork> ipc_;
   Authenticator authenticator_;

@@ -22,8 +22,8 @@ using consensus::Role;
 /// A leader normally sends its commit index along with new entries. If there are none for this long, it sends the
 /// index in a message of its own.
 constexpr std::int64_t hint_after_ns = 1'000'000;
-/// While only batches flow, tend() runs at most once in this period.
-constexpr std::int64_t tend_interval_ns = 1'000'000;
+/// While only batches flow, run_maintenance() runs at most once in this period.
+constexpr std::int64_t maintenance_interval_ns = 1'000'000;
 
 }  // namespace
 
@@ -49,7 +49,7 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
 
 int Replicator::do_work(const Now& now) {
   context_.state.set_time(now);
-  if (context_.state.has_ended()) return work(now);
+  if (context_.state.has_ended()) return run_duty_cycle(now);
   int done = 0;
   if (context_.writer.durability() == Durability::none) {
     if (appender_.has_sealed()) done = appender_.commit_ahead();
@@ -62,29 +62,41 @@ int Replicator::do_work(const Now& now) {
     }
   }
   const int completions = context_.writer.reap(now.steady_ns);
-  if (completions != 0 || !is_idle(now)) {
-    const bool was_full = !context_.pool.can_open(context_.pool.sealed() + 1 + context_.pool.buffers() / 4);
-    done += work(now);
-    // A completed write that commits nothing needs no further poll, unless another agent waits for its buffer.
-    return was_full || !is_steady_ ? done + completions : done;
+  if (completions == 0 && is_idle(now)) {
+    deadline_ns_ = std::min(deadline_ns_, next_maintenance_ns_);
+    return done;
   }
-  deadline_ns_ = std::min(deadline_ns_, next_tend_ns_);
-  return done;
+  const bool was_full = !context_.pool.can_open(context_.pool.sealed() + 1 + context_.pool.buffers() / 4);
+  done += run_duty_cycle(now);
+  // A completed write that commits nothing needs no further poll, unless another agent waits for its buffer.
+  return was_full || !is_steady_ ? done + completions : done;
 }
 
 inline bool Replicator::is_idle(const Now& now) {
-  return is_steady_ && now.steady_ns < std::min(deadline_ns_, next_tend_ns_) && !appender_.has_sealed() &&
+  return is_steady_ && now.steady_ns < std::min(deadline_ns_, next_maintenance_ns_) && !appender_.has_sealed() &&
          context_.writer.is_steady() && !has_reads() && !transfer_.is_requested() && !context_.peers.has_work();
 }
 
-[[gnu::noinline]] int Replicator::work(const Now& now) {
+/// Takes input from the journal, the peers and the clock, runs the engine's actions, commits, and then sends.
+[[gnu::noinline]] int Replicator::run_duty_cycle(const Now& now) {
   const std::uint64_t changes_before = gate_.changes();
-  int done = work_on_log(now);
+  int done = poll_journal_and_submit(now);
   // Drain network events even if the replicator has not started or has stopped.
   done += context_.peers.poll(now, *this);
   hash_secret_.poll();
   if (context_.state.is_working()) {
-    done += advance(now);
+    check_timeout();
+    done += run_actions();
+    // Without durability, the appends that have just run already count as stored.
+    if (context_.writer.durability() == Durability::none) done += report_durable();
+    done += commit_and_submit_next(now);
+    const bool runs_maintenance = needs_maintenance(now);
+    if (runs_maintenance) done += run_maintenance(now);
+    done += skips_.lead();
+    done += send_log(now);
+    if (has_reads()) done += gate_.poll_read_index(now);
+    if (runs_maintenance) publish_status();
+    schedule_next_cycle(now, runs_maintenance);
   } else {
     is_steady_ = false;
   }
@@ -95,8 +107,10 @@ inline bool Replicator::is_idle(const Now& now) {
   return done + (gate_.changes() != changes_before ? 1 : 0);
 }
 
+// The steps of the duty cycle, in order.
+
 /// Polls the journal writer, submits new batches to the Raft engine and reports those that became durable.
-[[gnu::always_inline]] inline int Replicator::work_on_log(const Now& now) {
+[[gnu::always_inline]] inline int Replicator::poll_journal_and_submit(const Now& now) {
   if (context_.state.has_ended()) return 0;
   int done = context_.writer.poll(now.steady_ns);
   publisher_.watch_space();
@@ -112,64 +126,6 @@ inline bool Replicator::is_idle(const Now& now) {
   return done;
 }
 
-[[gnu::always_inline]] inline int Replicator::advance(const Now& now) {
-  check_timeout();
-  int done = run_actions();
-  if (context_.writer.durability() == Durability::none) done += report_durable();
-  const std::uint64_t committed_before = context_.pool.committed().read();
-  done += publish_commit(now);
-  // A commit lets the sequencer seal the open batch. Its I/O then starts before the committed batch executes.
-  if (context_.pool.committed().read() != committed_before && context_.sequencer.do_work(now) != 0)
-    done += submit_sealed() + run_actions();
-  const bool tends = needs_tending(now);
-  if (tends) done += tend(now);
-  done += skips_.lead() + send_log(now);
-  if (has_reads()) done += gate_.poll_read_index(now);
-  if (tends) publish_status();
-  const consensus::Status& status = context_.engine.status();
-  is_steady_ = !tends && (status.settled || status.role == Role::follower) && status.transferring_to == 0 &&
-               appender_.is_idle() && sender_.is_idle();
-  deadline_ns_ = std::min({tends ? tend_deadline_ns_ : std::min(tend_deadline_ns_, now.steady_ns + tend_interval_ns),
-                           context_.writer.deadline_ns(), gate_.deadline_ns(), hint_due_ns_,
-                           static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
-  return done;
-}
-
-bool Replicator::needs_tending(const Now& now) {
-  const Standing standing = standing_of(context_.engine.status());
-  const bool has_changed = standing != standing_;
-  standing_ = standing;
-  return has_changed || now.steady_ns >= next_tend_ns_ || transfer_.is_requested();
-}
-
-/// Does all the work that a batch does not need: snapshots, membership, clocks, health and repair.
-[[gnu::noinline]] int Replicator::tend(const Now& now) {
-  LOCKSTEP_ASSERT(context_.sequencer.end().index == context_.pool.sealed(),
-                  "the sequencer must end at the last batch in the pool");
-  LOCKSTEP_ASSERT(!context_.is_log_only || !context_.leadership.sequencing.load(std::memory_order_relaxed),
-                  "a log-only member must not accept requests");
-  int done = keep_snapshots();
-  done += fetch_snapshot();
-  if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
-  skips_.tend();
-  roster_.update();
-  if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
-  changer_.work(context_.state.now_ms(), context_.engine, *this);
-  repair_.reopen_if_corrupt();
-  gate_.watch_clock(now);
-  step_down();
-  if (const consensus::NodeId successor = progress_.poll(gate_.is_clock_off()))
-    (void)transfer_leadership_to(successor);  // Retried later.
-  divergence_.reopen_if_fenced();
-  if (!losses_.lacks_batches()) repair_.poll_recovery();
-  losses_.report_possible_loss();
-  gate_.update();
-  tend_deadline_ns_ = std::min({context_.peers.deadline_ns(), snapshots_.deadline_ns(), progress_.deadline_ns()});
-  next_tend_ns_ =
-      done != 0 || snapshots_.progress() ? 0 : std::min(tend_deadline_ns_, now.steady_ns + tend_interval_ns);
-  return done;
-}
-
 /// Starts the Raft engine. In a new cluster, returns false until the first batch is durable.
 [[gnu::noinline]] bool Replicator::start() {
   if (!appender_.persist_initial_log(stored_)) return false;
@@ -180,18 +136,6 @@ bool Replicator::needs_tending(const Now& now) {
   accept(started);
   if (context_.state.is_working()) losses_.update();
   return true;
-}
-
-inline std::uint64_t Replicator::timeout_ms() const {
-  // A leader without peers sends no heartbeats.
-  if (!context_.peers.has_peers() && context_.engine.status().role == Role::leader) return INT64_MAX / 1'000'000;
-  return std::max(context_.engine.status().deadline_ms, no_election_until_ms_);
-}
-
-[[gnu::always_inline]] inline void Replicator::check_timeout() {
-  if (context_.engine.status().leader != 0) no_election_until_ms_ = 0;
-  if (context_.state.now_ms() < timeout_ms()) return;
-  accept(context_.engine.timeout(context_.state.now_ms(), update_));
 }
 
 int Replicator::submit_sealed() {
@@ -215,14 +159,14 @@ int Replicator::submit_sealed() {
 }
 
 void Replicator::on_connected(consensus::NodeId peer, bool is_log_only) {
-  next_tend_ns_ = 0;
+  next_maintenance_ns_ = 0;
   progress_.on_connected(peer);
   skips_.on_connected(peer);
   divergence_.on_handshake_done(peer, is_log_only);
 }
 
 Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
-  if (kind != PeerFrameKind::append_request && kind != PeerFrameKind::append_reply) next_tend_ns_ = 0;
+  if (kind != PeerFrameKind::append_request && kind != PeerFrameKind::append_reply) next_maintenance_ns_ = 0;
   switch (kind) {
     case PeerFrameKind::checkpoint:
       divergence_.on_checkpoint(peer, LOCKSTEP_TRY(read_checkpoint(body)));
@@ -312,10 +256,113 @@ Result<void> Replicator::on_message(PeerMessage& message) {
   return {};
 }
 
+[[gnu::always_inline]] inline void Replicator::check_timeout() {
+  if (context_.engine.status().leader != 0) no_election_until_ms_ = 0;
+  if (context_.state.now_ms() < timeout_ms()) return;
+  accept(context_.engine.timeout(context_.state.now_ms(), update_));
+}
+
+inline std::uint64_t Replicator::timeout_ms() const {
+  // A leader without peers sends no heartbeats.
+  if (!context_.peers.has_peers() && context_.engine.status().role == Role::leader) return INT64_MAX / 1'000'000;
+  return std::max(context_.engine.status().deadline_ms, no_election_until_ms_);
+}
+
+int Replicator::run_actions() {
+  // A deposed leader must stop creating batches before it stores those of the new leader.
+  const consensus::Status& status = context_.engine.status();
+  const bool may_have_lost_lead = standing_of(status) != standing_ || status.transferring_to != 0 || !is_steady_;
+  if (may_have_lost_lead) gate_.update();
+  return appender_.has_actions() ? appender_.run_actions() : 0;
+}
+
+/// A commit lets the sequencer seal the open batch. Its I/O then starts before the committed batch executes.
+[[gnu::always_inline]] inline int Replicator::commit_and_submit_next(const Now& now) {
+  const std::uint64_t committed_before = context_.pool.committed().read();
+  int done = publish_commit(now);
+  if (context_.pool.committed().read() == committed_before) return done;
+  if (context_.sequencer.do_work(now) == 0) return done;
+  done += submit_sealed();
+  return done + run_actions();
+}
+
+[[gnu::always_inline]] inline int Replicator::publish_commit(const Now& now) {
+  if (context_.state.has_ended()) return 0;
+  BatchPool& pool = context_.pool;
+  const consensus::Status& status = context_.engine.status();
+  release_buffers();
+  if (status.installing) return 0;
+  int moved = 0;
+  const std::uint64_t committed = appender_.committed_here();
+  context_.writer.set_commit_index(committed);
+  const bool may_execute_more =
+      committed > pool.committed().read() && !divergence_.is_fenced() && !upgrades_.is_copying();
+  if (may_execute_more) {
+    skips_.note_committed(committed);
+    if (context_.state.has_ended()) return moved + 1;
+    pool.publish_committed(committed);
+    if (context_.is_log_only) pool.publish_executed(0, committed);
+    appender_.note_committed(committed);
+    if (status.role == Role::leader && context_.peers.has_peers()) hint_due_ns_ = now.steady_ns + hint_after_ns;
+    ++moved;
+  }
+  const consensus::Index applied = std::min(pool.executed_by_all(), status.commit_index);
+  // The engine needs the applied index only to settle a new leader, and for maintenance.
+  const bool must_report_applied =
+      applied > status.applied_index && (!is_steady_ || now.steady_ns >= next_maintenance_ns_);
+  if (must_report_applied) {
+    accept(context_.engine.applied(context_.state.now_ms(), applied, update_));
+    moved += 1 + run_actions();
+  }
+  return moved;
+}
+
+/// Allows the buffers of stored batches to be reused. Does nothing during a truncation, when the durable index is out
+/// of date.
+[[gnu::always_inline]] inline void Replicator::release_buffers() {
+  if (context_.writer.truncating()) return;
+  context_.pool.release(std::min(context_.writer.released_index(), context_.pool.sealed()));
+  const std::uint64_t durable = std::min(context_.writer.durable_index(), context_.pool.sealed());
+  if (durable > context_.pool.durable().read()) context_.pool.publish_durable(durable);
+}
+
+[[gnu::always_inline]] inline int Replicator::send_log(const Now& now) {
+  if (context_.state.has_ended()) return 0;
+  if (now.steady_ns >= hint_due_ns_) {
+    hint_due_ns_ = INT64_MAX;
+    context_.engine.hint(context_.state.now_ms(), update_);
+    apply_update();
+    sender_.flush_commit_index();
+  }
+  const int done = sender_.poll(context_.engine.status().role == Role::leader ? appender_.sendable_end() : 0);
+  if (done != 0 && sender_.has_sent_commit_index(context_.pool.committed().read())) hint_due_ns_ = INT64_MAX;
+  return done;
+}
+
+/// Decides whether the next poll may skip the duty cycle, and until when.
+[[gnu::always_inline]] inline void Replicator::schedule_next_cycle(const Now& now, bool ran_maintenance) {
+  const consensus::Status& status = context_.engine.status();
+  const bool has_stable_role = (status.settled || status.role == Role::follower) && status.transferring_to == 0;
+  is_steady_ = !ran_maintenance && has_stable_role && appender_.is_idle() && sender_.is_idle();
+  // This cycle may have made work for a maintenance step that it skipped.
+  const std::int64_t maintenance_ns = ran_maintenance
+                                          ? maintenance_deadline_ns_
+                                          : std::min(maintenance_deadline_ns_, now.steady_ns + maintenance_interval_ns);
+  deadline_ns_ = std::min({maintenance_ns, context_.writer.deadline_ns(), gate_.deadline_ns(), hint_due_ns_,
+                           static_cast<std::int64_t>(timeout_ms()) * 1'000'000});
+}
+
+// The results of engine calls.
+
 void Replicator::accept(const Result<void>& done) {
   if (!done) return context_.state.fail_with(done.error());
   check_commit_index();
   if (!update_.empty()) appender_.queue(update_);
+}
+
+void Replicator::apply_update() {
+  accept({});
+  run_actions();
 }
 
 /// Asserts that the engine's last call had a reason to change the commit index.
@@ -347,64 +394,42 @@ bool Replicator::is_on_quorum(consensus::Index index) const {
   return false;
 }
 
-void Replicator::apply_update() {
-  accept({});
-  run_actions();
+// Maintenance.
+
+bool Replicator::needs_maintenance(const Now& now) {
+  const Standing standing = standing_of(context_.engine.status());
+  const bool has_changed = standing != standing_;
+  standing_ = standing;
+  return has_changed || now.steady_ns >= next_maintenance_ns_ || transfer_.is_requested();
 }
 
-int Replicator::run_actions() {
-  // A deposed leader must stop creating batches before it stores those of the new leader.
-  const consensus::Status& status = context_.engine.status();
-  if (standing_of(status) != standing_ || status.transferring_to != 0 || !is_steady_) gate_.update();
-  return appender_.has_actions() ? appender_.run_actions() : 0;
-}
-
-[[gnu::always_inline]] inline int Replicator::publish_commit(const Now& now) {
-  if (context_.state.has_ended()) return 0;
-  BatchPool& pool = context_.pool;
-  const consensus::Status& status = context_.engine.status();
-  release_buffers();
-  if (status.installing) return 0;
-  int moved = 0;
-  const std::uint64_t committed = appender_.committed_here();
-  context_.writer.set_commit_index(committed);
-  if (committed > pool.committed().read() && !divergence_.is_fenced() && !upgrades_.is_copying()) {
-    skips_.note_committed(committed);
-    if (context_.state.has_ended()) return moved + 1;
-    pool.publish_committed(committed);
-    if (context_.is_log_only) pool.publish_executed(0, committed);
-    appender_.note_committed(committed);
-    if (status.role == Role::leader && context_.peers.has_peers()) hint_due_ns_ = now.steady_ns + hint_after_ns;
-    ++moved;
-  }
-  const consensus::Index applied = std::min(pool.executed_by_all(), status.commit_index);
-  // The engine needs the applied index only to settle a new leader, and for the work of tend().
-  if (applied > status.applied_index && (!is_steady_ || now.steady_ns >= next_tend_ns_)) {
-    accept(context_.engine.applied(context_.state.now_ms(), applied, update_));
-    moved += 1 + run_actions();
-  }
-  return moved;
-}
-
-/// Allows the buffers of stored batches to be reused. Does nothing during a truncation, when the durable index is out
-/// of date.
-[[gnu::always_inline]] inline void Replicator::release_buffers() {
-  if (context_.writer.truncating()) return;
-  context_.pool.release(std::min(context_.writer.released_index(), context_.pool.sealed()));
-  const std::uint64_t durable = std::min(context_.writer.durable_index(), context_.pool.sealed());
-  if (durable > context_.pool.durable().read()) context_.pool.publish_durable(durable);
-}
-
-[[gnu::always_inline]] inline int Replicator::send_log(const Now& now) {
-  if (context_.state.has_ended()) return 0;
-  if (now.steady_ns >= hint_due_ns_) {
-    hint_due_ns_ = INT64_MAX;
-    context_.engine.hint(context_.state.now_ms(), update_);
-    apply_update();
-    sender_.flush_commit_index();
-  }
-  const int done = sender_.poll(context_.engine.status().role == Role::leader ? appender_.sendable_end() : 0);
-  if (done != 0 && sender_.has_sent_commit_index(context_.pool.committed().read())) hint_due_ns_ = INT64_MAX;
+/// Does all the work that a batch does not need: snapshots, membership, clocks, health and repair.
+[[gnu::noinline]] int Replicator::run_maintenance(const Now& now) {
+  LOCKSTEP_ASSERT(context_.sequencer.end().index == context_.pool.sealed(),
+                  "the sequencer must end at the last batch in the pool");
+  LOCKSTEP_ASSERT(!context_.is_log_only || !context_.leadership.sequencing.load(std::memory_order_relaxed),
+                  "a log-only member must not accept requests");
+  int done = keep_snapshots();
+  done += fetch_snapshot();
+  if (has_operator_records_.load(std::memory_order_relaxed)) done += append_operator_records(now);
+  skips_.poll_votes();
+  roster_.update();
+  if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
+  changer_.work(context_.state.now_ms(), context_.engine, *this);
+  repair_.reopen_if_corrupt();
+  gate_.watch_clock(now);
+  step_down();
+  if (const consensus::NodeId successor = progress_.poll(gate_.is_clock_off()))
+    (void)transfer_leadership_to(successor);  // Retried later.
+  divergence_.reopen_if_fenced();
+  if (!losses_.lacks_batches()) repair_.poll_recovery();
+  losses_.report_possible_loss();
+  gate_.update();
+  maintenance_deadline_ns_ =
+      std::min({context_.peers.deadline_ns(), snapshots_.deadline_ns(), progress_.deadline_ns()});
+  const bool has_more_work = done != 0 || snapshots_.progress();
+  next_maintenance_ns_ =
+      has_more_work ? 0 : std::min(maintenance_deadline_ns_, now.steady_ns + maintenance_interval_ns);
   return done;
 }
 
@@ -455,10 +480,10 @@ int Replicator::append_operator_records(const Now& now) {
   for (; !operator_records_.empty(); operator_records_.erase(operator_records_.begin())) {
     auto& [header, payload, is_appended] = operator_records_.front();
     const bool leads = context_.leadership.sequencing.load(std::memory_order_relaxed);
-    std::byte* const at = leads ? context_.sequencer.claim(payload.size()) : nullptr;
-    if (leads && at == nullptr) return 0;
-    header.length = static_cast<std::uint32_t>(payload.size());
     if (leads) {
+      std::byte* const at = context_.sequencer.claim(payload.size());
+      if (at == nullptr) return 0;
+      header.length = static_cast<std::uint32_t>(payload.size());
       std::ranges::copy(payload, at);
       context_.sequencer.commit(header, now.real_ns);
     }
@@ -495,9 +520,8 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   sequencer.seal_open();
   submit_sealed();
   const consensus::Index index = sequencer.end().index + 1;
-  if (!context_.state.is_working() || context_.engine.status().last_index + 1 != index ||
-      !context_.pool.can_open(index))
-    return std::nullopt;
+  const bool is_next_entry = context_.state.is_working() && context_.engine.status().last_index + 1 == index;
+  if (!is_next_entry || !context_.pool.can_open(index)) return std::nullopt;
   // Keep a quarter of the batch buffers free for the no-op entries of future leaders. The sequencer applies the same
   // limit to client batches.
   if (index > context_.pool.committed().read() + context_.pool.buffers() - context_.pool.buffers() / 4)
@@ -534,7 +558,8 @@ Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
 
 void Replicator::step_down() {
   const consensus::Status& status = context_.engine.status();
-  if (!transfer_.is_requested() || status.role != Role::leader || status.transferring_to != 0) return;
+  const bool must_transfer = transfer_.is_requested() && status.role == Role::leader && status.transferring_to == 0;
+  if (!must_transfer) return;
   if (Sequencer& sequencer = context_.sequencer; sequencer.is_stopping() && !sequencer.is_hashed())
     sequencer.seal_checkpoint();
   submit_sealed();
@@ -546,6 +571,10 @@ void Replicator::step_down() {
   transfer_.clear_request();
 }
 
+[[gnu::noinline]] void Replicator::publish_status() {
+  publisher_.publish(context_.state.now_ms(), snapshots_.progress(), progress_.health());
+}
+
 void Replicator::begin_drain() {
   context_.sequencer.begin_stopping();
   transfer_.request();
@@ -554,9 +583,10 @@ void Replicator::begin_drain() {
 bool Replicator::is_drained() {
   if (failed() || wants_reopening()) return true;
   if (context_.is_standalone) {
+    if (context_.is_log_only) return true;
     BatchPool& pool = context_.pool;
     // No client waits for the batches that a full disk holds up, once the perimeters have stopped.
-    if (context_.is_log_only || (lacks_space() && pool.committed().read() == pool.durable().read())) return true;
+    if (lacks_space() && pool.committed().read() == pool.durable().read()) return true;
     const std::uint64_t sealed = context_.sequencer.is_hashed() ? pool.sealed() : UINT64_MAX;
     return pool.executed_by_all() == sealed && pool.durable().read() == sealed;
   }
@@ -566,10 +596,6 @@ bool Replicator::is_drained() {
   const bool is_requested = transfer_.is_requested();
   const consensus::Status now = status();
   return now.role != Role::leader || (!is_requested && now.transferring_to == 0);
-}
-
-[[gnu::noinline]] void Replicator::publish_status() {
-  publisher_.publish(context_.state.now_ms(), snapshots_.progress(), progress_.health());
 }
 
 }  // namespace lockstep::cluster

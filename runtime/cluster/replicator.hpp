@@ -14,7 +14,7 @@
 /// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
 /// * A follower keeps received batches in a queue until it has free batch buffers for them.
 /// * A standalone node is the only voter. It commits a batch before the engine knows of it if its Durability is `none`.
-/// * A poll without input returns at once. Other threads' requests wait for the next tend(), at most a millisecond.
+/// * A poll without input returns at once. Other threads' requests wait for maintenance, at most a millisecond.
 /// * A log-only member stores the log and votes, but never executes batches or leads. It treats a batch as executed as
 ///   soon as the batch commits.
 ///
@@ -122,11 +122,12 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] bool has_reads() const {
     return context_.leadership.reads.wanted() > context_.leadership.reads.passed();
   }
-  int work(const Now& now);
-  int work_on_log(const Now& now);
-  int advance(const Now& now);
-  [[nodiscard]] bool needs_tending(const Now& now);
-  int tend(const Now& now);
+  int run_duty_cycle(const Now& now);
+  int poll_journal_and_submit(const Now& now);
+  int commit_and_submit_next(const Now& now);
+  void schedule_next_cycle(const Now& now, bool ran_maintenance);
+  [[nodiscard]] bool needs_maintenance(const Now& now);
+  int run_maintenance(const Now& now);
   [[nodiscard]] bool start();
   [[nodiscard]] std::uint64_t timeout_ms() const;
   void check_timeout();
@@ -161,7 +162,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   bool was_leader_ = false;
 
   std::int64_t deadline_ns_ = 0;
-  bool is_steady_ = false;  ///< The last work() has left nothing that can proceed without input or a deadline.
+  bool is_steady_ = false;  ///< The last duty cycle has left nothing that can proceed without input or a deadline.
   bool has_deferred_work_ = false;
   std::int64_t hint_due_ns_ = INT64_MAX;  ///< When a leader sends its commit index, unless new batches have carried it.
   std::uint64_t no_election_until_ms_ = 0;
@@ -169,9 +170,9 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] static Standing standing_of(const consensus::Status& status) {
     return {status.role, status.term, status.leader, status.settled};
   }
-  Standing standing_;                  ///< Role, term, leader and Status::settled at the last poll.
-  std::int64_t next_tend_ns_ = 0;      ///< Polls before this time skip tend().
-  std::int64_t tend_deadline_ns_ = 0;  ///< When tend() has work even without input.
+  Standing standing_;                         ///< Role, term, leader and Status::settled at the last poll.
+  std::int64_t next_maintenance_ns_ = 0;      ///< Polls before this time skip maintenance.
+  std::int64_t maintenance_deadline_ns_ = 0;  ///< When maintenance has work even without input.
 
   struct OperatorRecord {
     RecordHeader header;

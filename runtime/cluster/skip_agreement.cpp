@@ -82,7 +82,7 @@ void SkipAgreement::note_committed(std::uint64_t committed) {
 
 // Votes.
 
-void SkipAgreement::tend() {
+void SkipAgreement::poll_votes() {
   update_bans();
   if (context_.state.now_ms() >= reopen_at_ms_) context_.state.request_reopening();
   if (file_ == nullptr) return;

@@ -59,7 +59,7 @@ class SkipAgreement {
   /// Returns true if this member knows of a cast vote. Its round can end only with the same members.
   [[nodiscard]] bool is_voting() const;
   /// Exchanges and counts the votes. Call periodically.
-  void tend();
+  void poll_votes();
   /// Looks for skip records in the batches up to `committed`, and puts them into effect. Call before the executors may
   /// run those batches.
   void note_committed(std::uint64_t committed);

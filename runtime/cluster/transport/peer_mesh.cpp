@@ -185,7 +185,7 @@ int PeerMesh::poll(const Now& now, PeerHandler& handler) {
     take_event(event, handler);
     done += event.kind != io::NetworkEventKind::sent ? 1 : 0;
   }
-  if (now_ns_ >= next_tend_ns_) tend();
+  if (now_ns_ >= next_maintenance_ns_) run_maintenance();
   return done;
 }
 
@@ -195,9 +195,9 @@ bool PeerMesh::has_work() {
 }
 
 /// Does the work that depends on time.
-[[gnu::noinline]] void PeerMesh::tend() {
+[[gnu::noinline]] void PeerMesh::run_maintenance() {
   constexpr std::int64_t interval_ns = 1'000'000;
-  next_tend_ns_ = now_ns_ + interval_ns;
+  next_maintenance_ns_ = now_ns_ + interval_ns;
   drop_silent();
   send_keepalives();
   std::erase_if(peers_, [](const Peer& peer) { return peer.is_non_member && peer.connection == nullptr; });
@@ -470,7 +470,7 @@ std::int64_t PeerMesh::deadline_ns() const {
     if (peer.connection == nullptr && dials(peer)) earliest = std::min(earliest, dial_due_ns(peer));
   }
   for (const auto& incoming : unauthenticated_) look(*incoming);
-  return std::max(earliest, next_tend_ns_);
+  return std::max(earliest, next_maintenance_ns_);
 }
 
 }  // namespace lockstep::cluster

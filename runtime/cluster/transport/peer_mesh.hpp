@@ -232,7 +232,7 @@ class PeerMesh {
   void closed(const io::NetworkEvent& event);
   /// Removes `connection` from the mesh and returns it. If it belonged to a known peer, schedules a reconnect.
   std::unique_ptr<Connection> detach(Connection& connection);
-  void tend();
+  void run_maintenance();
   void drop_silent();
   void send_keepalives();
   void flush(Connection& connection);
@@ -243,7 +243,7 @@ class PeerMesh {
   Options options_;
   PeerChannel::Self self_;
   std::int64_t now_ns_ = 0;
-  std::int64_t next_tend_ns_ = 0;
+  std::int64_t next_maintenance_ns_ = 0;
   std::span<const io::NetworkEvent> events_;  ///< Found by has_work(), for the next poll().
   bool has_output_ = false;
   std::uint64_t accepted_ = 0;

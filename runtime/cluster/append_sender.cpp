@@ -26,10 +26,10 @@ void AppendSender::send(const consensus::Message& message) {
   if (const auto* const request = std::get_if<AppendRequest>(&message.body))
     return take_request(message.peer, *request);
   // The next leader needs the commit index, so that it can free a batch buffer for the first entry of its term.
-  if (const auto found = streams_.find(message.peer); std::holds_alternative<consensus::ElectNow>(message.body) &&
-                                                      found != streams_.end() &&
-                                                      is_current(found->first, found->second))
-    advance(found->first, found->second, /*flushes_commit_index=*/true);
+  const auto found = streams_.find(message.peer);
+  const bool is_successor = std::holds_alternative<consensus::ElectNow>(message.body) && found != streams_.end();
+  if (is_successor && is_current(found->first, found->second))
+    send_due(found->first, found->second, /*flushes_commit_index=*/true);
   context_.peers.send(message, *this);
 }
 
@@ -71,26 +71,6 @@ inline bool AppendSender::starts_elsewhere(NodeId peer, Stream& stream, const Ap
                            .ambiguous_until_ms = is_same_connection ? context_.state.now_ms() + election_ms_ : 0};
 }
 
-void AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
-  const auto found = streams_.find(peer);
-  if (reply.rejected_index == 0 || found == streams_.end() || reply.term != found->second.term) return;
-  Stream& stream = found->second;
-  // Replies arrive in order, so none of the previous stream follows the acknowledgement of a batch in this one.
-  if (reply.rejected_index == stream.start || match_index_of(peer) > stream.start ||
-      context_.state.now_ms() >= stream.ambiguous_until_ms)
-    stream.is_rejected = true;
-}
-
-Index AppendSender::match_index_of(NodeId peer) const {
-  return context_.engine.progress(peer).value_or(consensus::PeerProgress{}).match_index;
-}
-
-bool AppendSender::is_current(NodeId peer, const Stream& stream) const {
-  const consensus::Status& status = context_.engine.status();
-  return status.role == consensus::Role::leader && status.term == stream.term &&
-         context_.peers.connection_to(peer) == stream.connection;
-}
-
 int AppendSender::poll(Index log_end) {
   log_end_ = log_end;
   has_more_ = false;
@@ -99,25 +79,34 @@ int AppendSender::poll(Index log_end) {
   for (auto each = streams_.begin(); each != streams_.end();) {
     auto& [peer, stream] = *each;
     const bool has_work = stream.last_index < log_end || flushes_commit_index || needs_heartbeat(stream);
-    if ((has_work || log_end == 0) && !is_current(peer, stream)) {
+    const bool is_obsolete = (has_work || log_end == 0) && !is_current(peer, stream);
+    if (is_obsolete) {
       each = streams_.erase(each);
       continue;
     }
-    if (has_work) done += advance(peer, stream, flushes_commit_index);
+    if (has_work) done += send_due(peer, stream, flushes_commit_index);
     stream.is_requested = false;
     ++each;
   }
   return done;
 }
 
-bool AppendSender::has_sent_commit_index(Index index) const {
-  return std::ranges::all_of(streams_, [&](const auto& each) { return each.second.sent_commit_index >= index; });
+bool AppendSender::is_current(NodeId peer, const Stream& stream) const {
+  const consensus::Status& status = context_.engine.status();
+  return status.role == consensus::Role::leader && status.term == stream.term &&
+         context_.peers.connection_to(peer) == stream.connection;
 }
 
-[[gnu::noinline]] int AppendSender::advance(NodeId peer, Stream& stream, bool flushes_commit_index) {
+/// The engine also makes a request for each new batch and acknowledgement. Those need no heartbeat.
+bool AppendSender::needs_heartbeat(const Stream& stream) const {
+  return stream.is_requested && (!stream.sent_ms || context_.state.now_ms() > *stream.sent_ms + election_ms_ / 30);
+}
+
+[[gnu::noinline]] int AppendSender::send_due(NodeId peer, Stream& stream, bool flushes_commit_index) {
   const std::uint64_t now_ms = context_.state.now_ms();
   // The engine stops making requests for a peer that is to get no more of the log, such as a former member.
-  if (stream.is_rejected || (!stream.is_requested && now_ms > stream.requested_ms + election_ms_)) return 0;
+  const bool is_abandoned = !stream.is_requested && now_ms > stream.requested_ms + election_ms_;
+  if (stream.is_rejected || is_abandoned) return 0;
   const Index match_index = match_index_of(peer);
   for (auto& sent = stream.unacknowledged; !sent.empty() && sent.front().last_index <= match_index; sent.pop_front())
     stream.unacknowledged_bytes -= sent.front().bytes;
@@ -132,26 +121,34 @@ bool AppendSender::has_sent_commit_index(Index index) const {
     if (sent == 0) break;
     bytes += sent;
   }
-  if (needs_heartbeat(stream) || (flushes_commit_index && stream.sent_commit_index < stream.commit_index))
-    send_request(peer, stream, stream.last_index);
+  const bool owes_commit_index = flushes_commit_index && stream.sent_commit_index < stream.commit_index;
+  if (needs_heartbeat(stream) || owes_commit_index) send_request(peer, stream, stream.last_index);
   return done;
-}
-
-/// The engine also makes a request for each new batch and acknowledgement. Those need no heartbeat.
-bool AppendSender::needs_heartbeat(const Stream& stream) const {
-  return stream.is_requested && (!stream.sent_ms || context_.state.now_ms() > *stream.sent_ms + election_ms_ / 30);
 }
 
 /// Returns the index up to which the stream may send batches now.
 Index AppendSender::sendable_end(const Stream& stream, Index match_index) const {
   const Index end = std::min(context_.engine.status().last_index, log_end_);
   // A peer that has rejected a stream may drop the next one too, so it gets one request until it acknowledges a batch.
-  if (stream.ambiguous_until_ms != 0 && match_index <= stream.start && stream.last_index != stream.start) return 0;
+  const bool is_probing = stream.ambiguous_until_ms != 0 && match_index <= stream.start;
+  if (is_probing && stream.last_index != stream.start) return 0;
   if (match_index >= stream.start) return std::min(end, match_index + window_batches);
   // A new leader does not wait a round trip before it sends its no-op, because clients wait for that to commit.
   const consensus::Entry* const first = context_.engine.entry(stream.start + 1);
   const bool is_no_op = first != nullptr && first->kind == consensus::EntryKind::no_op && first->term == stream.term;
   return std::min(end, stream.start + (is_no_op && stream.ambiguous_until_ms == 0 ? 1 : 0));
+}
+
+/// Returns false if a batch has to be read from the journal first, or if the engine's log no longer has it.
+bool AppendSender::has_batch(Stream& stream, Index index) {
+  const consensus::Entry* const entry = context_.engine.entry(index);
+  return entry != nullptr && (is_in_pool(index) || find(stream, index, *entry));
+}
+
+bool AppendSender::is_in_pool(Index index) const {
+  // A newer batch may have overwritten the buffer.
+  const Index end = context_.sequencer.end().index;
+  return index <= end && index + context_.pool.buffers() > end + 1 && context_.pool.header(index).index == index;
 }
 
 /// Sends one request with the stream's next batches, up to index `end` at most. Returns the size of those batches.
@@ -188,18 +185,6 @@ Result<BatchView> AppendSender::batch(Index index, const consensus::Entry& entry
   return *found;
 }
 
-bool AppendSender::is_in_pool(Index index) const {
-  // A newer batch may have overwritten the buffer.
-  const Index end = context_.sequencer.end().index;
-  return index <= end && index + context_.pool.buffers() > end + 1 && context_.pool.header(index).index == index;
-}
-
-/// Returns false if a batch has to be read from the journal first, or if the engine's log no longer has it.
-bool AppendSender::has_batch(Stream& stream, Index index) {
-  const consensus::Entry* const entry = context_.engine.entry(index);
-  return entry != nullptr && (is_in_pool(index) || find(stream, index, *entry));
-}
-
 /// Returns the batch of a Raft entry. The view is valid until the stream asks for another batch.
 std::optional<BatchView> AppendSender::find(Stream& stream, Index index, const consensus::Entry& entry) {
   std::optional<BatchView> found = context_.no_ops.empty() ? std::nullopt : context_.no_ops.find(index);
@@ -214,7 +199,8 @@ std::optional<BatchView> AppendSender::find(Stream& stream, Index index, const c
 [[gnu::noinline]] std::optional<BatchView> AppendSender::read(Stream& stream, Index index, consensus::Term term) {
   ReadAhead& journal = *stream.journal;
   const Index last = std::min(context_.writer.released_index(), context_.pool.sealed());
-  if (journal.is_reading || journal.has_failed || index > last || context_.writer.truncating()) return std::nullopt;
+  if (journal.is_reading || journal.has_failed) return std::nullopt;
+  if (index > last || context_.writer.truncating()) return std::nullopt;
   if (const auto& batches = journal.batches; !batches.empty() && index - batches[0].header.index < batches.size()) {
     const ReadAhead::Batch& batch = batches[index - batches[0].header.index];
     if (batch.term == term) return BatchView{&batch.header, batch.payload};
@@ -235,21 +221,47 @@ std::optional<BatchView> AppendSender::find(Stream& stream, Index index, const c
 
 void AppendSender::ReadAhead::read(Disk& disk, const std::string& directory, Index first, Index last) {
   batches.clear();
-  if (!reader || reader->next_index() > first || reader->next_index() + window_batches < first) {
+  const bool can_reuse_reader =
+      reader && reader->next_index() <= first && first <= reader->next_index() + window_batches;
+  if (!can_reuse_reader) {
     reader.reset();
     auto opened = JournalReader::open(disk, directory, first);
-    if (!opened) return static_cast<void>(error = opened.error());
+    if (!opened) {
+      error = opened.error();
+      return;
+    }
     reader.emplace(std::move(*opened));
   }
   for (std::uint64_t bytes = 0; bytes < step_bytes && reader->next_index() <= last;) {
     const auto next = reader->next();
     if (!next) error = next.error();
-    if (!next || !*next || (*next)->header->index > first + batches.size()) return reader.reset();
+    const bool is_contiguous = next && *next && (*next)->header->index <= first + batches.size();
+    if (!is_contiguous) return reader.reset();
     const auto& [header, payload, sector_hashes] = **next;
     if (header->index < first + batches.size()) continue;  // The batch was sent from memory.
     batches.push_back({*header, reader->term(), {payload.begin(), payload.end()}});
     bytes += entry_bytes(payload.size());
   }
+}
+
+void AppendSender::on_reply(NodeId peer, const consensus::AppendReply& reply) {
+  const auto found = streams_.find(peer);
+  const bool is_rejection_in_term =
+      reply.rejected_index != 0 && found != streams_.end() && reply.term == found->second.term;
+  if (!is_rejection_in_term) return;
+  Stream& stream = found->second;
+  // Replies arrive in order, so none of the previous stream follows the acknowledgement of a batch in this one.
+  const bool is_for_this_stream = reply.rejected_index == stream.start || match_index_of(peer) > stream.start ||
+                                  context_.state.now_ms() >= stream.ambiguous_until_ms;
+  if (is_for_this_stream) stream.is_rejected = true;
+}
+
+Index AppendSender::match_index_of(NodeId peer) const {
+  return context_.engine.progress(peer).value_or(consensus::PeerProgress{}).match_index;
+}
+
+bool AppendSender::has_sent_commit_index(Index index) const {
+  return std::ranges::all_of(streams_, [&](const auto& each) { return each.second.sent_commit_index >= index; });
 }
 
 }  // namespace lockstep::cluster

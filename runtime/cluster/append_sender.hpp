@@ -104,7 +104,7 @@ class AppendSender final : private BatchSource {
   [[nodiscard]] bool has_batch(Stream& stream, consensus::Index index);
   [[nodiscard]] consensus::Index match_index_of(consensus::NodeId peer) const;
   [[nodiscard]] bool is_current(consensus::NodeId peer, const Stream& stream) const;
-  int advance(consensus::NodeId peer, Stream& stream, bool flushes_commit_index);
+  int send_due(consensus::NodeId peer, Stream& stream, bool flushes_commit_index);
   [[nodiscard]] bool needs_heartbeat(const Stream& stream) const;
   [[nodiscard]] consensus::Index sendable_end(const Stream& stream, consensus::Index match_index) const;
   std::uint64_t send_request(consensus::NodeId peer, Stream& stream, consensus::Index end);

@@ -65,7 +65,9 @@ int LogAppender::commit_ahead() {
   while (has_sealed()) {
     if (has_unappended()) append_committed();
     const BatchView batch = pool.view(submitted_ + 1);
-    if (!context_.writer.can_append() || batch.header->schema_id == 0 || is_skip(batch)) break;
+    if (!context_.writer.can_append()) break;
+    const bool needs_engine = batch.header->schema_id == 0 || is_skip(batch);
+    if (needs_engine) break;
     ++submitted_;
     committed_ahead_ = submitted_;
     has_unappended_ = true;
@@ -102,16 +104,6 @@ void LogAppender::adopt_last_batch() {
   submitted_ = uncommitted_.back().index;
 }
 
-LogAppender::DurableAppends LogAppender::take_durable() {
-  DurableAppends durable;
-  for (; has_durable(); placed_.pop_front()) {
-    LOCKSTEP_ASSERT(placed_.front().ticket > durable.newest, "durable appends must be reported in order");
-    durable.newest = placed_.front().ticket;
-    ++durable.count;
-  }
-  return durable;
-}
-
 void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>& batches,
                         consensus::Index first_batch) {
   // An append request only updates its stream, so it need not wait for anything but a vote or an install.
@@ -121,17 +113,18 @@ void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>&
     AppendAction action{std::move(append)};
     const consensus::Index first = action.append.first_index;
     roster_.note_entries(action.append);
-    if (context_.writer.durability() == Durability::write && action.append.entries.front().kind != EntryKind::batch &&
-        batches.empty())
-      sync_before_sending_ = first;
+    const bool needs_sync_first = context_.writer.durability() == Durability::write &&
+                                  action.append.entries.front().kind != EntryKind::batch && batches.empty();
+    if (needs_sync_first) sync_before_sending_ = first;
     if (first <= committed_ahead_) {
       action.placed = committed_ahead_ + 1 - first;
       action.conflicts_truncated = true;
     }
-    if (!batches.empty() && first >= first_batch && first - first_batch < batches.size())
-      action.batches.assign(
-          batches.begin() + static_cast<std::ptrdiff_t>(first - first_batch),
-          batches.begin() + static_cast<std::ptrdiff_t>(first - first_batch + action.append.entries.size()));
+    const bool was_received = !batches.empty() && first >= first_batch && first - first_batch < batches.size();
+    if (was_received) {
+      const auto received = std::span(batches).subspan(first - first_batch, action.append.entries.size());
+      action.batches.assign(received.begin(), received.end());
+    }
     actions_.emplace_back(std::move(action));
   }
   if (update.install) {
@@ -161,22 +154,6 @@ void LogAppender::keep_batches() {
   merge_last_appends();
 }
 
-/// A burst can have thousands of small requests. They are merged, because several functions read the whole queue.
-void LogAppender::merge_last_appends() {
-  if (actions_.size() < 3) return;  // The first action is running, and its acknowledgement should not wait.
-  auto* const earlier = std::get_if<AppendAction>(&actions_.end()[-2]);
-  auto* const later = std::get_if<AppendAction>(&actions_.back());
-  if (earlier == nullptr || later == nullptr || earlier->batches.empty() || later->batches.empty() ||
-      earlier->append.first_index + earlier->batches.size() != later->append.first_index ||
-      earlier->batches.size() >= AppendSender::max_request_batches)
-    return;
-  earlier->append.ticket = later->append.ticket;
-  std::ranges::move(later->append.entries, std::back_inserter(earlier->append.entries));
-  std::ranges::move(later->batches, std::back_inserter(earlier->batches));
-  std::ranges::move(later->kept, std::back_inserter(earlier->kept));
-  actions_.pop_back();
-}
-
 void LogAppender::keep_batches(AppendAction& action) {
   std::size_t bytes = 0;
   for (const BatchView& batch : action.batches) bytes += entry_bytes(batch.payload.size());
@@ -191,10 +168,27 @@ void LogAppender::keep_batches(AppendAction& action) {
   }
 }
 
+/// A burst can have thousands of small requests. They are merged, because several functions read the whole queue.
+void LogAppender::merge_last_appends() {
+  if (actions_.size() < 3) return;  // The first action is running, and its acknowledgement should not wait.
+  auto* const earlier = std::get_if<AppendAction>(&actions_.end()[-2]);
+  auto* const later = std::get_if<AppendAction>(&actions_.back());
+  if (earlier == nullptr || later == nullptr) return;
+  if (earlier->batches.empty() || later->batches.empty()) return;
+  const bool are_adjacent = earlier->append.first_index + earlier->batches.size() == later->append.first_index;
+  if (!are_adjacent || earlier->batches.size() >= AppendSender::max_request_batches) return;
+  earlier->append.ticket = later->append.ticket;
+  std::ranges::move(later->append.entries, std::back_inserter(earlier->append.entries));
+  std::ranges::move(later->batches, std::back_inserter(earlier->batches));
+  std::ranges::move(later->kept, std::back_inserter(earlier->kept));
+  actions_.pop_back();
+}
+
 int LogAppender::run_actions() {
   int done = context_.no_ops.empty() ? 0 : move_no_ops_to_pool();
   while (!actions_.empty() && !context_.state.has_ended()) {
-    if (!std::visit([this](auto& action) { return run(action); }, actions_.front())) return done + send_ahead();
+    const bool is_complete = std::visit([this](auto& action) { return run(action); }, actions_.front());
+    if (!is_complete) return done + send_ahead();
     if (const auto* const append = std::get_if<AppendAction>(&actions_.front()); append != nullptr)
       for (const std::vector<std::byte>& copy : append->kept) kept_bytes_ -= copy.size();
     actions_.pop_front();
@@ -277,6 +271,13 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   return true;
 }
 
+JournalPosition LogAppender::position_following(consensus::Index index) const {
+  if (const auto queued = context_.no_ops.find(index)) return position_after(*queued->header);
+  LOCKSTEP_ASSERT(index >= uncommitted_.front().index && index <= uncommitted_.back().index,
+                  "a committed batch must not be truncated");
+  return uncommitted_[index - uncommitted_.front().index];
+}
+
 /// Adds the batch of one Raft entry to the in-memory log (the batch pool). If the pool is full, a new leader's no-op
 /// entry is kept in a separate queue (NoOpQueue) instead. Returns false if the caller must retry later.
 bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
@@ -292,9 +293,11 @@ bool LogAppender::place_batch(const BatchView& batch) {
   BatchPool& pool = context_.pool;
   const BatchHeader& header = *batch.header;
   const JournalPosition end = log_end();
-  if (header.prev_chain != end.chain || header.first_seq != end.seq + 1 || header.first_time_ns < end.time_ns ||
-      (header.schema_id != context_.writer.schema_id() && !is_quiet(batch)) ||
-      batch.payload.size() > pool.max_batch_bytes()) {
+  const bool follows_log =
+      header.prev_chain == end.chain && header.first_seq == end.seq + 1 && header.first_time_ns >= end.time_ns;
+  const bool suits_schema = header.schema_id == context_.writer.schema_id() || is_quiet(batch);
+  const bool is_valid = follows_log && suits_schema && batch.payload.size() <= pool.max_batch_bytes();
+  if (!is_valid) {
     context_.state.fail_with(
         {ErrorCode::diverged,
          fmt::format("{}: batch {} from the leader does not follow the local journal (it expects chain hash {}, and "
@@ -317,9 +320,8 @@ int LogAppender::move_no_ops_to_pool() {
   for (int moved = 0;; ++moved) {
     const consensus::Index index = context_.sequencer.end().index + 1;
     const auto queued = context_.no_ops.find(index);
-    if (!queued || context_.writer.truncating() || index > context_.writer.durable_index() ||
-        !context_.pool.can_open(index))
-      return moved;
+    const bool is_durable = queued && !context_.writer.truncating() && index <= context_.writer.durable_index();
+    if (!is_durable || !context_.pool.can_open(index)) return moved;
     context_.sequencer.follow(*queued);
     context_.no_ops.pop();
     adopt_last_batch();
@@ -338,7 +340,8 @@ bool LogAppender::run(const InstallAction& action) {
 bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr)
     request->commit_index = std::max(request->commit_index, committed_before_);
-  if (!std::holds_alternative<AppendRequest>(message.body)) check_promise(message);
+  else
+    check_promise(message);
   sender_.send(message);
   return true;
 }
@@ -359,6 +362,31 @@ void LogAppender::check_promise(const consensus::Message& message) const {
   }
 }
 
+consensus::Index LogAppender::sendable_end() const {
+  consensus::Index end = log_end().index;
+  if (sync_before_sending_ > context_.writer.durable_index()) end = std::min(end, sync_before_sending_ - 1);
+  for (const Action& each : actions_) {
+    const auto* const action = std::get_if<AppendAction>(&each);
+    const bool may_replace_batches = action != nullptr && !action->batches.empty() && !action->conflicts_truncated;
+    if (may_replace_batches) end = std::min(end, action->append.first_index - 1);
+  }
+  return end;
+}
+
+LogAppender::DurableAppends LogAppender::take_durable() {
+  DurableAppends durable;
+  for (; has_durable(); placed_.pop_front()) {
+    LOCKSTEP_ASSERT(placed_.front().ticket > durable.newest, "durable appends must be reported in order");
+    durable.newest = placed_.front().ticket;
+    ++durable.count;
+  }
+  return durable;
+}
+
+consensus::Index LogAppender::committed_here() const {
+  return std::min({context_.engine.status().commit_index, agreed_end(), context_.commit_limit});
+}
+
 /// Returns the index up to which the local journal agrees with the Raft log. Later batches may still be truncated.
 consensus::Index LogAppender::agreed_end() const {
   // Exclude batches that replace truncated ones until the truncation is durable. A crash before then would bring back
@@ -370,31 +398,9 @@ consensus::Index LogAppender::agreed_end() const {
   return end;
 }
 
-consensus::Index LogAppender::sendable_end() const {
-  consensus::Index end = log_end().index;
-  if (sync_before_sending_ > context_.writer.durable_index()) end = std::min(end, sync_before_sending_ - 1);
-  for (const Action& each : actions_) {
-    const auto* const action = std::get_if<AppendAction>(&each);
-    if (action != nullptr && !action->batches.empty() && !action->conflicts_truncated)
-      end = std::min(end, action->append.first_index - 1);
-  }
-  return end;
-}
-
-consensus::Index LogAppender::committed_here() const {
-  return std::min({context_.engine.status().commit_index, agreed_end(), context_.commit_limit});
-}
-
 void LogAppender::note_committed(consensus::Index index) {
   LOCKSTEP_ASSERT(index <= uncommitted_.back().index, "a batch must be in the Raft log before it commits");
   while (uncommitted_.front().index < index) uncommitted_.pop_front();
-}
-
-JournalPosition LogAppender::position_following(consensus::Index index) const {
-  if (const auto queued = context_.no_ops.find(index)) return position_after(*queued->header);
-  LOCKSTEP_ASSERT(index >= uncommitted_.front().index && index <= uncommitted_.back().index,
-                  "a committed batch must not be truncated");
-  return uncommitted_[index - uncommitted_.front().index];
 }
 
 }  // namespace lockstep::cluster

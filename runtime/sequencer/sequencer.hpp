@@ -165,7 +165,10 @@ class Sequencer final : public Agent {
   static constexpr std::int64_t unknown_lead_ns = INT64_MIN / 2;
 
   [[nodiscard]] bool is_idle(const Now& now) const;
-  int work(const Now& now);
+  [[nodiscard]] bool is_checkpoint_wanted() const {
+    return options_.snapshots != nullptr && options_.snapshots->awaits_checkpoint();
+  }
+  int run_duty_cycle(const Now& now);
   void note_activation();
   void note_open(const RecordHeader& record);
   void note_close(const RecordHeader& record);
@@ -176,6 +179,7 @@ class Sequencer final : public Agent {
   void append_bans(std::size_t next_bytes);
   void pad_buffer(std::uint64_t index, std::size_t payload_bytes);
   void seal();
+  [[nodiscard]] bool append_and_seal(RecordKind kind, std::span<const std::byte> payload);
   void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
   void publish(const BatchView& view);
   [[nodiscard]] bool takes_snapshot(const BatchHeader& batch, bool is_hashed);
@@ -238,7 +242,7 @@ class Sequencer final : public Agent {
   std::int64_t checkpoint_due_ns_ = 0;
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall minus monotonic time at the last poll. Detects jumps.
   std::int64_t deadline_ns_ = INT64_MAX;
-  /// What the last call of work() started from.
+  /// What the last call of run_duty_cycle() started from.
   struct {
     std::uint64_t index = 0;
     std::uint64_t executed = 0;

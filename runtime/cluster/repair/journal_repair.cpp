@@ -174,6 +174,13 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
   pruned_peers_ += (reply.piece.flags & batch_piece_pruned) != 0 ? 1 : 0;
 }
 
+/// Replaces the hard state on disk. Fails the repair and returns false on an error.
+bool JournalRepair::store(const HardState& next) {
+  const auto stored = recovered_.hard_state.store(next);
+  if (!stored) fail_with(stored.error());
+  return stored.has_value();
+}
+
 /// Raises the stored term to `newest`, the highest term fetched from peers, because no log entry may be newer than the
 /// current term. Also records a vote for itself, so that this node cannot vote a second time in that term.
 bool JournalRepair::note_term(consensus::Term newest) {
@@ -181,9 +188,7 @@ bool JournalRepair::note_term(consensus::Term newest) {
   HardState next = state();
   next.term = newest;
   next.voted_for = stored_vote(next.node_id());
-  auto stored = recovered_.hard_state.store(next);
-  if (!stored) fail_with(stored.error());
-  return stored.has_value();
+  return store(next);
 }
 
 void JournalRepair::fill() {
@@ -257,9 +262,7 @@ bool JournalRepair::begin_recovering() {
     next.voted_for = 0;
   }
   if (next.term == leader_status_->term && next.voted_for == 0) next.voted_for = stored_vote(leader_status_->node);
-  auto stored = recovered_.hard_state.store(next);
-  if (!stored) fail_with(stored.error());
-  return stored.has_value();
+  return store(next);
 }
 
 void JournalRepair::end_before() {
@@ -306,9 +309,7 @@ bool JournalRepair::note_end() {
   HardState next = state();
   next.durable_index = end_->index;
   next.durable_chain = end_->chain;
-  auto stored = recovered_.hard_state.store(next);
-  if (!stored) fail_with(stored.error());
-  return stored.has_value();
+  return store(next);
 }
 
 int JournalRepair::fetch_snapshot() {
@@ -334,7 +335,7 @@ void JournalRepair::install(const consensus::Snapshot& snapshot) {
   // assume that it is already installed.
   HardState next = state();
   next.snapshot_digest = {};
-  if (auto stored = recovered_.hard_state.store(next); !stored) return fail_with(stored.error());
+  if (!store(next)) return;
   if (auto decided = commit_install(disk_, recovered_.directory, state().cluster_id, manifest.chain, manifest.digest,
                                     base_of(snapshot.mark));
       !decided)

@@ -115,6 +115,7 @@ class JournalRepair final : public Agent, private PeerHandler {
   [[nodiscard]] bool begin_recovering();
   [[nodiscard]] bool note_end();
   void publish_progress(std::string_view activity);
+  [[nodiscard]] bool store(const HardState& next);
   void fail_with(Error error);
 
   PeerMesh& peers_;

@@ -25,6 +25,17 @@ Client connected(const ServedFixture& node, std::chrono::milliseconds request_ti
   return must(Client::connect({.port = node.port(), .request_timeout = request_timeout}));
 }
 
+struct Connected {
+  ServedFixture node;
+  Client client = connected(node);
+};
+
+struct WithFollower {
+  Leadership follows;
+  Leadership leads{.sequencing = true};
+  ServedFixture follower{{.leadership = &follows}};
+};
+
 /// A loopback listener that never calls accept().
 struct UnresponsiveListener {
   UnresponsiveListener() : descriptor(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)) {
@@ -72,18 +83,14 @@ TEST_CASE("a child process cannot use or disturb the client of its parent") {
   CHECK(deposit());
 }
 
-TEST_CASE("request() can send a FlatBuffers struct and a read-only query") {
-  ServedFixture node;
-  Client client = connected(node);
+TEST_CASE_FIXTURE(Connected, "request() can send a FlatBuffers struct and a read-only query") {
   const auto bumped = must(client.request<Bump>(ref<Teller>(1), std::int64_t{-3}));
   CHECK(bumped.as<Bump>()->amount() == -3);
   const auto asked = must(client.request<GetBalance>(ref<Teller>(1), std::uint64_t{44}));
   CHECK(asked.as<GetBalance>()->account() == 44);
 }
 
-TEST_CASE("pipelined requests can be collected in any order") {
-  ServedFixture node;
-  Client client = connected(node);
+TEST_CASE_FIXTURE(Connected, "pipelined requests can be collected in any order") {
   std::vector<std::uint64_t> numbers;
   for (std::int64_t i = 0; i != 20'000; ++i) {
     const auto number = must(client.send<Deposit>(ref<Teller>(1), std::uint64_t{1}, i));
@@ -98,9 +105,7 @@ TEST_CASE("pipelined requests can be collected in any order") {
   CHECK(rest == 10'000);
 }
 
-TEST_CASE("a rejected request returns its error code and keeps the connection open") {
-  ServedFixture node;
-  Client client = connected(node);
+TEST_CASE_FIXTURE(Connected, "a rejected request returns its error code and keeps the connection open") {
   const auto number = must(client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), 12345, {}));
   const auto rejected = must_fail(client.collect(number));
   CHECK(rejected.kind == Kind::rejected);
@@ -116,9 +121,7 @@ TEST_CASE("a client rejects a node that runs an earlier release than it needs") 
   CHECK(error.message.contains("the node runs release 1, but this client needs release 2"));
 }
 
-TEST_CASE("a message over the payload limit is not sent") {
-  ServedFixture node;
-  Client client = connected(node);
+TEST_CASE_FIXTURE(Connected, "a message over the payload limit is not sent") {
   const std::vector<std::byte> large(client.node().max_payload_bytes + 1);
   const auto sent =
       must_fail(client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), message_id<Deposit>, large));
@@ -126,9 +129,7 @@ TEST_CASE("a message over the payload limit is not sent") {
   CHECK(client.in_flight() == 0);
 }
 
-TEST_CASE("a message that cannot be encoded is not sent, and the next one is") {
-  ServedFixture node;
-  Client client = connected(node);
+TEST_CASE_FIXTURE(Connected, "a message that cannot be encoded is not sent, and the next one is") {
   const std::string memo(client.node().max_payload_bytes, 'x');
   const auto large = must_fail(client.send<Order>(ref<Teller>(1), {.memo = memo}));
   CHECK(large.kind == Kind::misuse);
@@ -137,9 +138,7 @@ TEST_CASE("a message that cannot be encoded is not sent, and the next one is") {
   CHECK(must(client.request<Order>(ref<Teller>(1), {.id = 7})).as<Order>()->id() == 7);
 }
 
-TEST_CASE("a client that is assigned another takes over its requests") {
-  ServedFixture node;
-  Client client = connected(node);
+TEST_CASE_FIXTURE(Connected, "a client that is assigned another takes over its requests") {
   {
     Client other = connected(node);
     must(other.send<Bump>(ref<Teller>(1), std::int64_t{7}));
@@ -156,17 +155,13 @@ TEST_CASE("a subscription that no node accepts in time is removed") {
   CHECK(must_fail(client.next_item(std::chrono::milliseconds(0))).kind == Kind::misuse);
 }
 
-TEST_CASE("unsubscribe() ends a watch and discards its unread items") {
-  ServedFixture node;
-  Client client = connected(node);
+TEST_CASE_FIXTURE(Connected, "unsubscribe() ends a watch and discards its unread items") {
   const std::uint64_t watch = must(client.watch<GetBalance>(ref<Teller>(1), std::uint64_t{44}));
   client.unsubscribe(watch);
   CHECK(must_fail(client.next_item(std::chrono::milliseconds(0))).kind == Kind::misuse);
 }
 
-TEST_CASE("collect() fails for a request that was never sent") {
-  ServedFixture node;
-  Client client = connected(node);
+TEST_CASE_FIXTURE(Connected, "collect() fails for a request that was never sent") {
   CHECK(client.collect(99).error().kind == Kind::misuse);
   CHECK(client.collect_any().error().kind == Kind::misuse);
 }
@@ -255,10 +250,7 @@ TEST_CASE("queries neither need a session nor keep one alive") {
 }
 
 TEST_CASE("a closed port and a handshake timeout both report unreachable") {
-  std::uint16_t free_port = 0;
-  {
-    free_port = UnresponsiveListener().port;
-  }
+  const std::uint16_t free_port = UnresponsiveListener().port;
   const auto closed_port = must_fail(Client::connect({.port = free_port}));
   CHECK(closed_port.kind == Kind::unreachable);
   CHECK(closed_port.message.find(std::to_string(free_port)) != std::string::npos);
@@ -269,11 +261,7 @@ TEST_CASE("a closed port and a handshake timeout both report unreachable") {
   CHECK(timed_out.kind == Kind::unreachable);
 }
 
-TEST_CASE("the client finds the leader and fails over when it stops") {
-  Leadership follows;
-  Leadership leads;
-  leads.sequencing = true;
-  ServedFixture follower({.leadership = &follows});
+TEST_CASE_FIXTURE(WithFollower, "the client finds the leader and fails over when it stops") {
   auto leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads});
   ServedFixture next({.leadership = &leads});
   auto client = must(Client::connect({.port = follower.port(),
@@ -290,11 +278,7 @@ TEST_CASE("the client finds the leader and fails over when it stops") {
   CHECK(client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1}).has_value());
 }
 
-TEST_CASE("linearizable queries go to the leader and stale queries stay on the follower") {
-  Leadership follows;
-  Leadership leads;
-  leads.sequencing = true;
-  ServedFixture follower({.leadership = &follows});
+TEST_CASE_FIXTURE(WithFollower, "linearizable queries go to the leader and stale queries stay on the follower") {
   ServedFixture leader({.leadership = &leads});
   auto client = must(Client::connect({.port = follower.port(), .others = {{.port = leader.port()}}}));
   for (std::uint64_t account = 1; account <= 3; ++account) {
@@ -370,11 +354,7 @@ TEST_CASE("a request times out if all nodes hang and completes when one recovers
   CHECK(reply.has_value());
 }
 
-TEST_CASE("reconnecting tolerates a slow handshake from the leader") {
-  Leadership follows;
-  Leadership leads;
-  leads.sequencing = true;
-  ServedFixture follower({.leadership = &follows});
+TEST_CASE_FIXTURE(WithFollower, "reconnecting tolerates a slow handshake from the leader") {
   auto leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads});
   const std::uint16_t port = leader->port();
   auto client = must(Client::connect({.port = port,

@@ -266,8 +266,7 @@ TEST_CASE("buffering of out-of-order replies is bounded and loses nothing") {
   CHECK(fixture.network.is_paused(client));
   std::string read;
   for (int i = 0; i != 100; ++i) {
-    fixture.execute();
-    fixture.poll();
+    fixture.execute_and_poll(1);
     read += fixture.network.client_reads(client);
   }
   CHECK(read == expected);
@@ -287,9 +286,7 @@ TEST_CASE("a reply to a connection that sent no commands is dropped") {
 }
 
 TEST_CASE("a full batch pool pauses pipelined commands without losing or repeating any") {
-  PerimeterFixture::Options options;
-  options.pool = {.buffers = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
-  RespFixture fixture(options);
+  RespFixture fixture({.pool = small_pool});
   const auto client = fixture.client();
   std::string bytes;
   for (int i = 0; i != 300; ++i) bytes += "DEPOSIT 1 " + std::to_string(i) + "\r\n";

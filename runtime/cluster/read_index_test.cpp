@@ -25,6 +25,10 @@ struct Fixture {
       last = question;
     });
   }
+  void reply_and_poll(NodeId voter, const TermBody& question) {
+    read_index.take_reply(voter, question);
+    poll_once();
+  }
   /// Submits a query and returns the number of the ReadIndex round (leadership check) that it waits for.
   std::uint64_t query() { return rounds.join(); }
   [[nodiscard]] bool passes(std::uint64_t round) const { return round <= rounds.passed(); }
@@ -49,11 +53,9 @@ TEST_CASE("a query starts a leadership check and is released when a quorum confi
   CHECK(fixture.asked == std::vector<NodeId>{2, 3, 4, 5});
   CHECK(fixture.last.term == 3);
   fixture.read_index.take_reply(2, fixture.last);
-  fixture.read_index.take_reply(2, fixture.last);  // A duplicate counts once.
-  fixture.poll_once();
+  fixture.reply_and_poll(2, fixture.last);  // A duplicate counts once.
   CHECK_FALSE(fixture.passes(query));
-  fixture.read_index.take_reply(5, fixture.last);
-  fixture.poll_once();
+  fixture.reply_and_poll(5, fixture.last);
   CHECK(fixture.passes(query));
   CHECK(fixture.asked.size() == 4);
   CHECK(fixture.read_index.deadline_ns() == INT64_MAX);
@@ -66,17 +68,14 @@ TEST_CASE("queries that arrive during a leadership check all wait for the next c
   const TermBody question = fixture.last;
   const std::uint64_t second = fixture.query();
   const std::uint64_t third = fixture.query();
-  fixture.read_index.take_reply(2, question);
-  fixture.poll_once();
+  fixture.reply_and_poll(2, question);
   CHECK(fixture.passes(first));
   CHECK_FALSE(fixture.passes(second));
   fixture.poll_once();
   CHECK(fixture.last.round == question.round + 1);
-  fixture.read_index.take_reply(3, question);  // A late reply to the previous leadership check.
-  fixture.poll_once();
+  fixture.reply_and_poll(3, question);  // A late reply to the previous leadership check.
   CHECK_FALSE(fixture.passes(second));
-  fixture.read_index.take_reply(3, fixture.last);
-  fixture.poll_once();
+  fixture.reply_and_poll(3, fixture.last);
   CHECK(fixture.passes(third));
 }
 
@@ -102,8 +101,7 @@ TEST_CASE("queries wait while the node is deposed or has not yet applied an entr
   const TermBody old = fixture.last;
   fixture.status.role = Role::follower;
   fixture.status.term = 4;
-  fixture.read_index.take_reply(2, old);
-  fixture.poll_once();
+  fixture.reply_and_poll(2, old);
   CHECK_FALSE(fixture.passes(query));
   CHECK(fixture.read_index.deadline_ns() == INT64_MAX);
   fixture.status.role = Role::leader;
@@ -115,11 +113,9 @@ TEST_CASE("queries wait while the node is deposed or has not yet applied an entr
   fixture.poll_once();
   CHECK(fixture.last.term == 5);
   fixture.read_index.take_reply(2, old);
-  fixture.read_index.take_reply(3, {old.term, fixture.last.round});
-  fixture.poll_once();
+  fixture.reply_and_poll(3, {old.term, fixture.last.round});
   CHECK_FALSE(fixture.passes(query));
-  fixture.read_index.take_reply(3, fixture.last);
-  fixture.poll_once();
+  fixture.reply_and_poll(3, fixture.last);
   CHECK(fixture.passes(query));  // The query from the old term may run once the new term is confirmed.
 }
 
@@ -127,15 +123,13 @@ TEST_CASE("retries go only to voters that have not replied") {
   Fixture fixture(5);
   const std::uint64_t query = fixture.query();
   fixture.poll_once();
-  fixture.read_index.take_reply(3, fixture.last);
-  fixture.poll_once();
+  fixture.reply_and_poll(3, fixture.last);
   CHECK(fixture.asked.size() == 4);
   fixture.asked.clear();
   fixture.now_ns = fixture.read_index.deadline_ns();
   fixture.poll_once();
   CHECK(fixture.asked == std::vector<NodeId>{2, 4, 5});
-  fixture.read_index.take_reply(4, fixture.last);
-  fixture.poll_once();
+  fixture.reply_and_poll(4, fixture.last);
   CHECK(fixture.passes(query));
 }
 
@@ -145,8 +139,7 @@ TEST_CASE("the quorum is computed from the current voters") {
   const std::uint64_t query = fixture.query();
   fixture.poll_once();
   CHECK(fixture.asked == std::vector<NodeId>{2, 3});
-  fixture.read_index.take_reply(4, fixture.last);
-  fixture.poll_once();
+  fixture.reply_and_poll(4, fixture.last);
   CHECK_FALSE(fixture.passes(query));
   fixture.members[3].role = MemberRole::voter;  // Two of four voters are not a quorum.
   fixture.poll_once();

@@ -204,6 +204,15 @@ struct Fixture {
   void send(Index previous, Index last, Index commit, Term term = 1) {
     leader_mesh->send({1, leader.request(previous, last, commit, term)}, leader);
   }
+  void send_until_durable(Index previous, Index last, Index commit) {
+    send(previous, last, commit);
+    REQUIRE(wait([&] { return writer->durable_index() == last; }));
+  }
+  /// Makes the engine time out, and so emit its `next` actions. Then polls `polls` times.
+  void time_out(int polls) {
+    engine.status_.deadline_ms = 0;
+    poll_times(polls);
+  }
   /// Makes node 1 lead with the entries after `match` up to `last`, and has the engine ask for a stream to node 2.
   void lead(Index match, Index last) {
     Index index = match;
@@ -217,8 +226,7 @@ struct Fixture {
   void request_heartbeat() {
     const Index match = engine.peer_progress.value().match_index;
     engine.next.messages.push_back({2, leader.request(match, match, 0, 1)});
-    engine.status_.deadline_ms = 0;
-    poll_times(100);
+    time_out(100);
   }
 
   ManualClock clock{1'000'000'000};
@@ -245,8 +253,7 @@ TEST_CASE("a message is not sent until the preceding vote is durable") {
   fixture.disk.complete_only(0);
   fixture.engine.next.vote = HardVote{5, 2};
   fixture.engine.next.messages.push_back({2, VoteReply{5, true, false}});
-  fixture.engine.status_.deadline_ms = 0;
-  fixture.poll_times(200);
+  fixture.time_out(200);
   CHECK(fixture.leader.inbox.empty());
   fixture.disk.complete_only(UINT64_MAX);
   REQUIRE(fixture.wait([&] { return !fixture.leader.inbox.empty(); }));
@@ -257,17 +264,12 @@ TEST_CASE("a message is not sent until the preceding vote is durable") {
 
 TEST_CASE("votes and replies are sent while the batch pool has no buffer for an earlier no-op entry") {
   Fixture fixture;
-  fixture.send(0, 4, 0);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 4; }));
-  const auto give = [&] {
-    fixture.engine.status_.deadline_ms = 0;
-    fixture.poll_times(100);
-  };
+  fixture.send_until_durable(0, 4, 0);
   fixture.engine.next.appends.push_back({99, 5, {no_op_entry(2)}});
-  give();
+  fixture.time_out(100);
   fixture.engine.next.vote = HardVote{3, 2};
   fixture.engine.next.messages.push_back({2, AppendReply{3, 5, 4}});
-  give();
+  fixture.time_out(100);
   CHECK(fixture.pool.sealed() == 4);
   CHECK(fixture.writer->durable_index() == 5);
   REQUIRE(fixture.leader.inbox.size() == 1);
@@ -277,10 +279,8 @@ TEST_CASE("votes and replies are sent while the batch pool has no buffer for an 
 
 TEST_CASE("a journal block records the commit index of the request that carried its batch") {
   Fixture fixture;
-  fixture.send(0, 1, 0);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
-  fixture.send(1, 3, 1);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 3; }));
+  fixture.send_until_durable(0, 1, 0);
+  fixture.send_until_durable(1, 3, 1);
   auto reader = must(JournalReader::open(fixture.disk, "data"));
   REQUIRE(reader.next().value());
   CHECK(reader.commit_index() == 0);
@@ -317,8 +317,7 @@ TEST_CASE("a follower acknowledges only durable appends, but may advance its com
 
 TEST_CASE("a follower never executes a deposed leader's batches that conflict with the committed log") {
   Fixture fixture;
-  fixture.send(0, 2, 2);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
+  fixture.send_until_durable(0, 2, 2);
   fixture.disk.complete_only(0);
   fixture.send(2, 3, 2);  // Batch 3 is still being written when the new leader's request arrives.
   REQUIRE(fixture.wait([&] { return fixture.pool.sealed() == 3; }));
@@ -392,8 +391,7 @@ TEST_CASE("a follower keeps the entries that it has no buffers for, and still ta
 
 TEST_CASE("a leader sends a batch again only after a rejection, and once for all rejections of one stream") {
   Fixture fixture;
-  fixture.send(0, 3, 0);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 3; }));
+  fixture.send_until_durable(0, 3, 0);
   const auto entries_sent = [&] {
     std::size_t count = 0;
     for (const Message& message : std::exchange(fixture.leader.inbox, {}))
@@ -421,23 +419,20 @@ TEST_CASE("a leader sends a batch again only after a rejection, and once for all
 
 TEST_CASE("a heartbeat to one peer does not cancel the broadcast of a new commit index") {
   Fixture fixture;
-  fixture.send(0, 1, 0);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
+  fixture.send_until_durable(0, 1, 0);
   fixture.engine.status_.role = Role::leader;
   fixture.engine.membership_ = {{1, "n", MemberRole::voter}};
   fixture.engine.status_.commit_index = 1;
   REQUIRE(fixture.wait([&] { return fixture.pool.committed().read() == 1; }));
   CHECK(fixture.engine.hints == 0);
   fixture.engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
-  fixture.engine.status_.deadline_ms = 0;
-  fixture.poll_times(10);
+  fixture.time_out(10);
   CHECK(fixture.engine.hints == 1);
 }
 
 TEST_CASE("a batch that breaks the hash chain stops the node") {
   Fixture fixture;
-  fixture.send(0, 2, 2);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
+  fixture.send_until_durable(0, 2, 2);
   fixture.leader.batches.clear();
   fixture.leader.maker = BatchMaker(77);
   fixture.send(2, 3, 2);
@@ -489,8 +484,7 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
     const Membership members{{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", MemberRole::voter}};
     stored.snapshot = Snapshot{{2, 1, 1, members}, encode(SnapshotManifest{2, 4096, {}, {}, {}})};
     fixture.serve(std::move(stored), is_log_only);
-    fixture.send(0, 2, 2);
-    REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
+    fixture.send_until_durable(0, 2, 2);
     const auto offers = [&] {
       fixture.leader.inbox.clear();
       const BatchFetch wanted{.first = 1, .last = 0, .flags = batch_fetch_snapshot};
@@ -518,8 +512,7 @@ TEST_CASE("an old snapshot is kept while a peer downloads it, unless the downloa
   SUBCASE("the learner of a sole voter") {
     fixture.engine.membership_[1].role = MemberRole::learner;
   }
-  fixture.send(0, 2, 2);
-  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
+  fixture.send_until_durable(0, 2, 2);
   fixture.pool.publish_executed(0, 2);
   const auto ask = [&](std::uint64_t offset) {
     const SnapshotPiece piece{.digest = {}, .index = 1, .offset = offset, .length = 4096};

@@ -36,8 +36,7 @@ struct Guarded {
   }
   std::vector<testing::ReadFrame> ask(io::ConnectionId client, const std::string& bytes) {
     node.send_and_poll(client, bytes, 2);
-    node.execute();
-    node.poll_times(2);
+    node.execute_and_poll(2);
     return node.read(client);
   }
   io::ConnectionId log_in(const std::string& token) {

@@ -9,17 +9,10 @@ namespace lockstep::client_shares_test {
 
 using namespace lockstep::testing;
 
-std::string deposits(std::uint64_t count) {
-  std::string bytes;
-  for (std::uint64_t request = 1; request <= count; ++request) bytes += deposit_frame(request);
-  return bytes;
-}
-
 /// Sends requests and returns the number of replies that the client can read.
 std::size_t round_trip(PerimeterFixture& fixture, io::ConnectionId client, std::uint64_t requests) {
-  fixture.send_and_poll(client, deposits(requests));
-  fixture.execute();
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, deposit_frames(requests));
+  fixture.execute_and_poll(2);
   return fixture.read(client).size();
 }
 
@@ -67,7 +60,7 @@ TEST_CASE("on a busy node, each connection is limited to the window that its rep
   REQUIRE(round_trip(fixture, established, 50) == 50);
   const auto admitted = [&](io::ConnectionId client, std::uint64_t requests) {
     const std::uint64_t before = fixture.stamped();
-    fixture.send_and_poll(client, deposits(requests));
+    fixture.send_and_poll(client, deposit_frames(requests));
     return fixture.stamped() - before;
   };
   CHECK(admitted(first, 100) == 100);

@@ -20,8 +20,7 @@ TEST_CASE("the handshake reply and pipelined requests wait until the record that
   CHECK(fixture.read(client).empty());
   CHECK(fixture.network.is_paused(client));
   CHECK(fixture.stamped() == 0);
-  fixture.execute();
-  fixture.poll_times(3);
+  fixture.execute_and_poll(3);
   CHECK(fixture.read(client).size() == 1);
   CHECK(fixture.stamped() == 1);
   RecordCursor records(fixture.pool.view(2).payload);
@@ -36,12 +35,10 @@ TEST_CASE("a client can query without opening a session or writing to the journa
   fixture.send_and_poll(client, hello_frame(wire::Hello{}), 2);
   const auto handshake = fixture.read(client);
   REQUIRE(handshake.size() == 1);
-  wire::HelloOk ok;
-  std::memcpy(&ok, handshake[0].payload.data(), sizeof ok);
+  const auto ok = handshake[0].as<wire::HelloOk>();
   CHECK(ok.session == 0);
   CHECK((ok.capabilities & wire::capability_sessions) == 0);
-  fixture.network.client_sends(
-      client, message_frame<GetBalance>(FrameKind::query, 1, 6, payload_of<GetBalance>(std::uint64_t{6})));
+  fixture.network.client_sends(client, query_frame(1));
   fixture.send_and_poll(client, deposit_frame(2));
   CHECK(fixture.execute_queries() == 1);
   fixture.poll_times(2);
@@ -53,12 +50,10 @@ TEST_CASE("a client can query without opening a session or writing to the journa
   CHECK(fixture.sequencer.last_seq() == 0);
 
   fixture.send_and_poll(client, hello_frame() + deposit_frame(3), 2);
-  fixture.execute();
-  fixture.poll_times(3);
+  fixture.execute_and_poll(3);
   const auto second = fixture.read(client);
   REQUIRE(second.size() == 1);
-  std::memcpy(&ok, second[0].payload.data(), sizeof ok);
-  CHECK(ok.session == 1);
+  CHECK(second[0].as<wire::HelloOk>().session == 1);
   CHECK(fixture.stamped() == 1);
 }
 
@@ -70,12 +65,10 @@ TEST_CASE("a session can be resumed on another connection") {
   hello.resume_secret = 55;
   const auto client = fixture.network.connect();
   fixture.send_and_poll(client, hello_frame(hello), 2);
-  fixture.execute();
-  fixture.poll_times(2);
+  fixture.execute_and_poll(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
-  wire::HelloOk ok;
-  std::memcpy(&ok, read[0].payload.data(), sizeof ok);
+  const auto ok = read[0].as<wire::HelloOk>();
   CHECK(ok.session == 1);
   CHECK(ok.session_secret == 55);
 }
@@ -86,10 +79,8 @@ TEST_CASE("a client with heartbeats chooses its idle time, and may repeat the he
   wire::Hello hello{.capabilities = wire::capability_sessions | wire::capability_heartbeats, .session_expiry_ms = 1};
   for (int beat = 0; beat < 3; ++beat) {
     fixture.send_and_poll(client, hello_frame(hello), 2);
-    fixture.execute();
-    fixture.poll_times(3);
-    wire::HelloOk ok;
-    std::memcpy(&ok, fixture.read(client).at(0).payload.data(), sizeof ok);
+    fixture.execute_and_poll(3);
+    const auto ok = fixture.read(client).at(0).as<wire::HelloOk>();
     CHECK(ok.session == 1);
     CHECK(ok.session_expiry_ms == wire::min_session_expiry_ms);
     hello.resume_session = ok.session;
@@ -106,8 +97,7 @@ TEST_CASE("a connection gets an error and closes when its session expires or is 
                                      std::pair{SessionEvent::expired, WireError::no_session}}) {
     PerimeterFixture fixture;
     const auto client = fixture.connect_client();
-    fixture.network.client_sends(client, deposit_frame(1));  // Never gets a reply.
-    fixture.poll();
+    fixture.send_and_poll(client, deposit_frame(1));  // Never gets a reply.
     fixture.push_reply({.route = fixture.routes.at(1),
                         .request = 1,
                         .outcome = Outcome::session,
@@ -124,9 +114,7 @@ TEST_CASE("a connection gets an error and closes when its session expires or is 
 }
 
 TEST_CASE("the slot of a connection closed while paused can be reused") {
-  PerimeterFixture::Options options;
-  options.pool = {.buffers = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
-  PerimeterFixture fixture(options);
+  PerimeterFixture fixture({.pool = small_pool});
   const auto busy = fixture.connect_client();
   wire::Hello hello;
   hello.resume_session = 555;
@@ -134,10 +122,8 @@ TEST_CASE("the slot of a connection closed while paused can be reused") {
   fixture.send_and_poll(client, hello_frame(hello) + deposit_frame(1), 2);
   RecordCursor records(fixture.pool.view(2).payload);
   const RouteId route = record_prefix(*records.next()->header).route;
-  std::string bytes;
-  for (std::uint64_t request = 1; request <= 200; ++request) bytes += deposit_frame(request);
   fixture.network.set_chunk_bytes(3000);
-  fixture.send_and_poll(busy, bytes, 10);
+  fixture.send_and_poll(busy, deposit_frames(200), 10);
   REQUIRE(fixture.network.is_paused(busy));
   fixture.push_reply({.route = route,
                       .request = 555,
@@ -148,10 +134,7 @@ TEST_CASE("the slot of a connection closed while paused can be reused") {
   REQUIRE(fixture.network.is_paused(busy));
   CHECK(fixture.read(client).at(0).error().code == WireError::no_session);
   CHECK_FALSE(fixture.network.is_open(client));
-  for (int i = 0; i != 100; ++i) {
-    fixture.execute();
-    fixture.poll();
-  }
+  for (int i = 0; i != 100; ++i) fixture.execute_and_poll(1);
   fixture.steady_ns += 60'000'000'000;
   fixture.poll_times(2);
   fixture.connect_client();
@@ -173,9 +156,8 @@ TEST_CASE("exceeding the session limit returns overload and closes the connectio
   CHECK_FALSE(fixture.network.is_open(client));
 }
 
-TEST_CASE("a request too far ahead of the client's acknowledgements is rejected and not journaled") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(ConnectedClient,
+                  "a request too far ahead of the client's acknowledgements is rejected and not journaled") {
   const std::string payload = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
   wire::FrameHeader header{.kind = FrameKind::request,
                            .ack_distance = 1024,
@@ -189,9 +171,9 @@ TEST_CASE("a request too far ahead of the client's acknowledgements is rejected 
   CHECK(fixture.stamped() == 1);
 }
 
-TEST_CASE("one reply completes a request and its retry, and a reply with no pending request still reaches the client") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(
+    ConnectedClient,
+    "one reply completes a request and its retry, and a reply with no pending request still reaches the client") {
   fixture.send_and_poll(client, deposit_frame(1) + deposit_frame(1));
   for (const std::uint16_t replies : {std::uint16_t{2}, std::uint16_t{0}}) {
     fixture.push_reply({.route = fixture.routes.at(1), .request = 1, .outcome = Outcome::no_reply, .replies = replies},
@@ -199,9 +181,7 @@ TEST_CASE("one reply completes a request and its retry, and a reply with no pend
   }
   fixture.poll_times(2);
   CHECK(fixture.read(client).size() == 2);
-  fixture.network.client_sends(client,
-                               frame({.kind = FrameKind::goodbye}, ""));  // Handled immediately: nothing is in flight.
-  fixture.poll();
+  fixture.send_and_poll(client, frame({.kind = FrameKind::goodbye}, ""));  // Handled immediately: nothing is in flight.
   CHECK(fixture.perimeter.metrics().session_records_total.value() == 2);
 }
 
@@ -224,9 +204,7 @@ TEST_CASE("a member that does not serve queries redirects them to the leader") {
   leadership.leader = 3;
   PerimeterFixture fixture({.with_queries = false, .leadership = &leadership});
   const auto client = fixture.network.connect();
-  const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
-  fixture.send_and_poll(client, hello_frame(wire::Hello{}) + message_frame<GetBalance>(FrameKind::query, 1, 6, payload),
-                        3);
+  fixture.send_and_poll(client, hello_frame(wire::Hello{}) + query_frame(1), 3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 2);
   CHECK(read[1].error().code == WireError::not_leader);
@@ -242,8 +220,7 @@ TEST_CASE("losing leadership disconnects clients with sessions but keeps idle se
   const auto reader = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame());
   fixture.send_and_poll(reader, hello_frame(wire::Hello{}), 2);
-  fixture.execute();
-  fixture.poll_times(2);
+  fixture.execute_and_poll(2);
   REQUIRE(fixture.read(client).size() == 1);
   fixture.send_and_poll(client, deposit_frame(1), 2);
   leadership.step_down();

@@ -20,9 +20,8 @@ TEST_CASE("the handshake returns the session and the connection limits") {
   PerimeterFixture fixture(options);
   fixture.connect_client();
   REQUIRE(fixture.handshake.header.kind == FrameKind::hello_ok);
-  wire::HelloOk ok;
-  REQUIRE(fixture.handshake.payload.size() == sizeof ok);
-  std::memcpy(&ok, fixture.handshake.payload.data(), sizeof ok);
+  REQUIRE(fixture.handshake.payload.size() == sizeof(wire::HelloOk));
+  const auto ok = fixture.handshake.as<wire::HelloOk>();
   CHECK(ok.session == 1);  // A session's id is the sequence number of the record that opened it.
   CHECK(ok.session_secret == 1234);
   CHECK(ok.schema_id == 77);
@@ -31,18 +30,11 @@ TEST_CASE("the handshake returns the session and the connection limits") {
   CHECK(ok.reply_window == 1024);
   CHECK(ok.session_expiry_ms == 60'000);
   fixture.connect_client();
-  wire::HelloOk second;
-  std::memcpy(&second, fixture.handshake.payload.data(), sizeof second);
+  const auto second = fixture.handshake.as<wire::HelloOk>();
   CHECK(second.session != ok.session);
 }
 
-/// A test node with one connected client that has a session.
-struct Connected {
-  PerimeterFixture fixture;
-  const io::ConnectionId client = fixture.connect_client();
-};
-
-TEST_CASE_FIXTURE(Connected, "a request is sequenced unchanged and its reply carries the request number") {
+TEST_CASE_FIXTURE(ConnectedClient, "a request is sequenced unchanged and its reply carries the request number") {
   const std::string payload = payload_of<Deposit>(std::uint64_t{9}, std::int64_t{42});
   wire::FrameHeader header{.kind = FrameKind::request,
                            .ack_distance = 4,
@@ -63,8 +55,7 @@ TEST_CASE_FIXTURE(Connected, "a request is sequenced unchanged and its reply car
   CHECK(record->header->timestamp_ns == 1'000'000);
   CHECK(std::string_view(reinterpret_cast<const char*>(record->payload.data()), record->payload.size()) == payload);
 
-  fixture.execute();
-  fixture.poll_times(2);
+  fixture.execute_and_poll(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   CHECK(read[0].header.kind == FrameKind::reply);
@@ -78,9 +69,7 @@ TEST_CASE("frames split at any byte produce the same records") {
     PerimeterFixture fixture;
     fixture.network.set_chunk_bytes(chunk);
     const auto client = fixture.network.connect();
-    std::string bytes = hello_frame();
-    for (std::uint64_t request = 1; request <= 20; ++request) bytes += deposit_frame(request);
-    fixture.network.client_sends(client, bytes);
+    fixture.network.client_sends(client, hello_frame() + deposit_frames(20));
     while (fixture.poll() != 0) fixture.execute();
     CHECK(fixture.stamped() == 20);
     const auto read = fixture.read(client);
@@ -89,10 +78,8 @@ TEST_CASE("frames split at any byte produce the same records") {
   }
 }
 
-TEST_CASE_FIXTURE(Connected, "replies from one poll iteration are combined into one send") {
-  std::string bytes;
-  for (std::uint64_t request = 1; request <= 50; ++request) bytes += deposit_frame(request);
-  fixture.send_and_poll(client, bytes);
+TEST_CASE_FIXTURE(ConnectedClient, "replies from one poll iteration are combined into one send") {
+  fixture.send_and_poll(client, deposit_frames(50));
   CHECK(fixture.execute() == 50);
   fixture.poll();
   CHECK(fixture.network.client_reads(client).empty());
@@ -100,7 +87,8 @@ TEST_CASE_FIXTURE(Connected, "replies from one poll iteration are combined into 
   CHECK(fixture.read(client).size() == 50);
 }
 
-TEST_CASE_FIXTURE(Connected, "an invalid request gets an error, is not journaled and leaves the connection open") {
+TEST_CASE_FIXTURE(ConnectedClient,
+                  "an invalid request gets an error, is not journaled and leaves the connection open") {
   const std::string good = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
 
   SUBCASE("a message type for which the actor has no handler") {
@@ -201,8 +189,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
     expected = WireError::no_session;
   }
   fixture.poll_times(4);
-  fixture.execute();
-  fixture.poll_times(4);
+  fixture.execute_and_poll(4);
   const auto read = fixture.read(client);
   REQUIRE_FALSE(read.empty());
   CHECK(read.back().header.kind == FrameKind::error);
@@ -232,7 +219,7 @@ TEST_CASE("a FlatBuffer with exponential verification cost is rejected quickly")
   CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
 }
 
-TEST_CASE_FIXTURE(Connected, "a handler failure is returned as an error that includes its cause") {
+TEST_CASE_FIXTURE(ConnectedClient, "a handler failure is returned as an error that includes its cause") {
   fixture.send_and_poll(client, deposit_frame(8));
   RecordCursor records(fixture.pool.view(2).payload);
   fixture.send_reply(*records.next()->header, {}, Outcome::trapped, 4);
@@ -244,7 +231,7 @@ TEST_CASE_FIXTURE(Connected, "a handler failure is returned as an error that inc
   CHECK(read[0].error().detail == 4);
 }
 
-TEST_CASE_FIXTURE(Connected, "a handler that does not reply produces an empty reply frame") {
+TEST_CASE_FIXTURE(ConnectedClient, "a handler that does not reply produces an empty reply frame") {
   fixture.send_and_poll(client, deposit_frame(8));
   RecordCursor records(fixture.pool.view(2).payload);
   RecordHeader record = *records.next()->header;
@@ -259,15 +246,11 @@ TEST_CASE_FIXTURE(Connected, "a handler that does not reply produces an empty re
 }
 
 TEST_CASE("a full batch pool pauses reading from clients without losing requests") {
-  PerimeterFixture::Options options;
-  options.pool = {.buffers = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
-  PerimeterFixture fixture(options);
+  PerimeterFixture fixture({.pool = small_pool});
   const auto first = fixture.connect_client();
   const auto second = fixture.connect_client();
-  std::string bytes;
-  for (std::uint64_t request = 1; request <= 200; ++request) bytes += deposit_frame(request);
   fixture.network.set_chunk_bytes(3000);
-  fixture.send_and_poll(first, bytes, 10);
+  fixture.send_and_poll(first, deposit_frames(200), 10);
   CHECK(fixture.network.is_paused(first));
   CHECK(fixture.pool.sealed() == 4);
   fixture.send_and_poll(second, deposit_frame(1));
@@ -292,17 +275,12 @@ TEST_CASE("a connection at max_in_flight is paused until replies arrive") {
   PerimeterFixture fixture(options);
   const auto client = fixture.connect_client();
   const auto other = fixture.connect_client();
-  std::string bytes;
-  for (std::uint64_t request = 1; request <= 10; ++request) bytes += deposit_frame(request);
-  fixture.send_and_poll(client, bytes, 3);
+  fixture.send_and_poll(client, deposit_frames(10), 3);
   CHECK(fixture.stamped() == 4);
   CHECK(fixture.network.is_paused(client));
   fixture.send_and_poll(other, deposit_frame(1));
   CHECK(fixture.stamped() == 5);
-  for (int i = 0; i != 10; ++i) {
-    fixture.execute();
-    fixture.poll();
-  }
+  for (int i = 0; i != 10; ++i) fixture.execute_and_poll(1);
   CHECK(fixture.read(client).size() == 10);
   CHECK_FALSE(fixture.network.is_paused(client));
 }
@@ -324,23 +302,21 @@ TEST_CASE("a client that does not read is disconnected without blocking other cl
   CHECK(fixture.perimeter.metrics().cut_off_total.value() == 1);
   CHECK(fixture.replies.is_empty());
   fixture.send_and_poll(other, deposit_frame(1));
-  fixture.execute();
-  fixture.poll_times(2);
+  fixture.execute_and_poll(2);
   CHECK(fixture.read(other).size() == 1);
 }
 
-TEST_CASE_FIXTURE(Connected, "a reply to a closed connection is dropped even if the slot was reused") {
+TEST_CASE_FIXTURE(ConnectedClient, "a reply to a closed connection is dropped even if the slot was reused") {
   fixture.send_and_poll(client, deposit_frame(1));
   fixture.network.client_closes(client);
   fixture.poll();
   const auto next = fixture.connect_client();
-  fixture.execute();
-  fixture.poll_times(2);
+  fixture.execute_and_poll(2);
   CHECK(fixture.perimeter.metrics().orphans_total.value() == 1);
   CHECK(fixture.read(next).empty());
 }
 
-TEST_CASE_FIXTURE(Connected, "a query goes to the executor that owns the actor and is never journaled") {
+TEST_CASE_FIXTURE(ConnectedClient, "a query goes to the executor that owns the actor and is never journaled") {
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
   fixture.send_and_poll(client, message_frame<GetBalance>(FrameKind::query, 3, 6, payload));
   CHECK(fixture.stamped() == 0);
@@ -360,12 +336,9 @@ TEST_CASE_FIXTURE(Connected, "a query goes to the executor that owns the actor a
 }
 
 TEST_CASE("a node that does not serve queries rejects them as unsupported") {
-  PerimeterFixture::Options options;
-  options.with_queries = false;
-  PerimeterFixture fixture(options);
+  PerimeterFixture fixture({.with_queries = false});
   const auto client = fixture.connect_client();
-  fixture.send_and_poll(client,
-                        message_frame<GetBalance>(FrameKind::query, 3, 6, payload_of<GetBalance>(std::uint64_t{6})), 2);
+  fixture.send_and_poll(client, query_frame(3), 2);
   CHECK(fixture.read(client).at(0).error().code == WireError::unsupported);
 }
 
@@ -375,10 +348,8 @@ TEST_CASE("a full query ring pauses the connection without losing queries") {
   options.perimeter.shares.shared_in_flight = 4096;
   PerimeterFixture fixture(options);
   const auto client = fixture.connect_client();
-  const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
   std::string bytes;
-  for (std::uint64_t request = 1; request <= 4000; ++request)
-    bytes += message_frame<GetBalance>(FrameKind::query, request, 6, payload);
+  for (std::uint64_t request = 1; request <= 4000; ++request) bytes += query_frame(request);
   fixture.send_and_poll(client, bytes, 3);
   CHECK(fixture.network.is_paused(client));
   std::uint64_t expected = 0;
@@ -394,11 +365,10 @@ TEST_CASE("a full query ring pauses the connection without losing queries") {
   CHECK(expected == 4000);
 }
 
-TEST_CASE_FIXTURE(Connected, "a client's goodbye frame closes the connection after in-flight requests complete") {
+TEST_CASE_FIXTURE(ConnectedClient, "a client's goodbye frame closes the connection after in-flight requests complete") {
   fixture.send_and_poll(client, deposit_frame(1) + frame({.kind = FrameKind::goodbye}, ""), 3);
   CHECK(fixture.network.is_open(client));
-  fixture.execute();
-  fixture.poll_times(3);
+  fixture.execute_and_poll(3);
   CHECK(fixture.read(client).size() == 1);
   CHECK(fixture.routes.size() == 1);
   fixture.execute();  // Executes the session_close record.
@@ -418,8 +388,7 @@ TEST_CASE("shutdown completes in-flight requests, ignores new ones, sends goodby
   fixture.send_and_poll(busy, deposit_frame(2), 3);
   CHECK_FALSE(fixture.perimeter.stopped());
   CHECK(fixture.perimeter.deadline_ns() == 1000);
-  fixture.execute();
-  fixture.poll_times(5);
+  fixture.execute_and_poll(5);
   CHECK(fixture.perimeter.stopped());
   CHECK(fixture.stamped() == 1);
   const auto read = fixture.read(busy);
@@ -474,9 +443,7 @@ TEST_CASE("the frame timeout does not run while the connection is paused") {
   options.perimeter.codec.reply_window = 4;
   PerimeterFixture fixture(options);
   const auto client = fixture.connect_client();
-  std::string bytes;
-  for (std::uint64_t request = 1; request <= 8; ++request) bytes += deposit_frame(request);
-  fixture.send_and_poll(client, bytes + deposit_frame(9).substr(0, 7));
+  fixture.send_and_poll(client, deposit_frames(8) + deposit_frame(9).substr(0, 7));
   fixture.steady_ns = 1'000'000;
   fixture.poll_times(3);
   CHECK(fixture.network.open_count() == 1);
@@ -492,7 +459,7 @@ TEST_CASE("the frame timeout does not run while the connection is paused") {
 TEST_CASE("a client cannot extend the frame timeout by causing short pauses") {
   PerimeterFixture::Options options;
   options.perimeter.frame_timeout_ns = 1000;
-  options.pool = {.buffers = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
+  options.pool = small_pool;
   PerimeterFixture fixture(options);
   const auto dripping = fixture.connect_client();
   const auto accomplice = fixture.connect_client();
@@ -502,10 +469,7 @@ TEST_CASE("a client cannot extend the frame timeout by causing short pauses") {
     for (int i = 0; i != 200; ++i) burst += deposit_frame(++request);
     fixture.send_and_poll(accomplice, burst, 10);
     fixture.send_and_poll(dripping, slow.substr(step, 1));  // Waits behind the accomplice.
-    for (int i = 0; i != 20; ++i) {
-      fixture.execute();
-      fixture.poll();
-    }
+    for (int i = 0; i != 20; ++i) fixture.execute_and_poll(1);
     fixture.steady_ns += 400;
     fixture.poll_times(2);
   }

@@ -11,12 +11,7 @@
 namespace lockstep::query_rounds_test {
 
 using namespace lockstep::testing;
-using lockstep::wire::FrameKind;
 using lockstep::wire::WireError;
-
-std::string query_frame(std::uint64_t request, std::uint8_t flags = 0) {
-  return message_frame<GetBalance>(FrameKind::query, request, 6, payload_of<GetBalance>(std::uint64_t{6}), flags);
-}
 
 /// Raises the shared limit on in-flight requests, so that a few new clients can fill the query queue.
 Perimeter::Options without_windows() {

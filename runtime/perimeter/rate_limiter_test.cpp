@@ -87,11 +87,6 @@ struct LimitedNode : PerimeterFixture {
     }
     return read(client);
   }
-  static std::string deposits(std::uint64_t count) {
-    std::string bytes;
-    for (std::uint64_t request = 1; request <= count; ++request) bytes += deposit_frame(request);
-    return bytes;
-  }
 };
 
 constexpr std::uint32_t new_client =
@@ -100,7 +95,7 @@ constexpr std::uint32_t new_client =
 TEST_CASE("a limited request is not journaled, and the session's heartbeats still are") {
   LimitedNode node(2);
   const auto client = node.network.connect();
-  const auto frames = node.talk(client, hello_frame({.capabilities = new_client}) + LimitedNode::deposits(3));
+  const auto frames = node.talk(client, hello_frame({.capabilities = new_client}) + deposit_frames(3));
   REQUIRE(frames.size() == 4);
   CHECK(frames[1].header.request == 3);
   CHECK(frames[1].error().code == WireError::rate_limited);
@@ -118,7 +113,7 @@ TEST_CASE("a limited request is not journaled, and the session's heartbeats stil
 TEST_CASE("a client without the capability gets its other replies, and then an error that makes it resend") {
   LimitedNode node(2);
   const auto client = node.network.connect();
-  const auto frames = node.talk(client, hello_frame() + LimitedNode::deposits(5));
+  const auto frames = node.talk(client, hello_frame() + deposit_frames(5));
   REQUIRE(frames.size() == 4);
   CHECK(frames[2].header.kind == FrameKind::reply);
   CHECK(frames[3].header.request == 0);
@@ -129,7 +124,7 @@ TEST_CASE("a client without the capability gets its other replies, and then an e
 TEST_CASE("a request that waits for capacity counts once") {
   LimitedNode node(600, {.buffers = 4, .max_batch_bytes = 4096, .executors = 1, .last_index = 0});
   const auto client = node.connect_client();
-  node.send_and_poll(client, LimitedNode::deposits(600), 100);
+  node.send_and_poll(client, deposit_frames(600), 100);
   REQUIRE(node.stamped() < 600);
   node.talk(client, "");
   CHECK(node.stamped() == 600);

@@ -53,8 +53,7 @@ struct SigningNode {
   }
   std::vector<testing::ReadFrame> finish(io::ConnectionId client) {
     node.poll_times(2);
-    node.execute();
-    node.poll_times(2);
+    node.execute_and_poll(2);
     return node.read(client);
   }
   io::ConnectionId log_in(const std::string& signed_token, std::uint32_t capabilities = wire::capability_sessions) {
@@ -86,8 +85,7 @@ TEST_CASE("a connection waits for the verifier with its input buffered, while ot
   CHECK(it.verifier.may_have_work());
   CHECK(it.poll_verifier() == 1);
   CHECK(it.node.perimeter.may_have_work());
-  wire::HelloOk ok;
-  std::memcpy(&ok, it.finish(waiting).at(0).payload.data(), sizeof ok);
+  const auto ok = it.finish(waiting).at(0).as<wire::HelloOk>();
   CHECK(ok.principal == first_token_principal + 42);
   CHECK(it.finish(waiting).at(0).header.kind == FrameKind::reply);
 }

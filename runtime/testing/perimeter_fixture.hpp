@@ -62,12 +62,25 @@ inline std::string deposit_frame(std::uint64_t request, std::uint64_t key = 1, s
   return message_frame<Deposit>(wire::FrameKind::request, request, key, payload_of<Deposit>(key, amount));
 }
 
+/// Encodes the requests 1 to `count`.
+inline std::string deposit_frames(std::uint64_t count) {
+  std::string bytes;
+  for (std::uint64_t request = 1; request <= count; ++request) bytes += deposit_frame(request);
+  return bytes;
+}
+
+inline std::string query_frame(std::uint64_t request, std::uint8_t flags = 0) {
+  return message_frame<GetBalance>(wire::FrameKind::query, request, 6, payload_of<GetBalance>(std::uint64_t{6}), flags);
+}
+
 /// A frame received by a client.
 struct ReadFrame {
   wire::FrameHeader header;
   std::string payload;
-  [[nodiscard]] wire::ErrorBody error() const {
-    wire::ErrorBody body;
+  [[nodiscard]] wire::ErrorBody error() const { return as<wire::ErrorBody>(); }
+  template <class Body>
+  [[nodiscard]] Body as() const {
+    Body body;
     std::memcpy(&body, payload.data(), sizeof body);
     return body;
   }
@@ -110,6 +123,10 @@ struct NodeFixture {
   }
   void poll_times(int count) {
     for (int i = 0; i != count; ++i) poll();
+  }
+  void execute_and_poll(int polls) {
+    execute();
+    poll_times(polls);
   }
 
   /// Commits all batches that the sequencer has published and replies to their records. Returns the number of requests.
@@ -232,6 +249,9 @@ struct NodeFixture {
   }
 };
 
+/// A few dozen requests fill this pool.
+inline constexpr BatchPool::Options small_pool{.buffers = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
+
 struct FakeNetworkHolder {
   FakeNetwork network;
 };
@@ -246,8 +266,7 @@ struct PerimeterFixture : FakeNetworkHolder, NodeFixture {
   io::ConnectionId connect_client() {
     const io::ConnectionId client = network.connect();
     send_and_poll(client, hello_frame(), 2);
-    execute();
-    poll_times(2);
+    execute_and_poll(2);
     handshake = frames_of(network.client_reads(client)).at(0);
     return client;
   }
@@ -259,6 +278,12 @@ struct PerimeterFixture : FakeNetworkHolder, NodeFixture {
   std::vector<ReadFrame> read(io::ConnectionId client) { return frames_of(network.client_reads(client)); }
 
   ReadFrame handshake;
+};
+
+/// A test node with one connected client that has a session.
+struct ConnectedClient {
+  PerimeterFixture fixture;
+  const io::ConnectionId client = fixture.connect_client();
 };
 
 }  // namespace lockstep::testing

@@ -6,7 +6,6 @@
 
 #include <memory>
 #include <string>
-#include <string_view>
 
 #include "protocols/http/request_parser.hpp"
 #include "runtime/perimeter/connection.hpp"

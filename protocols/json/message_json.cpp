@@ -7,7 +7,6 @@
 #include <charconv>
 #include <cmath>
 #include <limits>
-#include <utility>
 
 #include "base/json_writer.hpp"
 #include "base/text.hpp"

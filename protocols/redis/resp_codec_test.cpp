@@ -4,7 +4,6 @@
 #include <string>
 #include <vector>
 
-#include "base/testing/results.hpp"
 #include "protocols/redis/testing/bank_resp.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 

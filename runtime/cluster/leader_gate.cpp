@@ -2,7 +2,6 @@
 #include "runtime/cluster/leader_gate.hpp"
 
 #include <cstdlib>
-#include <utility>
 
 #include "base/audit.hpp"
 #include "base/log.hpp"

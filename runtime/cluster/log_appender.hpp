@@ -13,7 +13,6 @@
 
 #include <cstdint>
 #include <deque>
-#include <string>
 #include <variant>
 #include <vector>
 

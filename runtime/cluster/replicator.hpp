@@ -28,7 +28,6 @@
 #include <future>
 #include <mutex>
 #include <optional>
-#include <string>
 #include <tuple>
 
 #include "runtime/cluster/append_sender.hpp"

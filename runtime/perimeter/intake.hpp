@@ -15,7 +15,6 @@
 #include <list>
 #include <memory>
 #include <span>
-#include <string>
 #include <vector>
 
 #include "lockstep/address.hpp"

@@ -3,20 +3,15 @@
 
 #include <doctest/doctest.h>
 
-#include <cstring>
 #include <string>
+
+#include "base/text.hpp"
 
 namespace lockstep::native_codec_test {
 
 template <class T>
 std::string hex_of(const T& object) {
-  std::string hex;
-  for (const std::byte byte : std::as_bytes(std::span(&object, 1))) {
-    constexpr const char* digits = "0123456789abcdef";
-    hex += digits[std::to_integer<unsigned>(byte) >> 4];
-    hex += digits[std::to_integer<unsigned>(byte) & 15];
-  }
-  return hex;
+  return hex_bytes(std::as_bytes(std::span(&object, 1)));
 }
 
 TEST_CASE("the frame header wire format is stable") {

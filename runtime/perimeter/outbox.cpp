@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/outbox.hpp"
 
-#include <algorithm>
 #include <utility>
 
 namespace lockstep {

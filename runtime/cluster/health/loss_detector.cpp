@@ -2,7 +2,6 @@
 #include "runtime/cluster/health/loss_detector.hpp"
 
 #include <algorithm>
-#include <utility>
 
 #include "base/log.hpp"
 

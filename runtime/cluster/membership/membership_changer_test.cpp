@@ -3,8 +3,6 @@
 
 #include <doctest/doctest.h>
 
-#include <algorithm>
-
 #include "base/testing/results.hpp"
 
 namespace lockstep::membership_changer_test {

@@ -6,7 +6,6 @@
 /// replicator's thread.
 
 #include <cstdint>
-#include <string>
 
 #include "runtime/cluster/context.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"

@@ -70,7 +70,7 @@ foreach level : get_option('b_sanitize') == 'none' ? ['0', '2'] : []
 endforeach
 
 subdir('determinism')
-subdir('end_to_end/ledger')
+subdir('programs')
 subdir('fuzz')
 subdir('simulator')
 subdir('simulation')

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: examples/bank/bank tests/end_to_end/typescript
+# builds: examples/bank/bank tests/programs/typescript
 """Measures the rate of one Python process and one Node.js process, each at its best concurrency. They send deposits to one
 bank node with durability fsync, and share this host's CPUs with it.
 
@@ -80,7 +80,7 @@ def python(run, work):
 
 def typescript(run, work):
     """One Node.js process."""
-    compiled = Path(run.options.build, "tests/end_to_end/typescript").resolve()
+    compiled = Path(run.options.build, "tests/programs/typescript").resolve()
     if not (compiled / "dist").is_dir():
         fatal("the npm packages are missing; ./dev bench installs them")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: bench/replay/replay_rates examples/bank/bank tests/end_to_end/cards/cards
+# builds: bench/replay/replay_rates examples/bank/bank tests/programs/cards/cards
 """Measures replay in four parts:
 
   rates     Replay throughput by number of executors, checkpoint cost and snapshot throughput (replay_rates.cpp).
@@ -122,7 +122,7 @@ def history(options, work):
 
 
 def bisect(options, work):
-    cards = f"{options.build}/tests/end_to_end/cards/cards"
+    cards = f"{options.build}/tests/programs/cards/cards"
     with Cluster(cards, work, {"cluster.election_ms": 5000}, start=False) as cluster:
         good, bad = diverge(cluster, options.messages)
     print("\n" + node.run(cards, "journal", "info", good), end="")

@@ -12,10 +12,10 @@ import pytest
 
 from divergence_demo import send_event, start, wait_bundle
 from node import run
-from programs import bank as other_program, cards
+from programs import bank as other_program, cards, root
 from support import fails, flip_bit, load, run_json, serve, wait_idle_checkpoint
 
-source = (Path(__file__).parent / "cards/faults.hpp").read_text().splitlines()
+source = (root / "tests/programs/cards/faults.hpp").read_text().splitlines()
 
 
 def prepare(cluster):

@@ -22,7 +22,7 @@ class TypeScriptPackage:
     """A copy of the compiled clients/typescript in the directory `work`."""
 
     def __init__(self, work):
-        compiled = build / "tests/end_to_end/typescript"
+        compiled = build / "tests/programs/typescript"
         if not (compiled / "dist").is_dir():
             pytest.skip("the npm packages are missing; ./dev test --end-to-end installs them")
         self.path = shutil.copytree(compiled, f"{work}/typescript", symlinks=True)

@@ -93,7 +93,7 @@ class Scenario:
             return connection.getresponse().status != http.HTTPStatus.NOT_IMPLEMENTED
 
     def start_drivers(self, stack):
-        python = sys.executable, f"{root}/tests/end_to_end/bank_clients/scenario_client.py"
+        python = sys.executable, f"{root}/tests/programs/bank_clients/scenario_client.py"
         urls = [f"https://{self.cluster.network.address(i, http_port)}" for i in range(3)]
 
         def process(*command):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node import Process, Redis, run, wait_until
+from node import Redis, run, wait_until
 from programs import bank, kv
 from support import Dev, fails
 

@@ -73,7 +73,7 @@ def show_divergence(program, *arguments):
 
 def main():
     build = os.path.abspath(sys.argv[1])
-    cards = f"{build}/tests/end_to_end/cards/cards"
+    cards = f"{build}/tests/programs/cards/cards"
     with (
         tempfile.TemporaryDirectory(prefix="demo-", dir=build) as work,
         Cluster(cards, work, cluster_settings, start=False) as cluster,

@@ -93,7 +93,7 @@ class WebServer(ThreadingHTTPServer):
         self.origin = f"http://{self.host}"
         self.cookie_name = f"visitor{self.server_port}"  # All ports of a host share their cookies.
         self.files = {f"/{path.name}": path for path in page_directory.iterdir()} | {"/": page_directory / "index.html"}
-        for path in Path(build, "tests/end_to_end/typescript/dist").glob("*.js"):
+        for path in Path(build, "tests/programs/typescript/dist").glob("*.js"):
             self.files[f"/client/{path.name}"] = path
         self._users, self._lock = {}, threading.Lock()  # The user's number for each cookie.
 

@@ -3,16 +3,15 @@
 
 import re
 import subprocess
-from pathlib import Path
 from signal import SIGSEGV
 
 import pytest
 
 from node import Redis, run
-from programs import inspected as builds, poison
+from programs import inspected as builds, poison, root
 from support import fails, serve, with_resp
 
-source = (Path(__file__).parent / "inspected/inspected.cpp").read_text()
+source = (root / "tests/programs/inspected/inspected.cpp").read_text()
 long_key = "longer than twelve bytes"
 
 

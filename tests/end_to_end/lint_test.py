@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from node import run
-from programs import bank, inspected, kv, matching_engine
+from programs import bank, inspected, kv, matching_engine, root
 from support import fails, run_json
 
 pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="lint reads only x86-64 code")
 
 lists = ("findings", "accepted", "not_followed")
-source = Path(__file__).parent / "inspected/linted.hpp"
+source = root / "tests/programs/inspected/linted.hpp"
 marked = {
     (match[1], match[2], source.name, number)
     for number, line in enumerate(source.read_text().splitlines(), 1)

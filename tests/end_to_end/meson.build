@@ -1,13 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
-subdir('bank_clients')
-subdir('canvas')
-subdir('cards')
-subdir('echo')
-subdir('inspected')
-subdir('market')
-subdir('poison')
-executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directories: 'poison',
+executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directories: '../programs/poison',
   dependencies: [kv_dep, tools_dep, actor_code_dep], build_by_default: false)
 alias_target('demo', lockstep, bank)
 alias_target('disaster_demo', bank)
@@ -15,12 +8,6 @@ alias_target('divergence_demo', cards)
 alias_target('groups_demo', regions)
 alias_target('upgrade_demo', ledgers, ledger_client)
 
-# The tests share one installed SDK and one compiled TypeScript client.
-sdk = custom_target(output: 'sdk', depends: [installed_lib, c_client_lib, browser_client, lockstep],
-  build_always_stale: true, build_by_default: false,
-  command: ['sh', '-c', 'rm -rf "$1" && "$0" install --no-rebuild --quiet --destdir "$PWD/$1"', find_program('meson'), '@OUTPUT@'])
-typescript = custom_target(output: 'typescript', build_always_stale: true, build_by_default: false,
-  command: [find_program('compile_typescript.sh'), '@OUTPUT@'])
 alias_target('exchange_demo', matching_engine, typescript)
 
 test('readme', python, args: [pytest, files('readme_test.py')], env: pytest_env, suite: 'readme', timeout: 900, priority: 10,

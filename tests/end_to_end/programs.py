@@ -15,14 +15,14 @@ bank, kv, matching_engine, outbox, tpcc = (
 wallets, regions = f"{build}/examples/bank/wallets", f"{build}/examples/bank/regions"
 accounts = f"{build}/examples/accounts/accounts"
 canvas, cards, echo, market, poison = (
-    f"{build}/tests/end_to_end/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison")
+    f"{build}/tests/programs/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison")
 )
-bank_client = f"{build}/tests/end_to_end/bank_clients/bank_client"
-bank_second = f"{build}/tests/end_to_end/bank_clients/bank_second"
-scenario_client = f"{build}/tests/end_to_end/bank_clients/scenario_client"
-sample_journal = f"{build}/tests/end_to_end/bank_clients/sample_journal"
-inspected = [f"{build}/tests/end_to_end/inspected/inspected_O{level}" for level in (0, 3)]
-ledgers = [f"{build}/tests/end_to_end/ledger/ledger-{release}" for release in (1, 2, 3)]
+bank_client = f"{build}/tests/programs/bank_clients/bank_client"
+bank_second = f"{build}/tests/programs/bank_clients/bank_second"
+scenario_client = f"{build}/tests/programs/bank_clients/scenario_client"
+sample_journal = f"{build}/tests/programs/bank_clients/sample_journal"
+inspected = [f"{build}/tests/programs/inspected/inspected_O{level}" for level in (0, 3)]
+ledgers = [f"{build}/tests/programs/ledger/ledger-{release}" for release in (1, 2, 3)]
 corpus, corpus_second = f"{build}/tests/divergence/corpus", f"{build}/tests/divergence/corpus_second"
 depot = f"{build}/tests/golden/depot"
 
@@ -30,4 +30,4 @@ depot = f"{build}/tests/golden/depot"
 def sdk_prefix():
     """Returns the prefix of the installed SDK, which the tests share. It is not the configured prefix, so the tests also
     check that an installation can be moved."""
-    return next((build / "tests/end_to_end/sdk").rglob("bin/lockstep")).parent.parent
+    return next((build / "tests/programs/sdk").rglob("bin/lockstep")).parent.parent

@@ -2,7 +2,6 @@
 """Uses each tool on a program with transactions (market/market.cpp), and ends sessions in a cluster."""
 
 import json
-from pathlib import Path
 from signal import SIGCONT, SIGFPE, SIGKILL, SIGSTOP
 
 import pytest
@@ -11,11 +10,11 @@ from cluster import write_config
 from divergence_demo import start, wait_bundle
 from gdb_test import check as check_gdb
 from node import Node, Process, capture, run, wait_until
-from programs import bank, lockstep, market, wallets
+from programs import bank, lockstep, market, root, wallets
 from restore_test import back_up, sql
 from support import fails, node_settings, run_json, serve
 
-source = (Path(__file__).parent / "market/market.cpp").read_text()
+source = (root / "tests/programs/market/market.cpp").read_text()
 
 
 def line(label):

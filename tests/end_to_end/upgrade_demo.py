@@ -108,7 +108,7 @@ def main():
     build = os.path.abspath(sys.argv[1])
     with (
         tempfile.TemporaryDirectory(prefix="demo-", dir=build) as work,
-        Ledger(f"{build}/tests/end_to_end/ledger", work) as cluster,
+        Ledger(f"{build}/tests/programs/ledger", work) as cluster,
         OldClient(cluster.programs, cluster.ports) as client,
     ):
         os.chdir(work)

@@ -20,7 +20,7 @@ class BankLoad:
 
     def __init__(self, network, history, options):
         self.network, self.history, self.options, self.process = network, history, options, None
-        self.program = f"{options.build}/tests/end_to_end/bank_clients/bank_client"
+        self.program = f"{options.build}/tests/programs/bank_clients/bank_client"
         self.nodes = ",".join(network.address(i, client_port) for i in members)
 
     def start(self):

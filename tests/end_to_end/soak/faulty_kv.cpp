@@ -6,7 +6,7 @@
 
 #include "kv.hpp"
 #include "kv_resp.hpp"
-#include "tests/end_to_end/poison/faulty.hpp"
+#include "tests/programs/poison/faulty.hpp"
 
 int main(int argc, char** argv) {
   return lockstep::run<kv::Database, poison::Faulty>(argc, argv, {.resp = &kv::resp_application});

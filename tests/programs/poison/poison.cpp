@@ -16,7 +16,7 @@
 
 #include "poison_bfbs_generated.h"
 #include "poison_generated.h"
-#include "tests/end_to_end/poison/faulty.hpp"
+#include "tests/programs/poison/faulty.hpp"
 
 namespace poison {
 

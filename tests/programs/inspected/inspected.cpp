@@ -6,7 +6,7 @@
 #include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
-#include "tests/end_to_end/inspected/linted.hpp"
+#include "tests/programs/inspected/linted.hpp"
 
 namespace inspected {
 

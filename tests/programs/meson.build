@@ -1,0 +1,20 @@
+# SPDX-License-Identifier: Apache-2.0
+# Programs that only the tests, the demos and the benchmarks run.
+subdir('ledger')  # The simulations use its actors too.
+if get_option('unit_only')
+  subdir_done()
+endif
+subdir('bank_clients')
+subdir('canvas')
+subdir('cards')
+subdir('echo')
+subdir('inspected')
+subdir('market')
+subdir('poison')
+
+# The tests share one installed SDK and one compiled TypeScript client.
+sdk = custom_target(output: 'sdk', depends: [installed_lib, c_client_lib, browser_client, lockstep],
+  build_always_stale: true, build_by_default: false,
+  command: ['sh', '-c', 'rm -rf "$1" && "$0" install --no-rebuild --quiet --destdir "$PWD/$1"', find_program('meson'), '@OUTPUT@'])
+typescript = custom_target(output: 'typescript', build_always_stale: true, build_by_default: false,
+  command: [find_program('compile_typescript.sh'), '@OUTPUT@'])

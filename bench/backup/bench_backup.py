@@ -11,8 +11,8 @@ import time
 from pathlib import Path
 
 import node
+from backups import BackupRun, end_of
 from cluster import Cluster
-from disaster_demo import BackupRun, end_of
 from goals import Run
 from servers import fatal, native_load
 from support import load, run_json

@@ -22,8 +22,8 @@ import tempfile
 import time
 
 import node
+from cards_cluster import diverge
 from cluster import Cluster, write_config
-from divergence_demo import diverge
 from report import Report, print_table
 from support import load, run_json
 

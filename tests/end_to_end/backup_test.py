@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from disaster_demo import BackupRun, end_of
+from backups import BackupRun, end_of
 from full_disk_test import fill, small_disk
 from node import Process, capture, free_ports, run
 from programs import bank, lockstep

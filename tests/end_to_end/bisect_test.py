@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from divergence_demo import send_event, start, wait_bundle
+from cards_cluster import send_event, start, wait_bundle
 from node import run
 from programs import bank as other_program, cards, root
 from support import fails, flip_bit, load, run_json, serve, wait_idle_checkpoint

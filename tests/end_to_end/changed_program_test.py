@@ -13,20 +13,9 @@ import time
 import pytest
 
 from node import Redis, run
+from poison_node import poison_add, poison_probe, poison_total
 from programs import poison
-from support import (
-    any_ports,
-    contents,
-    fails,
-    flip_bit,
-    patched_build,
-    poison_add,
-    poison_probe,
-    poison_total,
-    run_json,
-    serve,
-    with_resp,
-)
+from support import any_ports, contents, fails, flip_bit, patched_build, run_json, serve, with_resp
 
 host_value, crash_value = 664, 666
 total = 3 * host_value

@@ -5,9 +5,10 @@ clients/typescript/test/driver.ts is the counterpart of python_driver()."""
 import json
 import threading
 
+import lockstep
 import pytest
 
-from client_packages import TypeScriptPackage, lockstep
+from client_packages import TypeScriptPackage
 from node import free_ports, run
 
 closed_port = f"http://127.0.0.1:{free_ports(1)[0]}"

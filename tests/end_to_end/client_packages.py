@@ -3,7 +3,6 @@
 
 import os
 import shutil
-import sys
 import threading
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -14,8 +13,6 @@ from node import run
 from programs import build, root
 
 python_env = {"PYTHONPATH": f"{root}/clients/python"}
-sys.path.insert(0, python_env["PYTHONPATH"])
-import lockstep
 
 
 class TypeScriptPackage:

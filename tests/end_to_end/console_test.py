@@ -14,11 +14,11 @@ from urllib.parse import quote
 import pytest
 
 from browser import Browser
+from cards_cluster import send_event, start, wait_bundle
 from cluster import Cluster
-from divergence_demo import send_event, start, wait_bundle
-from groups_demo import region_of
 from node import Process, Redis, capture, run, wait_until
 from programs import bank, build, cards, kv, lockstep, market, matching_engine, regions
+from region_client import region_of
 from support import Dev, cluster_settings, fails, flip_bit, load, run_json, serve, with_resp
 
 attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"

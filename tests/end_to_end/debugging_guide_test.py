@@ -4,18 +4,28 @@ With --update, writes the actual output to the guide where it differs."""
 
 import os
 import re
+import shutil
 import subprocess
+import tempfile
 
 import pytest
 
+from cards_cluster import diverge
+from cluster import Cluster
 from programs import bank, cards, corpus, inspected, lockstep, root, sample_journal
-from support import record_corpus
-from divergence_demo import make_bundles
-from transcript import COMMAND, check_output, shell_output
+from support import cluster_settings, record_corpus
+from transcript import BLOCK, COMMAND, check_output, shell_output
 
 GUIDE = root / "docs/guides/debugging.md"
 SECTION = re.compile(r"^(?=## )", re.MULTILINE)
-BLOCK = re.compile(r"(?<=^```console\n).*?(?=^```$)", re.MULTILINE | re.DOTALL)
+
+
+def make_bundles(*paths):
+    """Creates the two bundles of the debugging guide. The program `cards` must be on PATH."""
+    with tempfile.TemporaryDirectory() as work, Cluster("cards", work, cluster_settings, start=False) as cluster:
+        for bundle, path in zip(diverge(cluster, 2000), paths):
+            shutil.move(bundle, path)
+
 
 # Each function creates a file or directory in the working directory, before the first command that names it.
 FIXTURES = {

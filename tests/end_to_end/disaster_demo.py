@@ -5,46 +5,18 @@ Checks the result, and removes its processes and files on exit.
 usage: disaster_demo.py BUILD [LOCATION]"""
 
 import os
-import re
 import shutil
 import sys
 import tempfile
 import time
 from datetime import datetime
 
+from backups import BackupRun, end_of, start_restored_cluster
 from cluster import Cluster
 from demo import bold, heading, run_demo
-from node import Process, capture, run
+from node import Process, run
 from support import cluster_settings, run_json
 from upgrade_demo import show
-
-
-class BackupRun(Process):
-    """Runs `backup run` for the nodes with the admin addresses `admins`."""
-
-    def __init__(self, program, admins, location, *options, **more):
-        self.program, self.location = program, location
-        super().__init__(program, "backup", "run", "--admin", ",".join(admins), "--to", location, *options, **more)
-
-    def wait_for_seq(self, seq):
-        """Waits until the backup can restore up to `seq`."""
-
-        def has_seq():
-            status = capture(self.program, "backup", "status", self.location).stdout
-            return max(map(int, re.findall(r"(?m)^restores .* to seq (\d+)", status)), default=-1) >= seq
-
-        self.wait(f"the backup has seq {seq}", has_seq)
-
-
-def start_restored_cluster(cluster, cluster_id):
-    """Copies the restored data directory of host 0 to the other hosts, and starts all three under the new name."""
-    for i in range(3):
-        cluster.overrides[i] = {"cluster.name": cluster_id, "cluster.bootstrap": False}
-    for i in 1, 2:
-        shutil.copytree(cluster.data(0), cluster.data(i))
-    cluster.start(0, 1, 2)
-    cluster.wait_healthy()
-    cluster.wait("the members are ready", lambda: all(node.try_status().get("ready") for node in cluster.nodes))
 
 
 def lose_all_disks(bank, work, location):
@@ -78,10 +50,6 @@ def lose_all_disks(bank, work, location):
     for data in directories:
         shutil.rmtree(data, ignore_errors=True)
     return f"{work}/lost"
-
-
-def end_of(program, data):
-    return run_json(program, "journal", "info", "--quick", data)["positions"]["last"]
 
 
 def drill(bank, work, location):

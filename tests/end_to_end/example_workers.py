@@ -7,8 +7,9 @@ import shlex
 import socket
 import sys
 
-from client_packages import python_env, root
+from client_packages import python_env
 from node import Process, free_ports, wait_until
+from programs import root
 from transcript import COMMAND, check_output, matches, shell_output
 
 common = f"{root}/examples/common"

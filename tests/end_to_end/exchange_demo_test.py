@@ -8,10 +8,11 @@ import signal
 import sys
 from pathlib import Path
 
+import lockstep
 import pytest
 
 from browser import Browser
-from client_packages import PageServer, TypeScriptPackage, lockstep
+from client_packages import PageServer, TypeScriptPackage
 from node import Process, free_ports, run, timeout_s
 from programs import bank, build, matching_engine, root
 from support import Dev

@@ -14,8 +14,9 @@ import pytest
 
 from hostile import hello
 from node import Redis, capture, run, timeout_s
+from poison_node import poison_total
 from programs import kv, lockstep, poison
-from support import poison_total, private_mounts, serve, with_resp
+from support import private_mounts, serve, with_resp
 
 pipeline = 64
 settings = {"threads.spin_us": 0, "snapshots.every_bytes": 0}

@@ -5,7 +5,6 @@ Checks the result, and removes its processes and files on exit.
 usage: groups_demo.py BUILD"""
 
 import collections
-import json
 import os
 import random
 import signal
@@ -17,46 +16,12 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from demo import bold, heading, lockstep, run_demo, wait_for
-from node import run
+from demo import bold, heading, run_demo, wait_for
+from region_client import records, region_of
 from support import Dev
 from upgrade_demo import show
 
 names, accounts, opening_cents = ("us", "eu"), 8, 1_000_000
-
-
-class Region:
-    """A client of one group of the program `regions`."""
-
-    def __init__(self, *urls, **options):
-        self.client = lockstep.Client(urls, timeout=120, **options)
-
-    def request(self, account, message, fields):
-        return self.client.request("regions.Branch", account % 4, f"regions.{message}", fields).body
-
-    def deposit(self, account, cents):
-        self.request(account, "Deposit", {"account": account, "cents": cents})
-
-    def transfer(self, payer, region, payee, cents):
-        self.request(payer, "Transfer", {"from": payer, "region": region, "to": payee, "cents": cents})
-
-    def balance(self, account):
-        return int(
-            self.client.query("regions.Branch", account % 4, "regions.GetBalance", {"account": account}).body["cents"]
-        )
-
-    def total(self, field):
-        return sum(int(self.client.query("regions.Branch", key, "regions.GetTotal").body[field]) for key in range(4))
-
-
-def region_of(dev, name):
-    return Region(*(f"http://{node['http']}" for node in dev.ready["groups"][name]["nodes"]))
-
-
-def records(program, data, message):
-    return [
-        json.loads(line) for line in run(program, "journal", "dump", data, "--type", message, "--json").splitlines()
-    ]
 
 
 def lone_transfers(program, dev, count=200):

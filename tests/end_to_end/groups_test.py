@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from groups_demo import Region, records, region_of
 from node import Process, capture, free_ports, run, wait_until
 from programs import bank, lockstep, regions, root
+from region_client import Region, records, region_of
 from support import Dev, fails, run_json, serve
 
 names = "us", "eu"

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from node import Redis, capture, run, timeout_s
+from poison_node import poison_add, poison_total
 from programs import bank, lockstep, poison
-from support import poison_add, poison_total, private_mounts, thread_named
+from support import private_mounts, thread_named
 
 ptrace = ctypes.CDLL(None).ptrace
 ptrace_seize, ptrace_interrupt, ptrace_detach, wait_for_threads = 0x4206, 0x4207, 17, 0x40000000

@@ -15,13 +15,13 @@ from decimal import Decimal
 from random import Random
 from unittest.mock import Mock
 
+import lockstep
 import pytest
 
-from client_packages import lockstep, root
 from example_workers import run_guide, start_worker, stream_worker
 from node import free_ports, run, timeout_s, wait_until
 from postgresql import PostgreSQL
-from programs import accounts
+from programs import accounts, root
 from support import serve
 
 sys.path.append(f"{root}/examples/history")

@@ -12,8 +12,8 @@ import pytest
 
 from node import Node, Process, run, timeout_s
 from programs import bank, canvas, ledgers
-from readme_test import check_curl_commands
 from support import fails, run_json, serve
+from transcript import check_curl_commands
 
 ledger = ledgers[0]
 with_http = ("--http", "127.0.0.1:0")

@@ -8,9 +8,9 @@ import socket
 import struct
 from decimal import Decimal
 
+import lockstep
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
-from client_packages import lockstep
 from example_workers import start_worker
 from node import timeout_s, wait_until
 

@@ -7,10 +7,10 @@ from decimal import Decimal
 from random import Random
 from unittest.mock import Mock
 
+import lockstep
 import pytest
 from confluent_kafka import KafkaError, TopicPartition
 
-from client_packages import lockstep
 from kafka_example import Pipeline, actor, bad_values, largest_amount
 from node import free_ports, run, wait_until
 from programs import accounts, root

@@ -6,8 +6,9 @@ import os
 import shutil
 
 from node import run, wait_until
+from poison_node import poison_add, poison_total
 from programs import lockstep, poison
-from support import fails, poison_add, poison_total, run_json
+from support import fails, run_json
 
 host_value, crash_value = 664, 666  # See poison/poison.cpp.
 faulty = 2  # The host whose environment differs.

@@ -4,8 +4,9 @@
 import re
 
 from node import Redis, run
+from poison_node import poison_total
 from programs import poison
-from support import poison_total, run_json, serve, with_resp
+from support import run_json, serve, with_resp
 
 trap_value, growth_value = 665, -662
 

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from ledger_cluster import Ledger, OldClient
 from node import Node, Process, Redis, capture, run
 from programs import ledgers
 from support import fails, patched_build, run_json, with_resp
-from upgrade_demo import Ledger, OldClient
 
 programs = os.path.dirname(ledgers[0])
 

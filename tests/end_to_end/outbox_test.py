@@ -6,11 +6,11 @@ import signal
 import sys
 import threading
 
+import lockstep
 import pytest
 
-from client_packages import lockstep, root
 from example_workers import run_guide, start_worker
-from programs import outbox
+from programs import outbox, root
 from support import serve
 
 sys.path.append(f"{root}/examples/outbox")

@@ -8,8 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from node import Redis, capture, run, wait_until
+from poison_node import poison_add, poison_probe, poison_total
 from programs import lockstep, poison
-from support import fails, poison_add, poison_probe, poison_total, reload
+from support import fails, reload
 
 crash_value = 666  # See poison/poison.cpp.
 fixed = {"POISON_FIXED": "1"}

@@ -12,51 +12,12 @@ from signal import SIGABRT, SIGCONT, SIGFPE, SIGKILL, SIGSEGV, SIGSTOP
 
 import pytest
 
-from cluster import write_config
-from node import Node, Redis, capture, free_ports, run, wait_until
+from node import Redis, capture, free_ports, run, wait_until
+from poison_node import blamed, crash_twice, poison_probe, poison_total, send_fault, serve
 from programs import lockstep, poison
-from support import fails, node_settings, patched_build, poison_probe, poison_total, run_json, with_resp
+from support import fails, patched_build, run_json
 
 fixed = {"POISON_FIXED": "1"}
-
-
-def serve(data, executors=2, timeout_ms=100_000, on_crash="halt", program=poison, **options):
-    config = write_config(
-        data + ".toml",
-        node_settings,
-        {
-            "node.on_crash": on_crash,
-            "threads.handler_timeout_ms": timeout_ms,
-            "threads.executors": executors,
-            "threads.layout": "dedicated" if executors > 1 else "shared",
-        },
-    )
-    return Node(program, data, *with_resp, "--config", config, **options)
-
-
-def send_fault(node, where, how):
-    redis = Redis(node.port("resp"))
-    redis.send(Redis.encode("FAULT", where, how))
-    return redis
-
-
-def blamed(node, signal, *phrases):
-    """Waits for the crash and returns the ID of the only invocation that the log blames."""
-    node.finish(status=-signal)
-    log = node.log_text()
-    assert all(phrase in log for phrase in phrases) and re.search(r"#\d+ poison::(misbehave|recurse)", log), log
-    (invocation,) = re.findall(r"invocation (\S+) .* crashed the program", log)
-    return invocation
-
-
-def crash_twice(data, where, how, signal, *phrases):
-    timeout_ms = 500 if how == "loop" else 100_000
-    with serve(data, 3, timeout_ms) as node:
-        _connection = send_fault(node, where, how)
-        invocation = blamed(node, signal, *phrases)
-    with serve(data, 1, timeout_ms, wait=False) as node:
-        assert blamed(node, signal, *phrases) == invocation
-    return invocation
 
 
 def is_sanitized():

@@ -11,8 +11,9 @@ import pytest
 
 from cluster import write_config
 from node import Process, capture, run
+from poison_node import poison_add, poison_total
 from programs import lockstep, poison
-from support import Redis, any_ports, fails, patched_build, poison_add, poison_total, run_json, serve, with_resp
+from support import Redis, any_ports, fails, patched_build, run_json, serve, with_resp
 
 host_value = 664  # The upgraded program adds one extra for this value.
 

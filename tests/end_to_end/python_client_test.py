@@ -10,9 +10,10 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import lockstep
 import pytest
 
-from client_packages import lockstep, python_env
+from client_packages import python_env
 from lockstep._connection import Ending
 from lockstep._channel import Timeouts
 from lockstep._members import Members

@@ -5,18 +5,18 @@ folder."""
 import json
 import os
 import re
-import shlex
 import signal
 import sys
 from pathlib import Path
 
 import pytest
 
-from disaster_demo import BackupRun, end_of
-from groups_demo import region_of
+from backups import BackupRun, end_of
 from node import Process, capture, run, wait_until
 from programs import bank, build, compiler, regions, root
+from region_client import region_of
 from support import Dev, run_json, serve
+from transcript import check_curl_commands
 
 
 def run_demo(script, *arguments):
@@ -46,20 +46,6 @@ def deposit_seqs(data):
 
 def balance(data, at="end"):
     return run_json(bank, "state", "show", "bank.Branch/3.accounts[3]", "--data", data, "--at", str(at))["value"]
-
-
-def check_curl_commands(page):
-    """Runs the console blocks of a page that use curl, against a new node of the bank."""
-    os.environ["no_proxy"] = "*"
-    blocks = re.findall(r"```console\n(.*?)```", (root / page).read_text(), re.DOTALL)
-    start, *steps = re.split(r"(?m)^\$ ", "".join(block for block in blocks if "curl" in block))[1:]
-    assert steps and start == "build/main/examples/bank/bank serve --data /tmp/bank --http 127.0.0.1:8080 &\n"
-    with serve(bank, "data", "--http", "127.0.0.1:0") as node:
-        for step in steps:
-            command, expected = step.replace("127.0.0.1:8080", node.addresses["http"]).split("\n", 1)
-            pattern = re.compile(".*".join(map(re.escape, expected.split("..."))), re.DOTALL)
-            with Process(*shlex.split(command)) as curl:
-                curl.wait(f"{command} prints {expected}", lambda: pattern.match(curl.output()))
 
 
 def test_requests_run_exactly_once_through_a_failover_and_replay_to_equal_hashes():

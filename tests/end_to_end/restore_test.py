@@ -10,22 +10,16 @@ import sqlite3
 import struct
 from pathlib import Path
 
-from client_packages import lockstep as client_package
+import lockstep as client_package
+
+from backups import BackupRun, back_up, end_of, start_restored_cluster
 from cluster import Cluster
-from debugging_guide_test import BLOCK
-from disaster_demo import BackupRun, end_of, start_restored_cluster
+from ledger_cluster import Ledger, OldClient
 from node import Redis, capture, run
-from poison_test import crash_twice, serve as serve_poison
+from poison_node import crash_twice, poison_total, serve as serve_poison
 from programs import bank, ledgers, lockstep, matching_engine, poison, root
-from support import cluster_settings, contents, fails, load, poison_total, run_json, serve
-from transcript import COMMAND, check_output, shell_output
-from upgrade_demo import Ledger, OldClient
-
-
-def back_up(node, data="data", location="backup"):
-    backup = BackupRun(lockstep, [node.addresses["admin"]], location)
-    backup.wait_for_seq(end_of(lockstep, data)["seq"])
-    backup.stop()
+from support import cluster_settings, contents, fails, load, run_json, serve
+from transcript import BLOCK, COMMAND, check_output, shell_output
 
 
 def rows(*arguments, program=bank):
@@ -189,7 +183,7 @@ def test_skipped_crash_stays_skipped(work):
 
 
 def test_restore_across_two_upgrades(work, monkeypatch):
-    monkeypatch.setattr("upgrade_demo.is_patient", True)
+    monkeypatch.setattr("ledger_cluster.is_patient", True)
     with Ledger(os.path.dirname(ledgers[0]), work) as cluster, OldClient(cluster.programs, cluster.ports) as client:
         backup = BackupRun(lockstep, cluster.admins(), "backup")
         for release, cents in (2, 7000), (3, 500):

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from backups import BackupRun
 from cluster import write_config
-from disaster_demo import BackupRun
 from node import Node, Process, Redis, free_ports, run, wait_until
 from programs import ledgers
 from support import fails, load, node_settings, serve, with_resp

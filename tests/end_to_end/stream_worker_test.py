@@ -3,9 +3,9 @@
 
 import contextlib
 
+import lockstep
 import pytest
 
-from client_packages import lockstep
 from example_workers import stream_worker
 
 

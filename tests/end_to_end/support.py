@@ -168,43 +168,6 @@ def patched_build(program, build_id, path, *replacements):
     return path
 
 
-def poison_total(node):
-    """Returns the sum in this node's own state. The node must run poison/poison.cpp."""
-    return int(run(node.process.args[0], "total", "127.0.0.1", str(node.port("listen"))))
-
-
-def poison_add(cluster, value, times=1):
-    """Adds `value` repeatedly through the leader and returns the sum."""
-    redis = None
-    while times > 0:
-        redis = redis or Redis(cluster.nodes[cluster.leader()].port("resp"))
-        total = redis.ask("ADD", value)
-        if isinstance(total, int):
-            times -= 1
-        else:
-            assert "not the leader" in str(total), total
-            redis = None
-    return total
-
-
-def poison_probe(node, how="none"):
-    """Queries the actor in poison/faulty.hpp on this node, even if it is not the leader. Returns the actor's counters,
-    or the text of the error."""
-    done = capture(
-        node.process.args[0],
-        "query",
-        "faulty/1",
-        "poison.Probe",
-        json.dumps({"how": how}),
-        "--stale",
-        "--json",
-        "--connect",
-        node.addresses["listen"],
-    )
-    assert "(trap " not in done.stderr or done.returncode == 5, done
-    return {"beats": 0, "skipped_calls": 0} | json.loads(done.stdout)["body"] if done.returncode == 0 else done.stderr
-
-
 def record_corpus(program, data, causes, rounds=4):
     """Runs each named handler of tests/divergence on its own actor in a real node. Returns `data`."""
     with serve(program, data, *with_resp) as node:

@@ -6,12 +6,12 @@ from signal import SIGCONT, SIGFPE, SIGKILL, SIGSTOP
 
 import pytest
 
+from backups import back_up
+from cards_cluster import start, wait_bundle
 from cluster import write_config
-from divergence_demo import start, wait_bundle
 from gdb_test import check as check_gdb
 from node import Node, Process, capture, run, wait_until
 from programs import bank, lockstep, market, root, wallets
-from restore_test import back_up, sql
 from support import fails, node_settings, run_json, serve
 
 source = (root / "tests/programs/market/market.cpp").read_text()
@@ -229,4 +229,5 @@ def test_the_bank_benchmarks_transactions():
         )
         assert (report["replied"], report["trapped"]) == (40000, 0), report
         node.stop()
-    assert sql("select sum(cents) from Wallet", "--data", "data", program=wallets) == [(20_000_000,)]
+    total = run_json(wallets, "state", "sql", "select sum(cents) from Wallet", "--data", "data")
+    assert list(total.values()) == [20_000_000]

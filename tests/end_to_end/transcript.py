@@ -4,9 +4,16 @@
 Each `$ command` runs in bash. The expected output includes stderr, and ends with `[exit N]` if the command fails.
 `...` matches any text within a line or, on its own line, any number of lines."""
 
+import os
 import re
+import shlex
 import subprocess
 
+from node import Process
+from programs import bank, root
+from support import serve
+
+BLOCK = re.compile(r"(?<=^```console\n).*?(?=^```$)", re.MULTILINE | re.DOTALL)
 COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 
@@ -38,3 +45,17 @@ def check_output(command, expected, output):
         return True
     print(f"$ {command}\n--- the guide shows\n{expected}--- the command printed\n{output}")
     return False
+
+
+def check_curl_commands(page):
+    """Runs the console blocks of a page that use curl, against a new node of the bank."""
+    os.environ["no_proxy"] = "*"
+    blocks = re.findall(r"```console\n(.*?)```", (root / page).read_text(), re.DOTALL)
+    start, *steps = re.split(r"(?m)^\$ ", "".join(block for block in blocks if "curl" in block))[1:]
+    assert steps and start == "build/main/examples/bank/bank serve --data /tmp/bank --http 127.0.0.1:8080 &\n"
+    with serve(bank, "data", "--http", "127.0.0.1:0") as node:
+        for step in steps:
+            command, expected = step.replace("127.0.0.1:8080", node.addresses["http"]).split("\n", 1)
+            pattern = re.compile(".*".join(map(re.escape, expected.split("..."))), re.DOTALL)
+            with Process(*shlex.split(command)) as curl:
+                curl.wait(f"{command} prints {expected}", lambda: pattern.match(curl.output()))

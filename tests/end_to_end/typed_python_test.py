@@ -9,9 +9,10 @@ import sys
 from decimal import Decimal
 from pathlib import Path
 
+import lockstep
 import pytest
 
-from client_packages import lockstep, python_env
+from client_packages import python_env
 from node import run
 from programs import canvas, matching_engine, root
 from support import fails, serve

@@ -13,10 +13,11 @@ import ssl
 import struct
 from pathlib import Path
 
+import lockstep
 import pytest
 import websockets
 
-from client_packages import TypeScriptPackage, lockstep
+from client_packages import TypeScriptPackage
 from node import Process, free_ports, run, timeout_s
 from programs import bank, root
 from support import serve

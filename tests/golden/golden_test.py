@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from backups import BackupRun, end_of
 from cluster import write_config
-from disaster_demo import BackupRun, end_of
 from node import run, timeout_s
 from programs import depot, lockstep as tool
 from support import fails, flip_bit, forget_boot, patched_build, run_json, serve, set_clock

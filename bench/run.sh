@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 PATH=/usr/bin:/bin:/usr/sbin:/sbin:$PATH
-export PYTHONPATH=$PWD/bench/support:$PWD/tests/end_to_end
+export PYTHONPATH=$PWD/bench/support:$PWD/tests/harness
 
 die() { printf 'dev bench: %s\n' "$*" >&2; exit 1; }
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fixtures and options of all Python tests. end_to_end/programs.py has the paths of the built programs.
+"""Fixtures and options of all Python tests. harness/programs.py has the paths of the built programs.
 
 Each test runs in its own temporary directory. When it ends, its processes are killed, and the environment variables and
 the umask are restored. A failure shows the logs of its processes."""

@@ -4,7 +4,7 @@
 # and thread layouts. The state, chain and effects hashes must match.
 # usage: compilers.sh NODE_BUILD PROBE_BUILD...
 set -euo pipefail
-source "$(dirname "$0")/../end_to_end/support.sh"
+source "$(dirname "$0")/support.sh"
 [[ $# -ge 2 ]] || die "usage: compilers.sh NODE_BUILD BUILD..."
 
 bank=$1/examples/bank/bank; shift

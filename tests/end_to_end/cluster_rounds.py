@@ -15,7 +15,9 @@ import signal
 import sys
 import tempfile
 import time
+from pathlib import Path
 
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import Cluster, Loopback
 from rounds import disks, faults, linearizable
 from rounds.bank_load import BankLoad

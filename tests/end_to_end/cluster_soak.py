@@ -18,6 +18,7 @@ import threading
 import time
 from pathlib import Path
 
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import Cluster
 from hostile import Hostile
 from node import timeout_s

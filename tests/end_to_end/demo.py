@@ -16,7 +16,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "clients/python"))
+root = Path(__file__).resolve().parents[2]
+sys.path[1:1] = [f"{root}/tests/harness", f"{root}/clients/python"]
 import lockstep
 
 stop_signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

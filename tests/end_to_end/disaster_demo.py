@@ -11,9 +11,10 @@ import tempfile
 import time
 from datetime import datetime
 
+from demo import bold, heading, run_demo
+
 from backups import BackupRun, end_of, start_restored_cluster
 from cluster import Cluster
-from demo import bold, heading, run_demo
 from node import Process, run
 from support import cluster_settings, run_json
 from upgrade_demo import show

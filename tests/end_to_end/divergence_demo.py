@@ -7,9 +7,10 @@ import os
 import sys
 import tempfile
 
+from demo import heading, run_demo
+
 from cards_cluster import diverge
 from cluster import Cluster
-from demo import heading, run_demo
 from node import capture
 from support import cluster_settings, load
 

@@ -9,6 +9,7 @@ import sys
 import tempfile
 
 from demo import heading, run_demo
+
 from node import capture
 
 

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from demo import bold, heading, run_demo, wait_for
+
 from region_client import records, region_of
 from support import Dev
 from upgrade_demo import show

@@ -9,6 +9,7 @@ import sys
 import tempfile
 
 from demo import heading, run_demo
+
 from ledger_cluster import Ledger, OldClient
 from node import run
 

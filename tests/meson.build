@@ -81,6 +81,7 @@ if not get_option('unit_only')
   test('compile_errors', python, args: [pytest, files('compile_errors_test.py')], env: pytest_env, depends: test_messages,
     suite: 'end_to_end', timeout: 300, priority: 10)
   test('compiler_options', find_program('compiler_options_test.sh'), args: compiler_command, suite: 'source')
+  subdir('campaigns')
   subdir('divergence')
   subdir('explore')
   subdir('end_to_end')

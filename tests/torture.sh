@@ -47,7 +47,7 @@ attempt "power cuts of a majority with durability write, $seeds seeds" env LOCKS
 for durability in fsync write; do
   for example in bank kv; do
     attempt "$rounds rounds of kills, stops and partitions of three members, $example, durability $durability" \
-      python3 "$here"/end_to_end/cluster_rounds.py --build "$build" --example $example --rounds $rounds --durability $durability
+      python3 "$here"/campaigns/cluster_rounds.py --build "$build" --example $example --rounds $rounds --durability $durability
   done
 done
 pytest=(env "TEST_BUILD=$build" python3 -m pytest)
@@ -59,7 +59,7 @@ if [[ -x $cluster && $length == --long ]]; then
   attempt "explore finds all planted bugs" "${pytest[@]}" "$here"/explore/explore_test.py -k planted --rounds $rounds
   for durability in fsync write; do
     attempt "30-minute soak of three members, durability $durability" \
-      env "TMPDIR=${TMPDIR:-/var/tmp}" python3 "$here"/end_to_end/cluster_soak.py --build "$build" --durability $durability
+      env "TMPDIR=${TMPDIR:-/var/tmp}" python3 "$here"/campaigns/cluster_soak.py --build "$build" --durability $durability
   done
 fi
 attempt "equal hashes on x86-64 and aarch64" "$here"/determinism/aarch64.sh "$build"

@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 # Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
-executable('faulty_kv', 'soak/faulty_kv.cpp', poison_messages, include_directories: '../programs/poison',
-  dependencies: [kv_dep, tools_dep, actor_code_dep], build_by_default: false)
 alias_target('demo', lockstep, bank)
 alias_target('disaster_demo', bank)
 alias_target('divergence_demo', cards)
@@ -40,7 +38,6 @@ end_to_end = {
   'kv_commands': [kv],
   'kv_crash': [kv],
   'limits': [echo],
-  'linearizable': [],
   'lint': [inspected, bank, kv, matching_engine],
   'monitoring': [poison],
   'native_protocol': [bank],
@@ -122,11 +119,4 @@ slow_history = 'postgresql or worker_killed or after_kills'
 foreach name, cases : {'history': 'not (@0@)'.format(slow_history), 'history_campaign': slow_history}
   test(name, python, args: [pytest, files('history_test.py'), '-k', cases], env: pytest_env, depends: [accounts, lockstep],
     suite: name == 'history' ? 'end_to_end' : 'campaign', timeout: 900)
-endforeach
-# One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
-faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
-foreach example, program : {'bank': [bank, bank_client], 'kv': [kv]}
-  test('cluster_rounds_' + example, python, suite: 'campaign', timeout: 300, priority: 20, depends: [lockstep, program],
-    args: [files('cluster_rounds.py'), '--build', meson.project_build_root(), '--example', example, '--rounds', '7',
-           '--seed', '6444', '--faults', faults[example], '--election-ms', '500'])
 endforeach

@@ -24,7 +24,7 @@ def write_config(path, *layers):
 
 
 class Loopback:
-    """The default network. Maps each (host, port) pair to a reserved loopback port. See also rounds/network.py."""
+    """The default network. Maps each (host, port) pair to a reserved loopback port. See also campaigns/rounds/network.py."""
 
     can_partition = False
 

@@ -199,7 +199,7 @@ def main():
     work = tempfile.mkdtemp(prefix="lockstep-soak-")
     print(f"--seed {options.seed}; after a failure, the logs are in {work}", flush=True)
     cluster = Cluster(
-        f"{options.build}/tests/end_to_end/faulty_kv",
+        f"{options.build}/tests/campaigns/faulty_kv",
         work,
         {"http.listen": "127.0.0.1:0", "node.durability": options.durability},
         tool=f"{options.build}/tools/lockstep",

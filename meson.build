@@ -116,4 +116,7 @@ if not meson.is_subproject()
   subdir('examples')
   subdir('tests')
   subdir('bench')
+  if not get_option('unit_only')
+    subdir('demos')
+  endif
 endif

@@ -24,7 +24,7 @@ LAYERS = {
         "server",
         "tools",
         "examples",
-        "tests bench",
+        "tests bench demos",
     ],
     "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
     "replay": ["core", "debugger", "checks export releases"],

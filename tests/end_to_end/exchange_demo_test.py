@@ -63,7 +63,7 @@ def check_stranger(url, account):
 
 
 def test_orders_survive_the_leader_and_end_with_their_tab(work):
-    command = sys.executable, "-B", f"{root}/tests/end_to_end/exchange_demo.py", str(build)
+    command = sys.executable, "-B", f"{root}/demos/exchange.py", str(build)
     with Process(*command) as demo, Browser(work) as browser:
         demo.wait("the demo prints its URL", lambda: "Ctrl-C" in demo.output())
         url = re.search(r"Open (http://[\d.:]+)/", demo.output())[1]

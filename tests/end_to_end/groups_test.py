@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests `link`, `dev --groups` and `replay trace --group`. The link simulation covers faults, and groups_demo.py kills members."""
+"""Tests `link`, `dev --groups` and `replay trace --group`. The link simulation covers faults, and demos/groups.py kills members."""
 
 import contextlib
 import json

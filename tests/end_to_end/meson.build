@@ -1,13 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 # Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
-alias_target('demo', lockstep, bank)
-alias_target('disaster_demo', bank)
-alias_target('divergence_demo', cards)
-alias_target('groups_demo', regions)
-alias_target('upgrade_demo', ledgers, ledger_client)
-
-alias_target('exchange_demo', matching_engine, typescript)
-
 test('readme', python, args: [pytest, files('readme_test.py')], env: pytest_env, suite: 'readme', timeout: 900, priority: 10,
   depends: [bank, cards, ledgers, ledger_client, broker, regions])
 
@@ -111,7 +103,7 @@ foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old
   test('online_' + name, python, args: [pytest, files('online_upgrade_test.py'), '-k', name], env: pytest_env,
     depends: [ledgers, ledger_client], suite: 'end_to_end', timeout: 300)
 endforeach
-test('groups_demo', python, args: [files('groups_demo.py'), meson.project_build_root()], depends: regions, suite: 'campaign',
+test('groups_demo', python, args: [files('../../demos/groups.py'), meson.project_build_root()], depends: regions, suite: 'campaign',
   env: {'LOCKSTEP_CLUSTER_ELECTION_MS': '1000', 'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 300)
 test('kafka_campaign', python, args: [pytest, files('kafka_campaign_test.py')], env: pytest_env, depends: [accounts, lockstep],
   suite: 'campaign', timeout: 900, priority: 20)

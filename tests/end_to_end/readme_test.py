@@ -20,7 +20,7 @@ from transcript import check_curl_commands
 
 
 def run_demo(script, *arguments):
-    with Process(sys.executable, f"{root}/tests/end_to_end/{script}", str(build), *arguments) as demo:
+    with Process(sys.executable, f"{root}/demos/{script}", str(build), *arguments) as demo:
         wait_until(f"{script} ends", lambda: not demo.running(), demo.log_text, seconds=900)
         assert "Success" in demo.finish()
 
@@ -51,11 +51,11 @@ def balance(data, at="end"):
 def test_requests_run_exactly_once_through_a_failover_and_replay_to_equal_hashes():
     # Scheduling delays must not trigger elections.
     os.environ.update(LOCKSTEP_CLUSTER_ELECTION_MS="1000", LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20))
-    run_demo("demo.py", "--requests", "50000", "--free-ports")
+    run_demo("failover.py", "--requests", "50000", "--free-ports")
 
 
 def test_explore_follows_a_race_to_its_line():
-    run_demo("explore_demo.py")
+    run_demo("explore.py")
 
 
 def test_replay_shows_a_past_state_and_the_requests_that_changed_it():
@@ -69,16 +69,16 @@ def test_replay_shows_a_past_state_and_the_requests_that_changed_it():
 
 @pytest.mark.usefixtures("idle_checkpoints")
 def test_bisect_names_the_line_at_which_replicas_diverged():
-    run_demo("divergence_demo.py")
+    run_demo("divergence.py")
 
 
 def test_a_running_cluster_is_upgraded():
     os.environ["LEDGER_PATIENT"] = "1"
-    run_demo("upgrade_demo.py")
+    run_demo("upgrade.py")
 
 
 def test_a_backup_restores_a_lost_cluster():
-    run_demo("disaster_demo.py")
+    run_demo("disaster.py")
 
 
 def test_a_backup_restores_the_state_before_a_bad_request():

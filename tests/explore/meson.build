@@ -2,7 +2,6 @@
 planted_options = {'dependencies': [tools_dep, actor_code_dep], 'cpp_args': '-fsanitize-coverage=trace-pc,trace-cmp',
   'override_options': 'optimization=1'}
 broker = executable('broker', 'broker.cpp', custom_target(input: 'broker.fbs', kwargs: compile_schema), kwargs: planted_options)
-alias_target('explore_demo', broker)
 
 # These applications are compiled as one unit. Each program starts at the NAME_main() of one of them.
 planted_names = ['agency', 'arena', 'courier', 'faulty', 'shop', 'tickets']

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Implements ./dev demo divergence. Runs cards/issuer.hpp on three nodes, one of them with another environment, and
 follows the alarm to the faulty line. Checks the result, and removes its processes and files on exit.
-usage: divergence_demo.py BUILD"""
+usage: divergence.py BUILD"""
 
 import os
 import sys

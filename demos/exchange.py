@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Implements ./dev demo exchange. Runs the matching engine on three members, two bots, and the web server of the trading
 page in examples/matching_engine/web. Compares the members' hashes when it is stopped.
-usage: exchange_demo.py BUILD"""
+usage: exchange.py BUILD"""
 
 import contextlib
 import http.client
@@ -21,9 +21,9 @@ from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from demo import LocalCluster, bold, heading, lockstep, run_demo
+from demo import LocalCluster, bold, heading, lockstep, root, run_demo
 
-page_directory = Path(__file__).resolve().parents[2] / "examples/matching_engine/web"
+page_directory = root / "examples/matching_engine/web"
 content_types = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".mjs": "text/javascript"}
 Account, symbol = "matching.Account", "ACME"
 operator_principal = 1

@@ -1,22 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Implements ./dev demo upgrade. Takes three nodes under load through the three releases of ledger/ledger.hpp. Checks
 the result, and removes its processes and files on exit.
-usage: upgrade_demo.py BUILD"""
+usage: upgrade.py BUILD"""
 
 import json
 import os
 import sys
 import tempfile
 
-from demo import heading, run_demo
+from demo import heading, run_demo, show
 
 from ledger_cluster import Ledger, OldClient
-from node import run
-
-
-def show(program, *arguments):
-    print("$", os.path.basename(program), " ".join(arguments).replace(f"{os.getcwd()}/", ""), flush=True)
-    print(run(program, *arguments).replace(f"{os.getcwd()}/", ""), end="")
 
 
 def deposit(cluster, cents, expected):

@@ -2,7 +2,7 @@
 """Implements ./dev demo groups. Two groups of three members exchange money while their leaders and the relay are killed.
 Checks the result, and removes its processes and files on exit.
 
-usage: groups_demo.py BUILD"""
+usage: groups.py BUILD"""
 
 import collections
 import os
@@ -16,11 +16,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from demo import bold, heading, run_demo, wait_for
+from demo import bold, heading, run_demo, show, wait_for
 
 from region_client import records, region_of
 from support import Dev
-from upgrade_demo import show
 
 names, accounts, opening_cents = ("us", "eu"), 8, 1_000_000
 

@@ -2,7 +2,7 @@
 """Implements ./dev demo disaster. Three members under load lose their disks, and a backup brings the cluster back.
 Checks the result, and removes its processes and files on exit.
 
-usage: disaster_demo.py BUILD [LOCATION]"""
+usage: disaster.py BUILD [LOCATION]"""
 
 import os
 import shutil
@@ -11,13 +11,12 @@ import tempfile
 import time
 from datetime import datetime
 
-from demo import bold, heading, run_demo
+from demo import bold, heading, run_demo, show
 
 from backups import BackupRun, end_of, start_restored_cluster
 from cluster import Cluster
 from node import Process, run
 from support import cluster_settings, run_json
-from upgrade_demo import show
 
 
 def lose_all_disks(bank, work, location):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Implements ./dev demo explore. Finds the planted race in tests/explore/broker.cpp, and follows it to its source line.
 Checks the result, and removes its files on exit.
-usage: explore_demo.py BUILD"""
+usage: explore.py BUILD"""
 
 import os
 import re

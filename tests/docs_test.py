@@ -126,8 +126,8 @@ QUOTABLE = [
     "tests/samples/*",
     "tests/explore/*",
     "clients/*/test/*",
-    "tests/end_to_end/history_test.py",
-    "tests/end_to_end/redis_test.py",
+    "tests/end_to_end/examples/history_test.py",
+    "tests/end_to_end/clients/redis_test.py",
 ]
 # The samples that a test in tests/end_to_end/ takes from their page: the page, a pattern for the block from its
 # language on, the number of such blocks, and the test.
@@ -171,7 +171,8 @@ def test_each_sample_is_tested():
     blocks = {page: FENCED.findall(read(page)) for page in MANUAL}
     for name, pattern, count, test in EXTRACTED:
         file, function = test.split("::")
-        test_source = read(ROOT / "tests/end_to_end" / file)
+        (test_file,) = ROOT.glob(f"tests/end_to_end/*/{file}")
+        test_source = read(test_file)
         assert name in test_source and f"def {function}(" in test_source, f"{test} does not read {name}"
         page = ROOT / "docs" / name
         extracted = [block for block in blocks[page] if re.match(pattern, block, re.DOTALL)]

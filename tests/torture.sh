@@ -51,10 +51,10 @@ for durability in fsync write; do
   done
 done
 pytest=(env "TEST_BUILD=$build" python3 -m pytest)
-attempt "kill -9 under load, $kills times" "${pytest[@]}" "$here"/end_to_end/kv_crash_test.py --rounds $kills
-attempt "file system power cut under load, $cuts times" "${pytest[@]}" "$here"/end_to_end/power_cut_test.py --rounds $cuts
-attempt "the client libraries through $rounds leader kills" "${pytest[@]}" "$here"/end_to_end/client_scenario_test.py --rounds $rounds
-attempt "a full disk" "${pytest[@]}" "$here"/end_to_end/full_disk_test.py
+attempt "kill -9 under load, $kills times" "${pytest[@]}" "$here"/end_to_end/storage/kv_crash_test.py --rounds $kills
+attempt "file system power cut under load, $cuts times" "${pytest[@]}" "$here"/end_to_end/storage/power_cut_test.py --rounds $cuts
+attempt "the client libraries through $rounds leader kills" "${pytest[@]}" "$here"/end_to_end/clients/client_scenario_test.py --rounds $rounds
+attempt "a full disk" "${pytest[@]}" "$here"/end_to_end/storage/full_disk_test.py
 if [[ -x $cluster && $length == --long ]]; then
   attempt "explore finds all planted bugs" "${pytest[@]}" "$here"/explore/explore_test.py -k planted --rounds $rounds
   for durability in fsync write; do

@@ -86,5 +86,5 @@ def test_systemd():
 
 def test_memory():
     # Only the root cgroup may have both processes and children with limits.
-    script = "echo $$ >/sys/fs/cgroup/cgroup.procs; pytest tests/end_to_end/memory_test.py"
+    script = "echo $$ >/sys/fs/cgroup/cgroup.procs; pytest tests/end_to_end/cluster/memory_test.py"
     run_guest("memory", "6.12", 2, [*ledgers[1:], lockstep], script)

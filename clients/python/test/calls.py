@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Typed calls to the program `canvas`. tests/end_to_end/typed_python_test.py checks this file with mypy, and runs it.
+"""Typed calls to the program `canvas`. tests/end_to_end/clients/typed_python_test.py checks this file with mypy, and runs it.
 
 usage: calls.py URL"""
 

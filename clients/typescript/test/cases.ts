@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The client's side of tests/end_to_end/typescript_client_test.py, which checks the results. Runs in Node.js and in
+// The client's side of tests/end_to_end/clients/typescript_client_test.py, which checks the results. Runs in Node.js and in
 // Chromium. Most cases leave their client open, so that Node.js exits only if an idle client lets it.
 import { Client, type ClientOptions, type LockstepError, OutcomeUnknown, RequestFailed } from "lockstep-client";
 

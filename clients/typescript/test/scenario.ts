@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The Node.js client of tests/end_to_end/client_scenario_test.py.
+// The Node.js client of tests/end_to_end/clients/client_scenario_test.py.
 // usage: node scenario.js URL ACCOUNT CLIENTS AUTHORITY TOKEN_FILE
 import { readFileSync } from "node:fs";
 import { runScenario } from "./scenario_steps.js";

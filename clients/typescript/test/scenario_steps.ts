@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The steps of tests/end_to_end/client_scenario_test.py, which describes the rules. They run in Node.js and in Chromium.
+// The steps of tests/end_to_end/clients/client_scenario_test.py, which describes the rules. They run in Node.js and in Chromium.
 import { Client, type ClientOptions } from "lockstep-client";
 import type { paths } from "./bank.js";
 

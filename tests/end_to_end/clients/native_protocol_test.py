@@ -7,10 +7,9 @@ import socket
 from pathlib import Path
 
 from node import timeout_s
-from programs import bank
+from programs import bank, root
 from support import serve
 
-root = Path(__file__).resolve().parents[2]
 page = (root / "docs/reference/native-protocol.md").read_text()
 
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One test with real processes for each claim of README.md. `./dev test` runs these, and .ci/run the other files of this
-folder."""
+"""One test with real processes for each claim of README.md. `./dev test` runs these, and .ci/run the other
+end-to-end tests."""
 
 import json
 import os

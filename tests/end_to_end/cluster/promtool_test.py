@@ -5,13 +5,13 @@ import json
 import re
 import shutil
 import tempfile
-from pathlib import Path
 
 import pytest
 
 from node import run
+from programs import root
 
-deploy = Path(__file__).resolve().parents[2] / "deploy"
+deploy = root / "deploy"
 pytestmark = pytest.mark.skipif(
     not shutil.which("promtool"), reason="promtool is missing; install the package prometheus"
 )

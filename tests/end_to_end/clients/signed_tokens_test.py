@@ -231,7 +231,7 @@ def test_tokens_of_oidc_provider(work):
     if not packages.is_dir():
         pytest.skip("the npm packages are missing; ./dev test --end-to-end installs them")
     os.symlink(packages, "node_modules")
-    with Process("node", shutil.copy(root / "tests/end_to_end/oidc/provider.mjs", work)) as provider:
+    with Process("node", shutil.copy(root / "tests/end_to_end/clients/oidc/provider.mjs", work)) as provider:
         provider.wait(
             "the provider listens", lambda: provider.output().endswith("\n") and "http://" in provider.output()
         )

@@ -17,10 +17,9 @@ import pytest
 
 from cluster import write_config
 from node import Process, Redis, capture, run, timeout_s
-from programs import echo
+from programs import echo, root
 from support import serve, with_resp
 
-root = Path(__file__).parents[2]
 large_value = random.Random(1).randbytes(4 << 20).hex().encode()
 large_bytes = len(large_value) + 32
 large = {"genesis.message_bytes": large_bytes}

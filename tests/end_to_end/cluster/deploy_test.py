@@ -17,9 +17,9 @@ import yaml
 
 from cluster import Loopback
 from node import Process, capture, run, timeout_s, wait_until
-from programs import bank, lockstep
+from programs import bank, lockstep, root
 
-deploy = Path(__file__).resolve().parents[2] / "deploy"
+deploy = root / "deploy"
 objects = {each["kind"]: each for each in yaml.safe_load_all((deploy / "kubernetes/bank.yaml").read_text())}
 stateful_set = objects["StatefulSet"]["spec"]
 pod = stateful_set["template"]["spec"]

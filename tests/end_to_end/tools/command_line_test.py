@@ -17,7 +17,7 @@ import pytest
 
 from journal_reader import batch_block, blocks
 from node import Process, Redis, capture, free_ports, run, wait_until
-from programs import bank, kv, lockstep
+from programs import bank, kv, lockstep, root
 from support import any_ports, contents, fails, flip_bit, load, run_json, serve, with_resp
 
 with_resp_variable = "env", "LOCKSTEP_NODE_RESP=127.0.0.1:0"
@@ -201,7 +201,6 @@ def test_manifest_prints_the_same_as_text_and_as_json():
 
 
 def test_versions():
-    root = Path(__file__).resolve().parents[2]
     report = run_json(bank, "--version")
     numbers = (
         re.search(rf"VERSION_{part} (\d+)", (root / "actors/lockstep/version.hpp").read_text())[1]

@@ -8,10 +8,10 @@ import signal
 from pathlib import Path
 
 from node import Process, capture, run, wait_until
-from programs import compiler, sdk_prefix
+from programs import compiler, root, sdk_prefix
 from transcript import COMMAND, check_output, shell_output
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/tutorial.md"
+GUIDE = root / "docs/guides/tutorial.md"
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 TRACE = re.compile(r"replay trace \d+")
 

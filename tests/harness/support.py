@@ -24,6 +24,9 @@ node_settings = {"journal.segment_bytes": 16 << 20}
 cluster_settings = node_settings | {"cluster.election_ms": 1000}
 any_ports = ("--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0")
 with_resp = ("--resp", "127.0.0.1:0")
+# Options of `openssl req`.
+new_key = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
+for_loopback = ("-addext", "subjectAltName=IP:127.0.0.1")
 
 
 class Dev(Process):
@@ -80,6 +83,12 @@ def threads(node):
 def thread_named(node, name):
     """Returns the lowest ID of a thread with this name, or None. A new thread starts with the name of its creator."""
     return min((thread for thread, each in threads(node).items() if each == name), default=None)
+
+
+def write_certificate(path, name, *options):
+    """Writes PATH.pem and PATH.key for the common name `name`. The certificate is self-signed unless `options` name a CA."""
+    files = "-keyout", f"{path}.key", "-out", f"{path}.pem"
+    run("openssl", "req", "-x509", *new_key, "-subj", f"/CN={name}", *files, *options)
 
 
 def set_clock(work, offset):

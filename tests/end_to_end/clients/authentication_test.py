@@ -16,33 +16,14 @@ import redis
 from hostile import hello, name_id
 from node import Redis, capture, run, timeout_s
 from programs import bank, kv
-from support import contents, fails, load, reload, run_json, serve, with_resp
+from support import contents, fails, load, reload, run_json, serve, with_resp, write_certificate
 
 secured = ("--credentials", "credentials", "--tls-cert", "node.pem", "--tls-key", "node.key", "--log-level", "debug")
 no_session, unauthenticated = 13, 19
 
 
 def issue(name, *options):
-    """Writes NAME.pem and NAME.key. The certificate is self-signed unless `options` name a CA."""
-    run(
-        "openssl",
-        "req",
-        "-x509",
-        "-newkey",
-        "ec",
-        "-pkeyopt",
-        "ec_paramgen_curve:P-256",
-        "-nodes",
-        "-subj",
-        "/CN=" + name,
-        "-addext",
-        "subjectAltName=IP:127.0.0.1,DNS:bank.test",
-        "-keyout",
-        name + ".key",
-        "-out",
-        name + ".pem",
-        *options,
-    )
+    write_certificate(name, name, "-addext", "subjectAltName=IP:127.0.0.1,DNS:bank.test", *options)
     return name
 
 

@@ -15,7 +15,7 @@ import pytest
 
 from node import free_ports, run, timeout_s, wait_until
 from programs import bank, matching_engine, root, sdk_prefix
-from support import serve
+from support import serve, write_certificate
 from tokens import Issuer, require_signed_tokens
 
 HEADER = (root / "clients/c/include/lockstep/client.h").read_text()
@@ -241,9 +241,8 @@ def test_a_node_with_an_earlier_release_than_min_release_gets_no_request():
 
 
 def test_unusable_credentials_prevent_the_start():
-    new_key = "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"
     for name in "ann", "bob":
-        run("openssl", "req", "-x509", *new_key, "-keyout", f"{name}.key", "-out", f"{name}.pem", "-subj", "/CN=test")
+        write_certificate(name, "test")
     for text, options in [
         ("the token is longer than", {"token": "x" * 16384}),
         ("ann.key was given without a client certificate", {"key": "ann.key"}),

@@ -29,7 +29,7 @@ from client_packages import TypeScriptPackage, python_env
 from node import Process, capture, free_ports, run, timeout_s
 from programs import bank, bank_client, bank_second, root, scenario_client
 from scenario_browser import BrowserDriver
-from support import run_json, serve
+from support import for_loopback, run_json, serve, write_certificate
 from tokens import Issuer, accepts_signed_tokens
 
 http_port, admin_port = 8080, 7171
@@ -44,11 +44,7 @@ class Scenario:
         self.skipped = []  # The parts that need a library which the build lacks.
         self.issuer = Issuer(f"{work}/issuer") if accepts_signed_tokens(bank) else None
         token_settings = self._create_tokens()
-        run(
-            *("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"),
-            *("-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1"),
-            *("-keyout", f"{work}/node.key", "-out", self.authority),
-        )
+        write_certificate(f"{work}/node", "node", *for_loopback)
         self.client_settings = token_settings | {
             "clients.certificate": self.authority,
             "clients.certificate_key": f"{work}/node.key",

@@ -11,9 +11,9 @@ import struct
 from pathlib import Path
 
 from hostile import hello
-from node import ExactlyOnceClient, Process, run, timeout_s
+from node import ExactlyOnceClient, Process, timeout_s
 from programs import bank, bank_client
-from support import any_ports, fails, run_json, serve
+from support import any_ports, fails, run_json, serve, write_certificate
 
 ipc = ("--ipc", "bank.sock")
 connect = ("--connect", "ipc:bank.sock")
@@ -125,22 +125,7 @@ def test_sessions_survive_a_failover_and_restarts(work, new_cluster):
 
 
 def test_credentials_apply_without_tls():
-    run(
-        "openssl",
-        "req",
-        "-x509",
-        "-newkey",
-        "ec",
-        "-pkeyopt",
-        "ec_paramgen_curve:P-256",
-        "-nodes",
-        "-subj",
-        "/CN=node",
-        "-keyout",
-        "node.key",
-        "-out",
-        "node.pem",
-    )
+    write_certificate("node", "node")
     Path("token").write_text(run_json(bank, "credentials", "add", "credentials", "--principal", "7")["token"])
     os.chmod("token", 0o600)
     with serve(

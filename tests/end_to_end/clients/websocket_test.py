@@ -20,7 +20,7 @@ import websockets
 from client_packages import TypeScriptPackage
 from node import Process, free_ports, run, timeout_s
 from programs import bank, root
-from support import serve
+from support import for_loopback, serve, write_certificate
 
 HELLO, HELLO_OK, REQUEST, QUERY, REPLY, ERROR, STREAM_ITEM, WATCH = 1, 2, 3, 4, 5, 6, 11, 13
 QUERIES, SESSION, SEQUENCE_NUMBERS, JSON, LIVE_QUERIES = 1, 2, 16, 32, 128
@@ -119,8 +119,7 @@ def url(start):
 @pytest.fixture
 def tls():
     """Writes server.pem and server.key, and returns a client's context that trusts them."""
-    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -keyout server.key"
-    run("openssl", *request.split(), "-out", "server.pem", "-addext", "subjectAltName=IP:127.0.0.1")
+    write_certificate("server", "test", *for_loopback)
     return ssl.create_default_context(cafile="server.pem")
 
 

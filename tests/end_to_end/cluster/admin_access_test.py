@@ -16,7 +16,7 @@ import pytest
 
 from node import run
 from programs import poison as program
-from support import fails, reload, serve
+from support import fails, for_loopback, reload, serve, write_certificate
 
 other_host = ("192.0.2.1", 0)
 monitoring_paths = ("/metrics", "/livez", "/readyz")
@@ -117,24 +117,7 @@ def test_impostor_gets_no_token(work):
 
 def issue_certificate(work, name):
     """Replaces the node's certificate by a new self-signed one, and returns the path of a copy."""
-    run(
-        "openssl",
-        "req",
-        "-x509",
-        "-newkey",
-        "ec",
-        "-pkeyopt",
-        "ec_paramgen_curve:P-256",
-        "-nodes",
-        "-subj",
-        "/CN=" + name,
-        "-addext",
-        "subjectAltName=IP:127.0.0.1",
-        "-keyout",
-        work + "/node.key",
-        "-out",
-        work + "/node.pem",
-    )
+    write_certificate(work + "/node", name, *for_loopback)
     return write_secret(work, name, Path(work, "node.pem").read_text())
 
 

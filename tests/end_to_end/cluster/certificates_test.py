@@ -6,28 +6,13 @@ from pathlib import Path
 
 from node import ExactlyOnceClient, capture, run
 from programs import bank, bank_client
-from support import reload
-
-new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+from support import new_key, reload, write_certificate
 
 
 class Authority:
     def __init__(self, directory):
         self.path = directory + "/authority"
-        run(
-            "openssl",
-            "req",
-            "-x509",
-            *new_key,
-            "-keyout",
-            self.path + ".key",
-            "-out",
-            self.path + ".pem",
-            "-days",
-            "3650",
-            "-subj",
-            "/CN=test authority",
-        )
+        write_certificate(self.path, "test authority", "-days", "3650")
 
     def issue(self, path, days):
         """Issues a certificate and returns the settings that use it."""

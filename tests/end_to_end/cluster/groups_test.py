@@ -15,7 +15,7 @@ import yaml
 from node import Process, capture, free_ports, run, wait_until
 from programs import bank, lockstep, regions, root
 from region_client import Region, records, region_of
-from support import Dev, fails, run_json, serve
+from support import Dev, fails, for_loopback, run_json, serve, write_certificate
 
 names = "us", "eu"
 
@@ -258,24 +258,7 @@ def test_the_deployment_files_link_groups_over_tls():
         nodes = {}
         for name in names:
             add_token(name)
-            run(
-                "openssl",
-                "req",
-                "-x509",
-                "-newkey",
-                "ec",
-                "-pkeyopt",
-                "ec_paramgen_curve:P-256",
-                "-nodes",
-                "-subj",
-                "/CN=" + name,
-                "-addext",
-                "subjectAltName=IP:127.0.0.1",
-                "-keyout",
-                f"{name}.key",
-                "-out",
-                f"{name}.pem",
-            )
+            write_certificate(name, name, *for_loopback)
             nodes[name] = stack.enter_context(
                 serve(
                     regions,

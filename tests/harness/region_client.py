@@ -1,11 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Calls the groups of examples/bank/regions, and reads their journals."""
 
-import json
-
 import lockstep
 
-from node import run
+from support import journal_records
 
 
 class Region:
@@ -37,6 +35,4 @@ def region_of(dev, name):
 
 
 def records(program, data, message):
-    return [
-        json.loads(line) for line in run(program, "journal", "dump", data, "--type", message, "--json").splitlines()
-    ]
+    return journal_records(program, data, "--type", message)

@@ -117,6 +117,11 @@ def fails(status, phrases, *command):
         assert phrase in done.stdout + done.stderr, f"{command}: expected '{phrase}' in\n{done.stdout}{done.stderr}"
 
 
+def journal_records(program, data, *selection):
+    """Returns the records that `journal dump` selects."""
+    return [json.loads(line) for line in run(program, "journal", "dump", data, *selection, "--json").splitlines()]
+
+
 def load(node, requests, *arguments):
     """Runs the `bench` command of the node's program, and requires a reply to every request."""
     program = node.process.args[0]

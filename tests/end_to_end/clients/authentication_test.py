@@ -3,7 +3,6 @@
 
 import contextlib
 import http.client
-import json
 import os
 import socket
 import ssl
@@ -16,7 +15,7 @@ import redis
 from hostile import hello, name_id
 from node import Redis, capture, run, timeout_s
 from programs import bank, kv
-from support import contents, fails, load, reload, run_json, serve, with_resp, write_certificate
+from support import contents, fails, journal_records, load, reload, run_json, serve, with_resp, write_certificate
 
 secured = ("--credentials", "credentials", "--tls-cert", "node.pem", "--tls-key", "node.key", "--log-level", "debug")
 no_session, unauthenticated = 13, 19
@@ -136,9 +135,7 @@ def test_native_protocol(token):
         node.stop()
     for name, data in contents("native").items():
         assert token.encode() not in data and struct.pack("<Q", secret) not in data, name
-    records = [
-        json.loads(line) for line in run(bank, "journal", "dump", "native", "--type", "Deposit", "--json").splitlines()
-    ]
+    records = journal_records(bank, "native", "--type", "Deposit")
     assert {record["principal"] for record in records} == {1}
     assert "principal 1" in run(bank, "replay", "trace", "--data", "native", str(records[0]["seq"]))
     run(bank, "replay", "verify", "--data", "native")

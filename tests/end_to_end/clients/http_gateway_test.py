@@ -12,7 +12,7 @@ import pytest
 
 from node import Node, Process, run, timeout_s
 from programs import bank, canvas, ledgers
-from support import fails, run_json, serve
+from support import fails, journal_records, run_json, serve
 from transcript import check_curl_commands
 
 ledger = ledgers[0]
@@ -170,8 +170,7 @@ def test_the_journal_can_be_searched_by_idempotency_key():
     with serve(bank, "keys", *with_http) as node:
         for account, key in (3, "first"), (4, "second"), (5, None), (6, "first"):
             Client(node).deposit(account, key)
-        found = run(bank, "journal", "dump", "keys", "--json", "--idempotency-key", "first").splitlines()
-        assert [json.loads(line)["key"] for line in found] == [3, 6]
+        assert [record["key"] for record in journal_records(bank, "keys", "--idempotency-key", "first")] == [3, 6]
 
 
 def test_a_retry_that_waits_beyond_the_window_does_not_run():

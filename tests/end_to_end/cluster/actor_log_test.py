@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """The actor log contains each line once, even across restarts. A replay writes the same lines with any number of executors."""
 
-import json
 import os
 
 from node import Redis, run
 from programs import poison
-from support import serve, with_resp
+from support import journal_records, serve, with_resp
 
 trap = "adder/1 trap exception in poison.Add: uncaught exception: trap value"
 
@@ -15,8 +14,7 @@ def lines(data, path):
     """Returns the lines without their sequence numbers, which it compares with the journal's."""
     with open(path) as file:
         logged = [line.split(" ", 1) for line in file.read().splitlines()]
-    added = run(poison, "journal", "dump", data, "--type", "Add", "--json").splitlines()
-    journaled = [json.loads(line)["seq"] for line in added]
+    journaled = [record["seq"] for record in journal_records(poison, data, "--type", "Add")]
     numbers = sorted({int(seq) for seq, _ in logged})
     assert numbers == journaled[: len(numbers)], (numbers, journaled)
     return [text for _, text in logged]

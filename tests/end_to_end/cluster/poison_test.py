@@ -15,7 +15,7 @@ import pytest
 from node import Redis, capture, free_ports, run, wait_until
 from poison_node import blamed, crash_twice, poison_probe, poison_total, send_fault, serve
 from programs import lockstep, poison
-from support import fails, patched_build, run_json
+from support import fails, journal_records, patched_build, run_json
 
 fixed = {"POISON_FIXED": "1"}
 
@@ -232,7 +232,7 @@ def test_stuck_calls_are_listed_and_resolved(data):
         fails(2, ["is not stuck"], lockstep, "resolve", first, "--discard", *admin)
         assert poison_probe(node)["skipped_calls"] == 1
         node.stop()
-    records = map(json.loads, run(lockstep, "journal", "dump", data, "--type", "resolve", "--json").splitlines())
+    records = journal_records(lockstep, data, "--type", "resolve")
     calls = {record["body"]["resolution"]: record["body"]["call"] for record in records}
     assert calls.keys() == {"retry", "abandon", "discard"} and calls["retry"] == calls["abandon"] != calls["discard"]
     assert run_json(poison, "replay", "verify", "--data", data, "--executors", "3")["verdict"] == "equal"

@@ -15,7 +15,7 @@ from backups import BackupRun, end_of
 from node import Process, capture, run, wait_until
 from programs import bank, build, compiler, regions, root
 from region_client import region_of
-from support import Dev, run_json, serve
+from support import Dev, journal_records, run_json, serve
 from transcript import check_curl_commands
 
 
@@ -38,10 +38,7 @@ def deposit(node, amount):
 
 
 def deposit_seqs(data):
-    return [
-        json.loads(line)["seq"]
-        for line in run(bank, "journal", "dump", data, "--type", "Deposit", "--json").splitlines()
-    ]
+    return [record["seq"] for record in journal_records(bank, data, "--type", "Deposit")]
 
 
 def balance(data, at="end"):

@@ -2,7 +2,6 @@
 """Upgrades of a stopped node, recovery across releases, and the commands that read an upgraded directory."""
 
 import glob
-import json
 import os
 import re
 import shutil
@@ -14,7 +13,7 @@ import pytest
 from cluster import write_config
 from node import Node, run
 from programs import ledgers, lockstep
-from support import any_ports, fails, flip_bit, load, node_settings, patched_build, run_json, serve
+from support import any_ports, fails, flip_bit, journal_records, load, node_settings, patched_build, run_json, serve
 
 first, second, third = ledgers
 installed = ("--releases", os.path.dirname(first))
@@ -52,9 +51,7 @@ def rebuild(work, program, *replacements):
 
 
 def records(history, kind):
-    return [
-        json.loads(line) for line in run(lockstep, "journal", "dump", history, "--type", kind, "--json").splitlines()
-    ]
+    return journal_records(lockstep, history, "--type", kind)
 
 
 @pytest.fixture(scope="module")

@@ -18,7 +18,7 @@ from ledger_cluster import Ledger, OldClient
 from node import Redis, capture, run
 from poison_node import crash_twice, poison_total, serve as serve_poison
 from programs import bank, ledgers, lockstep, matching_engine, poison, root
-from support import cluster_settings, contents, fails, load, run_json, serve
+from support import cluster_settings, contents, fails, journal_records, load, run_json, serve
 from transcript import BLOCK, COMMAND, check_output, shell_output
 
 
@@ -38,9 +38,7 @@ def test_restore_stops_inside_a_batch():
     with serve(bank, "data") as node:
         load(node, 20_000)
         back_up(node)
-    records = [
-        json.loads(line) for line in run(lockstep, "journal", "dump", "backup", "5000..15000", "--json").splitlines()
-    ]
+    records = journal_records(lockstep, "backup", "5000..15000")
     bad = next(b["seq"] for a, b, c in zip(records, records[20:], records[40:]) if a["batch"] == c["batch"])
     result = run_json(bank, "restore", "backup", "--before", str(bad), "--data", "by_seq")
     assert result["end"]["seq"] == end_of(lockstep, "by_seq")["seq"] == bad - 1
@@ -95,8 +93,7 @@ def test_without_rejects_a_retry_and_a_request_after_the_end():
             for _ in range(2):
                 client.request("bank.Branch", 3, "bank.Deposit", {"account": 3, "amount": 5}, idempotency_key="k")
         node.stop()
-    records = run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--json").splitlines()
-    first, retry = (str(json.loads(line)["seq"]) for line in records)
+    first, retry = (str(record["seq"]) for record in journal_records(lockstep, "data", "--type", "Deposit"))
     for phrase, *options in (
         (f"seq {retry} is a retry", "--without", retry),
         (f"--without {retry}: the restore ends at seq", "--without", retry, "--before", retry),
@@ -197,10 +194,7 @@ def test_restore_across_two_upgrades(work, monkeypatch):
         backup.wait_for_seq(end_of(lockstep, cluster.data(0))["seq"])
         backup.stop()
     newest, releases = ledgers[2], ("--releases", cluster.releases)
-    records = [
-        json.loads(line)
-        for line in run(lockstep, "journal", "dump", "backup", "--type", "Deposit", "--json").splitlines()
-    ]
+    records = journal_records(lockstep, "backup", "--type", "Deposit")
     first, second, _ = (str(each["seq"]) for each in records if each["body"].get("account") == 1)
 
     def balance(data):
@@ -241,10 +235,7 @@ def test_restore_before_an_upgrade_that_ends_the_backup(work):
     os.mkdir("releases")
     for number in 1, 2:
         shutil.copy(ledgers[number - 1], f"releases/ledger-{number}")
-    (deposit,) = (
-        json.loads(line)["seq"]
-        for line in run(lockstep, "journal", "dump", "data", "--type", "Deposit", "--json").splitlines()
-    )
+    (deposit,) = (record["seq"] for record in journal_records(lockstep, "data", "--type", "Deposit"))
     run(ledgers[1], "restore", "backup", "--before", str(deposit + 1), "--data", "restored", "--releases", "releases")
     assert sql("select * from Branch_accounts", "--data", "restored", program=ledgers[0])[0][-1] == 7000
 

@@ -18,7 +18,7 @@ import pytest
 from journal_reader import batch_block, blocks
 from node import Process, Redis, capture, free_ports, run, wait_until
 from programs import bank, kv, lockstep, root
-from support import any_ports, contents, fails, flip_bit, load, run_json, serve, with_resp
+from support import any_ports, contents, fails, flip_bit, journal_records, load, run_json, serve, with_resp
 
 with_resp_variable = "env", "LOCKSTEP_NODE_RESP=127.0.0.1:0"
 
@@ -620,9 +620,7 @@ def test_corrupt_journal_is_rejected(work):
 
 
 def valid_records_remain_readable(work, corrupt, segment):
-    whole = [
-        json.loads(line)["seq"] for line in run(lockstep, "journal", "dump", work + "/first", "--json").splitlines()
-    ]
+    whole = [record["seq"] for record in journal_records(lockstep, work + "/first")]
     for selection in ([], ["1..end"], [f"--range=-{len(whole)}..end"]):
         done = capture(lockstep, "journal", "dump", corrupt, *selection, "--json")
         assert done.returncode == 3 and segment in done.stderr, done

@@ -15,7 +15,7 @@ import journal_reader
 from journal_reader import batch_block, mark_block, schema_block, seal_block
 from node import Process, capture, run, timeout_s
 from programs import bank, lockstep
-from support import any_ports, contents, fails, flip_bit, load, run_json, serve
+from support import any_ports, contents, fails, flip_bit, journal_records, load, run_json, serve
 
 header_bytes = 256
 session_open, session_close, checkpoint = 3, 4, 11  # Record kinds.
@@ -96,7 +96,7 @@ def compare_with_python_reader(data):
     batches = list(journal_reader.read(data))
     report = info(data)
     assert (batches[-1][0], batches[-1][1]) == (report["last_batch"], report["chain"]), (batches[-1][:2], report)
-    lines = [json.loads(line) for line in run(lockstep, "journal", "dump", data, "--json").splitlines()]
+    lines = journal_records(lockstep, data)
     records = [(index, record["seq"], record["time_ns"]) for index, _, content in batches for record in content]
     assert records == [(line["batch"], line["seq"], line["time_ns"]) for line in lines]
 

@@ -2,7 +2,6 @@
 """`state show`, `state diff`, the filters of `journal dump`, `journal cut --new-snapshot` and `replay verify --jobs`."""
 
 import contextlib
-import json
 import os
 import shutil
 from pathlib import Path
@@ -11,7 +10,7 @@ import pytest
 
 from node import Process, Redis, run, wait_until
 from programs import bank, lockstep, poison
-from support import contents, fails, flip_bit, load, run_json, serve, with_resp
+from support import contents, fails, flip_bit, journal_records, load, run_json, serve, with_resp
 
 forging_value = -661  # See poison/poison.cpp.
 
@@ -28,7 +27,7 @@ def snapshots(directory):
 
 
 def dump(data, *arguments):
-    return [json.loads(line) for line in run(lockstep, "journal", "dump", data, "--json", *arguments).splitlines()]
+    return journal_records(lockstep, data, *arguments)
 
 
 def show(data, *arguments, program=bank, source=None):

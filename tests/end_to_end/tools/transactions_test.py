@@ -12,7 +12,7 @@ from cluster import write_config
 from gdb_test import check as check_gdb
 from node import Node, Process, capture, run, wait_until
 from programs import bank, lockstep, market, root, wallets
-from support import fails, node_settings, run_json, serve
+from support import fails, journal_records, node_settings, run_json, serve
 
 source = (root / "tests/programs/market/market.cpp").read_text()
 
@@ -41,10 +41,7 @@ def look(address, player):
 
 
 def seqs(data):
-    return [
-        str(json.loads(record)["seq"])
-        for record in run(market, "journal", "dump", data, "--type", "Pay", "--json").splitlines()
-    ]
+    return [str(record["seq"]) for record in journal_records(market, data, "--type", "Pay")]
 
 
 @pytest.fixture(scope="module")

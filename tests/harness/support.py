@@ -122,6 +122,11 @@ def journal_records(program, data, *selection):
     return [json.loads(line) for line in run(program, "journal", "dump", data, *selection, "--json").splitlines()]
 
 
+def serve_fails(status, phrases, program, data, *arguments):
+    """Requires a node on the directory `data` to exit with `status` and to print each of `phrases`."""
+    fails(status, phrases, program, "serve", "--data", data, *any_ports, *arguments)
+
+
 def load(node, requests, *arguments):
     """Runs the `bench` command of the node's program, and requires a reply to every request."""
     program = node.process.args[0]

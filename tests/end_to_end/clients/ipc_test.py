@@ -13,7 +13,7 @@ from pathlib import Path
 from hostile import hello
 from node import ExactlyOnceClient, Process, timeout_s
 from programs import bank, bank_client
-from support import any_ports, fails, run_json, serve, write_certificate
+from support import fails, run_json, serve, serve_fails, write_certificate
 
 ipc = ("--ipc", "bank.sock")
 connect = ("--connect", "ipc:bank.sock")
@@ -70,12 +70,12 @@ def test_requests_queries_and_streams():
             bench(50_000, "--connections", "2", "--depth", "4096")  # This fills the rings.
             bench(5000, "--spin", "--workload", "deposits")
             fails(2, ["available workloads: transactions, deposits"], bank, "bench", *connect, "--workload", "none")
-            fails(7, ["bank.sock", "another path"], bank, "serve", "--data", "second", *any_ports, *ipc)
+            serve_fails(7, ["bank.sock", "another path"], bank, "second", *ipc)
             other.stop()
         assert not os.path.exists("bank.sock")
     fails(7, ["cannot connect to ipc:bank.sock"], bank, *deposit, "--timeout-ms", "100")
     Path("plain").write_text("keep")
-    fails(2, ["not a socket"], bank, "serve", "--data", "second", *any_ports, "--ipc", "plain")
+    serve_fails(2, ["not a socket"], bank, "second", "--ipc", "plain")
     assert Path("plain").read_text() == "keep"
 
 

@@ -4,7 +4,7 @@ node must exit and stay out of the cluster."""
 
 from node import ExactlyOnceClient
 from programs import bank, bank_client, lockstep
-from support import any_ports, fails, run_json
+from support import run_json, serve_fails
 
 
 def change(cluster, *arguments, status=0):
@@ -34,7 +34,7 @@ def replace_member(cluster):
     removed = cluster.wait_exit(2)
     assert removed.process.returncode != 0
     assert "node 3 was removed from the cluster" in removed.log_text(), removed.log_text()
-    fails(4, ["was removed"], bank, "serve", "--data", cluster.data(2), "--config", cluster.config(2), *any_ports)
+    serve_fails(4, ["was removed"], bank, cluster.data(2), "--config", cluster.config(2))
 
 
 def test_member_is_replaced_under_load(new_cluster):

@@ -13,7 +13,7 @@ from cluster import write_config
 from node import Process, capture, run
 from poison_node import poison_add, poison_total
 from programs import lockstep, poison
-from support import Redis, any_ports, fails, patched_build, run_json, serve, with_resp
+from support import Redis, fails, patched_build, run_json, serve, serve_fails, with_resp
 
 host_value = 664  # The upgraded program adds one extra for this value.
 
@@ -141,27 +141,16 @@ def test_grow_and_shrink(new_cluster, has_snapshot):
         "cluster.members": f"1={cluster.peers[0]}",
     }
     for mistake in ({"cluster.name": "other"}, {"cluster.members": f"1={cluster.peers[0]} 2={cluster.peers[1]}"}):
-        fails(
+        serve_fails(
             4,
             ["belongs to a standalone node", cluster_id],
             poison,
-            "serve",
-            "--data",
             data,
-            *any_ports,
             "--config",
             write_config(cluster.config(0), founder, mistake),
         )
-    fails(
-        2,
-        ["node is not"],
-        poison,
-        "serve",
-        "--data",
-        data,
-        *any_ports,
-        "--config",
-        write_config(cluster.config(0), founder, {"cluster.node": 0}),
+    serve_fails(
+        2, ["node is not"], poison, data, "--config", write_config(cluster.config(0), founder, {"cluster.node": 0})
     )
     for i in range(3):
         cluster.overrides[i] = {"cluster.name": cluster_id, "cluster.bootstrap": False}
@@ -175,7 +164,7 @@ def test_grow_and_shrink(new_cluster, has_snapshot):
     cluster.add_voter(2, 3)
     cluster.kill(0)
     assert poison_add(cluster, 1) == 7
-    fails(4, ["first remove all other members"], poison, "serve", "--data", data, *any_ports)
+    serve_fails(4, ["first remove all other members"], poison, data)
     cluster.start(0)
     cluster.wait_healthy()
     found_beside_a_running_cluster(cluster)

@@ -15,7 +15,7 @@ import pytest
 from node import Redis, run
 from poison_node import poison_add, poison_probe, poison_total
 from programs import poison
-from support import any_ports, contents, fails, flip_bit, patched_build, run_json, serve, with_resp
+from support import any_ports, contents, fails, flip_bit, patched_build, run_json, serve, serve_fails, with_resp
 
 host_value, crash_value = 664, 666
 total = 3 * host_value
@@ -65,7 +65,7 @@ def served_total(program, data, *arguments):
 
 def fails_to_start(program, data, status, phrase, *arguments):
     for _ in range(2):  # A failed start must not make the next one succeed.
-        fails(status, [phrase], program, "serve", "--data", data, *any_ports, *arguments)
+        serve_fails(status, [phrase], program, data, *arguments)
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ import pytest
 from cluster import write_config
 from node import Node, run
 from programs import ledgers, lockstep
-from support import any_ports, fails, flip_bit, journal_records, load, node_settings, patched_build, run_json, serve
+from support import fails, flip_bit, journal_records, load, node_settings, patched_build, run_json, serve, serve_fails
 
 first, second, third = ledgers
 installed = ("--releases", os.path.dirname(first))
@@ -31,7 +31,7 @@ def served_balance(program, data, *arguments, deposit=False, **options):
 
 
 def fails_to_start(program, data, *phrases):
-    fails(4, phrases, program, "serve", "--data", data, *any_ports)
+    serve_fails(4, phrases, program, data)
 
 
 def snapshots(data):
@@ -219,17 +219,7 @@ def test_data_number_ahead_of_declared_number(work):
     assert "only the code changed" in run(rebuilt, "upgrade", "--data", data)
     assert served_balance(rebuilt, data) == 100
     os.symlink(os.path.abspath(second), releases + "/ledger-5")
-    fails(
-        4,
-        ["ledger-5 is installed under the wrong number"],
-        second,
-        "serve",
-        "--data",
-        data,
-        "--releases",
-        releases,
-        *any_ports,
-    )
+    serve_fails(4, ["ledger-5 is installed under the wrong number"], second, data, "--releases", releases)
 
 
 def test_check_before_shipping(work, history):
@@ -257,22 +247,12 @@ def test_untrusted_executables(work, history):
     executable = Path(shutil.copy(third, releases))
     for path in executable, releases, releases.parent:
         path.chmod(0o777)
-        fails(
-            2,
-            ["all users can write", str(path)],
-            first,
-            "serve",
-            "--data",
-            data,
-            "--releases",
-            str(releases),
-            *any_ports,
-        )
+        serve_fails(2, ["all users can write", str(path)], first, data, "--releases", str(releases))
         path.chmod(0o755)
     if os.geteuid() == 0:
         releases.parent.chmod(0o1777)
         os.chown(releases, 65534, -1)
-        fails(2, ["another user has created"], first, "serve", "--data", data, "--releases", str(releases), *any_ports)
+        serve_fails(2, ["another user has created"], first, data, "--releases", str(releases))
         releases.parent.chmod(0o755)
     assert served_balance(first, data, "--releases", str(releases)) == 300
     if os.geteuid() != 0:

@@ -18,7 +18,7 @@ import pytest
 from journal_reader import batch_block, blocks
 from node import Process, Redis, capture, free_ports, run, wait_until
 from programs import bank, kv, lockstep, root
-from support import any_ports, contents, fails, flip_bit, journal_records, load, run_json, serve, with_resp
+from support import any_ports, contents, fails, flip_bit, journal_records, load, run_json, serve, serve_fails, with_resp
 
 with_resp_variable = "env", "LOCKSTEP_NODE_RESP=127.0.0.1:0"
 
@@ -323,7 +323,7 @@ def test_genesis_is_immutable(work):
     with open(config, "w") as file:  # 64 is the default number of shards.
         file.write("[genesis]\nshards = 64\nseed = 5\nmax_rounds = 32\nmessage_bytes = 4096")
     differing = "seed = 77 (configured: 5), shards = 16 (configured: 64), message_bytes = 1048576 (configured: 4096);"
-    fails(2, [data, differing], bank, "serve", "--data", data, "--config", config, *any_ports)
+    serve_fails(2, [data, differing], bank, data, "--config", config)
 
 
 def test_compare_live_nodes(work):
@@ -334,7 +334,7 @@ def test_compare_live_nodes(work):
         info = run_json(lockstep, "journal", "info", first)
         assert info["last_seq"] > 0 and info["valid"], info
         run(lockstep, "journal", "dump", first, "--limit", "5", "--json")
-        fails(7, ["lock", first], bank, "serve", "--data", first, *any_ports)
+        serve_fails(7, ["lock", first], bank, first)
         assert node.status()["durability"] == "fsync"
         assert "'at'" in node.get("/hash?at=abc", status=400)
         node.wait("all requests are counted", lambda: node.metrics()["lockstep_requests_total"] == 20000)
@@ -436,7 +436,7 @@ def test_replay_and_dump(work):
     assert 2000 <= run_json(bank, "replay", "verify", "--to", "2000", "--data", first)["seq"] < verified["seq"]
     fails(2, [f"to seq {verified['seq']} "], bank, "replay", "verify", "--to", "999999999", "--data", first)
     fails(4, ["a different application"], kv, "replay", "verify", "--data", first)
-    fails(4, ["a different application"], kv, "serve", "--data", first, *any_ports)
+    serve_fails(4, ["a different application"], kv, first)
     lines = run(lockstep, "journal", "dump", first, "2..300", "--json").splitlines()
     assert [json.loads(line)["seq"] for line in lines] == list(range(2, 300))
     types = {json.loads(line)["type"] for line in lines}
@@ -602,7 +602,7 @@ def wrong_hash_log_is_divergence(work):
     shutil.copytree(work + "/copy", mixed)
     shutil.copyfile(work + "/first/hashlog", mixed + "/hashlog")
     fails(1, ["the last equal checkpoint is batch"], bank, "replay", "verify", "--data", mixed)
-    fails(3, ["the hash log"], bank, "serve", "--data", mixed, *any_ports)
+    serve_fails(3, ["the hash log"], bank, mixed)
 
 
 @pytest.mark.usefixtures("first_directory")
@@ -614,7 +614,7 @@ def test_corrupt_journal_is_rejected(work):
     batches = [block for block in blocks(path.read_bytes()) if block.kind == batch_block]
     flip_bit(path, batches[2].offset + 300)
     fails(3, [segment, "CORRUPT"], lockstep, "journal", "verify", corrupt)
-    fails(3, [segment], bank, "serve", "--data", corrupt, *any_ports)
+    serve_fails(3, [segment], bank, corrupt)
     fails(3, [segment], bank, "replay", "verify", "--data", corrupt)
     valid_records_remain_readable(work, corrupt, segment)
 
@@ -679,8 +679,8 @@ def test_invalid_data_directories(work):
         fails(3, [partial, "no hardstate", "interrupted", "backup"], *command, partial)
     assert os.listdir(empty) == [] and os.listdir(foreign) == ["notes.txt"]
     fails(7, [missing + ".snp", "No such file"], lockstep, "journal", "verify", missing + ".snp")
-    fails(7, [a_file, "Not a directory", "another location"], bank, "serve", "--data", a_file, *any_ports)
-    fails(3, [partial, "interrupted"], bank, "serve", "--data", partial, *any_ports)
+    serve_fails(7, [a_file, "Not a directory", "another location"], bank, a_file)
+    serve_fails(3, [partial, "interrupted"], bank, partial)
     fails(2, [a_file, "specify a directory"], lockstep, "doctor", "--data", a_file)
     fails(7, [missing, "No such file"], lockstep, "snapshot", "restore", missing, "--data", work + "/restored")
     fails(2, [empty, "*.snp"], lockstep, "snapshot", "restore", empty, "--data", work + "/restored")
@@ -761,7 +761,7 @@ def test_rejected_start_changes_nothing(work):
         load(node, 2000)
         node.kill()
     before = contents(data)
-    fails(4, ["a different application"], kv, "serve", "--data", data, *any_ports)
+    serve_fails(4, ["a different application"], kv, data)
     after = contents(data)
     changed = [name for name in before.keys() | after.keys() if before.get(name) != after.get(name)]
     assert not changed, changed

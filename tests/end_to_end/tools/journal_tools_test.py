@@ -15,7 +15,7 @@ import journal_reader
 from journal_reader import batch_block, mark_block, schema_block, seal_block
 from node import Process, capture, run, timeout_s
 from programs import bank, lockstep
-from support import any_ports, contents, fails, flip_bit, journal_records, load, run_json, serve
+from support import contents, flip_bit, journal_records, load, run_json, serve, serve_fails
 
 header_bytes = 256
 session_open, session_close, checkpoint = 3, 4, 11  # Record kinds.
@@ -266,7 +266,7 @@ def test_repair_segment_headers(work):
         report = run_json(lockstep, "journal", "verify", data, status=3)
         assert [finding["file"] for finding in report["findings"]] == [path], report["findings"]
         assert report["last_batch"] == last, report
-        fails(3, [path], bank, "serve", "--data", data, *any_ports)
+        serve_fails(3, [path], bank, data)
         assert "header restored" in run(lockstep, "journal", "repair", data)
         assert open(path, "rb").read() == original and open(path + ".bad", "rb").read() == corrupt
         run(lockstep, "journal", "verify", data)
@@ -294,7 +294,7 @@ def test_accept_tail(work):
     last = blocks(segment)[-1]
     assert last.kind == mark_block, last
     flip_bit(segment, last.offset + 100)
-    fails(3, ["--accept-tail"], bank, "serve", "--data", data, *any_ports)
+    serve_fails(3, ["--accept-tail"], bank, data)
     assert "--accept-tail" in run(lockstep, "journal", "repair", data, status=3)
     assert "truncated" in run(lockstep, "journal", "repair", data, "--accept-tail")
     assert os.path.exists(segment + ".bad")

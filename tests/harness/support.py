@@ -127,6 +127,12 @@ def serve_fails(status, phrases, program, data, *arguments):
     fails(status, phrases, program, "serve", "--data", data, *any_ports, *arguments)
 
 
+def send_request(node, actor, message, fields, status=0):
+    """Runs the `send` command of the node's program. A `status` of None accepts any exit status."""
+    connect = "--connect", node.addresses["listen"]
+    capture(node.process.args[0], "send", actor, message, json.dumps(fields), *connect, status=status)
+
+
 def load(node, requests, *arguments):
     """Runs the `bench` command of the node's program, and requires a reply to every request."""
     program = node.process.args[0]

@@ -2,7 +2,6 @@
 """One test with real processes for each claim of README.md. `./dev test` runs these, and .ci/run the other
 end-to-end tests."""
 
-import json
 import os
 import re
 import signal
@@ -15,7 +14,7 @@ from backups import BackupRun, end_of
 from node import Process, capture, run, wait_until
 from programs import bank, build, compiler, regions, root
 from region_client import region_of
-from support import Dev, journal_records, run_json, serve
+from support import Dev, journal_records, run_json, send_request, serve
 from transcript import check_curl_commands
 
 
@@ -26,15 +25,7 @@ def run_demo(script, *arguments):
 
 
 def deposit(node, amount):
-    run(
-        bank,
-        "send",
-        "bank.Branch/3",
-        "bank.Deposit",
-        json.dumps({"account": 3, "amount": amount}),
-        "--connect",
-        node.addresses["listen"],
-    )
+    send_request(node, "bank.Branch/3", "bank.Deposit", {"account": 3, "amount": amount})
 
 
 def deposit_seqs(data):

@@ -18,7 +18,7 @@ from ledger_cluster import Ledger, OldClient
 from node import Redis, capture, run
 from poison_node import crash_twice, poison_total, serve as serve_poison
 from programs import bank, ledgers, lockstep, matching_engine, poison, root
-from support import cluster_settings, contents, fails, journal_records, load, run_json, serve
+from support import cluster_settings, contents, fails, journal_records, load, run_json, send_request, serve
 from transcript import BLOCK, COMMAND, check_output, shell_output
 
 
@@ -31,7 +31,7 @@ def sql(query, *arguments, program=bank):
 
 
 def send(node, message, **fields):
-    capture(bank, "send", "bank.Branch/3", message, json.dumps(fields), "--connect", node.addresses["listen"], status=0)
+    send_request(node, "bank.Branch/3", message, fields)
 
 
 def test_restore_stops_inside_a_batch():
@@ -243,17 +243,8 @@ def test_restore_before_an_upgrade_that_ends_the_backup(work):
 def test_sql_compares_the_fields_of_messages_by_value():
     with serve(matching_engine, "data") as node:
         for order, price in enumerate(["9.99", "27.27", "1000.00"]):
-            fields = json.dumps({"account": 1, "order": 2**64 - 1 - order, "price": price, "quantity": 1})
-            capture(
-                matching_engine,
-                "send",
-                "matching.OrderBook/A",
-                "matching.NewOrder",
-                fields,
-                "--connect",
-                node.addresses["listen"],
-                status=0,
-            )
+            fields = {"account": 1, "order": 2**64 - 1 - order, "price": price, "quantity": 1}
+            send_request(node, "matching.OrderBook/A", "matching.NewOrder", fields)
 
     def column(query):
         return [value for (value,) in sql(query, "--requests", "--data", "data", program=matching_engine)]

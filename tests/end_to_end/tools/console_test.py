@@ -19,7 +19,7 @@ from cluster import Cluster
 from node import Process, Redis, capture, run, wait_until
 from programs import bank, build, cards, kv, lockstep, market, matching_engine, regions
 from region_client import region_of
-from support import Dev, cluster_settings, fails, flip_bit, load, run_json, serve, with_resp
+from support import Dev, cluster_settings, fails, flip_bit, load, run_json, send_request, serve, with_resp
 
 attack = "<script>window.attacked=1</script><img src=x onerror=window.attacked=1>"
 
@@ -102,15 +102,7 @@ def test_cluster_shows_a_failover_and_a_divergence(work, browser):
         browser.see(".events", "Node 2 is reachable again")
         cluster.change("transfer", 2)
 
-        capture(
-            cards,
-            "send",
-            "cards.Faults/1",
-            "cards.Fault",
-            json.dumps({"name": attack}),
-            "--connect",
-            cluster.address(1),
-        )
+        send_request(cluster.nodes[1], "cards.Faults/1", "cards.Fault", {"name": attack}, status=None)
         browser.click(".top a", "Journal")
         browser.submit("type", "Fault")
         browser.wait("the filter leaves one message", lambda: len(browser.texts(".records tbody tr")) == 1)
@@ -164,7 +156,7 @@ def test_a_message_leads_to_its_tree_state_and_history(work, browser):
     with serve(bank, f"{work}/bank") as node:
 
         def send(actor, message, **fields):
-            run(bank, "send", actor, message, json.dumps(fields), "--connect", node.addresses["listen"])
+            send_request(node, actor, message, fields)
 
         open_console(browser, node)
         browser.see(".empty", "No checkpoint hashes")
@@ -287,8 +279,8 @@ def test_operators_find_failures_events_and_backups(work, browser):
         check_page(browser)
 
     os.environ["BUG"] = "stuck"
-    with serve(faulty := f"{build}/tests/explore/faulty", f"{work}/faulty") as node:
-        capture(faulty, "send", "Faulty/8", "faulty.Poke", '{"value": 2}', "--connect", node.addresses["listen"])
+    with serve(f"{build}/tests/explore/faulty", f"{work}/faulty") as node:
+        send_request(node, "Faulty/8", "faulty.Poke", {"value": 2}, status=None)
         open_console(browser, node)
         browser.click(".traps a", "1 stuck call")
         browser.see(".stuck", "Faulty/8#")
@@ -296,17 +288,9 @@ def test_operators_find_failures_events_and_backups(work, browser):
         browser.see(".result", "no skipped handler call")
         browser.shot("stuck")
 
-    with serve(tickets := f"{build}/tests/explore/tickets", f"{work}/tickets") as node:
+    with serve(f"{build}/tests/explore/tickets", f"{work}/tickets") as node:
         for message, fields in ("Pay", {"hold": 1, "contact": {"name": attack}}), ("Hold", {"seat": 999}):
-            capture(
-                tickets,
-                "send",
-                "tickets.Show/1",
-                f"tickets.{message}",
-                json.dumps(fields),
-                "--connect",
-                node.addresses["listen"],
-            )
+            send_request(node, "tickets.Show/1", f"tickets.{message}", fields, status=None)
         open_console(browser, node)
         browser.click(".top a", "Failures")
         browser.wait("both refusals appear", lambda: len(browser.texts(".failures tbody tr")) == 2)
@@ -345,18 +329,10 @@ def test_records_appear_as_grids_and_times_as_dates(browser):
         browser.click(".grid td:nth-child(4) a")
         browser.see(".history", "side: none → Buy")
 
-    with serve(shop := f"{build}/tests/explore/shop", "shop") as node:
+    with serve(f"{build}/tests/explore/shop", "shop") as node:
         customer = 2**64 - 1
         for message, fields in ("Restock", {"units": 1, "price": 5}), ("Place", {"customer": customer, "units": 1}):
-            run(
-                shop,
-                "send",
-                "shop.Shop/1",
-                f"shop.{message}",
-                json.dumps(fields),
-                "--connect",
-                node.addresses["listen"],
-            )
+            send_request(node, "shop.Shop/1", f"shop.{message}", fields)
         placed_ns = run_json(lockstep, "journal", "dump", "shop", "--type", "Place")["time_ns"]
         deadline = date_of(placed_ns + 15 * 60 * 10**9)
         open_console(browser, node)
@@ -531,17 +507,9 @@ def test_a_paused_replay_gives_the_results_of_the_command(work):
 
 def test_a_trace_shows_the_participants_of_a_transaction(browser):
     with serve(market, "data") as node:
-        for message, fields in ("Pay", '{"to": "bob", "cents": 7}'), ("Enter", "{}"):
-            run(market, "send", "market.Player/ann", f"market.{message}", fields, "--connect", node.addresses["listen"])
-        capture(
-            market,
-            "send",
-            "market.Player/ann",
-            "market.Pay",
-            '{"to": "bob", "fault": "null"}',
-            "--connect",
-            node.addresses["listen"],
-        )
+        for message, fields in ("Pay", {"to": "bob", "cents": 7}), ("Enter", {}):
+            send_request(node, "market.Player/ann", f"market.{message}", fields)
+        send_request(node, "market.Player/ann", "market.Pay", {"to": "bob", "fault": "null"}, status=None)
         open_console(browser, node)
         browser.click(".top a", "Journal")
         see_outcomes(browser, "reply", "reply", "trap")

@@ -10,7 +10,7 @@ import pytest
 
 from node import Process, Redis, run, wait_until
 from programs import bank, lockstep, poison
-from support import contents, fails, flip_bit, journal_records, load, run_json, serve, with_resp
+from support import contents, fails, flip_bit, journal_records, load, run_json, send_request, serve, with_resp
 
 forging_value = -661  # See poison/poison.cpp.
 
@@ -286,15 +286,7 @@ def test_older_snapshots_stay_within_their_budget(work):
             bank, "data", settings={"snapshots.history_bytes": history_bytes, "snapshots.on_shutdown": False}
         ) as node:
             for _ in range(count):
-                run(
-                    bank,
-                    "send",
-                    "bank.Branch/3",
-                    "bank.Deposit",
-                    '{"account": 3, "amount": 1}',
-                    "--connect",
-                    node.addresses["listen"],
-                )
+                send_request(node, "bank.Branch/3", "bank.Deposit", {"account": 3, "amount": 1})
                 run(lockstep, "snapshot", "take", node.addresses["admin"])
             node.stop()
         return [os.path.getsize(path) for path in snapshots("data")]

@@ -36,6 +36,21 @@ constexpr ErrnoMapping errno_mappings[] = {
 
 }  // namespace
 
+Error::Error(ErrorCode kind, std::string text) : code(kind), message(std::move(text)) {}
+Error::Error(const Error& other) = default;
+Error::Error(Error&& other) noexcept = default;
+Error& Error::operator=(const Error& other) = default;
+Error& Error::operator=(Error&& other) noexcept = default;
+Error::~Error() = default;
+
+std::unexpected<Error> fail(ErrorCode code, std::string message) {
+  return std::unexpected(Error(code, std::move(message)));
+}
+
+std::unexpected<Error> fail(ErrorCode code, const char* message) {
+  return fail(code, std::string(message));
+}
+
 std::string errno_text(int error) {
   const char* name = strerrorname_np(error);
   const char* description = strerrordesc_np(error);
@@ -49,6 +64,10 @@ Error system_error(std::string_view operation, std::string_view object, int erro
     return {mapping.code, fmt::format("{} {}: {}; {}", operation, object, errno_text(error), mapping.remedy)};
   }
   return {ErrorCode::io, fmt::format("{} {}: {}", operation, object, errno_text(error))};
+}
+
+std::unexpected<Error> system_failure(std::string_view operation, std::string_view object, int error) {
+  return std::unexpected(system_error(operation, object, error));
 }
 
 int errno_of(ErrorCode code) {

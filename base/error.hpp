@@ -26,7 +26,16 @@ enum class ErrorCode {
   incomplete,    ///< A check could not be carried out. This must not be treated as success.
 };
 
+/// The special members and fail() are out of line. Thousands of error paths would otherwise compile std::string's code.
 struct Error {
+  Error() = default;
+  Error(ErrorCode kind, std::string text);
+  Error(const Error& other);
+  Error(Error&& other) noexcept;
+  Error& operator=(const Error& other);
+  Error& operator=(Error&& other) noexcept;
+  ~Error();
+
   ErrorCode code = ErrorCode::io;
   std::string message;
 };
@@ -34,9 +43,8 @@ struct Error {
 template <class T>
 using Result = std::expected<T, Error>;
 
-[[nodiscard]] inline std::unexpected<Error> fail(ErrorCode code, std::string message) {
-  return std::unexpected(Error{code, std::move(message)});
-}
+[[nodiscard]] std::unexpected<Error> fail(ErrorCode code, std::string message);
+[[nodiscard]] std::unexpected<Error> fail(ErrorCode code, const char* message);
 
 /// Moves the value out of `result`. LOCKSTEP_TRY uses this function instead of operator*, so that its caller can ignore
 /// the value without a compiler warning.
@@ -71,10 +79,7 @@ namespace lockstep {
 /// Returns an error such as "write /data/000.seg: ENOSPC (No space left on device); free space on that file system".
 [[nodiscard]] Error system_error(std::string_view operation, std::string_view object, int error);
 
-[[nodiscard]] inline std::unexpected<Error> system_failure(std::string_view operation, std::string_view object,
-                                                           int error) {
-  return std::unexpected(system_error(operation, object, error));
-}
+[[nodiscard]] std::unexpected<Error> system_failure(std::string_view operation, std::string_view object, int error);
 
 /// Maps an ErrorCode to an errno, for Disk's asynchronous completions.
 [[nodiscard]] int errno_of(ErrorCode code);

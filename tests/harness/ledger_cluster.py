@@ -7,7 +7,10 @@ from cluster import Cluster
 from node import Process, Redis
 from support import cluster_settings, run_json
 
-is_patient = "LEDGER_PATIENT" in os.environ  # The test suite sets it, because its machine may be overloaded.
+
+def is_patient():
+    """The tests set LEDGER_PATIENT, because their machine may be overloaded. ledger_client reads it too."""
+    return "LEDGER_PATIENT" in os.environ
 
 
 class Ledger(Cluster):
@@ -17,7 +20,7 @@ class Ledger(Cluster):
         self.programs, self.releases = os.path.abspath(programs), f"{work}/releases"
         os.mkdir(self.releases)
         first = self.install(1)
-        settings = (cluster_settings if is_patient else {}) | {"node.releases": self.releases}
+        settings = (cluster_settings if is_patient() else {}) | {"node.releases": self.releases}
         super().__init__(first, work, settings, tool=first, resp=True, start=start)
 
     def admin_to_bind(self, i):
@@ -29,7 +32,7 @@ class Ledger(Cluster):
         return path
 
     def upgrade_command(self, release, *options):
-        patience = ["--max-pause", "100"] if is_patient and "--max-pause" not in options else []
+        patience = ["--max-pause", "100"] if is_patient() and "--max-pause" not in options else []
         return [self.tool, "upgrade", str(release), "--admin", ",".join(self.admins()), *options, *patience]
 
     def verify_command(self, i):

@@ -179,8 +179,8 @@ def test_skipped_crash_stays_skipped(work):
         assert poison_total(node) == 320
 
 
-def test_restore_across_two_upgrades(work, monkeypatch):
-    monkeypatch.setattr("ledger_cluster.is_patient", True)
+def test_restore_across_two_upgrades(work):
+    os.environ["LEDGER_PATIENT"] = "1"
     with Ledger(os.path.dirname(ledgers[0]), work) as cluster, OldClient(cluster.programs, cluster.ports) as client:
         backup = BackupRun(lockstep, cluster.admins(), "backup")
         for release, cents in (2, 7000), (3, 500):

@@ -36,8 +36,6 @@ class Simulation final : private DeliveryObserver {
   /// Receives what a Simulation does and finds.
   class Listener : public DeliveryObserver, public TrapSink {
    public:
-    void begin_delivery(const ObservedDelivery&) override {}
-    void end_delivery(const ObservedDelivery&, std::span<const std::byte>) override {}
     /// Must empty the ring of replies, if there is one.
     virtual void take_replies() {}
     /// Called after the batch or query that has the fault. May throw. `name` is that of an invariant, or empty.

@@ -273,7 +273,6 @@ class CheckedReplay final : DeliveryObserver {
     is_check_due_ = false;
   }
 
-  void begin_delivery(const ObservedDelivery&) override {}
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
     if (result_.violation) return;
     const Delivery& delivery = observed.delivery;

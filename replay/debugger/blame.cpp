@@ -104,12 +104,10 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
     id_ = invocation.info.id;
     if (invocation.delivery.is_invoked) invoked_ = invocation.delivery;
   }
-  void started() override {}
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override {
     if (actor_ != nullptr && &arena == actor_->arena && event != WriteEvent::inspect)
       writes_.emplace_back(offset, bytes, event);
   }
-  void after(TrapKind, std::span<const std::byte>) override {}
   void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) override {
     if (&actor != actor_ || trap != TrapKind::none) return;
     has_committed_ = true;

@@ -107,7 +107,6 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   void begin_delivery(const ObservedDelivery& observed) override;
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override;
   void before(const Invocation& invocation) override;
-  void started() override {}
   void after(TrapKind trap, std::span<const std::byte> effects) override;
   void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) override;
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;

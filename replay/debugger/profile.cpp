@@ -138,10 +138,6 @@ class HandlerProfiler final : DeliveryObserver, InvocationObserver {
     finish(trap_, trap_ == TrapKind::refused && is_reported);
   }
 
-  void started() override {}
-  void settled(const Actor&, TrapKind, std::span<const StagedTimer>) override {}
-  void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
-
   void stop_time() {
     const std::int64_t lap_ns = stopwatch_.lap_ns();
     running_.back().self_ns += static_cast<std::uint64_t>(lap_ns);

@@ -48,9 +48,6 @@ class RequestLog : public DeliveryObserver {
   /// Returns the expected requests, by sequence number. Erase those that are no longer needed.
   [[nodiscard]] std::map<std::uint64_t, LoggedRequest>& requests() { return requests_; }
 
-  void begin_delivery(const ObservedDelivery&) override {}
-  void end_delivery(const ObservedDelivery&, std::span<const std::byte>) override {}
-
  private:
   void replied(std::uint64_t seq, const EffectHeader& reply) override;
   void declined(std::uint64_t seq, Verdict verdict) override;

@@ -85,9 +85,6 @@ class StoreFinder final : InvocationObserver {
  private:
   void before(const Invocation& invocation) override;
   void after(TrapKind, std::span<const std::byte>) override;
-  void started() override {}
-  void settled(const Actor&, TrapKind, std::span<const StagedTimer>) override {}
-  void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
 
   ActorHost& host_;
   Choose choose_;

@@ -393,7 +393,6 @@ class EventExporter final : InvocationObserver {
       return;
     last_events_[&actor] = actor.is_new() ? 0 : stream_.log_in(actor.root()).stored().last;
   }
-  void after(TrapKind, std::span<const std::byte>) override {}
   void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer>) override {
     const auto last = last_events_.extract(&actor);
     if (last.empty() || trap != TrapKind::none || !status) return;
@@ -409,8 +408,6 @@ class EventExporter final : InvocationObserver {
       return (status = sink_.add(0, row)).has_value();
     });
   }
-  void started() override {}
-  void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
 
   ActorHost& host_;
   const DataDirectory& directory_;

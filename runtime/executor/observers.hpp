@@ -34,15 +34,16 @@ class InvocationObserver : public WriteObserver {
   /// Called before user code runs. The arena of a new actor holds only an ArenaHeader at this point.
   virtual void before(const Invocation& invocation) = 0;
   /// Called for a new actor, after its constructor and start() and before the handler.
-  virtual void started() = 0;
+  virtual void started() {}
   /// Called directly before an actor's start() and before a handler. An observer can fill the unused stack with garbage
   /// here, to expose reads of uninitialised variables.
   virtual void prepare_stack() {}
   /// Called when user code has returned or trapped, before its writes and `effects` are committed or discarded.
-  virtual void after(TrapKind trap, std::span<const std::byte> effects) = 0;
+  virtual void after(TrapKind /*trap*/, std::span<const std::byte> /*effects*/) {}
   /// Called after the commit, or after the rollback if there is a `trap`. `timers` are those that the actor has set. An
   /// actor that called Context::stop() still exists at this point.
-  virtual void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) = 0;
+  virtual void settled(const Actor& /*actor*/, TrapKind /*trap*/, std::span<const StagedTimer> /*timers*/) {}
+  void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
 
  protected:
   ~InvocationObserver() = default;
@@ -64,9 +65,9 @@ struct ObservedDelivery {
 /// one. All calls are made on the executor thread.
 class DeliveryObserver {
  public:
-  virtual void begin_delivery(const ObservedDelivery& observed) = 0;
+  virtual void begin_delivery(const ObservedDelivery& /*observed*/) {}
   /// Called after the commit or rollback. `effects` holds the handler's output or the report of its trap.
-  virtual void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) = 0;
+  virtual void end_delivery(const ObservedDelivery& /*observed*/, std::span<const std::byte> /*effects*/) {}
   /// Called when a reply reaches the shard that received request `seq`. The client gets only the first.
   virtual void replied(std::uint64_t /*seq*/, const EffectHeader& /*reply*/) {}
   /// Called if request `seq` does not run, because it is a retry or is rejected.

@@ -176,7 +176,6 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
     describe(invocation);
     if (at_goal_) pause_for(Event::before_handler);
   }
-  void started() override {}
   void after(TrapKind, std::span<const std::byte>) override {
     if (at_goal_) pause_for(Event::after_handler);
     running_.pop_back();
@@ -189,7 +188,6 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
     control_.piece_count = 0;
     arena_ = nullptr;
   }
-  void settled(const Actor&, TrapKind, std::span<const StagedTimer>) override {}
 
   void on_write_event(const Arena& arena, WriteEvent, std::uint64_t, std::uint64_t) override {
     if (&arena != arena_ || arena.header().high_water_bytes == published_bytes_) return;

@@ -110,7 +110,7 @@ std::uint32_t DerivedState::find_owner(const TimerIndex::Entry& entry, const Sha
   return shard.memory.find_if(entry.actor, [&](std::uint32_t index) {
     const std::byte* const image = shard.memory.image(index).data();
     const auto& header = *reinterpret_cast<const ActorHeader*>(image + sizeof(ArenaHeader));
-    const auto* const slots = reinterpret_cast<const TimerSlot*>(image + std::uint64_t{header.timer_slots.units} * 16);
+    const auto* const slots = reinterpret_cast<const TimerSlot*>(image + header.timer_slots.offset());
     if (header.born != entry.born || header.stopped != 0) return false;
     // An entry is also out of date if ActorHost::resolve() has moved the deadline.
     const TimerSlot* const slot = ActorTimers::find_slot({slots, header.timer_capacity}, entry.id);

@@ -88,10 +88,9 @@ namespace {
 /// Returns the first `count` objects of the block at `ref` in an arena of the old release. Checks the bounds.
 template <class T>
 std::span<const T> old_block(std::span<const std::byte> image, BlockRef ref, std::uint64_t count = 1) {
-  const std::uint64_t offset = std::uint64_t{ref.units} << 4;
-  if (offset + count * sizeof(T) > image.size())
+  if (ref.offset() + count * sizeof(T) > image.size())
     throw StateError("the old state is corrupt: it refers to a block outside the arena");
-  return {reinterpret_cast<const T*>(image.data() + offset), count};
+  return {reinterpret_cast<const T*>(image.data() + ref.offset()), count};
 }
 
 std::span<const TimerSlot> old_timer_slots(std::span<const std::byte> image) {

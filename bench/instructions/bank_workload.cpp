@@ -11,11 +11,7 @@ CountedWorkload bank_workload() {
   return {.application = application<bank::Branch>(),
           .request = bank::load,
           .fill_requests = 1'250'000,
-          .counted_requests = 30'000,
-          .request_interval = std::chrono::microseconds(3),
-          .sessions = 16,
-          .in_flight = 64,
-          .durable_sessions = true};
+          .counted_requests = 30'000};
 }
 
 }  // namespace lockstep::bench

@@ -54,10 +54,7 @@ CountedWorkload exchange_workload() {
           .request = exchange_request,
           .fill_requests = exchange_fill_requests,
           .counted_requests = exchange_counted_requests,
-          .request_interval = std::chrono::microseconds(10),
-          .sessions = 16,
-          .in_flight = 64,
-          .durable_sessions = true};
+          .request_interval = std::chrono::microseconds(10)};
 }
 
 }  // namespace lockstep::bench

@@ -27,7 +27,6 @@ CountedWorkload kv_workload() {
           .request = set_key,
           .fill_requests = kv_keys,
           .counted_requests = 30'000,
-          .request_interval = std::chrono::microseconds(3),
           .sessions = 50,
           .in_flight = 16,
           .durable_sessions = false};

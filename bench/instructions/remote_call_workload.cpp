@@ -19,10 +19,6 @@ CountedWorkload remote_call_workload() {
           .request = request,
           .fill_requests = 5 * accounts,
           .counted_requests = 30'000,
-          .request_interval = std::chrono::microseconds(3),
-          .sessions = 16,
-          .in_flight = 64,
-          .durable_sessions = true,
           .group = "eu"};
 }
 

@@ -59,11 +59,7 @@ CountedWorkload transfers() {
   return {.application = application<Actor>(),
           .request = transfer<Actor, is_refused>,
           .fill_requests = 10 * payers,
-          .counted_requests = 30'000,
-          .request_interval = std::chrono::microseconds(3),
-          .sessions = 16,
-          .in_flight = 64,
-          .durable_sessions = true};
+          .counted_requests = 30'000};
 }
 
 struct RankedWallet {
@@ -100,11 +96,7 @@ CountedWorkload top_ten_workload() {
           .request = deposit,
           .query = [](LoadCommand& command) { command.ask<GetBalance>(ref<RankedWallet>(0)); },
           .fill_requests = actors,
-          .counted_requests = 1000,
-          .request_interval = std::chrono::microseconds(3),
-          .sessions = 16,
-          .in_flight = 64,
-          .durable_sessions = true};
+          .counted_requests = 1000};
 }
 
 }  // namespace lockstep::bench

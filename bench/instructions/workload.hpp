@@ -20,11 +20,11 @@ struct CountedWorkload {
       nullptr;  ///< If set, this query is counted after all requests, instead of them.
   std::uint64_t fill_requests;
   std::uint64_t counted_requests;
-  std::chrono::nanoseconds request_interval;  ///< Journal time per request.
-  std::uint32_t sessions;
-  std::uint32_t in_flight;      ///< Requests that a session sends before it waits for their replies.
-  bool durable_sessions;        ///< True for the native protocol, false for the Redis protocol.
-  const char* group = nullptr;  ///< If set, the link to this group delivers to itself in each batch.
+  std::chrono::nanoseconds request_interval = std::chrono::microseconds(3);  ///< Journal time per request.
+  std::uint32_t sessions = 16;
+  std::uint32_t in_flight = 64;  ///< Requests that a session sends before it waits for their replies.
+  bool durable_sessions = true;  ///< True for the native protocol, false for the Redis protocol.
+  const char* group = nullptr;   ///< If set, the link to this group delivers to itself in each batch.
 };
 
 /// Number of requests between the fill and the counted requests. They fill the simulated caches.

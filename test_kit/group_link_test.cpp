@@ -3,12 +3,11 @@
 
 #include <doctest/doctest.h>
 
-#include <filesystem>
 #include <random>
 
-#include "base/temporary_directory.hpp"
 #include "base/testing/results.hpp"
 #include "journal/testing/golden.hpp"
+#include "journal/testing/scratch_directory.hpp"
 #include "lockstep/test_kit.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
@@ -397,8 +396,8 @@ TEST_CASE_FIXTURE(ByHand, "no corrupted delivery makes the link trap" * doctest:
   for (int i = 0; i != 2; ++i) eu.expect_no_reply();
   call_eu(describe);
   const std::vector<std::byte> delivery = call_eu();
-  const std::string directory = must(make_temporary_directory("lockstep-test"));
-  const TestKitOptions options{.snapshot = eu.save_snapshot(directory)};
+  const ScratchDirectory directory;
+  const TestKitOptions options{.snapshot = eu.save_snapshot(directory.path())};
   std::mt19937_64 random(1);
   for (int round = 0; round != 40; ++round) {
     std::vector<std::byte> changed;
@@ -413,16 +412,14 @@ TEST_CASE_FIXTURE(ByHand, "no corrupted delivery makes the link trap" * doctest:
     CHECK(std::ranges::count(copy.traps(), "lockstep.link.Deliver",
                              [](const TrapReport& trap) { return std::string_view(trap.message); }) == 0);
   }
-  std::filesystem::remove_all(directory);
 }
 
 struct Saved : Linked {
-  ~Saved() { std::filesystem::remove_all(directory); }
   TestKitOptions save(TestKitCore& kit) {
-    return {.snapshot = kit.save_snapshot(fmt::format("{}/{}", directory, ++saves))};
+    return {.snapshot = kit.save_snapshot(directory.file(std::to_string(++saves)))};
   }
 
-  std::string directory = must(make_temporary_directory("lockstep-test"));
+  ScratchDirectory directory;
   int saves = 0;
 };
 

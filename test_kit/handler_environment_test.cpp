@@ -7,11 +7,11 @@
 #include <clocale>
 #include <cstdlib>
 #include <ctime>
-#include <filesystem>
 #include <locale>
 #include <sstream>
 #include <string>
 
+#include "journal/testing/scratch_directory.hpp"
 #include "lockstep/test_kit.hpp"
 #include "test_messages_generated.h"
 
@@ -143,15 +143,13 @@ TEST_CASE_FIXTURE(Disturbed,
 }
 
 TEST_CASE_FIXTURE(Disturbed, "a migration hook inherits nothing from the process") {
-  std::string directory = std::filesystem::temp_directory_path() / "lockstep-environment-XXXXXX";
-  REQUIRE(::mkdtemp(directory.data()) != nullptr);
+  const ScratchDirectory directory;
   TestKit<Observer> old({.check_calls = false});
   old.send<Pass>(ref<Observer>(1), 0U, 0U, 0U);
-  const std::string snapshot = old.save_snapshot(directory);
+  const std::string snapshot = old.save_snapshot(directory.path());
   disturb();
   const TestKit<Migrated> kit({.release = 2, .snapshot = snapshot});
   CHECK(kit.state(ref<Migrated>(1))["seen_by_hook"].as<std::string_view>() == "ran");
-  std::filesystem::remove_all(directory);
 }
 
 }  // namespace lockstep::handler_environment_test

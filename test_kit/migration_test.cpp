@@ -3,12 +3,12 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include <filesystem>
 #include <fstream>
 
 #include "base/testing/results.hpp"
 #include "base/testing/skip.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/testing/scratch_directory.hpp"
 #include "lockstep/test_kit.hpp"
 #include "replay/core/replay_start.hpp"
 #include "replay/core/replayer.hpp"
@@ -77,18 +77,15 @@ struct Other {
 };
 
 struct Saved {
-  Saved() { REQUIRE(::mkdtemp(directory.data()) != nullptr); }
-  ~Saved() { std::filesystem::remove_all(directory); }
-
   /// Returns options that start release 2 from the state after one request.
   template <class A = Old>
   TestKitOptions after(Op op, std::uint64_t count = 0, std::uint32_t max_rounds = 64) {
     TestKit<A> kit({.limits = {.shards = 2, .max_rounds = max_rounds}, .run_deferred = false});
     kit.template send<Pass>(ref<A>(1), std::uint32_t{op}, count, 0U);
-    return {.release = 2, .snapshot = kit.save_snapshot(directory)};
+    return {.release = 2, .snapshot = kit.save_snapshot(directory.path())};
   }
 
-  std::string directory = std::filesystem::temp_directory_path() / "lockstep-migration-XXXXXX";
+  ScratchDirectory directory;
 };
 
 template <class A>
@@ -175,10 +172,10 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that 
     MemorySnapshot state = must(MemorySnapshot::create(1 << 20));
     CHECK(!state.reader());
     REQUIRE(state.capture(*live, header, releases[i - 1].schema()));
-    REQUIRE(save_shards(disk, directory, live->all_executors(), header, releases[i - 1]));
-    const std::string path = directory + "/" + snapshot_name(header.index);
+    REQUIRE(save_shards(disk, directory.path(), live->all_executors(), header, releases[i - 1]));
+    const std::string path = directory.file(snapshot_name(header.index));
     SnapshotReader file = must(SnapshotReader::open(disk, path));
-    SnapshotWriter writer = must(SnapshotWriter::create(disk, directory, header.index));
+    SnapshotWriter writer = must(SnapshotWriter::create(disk, directory.path(), header.index));
     REQUIRE(writer.seal(must(migrate_snapshot(file, releases[i], genesis, &writer)), releases[i].schema()));
     REQUIRE(writer.publish());
     const auto copied =

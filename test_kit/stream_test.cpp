@@ -4,9 +4,9 @@
 
 #include <doctest/doctest.h>
 
-#include <filesystem>
 #include <random>
 
+#include "journal/testing/scratch_directory.hpp"
 #include "lockstep/test_kit.hpp"
 #include "test_messages_generated.h"
 
@@ -187,12 +187,11 @@ TEST_CASE("may_read hides events and denies streams") {
 }
 
 TEST_CASE("positions survive an upgrade that changes a stream or the fields around it") {
-  std::string directory = std::filesystem::temp_directory_path() / "lockstep-stream-XXXXXX";
-  REQUIRE(::mkdtemp(directory.data()) != nullptr);
+  const ScratchDirectory directory;
   Kit<Plain> old;
   for (std::uint64_t i = 1; i <= 300; ++i) old.run(publish, i);
   const std::vector<TestStreamItem> before = old.after();
-  const TestKitOptions options{.release = 2, .snapshot = old.save_snapshot(directory)};
+  const TestKitOptions options{.release = 2, .snapshot = old.save_snapshot(directory.path())};
 
   Kit<Publisher<HeldStream<32768, Count, Do>, Array<std::uint64_t, 3>>> larger(options);
   CHECK(std::ranges::equal(larger.after(), before, [](const TestStreamItem& a, const TestStreamItem& b) {
@@ -207,7 +206,6 @@ TEST_CASE("positions survive an upgrade that changes a stream or the fields arou
   using WithoutCount = Kit<Publisher<Stream<16384, Do>>>;
   CHECK_THROWS_WITH(WithoutCount{options},
                     doctest::Contains("would miss the stored events of type lockstep.testing.Count"));
-  std::filesystem::remove_all(directory);
 }
 
 }  // namespace lockstep::stream_test

@@ -11,6 +11,7 @@
 #include <thread>
 
 #include "base/descriptor.hpp"
+#include "base/testing/results.hpp"
 
 namespace lockstep::child_process_test {
 namespace {
@@ -47,9 +48,7 @@ TEST_CASE("a child process reports its exit code or its signal once") {
 }
 
 TEST_CASE("a program that cannot be executed is an error") {
-  const auto child = ChildProcess::start({.file = "/nonexistent", .arguments = {"ghost"}});
-  REQUIRE(!child);
-  CHECK(child.error().message.contains("ghost"));
+  CHECK(must_fail(ChildProcess::start({.file = "/nonexistent", .arguments = {"ghost"}})).message.contains("ghost"));
 }
 
 TEST_CASE("a child process gets its variables, and descriptors whose numbers are swapped") {

@@ -5,6 +5,7 @@
 
 #include <string>
 
+#include "base/testing/results.hpp"
 #include "consensus/testing/engine_group.hpp"
 
 namespace lockstep::mutants_test {
@@ -171,13 +172,12 @@ bool figure_eight(EngineGroup group) {
 bool one_of_two(EngineGroup group) {
   group.elect(1);
   group.lose([](NodeId, const Message& message) { return std::holds_alternative<AppendReply>(message.body); });
-  const auto first = group.submit(1, 77);
-  REQUIRE(first);
+  const auto first = must(group.submit(1, 77));
   group.lose({});
   for (const NodeId each : {2U, 3U}) group.shorten(each, 0);
   REQUIRE(group.submit(1, 78));
   group.pass(100);
-  return group[1].status().commit_index < *first;
+  return group[1].status().commit_index < first;
 }
 
 struct Script {

@@ -2,6 +2,7 @@
 #include <doctest/doctest.h>
 #include <fmt/format.h>
 
+#include "base/testing/results.hpp"
 #include "replay/core/hash_compare.hpp"
 
 namespace lockstep::hash_compare_test {
@@ -130,10 +131,9 @@ Checkpoint checkpoint(std::uint64_t batch, std::uint64_t root) {
 
 TEST_CASE("a /hash response round-trips and malformed input is rejected") {
   const HashResponse page{{{5, 6}, ~0ULL, {7, 8}}, {checkpoint(1, 7), checkpoint(4, ~0ULL)}};
-  const auto read = decode_hash_response(encode_hash_response(page));
-  REQUIRE(read.has_value());
-  CHECK(read->origin == page.origin);
-  CHECK(read->checkpoints == page.checkpoints);
+  const auto read = must(decode_hash_response(encode_hash_response(page)));
+  CHECK(read.origin == page.origin);
+  CHECK(read.checkpoints == page.checkpoints);
   const std::string origin =
       R"("cluster":"00000000000000000000000000000001","application":1,"genesis":"00000000000000000000000000000001",)";
   const auto whole = [&](const std::string& schema, const std::string& of, const std::string& checkpoints) {

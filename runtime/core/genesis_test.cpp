@@ -4,6 +4,7 @@
 #include <doctest/doctest.h>
 
 #include "base/state_digest.hpp"
+#include "base/testing/results.hpp"
 #include "control_generated.h"
 #include "runtime/core/upgrade_record.hpp"
 
@@ -49,10 +50,8 @@ TEST_CASE("decoding rejects a genesis with another state hash version") {
   control::GenesisBuilder table(fbb);
   table.add_max_sessions(1);
   fbb.Finish(table.Finish());
-  const auto read = decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())));
-  REQUIRE_FALSE(read);
-  CHECK(read.error().code == ErrorCode::incompatible);
-  CHECK(read.error().message.contains("state hash version 1"));
+  check_error(decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()))), ErrorCode::incompatible,
+              "state hash version 1");
 }
 
 TEST_CASE("a genesis with the retired field idempotency_bytes is reported as old, not as corrupt") {
@@ -62,9 +61,8 @@ TEST_CASE("a genesis with the retired field idempotency_bytes is reported as old
   table.add_shards(4);
   fbb.AddElement<std::uint32_t>(flatbuffers::FieldIndexToOffset(24), 1000, 0);
   fbb.Finish(table.Finish());
-  const auto read = decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())));
-  REQUIRE_FALSE(read);
-  CHECK(read.error().message.contains("state hash version 2"));
+  CHECK(must_fail(decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()))))
+            .message.contains("state hash version 2"));
 }
 
 TEST_CASE("decoding rejects a genesis without a hash secret") {
@@ -72,10 +70,8 @@ TEST_CASE("decoding rejects a genesis without a hash secret") {
   control::GenesisBuilder table(fbb);
   table.add_hash_version(state_hash_version);
   fbb.Finish(table.Finish());
-  const auto read = decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())));
-  REQUIRE_FALSE(read);
-  CHECK(read.error().code == ErrorCode::incompatible);
-  CHECK(read.error().message.contains("no hash secret"));
+  check_error(decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()))), ErrorCode::incompatible,
+              "no hash secret");
 }
 
 TEST_CASE("an upgrade keeps the hash secret, and the settings digest omits it") {

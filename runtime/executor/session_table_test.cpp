@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "base/testing/results.hpp"
 #include "runtime/testing/session_table_fixture.hpp"
 
 namespace lockstep::session_table_test {
@@ -33,10 +34,9 @@ struct Fixture : SessionTableFixture {
 TEST_CASE("a request is admitted once and a retry gets the cached reply") {
   Fixture fixture;
   CHECK(fixture.submit(1) == Verdict::fresh);
-  const auto recipient = fixture.reply(5, 1, "first");
-  REQUIRE(recipient);
-  CHECK(recipient->route == route_a);
-  CHECK(recipient->replies == 1);
+  const auto recipient = must(fixture.reply(5, 1, "first"));
+  CHECK(recipient.route == route_a);
+  CHECK(recipient.replies == 1);
   const RequestAdmission again = fixture.admit(5, 1, 0);
   CHECK(again.verdict == Verdict::replied);
   CHECK(fixture.text_of(again) == "first");

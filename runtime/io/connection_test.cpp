@@ -9,6 +9,7 @@
 #include <thread>
 
 #include "base/clock.hpp"
+#include "base/testing/results.hpp"
 #include "runtime/io/sockets.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
@@ -159,11 +160,10 @@ TEST_CASE("stop_listening() rejects new connections and keeps existing ones") {
 TEST_CASE("an `accepted` event identifies its listener") {
   on_each_backend([](Backend backend) {
     Server server(backend);
-    const auto second = server.network().listen({});
-    REQUIRE(second);
+    const auto second = must(server.network().listen({}));
     std::vector<std::uint32_t> listeners;
     server.on_event = [&](const NetworkEvent& event) { listeners.push_back(event.listener); };
-    const Descriptor a = connect_to(second->port);
+    const Descriptor a = connect_to(second.port);
     server.accept();
     const Descriptor b = connect_to(server.port());
     server.accept();
@@ -217,21 +217,14 @@ TEST_CASE("destroying a busy reactor leaks no descriptors") {
 TEST_CASE("a listen error names the address and the cause") {
   const auto reactor = reactor_of(Backend::epoll);
   Network& network = reactor->network();
-  const auto elsewhere = network.listen({"203.0.113.7", 0});
-  REQUIRE(!elsewhere);
-  CHECK(elsewhere.error().code == ErrorCode::unsupported);
-  CHECK(elsewhere.error().message.find("203.0.113.7:0: EADDRNOTAVAIL") != std::string::npos);
+  check_error(network.listen({"203.0.113.7", 0}), ErrorCode::unsupported, "203.0.113.7:0: EADDRNOTAVAIL");
   // The host name is too long, so it fails without a DNS query.
   CHECK(!network.listen({std::string(300, 'x'), 1}));
   const auto six = network.listen({"::1", 0});
   CHECK((six.has_value() || six.error().message.find("::1") != std::string::npos));  // IPv6 may be unavailable.
 
-  const auto first = network.listen({});
-  REQUIRE(first);
-  const auto rejected = network.listen(*first);
-  REQUIRE(!rejected);
-  CHECK(rejected.error().code == ErrorCode::busy);
-  CHECK(rejected.error().message.find(first->text() + ": EADDRINUSE") != std::string::npos);
+  const auto first = must(network.listen({}));
+  check_error(network.listen(first), ErrorCode::busy, first.text() + ": EADDRINUSE");
 }
 
 }  // namespace lockstep::connection_test

@@ -9,6 +9,7 @@
 #include <set>
 #include <thread>
 
+#include "base/testing/results.hpp"
 #include "runtime/io/epoll/disk_threads.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
@@ -53,13 +54,11 @@ struct alignas(4096) Page {
 };
 
 std::vector<std::byte> content_of(Disk& disk, const std::string& path) {
-  auto file = disk.open(path, OpenMode::read);
-  REQUIRE(file);
-  std::vector<std::byte> bytes(disk.size(*file).value() + 100);
-  const auto got = disk.read(*file, 0, bytes);
-  REQUIRE(got);
-  bytes.resize(*got);
-  disk.close(*file);
+  const auto file = must(disk.open(path, OpenMode::read));
+  std::vector<std::byte> bytes(disk.size(file).value() + 100);
+  const auto got = must(disk.read(file, 0, bytes));
+  bytes.resize(got);
+  disk.close(file);
   return bytes;
 }
 
@@ -69,10 +68,9 @@ TEST_CASE("a vectored O_DIRECT write can be read back after a sync") {
     const auto reactor = reactor_of(backend);
     Disk& disk = reactor->disk();
     const std::string path = directory.path + "/segment";
-    auto file = disk.open(path, OpenMode::create_direct);
-    REQUIRE(file);
-    REQUIRE(disk.allocate(*file, 1 << 20));
-    CHECK(disk.size(*file).value() == 1 << 20);
+    const auto file = must(disk.open(path, OpenMode::create_direct));
+    REQUIRE(disk.allocate(file, 1 << 20));
+    CHECK(disk.size(file).value() == 1 << 20);
 
     const auto pages = std::make_unique<Page[]>(3);
     const auto bytes = pattern(3 * sizeof(Page), 7);
@@ -80,12 +78,12 @@ TEST_CASE("a vectored O_DIRECT write can be read back after a sync") {
     {
       // The iovec list goes out of scope before the write completes. Only the data it points to must stay valid.
       const iovec pieces[] = {{&pages[0], sizeof(Page)}, {&pages[1], 2 * sizeof(Page)}};
-      disk.submit_write(*file, 8192, pieces, 1, WriteMode::plain);
+      disk.submit_write(file, 8192, pieces, 1, WriteMode::plain);
     }
     CHECK(result_of(*reactor, 1) == 3 * sizeof(Page));
-    disk.submit_sync(*file, 2);
+    disk.submit_sync(file, 2);
     CHECK(result_of(*reactor, 2) == 0);
-    disk.close(*file);
+    disk.close(file);
 
     const auto back = content_of(disk, path);
     REQUIRE(back.size() == 1 << 20);
@@ -101,19 +99,18 @@ TEST_CASE("concurrent writes each complete once with their own token") {
     // Make the submission queue too small to hold all the writes at once.
     const auto reactor = reactor_of(backend, {.submission_entries = 8});
     Disk& disk = reactor->disk();
-    auto file = disk.open(directory.path + "/segment", OpenMode::create_direct);
-    REQUIRE(file);
+    const auto file = must(disk.open(directory.path + "/segment", OpenMode::create_direct));
     constexpr std::size_t count = 200;
-    REQUIRE(disk.allocate(*file, count * sizeof(Page)));
+    REQUIRE(disk.allocate(file, count * sizeof(Page)));
     const auto pages = std::make_unique<Page[]>(count);
     for (std::size_t i = 0; i < count; ++i) {
       std::memset(&pages[i], static_cast<int>(i), sizeof(Page));
       const iovec piece{&pages[i], sizeof(Page)};
-      disk.submit_write(*file, i * sizeof(Page), {&piece, 1}, 1000 + i,
+      disk.submit_write(file, i * sizeof(Page), {&piece, 1}, 1000 + i,
                         i % 2 == 0 ? WriteMode::plain : WriteMode::synced);
     }
     for (const auto& [token, result] : results_of(*reactor, count)) CHECK(result == sizeof(Page));
-    disk.close(*file);
+    disk.close(file);
     const auto back = content_of(disk, directory.path + "/segment");
     for (std::size_t i = 0; i < count; ++i) CHECK(back[i * sizeof(Page) + 17] == static_cast<std::byte>(i));
   });
@@ -125,23 +122,19 @@ TEST_CASE("a write across the file size limit is short and a write past it fails
     const Directory directory;
     const auto reactor = reactor_of(backend);
     Disk& disk = reactor->disk();
-    auto file = disk.open(directory.path + "/segment", OpenMode::create_direct);
-    REQUIRE(file);
+    const auto file = must(disk.open(directory.path + "/segment", OpenMode::create_direct));
     const auto pages = std::make_unique<Page[]>(3);
     const iovec piece{pages.get(), 3 * sizeof(Page)};
     {
       const LowerLimit limit(RLIMIT_FSIZE, 2 * sizeof(Page));
-      disk.submit_write(*file, 0, {&piece, 1}, 1, WriteMode::plain);
-      disk.submit_write(*file, 4 * sizeof(Page), {&piece, 1}, 2, WriteMode::plain);
+      disk.submit_write(file, 0, {&piece, 1}, 1, WriteMode::plain);
+      disk.submit_write(file, 4 * sizeof(Page), {&piece, 1}, 2, WriteMode::plain);
       const auto results = results_of(*reactor, 2);
       CHECK(results.at(1) == 2 * sizeof(Page));
       CHECK(results.at(2) == -EFBIG);
-      const auto blocking = disk.write(*file, 0, std::as_bytes(std::span(pages.get(), 3)));
-      REQUIRE(!blocking);
-      CHECK(blocking.error().code == ErrorCode::full);
-      CHECK(blocking.error().message.find("/segment") != std::string::npos);
+      check_error(disk.write(file, 0, std::as_bytes(std::span(pages.get(), 3))), ErrorCode::full, "/segment");
     }
-    disk.close(*file);
+    disk.close(file);
   });
   std::signal(SIGXFSZ, SIG_DFL);
 }
@@ -153,23 +146,21 @@ TEST_CASE("close() is deferred until the file's operations complete") {
     {
       const auto reactor = reactor_of(backend);
       Disk& disk = reactor->disk();
-      auto file = disk.open(directory.path + "/first", OpenMode::create_direct);
-      REQUIRE(file);
+      const auto file = must(disk.open(directory.path + "/first", OpenMode::create_direct));
       const auto page = std::make_unique<Page>();
       std::memset(page.get(), 0x5A, sizeof(Page));
       const iovec piece{page.get(), sizeof(Page)};
-      disk.submit_write(*file, 0, {&piece, 1}, 1, WriteMode::plain);
-      disk.submit_sync(*file, 2);
-      disk.close(*file);
-      auto other = disk.open(directory.path + "/second", OpenMode::create_direct);
-      REQUIRE(other);
-      CHECK(*other != *file);
+      disk.submit_write(file, 0, {&piece, 1}, 1, WriteMode::plain);
+      disk.submit_sync(file, 2);
+      disk.close(file);
+      const auto other = must(disk.open(directory.path + "/second", OpenMode::create_direct));
+      CHECK(other != file);
       const auto results = results_of(*reactor, 2);
       CHECK(results.at(1) == sizeof(Page));
       CHECK(results.at(2) == 0);
-      CHECK(disk.size(*other).value() == 0);
-      CHECK(!disk.size(*file));
-      disk.close(*other);
+      CHECK(disk.size(other).value() == 0);
+      CHECK(!disk.size(file));
+      disk.close(other);
       CHECK(content_of(disk, directory.path + "/first").size() == sizeof(Page));
     }
     CHECK(open_descriptors() == descriptors);
@@ -229,16 +220,15 @@ TEST_CASE("a reactor destroyed with writes in flight waits for them") {
     const Directory directory;
     const std::size_t descriptors = open_descriptors();
     auto reactor = reactor_of(backend);
-    auto file = reactor->disk().open(directory.path + "/segment", OpenMode::create_direct);
-    REQUIRE(file);
+    const auto file = must(reactor->disk().open(directory.path + "/segment", OpenMode::create_direct));
     auto pages = std::make_unique<Page[]>(256);
     std::memset(pages.get(), 0x5A, 256 * sizeof(Page));
     const iovec piece{pages.get(), 256 * sizeof(Page)};
-    reactor->disk().submit_write(*file, 0, {&piece, 1}, 1, WriteMode::plain);
+    reactor->disk().submit_write(file, 0, {&piece, 1}, 1, WriteMode::plain);
     reactor->run_once();
     reactor.reset();
     pages.reset();
-    ::close(static_cast<int>(*file));
+    ::close(static_cast<int>(file));
     CHECK(open_descriptors() == descriptors);
   });
 }
@@ -253,21 +243,18 @@ TEST_CASE("blocking file operations work and their errors name the file") {
     CHECK(disk.make_directory(folder).has_value());
     CHECK(disk.make_directory(directory.path + "/with/parents"));
 
-    const auto missing = disk.open(folder + "/missing", OpenMode::read);
-    REQUIRE(!missing);
-    CHECK(missing.error().message.find(folder + "/missing: ENOENT") != std::string::npos);
+    CHECK(must_fail(disk.open(folder + "/missing", OpenMode::read)).message.contains(folder + "/missing: ENOENT"));
 
     for (const char* name : {"/b", "/a"}) {
-      auto file = disk.open(folder + name, OpenMode::append);
-      REQUIRE(file);
+      const auto file = must(disk.open(folder + name, OpenMode::append));
       const auto half = pattern(100, 1);
       // Append mode ignores the offset.
-      REQUIRE(disk.write(*file, 0, half));
-      REQUIRE(disk.write(*file, 0, half));
-      REQUIRE(disk.sync(*file));
-      CHECK(disk.size(*file).value() == 200);
-      REQUIRE(disk.truncate(*file, 150));
-      disk.close(*file);
+      REQUIRE(disk.write(file, 0, half));
+      REQUIRE(disk.write(file, 0, half));
+      REQUIRE(disk.sync(file));
+      CHECK(disk.size(file).value() == 200);
+      REQUIRE(disk.truncate(file, 150));
+      disk.close(file);
     }
     CHECK(content_of(disk, folder + "/a").size() == 150);
     CHECK(disk.list(folder).value() == std::vector<std::string>{"a", "b"});
@@ -290,10 +277,7 @@ TEST_CASE("locking a locked directory fails with ErrorCode::busy") {
     const auto second = disk.open_directory(directory.path);
     REQUIRE((first && second));
     REQUIRE(disk.lock(*first));
-    const auto rejected = disk.lock(*second);
-    REQUIRE(!rejected);
-    CHECK(rejected.error().code == ErrorCode::busy);
-    CHECK(rejected.error().message.find(directory.path) != std::string::npos);
+    check_error(disk.lock(*second), ErrorCode::busy, directory.path);
     disk.close(*first);
     CHECK(disk.lock(*second).has_value());
     disk.close(*second);

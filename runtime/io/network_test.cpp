@@ -9,6 +9,7 @@
 #include <random>
 #include <thread>
 
+#include "base/testing/results.hpp"
 #include "base/testing/skip.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
@@ -212,28 +213,26 @@ TEST_CASE("a large send to a slow reader reports `sent` once, on completion") {
 TEST_CASE("an outbound connection sends and receives") {
   on_each_backend([](Backend backend) {
     Server server(backend);
-    auto reactor = make_reactor(backend);
-    REQUIRE(reactor);
-    Network& network = (*reactor)->network();
-    const auto id = network.connect({.host = "127.0.0.1", .port = server.port()});
-    REQUIRE_MESSAGE(id, id.error().message);
+    auto reactor = must(make_reactor(backend));
+    Network& network = reactor->network();
+    const auto id = must(network.connect({.host = "127.0.0.1", .port = server.port()}));
     const auto request = pattern(5000, 1);
     bool connected = false;
     std::vector<std::byte> echoed;
     bool ended = false;
     Echo echo(server);
     server.until([&] {
-      (*reactor)->run_once();
+      reactor->run_once();
       for (const NetworkEvent& event : network.poll()) {
-        CHECK(event.connection == *id);
+        CHECK(event.connection == id);
         if (event.kind == NetworkEventKind::connected) {
           connected = true;
-          network.send(*id, request);
+          network.send(id, request);
         }
         if (event.kind == NetworkEventKind::received) echoed.insert(echoed.end(), event.data.begin(), event.data.end());
         if (event.kind == NetworkEventKind::closed) ended = true;
       }
-      if (echoed.size() == request.size()) network.close(*id);
+      if (echoed.size() == request.size()) network.close(id);
       return ended;
     });
     CHECK(connected);
@@ -248,18 +247,17 @@ TEST_CASE("a failed connect reports its error") {
       Server server(backend);
       unused_port = server.port();
     }
-    auto reactor = make_reactor(backend);
-    REQUIRE(reactor);
-    Network& network = (*reactor)->network();
+    auto reactor = must(make_reactor(backend));
+    Network& network = reactor->network();
     const auto id = network.connect({.host = "127.0.0.1", .port = unused_port});
     int error = 0;
     for (int iteration = 0; id && iteration < 10'000 && error == 0; ++iteration) {
-      (*reactor)->run_once();
+      reactor->run_once();
       for (const NetworkEvent& event : network.poll()) {
         CHECK(event.kind == NetworkEventKind::closed);
         error = event.error;
       }
-      (*reactor)->wait(1'000'000);
+      reactor->wait(1'000'000);
     }
     CHECK(error == ECONNREFUSED);
     CHECK(network.connect({.host = "a name", .port = 1}).error().message.find("numeric") != std::string::npos);

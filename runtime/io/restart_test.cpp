@@ -4,6 +4,7 @@
 
 #include <csignal>
 
+#include "base/testing/results.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
 namespace lockstep::restart_test {
@@ -16,9 +17,8 @@ TEST_CASE("destroying a reactor frees its port even with open connections") {
     std::uint16_t port = 0;
     for (int i = 0; i < 20; ++i) {
       const auto reactor = reactor_of(backend);
-      const auto bound = reactor->network().listen({"127.0.0.1", port});
-      REQUIRE(bound);
-      port = bound->port;
+      const auto bound = must(reactor->network().listen({"127.0.0.1", port}));
+      port = bound.port;
       const Descriptor peer = connect_to(port);
       reactor->run_once();
     }

@@ -6,6 +6,7 @@
 #include <random>
 #include <thread>
 
+#include "base/testing/results.hpp"
 #include "runtime/io/backend.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
@@ -103,9 +104,8 @@ TEST_CASE("wait() returns immediately after an earlier wake()") {
 TEST_CASE("a reactor can be set up on one thread and run on another") {
   on_each_backend([](Backend backend) {
     auto reactor = reactor_of(backend);
-    const auto bound = reactor->network().listen({});
-    REQUIRE(bound);
-    const Descriptor socket = connect_to(bound->port);
+    const auto bound = must(reactor->network().listen({}));
+    const Descriptor socket = connect_to(bound.port);
     std::size_t accepted = 0;
     std::thread owner([&] {
       for (int i = 0; i < 1000 && accepted == 0; ++i) {

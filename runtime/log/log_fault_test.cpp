@@ -8,6 +8,7 @@
 #include <csignal>
 #include <thread>
 
+#include "base/testing/results.hpp"
 #include "runtime/log/log_writer.hpp"
 #include "runtime/log/testing/log_test_support.hpp"
 
@@ -208,9 +209,7 @@ TEST_CASE("an ENOSPC error names the file") {
     options.path = "/dev/full";
     const auto log = open_log(options);
     append_records(*log, 0, 1);
-    const auto flushed = log->flush();
-    REQUIRE(!flushed);
-    CHECK(flushed.error().message.find("write /dev/full: ENOSPC") != std::string::npos);
+    CHECK(must_fail(log->flush()).message.contains("write /dev/full: ENOSPC"));
   });
 }
 
@@ -226,9 +225,7 @@ TEST_CASE("flush reports a failed sync") {
   // Give the log a pipe as its file, so that fdatasync() fails.
   RecordLog log({.path = "a pipe", .sync = true}, Descriptor(ends[1]), 0, std::move(writer));
   append_records(log, 0, 1);
-  const auto flushed = log.flush();
-  REQUIRE(!flushed);
-  CHECK(flushed.error().message.find("sync a pipe: EINVAL") != std::string::npos);
+  CHECK(must_fail(log.flush()).message.contains("sync a pipe: EINVAL"));
 }
 
 }  // namespace lockstep::log_fault_test

@@ -8,6 +8,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/testing/results.hpp"
 #include "base/testing/skip.hpp"
 #include "runtime/log/log_writer.hpp"
 #include "runtime/log/testing/log_test_support.hpp"
@@ -196,10 +197,7 @@ TEST_CASE("an empty record is ignored and an oversized record is rejected and co
 TEST_CASE("two logs cannot open the same file") {
   with_each_writer([](const RecordLogOptions& options) {
     const auto log = open_log(options);
-    const auto second = RecordLog::open(options);
-    REQUIRE(!second);
-    CHECK(second.error().code == ErrorCode::busy);
-    CHECK(second.error().message.find(options.path) != std::string::npos);
+    check_error(RecordLog::open(options), ErrorCode::busy, options.path);
   });
 }
 

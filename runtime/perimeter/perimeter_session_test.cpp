@@ -5,6 +5,7 @@
 
 #include <string>
 
+#include "base/testing/results.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::perimeter_session_test {
@@ -24,9 +25,8 @@ TEST_CASE("the handshake reply and pipelined requests wait until the record that
   CHECK(fixture.read(client).size() == 1);
   CHECK(fixture.stamped() == 1);
   RecordCursor records(fixture.pool.view(2).payload);
-  const auto record = records.next();
-  REQUIRE(record);
-  CHECK(record->header->requester == Requester::of_session(1));
+  const auto record = must(records.next());
+  CHECK(record.header->requester == Requester::of_session(1));
 }
 
 TEST_CASE("a client can query without opening a session or writing to the journal, and can open a session later") {

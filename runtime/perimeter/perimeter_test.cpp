@@ -5,6 +5,7 @@
 
 #include <string>
 
+#include "base/testing/results.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::perimeter_test {
@@ -45,15 +46,14 @@ TEST_CASE_FIXTURE(ConnectedClient, "a request is sequenced unchanged and its rep
   fixture.send_and_poll(client, frame(header, payload));
   REQUIRE(fixture.pool.sealed() == 2);
   RecordCursor records(fixture.pool.view(2).payload);
-  const auto record = records.next();
-  REQUIRE(record.has_value());
-  CHECK(record->header->kind == RecordKind::message);
-  CHECK(record->header->request == 17);
-  CHECK(record->header->ack_distance == 4);
-  CHECK(record->header->key == 9);
-  CHECK(record->header->actor_type == teller_type);
-  CHECK(record->header->timestamp_ns == 1'000'000);
-  CHECK(std::string_view(reinterpret_cast<const char*>(record->payload.data()), record->payload.size()) == payload);
+  const auto record = must(records.next());
+  CHECK(record.header->kind == RecordKind::message);
+  CHECK(record.header->request == 17);
+  CHECK(record.header->ack_distance == 4);
+  CHECK(record.header->key == 9);
+  CHECK(record.header->actor_type == teller_type);
+  CHECK(record.header->timestamp_ns == 1'000'000);
+  CHECK(std::string_view(reinterpret_cast<const char*>(record.payload.data()), record.payload.size()) == payload);
 
   fixture.execute_and_poll(2);
   const auto read = fixture.read(client);

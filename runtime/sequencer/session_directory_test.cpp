@@ -7,6 +7,8 @@
 #include <map>
 #include <random>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::session_directory_test {
 
 TEST_CASE("only idle sessions expire") {
@@ -16,10 +18,9 @@ TEST_CASE("only idle sessions expire") {
   CHECK(directory.next_expiry_ns() == 110);
   directory.touch(1, 50);
   CHECK_FALSE(directory.find_expired(119));
-  const auto idle = directory.find_expired(120);
-  REQUIRE(idle);
-  CHECK(idle->session == 2);
-  CHECK(idle->last_activity_ns == 20);
+  const auto idle = must(directory.find_expired(120));
+  CHECK(idle.session == 2);
+  CHECK(idle.last_activity_ns == 20);
   directory.remove(2);
   CHECK_FALSE(directory.find_expired(149));
   CHECK(directory.find_expired(150)->session == 1);

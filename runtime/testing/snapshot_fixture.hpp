@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/testing/results.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/execution/execution.hpp"
@@ -51,9 +52,8 @@ class SnapshotFixture {
                 .newest_index = layout.from,
                 .retry_ns = 1000}) {
     if (layout.from == 0) return;
-    auto reader = SnapshotReader::open(disk, directory + "/" + snapshot_name(layout.from));
-    REQUIRE(reader);
-    const auto restored = execution_.restore(*reader);
+    auto reader = must(SnapshotReader::open(disk, directory + "/" + snapshot_name(layout.from)));
+    const auto restored = execution_.restore(reader);
     REQUIRE_MESSAGE(restored, restored.error().message);
   }
 

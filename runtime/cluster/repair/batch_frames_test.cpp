@@ -7,6 +7,7 @@
 #include <cstring>
 #include <deque>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/batches.hpp"
 #include "journal/testing/golden.hpp"
 
@@ -45,16 +46,15 @@ std::string piece_of(const std::deque<OwnedBatch>& batches) {
 TEST_CASE("a repair reply round-trips batches, terms and the sender's status") {
   const auto batches = make_batches({100, 0, 5000});
   Body body(piece_of(batches));
-  const auto read = read_batch_piece(body.bytes());
-  REQUIRE_MESSAGE(read, read.error().message);
-  CHECK(read->piece.committed == 9);
-  CHECK(read->piece.term == 7);
-  CHECK(read->piece.last_index == 12);
-  REQUIRE(read->batches.size() == 3);
+  const auto read = must(read_batch_piece(body.bytes()));
+  CHECK(read.piece.committed == 9);
+  CHECK(read.piece.term == 7);
+  CHECK(read.piece.last_index == 12);
+  REQUIRE(read.batches.size() == 3);
   for (std::size_t i = 0; i < 3; ++i) {
-    CHECK(read->batches[i].term == 6);
-    CHECK(std::memcmp(read->batches[i].batch.header, &batches[i].header, sizeof(BatchHeader)) == 0);
-    CHECK(std::ranges::equal(read->batches[i].batch.payload, batches[i].view().payload));
+    CHECK(read.batches[i].term == 6);
+    CHECK(std::memcmp(read.batches[i].batch.header, &batches[i].header, sizeof(BatchHeader)) == 0);
+    CHECK(std::ranges::equal(read.batches[i].batch.payload, batches[i].view().payload));
   }
 }
 

@@ -12,6 +12,7 @@
 #include <filesystem>
 #include <thread>
 
+#include "base/testing/results.hpp"
 #include "base/testing/skip.hpp"
 
 namespace lockstep::io::test {
@@ -117,9 +118,8 @@ void LowerLimit::restore() {
 }
 
 Server::Server(Backend backend, const ReactorOptions& options) : reactor_(reactor_of(backend, options)) {
-  const auto bound = network().listen({});
-  REQUIRE(bound.has_value());
-  port_ = bound->port;
+  const auto bound = must(network().listen({}));
+  port_ = bound.port;
 }
 
 std::size_t Server::step() {

@@ -46,10 +46,6 @@ bool forbid_io_uring(int error) {
   return ::prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 && ::prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &filter) == 0;
 }
 
-bool contains(const std::string& text, const char* part) {
-  return text.find(part) != std::string::npos;
-}
-
 /// Echoes one byte through the reactor. Avoids doctest macros because it runs in a child process.
 bool echoes(Reactor& reactor) {
   const auto bound = reactor.network().listen({});
@@ -88,13 +84,13 @@ TEST_CASE("an io_uring setup error names the cause and the fix") {
         "Kubernetes). Fix: allow io_uring_setup, io_uring_enter and io_uring_register (--security-opt seccomp=...), or "
         "run with --io=epoll.");
   const Error sysctl = ring_unavailable(EPERM, {"6.6.0", 2, 0});
-  CHECK(contains(sysctl.message, "Fix: set kernel.io_uring_disabled=0"));
+  CHECK(sysctl.message.contains("Fix: set kernel.io_uring_disabled=0"));
   // If both the sysctl and seccomp could be blocking io_uring, the message names the sysctl.
-  CHECK(contains(ring_unavailable(EPERM, {"6.6.0", 1, 2}).message, "sysctl"));
-  CHECK(contains(ring_unavailable(ENOSYS, {"5.0", -1, 0}).message, "absent"));
-  CHECK(contains(ring_unavailable(ENOSYS, {"6.1.0", -1, 2}).message, "seccomp"));
-  CHECK(contains(ring_unavailable(EINVAL, {"5.10", -1, 0}).message, "Linux 6.1"));
-  CHECK(contains(ring_unavailable(EPERM, {"6.6.0", 0, 0}).message, "security module"));
+  CHECK(ring_unavailable(EPERM, {"6.6.0", 1, 2}).message.contains("sysctl"));
+  CHECK(ring_unavailable(ENOSYS, {"5.0", -1, 0}).message.contains("absent"));
+  CHECK(ring_unavailable(ENOSYS, {"6.1.0", -1, 2}).message.contains("seccomp"));
+  CHECK(ring_unavailable(EINVAL, {"5.10", -1, 0}).message.contains("Linux 6.1"));
+  CHECK(ring_unavailable(EPERM, {"6.6.0", 0, 0}).message.contains("security module"));
 }
 
 TEST_CASE("resource exhaustion does not trigger the epoll fallback") {
@@ -112,7 +108,7 @@ TEST_CASE("when seccomp blocks io_uring, Backend::automatic uses epoll and Backe
       if (!echoes(**automatic)) return 3;
       const auto insisted = make_reactor(Backend::uring);
       if (insisted || insisted.error().code != ErrorCode::unsupported) return 4;
-      if (!contains(insisted.error().message, "seccomp")) return 5;
+      if (!insisted.error().message.contains("seccomp")) return 5;
       const auto rows = probe_io_uring();
       if (rows.size() != 1 || rows[0].good || rows[0].instead != "epoll") return 6;
       return 0;

@@ -14,11 +14,6 @@ namespace lockstep::authenticator_test {
 
 using namespace lockstep::testing;
 
-std::string hello_with(const std::string& token, std::uint32_t capabilities = wire::capability_sessions) {
-  const wire::Hello hello{.capabilities = capabilities, .token_bytes = static_cast<std::uint32_t>(token.size())};
-  return frame({.kind = wire::FrameKind::hello}, hello_frame(hello).substr(sizeof(wire::FrameHeader)) + token);
-}
-
 /// A node with 32 connection slots that knows the tokens "seven" and "eight".
 struct Guarded {
   std::shared_ptr<ClientAccess> open_access() const {

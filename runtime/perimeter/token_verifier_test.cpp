@@ -22,11 +22,6 @@ using wire::WireError;
 constexpr std::int64_t second_ns = 1'000'000'000;
 constexpr std::int64_t start_s = 1'800'000'000;
 
-std::string hello_with(const std::string& token, std::uint32_t capabilities = wire::capability_sessions) {
-  const wire::Hello hello{.capabilities = capabilities, .token_bytes = static_cast<std::uint32_t>(token.size())};
-  return frame({.kind = FrameKind::hello}, hello_frame(hello).substr(sizeof(wire::FrameHeader)) + token);
-}
-
 /// A node that takes the principal from `sub`, and also knows the token "seven". Its Now::real_ns is close to 0, as on
 /// a member without cluster time. The verifier runs only when the test polls it.
 struct SigningNode {

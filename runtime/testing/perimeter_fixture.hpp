@@ -38,6 +38,11 @@ inline std::string hello_frame(const wire::Hello& hello = {.capabilities = wire:
   return frame(header, {reinterpret_cast<const char*>(&hello), sizeof hello});
 }
 
+inline std::string hello_with(const std::string& token, std::uint32_t capabilities = wire::capability_sessions) {
+  const wire::Hello hello{.capabilities = capabilities, .token_bytes = static_cast<std::uint32_t>(token.size())};
+  return frame({.kind = wire::FrameKind::hello}, hello_frame(hello).substr(sizeof(wire::FrameHeader)) + token);
+}
+
 template <Message M, class... Args>
 std::string payload_of(const Args&... args) {
   thread_local MessageBuilder builder(1U << 16);

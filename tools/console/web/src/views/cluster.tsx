@@ -6,6 +6,7 @@ import { type Metrics, samples } from "../metrics";
 import { monitor, watch } from "../monitor";
 import { type Line, Plot } from "../plot";
 import { link, useEvent } from "../route";
+import { Table, numeric, wide } from "../table";
 import type { ClusterStatus, HashList, Info, Member, Position, Range } from "../types";
 import { HashRows } from "./hashes";
 
@@ -15,42 +16,38 @@ const nodeName = ({ node, admin, role }: Member) =>
 
 function Members({ status, info }: { status: ClusterStatus; info: Info }) {
   return (
-    <table class="members">
-      <thead>
-        <tr>
-          <th>Node</th>
-          <th>Role</th>
-          {["Term", "Committed batch", "Applied batch", "Batches not yet stored"].map((title) => (
-            <th class="number">{title}</th>
-          ))}
-          <th class="wide">Notes</th>
-        </tr>
-      </thead>
-      <tbody>
-        {status.members.map((member) => {
-          const { node, admin, error, fenced_at, notes } = member;
-          const role = error && admin ? "unreachable" : fenced_at ? "fenced" : member.role;
-          return (
-            <tr key={node || admin}>
-              <td>
-                {admin && node !== info.node ? (
-                  <a href={`${admin.includes("//") ? admin : "http://" + admin}/ui/`}>{nodeName(member)}</a>
-                ) : (
-                  <b>{nodeName(member)}</b>
-                )}
-              </td>
-              <td>
-                <span class={`badge ${role}`}>{role}</span>
-              </td>
-              {[member.term, member.committed_batch, member.applied_batch, member.lag].map((n) => (
-                <td class="number">{count(n)}</td>
-              ))}
-              <td class="wide note">{[error, ...notes].map((text) => text && <div>{text}</div>)}</td>
-            </tr>
-          );
-        })}
-      </tbody>
-    </table>
+    <Table
+      class="members"
+      columns={[
+        "Node",
+        "Role",
+        ...["Term", "Committed batch", "Applied batch", "Batches not yet stored"].map(numeric),
+        wide("Notes"),
+      ]}
+    >
+      {status.members.map((member) => {
+        const { node, admin, error, fenced_at, notes } = member;
+        const role = error && admin ? "unreachable" : fenced_at ? "fenced" : member.role;
+        return (
+          <tr key={node || admin}>
+            <td>
+              {admin && node !== info.node ? (
+                <a href={`${admin.includes("//") ? admin : "http://" + admin}/ui/`}>{nodeName(member)}</a>
+              ) : (
+                <b>{nodeName(member)}</b>
+              )}
+            </td>
+            <td>
+              <span class={`badge ${role}`}>{role}</span>
+            </td>
+            {[member.term, member.committed_batch, member.applied_batch, member.lag].map((n) => (
+              <td class="number">{count(n)}</td>
+            ))}
+            <td class="wide note">{[error, ...notes].map((text) => text && <div>{text}</div>)}</td>
+          </tr>
+        );
+      })}
+    </Table>
   );
 }
 
@@ -59,35 +56,25 @@ function Actors({ metrics }: { metrics: Metrics | undefined }) {
   const traps = [...samples(metrics, "lockstep_traps_total")].filter(([, total]) => total > 0);
   return (
     <>
-      <table>
-        <thead>
+      <Table columns={[wide("Type"), ...["Actors", "Messages", "Traps", "Highest memory use"].map(numeric)]}>
+        {[...samples(metrics, "lockstep_actors")].map(([type, actors]) => (
           <tr>
-            <th class="wide">Type</th>
-            {["Actors", "Messages", "Traps", "Highest memory use"].map((title) => (
-              <th class="number">{title}</th>
-            ))}
+            <td class="wide">
+              <a href={link("state", { path: type })}>
+                <code>{type}</code>
+              </a>
+            </td>
+            <td class="number">{count(actors)}</td>
+            <td class="number">{count(of("lockstep_actor_messages_total", type))}</td>
+            <td class={`number ${of("lockstep_actor_traps_total", type) ? "alarm" : ""}`}>
+              <a class="value" href={link("failures", { actor: type })}>
+                {count(of("lockstep_actor_traps_total", type))}
+              </a>
+            </td>
+            <td class="number">{count(100 * (of("lockstep_arena_fullest_ratio", type) ?? 0))} %</td>
           </tr>
-        </thead>
-        <tbody>
-          {[...samples(metrics, "lockstep_actors")].map(([type, actors]) => (
-            <tr>
-              <td class="wide">
-                <a href={link("state", { path: type })}>
-                  <code>{type}</code>
-                </a>
-              </td>
-              <td class="number">{count(actors)}</td>
-              <td class="number">{count(of("lockstep_actor_messages_total", type))}</td>
-              <td class={`number ${of("lockstep_actor_traps_total", type) ? "alarm" : ""}`}>
-                <a class="value" href={link("failures", { actor: type })}>
-                  {count(of("lockstep_actor_traps_total", type))}
-                </a>
-              </td>
-              <td class="number">{count(100 * (of("lockstep_arena_fullest_ratio", type) ?? 0))} %</td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
+        ))}
+      </Table>
       <p class="note traps">
         {traps.length === 0 ? "No handler has failed" : "Traps (failed handlers): "}
         {traps.map(([kind, total], i) => (
@@ -123,35 +110,27 @@ function Handlers({ metrics }: { metrics: Metrics | undefined }) {
   if (rows.length === 0) return <p class="note">No handler has run since the node started.</p>;
   return (
     <>
-      <table class="handlers">
-        <thead>
-          <tr>
-            <th>Actor type</th>
-            <th class="wide">Message</th>
-            {["Invocations", "Refusals", "Slow"].map((title) => (
-              <th class="number">{title}</th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>
-          {rows.map(({ key, invocations, refusals, slow }) => {
-            const [type, message, kind] = key.split(" ");
-            return (
-              <tr key={key}>
-                <td>
-                  <code>{type}</code>
-                </td>
-                <td class="wide">
-                  <code>{message}</code> {kind !== "message" && <span class="note">{kind}</span>}
-                </td>
-                <td class="number">{count(invocations)}</td>
-                <td class="number">{count(refusals)}</td>
-                <td class={`number ${slow ? "alarm" : ""}`}>{count(slow)}</td>
-              </tr>
-            );
-          })}
-        </tbody>
-      </table>
+      <Table
+        class="handlers"
+        columns={["Actor type", wide("Message"), ...["Invocations", "Refusals", "Slow"].map(numeric)]}
+      >
+        {rows.map(({ key, invocations, refusals, slow }) => {
+          const [type, message, kind] = key.split(" ");
+          return (
+            <tr key={key}>
+              <td>
+                <code>{type}</code>
+              </td>
+              <td class="wide">
+                <code>{message}</code> {kind !== "message" && <span class="note">{kind}</span>}
+              </td>
+              <td class="number">{count(invocations)}</td>
+              <td class="number">{count(refusals)}</td>
+              <td class={`number ${slow ? "alarm" : ""}`}>{count(slow)}</td>
+            </tr>
+          );
+        })}
+      </Table>
       <p class="note">
         A slow invocation used over 100 ms of CPU time. <code>replay profile</code> measures each handler.
       </p>
@@ -199,40 +178,32 @@ function BackupsAndReleases({
   const members = status.members.filter(({ node }) => metrics.has(node));
   return (
     <>
-      <table class="backups">
-        <thead>
-          <tr>
-            <th>Node</th>
-            <th class="number">Release</th>
-            <th>Build</th>
-            <th class="number">Newest snapshot</th>
-            <th class="wide">Backup</th>
-          </tr>
-        </thead>
-        <tbody>
-          {members.map((member) => {
-            const lagS = of(member.node, "lockstep_backup_lag_seconds"),
-              snapshot = of(member.node, "lockstep_snapshot_batch");
-            return (
-              <tr key={member.node}>
-                <td>{nodeName(member)}</td>
-                <td class="number">{count(of(member.node, "lockstep_release"))}</td>
-                <td>
-                  <code>{member.build}</code>
-                </td>
-                <td class="number">{snapshot ? `batch ${count(snapshot)}` : "none"}</td>
-                <td class="wide">
-                  {lagS === undefined ? (
-                    <span class="note">none</span>
-                  ) : (
-                    <span class={`badge ${lagS < 60 ? "good" : "bad"}`}>{lagS.toFixed(1)} s behind</span>
-                  )}
-                </td>
-              </tr>
-            );
-          })}
-        </tbody>
-      </table>
+      <Table
+        class="backups"
+        columns={["Node", numeric("Release"), "Build", numeric("Newest snapshot"), wide("Backup")]}
+      >
+        {members.map((member) => {
+          const lagS = of(member.node, "lockstep_backup_lag_seconds"),
+            snapshot = of(member.node, "lockstep_snapshot_batch");
+          return (
+            <tr key={member.node}>
+              <td>{nodeName(member)}</td>
+              <td class="number">{count(of(member.node, "lockstep_release"))}</td>
+              <td>
+                <code>{member.build}</code>
+              </td>
+              <td class="number">{snapshot ? `batch ${count(snapshot)}` : "none"}</td>
+              <td class="wide">
+                {lagS === undefined ? (
+                  <span class="note">none</span>
+                ) : (
+                  <span class={`badge ${lagS < 60 ? "good" : "bad"}`}>{lagS.toFixed(1)} s behind</span>
+                )}
+              </td>
+            </tr>
+          );
+        })}
+      </Table>
       {members.every(({ node }) => of(node, "lockstep_backup_lag_seconds") === undefined) && (
         <p class="note">
           No backup is running. <code>lockstep backup run</code> starts one.
@@ -376,21 +347,11 @@ function Directories() {
           last.batch === 0 ? (
             <Empty title="The journal is empty" />
           ) : (
-            <table>
-              <thead>
-                <tr>
-                  <th>Position</th>
-                  <th class="number">Seq</th>
-                  <th class="number">Batch</th>
-                  <th class="wide">Time (UTC)</th>
-                </tr>
-              </thead>
-              <tbody>
-                {row("Start", first)}
-                {snapshots.map((each) => row("Snapshot", each))}
-                {row("End", last)}
-              </tbody>
-            </table>
+            <Table columns={["Position", numeric("Seq"), numeric("Batch"), wide("Time (UTC)")]}>
+              {row("Start", first)}
+              {snapshots.map((each) => row("Snapshot", each))}
+              {row("End", last)}
+            </Table>
           )
         }
       </Result>

@@ -2,6 +2,7 @@
 import { useQuery, useStatus } from "../api";
 import { Field, Form, JsonCell, Notice, Principal, Result, Suggestions, Time, actorName, count } from "../components";
 import { type Given, go, link } from "../route";
+import { Table, numeric, wide } from "../table";
 import type { Exact, Info, JournalRecord, Manifest, RequestOutcome, Rows } from "../types";
 import { Outcome, failures } from "./outcomes";
 import { Search, sqlText } from "./search";
@@ -29,36 +30,25 @@ function StuckCalls({ info }: { info: Info }) {
   if (total === 0) return <p class="note">{status ? "No call is stuck." : "Asking the node."}</p>;
   return (
     <>
-      <table class="stuck">
-        <thead>
-          <tr>
-            <th>Call</th>
-            <th>Request</th>
-            <th>Handler</th>
-            <th class="wide">Trap</th>
-            <th class="number">Attempts</th>
+      <Table class="stuck" columns={["Call", "Request", "Handler", wide("Trap"), numeric("Attempts")]}>
+        {first.map(({ id, request, handler, trap, attempts }) => (
+          <tr key={id}>
+            <td>
+              <a href={link("state", { path: id.replace(/#\d+$/, "") })}>
+                <code>{id}</code>
+              </a>
+            </td>
+            <td>
+              <code class="type">{request}</code>
+            </td>
+            <td>
+              <code>{handler}()</code>
+            </td>
+            <td class="wide trap">{trap}</td>
+            <td class="number">{count(attempts)}</td>
           </tr>
-        </thead>
-        <tbody>
-          {first.map(({ id, request, handler, trap, attempts }) => (
-            <tr key={id}>
-              <td>
-                <a href={link("state", { path: id.replace(/#\d+$/, "") })}>
-                  <code>{id}</code>
-                </a>
-              </td>
-              <td>
-                <code class="type">{request}</code>
-              </td>
-              <td>
-                <code>{handler}()</code>
-              </td>
-              <td class="wide trap">{trap}</td>
-              <td class="number">{count(attempts)}</td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
+        ))}
+      </Table>
       <p class="note">
         {total > first.length && `These are ${first.length} of ${count(total)} stuck calls. `}Remove the cause, or see{" "}
         <code>lockstep resolve --help</code>.
@@ -76,29 +66,21 @@ function Skips() {
         return skips.length === 0 ? (
           <p class="note">The journal has no skipped handler call.</p>
         ) : (
-          <table class="skips">
-            <thead>
-              <tr>
-                <th class="number">Seq</th>
-                <th class="wide">Skipped handler call</th>
-              </tr>
-            </thead>
-            <tbody>
-              {skips.map(({ seq, body }) => {
-                const { invocation } = body as { invocation: string };
-                return (
-                  <tr key={seq}>
-                    <td class="number">{count(seq)}</td>
-                    <td class="wide">
-                      <a href={link("trace", { at: invocation })}>
-                        <code>{invocation}</code>
-                      </a>
-                    </td>
-                  </tr>
-                );
-              })}
-            </tbody>
-          </table>
+          <Table class="skips" columns={[numeric("Seq"), wide("Skipped handler call")]}>
+            {skips.map(({ seq, body }) => {
+              const { invocation } = body as { invocation: string };
+              return (
+                <tr key={seq}>
+                  <td class="number">{count(seq)}</td>
+                  <td class="wide">
+                    <a href={link("trace", { at: invocation })}>
+                      <code>{invocation}</code>
+                    </a>
+                  </td>
+                </tr>
+              );
+            })}
+          </Table>
         );
       }}
     </Result>
@@ -150,43 +132,32 @@ export function Failures({ info, given: { actor, text, to, skip } }: { info: Inf
         linkTo={(page) => link("failures", { actor, text, ...page })}
       >
         {(rows) => (
-          <table class="failures">
-            <thead>
-              <tr>
-                <th class="number">Seq</th>
-                <th>Time (UTC)</th>
-                <th>Actor</th>
-                <th>Request</th>
-                <th>Outcome</th>
+          <Table class="failures" columns={[numeric("Seq"), "Time (UTC)", "Actor", "Request", "Outcome"]}>
+            {rows.map(({ seq, time, principal, actor_type, actor, type, fields, ...outcome }) => (
+              <tr key={seq}>
+                <td class="number">
+                  <a href={link("trace", { at: seq })} title="Show what this message caused">
+                    {count(seq)}
+                  </a>
+                </td>
+                <td class="note">
+                  <Time time={time} />
+                </td>
+                <td>
+                  <a href={link("state", { path: actorName(actor_type, actor), at: seq })}>
+                    <code>{actorName(actor_type, actor)}</code>
+                  </a>
+                </td>
+                <td class="half">
+                  <code class="type">{type}</code> <JsonCell text={fields} />
+                  <Principal id={principal} />
+                </td>
+                <td class="half">
+                  <Outcome {...outcome} />
+                </td>
               </tr>
-            </thead>
-            <tbody>
-              {rows.map(({ seq, time, principal, actor_type, actor, type, fields, ...outcome }) => (
-                <tr key={seq}>
-                  <td class="number">
-                    <a href={link("trace", { at: seq })} title="Show what this message caused">
-                      {count(seq)}
-                    </a>
-                  </td>
-                  <td class="note">
-                    <Time time={time} />
-                  </td>
-                  <td>
-                    <a href={link("state", { path: actorName(actor_type, actor), at: seq })}>
-                      <code>{actorName(actor_type, actor)}</code>
-                    </a>
-                  </td>
-                  <td class="half">
-                    <code class="type">{type}</code> <JsonCell text={fields} />
-                    <Principal id={principal} />
-                  </td>
-                  <td class="half">
-                    <Outcome {...outcome} />
-                  </td>
-                </tr>
-              ))}
-            </tbody>
-          </table>
+            ))}
+          </Table>
         )}
       </Search>
       <p class="note">

@@ -2,6 +2,7 @@
 import { useQuery } from "../api";
 import { ChangeText, Empty, MessageText, Result, Step, Time, Verified, count } from "../components";
 import { type Given, link } from "../route";
+import { Table, numeric } from "../table";
 import type { Blame, Invocation } from "../types";
 import { Breadcrumbs } from "./state";
 
@@ -77,21 +78,11 @@ export function History({ given: { path = "", to } }: { given: Given }) {
                   )}
                 </Empty>
               ) : (
-                <table class="history">
-                  <thead>
-                    <tr>
-                      <th class="number">Seq</th>
-                      <th>Time (UTC)</th>
-                      <th>Change</th>
-                      <th>Message</th>
-                    </tr>
-                  </thead>
-                  <tbody>
-                    {newestFirst.slice(0, pageSize).map((invocation) => (
-                      <Row key={invocation.id} path={path} invocation={invocation} />
-                    ))}
-                  </tbody>
-                </table>
+                <Table class="history" columns={[numeric("Seq"), "Time (UTC)", "Change", "Message"]}>
+                  {newestFirst.slice(0, pageSize).map((invocation) => (
+                    <Row key={invocation.id} path={path} invocation={invocation} />
+                  ))}
+                </Table>
               )}
               <Verified verification={verification} />
             </>

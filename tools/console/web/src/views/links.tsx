@@ -2,6 +2,7 @@
 import { parseExactly, useQuery } from "../api";
 import { Empty, MessageText, Result, Time, actorName, count, namesIn, sentence } from "../components";
 import { link } from "../route";
+import { Table, numeric, wide } from "../table";
 import type { Manifest } from "../types";
 
 const linkType = "lockstep.GroupLink",
@@ -71,51 +72,38 @@ function Tables({ rows }: { rows: Row[] }) {
     );
   return (
     <>
-      <table class="links">
-        <thead>
-          <tr>
-            <th>Group</th>
-            <th class="number">Completed calls</th>
-            <th class="number">Open calls</th>
-            <th class="wide">Oldest open call (UTC)</th>
-            <th class="number">Received calls</th>
-            <th class="number">Unconfirmed outcomes</th>
+      <Table
+        class="links"
+        columns={[
+          "Group",
+          numeric("Completed calls"),
+          numeric("Open calls"),
+          wide("Oldest open call (UTC)"),
+          numeric("Received calls"),
+          numeric("Unconfirmed outcomes"),
+        ]}
+      >
+        {links.map((row) => (
+          <tr key={row.name}>
+            <td>
+              <a href={link("state", { path: actorName(linkType, row.name) })}>{row.name}</a>
+            </td>
+            <td class="number">{count(row.completed)}</td>
+            <td class="number">{count(row.open)}</td>
+            <td class="wide note">{row.time && <Time time={row.time} />}</td>
+            <td class="number">{count(row.received)}</td>
+            <td class="number">{count(row.unconfirmed)}</td>
           </tr>
-        </thead>
-        <tbody>
-          {links.map((row) => (
-            <tr key={row.name}>
-              <td>
-                <a href={link("state", { path: actorName(linkType, row.name) })}>{row.name}</a>
-              </td>
-              <td class="number">{count(row.completed)}</td>
-              <td class="number">{count(row.open)}</td>
-              <td class="wide note">{row.time && <Time time={row.time} />}</td>
-              <td class="number">{count(row.received)}</td>
-              <td class="number">{count(row.unconfirmed)}</td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
+        ))}
+      </Table>
       {calls.length > 0 && (
         <>
           <h2>Oldest open calls</h2>
-          <table class="calls">
-            <thead>
-              <tr>
-                <th>Time (UTC)</th>
-                <th class="number">Caused by</th>
-                <th>Caller</th>
-                <th>Callee</th>
-                <th class="wide">Request</th>
-              </tr>
-            </thead>
-            <tbody>
-              {calls.map((row) => (
-                <OpenCall key={`${row.name} ${row.number}`} row={row} />
-              ))}
-            </tbody>
-          </table>
+          <Table class="calls" columns={["Time (UTC)", numeric("Caused by"), "Caller", "Callee", wide("Request")]}>
+            {calls.map((row) => (
+              <OpenCall key={`${row.name} ${row.number}`} row={row} />
+            ))}
+          </Table>
         </>
       )}
     </>

@@ -2,6 +2,7 @@
 import { useQuery } from "../api";
 import { Code, Empty, Field, Form, Notice, Result, count, namesIn, plural, sentence, valueText } from "../components";
 import { type Given, go, link } from "../route";
+import { Table } from "../table";
 import type { Exact, Manifest, Rows } from "../types";
 
 const maxRows = 1000;
@@ -70,34 +71,25 @@ export function Sql({ given: { query: text, source, at, from, to } }: { given: G
               <Empty title="No rows" />
             ) : (
               <div class="scroll">
-                <table class="rows">
-                  <thead>
+                <Table class="rows" columns={Object.keys(rows[0])}>
+                  {rows.slice(0, maxRows).map((row) => (
                     <tr>
-                      {Object.keys(rows[0]).map((name) => (
-                        <th>{name}</th>
+                      {Object.values(row).map((cell, column) => (
+                        <td>
+                          {!text && column === 0 ? (
+                            <a href={link("sql", { source, ...position, query: `select * from ${cell} limit 100` })}>
+                              <code>{cell as string}</code>
+                            </a>
+                          ) : cell === null ? (
+                            <span class="note">null</span>
+                          ) : (
+                            <Code text={typeof cell === "string" ? cell : valueText(cell)} />
+                          )}
+                        </td>
                       ))}
                     </tr>
-                  </thead>
-                  <tbody>
-                    {rows.slice(0, maxRows).map((row) => (
-                      <tr>
-                        {Object.values(row).map((cell, column) => (
-                          <td>
-                            {!text && column === 0 ? (
-                              <a href={link("sql", { source, ...position, query: `select * from ${cell} limit 100` })}>
-                                <code>{cell as string}</code>
-                              </a>
-                            ) : cell === null ? (
-                              <span class="note">null</span>
-                            ) : (
-                              <Code text={typeof cell === "string" ? cell : valueText(cell)} />
-                            )}
-                          </td>
-                        ))}
-                      </tr>
-                    ))}
-                  </tbody>
-                </table>
+                  ))}
+                </Table>
               </div>
             )}
             <p class="note">

@@ -2,6 +2,7 @@
 import { useQuery } from "../api";
 import { Empty, Field, Form, JsonCell, Result, Time, actorName, count, namesIn } from "../components";
 import { type Given, go, link } from "../route";
+import { Table, numeric, wide } from "../table";
 import type { Exact, Manifest } from "../types";
 import { Search, sqlText } from "./search";
 
@@ -32,42 +33,33 @@ function Events({ stream, given: { key, text, to, skip } }: { stream: string; gi
         linkTo={(page) => link("streams", { stream, key, text, ...page })}
       >
         {(rows) => (
-          <table class="stream">
-            <thead>
-              <tr>
-                <th>Actor</th>
-                <th class="number">Event</th>
-                <th>Time (UTC)</th>
-                <th class="number">Caused by</th>
-                <th>Type</th>
-                <th class="wide">Fields</th>
+          <Table
+            class="stream"
+            columns={["Actor", numeric("Event"), "Time (UTC)", numeric("Caused by"), "Type", wide("Fields")]}
+          >
+            {rows.map((event) => (
+              <tr key={`${actorName(type, event.actor)} ${event.number} ${event.time}`}>
+                <td>
+                  <a href={link("state", { path: actorName(type, event.actor), at: event.seq ?? event.time })}>
+                    <code>{actorName(type, event.actor)}</code>
+                  </a>
+                </td>
+                <td class="number">{count(event.number)}</td>
+                <td class="note">
+                  <Time time={event.time} />
+                </td>
+                <td class="number">
+                  {event.seq === null ? "timer" : <a href={link("trace", { at: event.seq })}>{count(event.seq)}</a>}
+                </td>
+                <td>
+                  <code class="type">{event.type}</code>
+                </td>
+                <td class="wide">
+                  <JsonCell text={event.fields} />
+                </td>
               </tr>
-            </thead>
-            <tbody>
-              {rows.map((event) => (
-                <tr key={`${actorName(type, event.actor)} ${event.number} ${event.time}`}>
-                  <td>
-                    <a href={link("state", { path: actorName(type, event.actor), at: event.seq ?? event.time })}>
-                      <code>{actorName(type, event.actor)}</code>
-                    </a>
-                  </td>
-                  <td class="number">{count(event.number)}</td>
-                  <td class="note">
-                    <Time time={event.time} />
-                  </td>
-                  <td class="number">
-                    {event.seq === null ? "timer" : <a href={link("trace", { at: event.seq })}>{count(event.seq)}</a>}
-                  </td>
-                  <td>
-                    <code class="type">{event.type}</code>
-                  </td>
-                  <td class="wide">
-                    <JsonCell text={event.fields} />
-                  </td>
-                </tr>
-              ))}
-            </tbody>
-          </table>
+            ))}
+          </Table>
         )}
       </Search>
     </>

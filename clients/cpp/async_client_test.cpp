@@ -35,9 +35,9 @@ std::uint64_t bump(AsyncClient& client, std::int64_t amount = 1) {
   return must(client.send<Bump>(ref<Teller>(1), amount));
 }
 
-TEST_CASE("requests queued before connecting each complete once, and the client then needs no wakeup") {
-  ServedFixture node;
-  auto client = must(AsyncClient::create({.port = node.port(), .request_timeout = 1h}));
+TEST_CASE_FIXTURE(ServedFixture,
+                  "requests queued before connecting each complete once, and the client then needs no wakeup") {
+  auto client = must(AsyncClient::create({.port = port(), .request_timeout = 1h}));
   std::map<std::uint64_t, std::int64_t> amounts;
   for (std::int64_t amount = 0; amount != 3000; ++amount) amounts[bump(client, amount)] = amount;
   client.abandon(bump(client));
@@ -66,9 +66,8 @@ TEST_CASE("a timeout tells whether the request was sent") {
   CHECK(must_fail(complete(client).result).kind == Kind::unreachable);
 }
 
-TEST_CASE("a message queued before the handshake fails alone if it exceeds the node's limit") {
-  ServedFixture node;
-  auto client = must(AsyncClient::create({.port = node.port(), .request_timeout = 1h}));
+TEST_CASE_FIXTURE(ServedFixture, "a message queued before the handshake fails alone if it exceeds the node's limit") {
+  auto client = must(AsyncClient::create({.port = port(), .request_timeout = 1h}));
   const std::vector<std::byte> large(4U << 20U);
   must(client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), message_id<Bump>, large));
   bump(client);
@@ -76,9 +75,8 @@ TEST_CASE("a message queued before the handshake fails alone if it exceeds the n
   CHECK(complete(client).result.has_value());
 }
 
-TEST_CASE("a rejected subscription ends with a failed item") {
-  ServedFixture node;
-  auto client = must(AsyncClient::create({.port = node.port()}));
+TEST_CASE_FIXTURE(ServedFixture, "a rejected subscription ends with a failed item") {
+  auto client = must(AsyncClient::create({.port = port()}));
   client.unsubscribe(must(client.subscribe(ref<Teller>(1), "missing")));
   const std::uint64_t id = must(client.subscribe(ref<Teller>(1), "missing"));
   std::optional<SubscriptionItem> item;
@@ -88,12 +86,11 @@ TEST_CASE("a rejected subscription ends with a failed item") {
   CHECK(item->error.code == wire::WireError::unknown_stream);
 }
 
-TEST_CASE("connecting does not wait for the name service, and tries each address") {
-  ServedFixture node;
+TEST_CASE_FIXTURE(ServedFixture, "connecting does not wait for the name service, and tries each address") {
   std::promise<HostAddresses> answer;
-  HostResolver resolver("node.example", [&](const std::string&) { return answer.get_future(); });
+  HostResolver resolver("example", [&](const std::string&) { return answer.get_future(); });
   const auto now = std::chrono::steady_clock::now();
-  client::Connector connector(resolver, node.port(), now, now + 24h);
+  client::Connector connector(resolver, port(), now, now + 24h);
   auto outcome = connector.process(now);
   CHECK_FALSE(outcome.has_value());
   answer.set_value(std::vector<std::string>{"127.0.0.2", "127.0.0.1"});

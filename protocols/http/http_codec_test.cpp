@@ -26,28 +26,26 @@ std::string statuses(const std::string& output) {
   return codes;
 }
 
-TEST_CASE("every kind of field passes through a body or a query string") {
-  HttpFixture node;
-  CHECK(node.ask(http_request("POST /v1/test.Canvas/1/lockstep.drawing.Drawing", drawing::web_drawing))
+TEST_CASE_FIXTURE(HttpFixture, "every kind of field passes through a body or a query string") {
+  CHECK(ask(http_request("POST /v1/test.Canvas/1/lockstep.drawing.Drawing", drawing::web_drawing))
             .ends_with(std::string(R"({"type":"lockstep.drawing.Drawing","body":)") + drawing::web_drawing + "}\n"));
-  CHECK(node.ask(http_request(
-                     R"(GET /v1/Canvas/1/Search?text=1+%26%22&exact=true&bytes=AP8%3D&near={"x":1,"y":2}&color=Red)"))
-            .contains(R"({"text":"1 &\"","exact":true,"bytes":"AP8=","near":{"x":1,"y":"2"},"color":"Red"})"));
-  CHECK(node.stamped() == 1);
-  CHECK(node.ask(http_request("HEAD /v1/Canvas/1/Search")).ends_with("\r\n\r\n"));
+  CHECK(
+      ask(http_request(R"(GET /v1/Canvas/1/Search?text=1+%26%22&exact=true&bytes=AP8%3D&near={"x":1,"y":2}&color=Red)"))
+          .contains(R"({"text":"1 &\"","exact":true,"bytes":"AP8=","near":{"x":1,"y":"2"},"color":"Red"})"));
+  CHECK(stamped() == 1);
+  CHECK(ask(http_request("HEAD /v1/Canvas/1/Search")).ends_with("\r\n\r\n"));
 }
 
-TEST_CASE("pipelined requests are answered in order, however they are fragmented") {
-  HttpFixture node;
+TEST_CASE_FIXTURE(HttpFixture, "pipelined requests are answered in order, however they are fragmented") {
   const std::string input = rank(1) + "\r\n" + http_request("GET /x") + chunked + "0\r\n\r\n" + chunked +
                             "1\r\n{\r\n1;a=b\r\n}\r\n0\r\nOrigin: trailer\r\n\r\n" + rank(2, "Connection: close\r\n") +
                             rank(3);
-  const std::string whole = node.ask(input);
+  const std::string whole = ask(input);
   CHECK(statuses(whole) == "200 404 200 200 200");
-  CHECK(node.stamped() == 4);
+  CHECK(stamped() == 4);
   for (std::size_t bytes = 1; bytes < 70; ++bytes) {
-    node.network.set_chunk_bytes(bytes);
-    CHECK(node.ask(input) == whole);
+    network.set_chunk_bytes(bytes);
+    CHECK(ask(input) == whole);
   }
 }
 
@@ -70,15 +68,13 @@ TEST_CASE("a node runs nothing that is meant for another cluster") {
   CHECK(statuses(node.ask(rank(1, "Lockstep-Cluster: 00000000000000ab\r\n") + rank(2))) == "200 200");
 }
 
-TEST_CASE("a node that does not know its cluster is unavailable to a client that names one") {
-  HttpFixture node;
-  CHECK(node.ask(http_request("GET /v1")).contains(R"("cluster":null)"));
-  CHECK(statuses(node.ask(rank(1, "Lockstep-Cluster: 00000000000000ab\r\n"))) == "503");
-  CHECK(node.stamped() == 0);
+TEST_CASE_FIXTURE(HttpFixture, "a node that does not know its cluster is unavailable to a client that names one") {
+  CHECK(ask(http_request("GET /v1")).contains(R"("cluster":null)"));
+  CHECK(statuses(ask(rank(1, "Lockstep-Cluster: 00000000000000ab\r\n"))) == "503");
+  CHECK(stamped() == 0);
 }
 
-TEST_CASE("an invalid request names its fault and is not journaled") {
-  HttpFixture node;
+TEST_CASE_FIXTURE(HttpFixture, "an invalid request names its fault and is not journaled") {
   const std::string search = "GET /v1/Canvas/1/Search";
   const std::string stream = "GET /v1/Canvas/1/streams/drawings";
   const struct {
@@ -118,74 +114,69 @@ TEST_CASE("an invalid request names its fault and is not journaled") {
                {http_request(search, "", "Sec-Fetch-Site: cross-site\r\n"), "403", "CORS"},
                {search + " HTTP/1.1\r\nHost: 127.0.0.1.evil:80\r\n\r\n", "403", "[http] hosts"}};
   for (const auto& each : cases) {
-    const std::string output = node.ask(each.request);
+    const std::string output = ask(each.request);
     CAPTURE(output);
     CHECK(statuses(output) == each.status);
     CHECK(output.contains(each.phrase));
     CHECK_FALSE(output.contains("Access-Control"));
   }
-  CHECK(node.stamped() == 0);
+  CHECK(stamped() == 0);
 }
 
-TEST_CASE("a configured origin gets CORS headers") {
-  HttpFixture node;
+TEST_CASE_FIXTURE(HttpFixture, "a configured origin gets CORS headers") {
   const std::string origin = "Origin: https://shop.example\r\n";
-  CHECK(node.ask(http_request("OPTIONS /v1", "", origin + "Access-Control-Request-Headers: authorization\r\n"))
+  CHECK(ask(http_request("OPTIONS /v1", "", origin + "Access-Control-Request-Headers: authorization\r\n"))
             .contains("Access-Control-Allow-Headers: authorization\r\n"));
-  CHECK(node.ask(rank(1, origin)).contains("Access-Control-Allow-" + origin));
-  CHECK(node.stamped() == 1);
+  CHECK(ask(rank(1, origin)).contains("Access-Control-Allow-" + origin));
+  CHECK(stamped() == 1);
 }
 
-TEST_CASE("a client is asked for its body once, and must send it within the frame timeout") {
-  HttpFixture node;
-  const io::ConnectionId client = node.network.connect(1);
+TEST_CASE_FIXTURE(HttpFixture, "a client is asked for its body once, and must send it within the frame timeout") {
+  const io::ConnectionId client = network.connect(1);
   const std::string request = rank(1, "Expect: 100-continue\r\n");
-  CHECK(statuses(node.exchange(client, request.substr(0, request.find('{')))) == "100");
-  node.steady_ns += 20'000'000'000;
-  CHECK(node.exchange(client, "{").empty());
-  CHECK(node.network.is_open(client));
-  node.steady_ns += 20'000'000'000;
-  node.poll_times(3);
-  CHECK_FALSE(node.network.is_open(client));
+  CHECK(statuses(exchange(client, request.substr(0, request.find('{')))) == "100");
+  steady_ns += 20'000'000'000;
+  CHECK(exchange(client, "{").empty());
+  CHECK(network.is_open(client));
+  steady_ns += 20'000'000'000;
+  poll_times(3);
+  CHECK_FALSE(network.is_open(client));
 }
 
-TEST_CASE("a request that waits for capacity is submitted once") {
-  HttpFixture node;
+TEST_CASE_FIXTURE(HttpFixture, "a request that waits for capacity is submitted once") {
   const std::string request = http_request("POST /v1/Canvas/1/Entry", R"({"name":")" + std::string(2000, 'n') + "\"}");
   std::vector<io::ConnectionId> clients;
-  while (clients.size() < 60) node.send_and_poll(clients.emplace_back(node.network.connect(1)), request, 2);
-  REQUIRE(node.stamped() < clients.size());
-  for (const io::ConnectionId client : clients) CHECK(node.exchange(client, "").ends_with("nnn\"}}\n"));
-  CHECK(node.stamped() == clients.size());
+  while (clients.size() < 60) send_and_poll(clients.emplace_back(network.connect(1)), request, 2);
+  REQUIRE(stamped() < clients.size());
+  for (const io::ConnectionId client : clients) CHECK(exchange(client, "").ends_with("nnn\"}}\n"));
+  CHECK(stamped() == clients.size());
 }
 
-TEST_CASE("a request does not run if it has waited for so long that its key may have expired") {
-  HttpFixture node;
+TEST_CASE_FIXTURE(HttpFixture, "a request does not run if it has waited for so long that its key may have expired") {
   const std::string request = http_request("POST /v1/Canvas/1/Entry", R"({"name":")" + std::string(2000, 'n') + "\"}",
                                            "Idempotency-Key: a\r\n");
   std::vector<io::ConnectionId> clients;
-  while (clients.size() < 60) node.send_and_poll(clients.emplace_back(node.network.connect(1)), request, 2);
-  node.steady_ns += 2'000'000'000;
-  CHECK(statuses(node.exchange(clients.front(), "")) == "200");
-  CHECK(node.exchange(clients.back(), "").ends_with("\"executed\":\"unknown\"}}\n"));
+  while (clients.size() < 60) send_and_poll(clients.emplace_back(network.connect(1)), request, 2);
+  steady_ns += 2'000'000'000;
+  CHECK(statuses(exchange(clients.front(), "")) == "200");
+  CHECK(exchange(clients.back(), "").ends_with("\"executed\":\"unknown\"}}\n"));
 }
 
-TEST_CASE("the wait of a pipelined request includes that of the requests before it") {
-  HttpFixture node;
+TEST_CASE_FIXTURE(HttpFixture, "the wait of a pipelined request includes that of the requests before it") {
   const auto request = [](const char* headers) {
     return http_request("POST /v1/Canvas/1/Entry", R"({"name":"n"})", headers);
   };
-  const io::ConnectionId client = node.network.connect(1);
-  node.send_and_poll(client, request("") + request("") + request("Idempotency-Key: a\r\n"), 2);
-  node.execute();
-  node.poll_times(3);
-  node.steady_ns += 2'000'000'000;
-  CHECK(statuses(node.exchange(client, "")) == "200 200 503");
+  const io::ConnectionId client = network.connect(1);
+  send_and_poll(client, request("") + request("") + request("Idempotency-Key: a\r\n"), 2);
+  execute();
+  poll_times(3);
+  steady_ns += 2'000'000'000;
+  CHECK(statuses(exchange(client, "")) == "200 200 503");
 
-  const io::ConnectionId idle = node.network.connect(1);
-  CHECK(statuses(node.exchange(idle, request("") + request(""))) == "200 200");
-  node.steady_ns += 2'000'000'000;
-  CHECK(statuses(node.exchange(idle, request("Idempotency-Key: b\r\n"))) == "200");
+  const io::ConnectionId idle = network.connect(1);
+  CHECK(statuses(exchange(idle, request("") + request(""))) == "200 200");
+  steady_ns += 2'000'000'000;
+  CHECK(statuses(exchange(idle, request("Idempotency-Key: b\r\n"))) == "200");
 }
 
 TEST_CASE("a deposed leader reports an unknown outcome, and then redirects") {
@@ -230,17 +221,16 @@ TEST_CASE("an error says whether the request took effect") {
   }
 }
 
-TEST_CASE("randomly edited requests get well-formed responses") {
-  HttpFixture node;
+TEST_CASE_FIXTURE(HttpFixture, "randomly edited requests get well-formed responses") {
   for (unsigned seed = 0; seed < 1000; ++seed) {
     CAPTURE(seed);
     std::mt19937 random(seed);
     std::string input(4 + random() % 12, '\0');
     for (char& c : input) c = static_cast<char>(random());
     if (seed % 4 != 0) input[0] |= 3;
-    node.attack(input);
+    attack(input);
   }
-  CHECK(node.stamped() > 500);
+  CHECK(stamped() > 500);
 }
 
 }  // namespace lockstep::http_codec_test

@@ -248,40 +248,37 @@ struct Fixture {
   std::unique_ptr<Replicator> replicator;
 };
 
-TEST_CASE("a message is not sent until the preceding vote is durable") {
-  Fixture fixture;
-  fixture.disk.complete_only(0);
-  fixture.engine.next.vote = HardVote{5, 2};
-  fixture.engine.next.messages.push_back({2, VoteReply{5, true, false}});
-  fixture.time_out(200);
-  CHECK(fixture.leader.inbox.empty());
-  fixture.disk.complete_only(UINT64_MAX);
-  REQUIRE(fixture.wait([&] { return !fixture.leader.inbox.empty(); }));
-  const auto stored = must(load_hard_state(fixture.disk, "data"));
+TEST_CASE_FIXTURE(Fixture, "a message is not sent until the preceding vote is durable") {
+  disk.complete_only(0);
+  engine.next.vote = HardVote{5, 2};
+  engine.next.messages.push_back({2, VoteReply{5, true, false}});
+  time_out(200);
+  CHECK(leader.inbox.empty());
+  disk.complete_only(UINT64_MAX);
+  REQUIRE(wait([&] { return !leader.inbox.empty(); }));
+  const auto stored = must(load_hard_state(disk, "data"));
   CHECK(stored.term == 5);
   CHECK(stored.voted_for == 3);
 }
 
-TEST_CASE("votes and replies are sent while the batch pool has no buffer for an earlier no-op entry") {
-  Fixture fixture;
-  fixture.send_until_durable(0, 4, 0);
-  fixture.engine.next.appends.push_back({99, 5, {no_op_entry(2)}});
-  fixture.time_out(100);
-  fixture.engine.next.vote = HardVote{3, 2};
-  fixture.engine.next.messages.push_back({2, AppendReply{3, 5, 4}});
-  fixture.time_out(100);
-  CHECK(fixture.pool.sealed() == 4);
-  CHECK(fixture.writer->durable_index() == 5);
-  REQUIRE(fixture.leader.inbox.size() == 1);
-  CHECK(load_hard_state(fixture.disk, "data")->term == 3);
-  CHECK(std::get<AppendReply>(fixture.leader.inbox.front().body).rejected_index == 5);
+TEST_CASE_FIXTURE(Fixture, "votes and replies are sent while the batch pool has no buffer for an earlier no-op entry") {
+  send_until_durable(0, 4, 0);
+  engine.next.appends.push_back({99, 5, {no_op_entry(2)}});
+  time_out(100);
+  engine.next.vote = HardVote{3, 2};
+  engine.next.messages.push_back({2, AppendReply{3, 5, 4}});
+  time_out(100);
+  CHECK(pool.sealed() == 4);
+  CHECK(writer->durable_index() == 5);
+  REQUIRE(leader.inbox.size() == 1);
+  CHECK(load_hard_state(disk, "data")->term == 3);
+  CHECK(std::get<AppendReply>(leader.inbox.front().body).rejected_index == 5);
 }
 
-TEST_CASE("a journal block records the commit index of the request that carried its batch") {
-  Fixture fixture;
-  fixture.send_until_durable(0, 1, 0);
-  fixture.send_until_durable(1, 3, 1);
-  auto reader = must(JournalReader::open(fixture.disk, "data"));
+TEST_CASE_FIXTURE(Fixture, "a journal block records the commit index of the request that carried its batch") {
+  send_until_durable(0, 1, 0);
+  send_until_durable(1, 3, 1);
+  auto reader = must(JournalReader::open(disk, "data"));
   REQUIRE(reader.next().value());
   CHECK(reader.commit_index() == 0);
   REQUIRE(reader.next().value());
@@ -300,47 +297,46 @@ TEST_CASE("a member records on disk that it has finished recovering lost log ent
   }
 }
 
-TEST_CASE("a follower acknowledges only durable appends, but may advance its commit index earlier") {
-  Fixture fixture;
-  fixture.disk.complete_only(0);
-  fixture.send(0, 2, 1);
-  fixture.poll_times(100);
-  CHECK(fixture.engine.persisted_tickets.empty());
-  CHECK(fixture.pool.sealed() == 2);
-  CHECK(fixture.pool.committed().read() == 1);  // Committed by a quorum before the local write.
-  fixture.disk.complete_only(UINT64_MAX);
-  REQUIRE(fixture.wait([&] { return !fixture.engine.persisted_tickets.empty(); }));
-  CHECK(fixture.engine.persisted_tickets == std::vector<Ticket>{1});
-  CHECK(fixture.pool.durable().read() == 2);
-  CHECK(std::ranges::equal(fixture.pool.view(2).payload, fixture.leader.batches[1].view().payload));
+TEST_CASE_FIXTURE(Fixture, "a follower acknowledges only durable appends, but may advance its commit index earlier") {
+  disk.complete_only(0);
+  send(0, 2, 1);
+  poll_times(100);
+  CHECK(engine.persisted_tickets.empty());
+  CHECK(pool.sealed() == 2);
+  CHECK(pool.committed().read() == 1);  // Committed by a quorum before the local write.
+  disk.complete_only(UINT64_MAX);
+  REQUIRE(wait([&] { return !engine.persisted_tickets.empty(); }));
+  CHECK(engine.persisted_tickets == std::vector<Ticket>{1});
+  CHECK(pool.durable().read() == 2);
+  CHECK(std::ranges::equal(pool.view(2).payload, leader.batches[1].view().payload));
 }
 
-TEST_CASE("a follower never executes a deposed leader's batches that conflict with the committed log") {
-  Fixture fixture;
-  fixture.send_until_durable(0, 2, 2);
-  fixture.disk.complete_only(0);
-  fixture.send(2, 3, 2);  // Batch 3 is still being written when the new leader's request arrives.
-  REQUIRE(fixture.wait([&] { return fixture.pool.sealed() == 3; }));
-  fixture.leader.rewind_to(3);
-  fixture.send(2, 4, 4, 2);
-  fixture.poll_times(200);
-  CHECK(fixture.engine.status_.commit_index == 4);
-  CHECK(fixture.pool.committed().read() == 2);
-  CHECK(fixture.pool.durable().read() == 2);
+TEST_CASE_FIXTURE(Fixture,
+                  "a follower never executes a deposed leader's batches that conflict with the committed log") {
+  send_until_durable(0, 2, 2);
+  disk.complete_only(0);
+  send(2, 3, 2);  // Batch 3 is still being written when the new leader's request arrives.
+  REQUIRE(wait([&] { return pool.sealed() == 3; }));
+  leader.rewind_to(3);
+  send(2, 4, 4, 2);
+  poll_times(200);
+  CHECK(engine.status_.commit_index == 4);
+  CHECK(pool.committed().read() == 2);
+  CHECK(pool.durable().read() == 2);
   // Complete one write per iteration, and check that no batch's buffer is released before the batch is durable.
   bool kept = true;
-  REQUIRE(fixture.wait([&] {
-    fixture.disk.complete_only(1);
-    const std::uint64_t durable = fixture.writer->truncating() ? 2 : fixture.writer->durable_index();
-    kept = kept && fixture.pool.durable().read() <= durable;
-    return fixture.pool.committed().read() == 4 && fixture.writer->durable_index() == 4;
+  REQUIRE(wait([&] {
+    disk.complete_only(1);
+    const std::uint64_t durable = writer->truncating() ? 2 : writer->durable_index();
+    kept = kept && pool.durable().read() <= durable;
+    return pool.committed().read() == 4 && writer->durable_index() == 4;
   }));
   CHECK(kept);
-  CHECK_MESSAGE(!fixture.replicator->failed(), fixture.replicator->failure().message);
-  CHECK(fixture.pool.view(3).header->chain == fixture.leader.batches[2].header.chain);
-  CHECK(fixture.engine.persisted_tickets.back() == 3);
-  auto reader = must(JournalReader::open(fixture.disk, "data"));
-  for (const OwnedBatch& batch : fixture.leader.batches) {
+  CHECK_MESSAGE(!replicator->failed(), replicator->failure().message);
+  CHECK(pool.view(3).header->chain == leader.batches[2].header.chain);
+  CHECK(engine.persisted_tickets.back() == 3);
+  auto reader = must(JournalReader::open(disk, "data"));
+  for (const OwnedBatch& batch : leader.batches) {
     const auto read = must(reader.next());
     REQUIRE(read);
     CHECK(read->header->chain == batch.header.chain);
@@ -348,97 +344,95 @@ TEST_CASE("a follower never executes a deposed leader's batches that conflict wi
   CHECK(reader.term() == 2);
 }
 
-TEST_CASE("a batch is sent from disk if a newer batch reused its buffer, even after that batch is truncated") {
-  Fixture fixture;
+TEST_CASE_FIXTURE(Fixture,
+                  "a batch is sent from disk if a newer batch reused its buffer, even after that batch is truncated") {
   const auto is_durable = [&](Index last) {
-    return fixture.wait([&] { return !fixture.writer->truncating() && fixture.writer->durable_index() == last; });
+    return wait([&] { return !writer->truncating() && writer->durable_index() == last; });
   };
-  fixture.send(0, 3, 3);
+  send(0, 3, 3);
   REQUIRE(is_durable(3));
-  fixture.pool.publish_executed(0, 3);
-  fixture.poll_times(2);
-  fixture.send(3, 7, 3);
+  pool.publish_executed(0, 3);
+  poll_times(2);
+  send(3, 7, 3);
   REQUIRE(is_durable(7));
-  fixture.leader.rewind_to(5);
-  fixture.send(4, 5, 3, 2);
+  leader.rewind_to(5);
+  send(4, 5, 3, 2);
   REQUIRE(is_durable(5));
 
   // The read waits for the disk, but heartbeats do not.
-  const auto last_request = [&] { return std::get<AppendRequest>(fixture.leader.inbox.back().body); };
-  fixture.disk.complete_only(0);
-  fixture.lead(2, 3);
-  fixture.poll_times(100);
-  REQUIRE_FALSE(fixture.leader.inbox.empty());
+  const auto last_request = [&] { return std::get<AppendRequest>(leader.inbox.back().body); };
+  disk.complete_only(0);
+  lead(2, 3);
+  poll_times(100);
+  REQUIRE_FALSE(leader.inbox.empty());
   CHECK(last_request().entries.empty());
-  fixture.disk.complete_only(UINT64_MAX);
-  REQUIRE(fixture.wait([&] { return !last_request().entries.empty(); }));
-  CHECK(last_request().entries == fixture.leader.request(2, 3, 3, 1).entries);
+  disk.complete_only(UINT64_MAX);
+  REQUIRE(wait([&] { return !last_request().entries.empty(); }));
+  CHECK(last_request().entries == leader.request(2, 3, 3, 1).entries);
 }
 
-TEST_CASE("a follower keeps the entries that it has no buffers for, and still takes the commit index") {
-  Fixture fixture;
-  for (Index index = 0; index < 200; ++index) fixture.send(index, index + 1, 0);
-  REQUIRE(fixture.wait([&] { return fixture.engine.received.size() == 200 && fixture.writer->durable_index() == 4; }));
-  CHECK(fixture.engine.received == std::vector<std::size_t>(200, 1));
-  CHECK(fixture.engine.persisted_tickets.back() == 4);
-  fixture.send(200, 200, 200);
-  REQUIRE(fixture.wait([&] {
-    fixture.pool.publish_executed(0, fixture.pool.committed().read());
-    return fixture.engine.persisted_tickets.back() == 200;
+TEST_CASE_FIXTURE(Fixture,
+                  "a follower keeps the entries that it has no buffers for, and still takes the commit index") {
+  for (Index index = 0; index < 200; ++index) send(index, index + 1, 0);
+  REQUIRE(wait([&] { return engine.received.size() == 200 && writer->durable_index() == 4; }));
+  CHECK(engine.received == std::vector<std::size_t>(200, 1));
+  CHECK(engine.persisted_tickets.back() == 4);
+  send(200, 200, 200);
+  REQUIRE(wait([&] {
+    pool.publish_executed(0, pool.committed().read());
+    return engine.persisted_tickets.back() == 200;
   }));
-  CHECK(fixture.sequencer.end().chain == fixture.leader.batches.back().header.chain);
+  CHECK(sequencer.end().chain == leader.batches.back().header.chain);
 }
 
-TEST_CASE("a leader sends a batch again only after a rejection, and once for all rejections of one stream") {
-  Fixture fixture;
-  fixture.send_until_durable(0, 3, 0);
+TEST_CASE_FIXTURE(Fixture,
+                  "a leader sends a batch again only after a rejection, and once for all rejections of one stream") {
+  send_until_durable(0, 3, 0);
   const auto entries_sent = [&] {
     std::size_t count = 0;
-    for (const Message& message : std::exchange(fixture.leader.inbox, {}))
+    for (const Message& message : std::exchange(leader.inbox, {}))
       count += std::get<AppendRequest>(message.body).entries.size();
     return count;
   };
   const auto reject = [&] {
-    fixture.leader_mesh->send({1, AppendReply{1, 3, 1}}, fixture.leader);
-    fixture.poll_times(20);
-    fixture.request_heartbeat();
+    leader_mesh->send({1, AppendReply{1, 3, 1}}, leader);
+    poll_times(20);
+    request_heartbeat();
   };
-  fixture.lead(1, 3);
+  lead(1, 3);
   CHECK(entries_sent() == 2);
-  fixture.request_heartbeat();
-  CHECK(std::get<AppendRequest>(fixture.leader.inbox.at(0).body).previous_index == 3);
+  request_heartbeat();
+  CHECK(std::get<AppendRequest>(leader.inbox.at(0).body).previous_index == 3);
   CHECK(entries_sent() == 0);
   reject();
   CHECK(entries_sent() == 2);
   reject();
   CHECK(entries_sent() == 0);
-  fixture.poll_times(1500);  // After an election timeout, a rejection must belong to the new stream.
+  poll_times(1500);  // After an election timeout, a rejection must belong to the new stream.
   reject();
   CHECK(entries_sent() == 2);
 }
 
-TEST_CASE("a heartbeat to one peer does not cancel the broadcast of a new commit index") {
-  Fixture fixture;
-  fixture.send_until_durable(0, 1, 0);
-  fixture.engine.status_.role = Role::leader;
-  fixture.engine.membership_ = {{1, "n", MemberRole::voter}};
-  fixture.engine.status_.commit_index = 1;
-  REQUIRE(fixture.wait([&] { return fixture.pool.committed().read() == 1; }));
-  CHECK(fixture.engine.hints == 0);
-  fixture.engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
-  fixture.time_out(10);
-  CHECK(fixture.engine.hints == 1);
+TEST_CASE_FIXTURE(Fixture, "a heartbeat to one peer does not cancel the broadcast of a new commit index") {
+  send_until_durable(0, 1, 0);
+  engine.status_.role = Role::leader;
+  engine.membership_ = {{1, "n", MemberRole::voter}};
+  engine.status_.commit_index = 1;
+  REQUIRE(wait([&] { return pool.committed().read() == 1; }));
+  CHECK(engine.hints == 0);
+  engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
+  time_out(10);
+  CHECK(engine.hints == 1);
 }
 
-TEST_CASE("a batch that breaks the hash chain stops the node") {
-  Fixture fixture;
-  fixture.send_until_durable(0, 2, 2);
-  fixture.leader.batches.clear();
-  fixture.leader.maker = BatchMaker(77);
-  fixture.send(2, 3, 2);
-  REQUIRE(fixture.wait([&] { return fixture.replicator->failed(); }));
-  CHECK(fixture.replicator->failure().code == ErrorCode::diverged);
-  CHECK(fixture.replicator->failure().message.find("does not follow") != std::string::npos);
+TEST_CASE_FIXTURE(Fixture, "a batch that breaks the hash chain stops the node") {
+  send_until_durable(0, 2, 2);
+  leader.batches.clear();
+  leader.maker = BatchMaker(77);
+  send(2, 3, 2);
+  REQUIRE(wait([&] { return replicator->failed(); }));
+  CHECK(replicator->failure().code == ErrorCode::diverged);
+  CHECK(replicator->failure().message.find("does not follow") != std::string::npos);
 }
 
 TEST_CASE("leadership transfer tries each connected voter in turn and skips those whose state differs") {
@@ -505,28 +499,27 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
   }
 }
 
-TEST_CASE("an old snapshot is kept while a peer downloads it, unless the download stalls") {
-  Fixture fixture;
-  fixture.engine.membership_ = {{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", MemberRole::voter}};
+TEST_CASE_FIXTURE(Fixture, "an old snapshot is kept while a peer downloads it, unless the download stalls") {
+  engine.membership_ = {{1, "10.0.0.1:1", MemberRole::voter}, {2, "10.0.0.1:2", MemberRole::voter}};
   SUBCASE("a voter") {}
   SUBCASE("the learner of a sole voter") {
-    fixture.engine.membership_[1].role = MemberRole::learner;
+    engine.membership_[1].role = MemberRole::learner;
   }
-  fixture.send_until_durable(0, 2, 2);
-  fixture.pool.publish_executed(0, 2);
+  send_until_durable(0, 2, 2);
+  pool.publish_executed(0, 2);
   const auto ask = [&](std::uint64_t offset) {
     const SnapshotPiece piece{.digest = {}, .index = 1, .offset = offset, .length = 4096};
-    fixture.leader_mesh->send(1, PeerFrameKind::snapshot_fetch, object_bytes(piece));
-    fixture.poll_times(1000);
+    leader_mesh->send(1, PeerFrameKind::snapshot_fetch, object_bytes(piece));
+    poll_times(1000);
   };
-  const auto is_stored = [&] { return fixture.snapshots.stored.read() == 2; };
+  const auto is_stored = [&] { return snapshots.stored.read() == 2; };
   ask(0);
   Checkpoint agreed_checkpoint;
   agreed_checkpoint.batch = 2;
-  fixture.replicator->take_checkpoint(agreed_checkpoint);
-  fixture.leader_mesh->broadcast(agreed_checkpoint);
-  fixture.snapshots.mark.index = 2;
-  fixture.snapshots.published.publish(2);
+  replicator->take_checkpoint(agreed_checkpoint);
+  leader_mesh->broadcast(agreed_checkpoint);
+  snapshots.mark.index = 2;
+  snapshots.published.publish(2);
   for (std::uint64_t piece = 1; piece <= 20; ++piece) {
     ask(piece * 4096);
     REQUIRE_FALSE(is_stored());

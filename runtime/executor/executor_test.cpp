@@ -133,54 +133,50 @@ struct WorkerFixture {
   Checkpoint before;
 };
 
-TEST_CASE("an exception in a handler rolls back its state changes and messages and is reported to the client") {
-  WorkerFixture test;
-  test.submit(Op::fail, 1, 2);
-  CHECK(test.run.last_trap() == TrapKind::exception);
-  CHECK(test.state_is_as_before());
-  CHECK(test.run.replica.end().effects != test.before.effects);
-  CHECK(test.run.replica.next_due_ns() == NextDue::nothing_due);
-  CHECK(test.run.replies.size() == 2);
+TEST_CASE_FIXTURE(WorkerFixture,
+                  "an exception in a handler rolls back its state changes and messages and is reported to the client") {
+  submit(Op::fail, 1, 2);
+  CHECK(run.last_trap() == TrapKind::exception);
+  CHECK(state_is_as_before());
+  CHECK(run.replica.end().effects != before.effects);
+  CHECK(run.replica.next_due_ns() == NextDue::nothing_due);
+  CHECK(run.replies.size() == 2);
 }
 
-TEST_CASE("a handler that exhausts its actor's memory is rolled back and the actor can still allocate") {
-  WorkerFixture test;
-  test.submit(Op::exhaust);
-  CHECK(test.run.last_trap() == TrapKind::arena_exhausted);
-  CHECK(test.state_is_as_before());
-  test.submit(Op::remember, 0, 0, std::string(2000, 'y'));
-  CHECK(test.run.last<Done>().a() == 2000);
+TEST_CASE_FIXTURE(WorkerFixture,
+                  "a handler that exhausts its actor's memory is rolled back and the actor can still allocate") {
+  submit(Op::exhaust);
+  CHECK(run.last_trap() == TrapKind::arena_exhausted);
+  CHECK(state_is_as_before());
+  submit(Op::remember, 0, 0, std::string(2000, 'y'));
+  CHECK(run.last<Done>().a() == 2000);
 }
 
-TEST_CASE("a handler that sends too many messages fails and none of them is delivered") {
-  WorkerFixture test;
-  test.submit(Op::flood);
-  CHECK(test.run.last_trap() == TrapKind::too_many_effects);
-  CHECK(test.state_is_as_before());
+TEST_CASE_FIXTURE(WorkerFixture, "a handler that sends too many messages fails and none of them is delivered") {
+  submit(Op::flood);
+  CHECK(run.last_trap() == TrapKind::too_many_effects);
+  CHECK(state_is_as_before());
 }
 
-TEST_CASE("a handler that exceeds a limit is rolled back even if it catches the exception") {
-  WorkerFixture test;
-  test.submit(Op::swallow);
-  CHECK(test.run.last_trap() == TrapKind::too_many_effects);
-  CHECK(test.state_is_as_before());
+TEST_CASE_FIXTURE(WorkerFixture, "a handler that exceeds a limit is rolled back even if it catches the exception") {
+  submit(Op::swallow);
+  CHECK(run.last_trap() == TrapKind::too_many_effects);
+  CHECK(state_is_as_before());
 }
 
-TEST_CASE("a handler that sends an oversized reply fails and is rolled back") {
-  WorkerFixture test;
-  test.submit(Op::reply_long, 100);
-  CHECK(test.run.last_trap() == TrapKind::none);
-  test.before = test.run.replica.end();
-  test.submit(Op::reply_long, 300);
-  CHECK(test.run.last_trap() == TrapKind::effect_bytes);
-  CHECK(test.state_is_as_before());
+TEST_CASE_FIXTURE(WorkerFixture, "a handler that sends an oversized reply fails and is rolled back") {
+  submit(Op::reply_long, 100);
+  CHECK(run.last_trap() == TrapKind::none);
+  before = run.replica.end();
+  submit(Op::reply_long, 300);
+  CHECK(run.last_trap() == TrapKind::effect_bytes);
+  CHECK(state_is_as_before());
 }
 
-TEST_CASE("a handler that sends an undeclared message type fails and is rolled back") {
-  WorkerFixture test;
-  test.submit(Op::undeclared);
-  CHECK(test.run.last_trap() == TrapKind::undeclared_send);
-  CHECK(test.state_is_as_before());
+TEST_CASE_FIXTURE(WorkerFixture, "a handler that sends an undeclared message type fails and is rolled back") {
+  submit(Op::undeclared);
+  CHECK(run.last_trap() == TrapKind::undeclared_send);
+  CHECK(state_is_as_before());
 }
 
 TEST_CASE("a failure in an actor's first handler call rolls back the creation of the actor") {
@@ -229,11 +225,10 @@ TEST_CASE("a message without a matching handler fails with no_handler") {
   CHECK(run.replies.size() == 3);
 }
 
-TEST_CASE("a handler that does not reply produces no_reply") {
-  WorkerFixture test;
-  test.submit(Op::silent);
-  CHECK(test.run.replies.back().outcome == Outcome::no_reply);
-  CHECK(test.run.replies.back().request == 2);
+TEST_CASE_FIXTURE(WorkerFixture, "a handler that does not reply produces no_reply") {
+  submit(Op::silent);
+  CHECK(run.replies.back().outcome == Outcome::no_reply);
+  CHECK(run.replies.back().request == 2);
 }
 
 TEST_CASE("a request without a session gets one result, whether its actor messages reply, trap or do neither") {
@@ -256,9 +251,8 @@ TEST_CASE("a request without a session gets one result, whether its actor messag
   }
 }
 
-TEST_CASE("only consecutive skipped firings cancel a periodic timer") {
-  WorkerFixture test;
-  const Actor& actor = *test.run.replica.host(0).find(ref<Worker>(1).address());
+TEST_CASE_FIXTURE(WorkerFixture, "only consecutive skipped firings cancel a periodic timer") {
+  const Actor& actor = *run.replica.host(0).find(ref<Worker>(1).address());
   const FinalStep step(*actor.arena);
   ActorTimers timers(*actor.arena, actor.header());
   const TimerId id = timers.set(0, 1, message_id<Alarm>, {});
@@ -421,31 +415,29 @@ struct QueryFixture {
   MessageBuilder builder{1024};
 };
 
-TEST_CASE("queries run between batches and neither modify state nor create actors") {
-  QueryFixture test;
-  test.load.add(Op::silent, 1, 0, 0);
-  test.replica.run(test.load.seal());
-  const Checkpoint before = test.replica.end();
-  CHECK(test.look(1).a() == 2);
-  const ReplyFrame* reply = &test.submit(1, message_id<Look>, test.builder.encode<Look>(0U));
+TEST_CASE_FIXTURE(QueryFixture, "queries run between batches and neither modify state nor create actors") {
+  load.add(Op::silent, 1, 0, 0);
+  replica.run(load.seal());
+  const Checkpoint before = replica.end();
+  CHECK(look(1).a() == 2);
+  const ReplyFrame* reply = &submit(1, message_id<Look>, builder.encode<Look>(0U));
   CHECK(reply->route == route_id(0, 0, 5));
   CHECK(reply->request == 9);
-  reply = &test.submit(77, message_id<Look>, test.builder.encode<Look>(0U));
+  reply = &submit(77, message_id<Look>, builder.encode<Look>(0U));
   CHECK(reply->outcome == Outcome::trapped);
   CHECK(reply->detail == static_cast<std::uint32_t>(TrapKind::no_actor));
-  reply = &test.submit(1, message_id<Do>, test.builder.encode<Do>(0U, 0U, 0U, ""));
+  reply = &submit(1, message_id<Do>, builder.encode<Do>(0U, 0U, 0U, ""));
   CHECK(reply->detail == static_cast<std::uint32_t>(TrapKind::no_handler));
-  CHECK(test.replica.end() == before);
+  CHECK(replica.end() == before);
 }
 
-TEST_CASE("an actor's clock is monotonic even if a message has an older timestamp") {
-  QueryFixture test;
-  test.load.add(Op::pass, 1, 0, 2);  // Forwarded to worker 2, which handles it after the newer request below.
-  test.load.advance(500);
-  test.load.add(Op::silent, 2, 0, 0);  // Worker 2 handles this first, although its timestamp is later.
-  test.replica.run(test.load.seal());
-  CHECK(test.look(2).a() == 3);
-  CHECK(test.look(2).b() == 0);
+TEST_CASE_FIXTURE(QueryFixture, "an actor's clock is monotonic even if a message has an older timestamp") {
+  load.add(Op::pass, 1, 0, 2);  // Forwarded to worker 2, which handles it after the newer request below.
+  load.advance(500);
+  load.add(Op::silent, 2, 0, 0);  // Worker 2 handles this first, although its timestamp is later.
+  replica.run(load.seal());
+  CHECK(look(2).a() == 3);
+  CHECK(look(2).b() == 0);
 }
 
 TEST_CASE("a checkpoint is taken after each batch whose sequence numbers include a multiple of the interval") {

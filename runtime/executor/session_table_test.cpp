@@ -43,82 +43,75 @@ TEST_CASE("a request is admitted once and a retry gets the cached reply") {
   CHECK(fixture.load(again)->message_type == Fixture::reply_type);
 }
 
-TEST_CASE("a retry gets the same reply whether or not the reply fits in its entry") {
-  Fixture fixture;
+TEST_CASE_FIXTURE(Fixture, "a retry gets the same reply whether or not the reply fits in its entry") {
   for (std::uint64_t size = 1; size < 300; ++size) {
-    CHECK(fixture.submit(size, 300) == Verdict::fresh);
-    CHECK(fixture.reply(5, size, std::string(size, 'x')));
+    CHECK(submit(size, 300) == Verdict::fresh);
+    CHECK(reply(5, size, std::string(size, 'x')));
   }
-  for (std::uint64_t size = 1; size < 300; ++size)
-    CHECK(fixture.text_of(fixture.admit(5, size, 0)) == std::string(size, 'x'));
+  for (std::uint64_t size = 1; size < 300; ++size) CHECK(text_of(admit(5, size, 0)) == std::string(size, 'x'));
 }
 
-TEST_CASE("only the first reply is cached") {
-  Fixture fixture;
-  CHECK(fixture.submit(1) == Verdict::fresh);
-  CHECK(fixture.reply(5, 1, "first"));
-  CHECK_FALSE(fixture.reply(5, 1, "second"));
-  CHECK(fixture.text_of(fixture.admit(5, 1, 0)) == "first");
+TEST_CASE_FIXTURE(Fixture, "only the first reply is cached") {
+  CHECK(submit(1) == Verdict::fresh);
+  CHECK(reply(5, 1, "first"));
+  CHECK_FALSE(reply(5, 1, "second"));
+  CHECK(text_of(admit(5, 1, 0)) == "first");
 }
 
-TEST_CASE("retries of a running request share its reply") {
-  Fixture fixture;
-  CHECK(fixture.submit(1) == Verdict::fresh);
-  CHECK(fixture.submit(1) == Verdict::attached);
-  CHECK(fixture.submit(1) == Verdict::attached);
-  CHECK(fixture.reply(5, 1, "x")->replies == 3);
+TEST_CASE_FIXTURE(Fixture, "retries of a running request share its reply") {
+  CHECK(submit(1) == Verdict::fresh);
+  CHECK(submit(1) == Verdict::attached);
+  CHECK(submit(1) == Verdict::attached);
+  CHECK(reply(5, 1, "x")->replies == 3);
 }
 
-TEST_CASE("acknowledged requests are evicted and never run again") {
-  Fixture fixture;
+TEST_CASE_FIXTURE(Fixture, "acknowledged requests are evicted and never run again") {
   for (std::uint64_t request = 1; request <= 3; ++request) {
-    CHECK(fixture.submit(request) == Verdict::fresh);
-    CHECK(fixture.reply(5, request, "x"));
+    CHECK(submit(request) == Verdict::fresh);
+    CHECK(reply(5, request, "x"));
   }
-  CHECK(fixture.submit(4, 1) == Verdict::fresh);  // Acknowledges requests 1 and 2.
-  CHECK(fixture.submit(2) == Verdict::stale);
-  CHECK(fixture.submit(3) == Verdict::replied);
-  CHECK_FALSE(fixture.reply(5, 2, "late"));
+  CHECK(submit(4, 1) == Verdict::fresh);  // Acknowledges requests 1 and 2.
+  CHECK(submit(2) == Verdict::stale);
+  CHECK(submit(3) == Verdict::replied);
+  CHECK_FALSE(reply(5, 2, "late"));
 }
 
-TEST_CASE("an out-of-order request is admitted") {
-  Fixture fixture;
-  CHECK(fixture.submit(10) == Verdict::fresh);
-  CHECK(fixture.submit(30) == Verdict::fresh);
-  CHECK(fixture.submit(20) == Verdict::fresh);
-  CHECK(fixture.submit(20) == Verdict::attached);
-  CHECK(fixture.submit(10) == Verdict::attached);
-  CHECK(fixture.submit(30) == Verdict::attached);
+TEST_CASE_FIXTURE(Fixture, "an out-of-order request is admitted") {
+  CHECK(submit(10) == Verdict::fresh);
+  CHECK(submit(30) == Verdict::fresh);
+  CHECK(submit(20) == Verdict::fresh);
+  CHECK(submit(20) == Verdict::attached);
+  CHECK(submit(10) == Verdict::attached);
+  CHECK(submit(30) == Verdict::attached);
 }
 
-TEST_CASE("after a session is resumed, replies go to the new connection and answer only the retries sent on it") {
-  Fixture fixture;
-  CHECK(fixture.submit(1) == Verdict::fresh);
-  CHECK(fixture.submit(2) == Verdict::fresh);
-  CHECK_FALSE(fixture.table().resume(5, 98, route_b, 40));  // Wrong secret.
-  CHECK_FALSE(fixture.table().resume(6, 99, route_b, 40));
-  CHECK(fixture.table().resume(5, 99, route_b, 40) == route_a);
-  CHECK(fixture.submit(2) == Verdict::attached);
-  CHECK(fixture.reply(5, 1, "x")->route == route_b);
-  const auto second = fixture.reply(5, 2, "x");
+TEST_CASE_FIXTURE(
+    Fixture, "after a session is resumed, replies go to the new connection and answer only the retries sent on it") {
+  CHECK(submit(1) == Verdict::fresh);
+  CHECK(submit(2) == Verdict::fresh);
+  CHECK_FALSE(table().resume(5, 98, route_b, 40));  // Wrong secret.
+  CHECK_FALSE(table().resume(6, 99, route_b, 40));
+  CHECK(table().resume(5, 99, route_b, 40) == route_a);
+  CHECK(submit(2) == Verdict::attached);
+  CHECK(reply(5, 1, "x")->route == route_b);
+  const auto second = reply(5, 2, "x");
   CHECK(second->route == route_b);
   CHECK(second->replies == 1);  // The request was sent twice, but only the new connection awaits a reply.
 }
 
-TEST_CASE("closing a session frees all its memory") {
-  Fixture fixture;
-  CHECK(fixture.table().close(5) == route_a);
-  CHECK(fixture.table().open(7, 1, route_a, 10));
+TEST_CASE_FIXTURE(Fixture, "closing a session frees all its memory") {
+  CHECK(table().close(5) == route_a);
+  CHECK(table().open(7, 1, route_a, 10));
   for (std::uint64_t request = 1; request <= 40; ++request) {
-    CHECK(fixture.admit(7, request == 40 ? UINT64_MAX : request, 100).verdict == Verdict::fresh);
-    CHECK(fixture.reply(7, request == 40 ? UINT64_MAX : request, std::string(5000, 'x')));
+    CHECK(admit(7, request == 40 ? UINT64_MAX : request, 100).verdict == Verdict::fresh);
+    CHECK(reply(7, request == 40 ? UINT64_MAX : request, std::string(5000, 'x')));
   }
-  CHECK(fixture.table().close(7));
-  CHECK_FALSE(fixture.table().close(7));
-  CHECK(fixture.admit(7, 1, 0).verdict == Verdict::no_session);
-  CHECK(fixture.table().size() == 0);
-  CHECK(fixture.table().saved_bytes(0) == 0);
-  CHECK(fixture.table().digest(0) == 0);
+  CHECK(table().close(7));
+  CHECK_FALSE(table().close(7));
+  CHECK(admit(7, 1, 0).verdict == Verdict::no_session);
+  CHECK(table().size() == 0);
+  CHECK(table().saved_bytes(0) == 0);
+  CHECK(table().digest(0) == 0);
 }
 
 TEST_CASE("the queues of past bursts shrink and keep their unacknowledged requests") {
@@ -141,21 +134,20 @@ TEST_CASE("the queues of past bursts shrink and keep their unacknowledged reques
   }
 }
 
-TEST_CASE("a reply that does not fit the cache is delivered once, and a retry reports it as lost") {
-  Fixture fixture;
+TEST_CASE_FIXTURE(Fixture, "a reply that does not fit the cache is delivered once, and a retry reports it as lost") {
   std::uint64_t request = 0;
   Verdict seen = Verdict::replied;
   while (seen == Verdict::replied) {
-    REQUIRE(fixture.submit(++request, 1000) == Verdict::fresh);
-    CHECK(fixture.reply(5, request, std::string(60'000, 'x')));
-    seen = fixture.submit(request, 1000);
+    REQUIRE(submit(++request, 1000) == Verdict::fresh);
+    CHECK(reply(5, request, std::string(60'000, 'x')));
+    seen = submit(request, 1000);
   }
   CHECK(seen == Verdict::lost);
   CHECK(request > 5);
-  CHECK(fixture.table().saved_bytes(0) <= (2U << 20U) / 2);
-  CHECK(fixture.submit(request + 1, 1) == Verdict::fresh);  // Acknowledging earlier replies frees space.
-  CHECK(fixture.reply(5, request + 1, std::string(60'000, 'y')));
-  CHECK(fixture.submit(request + 1, 1) == Verdict::replied);
+  CHECK(table().saved_bytes(0) <= (2U << 20U) / 2);
+  CHECK(submit(request + 1, 1) == Verdict::fresh);  // Acknowledging earlier replies frees space.
+  CHECK(reply(5, request + 1, std::string(60'000, 'y')));
+  CHECK(submit(request + 1, 1) == Verdict::replied);
 }
 
 TEST_CASE("a session that fills its reply cache does not affect other sessions") {

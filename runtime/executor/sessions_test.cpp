@@ -103,171 +103,157 @@ struct Fixture {
   std::uint64_t session = 0;
 };
 
-TEST_CASE("opening a session reports the record's sequence number as the session id") {
-  Fixture one;
-  REQUIRE(one.run.received.size() == 1);
-  CHECK(one.run.received[0].is(SessionEvent::opened));
-  CHECK(one.run.received[0].route == route_a);
-  CHECK(one.run.received[0].request == one.session);
-  CHECK(one.session == 2);  // The session was opened by record 2; record 1 holds the genesis settings.
+TEST_CASE_FIXTURE(Fixture, "opening a session reports the record's sequence number as the session id") {
+  REQUIRE(run.received.size() == 1);
+  CHECK(run.received[0].is(SessionEvent::opened));
+  CHECK(run.received[0].route == route_a);
+  CHECK(run.received[0].request == session);
+  CHECK(session == 2);  // The session was opened by record 2; record 1 holds the genesis settings.
 }
 
-TEST_CASE("a retry gets the cached reply without running the handler") {
-  Fixture one;
-  const Response first = one.submit(1, Op::reply);
+TEST_CASE_FIXTURE(Fixture, "a retry gets the cached reply without running the handler") {
+  const Response first = submit(1, Op::reply);
   CHECK(first.outcome == Outcome::reply);
   CHECK(first.route == route_a);
-  CHECK(one.submit(1, Op::reply) == first);
-  CHECK(one.submit(1, Op::fail) == first);  // The retry's payload is ignored.
-  CHECK(one.handled(1) == 3);               // Three handler calls: start(), the request and this call.
+  CHECK(submit(1, Op::reply) == first);
+  CHECK(submit(1, Op::fail) == first);  // The retry's payload is ignored.
+  CHECK(handled(1) == 3);               // Three handler calls: start(), the request and this call.
 }
 
-TEST_CASE("a retry of a failed request gets the same cached failure") {
-  Fixture one;
-  const Response first = one.submit(1, Op::fail);
+TEST_CASE_FIXTURE(Fixture, "a retry of a failed request gets the same cached failure") {
+  const Response first = submit(1, Op::fail);
   CHECK(first.outcome == Outcome::trapped);
-  CHECK(one.submit(1, Op::fail) == first);
+  CHECK(submit(1, Op::fail) == first);
 }
 
-TEST_CASE("an empty reply is cached for retries") {
-  Fixture one;
-  const Response first = one.submit(1, Op::silent);
+TEST_CASE_FIXTURE(Fixture, "an empty reply is cached for retries") {
+  const Response first = submit(1, Op::silent);
   CHECK(first.outcome == Outcome::no_reply);
-  CHECK(one.submit(1, Op::silent) == first);
+  CHECK(submit(1, Op::silent) == first);
 }
 
-TEST_CASE("a reply from another shard is cached by the shard that received the request") {
-  Fixture one;
+TEST_CASE_FIXTURE(Fixture, "a reply from another shard is cached by the shard that received the request") {
   for (std::uint64_t request = 1; request <= 20; ++request) {
     CAPTURE(request);
-    const Response first = one.submit(request, Op::pass, 1, 3, request, 0);
+    const Response first = submit(request, Op::pass, 1, 3, request, 0);
     CHECK(first.outcome == Outcome::reply);
     CHECK(first.replies == 1);
-    CHECK(one.submit(request, Op::pass, 1, 3, request, 0) == first);
+    CHECK(submit(request, Op::pass, 1, 3, request, 0) == first);
   }
 }
 
-TEST_CASE("only the first of multiple replies reaches the client") {
-  Fixture one;
-  const Response first = one.submit(1, Op::spread, 1, 4, 7);
+TEST_CASE_FIXTURE(Fixture, "only the first of multiple replies reaches the client") {
+  const Response first = submit(1, Op::spread, 1, 4, 7);
   CHECK(first.outcome == Outcome::reply);
-  CHECK(one.submit(1, Op::spread, 1, 4, 7) == first);
+  CHECK(submit(1, Op::spread, 1, 4, 7) == first);
 }
 
-TEST_CASE("a handler failure in another shard is returned to the client") {
-  Fixture one;
+TEST_CASE_FIXTURE(Fixture, "a handler failure in another shard is returned to the client") {
   for (std::uint64_t worker = 2; worker < 12; ++worker) {
-    const Response first = one.submit(worker, Op::fail_far, 1, 0, worker);
+    const Response first = submit(worker, Op::fail_far, 1, 0, worker);
     CHECK(first.outcome == Outcome::incomplete);
     CHECK(first.detail == static_cast<std::uint32_t>(TrapKind::exception));
-    CHECK(one.submit(worker, Op::fail_far, 1, 0, worker) == first);
+    CHECK(submit(worker, Op::fail_far, 1, 0, worker) == first);
   }
 }
 
-TEST_CASE("a request that no actor replies to gets no_reply at the end of the batch") {
-  Fixture one;
-  const Response first = one.submit(1, Op::whisper, 1, 2);
+TEST_CASE_FIXTURE(Fixture, "a request that no actor replies to gets no_reply at the end of the batch") {
+  const Response first = submit(1, Op::whisper, 1, 2);
   CHECK(first.outcome == Outcome::no_reply);
   CHECK(first.replies == 1);
-  CHECK(one.submit(1, Op::whisper, 1, 2) == first);
+  CHECK(submit(1, Op::whisper, 1, 2) == first);
 }
 
-TEST_CASE("retries of a running request wait across batches and share one reply") {
-  Fixture one;
-  one.add(1, Op::pass, 1, 14, 5);  // A chain of 14 messages takes three batches to deliver.
-  one.seal();
-  CHECK(one.run.received.empty());
-  CHECK(one.run.replica.next_due_ns() == NextDue::messages_deferred);
-  one.add(1, Op::pass, 1, 14, 5);
-  one.seal();
-  CHECK(one.run.received.empty());
-  one.seal();
-  REQUIRE(one.run.received.size() == 1);
-  CHECK(one.run.received[0].outcome == Outcome::reply);
-  CHECK(one.run.received[0].replies == 2);
+TEST_CASE_FIXTURE(Fixture, "retries of a running request wait across batches and share one reply") {
+  add(1, Op::pass, 1, 14, 5);  // A chain of 14 messages takes three batches to deliver.
+  seal();
+  CHECK(run.received.empty());
+  CHECK(run.replica.next_due_ns() == NextDue::messages_deferred);
+  add(1, Op::pass, 1, 14, 5);
+  seal();
+  CHECK(run.received.empty());
+  seal();
+  REQUIRE(run.received.size() == 1);
+  CHECK(run.received[0].outcome == Outcome::reply);
+  CHECK(run.received[0].replies == 2);
 }
 
-TEST_CASE("a request stays pending only until its own actor messages have been delivered") {
-  Fixture one;
-  one.add(1, Op::pass, 1, 14, 5);
-  one.add(2, Op::whisper, 1, 0, 0, 1);
-  one.seal();
-  REQUIRE(one.run.received.size() == 1);
-  CHECK(one.run.received[0].request == 2);
-  CHECK(one.run.received[0].outcome == Outcome::no_reply);
-  one.seal();
-  CHECK(one.run.received.empty());
-  one.seal();
-  REQUIRE(one.run.received.size() == 1);
-  CHECK(one.run.received[0].outcome == Outcome::reply);
-  CHECK(one.run.replica.next_due_ns() == NextDue::nothing_due);
+TEST_CASE_FIXTURE(Fixture, "a request stays pending only until its own actor messages have been delivered") {
+  add(1, Op::pass, 1, 14, 5);
+  add(2, Op::whisper, 1, 0, 0, 1);
+  seal();
+  REQUIRE(run.received.size() == 1);
+  CHECK(run.received[0].request == 2);
+  CHECK(run.received[0].outcome == Outcome::no_reply);
+  seal();
+  CHECK(run.received.empty());
+  seal();
+  REQUIRE(run.received.size() == 1);
+  CHECK(run.received[0].outcome == Outcome::reply);
+  CHECK(run.replica.next_due_ns() == NextDue::nothing_due);
 }
 
-TEST_CASE("a request never runs again after the client acknowledges its reply") {
-  Fixture one;
-  one.submit(1, Op::reply);
-  one.submit(2, Op::reply);  // Acknowledges request 1.
-  CHECK(one.submit(1, Op::reply, 1, 0, 0, 0).is(WireError::stale));
-  CHECK(one.handled(1) == 4);
+TEST_CASE_FIXTURE(Fixture, "a request never runs again after the client acknowledges its reply") {
+  submit(1, Op::reply);
+  submit(2, Op::reply);  // Acknowledges request 1.
+  CHECK(submit(1, Op::reply, 1, 0, 0, 0).is(WireError::stale));
+  CHECK(handled(1) == 4);
 }
 
-TEST_CASE("an unknown session's request does not run") {
-  Fixture one;
-  one.session = 999;
-  one.add(1, Op::reply);
-  one.seal();
-  CHECK(one.run.received.empty());  // There is no connection to reply to.
-  CHECK(one.handled(1) == 2);
+TEST_CASE_FIXTURE(Fixture, "an unknown session's request does not run") {
+  session = 999;
+  add(1, Op::reply);
+  seal();
+  CHECK(run.received.empty());  // There is no connection to reply to.
+  CHECK(handled(1) == 2);
 }
 
-TEST_CASE("resuming a session redirects replies and notifies the old connection") {
-  Fixture one;
-  const Response first = one.submit(1, Op::reply);
-  CHECK(one.load.open_session(secret, route_b, one.session) == one.session);
-  one.seal();
-  REQUIRE(one.run.received.size() == 2);
-  std::ranges::sort(one.run.received);
-  CHECK(one.run.received[0].is(SessionEvent::moved));
-  CHECK(one.run.received[0].route == route_a);
-  CHECK(one.run.received[0].replies == 0);
-  CHECK(one.run.received[1].is(SessionEvent::resumed));
-  CHECK(one.run.received[1].route == route_b);
-  CHECK(one.run.received[1].request == one.session);
-  Response again = one.submit(1, Op::reply);
+TEST_CASE_FIXTURE(Fixture, "resuming a session redirects replies and notifies the old connection") {
+  const Response first = submit(1, Op::reply);
+  CHECK(load.open_session(secret, route_b, session) == session);
+  seal();
+  REQUIRE(run.received.size() == 2);
+  std::ranges::sort(run.received);
+  CHECK(run.received[0].is(SessionEvent::moved));
+  CHECK(run.received[0].route == route_a);
+  CHECK(run.received[0].replies == 0);
+  CHECK(run.received[1].is(SessionEvent::resumed));
+  CHECK(run.received[1].route == route_b);
+  CHECK(run.received[1].request == session);
+  Response again = submit(1, Op::reply);
   CHECK(again.route == route_b);
   again.route = route_a;
   CHECK(again == first);
 }
 
-TEST_CASE("resume fails for a wrong secret or an unknown session") {
-  Fixture one;
-  one.load.open_session(secret + 1, route_b, one.session);
-  one.seal();
-  CHECK(one.run.received.at(0).is(SessionEvent::unknown));
-  CHECK(one.run.received.at(0).route == route_b);
-  one.load.open_session(secret, route_b, 12345);
-  one.seal();
-  CHECK(one.run.received.at(0).is(SessionEvent::unknown));
-  CHECK(one.submit(1, Op::reply).route == route_a);
+TEST_CASE_FIXTURE(Fixture, "resume fails for a wrong secret or an unknown session") {
+  load.open_session(secret + 1, route_b, session);
+  seal();
+  CHECK(run.received.at(0).is(SessionEvent::unknown));
+  CHECK(run.received.at(0).route == route_b);
+  load.open_session(secret, route_b, 12345);
+  seal();
+  CHECK(run.received.at(0).is(SessionEvent::unknown));
+  CHECK(submit(1, Op::reply).route == route_a);
 }
 
-TEST_CASE("a session ends when it expires or its own connection closes it; other connections cannot close it") {
-  Fixture one;
-  one.load.close_session(one.session, route_b);
-  one.seal();
-  CHECK(one.run.received.empty());
-  one.load.close_session(one.session, route_a);
-  one.seal();
-  CHECK(one.run.received.at(0).is(SessionEvent::closed));
-  one.session = one.load.open_session(secret, route_a);
-  one.seal();
-  one.load.close_session(one.session, RouteId::none);
-  one.seal();
-  CHECK(one.run.received.at(0).is(SessionEvent::expired));
-  CHECK(one.run.received.at(0).replies == 0);
-  one.add(1, Op::reply);
-  one.seal();
-  CHECK(one.run.received.empty());
+TEST_CASE_FIXTURE(Fixture,
+                  "a session ends when it expires or its own connection closes it; other connections cannot close it") {
+  load.close_session(session, route_b);
+  seal();
+  CHECK(run.received.empty());
+  load.close_session(session, route_a);
+  seal();
+  CHECK(run.received.at(0).is(SessionEvent::closed));
+  session = load.open_session(secret, route_a);
+  seal();
+  load.close_session(session, RouteId::none);
+  seal();
+  CHECK(run.received.at(0).is(SessionEvent::expired));
+  CHECK(run.received.at(0).replies == 0);
+  add(1, Op::reply);
+  seal();
+  CHECK(run.received.empty());
 }
 
 TEST_CASE("max_sessions limits the number of sessions") {

@@ -257,18 +257,17 @@ TEST_CASE("restored arenas behave like the originals, although their buffers hav
   restored.check_digest();
 }
 
-TEST_CASE("restore rejects an image that is truncated or has another capacity") {
-  Fixture fixture;
-  fixture.create();
-  Image image = fixture.copy(0);
+TEST_CASE_FIXTURE(Fixture, "restore rejects an image that is truncated or has another capacity") {
+  create();
+  Image image = copy(0);
   const auto rejection = [&](std::uint64_t capacity_bytes) {
-    return must_fail(fixture.memory.restore({8, 0, 1}, capacity_bytes, image.size(), copy_of(image))).code;
+    return must_fail(memory.restore({8, 0, 1}, capacity_bytes, image.size(), copy_of(image))).code;
   };
   CHECK(rejection(2 * arena_bytes) == ErrorCode::corrupt);
   image.pop_back();
   CHECK(rejection(arena_bytes) == ErrorCode::corrupt);
-  CHECK(fixture.memory.arena_count() == 1);
-  fixture.check_digest();
+  CHECK(memory.arena_count() == 1);
+  check_digest();
 }
 
 TEST_CASE("a full shard rejects new actors and blocks, and regains the space of a rollback") {
@@ -393,18 +392,17 @@ TEST_CASE("blocks in many overflow extents keep their addresses during a step, a
   }
 }
 
-TEST_CASE("an arena keeps its contents when it moves from the heap to a mapping and when the mapping grows") {
+TEST_CASE_FIXTURE(Fixture,
+                  "an arena keeps its contents when it moves from the heap to a mapping and when the mapping grows") {
   constexpr std::uint32_t block_bytes = GrowingBuffer::mapped_bytes / 4;
-  Fixture fixture;
-  Arena& arena = fixture.arena;
-  fixture.create();
+  create();
   std::vector<BlockRef> refs;
   while (refs.size() < 24) {
-    fixture.begin();
+    begin();
     refs.push_back(arena.allocate(block_bytes));
     store(arena, refs.back(), block_bytes / 2, refs.back().units);
-    fixture.arena.commit();
-    if (refs.size() % 5 == 0) fixture.check_digest();
+    arena.commit();
+    if (refs.size() % 5 == 0) check_digest();
   }
   for (const BlockRef ref : refs) CHECK(load(arena, ref, block_bytes / 2) == ref.units);
 }
@@ -428,23 +426,21 @@ long page_faults() {
   return usage.ru_minflt;
 }
 
-TEST_CASE("reserving a large block does not touch its pages") {
-  Fixture fixture;
-  Arena& arena = fixture.arena;
-  fixture.create();
+TEST_CASE_FIXTURE(Fixture, "reserving a large block does not touch its pages") {
+  create();
   constexpr std::uint32_t pages = 16'384;
   const long before = page_faults();
   for (const bool keep : {false, true}) {
-    fixture.begin();
+    begin();
     for (int i = 0; i < 2; ++i) {
       store(arena, arena.allocate(pages * page_bytes), 0, 1);
       store(arena, arena.allocate(8), 0, 2);
     }
     keep ? arena.commit() : arena.undo();
-    fixture.memory.digest();
+    memory.digest();
   }
   CHECK(page_faults() - before < pages / 4);
-  fixture.check_digest();
+  check_digest();
 }
 
 TEST_CASE("a large block is filled and freed with few page faults, and its old contents reach a snapshot") {
@@ -586,22 +582,20 @@ TEST_CASE("FrozenMemory returns the state at its checkpoint while arenas change,
   }
 }
 
-TEST_CASE("small writes to every page of a table make FrozenMemory copy only a small part of it") {
+TEST_CASE_FIXTURE(Fixture, "small writes to every page of a table make FrozenMemory copy only a small part of it") {
   constexpr std::uint32_t bytes = 1U << 20U;
-  Fixture fixture;
-  Arena& arena = fixture.arena;
-  fixture.create();
-  fixture.begin();
+  create();
+  begin();
   const BlockRef table = arena.allocate(bytes, bytes);
   std::memset(arena.at(table), 7, bytes);
   arena.commit();
-  fixture.check_digest();
-  const Image image = fixture.copy(0);
+  check_digest();
+  const Image image = copy(0);
 
   CopyPool pool;
-  FrozenMemory frozen(fixture.memory, pool);
+  FrozenMemory frozen(memory, pool);
   for (const std::uint32_t first : {2000U, 40U}) {
-    fixture.begin();
+    begin();
     for (std::uint32_t at = first; at < bytes; at += page_bytes) store(arena, table, at, at);
     arena.commit();
   }

@@ -71,16 +71,15 @@ void enqueue(ByteRing& ring, std::string_view payload, std::uint64_t step_downs 
   enqueue(ring, {.step_downs = step_downs, .record = header_for(payload, 1)}, payload);
 }
 
-TEST_CASE("records that were queued before the node stepped down are discarded") {
-  Fixture fixture;
+TEST_CASE_FIXTURE(Fixture, "records that were queued before the node stepped down are discarded") {
   ByteRing ring(1 << 16, 4096);
-  fixture.sequencer.add_inbound(ring);
-  fixture.sequencer.set_step_downs(1);
+  sequencer.add_inbound(ring);
+  sequencer.set_step_downs(1);
   enqueue(ring, "outdated", 0);
   enqueue(ring, "new", 1);
-  fixture.work();
-  REQUIRE(fixture.sequencer.last_seq() == 1);
-  CHECK(RecordCursor(fixture.pool.view(1).payload).next()->payload.size() == 3);
+  work();
+  REQUIRE(sequencer.last_seq() == 1);
+  CHECK(RecordCursor(pool.view(1).payload).next()->payload.size() == 3);
 }
 
 TEST_CASE("all records that wait in a ring join one batch") {
@@ -93,32 +92,30 @@ TEST_CASE("all records that wait in a ring join one batch") {
   CHECK(pool.header(1).record_count == 200);
 }
 
-TEST_CASE("all client I/O threads get buffers from a full pool") {
-  Fixture fixture;
+TEST_CASE_FIXTURE(Fixture, "all client I/O threads get buffers from a full pool") {
   ByteRing first(1 << 16, 4096), second(1 << 16, 4096);
-  fixture.sequencer.add_inbound(first);
-  fixture.sequencer.add_inbound(second);
+  sequencer.add_inbound(first);
+  sequencer.add_inbound(second);
   for (int i = 0; i < 12; ++i) {
     enqueue(first, std::string(3000, 'a'));
     enqueue(second, std::string(3000, 'b'));
   }
   std::string sources;
   for (std::uint64_t index = 1; index <= 10; ++index) {
-    while (fixture.add(std::string(3000, 'c'), 0)) continue;
-    fixture.work();
-    sources += static_cast<char>(fixture.pool.view(index).payload[sizeof(RecordHeader)]);
-    fixture.finish(index);
+    while (add(std::string(3000, 'c'), 0)) continue;
+    work();
+    sources += static_cast<char>(pool.view(index).payload[sizeof(RecordHeader)]);
+    finish(index);
   }
   CHECK(sources == "ccccbcabca");
 }
 
-TEST_CASE("an idle sequencer immediately publishes a single record as a valid batch") {
-  Fixture fixture;
-  REQUIRE(fixture.add("hello", 1000));
-  CHECK(fixture.pool.sealed() == 0);
-  CHECK(fixture.work() == 1);
-  REQUIRE(fixture.pool.sealed() == 1);
-  const BatchView batch = fixture.pool.view(1);
+TEST_CASE_FIXTURE(Fixture, "an idle sequencer immediately publishes a single record as a valid batch") {
+  REQUIRE(add("hello", 1000));
+  CHECK(pool.sealed() == 0);
+  CHECK(work() == 1);
+  REQUIRE(pool.sealed() == 1);
+  const BatchView batch = pool.view(1);
   CHECK(batch_defect(batch) == std::nullopt);
   CHECK(batch.header->first_seq == 1);
   CHECK(batch.header->record_count == 1);
@@ -127,56 +124,53 @@ TEST_CASE("an idle sequencer immediately publishes a single record as a valid ba
   CHECK(batch.header->prev_chain.is_zero());
 }
 
-TEST_CASE("records are batched while an earlier batch is uncommitted") {
-  Fixture fixture;
-  REQUIRE(fixture.add("first", 1));
-  fixture.work();
+TEST_CASE_FIXTURE(Fixture, "records are batched while an earlier batch is uncommitted") {
+  REQUIRE(add("first", 1));
+  work();
   for (int i = 0; i != 3; ++i) {
-    REQUIRE(fixture.add("next", 2 + i));
-    CHECK(fixture.work() == 0);
+    REQUIRE(add("next", 2 + i));
+    CHECK(work() == 0);
   }
-  CHECK(fixture.pool.sealed() == 1);
-  fixture.finish(1);
-  CHECK(fixture.work() == 1);
-  CHECK(fixture.header(2).record_count == 3);
-  CHECK(fixture.header(2).first_seq == 2);
-  CHECK(fixture.header(2).prev_chain == fixture.header(1).chain);
+  CHECK(pool.sealed() == 1);
+  finish(1);
+  CHECK(work() == 1);
+  CHECK(header(2).record_count == 3);
+  CHECK(header(2).first_seq == 2);
+  CHECK(header(2).prev_chain == header(1).chain);
 }
 
-TEST_CASE("a full batch is published immediately and its buffer is reused only after all readers release it") {
-  Fixture fixture;
+TEST_CASE_FIXTURE(Fixture,
+                  "a full batch is published immediately and its buffer is reused only after all readers release it") {
   const std::string payload(1000, 'x');  // Three records fit a batch.
   int accepted = 0;
-  while (fixture.add(payload, 5)) ++accepted;
+  while (add(payload, 5)) ++accepted;
   CHECK(accepted == 12);
-  CHECK(fixture.pool.sealed() == 4);
-  for (std::uint64_t index = 1; index <= 4; ++index) CHECK(batch_defect(fixture.pool.view(index)) == std::nullopt);
+  CHECK(pool.sealed() == 4);
+  for (std::uint64_t index = 1; index <= 4; ++index) CHECK(batch_defect(pool.view(index)) == std::nullopt);
 
-  fixture.pool.publish_durable(1);
-  fixture.pool.publish_committed(1);
-  CHECK_FALSE(fixture.add(payload, 6));  // The executor has not released batch 1.
-  fixture.pool.publish_executed(0, 1);
-  CHECK(fixture.add(payload, 6));
+  pool.publish_durable(1);
+  pool.publish_committed(1);
+  CHECK_FALSE(add(payload, 6));  // The executor has not released batch 1.
+  pool.publish_executed(0, 1);
+  CHECK(add(payload, 6));
 }
 
-TEST_CASE("the largest payload fills a batch alone") {
-  Fixture fixture;
-  REQUIRE(fixture.add("small", 1));
-  REQUIRE(fixture.add(std::string(fixture.sequencer.max_payload_bytes(), 'y'), 2));
-  CHECK(fixture.pool.sealed() == 1);
-  fixture.finish(1);
-  fixture.work();
-  CHECK(fixture.header(2).payload_bytes == small_batch_bytes);
-  CHECK(batch_defect(fixture.pool.view(2)) == std::nullopt);
+TEST_CASE_FIXTURE(Fixture, "the largest payload fills a batch alone") {
+  REQUIRE(add("small", 1));
+  REQUIRE(add(std::string(sequencer.max_payload_bytes(), 'y'), 2));
+  CHECK(pool.sealed() == 1);
+  finish(1);
+  work();
+  CHECK(header(2).payload_bytes == small_batch_bytes);
+  CHECK(batch_defect(pool.view(2)) == std::nullopt);
 }
 
-TEST_CASE("the last payload block is padded with 0xA5") {
-  Fixture fixture;
-  REQUIRE(fixture.add(std::string(3900, 'x'), 1));
-  fixture.work();
-  const std::span padded(fixture.pool.payload(1), 4096);
-  REQUIRE(fixture.header(1).payload_bytes < padded.size());
-  for (std::size_t i = fixture.header(1).payload_bytes; i != padded.size(); ++i) REQUIRE(padded[i] == std::byte{0xA5});
+TEST_CASE_FIXTURE(Fixture, "the last payload block is padded with 0xA5") {
+  REQUIRE(add(std::string(3900, 'x'), 1));
+  work();
+  const std::span padded(pool.payload(1), 4096);
+  REQUIRE(header(1).payload_bytes < padded.size());
+  for (std::size_t i = header(1).payload_bytes; i != padded.size(); ++i) REQUIRE(padded[i] == std::byte{0xA5});
 }
 
 TEST_CASE("timestamps are monotonic, including across recovery") {
@@ -193,12 +187,11 @@ TEST_CASE("timestamps are monotonic, including across recovery") {
   CHECK(batch_defect(fixture.pool.view(10)) == std::nullopt);
 }
 
-TEST_CASE("the genesis record comes before any client record in the first batch") {
-  Fixture fixture;
-  fixture.sequencer.append_genesis(bytes_of("configuration"), 10);
-  REQUIRE(fixture.add("hello", 11));
-  fixture.work();
-  const BatchView batch = fixture.pool.view(1);
+TEST_CASE_FIXTURE(Fixture, "the genesis record comes before any client record in the first batch") {
+  sequencer.append_genesis(bytes_of("configuration"), 10);
+  REQUIRE(add("hello", 11));
+  work();
+  const BatchView batch = pool.view(1);
   CHECK(batch_defect(batch) == std::nullopt);
   RecordCursor records(batch.payload);
   const auto genesis = records.next();
@@ -272,38 +265,36 @@ TEST_CASE("records from multiple client I/O threads are merged with monotonic ti
   CHECK(left.is_empty());
 }
 
-TEST_CASE("incoming records stay queued while all batch buffers are in use") {
-  Fixture fixture;
+TEST_CASE_FIXTURE(Fixture, "incoming records stay queued while all batch buffers are in use") {
   ByteRing ring(1U << 16);
-  fixture.sequencer.add_inbound(ring);
+  sequencer.add_inbound(ring);
   const std::string payload(3000, 'z');
   for (int i = 0; i != 6; ++i) enqueue(ring, payload);
-  while (fixture.work() != 0) continue;
-  CHECK(fixture.pool.sealed() == 4);
+  while (work() != 0) continue;
+  CHECK(pool.sealed() == 4);
   CHECK_FALSE(ring.is_empty());
-  fixture.finish(4);
-  while (fixture.work() != 0) fixture.finish(fixture.pool.sealed());
+  finish(4);
+  while (work() != 0) finish(pool.sealed());
   CHECK(ring.is_empty());
-  CHECK(fixture.sequencer.last_seq() == 6);
+  CHECK(sequencer.last_seq() == 6);
 }
 
-TEST_CASE("disabling sequencing discards the batch that is still being filled") {
-  Fixture fixture;
-  REQUIRE(fixture.add("sealed", 1000));
-  fixture.work();
-  REQUIRE(fixture.add("open", 2000));  // Not published yet, because batch 1 is uncommitted.
-  fixture.work();
-  fixture.sequencer.set_sequencing(false);
-  CHECK(fixture.pool.sealed() == 1);
-  CHECK(fixture.sequencer.last_seq() == 1);
-  CHECK_FALSE(fixture.sequencer.has_open_records());
-  fixture.finish(1);
-  CHECK(fixture.work(1'000'000) == 0);
-  fixture.sequencer.set_sequencing(true);
-  REQUIRE(fixture.add("next", 500));
-  fixture.work();
-  CHECK(fixture.header(2).first_seq == 2);
-  CHECK(fixture.header(2).first_time_ns == 1000);  // Clamped to the last journaled timestamp.
+TEST_CASE_FIXTURE(Fixture, "disabling sequencing discards the batch that is still being filled") {
+  REQUIRE(add("sealed", 1000));
+  work();
+  REQUIRE(add("open", 2000));  // Not published yet, because batch 1 is uncommitted.
+  work();
+  sequencer.set_sequencing(false);
+  CHECK(pool.sealed() == 1);
+  CHECK(sequencer.last_seq() == 1);
+  CHECK_FALSE(sequencer.has_open_records());
+  finish(1);
+  CHECK(work(1'000'000) == 0);
+  sequencer.set_sequencing(true);
+  REQUIRE(add("next", 500));
+  work();
+  CHECK(header(2).first_seq == 2);
+  CHECK(header(2).first_time_ns == 1000);  // Clamped to the last journaled timestamp.
 }
 
 TEST_CASE("session timeouts restart after an election or a forward clock jump") {

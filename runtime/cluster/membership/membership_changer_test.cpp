@@ -134,124 +134,120 @@ TEST_CASE("shrinking below three voters requires --force-below-three, and the la
   CHECK(plan_change(with_learner, {Kind::remove, 4}));  // Allowed: removing a learner leaves three voters.
 }
 
-TEST_CASE("membership changes run one at a time and complete when applied") {
-  Fixture fixture;
-  const auto request_id = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
-  CHECK_FALSE(fixture.changer.post({Kind::promote, 2}));
-  CHECK(fixture.work(request_id, 1).outcome == Outcome::waiting);
-  CHECK(fixture.log.changed.size() == 4);
-  fixture.engine.status_.commit_index = 100;
-  fixture.engine.status_.applied_index = 99;
-  CHECK(fixture.work(request_id, 2).outcome == Outcome::waiting);
-  fixture.engine.status_.applied_index = 100;
-  const auto reply = fixture.work(request_id, 3);
+TEST_CASE_FIXTURE(Fixture, "membership changes run one at a time and complete when applied") {
+  const auto request_id = post({Kind::add, 4, "10.0.0.4:7100"});
+  CHECK_FALSE(changer.post({Kind::promote, 2}));
+  CHECK(work(request_id, 1).outcome == Outcome::waiting);
+  CHECK(log.changed.size() == 4);
+  engine.status_.commit_index = 100;
+  engine.status_.applied_index = 99;
+  CHECK(work(request_id, 2).outcome == Outcome::waiting);
+  engine.status_.applied_index = 100;
+  const auto reply = work(request_id, 3);
   CHECK(reply.outcome == Outcome::done);
   CHECK(reply.index == 100);
-  CHECK(fixture.log.tries == 1);
-  const auto next = fixture.post({Kind::remove, 9});
-  CHECK(fixture.work(next, 4).outcome == Outcome::done);  // Removing a non-member succeeds at once.
-  CHECK_FALSE(fixture.changer.reply(request_id));
+  CHECK(log.tries == 1);
+  const auto next = post({Kind::remove, 9});
+  CHECK(work(next, 4).outcome == Outcome::done);  // Removing a non-member succeeds at once.
+  CHECK_FALSE(changer.reply(request_id));
   // Add an uncommitted entry. Even a request that changes nothing must wait until that entry is applied.
-  fixture.engine.status_.last_index = 101;
-  const auto last = fixture.post({Kind::remove, 9});
-  CHECK(fixture.work(last, 5).outcome == Outcome::waiting);
-  fixture.engine.status_.applied_index = 101;
-  CHECK(fixture.work(last, 6).message == "no change needed");
+  engine.status_.last_index = 101;
+  const auto last = post({Kind::remove, 9});
+  CHECK(work(last, 5).outcome == Outcome::waiting);
+  engine.status_.applied_index = 101;
+  CHECK(work(last, 6).message == "no change needed");
 }
 
-TEST_CASE("a follower redirects a membership change, and a leader deposed mid-change reports an unknown outcome") {
-  Fixture fixture;
-  fixture.engine.status_.role = Role::follower;
-  fixture.engine.status_.leader = 2;
-  const auto rejected = fixture.work(fixture.post({Kind::remove, 3}), 1);
+TEST_CASE_FIXTURE(
+    Fixture, "a follower redirects a membership change, and a leader deposed mid-change reports an unknown outcome") {
+  engine.status_.role = Role::follower;
+  engine.status_.leader = 2;
+  const auto rejected = work(post({Kind::remove, 3}), 1);
   CHECK(rejected.outcome == Outcome::not_leader);
   CHECK(rejected.leader == 2);
   CHECK(rejected.message.find("10.0.0.2:7100") != std::string::npos);
-  fixture.engine.status_.role = Role::leader;
-  const auto request_id = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
-  CHECK(fixture.work(request_id, 2).outcome == Outcome::waiting);
-  fixture.engine.status_.role = Role::follower;
-  fixture.engine.status_.term = 4;
-  fixture.engine.status_.applied_index = 100;  // Index 100 may now hold a different entry.
-  CHECK(fixture.work(request_id, 3).outcome == Outcome::unknown);
+  engine.status_.role = Role::leader;
+  const auto request_id = post({Kind::add, 4, "10.0.0.4:7100"});
+  CHECK(work(request_id, 2).outcome == Outcome::waiting);
+  engine.status_.role = Role::follower;
+  engine.status_.term = 4;
+  engine.status_.applied_index = 100;  // Index 100 may now hold a different entry.
+  CHECK(work(request_id, 3).outcome == Outcome::unknown);
 }
 
-TEST_CASE("transient failures are retried and permanent failures are rejected immediately") {
-  Fixture fixture;
-  fixture.log.rejection = Error{ErrorCode::busy, "it has not caught up"};
-  const auto request_id = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
-  CHECK(fixture.work(request_id, 1).outcome == Outcome::waiting);
-  CHECK(fixture.work(request_id, 8'000).outcome == Outcome::waiting);
-  const auto late = fixture.work(request_id, 8'001);
+TEST_CASE_FIXTURE(Fixture, "transient failures are retried and permanent failures are rejected immediately") {
+  log.rejection = Error{ErrorCode::busy, "it has not caught up"};
+  const auto request_id = post({Kind::add, 4, "10.0.0.4:7100"});
+  CHECK(work(request_id, 1).outcome == Outcome::waiting);
+  CHECK(work(request_id, 8'000).outcome == Outcome::waiting);
+  const auto late = work(request_id, 8'001);
   CHECK(late.outcome == Outcome::rejected);
   CHECK(late.message == "it has not caught up");
-  fixture.log.rejection = Error{ErrorCode::usage, "never"};
-  CHECK(fixture.work(fixture.post({Kind::add, 4, "10.0.0.4:7100"}), 9'000).outcome == Outcome::rejected);
-  fixture.log.rejection.reset();
-  fixture.log.is_full = true;
-  const auto full = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
-  CHECK(fixture.work(full, 9'001).outcome == Outcome::waiting);
-  fixture.log.is_full = false;
-  CHECK(fixture.work(full, 9'002).outcome == Outcome::waiting);
-  CHECK(fixture.work(full, 19'002).outcome == Outcome::unknown);  // The commit times out.
+  log.rejection = Error{ErrorCode::usage, "never"};
+  CHECK(work(post({Kind::add, 4, "10.0.0.4:7100"}), 9'000).outcome == Outcome::rejected);
+  log.rejection.reset();
+  log.is_full = true;
+  const auto full = post({Kind::add, 4, "10.0.0.4:7100"});
+  CHECK(work(full, 9'001).outcome == Outcome::waiting);
+  log.is_full = false;
+  CHECK(work(full, 9'002).outcome == Outcome::waiting);
+  CHECK(work(full, 19'002).outcome == Outcome::unknown);  // The commit times out.
 }
 
-TEST_CASE("removing the leader transfers leadership and redirects the request") {
-  Fixture fixture;
-  fixture.engine.membership_ = voters(4);
-  const auto request_id = fixture.post({Kind::remove, 1});
+TEST_CASE_FIXTURE(Fixture, "removing the leader transfers leadership and redirects the request") {
+  engine.membership_ = voters(4);
+  const auto request_id = post({Kind::remove, 1});
   // The stub engine never reports a transfer in progress, so each attempt counts as failed.
   for (int asked = 1; asked < MembershipChanger::Options().leadership_transfers; ++asked)
-    CHECK(fixture.work(request_id, 1).outcome == Outcome::waiting);
-  CHECK(fixture.work(request_id, 1).outcome == Outcome::rejected);
-  CHECK(fixture.log.transfers == MembershipChanger::Options().leadership_transfers);
-  CHECK(fixture.log.transfer_target == 0);
-  const auto again = fixture.post({Kind::remove, 1});
-  fixture.engine.status_.transferring_to = 2;
-  CHECK(fixture.work(again, 2).outcome == Outcome::waiting);
-  fixture.engine.status_.transferring_to = 0;
-  fixture.engine.status_.role = Role::follower;
-  fixture.engine.status_.leader = 2;
-  const auto reply = fixture.work(again, 3);
+    CHECK(work(request_id, 1).outcome == Outcome::waiting);
+  CHECK(work(request_id, 1).outcome == Outcome::rejected);
+  CHECK(log.transfers == MembershipChanger::Options().leadership_transfers);
+  CHECK(log.transfer_target == 0);
+  const auto again = post({Kind::remove, 1});
+  engine.status_.transferring_to = 2;
+  CHECK(work(again, 2).outcome == Outcome::waiting);
+  engine.status_.transferring_to = 0;
+  engine.status_.role = Role::follower;
+  engine.status_.leader = 2;
+  const auto reply = work(again, 3);
   CHECK(reply.outcome == Outcome::not_leader);
   CHECK(reply.leader == 2);
-  CHECK(fixture.log.tries == 0);
+  CHECK(log.tries == 0);
 }
 
-TEST_CASE("leadership is transferred only to the requested voter") {
-  Fixture fixture;
-  CHECK(fixture.work(fixture.post({Kind::transfer, 9}), 1).outcome == Outcome::rejected);
-  CHECK(fixture.work(fixture.post({Kind::transfer, 1}), 1).outcome == Outcome::done);
-  CHECK_FALSE(fixture.log.transfer_target);
-  const auto request_id = fixture.post({Kind::transfer, 3});
-  fixture.engine.status_.transferring_to = 3;
-  CHECK(fixture.work(request_id, 2).outcome == Outcome::waiting);
-  CHECK(fixture.log.transfer_target == 3);
-  fixture.engine.status_ = {.role = Role::follower, .term = 4, .leader = 3};
-  CHECK(fixture.work(request_id, 3).outcome == Outcome::done);
+TEST_CASE_FIXTURE(Fixture, "leadership is transferred only to the requested voter") {
+  CHECK(work(post({Kind::transfer, 9}), 1).outcome == Outcome::rejected);
+  CHECK(work(post({Kind::transfer, 1}), 1).outcome == Outcome::done);
+  CHECK_FALSE(log.transfer_target);
+  const auto request_id = post({Kind::transfer, 3});
+  engine.status_.transferring_to = 3;
+  CHECK(work(request_id, 2).outcome == Outcome::waiting);
+  CHECK(log.transfer_target == 3);
+  engine.status_ = {.role = Role::follower, .term = 4, .leader = 3};
+  CHECK(work(request_id, 3).outcome == Outcome::done);
 }
 
-TEST_CASE("the leader catches up a lagging learner and retries if aborted, but not during a membership change") {
-  Fixture fixture;
-  fixture.engine.membership_.push_back({4, "10.0.0.4:7100", MemberRole::learner});
-  fixture.changer.work(0, fixture.engine, fixture.log);
-  CHECK(fixture.log.catch_ups.empty());  // The learner is up to date.
-  fixture.engine.status_.last_index = 9;
-  fixture.changer.work(1000, fixture.engine, fixture.log);
-  CHECK(fixture.log.catch_ups == std::vector<NodeId>{4});
-  fixture.engine.catch_up_ = CatchUp::running;
-  fixture.changer.work(2000, fixture.engine, fixture.log);
-  fixture.engine.catch_up_ = CatchUp::finished;
-  fixture.changer.work(3000, fixture.engine, fixture.log);
-  CHECK(fixture.log.catch_ups.size() == 1);
-  fixture.engine.catch_up_ = CatchUp::aborted;
-  fixture.changer.work(4000, fixture.engine, fixture.log);
-  CHECK(fixture.log.catch_ups.size() == 2);
-  fixture.log.rejection = Error{ErrorCode::busy, "a catch-up is under way"};
-  (void)fixture.post({Kind::remove, 4});
-  fixture.changer.work(4001, fixture.engine, fixture.log);
-  fixture.changer.work(5000, fixture.engine, fixture.log);
-  CHECK(fixture.log.catch_ups.size() == 2);
+TEST_CASE_FIXTURE(
+    Fixture, "the leader catches up a lagging learner and retries if aborted, but not during a membership change") {
+  engine.membership_.push_back({4, "10.0.0.4:7100", MemberRole::learner});
+  changer.work(0, engine, log);
+  CHECK(log.catch_ups.empty());  // The learner is up to date.
+  engine.status_.last_index = 9;
+  changer.work(1000, engine, log);
+  CHECK(log.catch_ups == std::vector<NodeId>{4});
+  engine.catch_up_ = CatchUp::running;
+  changer.work(2000, engine, log);
+  engine.catch_up_ = CatchUp::finished;
+  changer.work(3000, engine, log);
+  CHECK(log.catch_ups.size() == 1);
+  engine.catch_up_ = CatchUp::aborted;
+  changer.work(4000, engine, log);
+  CHECK(log.catch_ups.size() == 2);
+  log.rejection = Error{ErrorCode::busy, "a catch-up is under way"};
+  (void)post({Kind::remove, 4});
+  changer.work(4001, engine, log);
+  changer.work(5000, engine, log);
+  CHECK(log.catch_ups.size() == 2);
 }
 
 }  // namespace lockstep::membership_changer_test

@@ -16,14 +16,20 @@ void start_all(EngineGroup& group, NodeId count) {
   for (NodeId id = 1; id <= count; ++id) group.add(id, bootstrap_state(voters(count)));
 }
 
+/// Returns a new group of `count` voters, which node 1 leads.
+EngineGroup elected_group(NodeId count) {
+  EngineGroup group({});
+  start_all(group, count);
+  group.elect(1);
+  return group;
+}
+
 Snapshot snapshot_at(Index index, Term term, const Membership& members) {
   return {{index, term, 1, members}, std::vector<std::byte>(3, std::byte{7})};
 }
 
 TEST_CASE("a new leader appends a no-op entry and is ready for requests after applying it") {
-  EngineGroup group({});
-  start_all(group, 3);
-  group.elect(1);
+  EngineGroup group = elected_group(3);
   CHECK(group[1].status().last_index == 2);
   CHECK(group[1].status().settled);
   // Once elected, node 2 appends a no-op entry even though it has no uncommitted entries.
@@ -35,9 +41,7 @@ TEST_CASE("a new leader appends a no-op entry and is ready for requests after ap
 }
 
 TEST_CASE("an entry stored by a quorum of followers commits before the leader has stored it") {
-  EngineGroup group({});
-  start_all(group, 3);
-  group.elect(1);
+  EngineGroup group = elected_group(3);
   group.hold_disk(1, true);
   REQUIRE(group.submit(1, 5) == Index{3});
   CHECK(group[1].status().durable_index == 2);
@@ -170,9 +174,7 @@ TEST_CASE_FIXTURE(Elected, "a leader sends its snapshot to a follower that needs
 }
 
 TEST_CASE("a membership change must alter one member, promote only a caught-up learner and leave no follower alone") {
-  EngineGroup group({});
-  start_all(group, 3);
-  group.elect(1);
+  EngineGroup group = elected_group(3);
   Membership members = voters(3);
   members.push_back({4, "node-4", MemberRole::voter});
   CHECK(group.change(1, members).error().code == ErrorCode::usage);
@@ -197,9 +199,7 @@ TEST_CASE("a membership change must alter one member, promote only a caught-up l
 }
 
 TEST_CASE("a membership change that alters no member or two members is rejected") {
-  EngineGroup group({});
-  start_all(group, 5);
-  group.elect(1);
+  EngineGroup group = elected_group(5);
   Membership replaced = voters(5);
   replaced.back() = {6, "node-6", MemberRole::learner};
   Membership demoted = voters(5);
@@ -241,9 +241,7 @@ TEST_CASE("catch_up() rejects a voter and a node that is not a member") {
 }
 
 TEST_CASE("only the new leader accepts submissions after a leadership transfer") {
-  EngineGroup group({});
-  start_all(group, 3);
-  group.elect(1);
+  EngineGroup group = elected_group(3);
   REQUIRE(group.transfer(1, 3));
   CHECK(group.leads(3));
   CHECK(group.submit(1, 1).error().code == ErrorCode::busy);

@@ -17,11 +17,10 @@ TEST_CASE("genesis encoding round-trips and is deterministic") {
   genesis.hash_secret = {8, 9};
   genesis.session_expiry_ms = 5000;
   const std::vector<std::byte> payload = encode(genesis);
-  const Result<Genesis> read = decode_genesis(payload);
-  REQUIRE(read);
-  CHECK(*read == genesis);
-  CHECK(encode(*read) == payload);
-  CHECK(genesis_digest(*read) == genesis_digest(genesis));
+  const Genesis read = must(decode_genesis(payload));
+  CHECK(read == genesis);
+  CHECK(encode(read) == payload);
+  CHECK(genesis_digest(read) == genesis_digest(genesis));
 }
 
 TEST_CASE("changing a genesis setting changes the genesis digest") {
@@ -45,13 +44,16 @@ TEST_CASE("validation names the out-of-range field") {
   CHECK_FALSE(decode_genesis(encode(genesis)));
 }
 
+Result<Genesis> decode_built(const flatbuffers::FlatBufferBuilder& fbb) {
+  return decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())));
+}
+
 TEST_CASE("decoding rejects a genesis with another state hash version") {
   flatbuffers::FlatBufferBuilder fbb;
   control::GenesisBuilder table(fbb);
   table.add_max_sessions(1);
   fbb.Finish(table.Finish());
-  check_error(decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()))), ErrorCode::incompatible,
-              "state hash version 1");
+  check_error(decode_built(fbb), ErrorCode::incompatible, "state hash version 1");
 }
 
 TEST_CASE("a genesis with the retired field idempotency_bytes is reported as old, not as corrupt") {
@@ -61,8 +63,7 @@ TEST_CASE("a genesis with the retired field idempotency_bytes is reported as old
   table.add_shards(4);
   fbb.AddElement<std::uint32_t>(flatbuffers::FieldIndexToOffset(24), 1000, 0);
   fbb.Finish(table.Finish());
-  CHECK(must_fail(decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()))))
-            .message.contains("state hash version 2"));
+  CHECK(must_fail(decode_built(fbb)).message.contains("state hash version 2"));
 }
 
 TEST_CASE("decoding rejects a genesis without a hash secret") {
@@ -70,8 +71,7 @@ TEST_CASE("decoding rejects a genesis without a hash secret") {
   control::GenesisBuilder table(fbb);
   table.add_hash_version(state_hash_version);
   fbb.Finish(table.Finish());
-  check_error(decode_genesis(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()))), ErrorCode::incompatible,
-              "no hash secret");
+  check_error(decode_built(fbb), ErrorCode::incompatible, "no hash secret");
 }
 
 TEST_CASE("an upgrade keeps the hash secret, and the settings digest omits it") {

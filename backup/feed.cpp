@@ -12,7 +12,6 @@
 #include "backup/scratch_disk.hpp"
 #include "backup/source.hpp"
 #include "base/temporary_directory.hpp"
-#include "journal/format/directory.hpp"
 #include "journal/repair/slice.hpp"
 
 namespace lockstep {

@@ -7,7 +7,6 @@
 #include <bit>
 #include <set>
 
-#include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "lockstep/group_link.hpp"

@@ -12,14 +12,12 @@
 /// * Written: voted_for (to let a non-voter vote), candidate_state (to repeat the pre-vote in each term) and tracer (to
 ///   disable tracing).
 
-#include <memory>
 #include <span>
 
 extern "C" {
 #include <raft.h>
 }
 
-#include "base/error.hpp"
 #include "consensus/entry.hpp"
 
 namespace lockstep::consensus {

@@ -9,7 +9,6 @@
 #include <cstdint>
 #include <span>
 #include <string>
-#include <vector>
 
 #include "base/histogram.hpp"
 #include "bench/support/cpu.hpp"

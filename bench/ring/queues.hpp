@@ -9,7 +9,6 @@
 #include <readerwriterqueue/readerwriterqueue.h>
 #include <boost/lockfree/spsc_queue.hpp>
 
-#include <algorithm>
 #include <array>
 #include <atomic>
 #include <cstddef>

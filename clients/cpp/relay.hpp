@@ -16,7 +16,6 @@
 /// direction stops or works again, one more step tells its source, so that the group's own status shows it. Not
 /// thread-safe.
 
-#include <chrono>
 #include <cstdint>
 #include <functional>
 #include <map>

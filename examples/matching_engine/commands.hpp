@@ -5,7 +5,6 @@
 
 #include <lockstep/client.hpp>
 
-#include <cstdint>
 #include <functional>
 #include <string>
 

@@ -8,7 +8,6 @@
 #include <functional>
 
 #include "base/error.hpp"
-#include "base/text.hpp"
 
 namespace lockstep::http {
 namespace {

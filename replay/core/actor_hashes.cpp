@@ -4,14 +4,12 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <cstring>
 #include <set>
 
 #include "base/json_text.hpp"
 #include "base/state_digest.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "journal/snapshot/snapshots.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/core/bundle.hpp"
 #include "replay/core/stored_manifest.hpp"

@@ -7,7 +7,6 @@
 
 #include "actors/src/state/state_reader.hpp"
 #include "actors/src/state/state_text.hpp"
-#include "base/text.hpp"
 #include "lockstep/state_view.hpp"
 #include "replay/core/data_directory.hpp"
 

@@ -11,7 +11,6 @@
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
-#include "journal/read/segment_scan.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/core/journal_range.hpp"

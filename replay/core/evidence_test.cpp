@@ -3,7 +3,6 @@
 
 #include <doctest/doctest.h>
 
-#include <bit>
 #include <cstring>
 
 #include "journal/testing/golden.hpp"

@@ -6,9 +6,6 @@
 #include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
-#include <optional>
-
-#include <utility>
 
 #include "base/histogram.hpp"
 #include "runtime/executor/actor_host.hpp"

@@ -10,7 +10,6 @@
 ///
 /// Not thread-safe.
 
-#include <cstdint>
 #include <set>
 #include <string>
 #include <string_view>

@@ -11,7 +11,6 @@
 ///
 /// Runs on the replicator's thread.
 
-#include <cstdint>
 #include <deque>
 #include <variant>
 #include <vector>

@@ -8,7 +8,6 @@
 /// waits only if all slots are full.
 
 #include <cstdint>
-#include <memory>
 #include <optional>
 #include <span>
 #include <vector>

@@ -3,7 +3,6 @@
 
 /// Assigns actors to shards, and shards to executors. All functions are pure.
 
-#include <cstddef>
 #include <cstdint>
 
 #include "lockstep/address.hpp"

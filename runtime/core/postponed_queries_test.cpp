@@ -4,7 +4,6 @@
 #include <doctest/doctest.h>
 
 #include <deque>
-#include <vector>
 
 namespace lockstep::postponed_queries_test {
 

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/core/upgrade_record.hpp"
 
-#include <fmt/format.h>
-
 #include <algorithm>
 #include <cstring>
 

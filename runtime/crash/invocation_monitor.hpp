@@ -4,7 +4,6 @@
 /// Tracks each handler call ("invocation") of one executor. Checks whether it must be skipped, and
 /// records it for the crash handler and the watchdog. Also recovers from crashed queries. Executor thread only.
 
-#include <algorithm>
 #include <atomic>
 #include <cstdint>
 #include <memory>

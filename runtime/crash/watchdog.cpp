@@ -9,7 +9,6 @@
 #include <csignal>
 #include <ctime>
 #include <fstream>
-#include <utility>
 #include <vector>
 
 #include "base/host_limits.hpp"

@@ -2,9 +2,7 @@
 #include "runtime/executor/actor_messages.hpp"
 
 #include <algorithm>
-#include <cstring>
 #include <tuple>
-#include <utility>
 
 namespace lockstep {
 namespace {

@@ -3,7 +3,6 @@
 #include <doctest/doctest.h>
 
 #include <chrono>
-#include <optional>
 
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"

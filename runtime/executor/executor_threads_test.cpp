@@ -2,7 +2,6 @@
 // Compares multi-threaded execution with a single executor.
 #include <doctest/doctest.h>
 
-#include <algorithm>
 #include <atomic>
 #include <memory>
 #include <thread>

@@ -16,7 +16,6 @@
 ///   per shard. This is a "dynamic threshold" (Choudhury and Hahne, IEEE/ACM Transactions on Networking, 1998).
 
 #include <array>
-#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <memory>

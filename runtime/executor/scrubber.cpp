@@ -2,7 +2,6 @@
 #include "runtime/executor/scrubber.hpp"
 
 #include <algorithm>
-#include <string>
 #include <utility>
 
 #include "base/log.hpp"

@@ -19,7 +19,6 @@
 /// activity, and a key's sequence number, are copied from the journal and are not hashed. Executor thread only, between
 /// handlers.
 
-#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <deque>

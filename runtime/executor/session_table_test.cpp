@@ -8,7 +8,6 @@
 #include <memory>
 #include <random>
 #include <string>
-#include <vector>
 
 #include "base/testing/results.hpp"
 #include "runtime/testing/session_table_fixture.hpp"

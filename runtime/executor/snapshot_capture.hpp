@@ -15,10 +15,8 @@
 
 #include <cstdint>
 #include <deque>
-#include <utility>
 
 #include "lockstep/address.hpp"
-#include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "runtime/core/snapshot_control.hpp"
 #include "runtime/executor/shard_tables.hpp"

@@ -5,7 +5,6 @@
 /// executor takes the lock only when a call becomes stuck, is retried or ends.
 
 #include <cstddef>
-#include <cstdint>
 #include <map>
 #include <mutex>
 #include <optional>

@@ -12,7 +12,6 @@
 
 #include <cerrno>
 #include <cstddef>
-#include <cstring>
 
 #include "base/log.hpp"
 #include "base/testing/skip.hpp"

@@ -19,7 +19,6 @@
 #include <memory_resource>
 #include <span>
 #include <utility>
-#include <vector>
 
 #include "runtime/memory/shard_memory.hpp"
 

@@ -5,7 +5,6 @@
 /// Use reserve() for large sparse ranges.
 
 #include <cstddef>
-#include <cstdint>
 #include <span>
 #include <string_view>
 #include <utility>

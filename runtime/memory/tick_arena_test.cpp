@@ -3,7 +3,6 @@
 
 #include <doctest/doctest.h>
 
-#include <cstring>
 #include <span>
 
 namespace lockstep::tick_arena_test {

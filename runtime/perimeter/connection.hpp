@@ -19,7 +19,6 @@
 
 #include "base/descriptor.hpp"
 #include "base/metrics.hpp"
-#include "journal/format/record.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/postponed_queries.hpp"

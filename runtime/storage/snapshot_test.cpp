@@ -2,8 +2,6 @@
 #include <doctest/doctest.h>
 
 #include <map>
-#include <memory>
-#include <optional>
 
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/memory_disk.hpp"

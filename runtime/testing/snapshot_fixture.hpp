@@ -8,7 +8,6 @@
 #include <vector>
 
 #include "base/testing/results.hpp"
-#include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/execution/execution.hpp"
 #include "runtime/storage/snapshot_agent.hpp"

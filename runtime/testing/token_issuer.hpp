@@ -3,7 +3,6 @@
 
 /// Issues signed tokens with a new key. Requires a build with libjose. Thread-safe.
 
-#include <cstdint>
 #include <string>
 #include <utility>
 

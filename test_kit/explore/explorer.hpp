@@ -8,7 +8,6 @@
 /// The runs come in generations of fixed sizes, and each generation depends only on the results of the earlier ones. A
 /// seed therefore finds the same failure with any number of processes. The calling process must have only one thread.
 
-#include <chrono>
 #include <functional>
 #include <map>
 #include <optional>

@@ -9,7 +9,6 @@
 
 #include <array>
 #include <map>
-#include <optional>
 
 #include "lockstep/detail/message_types.hpp"
 #include "test_kit/explore/choice_model.hpp"

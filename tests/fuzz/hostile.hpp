@@ -4,7 +4,6 @@
 /// Client protocol fuzz drivers, shared by libFuzzer and the unit tests. They abort if an input causes an invalid
 /// batch, malformed output, a leaked connection or a wrong reply to another client.
 
-#include <cstddef>
 #include <cstdint>
 #include <span>
 

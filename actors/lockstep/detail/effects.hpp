@@ -25,7 +25,6 @@
 #include <utility>
 
 #include "lockstep/address.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/units.hpp"
 #include "lockstep/limits.hpp"

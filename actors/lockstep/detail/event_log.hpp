@@ -12,7 +12,6 @@
 /// Dropped events are not zeroed.
 
 #include <cstdint>
-#include <cstring>
 #include <span>
 
 #include "lockstep/detail/elements.hpp"

@@ -6,8 +6,6 @@
 /// No node is empty. A node that is less than a quarter full is merged with a sibling if both fit in one node. Entries
 /// are never redistributed between siblings, so erasing never allocates.
 
-#include <bit>
-
 #ifdef __SSE2__
 #include <emmintrin.h>
 #endif

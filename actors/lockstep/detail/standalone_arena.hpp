@@ -10,7 +10,6 @@
 #include <memory>
 #include <new>
 #include <span>
-#include <string_view>
 #include <vector>
 
 #include "lockstep/detail/arena.hpp"

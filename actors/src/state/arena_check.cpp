@@ -4,7 +4,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <bit>
 #include <cstring>
 #include <functional>
 #include <map>
@@ -16,7 +15,6 @@
 #include "actors/src/state/state_reader.hpp"
 #include "base/aligned_buffer.hpp"
 #include "lockstep/detail/actor_header.hpp"
-#include "lockstep/detail/delivery.hpp"
 #include "lockstep/detail/event_log.hpp"
 
 namespace lockstep::detail {

@@ -19,7 +19,6 @@
 #include <string>
 #include <utility>
 
-#include "base/aligned_buffer.hpp"
 #include "consensus/message.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"

@@ -5,7 +5,6 @@
 
 #include <cstring>
 #include <deque>
-#include <fstream>
 #include <iterator>
 
 #include "journal/testing/batches.hpp"

@@ -10,7 +10,6 @@
 #include <chrono>
 #include <cstring>
 #include <filesystem>
-#include <thread>
 
 #include "base/testing/results.hpp"
 #include "base/testing/skip.hpp"

@@ -5,7 +5,6 @@
 #include <sys/stat.h>
 
 #include <ctime>
-#include <fstream>
 
 #include "base/testing/results.hpp"
 #include "journal/testing/scratch_directory.hpp"

@@ -8,7 +8,6 @@
 #include <optional>
 #include <random>
 #include <string>
-#include <vector>
 
 #include "base/clock.hpp"
 #include "base/testing/results.hpp"

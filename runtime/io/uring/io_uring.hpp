@@ -21,7 +21,6 @@
 #include <string>
 #include <thread>
 
-#include "base/error.hpp"
 #include "base/metrics.hpp"
 #include "runtime/io/backend.hpp"
 

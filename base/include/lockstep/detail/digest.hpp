@@ -5,7 +5,6 @@
 /// corruption and is not cryptographic. It is stored little-endian, low half first. XXH3 is stable since xxHash 0.8.0:
 /// https://github.com/Cyan4973/xxHash/blob/v0.8.1/doc/xxhash_spec.md.
 
-#include <compare>
 #include <cstddef>
 #include <cstdint>
 #include <optional>

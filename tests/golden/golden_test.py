@@ -18,6 +18,7 @@ import pytest
 
 from backups import BackupRun, end_of
 from cluster import write_config
+from hostile import name_id
 from node import run, timeout_s
 from programs import depot, lockstep as tool
 from support import fails, flip_bit, forget_boot, patched_build, run_json, serve, set_clock
@@ -92,13 +93,6 @@ def events(node, start, count):
     return [json.loads(line) for line in lines.splitlines()]
 
 
-def fnv1a(name):
-    value = 0x811C9DC5
-    for byte in name.encode():
-        value = (value ^ byte) * 0x01000193 % 2**32
-    return value
-
-
 def take_in_session(node, item, session=bytes(16)):
     """Sends Take as request 1 of a session, as a client of protocol version 2 does. Leaves the session open.
     Returns the session's ID and secret, and the reply."""
@@ -115,7 +109,7 @@ def take_in_session(node, item, session=bytes(16)):
             return reply
 
         hello_ok = exchange(1, b"LOCKSTEP" + struct.pack("<HHI", 2, 2, 3) + session + bytes(16))
-        stock = exchange(3, struct.pack("<I", item), 1, fnv1a("depot.Take"), fnv1a("depot.Depot"), 1)
+        stock = exchange(3, struct.pack("<I", item), 1, name_id("depot.Take"), name_id("depot.Depot"), 1)
     return hello_ok[16:32], list(struct.unpack("<ii", stock))
 
 

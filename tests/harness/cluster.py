@@ -135,6 +135,14 @@ class Cluster:
         for i in hosts:
             self.nodes[i].wait_ready()
 
+    def start_with_http(self, port):
+        """Starts the three members with HTTP listeners, and returns the addresses of those."""
+        addresses = [self.network.address(i, port) for i in range(3)]
+        for i, address in enumerate(addresses):
+            self.overrides[i] = {"http.listen": address}
+        self.start(0, 1, 2)
+        return addresses
+
     def stop(self, *hosts):
         """Stops the given members, or all of them, and requires clean exits."""
         for i in hosts or self.running():
@@ -152,6 +160,11 @@ class Cluster:
         self.nodes[i].kill()
         self.wait_exit(i)
         return killed_ns
+
+    def kill_and_restart_leader(self):
+        leader = self.leader()
+        self.kill(leader)
+        self.start(leader)
 
     def wait_exit(self, i):
         """Waits for an expected exit, saves the member's log and returns its Node."""

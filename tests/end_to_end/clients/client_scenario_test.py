@@ -76,9 +76,7 @@ class Scenario:
         cluster = new_cluster(f"{releases}/bank-1", settings, start=False)
         # The upgrade command reconnects to each member after it restarts.
         cluster.admin_to_bind = lambda i: cluster.network.address(i, admin_port)
-        for i in range(3):
-            cluster.overrides[i] = {"http.listen": cluster.network.address(i, http_port)}
-        cluster.start(0, 1, 2)
+        cluster.start_with_http(http_port)
         cluster.wait_converged()
         return cluster
 

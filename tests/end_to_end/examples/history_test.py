@@ -360,10 +360,7 @@ def test_copy_equals_the_export_after_kills_of_worker_database_and_leader(
 ):
     random = Random(7)
     cluster = new_cluster(accounts, start=False)
-    addresses = [cluster.network.address(i, 8080) for i in range(3)]
-    for i, address in enumerate(addresses):
-        cluster.overrides[i] = {"http.listen": address}
-    cluster.start(0, 1, 2)
+    addresses = cluster.start_with_http(8080)
     ledger = Ledger(addresses, location)
     workers = [ledger.start_copy() for _ in range(2)]
 
@@ -380,12 +377,7 @@ def test_copy_equals_the_export_after_kills_of_worker_database_and_leader(
         else:  # SQLite runs inside the workers.
             kill_workers(len(workers))
 
-    def kill_leader():
-        leader = cluster.leader()
-        cluster.kill(leader)
-        cluster.start(leader)
-
-    faults = [kill_workers, kill_database, kill_leader] * rounds
+    faults = [kill_workers, kill_database, cluster.kill_and_restart_leader] * rounds
     random.shuffle(faults)
     for fault in faults:
         # Pausing the idle workers gives them a backlog of three batches, so that the fault finds them at work.

@@ -13,10 +13,7 @@ rounds, round_records = 20, 5000
 def test_each_record_is_applied_once(new_cluster):
     random = Random(7)
     cluster = new_cluster(accounts, start=False)
-    addresses = [cluster.network.address(i, 8080) for i in range(3)]
-    for i, address in enumerate(addresses):
-        cluster.overrides[i] = {"http.listen": address}
-    cluster.start(0, 1, 2)
+    addresses = cluster.start_with_http(8080)
 
     with Pipeline(",".join(f"http://{address}" for address in addresses)) as pipeline:
         consumers = [pipeline.start_consumer(group="shared") for _ in range(2)]
@@ -38,11 +35,6 @@ def test_each_record_is_applied_once(new_cluster):
             producers.pop(0).kill()
             producers.append(pipeline.start_producer())
 
-        def kill_leader():
-            leader = cluster.leader()
-            cluster.kill(leader)
-            cluster.start(leader)
-
         def pause_workers():
             """The paused consumer loses its partitions. Both workers then continue with what they had read."""
             paused = [consumers[1], producers[1]]
@@ -52,7 +44,7 @@ def test_each_record_is_applied_once(new_cluster):
             for each in paused:
                 each.process.send_signal(signal.SIGCONT)
 
-        faults = [kill_consumer, kill_producer, kill_leader, pause_workers] * (rounds // 4)
+        faults = [kill_consumer, kill_producer, cluster.kill_and_restart_leader, pause_workers] * (rounds // 4)
         random.shuffle(faults)
         for fault in faults:
             earlier = pipeline.records()

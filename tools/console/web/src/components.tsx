@@ -4,6 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { type Query, parseExactly } from "./api";
 import { link } from "./route";
+import { Table, numeric } from "./table";
 import type { Change, Exact, JournalRecord, Manifest, Message, Verification } from "./types";
 
 export const count = (n: number | undefined) => (n === undefined ? "–" : Math.round(n).toLocaleString("en-US"));
@@ -332,61 +333,51 @@ export function RecordTable({
   outcomeOf?: (seq: number) => ComponentChildren;
 }) {
   const width = outcomeOf ? "half" : "wide";
+  const columns = [numeric("Seq"), "Time (UTC)", "Actor", "Type", { title: "Fields", class: width }];
+  if (outcomeOf) columns.push({ title: "Outcome", class: "half" });
   return (
-    <table class="records">
-      <thead>
-        <tr>
-          <th class="number">Seq</th>
-          <th>Time (UTC)</th>
-          <th>Actor</th>
-          <th>Type</th>
-          <th class={width}>Fields</th>
-          {outcomeOf && <th class="half">Outcome</th>}
-        </tr>
-      </thead>
-      <tbody>
-        {records.map((record) => {
-          const { seq, time_ns, actor_type, key, principal, type, body } = record;
-          const actor = actor_type && actorName(actor_type, key);
-          return (
-            <tr key={seq} class={seq === marked ? "marked" : actor ? "" : "control"}>
-              <td class="number">
-                {actor ? (
-                  <a href={link("trace", { at: seq })} title="Show what this message caused">
-                    {count(seq)}
-                  </a>
-                ) : (
-                  count(seq)
-                )}
-              </td>
-              <td class="note">
-                <Time time={timestamp(time_ns)} />
-              </td>
-              <td>
-                {actor && (
-                  <a href={link("state", { path: actor, at: seq })} title="Show the actor after this message">
-                    <code>{actor}</code>
-                  </a>
-                )}
-              </td>
-              <td>
-                {actor ? (
-                  <a href={link("trace", { at: seq })}>
-                    <code class="type">{type}</code>
-                  </a>
-                ) : (
-                  <code>{type}</code>
-                )}
-              </td>
-              <td class={width}>
-                <Value value={actor ? body : controlFields(record)} />
-                <Principal id={principal} />
-              </td>
-              {outcomeOf && <td class="half outcome">{actor && outcomeOf(seq)}</td>}
-            </tr>
-          );
-        })}
-      </tbody>
-    </table>
+    <Table class="records" columns={columns}>
+      {records.map((record) => {
+        const { seq, time_ns, actor_type, key, principal, type, body } = record;
+        const actor = actor_type && actorName(actor_type, key);
+        return (
+          <tr key={seq} class={seq === marked ? "marked" : actor ? "" : "control"}>
+            <td class="number">
+              {actor ? (
+                <a href={link("trace", { at: seq })} title="Show what this message caused">
+                  {count(seq)}
+                </a>
+              ) : (
+                count(seq)
+              )}
+            </td>
+            <td class="note">
+              <Time time={timestamp(time_ns)} />
+            </td>
+            <td>
+              {actor && (
+                <a href={link("state", { path: actor, at: seq })} title="Show the actor after this message">
+                  <code>{actor}</code>
+                </a>
+              )}
+            </td>
+            <td>
+              {actor ? (
+                <a href={link("trace", { at: seq })}>
+                  <code class="type">{type}</code>
+                </a>
+              ) : (
+                <code>{type}</code>
+              )}
+            </td>
+            <td class={width}>
+              <Value value={actor ? body : controlFields(record)} />
+              <Principal id={principal} />
+            </td>
+            {outcomeOf && <td class="half outcome">{actor && outcomeOf(seq)}</td>}
+          </tr>
+        );
+      })}
+    </Table>
   );
 }

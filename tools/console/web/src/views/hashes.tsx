@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 import { Empty, Notice, count } from "../components";
 import { link } from "../route";
+import { Table } from "../table";
 import type { Checkpoint, HashList } from "../types";
 
 type Column = HashList["checkpoints"][number];
@@ -37,6 +38,7 @@ export function HashRows({ list, nameOf }: { list: HashList; nameOf: (source: st
   );
   const classOf = ({ batch, follows_gap }: Column) =>
     `${batch === different ? "parted" : ""} ${follows_gap ? "gap" : ""}`;
+  const batches = checkpoints.map((column) => ({ title: count(column.batch), class: classOf(column) }));
   return (
     <>
       {different && (
@@ -53,51 +55,41 @@ export function HashRows({ list, nameOf }: { list: HashList; nameOf: (source: st
         <Notice kind="warning">Not compared: {list.reason}.</Notice>
       )}
       <div class="scroll">
-        <table class="hashes">
-          <thead>
+        <Table class="hashes" columns={["Batch", ...batches]}>
+          {sources.map(({ name, error }, row) => (
             <tr>
-              <th>Batch</th>
-              {checkpoints.map((column) => (
-                <th class={classOf(column)}>{count(column.batch)}</th>
-              ))}
+              <th>{nameOf(name)}</th>
+              {error ? (
+                <td class="note" colSpan={checkpoints.length}>
+                  Not compared: {error}
+                </td>
+              ) : (
+                checkpoints.map((column) => {
+                  const hashes = column.hashes[row];
+                  return (
+                    <td class={classOf(column)}>
+                      {!hashes ? (
+                        <span class="hash" title="This replica lists no hash for the batch">
+                          ·
+                        </span>
+                      ) : (
+                        <a
+                          class={`hash ${hashes.agreement}`}
+                          href={
+                            hashes.agreement === "differs" ? link("divergence") : link("state", { at: column.seq })
+                          }
+                          title={`seq ${count(column.seq)}\nstate ${hashes.root}\neffects ${hashes.effects}\njournal ${hashes.chain}`}
+                        >
+                          {shownHash(column, hashes)}
+                        </a>
+                      )}
+                    </td>
+                  );
+                })
+              )}
             </tr>
-          </thead>
-          <tbody>
-            {sources.map(({ name, error }, row) => (
-              <tr>
-                <th>{nameOf(name)}</th>
-                {error ? (
-                  <td class="note" colSpan={checkpoints.length}>
-                    Not compared: {error}
-                  </td>
-                ) : (
-                  checkpoints.map((column) => {
-                    const hashes = column.hashes[row];
-                    return (
-                      <td class={classOf(column)}>
-                        {!hashes ? (
-                          <span class="hash" title="This replica lists no hash for the batch">
-                            ·
-                          </span>
-                        ) : (
-                          <a
-                            class={`hash ${hashes.agreement}`}
-                            href={
-                              hashes.agreement === "differs" ? link("divergence") : link("state", { at: column.seq })
-                            }
-                            title={`seq ${count(column.seq)}\nstate ${hashes.root}\neffects ${hashes.effects}\njournal ${hashes.chain}`}
-                          >
-                            {shownHash(column, hashes)}
-                          </a>
-                        )}
-                      </td>
-                    );
-                  })
-                )}
-              </tr>
-            ))}
-          </tbody>
-        </table>
+          ))}
+        </Table>
       </div>
       <p class="note legend">
         <span class="hash equal">equal on most replicas that report this batch</span>

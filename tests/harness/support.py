@@ -202,3 +202,9 @@ def record_corpus(program, data, causes, rounds=4):
                 redis.ask("RUN", cause, key)
         node.stop()
     return data
+
+
+def redis_benchmark(port, requests):
+    """Returns a command that sends `requests` each of SET, GET, INCR and MSET, over 50 pipelined connections."""
+    workload = "-t", "set,get,incr,mset", "-n", str(requests), "-P", "16", "-c", "50"
+    return "redis-benchmark", "-p", str(port), *workload, "-q"

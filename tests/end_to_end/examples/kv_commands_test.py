@@ -8,7 +8,7 @@ import pytest
 
 from node import Redis, run, wait_until
 from programs import kv
-from support import serve, with_resp
+from support import redis_benchmark, serve, with_resp
 
 
 def expect(redis, expected, *words):
@@ -140,20 +140,7 @@ def test_commands(work, arguments):
         clients_do_not_share_a_reply_limit(node)
         cli = run("redis-cli", "-p", str(node.port("resp")), "--no-raw", "MGET", "y", "nothing")
         assert cli == '1) "2"\n2) (nil)\n', cli
-        bench = run(
-            "redis-benchmark",
-            "-p",
-            str(node.port("resp")),
-            "-t",
-            "set,get,incr,mset",
-            "-n",
-            "200000",
-            "-P",
-            "16",
-            "-c",
-            "50",
-            "-q",
-        )
+        bench = run(*redis_benchmark(node.port("resp"), 200_000))
         assert bench.count("requests per second") >= 4, bench
         node.stop()
     for executors in ("1", "2", "4"):

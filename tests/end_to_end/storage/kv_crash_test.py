@@ -8,7 +8,7 @@ import random
 from acknowledged import check, start_writers
 from node import Process, run
 from programs import kv
-from support import serve, with_resp
+from support import redis_benchmark, serve, with_resp
 
 
 def test_acknowledged_writes_survive(work, rounds):
@@ -19,20 +19,7 @@ def test_acknowledged_writes_survive(work, rounds):
         with serve(kv, data, *with_resp, settings=settings) as node:
             port = node.port("resp")
             check(port, latest)  # Earlier rounds are checked again at the end.
-            with Process(
-                "redis-benchmark",
-                "-p",
-                str(port),
-                "-t",
-                "set,get,incr,mset",
-                "-n",
-                "2000000",
-                "-P",
-                "16",
-                "-c",
-                "50",
-                "-q",
-            ):
+            with Process(*redis_benchmark(port, 2_000_000)):
                 writers = start_writers(node, f"round{number}", 200 + random.randrange(800))
                 if number == rounds - 1:
                     node.wait("a snapshot exists", lambda: glob.glob(data + "/snap-*.snp"))

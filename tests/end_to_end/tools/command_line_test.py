@@ -21,6 +21,7 @@ from programs import bank, kv, lockstep, root
 from support import any_ports, contents, fails, flip_bit, journal_records, load, run_json, serve, serve_fails, with_resp
 
 with_resp_variable = "env", "LOCKSTEP_NODE_RESP=127.0.0.1:0"
+compare_last = lockstep, "hash", "compare", "--last=1"
 
 
 @pytest.fixture(scope="module")
@@ -72,7 +73,7 @@ def test_usage_and_help(work):
         fails(2, ["loopback", "ssh -L"], bank, "serve", "--data", work + "/never3", "--admin", public)
     for flag in ("--listen", "--admin"):
         fails(2, ["0..65535"], bank, "serve", "--data", work + "/never3", flag, "127.0.0.1:99999")
-    fails(2, ["0..65535"], lockstep, "hash", "compare", "--last=1", "--admin", "127.0.0.1:99999")
+    fails(2, ["0..65535"], *compare_last, "--admin", "127.0.0.1:99999")
     assert not os.path.exists(work + "/never3")
     assert "durability" in run(bank, "serve", "--data", "x", "--dump-config")
 
@@ -252,7 +253,7 @@ def test_numbers(work):
 
 def test_timeout_variable():
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        compare = (lockstep, "hash", "compare", "--last=1", "%s:%d" % silent.getsockname())
+        compare = (*compare_last, "%s:%d" % silent.getsockname())
         fails(5, ["within 30 ms"], "env", "LOCKSTEP_TIMEOUT_MS=30", *compare)
         fails(5, ["within 40 ms"], "env", "LOCKSTEP_TIMEOUT_MS=30", *compare, "--timeout-ms", "40")
         for value in "0", "2s", "600001":
@@ -355,10 +356,7 @@ def test_compare_live_nodes(work):
         for data in (first, copy):
             node.wait(
                 "new hashes are recorded",
-                lambda: (
-                    run_json(lockstep, "hash", "compare", "--last=1", data)["checkpoints"][0]["batch"]
-                    > verdict["batch"]
-                ),
+                lambda: run_json(*compare_last, data)["checkpoints"][0]["batch"] > verdict["batch"],
             )
         compare_needs_two_sources(work, node.addresses["admin"])
         fails(1, ["DIVERGED"], lockstep, "hash", "compare", node.addresses["admin"], other.addresses["admin"])
@@ -394,22 +392,12 @@ def compare_needs_two_sources(work, *nodes):
         fails(2, ["listed twice"], lockstep, "hash", "compare", source, source)
         for other in [":" + source.rsplit(":", 1)[1]] if source in nodes else path_aliases(source):
             fails(2, ["listed twice", f"also as {other}"], lockstep, "hash", "compare", source, other)
-        listed = run_json(lockstep, "hash", "compare", "--last=1", "--admin" if source in nodes else "--data", source)
+        listed = run_json(*compare_last, "--admin" if source in nodes else "--data", source)
         (shown,) = ({**row, **row["hashes"][0]} for row in listed["checkpoints"])
         assert shown["batch"] > 0 and len(shown["root"]) == len(shown["effects"]) == len(shown["chain"]) == 32, shown
-        assert "verdict" not in listed and "equal" not in run(lockstep, "hash", "compare", "--last=1", source)
-        assert shown["root"][:16] in run(lockstep, "hash", "compare", "--last=1", source, "--at", str(shown["batch"]))
-        fails(
-            2,
-            ["is not a checkpoint"],
-            lockstep,
-            "hash",
-            "compare",
-            "--last=1",
-            source,
-            "--at",
-            str(shown["batch"] + 100000),
-        )
+        assert "verdict" not in listed and "equal" not in run(*compare_last, source)
+        assert shown["root"][:16] in run(*compare_last, source, "--at", str(shown["batch"]))
+        fails(2, ["is not a checkpoint"], *compare_last, source, "--at", str(shown["batch"] + 100000))
 
 
 @pytest.mark.usefixtures("first_directory")
@@ -480,7 +468,7 @@ def test_missing_hash_log_is_incomplete(work):
     os.unlink(unrecorded + "/hashlog")
     fails(5, ["INCOMPLETE"], bank, "replay", "verify", "--data", unrecorded)
     fails(5, ["INCOMPLETE", "has no hashlog"], lockstep, "hash", "compare", work + "/first", unrecorded)
-    fails(5, ["has no hashlog"], lockstep, "hash", "compare", "--last=1", unrecorded)
+    fails(5, ["has no hashlog"], *compare_last, unrecorded)
 
 
 @pytest.mark.usefixtures("first_directory")
@@ -690,16 +678,8 @@ def test_invalid_data_directories(work):
     first = work + "/first"
     fails(5, ["/nonexistent", "admin address"], lockstep, "hash", "compare", "/nonexistent/journal", first)
     fails(5, ["127.0.0.1:1  ", "not compared: cannot connect"], lockstep, "hash", "compare", "127.0.0.1:1", first)
-    fails(
-        5,
-        ["INCOMPLETE: /nonexistent", "admin address"],
-        lockstep,
-        "hash",
-        "compare",
-        "--last=1",
-        "/nonexistent/journal",
-    )
-    fails(5, ["127.0.0.1:1  not compared: cannot connect"], lockstep, "hash", "compare", "--last=1", "127.0.0.1:1")
+    fails(5, ["INCOMPLETE: /nonexistent", "admin address"], *compare_last, "/nonexistent/journal")
+    fails(5, ["127.0.0.1:1  not compared: cannot connect"], *compare_last, "127.0.0.1:1")
 
 
 @pytest.mark.usefixtures("first_directory")

@@ -47,7 +47,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
     checkpoints.do_work(now);
     snapshots.do_work(now);
     if (SnapshotControl& control = *execution.snapshots(); control.published.read() != control.stored.read()) {
-      writer->store_snapshots(control.mark);
+      writer->maintenance().request_snapshot_mark(control.mark);
       control.stored.publish(control.mark.index);
     }
     node.take_replies([](std::uint64_t) {});

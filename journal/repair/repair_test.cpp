@@ -317,7 +317,7 @@ TEST_CASE("T44: a member's record that it may have lost acknowledged batches sur
   CHECK_FALSE(journal.disk.bytes(segment_path(1) + ".bad").empty());
   auto recovered = must(recover(journal.disk, {.directory = directory, .cluster = true}));
   auto writer = must(JournalWriter::open(journal.disk, std::move(recovered), small_journal, {}));
-  writer->end_recovering();
+  writer->maintenance().request_normal_state();
   for (std::int64_t i = 0; i < 20; ++i) writer->poll(i * 1000);
   CHECK(writer->hard_state().recovery_state == RecoveryState::normal);
   CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
@@ -339,9 +339,9 @@ TEST_CASE("startup tolerates an outdated chain hash in the hard state only while
   store(RecoveryState::recovering);
   auto recovered = must(journal.start_as_member());
   CHECK(recovered.position.index == 60);
-  // After end_recovering(), startup again checks the journal against the chain hash in the hard state.
+  // After request_normal_state(), startup again checks the journal against the chain hash in the hard state.
   auto writer = must(JournalWriter::open(journal.disk, std::move(recovered), small_journal, {}));
-  writer->end_recovering();
+  writer->maintenance().request_normal_state();
   for (std::int64_t i = 0; i < 20; ++i) writer->poll(i * 1000);
   writer.reset();
   journal.check_repaired();

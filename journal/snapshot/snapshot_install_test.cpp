@@ -27,7 +27,7 @@ struct Member {
     auto run = must(JournalRun::start(disk, directory, history, 7));
     JournalWriter& writer = run->writer();
     for (int i = 0; i < 60; ++i) REQUIRE(run->append_random());
-    writer.store_vote(5, 3);
+    writer.maintenance().request_vote(5, 3);
     REQUIRE(writer.close());
     cluster = writer.hard_state().cluster_id;
     REQUIRE(ExampleSnapshot(position_after(history[39]), cluster, {{600}, {528, 9000}}).write(disk, directory));

@@ -45,32 +45,44 @@ class JournalMaintenance {
   /// Takes over the hard state file. `segments` lists the journal's segments in order, without the preallocated ones.
   JournalMaintenance(HardStateFile&& hard_state, std::string directory, std::vector<SegmentStart> segments);
 
-  /// Returns the most recently stored hard state.
+  /// Returns the most recently stored hard state. A requested value is durable once this state shows it.
   [[nodiscard]] const HardState& state() const { return state_; }
-  /// Returns the index of the first retained batch.
+  /// Returns the index of the oldest batch that was not pruned. If the journal is empty, returns the next index.
   [[nodiscard]] std::uint64_t first_index() const { return segments_.empty() ? 1 : segments_.front().first_index; }
-  void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
 
-  /// Requests that the hard state record the snapshots in `mark`, once the journal is durable up to `mark.index`.
+  /// Records the two newest snapshots in the hard state, once the journal is durable up to `mark.index`. The snapshot
+  /// files must already be durable under their final names. A later call replaces a pending one.
   void request_snapshot_mark(const KeptSnapshots& mark) { pending_mark_ = mark; }
+  /// Removes the segments that hold only batches below `keep_from_index`.
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
+  /// Stores the Raft term and vote, without waiting for a running preallocation. A later call replaces a pending one.
+  void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
+  /// Saves `indexes`, the highest batch that each member is known to have stored, with the next update. If `is_urgent`,
+  /// also starts an update unless one is in progress.
+  void request_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
+    acknowledged_ = indexes;
+    indexes_pending_ = indexes_pending_ || is_urgent;
+  }
+  /// Stores HardState::resumed_after_index.
+  void request_resumption(std::uint64_t index) {
+    indexes_pending_ |= index != resumed_after_index_;
+    resumed_after_index_ = index;
+  }
+  /// Resets HardState::recovery_state to normal. Call only after the leader has confirmed that this member holds every
+  /// batch it may have acknowledged.
+  void request_normal_state() { normal_state_pending_ = true; }
+  // These two values start no update. The next one saves them.
+  void set_boot_clock(const BootClock& clock) { boot_clock_ = clock; }
+  void set_backup_index(std::uint64_t index) { backup_index_ = index; }
+
+  // The remaining functions are only for the writer.
+
+  void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
   /// Requests the removal of the oldest segment. Returns false if recovery may need that segment.
   [[nodiscard]] bool request_prune_oldest();
   /// Call before writing a TRUNCATE block. Requests a hard state update that sets hard_state_has_truncates, which tells
   /// readers to look for such blocks. The update also records the current durable index.
   void request_truncate_flag() { truncate_flag_pending_ = true; }
-  void request_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
-    acknowledged_ = indexes;
-    indexes_pending_ = indexes_pending_ || is_urgent;
-  }
-  void set_boot_clock(const BootClock& clock) { boot_clock_ = clock; }
-  void request_resumption(std::uint64_t index) {
-    indexes_pending_ |= index != resumed_after_index_;
-    resumed_after_index_ = index;
-  }
-  void set_backup_index(std::uint64_t index) { backup_index_ = index; }
-  void request_normal_state() { normal_state_pending_ = true; }
-  void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   [[nodiscard]] bool due(std::uint64_t durable_index) const;
 
   /// Returns a copy of the hard state, updated with the given values and the pending requests. A requested snapshot is

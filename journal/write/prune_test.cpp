@@ -19,7 +19,7 @@ std::vector<std::uint64_t> segments_of(MemoryDisk& disk) {
   return list_journal(disk, directory)->segments;
 }
 
-/// Describes snapshots taken at batches `newest` and `previous`, for store_snapshots().
+/// Describes snapshots taken at batches `newest` and `previous`, for request_snapshot_mark().
 KeptSnapshots snapshots_at(const std::vector<BatchHeader>& history, std::uint64_t newest, std::uint64_t previous) {
   KeptSnapshots mark;
   mark.index = newest;
@@ -38,7 +38,7 @@ struct Live {
     for (int i = 0; i < 20; ++i) run->poll();
   }
   void keep_snapshots(std::uint64_t newest, std::uint64_t previous) {
-    run->writer().store_snapshots(snapshots_at(history, newest, previous));
+    run->writer().maintenance().request_snapshot_mark(snapshots_at(history, newest, previous));
     run_background_work();
     REQUIRE(run->writer().hard_state().snapshot_index == newest);
   }
@@ -65,9 +65,9 @@ TEST_CASE("pruning removes whole segments, and the journal remains usable") {
   Live live;
   const std::size_t before = segments_of(live.disk).size();
   live.keep_snapshots(55, 45);
-  live.run->writer().prune(40);
+  live.run->writer().maintenance().request_prune(40);
   live.run_background_work();
-  const std::uint64_t first = live.run->writer().first_index();
+  const std::uint64_t first = live.run->writer().maintenance().first_index();
   CHECK((first > 1 && first <= 40));
   CHECK(segments_of(live.disk).size() < before);
   CHECK(segments_of(live.disk).front() == live.run->writer().hard_state().oldest_segment_id);
@@ -82,7 +82,7 @@ TEST_CASE("pruning removes whole segments, and the journal remains usable") {
   CHECK(info.last.index == 70);
 
   live.restart(2);
-  CHECK(live.run->writer().first_index() == first);
+  CHECK(live.run->writer().maintenance().first_index() == first);
   CHECK(live.run->writer().hard_state().snapshot_index == 55);
   REQUIRE(live.run->append_durable(1));
   CHECK(live.read_from(0) == 71 - first + 1);
@@ -91,9 +91,9 @@ TEST_CASE("pruning removes whole segments, and the journal remains usable") {
 TEST_CASE("a reader can open at any retained batch but not at a pruned one") {
   Live live;
   live.keep_snapshots(50, 45);
-  live.run->writer().prune(45);
+  live.run->writer().maintenance().request_prune(45);
   live.run_background_work();
-  const std::uint64_t first = live.run->writer().first_index();
+  const std::uint64_t first = live.run->writer().maintenance().first_index();
   for (std::uint64_t from = first; from <= 61; ++from) {
     const auto reader = must(JournalReader::open(live.disk, directory, from));
     CHECK(reader.position().index == from - 1);
@@ -105,20 +105,20 @@ TEST_CASE("a reader can open at any retained batch but not at a pruned one") {
 
 TEST_CASE("pruning keeps the last durable batch and all batches after the second-newest snapshot") {
   Live live;
-  live.run->writer().prune(UINT64_MAX);
+  live.run->writer().maintenance().request_prune(UINT64_MAX);
   live.run_background_work();
-  CHECK(live.run->writer().first_index() == 1);
+  CHECK(live.run->writer().maintenance().first_index() == 1);
 
   live.keep_snapshots(60, 30);
-  live.run->writer().prune(UINT64_MAX);
+  live.run->writer().maintenance().request_prune(UINT64_MAX);
   live.run_background_work();
-  CHECK(live.run->writer().first_index() <= 31);
+  CHECK(live.run->writer().maintenance().first_index() <= 31);
   CHECK(live.read_from(31) == 30);
 
   live.keep_snapshots(60, 60);
-  live.run->writer().prune(UINT64_MAX);
+  live.run->writer().maintenance().request_prune(UINT64_MAX);
   live.run_background_work();
-  CHECK(live.run->writer().first_index() <= 60);
+  CHECK(live.run->writer().maintenance().first_index() <= 60);
   CHECK(live.read_from(60) == 1);
   for (std::uint64_t run_number = 2; run_number < 5; ++run_number) live.restart(run_number);
   CHECK(live.read_from(60) == 1);
@@ -127,7 +127,7 @@ TEST_CASE("pruning keeps the last durable batch and all batches after the second
 TEST_CASE("the hard state records a snapshot only after the last batch in the snapshot is durable") {
   Live live;
   REQUIRE(live.run->append_random());
-  live.run->writer().store_snapshots(snapshots_at(live.history, 61, 50));
+  live.run->writer().maintenance().request_snapshot_mark(snapshots_at(live.history, 61, 50));
   live.run->poll();
   CHECK(live.run->writer().hard_state().snapshot_index == 0);
   live.run_background_work();
@@ -141,8 +141,8 @@ TEST_CASE("T50: the journal survives a power cut at any step of recording a snap
     Live live;
     const std::uint64_t before = live.disk.operations();
     live.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
-    live.run->writer().store_snapshots(snapshots_at(live.history, 55, 45));
-    live.run->writer().prune(45);
+    live.run->writer().maintenance().request_snapshot_mark(snapshots_at(live.history, 55, 45));
+    live.run->writer().maintenance().request_prune(45);
     live.run_background_work();
     const bool done = !live.run->writer().failure();
     for (std::uint64_t seed = 1; seed <= 8; ++seed) {
@@ -150,7 +150,7 @@ TEST_CASE("T50: the journal survives a power cut at any step of recording a snap
       std::vector<BatchHeader> history = live.history;
       auto after = must(JournalRun::start(cut, directory, history, 7));
       CHECK(after->writer().appended_index() == 60);
-      const std::uint64_t first = after->writer().first_index();
+      const std::uint64_t first = after->writer().maintenance().first_index();
       CHECK(first <= 46);
       CHECK(list_journal(cut, directory)->segments.front() == after->writer().hard_state().oldest_segment_id);
       REQUIRE(after->append_durable(1));
@@ -169,7 +169,7 @@ TEST_CASE("T50: the journal survives a power cut at any step of recording a snap
 TEST_CASE("zeroed blocks in the oldest segment of a pruned journal are corruption, not a torn tail") {
   Live live;
   live.keep_snapshots(60, 60);
-  live.run->writer().prune(60);
+  live.run->writer().maintenance().request_prune(60);
   live.run_background_work();
   live.run.reset();
   const std::string path = directory + "/" + segment_name(segments_of(live.disk).front());
@@ -182,7 +182,7 @@ TEST_CASE("zeroed blocks in the oldest segment of a pruned journal are corruptio
 
 TEST_CASE("recovery fails if the journal lacks the batch at which the newest snapshot was taken") {
   Live live;
-  live.run->writer().store_snapshots(snapshots_at(live.history, 58, 45));
+  live.run->writer().maintenance().request_snapshot_mark(snapshots_at(live.history, 58, 45));
   live.run_background_work();
   const KeptSnapshots valid = snapshots_at(live.history, 58, 45);
   live.run.reset();
@@ -209,7 +209,7 @@ TEST_CASE("recovery fails if the journal lacks the batch at which the newest sna
 TEST_CASE("recovery fails if batches after the newest snapshot were pruned") {
   Live live;
   live.keep_snapshots(55, 45);
-  live.run->writer().prune(45);
+  live.run->writer().maintenance().request_prune(45);
   live.run_background_work();
   live.run.reset();
   {

@@ -37,9 +37,9 @@ struct RecoveryOptions {
   bool accept_tail = false;                                ///< Drop a corrupt tail even if possibly acknowledged.
   /// Set for a cluster member, which can tolerate corruption because its peers hold copies. If a corrupt tail may have
   /// been acknowledged, recovery backs it up and truncates it. The member then stays in RecoveryState::recovering until
-  /// JournalWriter::end_recovering(). If data known to be acknowledged is corrupt, recovery leaves it in place and
-  /// reports it in Recovered::gaps. The member then stays in RecoveryState::repairing until a later recovery finds the
-  /// gaps filled.
+  /// JournalMaintenance::request_normal_state(). If data known to be acknowledged is corrupt, recovery leaves it in
+  /// place and reports it in Recovered::gaps. The member then stays in RecoveryState::repairing until a later recovery
+  /// finds the gaps filled.
   bool cluster = false;
   /// Set if this node joins a running cluster. A new journal then starts in RecoveryState::recovering, because an
   /// earlier node with the same id may have acknowledged batches that this node lacks.

@@ -290,9 +290,9 @@ TEST_CASE("a journal stays valid after pruning removes the batch to which it was
     mark.index = last;
     mark.chain = member.history.back().chain;
     mark.previous_index = last - 1;
-    member.writer->store_snapshots(mark);
+    member.writer->maintenance().request_snapshot_mark(mark);
     member.poll(20);
-    member.writer->prune(static_cast<std::uint64_t>(batches) + 1);
+    member.writer->maintenance().request_prune(static_cast<std::uint64_t>(batches) + 1);
     member.poll(20);
     const std::string oldest = directory + "/" + segment_name(member.writer->hard_state().oldest_segment_id);
     BlockHeader first;
@@ -495,9 +495,9 @@ TEST_CASE("a reader returns truncated batches only if the TRUNCATE block is corr
 
 TEST_CASE("the latest vote is durable once hard_state() shows it") {
   Member member(1);
-  member.writer->store_vote(7, 2);
+  member.writer->maintenance().request_vote(7, 2);
   member.poll();
-  member.writer->store_vote(8, 3);
+  member.writer->maintenance().request_vote(8, 3);
   REQUIRE(member.wait([&] { return member.writer->hard_state().term == 8; }));
   const auto stored = must(load_hard_state(member.disk, directory));
   CHECK(stored.term == 8);

@@ -136,13 +136,8 @@ class JournalWriter {
   /// Returns the histogram of sync latencies. Thread-safe.
   [[nodiscard]] const LatencyHistogram& sync_latency() const { return sync_latency_; }
 
-  /// Records the two newest snapshots in the hard state, in the background, once the journal is durable up to
-  /// `mark.index`. Watch hard_state() for the result. The snapshot files must already be durable under their final
-  /// names. A later call replaces a pending one.
-  void store_snapshots(const KeptSnapshots& mark) { maintenance_.request_snapshot_mark(mark); }
-  /// Removes segments that hold only batches below `keep_from_index`, in the background. Always keeps the last durable
-  /// batch and all batches after the second-newest snapshot.
-  void prune(std::uint64_t keep_from_index) { maintenance_.request_prune(keep_from_index); }
+  /// Accepts requests to update the hard state and to prune segments. poll() runs them in the background.
+  [[nodiscard]] JournalMaintenance& maintenance() { return maintenance_; }
   /// Reserves disk space for snapshots: the disk counts as full if a new segment would leave less than `reserved_bytes`
   /// free. On a full disk, the writer prunes its oldest segments, but keeps those needed to replay from the snapshot of
   /// batch `verified_index`.
@@ -150,31 +145,11 @@ class JournalWriter {
     reserved_bytes_ = reserved_bytes;
     verified_index_ = verified_index;
   }
-  /// Stores the Raft term and vote in the background, without waiting for a running segment preallocation. The values
-  /// are durable once hard_state() shows them. A later call replaces a pending one.
-  void store_vote(std::uint64_t term, std::uint64_t voted_for) { maintenance_.request_vote(term, voted_for); }
-  /// Saves `indexes`, the highest batch that each member is known to have stored, with the next hard state update. If
-  /// `is_urgent`, also starts an update unless one is in progress.
-  void store_acknowledged(const AcknowledgedIndexes& indexes, bool is_urgent) {
-    maintenance_.request_acknowledged(indexes, is_urgent);
-  }
-  /// Stores HardState::resumed_after_index, in the background.
-  void store_resumption(std::uint64_t index) { maintenance_.request_resumption(index); }
-  /// Saves `clock` with the next hard state update.
-  void store_boot_clock(const BootClock& clock) { maintenance_.set_boot_clock(clock); }
-  /// Stores HardState::backup_index with the next update of the hard state.
-  void store_backup_index(std::uint64_t index) { maintenance_.set_backup_index(index); }
-  /// Resets the hard state's recovery_state to normal, in the background. Call only after the leader has confirmed that
-  /// this member holds every batch it may have acknowledged.
-  void end_recovering() { maintenance_.request_normal_state(); }
   /// Runs `work`, which may block, on a background thread. A later poll() calls `done`, unless the writer has failed or
   /// is closing. Tasks run one at a time, in order.
   void run_in_background(std::function<void()> work, std::function<void()> done);
   /// Returns the number of tasks from run_in_background() that have not finished.
   [[nodiscard]] std::size_t queued_tasks() const { return tasks_.size(); }
-
-  /// Returns the index of the oldest batch that was not pruned. If the journal is empty, returns the next index.
-  [[nodiscard]] std::uint64_t first_index() const { return maintenance_.first_index(); }
 
   /// Makes all batches durable, writes a block that marks them as durable, and stores the hard state. No appends may
   /// follow. Call it even after a failure(): it then drains in-flight operations and returns the failure. `poll_disk`

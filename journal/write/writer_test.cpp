@@ -55,7 +55,7 @@ TEST_CASE("a vote does not wait for a segment preallocation") {
   fixture.disk.complete_only(0);
   fixture.run->poll();
   REQUIRE(fixture.disk.in_flight() == 1);
-  writer.store_vote(7, 2);
+  writer.maintenance().request_vote(7, 2);
   fixture.run->poll();
   CHECK(fixture.disk.in_flight() == 2);
   fixture.disk.complete_only(UINT64_MAX);

@@ -72,7 +72,7 @@ void LeaderGate::watch_clock(const Now& now) {
     return;
   }
   clock_watch_.check(context_.engine.membership(), context_.engine.status().leader, context_.sequencer.end().time_ns);
-  if (clock_watch_.has_time()) context_.writer.store_boot_clock(context_.clock.boot_clock());
+  if (clock_watch_.has_time()) context_.writer.maintenance().set_boot_clock(context_.clock.boot_clock());
   const std::int64_t ahead_ns = clock_watch_.skew_ns();
   if (is_clock_off_ != (ahead_ns != 0)) {
     is_clock_off_ = ahead_ns != 0;

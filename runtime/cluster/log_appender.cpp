@@ -218,7 +218,7 @@ int LogAppender::send_ahead() {
 }
 
 bool LogAppender::run(VoteAction& action) {
-  if (!action.asked) context_.writer.store_vote(action.vote.term, stored_vote(action.vote.voted_for));
+  if (!action.asked) context_.writer.maintenance().request_vote(action.vote.term, stored_vote(action.vote.voted_for));
   action.asked = true;
   return vote_of(context_.writer.hard_state()) == action.vote;
 }

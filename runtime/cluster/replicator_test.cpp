@@ -493,7 +493,7 @@ TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it
     fixture.snapshots.needed.store(7);
     CHECK(offers() == 0);
     CHECK(fixture.snapshots.needed.load() == 7);  // The peer's request does not lower the needed snapshot's index.
-    fixture.writer->store_snapshots({2, 1, {}, {}});
+    fixture.writer->maintenance().request_snapshot_mark({2, 1, {}, {}});
     CHECK(fixture.wait([&] { return fixture.writer->hard_state().snapshot_index == 2; }));
     CHECK(offers() == (is_log_only ? 0 : 1));
   }

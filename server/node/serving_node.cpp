@@ -502,7 +502,7 @@ void ServingNode::close_journal() {
   JournalWriter& writer = log_->writer();
   const auto poll_disk = [this] { env_.reactor().run_once(); };
   const bool is_shutdown = !is_switching_ && !wants_reopening() && !failed();
-  if (is_shutdown) writer.store_resumption(0);
+  if (is_shutdown) writer.maintenance().request_resumption(0);
   journal_closed_ = writer.close(poll_disk);
   if (journal_closed_ && is_shutdown) journal_closed_ = writer.shrink(poll_disk);
 }

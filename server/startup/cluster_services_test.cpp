@@ -81,7 +81,7 @@ TEST_CASE("a member restores its log, vote and commit index from the journal") {
     writer.append(batches.back().view(), term);
   }
   writer.set_commit_index(2);
-  writer.store_vote(4, stored_vote(3));
+  writer.maintenance().request_vote(4, stored_vote(3));
   settle();
   const auto log = must(read_stored_log(disk, "data", writer.hard_state(), nullptr));
   CHECK(log.commit_index == 2);

@@ -225,8 +225,8 @@ void prune(ScenarioState& context) {
   mark.chain = context.expected.history[mark.index - 1].chain;
   mark.previous_index = 30;
   context.expected.first_index = mark.previous_index + 1;
-  context.run->writer().store_snapshots(mark);
-  context.run->writer().prune(mark.previous_index + 1);
+  context.run->writer().maintenance().request_snapshot_mark(mark);
+  context.run->writer().maintenance().request_prune(mark.previous_index + 1);
   context.run_background_work();
 }
 

@@ -40,8 +40,8 @@ bool take_snapshot(ScenarioState& context, std::uint64_t index) {
   mark.index = index;
   mark.chain = snapshot.header.chain;
   mark.previous_index = previous;
-  writer.store_snapshots(mark);
-  writer.prune(index);
+  writer.maintenance().request_snapshot_mark(mark);
+  writer.maintenance().request_prune(index);
   context.run_background_work();
   if (writer.hard_state().snapshot_index != index) return false;
   context.snapshot = index;

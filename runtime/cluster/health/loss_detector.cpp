@@ -57,7 +57,7 @@ void LossDetector::report_possible_loss() {
   if (reported_resumption_ == index) return;
   reported_resumption_ = index;
   resumed_after_index_ = index;
-  context_.writer.store_resumption(index);
+  context_.writer.maintenance().request_resumption(index);
   log(LogLevel::error, "cluster",
       "the cluster has resumed after batch {} from the longest surviving log, because a majority of the members lost "
       "their unsynced writes; writes that were acknowledged after that batch are lost, if there were any",
@@ -73,7 +73,7 @@ void LossDetector::log_own_loss() const {
 
 void LossDetector::note_lost_batch(consensus::NodeId peer, consensus::Index index) {
   if (resumed_after_index_ == 0) resumed_after_index_ = index - 1;
-  context_.writer.store_resumption(resumed_after_index_);
+  context_.writer.maintenance().request_resumption(resumed_after_index_);
   log(LogLevel::error, "cluster",
       "node {} has committed batch {}, which the cluster has lost; keep that node's directory, and see \"Lost data "
       "directory\" in the operations guide",
@@ -153,7 +153,7 @@ void LossDetector::store() {
                 context_.state.now_ms() >= next_store_ms_;
   }
   if (is_urgent) next_store_ms_ = context_.state.now_ms() + interval_ms;
-  context_.writer.store_acknowledged(acknowledged_, is_urgent);
+  context_.writer.maintenance().request_acknowledged(acknowledged_, is_urgent);
 }
 
 }  // namespace lockstep::cluster

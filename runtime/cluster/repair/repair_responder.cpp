@@ -144,7 +144,7 @@ void RepairResponder::postpone(std::string_view why) {
 void RepairResponder::poll_recovery() {
   const consensus::Status& status = context_.engine.status();
   if (!status.recovering && context_.writer.hard_state().recovery_state != RecoveryState::normal)
-    context_.writer.end_recovering();
+    context_.writer.maintenance().request_normal_state();
   if (!status.recovering || status.leader == 0 || context_.state.now_ms() < next_leader_query_ms_) return;
   next_leader_query_ms_ = context_.state.now_ms() + leader_query_interval_ms;
   context_.peers.send(status.leader, PeerFrameKind::batch_fetch, object_bytes(BatchFetch{.first = 1, .last = 0}));

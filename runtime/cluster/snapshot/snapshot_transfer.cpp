@@ -26,7 +26,7 @@ void reserve_snapshot_space(JournalWriter& writer, const SnapshotControl& contro
 Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& update) {
   if (control_ == nullptr) return 0;
   reserve_snapshot_space(writer_, *control_);
-  writer_.store_backup_index(control_->backup_index.load(std::memory_order_relaxed));
+  writer_.maintenance().set_backup_index(control_->backup_index.load(std::memory_order_relaxed));
   const std::uint64_t published = control_->published.read();
   if (published == control_->stored.read()) return force_snapshot();
   if (storing_) {
@@ -51,7 +51,7 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
                                                "state; use fewer members or shorter addresses",
                                                named.base.index, log_base_members_bytes));
   }
-  writer_.store_snapshots(named);
+  writer_.maintenance().request_snapshot_mark(named);
   storing_ = std::move(*mark);
   return 1;
 }
@@ -62,7 +62,7 @@ Result<void> SnapshotRetention::finish(consensus::Update& update) {
   const consensus::Index trailing = std::min(named.index - control_->catch_up_index + 1, trailing_limit);
   consensus::Snapshot snapshot{*std::exchange(storing_, std::nullopt), encode(manifest)};
   LOCKSTEP_TRY(context_.engine.snapshot_taken(context_.state.now_ms(), snapshot, trailing, update));
-  if (control_->keep_from_index != 0) writer_.prune(control_->keep_from_index);
+  if (control_->keep_from_index != 0) writer_.maintenance().request_prune(control_->keep_from_index);
   newest_ = std::move(snapshot);
   control_->stored.publish(named.index);
   return {};

@@ -33,6 +33,7 @@ journal_cold_sources = files(
   'snapshot/snapshot_restore.cpp',
   'snapshot/snapshots.cpp',
   'write/packing.cpp',
+  'write/preallocator.cpp',
   'write/recovery.cpp',
 )
 # Outside unity builds, so that the mutation tests can wrap position_after(). See runtime/meson.build.

@@ -21,14 +21,6 @@ constexpr std::uint64_t maintenance_token = max_inflight_limit + 2;
 constexpr std::uint64_t packing_token = max_inflight_limit + 3;
 constexpr std::uint64_t task_token = max_inflight_limit + 4;
 
-/// Up to this average size of a block, writing zeros first costs less than it saves in syncs.
-constexpr std::uint64_t small_block_bytes = 16U << 10U;
-
-Result<void> zero_segment(Disk& disk, FileId file, const SegmentHeader& header) {
-  LOCKSTEP_TRY(disk.write_zeros(file, sizeof header, header.segment_bytes - sizeof header));
-  return disk.sync(file);
-}
-
 std::string reason_of(std::int64_t result, std::uint32_t expected) {
   if (result >= 0) return fmt::format("only {} of {} bytes were written", result, expected);
   const int error = static_cast<int>(-result);
@@ -47,9 +39,9 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
       lock_(std::move(recovered.lock)),
       maintenance_(std::move(recovered.hard_state), recovered.directory, std::move(recovered.segments)),
       witness_(std::move(recovered.witness)),
-      directory_(std::move(recovered.directory)),
+      directory_(recovered.directory),
       options_(options),
-      seed_(recovered.seed),
+      preallocator_(disk, maintenance_, options_, recovered),
       schema_(schema.size()),
       schema_bytes_(schema.size()),
       schema_id_(schema_id_of(schema)),
@@ -59,9 +51,6 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
       durable_chain_(recovered.position.chain) {
   if (!schema.empty()) std::memcpy(schema_.data(), schema.data(), schema.size());
   pad_for_journal(schema_.span(), schema_bytes_);
-  newest_header_.segment_id = recovered.last_segment_id;
-  newest_header_.nonce = recovered.last_nonce;
-  if (recovered.is_handover) small_segment_id_ = recovered.last_segment_id + 1;
   for (const SegmentUsage& segment : recovered.unpacked)
     if (options_.pack) packing_.add(segment);
 }
@@ -84,19 +73,16 @@ Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered
     slot.block = AlignedBuffer(header_bytes);
     slot.group = GroupBuilder(max_group_bytes);
   }
-  writer->preallocated_.reserve(options.preallocated_segments + 1);
   return writer;
 }
 
 JournalWriter::~JournalWriter() {
-  preallocation_pacer_.set_mode(Pacer::Mode::cancelled);
+  preallocator_.pacer().set_mode(Pacer::Mode::cancelled);
   packing_.pacer().set_mode(Pacer::Mode::cancelled);
   // Wait for in-flight disk operations, because they still use this object's memory.
   while (outstanding_ > 0)
     if (reap(idle_since_ns_) == 0) std::this_thread::yield();
   if (segment_.file != FileId::none) disk_->close(segment_.file);
-  for (const Segment& unused : preallocated_) disk_->close(unused.file);
-  if (preallocation_ != Preallocation::idle) disk_->close(preallocation_result_.file);
 }
 
 Result<void> JournalWriter::check_options() const {
@@ -124,32 +110,11 @@ Result<void> JournalWriter::check_options() const {
   return {};
 }
 
-SegmentHeader JournalWriter::next_segment_header() const {
-  SegmentHeader header;
-  header.cluster_id = hard_state().cluster_id;
-  header.replica_id = hard_state().replica_id;
-  header.segment_id = newest_header_.segment_id + 1;
-  header.prev_nonce = newest_header_.nonce;
-  const std::uint64_t nonce_input[2] = {header.segment_id, hard_state().incarnation};
-  header.nonce = xxh3_64(std::as_bytes(std::span(nonce_input)), seed_);
-  header.segment_bytes = options_.segment_bytes;
-  if (header.segment_id == small_segment_id_)
-    header.segment_bytes =
-        std::min(header.segment_bytes, min_segment_bytes + 4 * block_total_bytes(options_.max_batch_bytes));
-  header.max_inflight = syncs_each_write() ? options_.max_inflight : 0;
-  header.max_batch_bytes = options_.max_batch_bytes;
-  header.max_record_bytes = options_.max_record_bytes;
-  header.incarnation = hard_state().incarnation;
-  header.created_ns = position_.time_ns;
-  std::ranges::copy(options_.build_id, header.build_id);
-  return header;
-}
-
 HardState JournalWriter::next_hard_state(std::uint64_t newest_segment_id) const {
   return maintenance_.next_state(newest_segment_id, durable_index_, durable_chain_);
 }
 
-void JournalWriter::begin_segment(const Segment& segment) {
+void JournalWriter::begin_segment(const WritableSegment& segment) {
   LOCKSTEP_ASSERT(stage_ == Stage::between && all_durable(),
                   "a segment must be sealed and durable before the next begins");
   segment_ = segment;
@@ -173,7 +138,7 @@ bool JournalWriter::can_append() const {
   if (failure_ || closing_ || held_ || truncate_target_) return false;
   // A batch that waits in a group needs no slot, but must have its space on the disk.
   if (syncs_each_write() && (stage_ != Stage::open || !slot_free())) return false;
-  if (!preallocated_.empty()) return true;
+  if (!preallocator_.ready().empty()) return true;
   const std::uint32_t group_bytes = group_.empty() ? 0 : block_total_bytes(group_.bytes());
   return stage_ == Stage::open && fits(group_bytes + block_total_bytes(options_.max_batch_bytes));
 }
@@ -316,7 +281,7 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   }
   if (holds_batches(header.type)) {
     seal_.add_batches(header, offset_);
-    average_block_bytes_ = (255 * average_block_bytes_ + slot.total_bytes) / 256;
+    preallocator_.count_block(slot.total_bytes);
   }
   offset_ += slot.total_bytes;
   LOCKSTEP_ASSERT(offset_ <= segment_.header.segment_bytes, "a block must end inside its segment");
@@ -343,23 +308,27 @@ int JournalWriter::poll(std::int64_t now_ns) {
   if (now_ns >= sync_due_ns()) done += sync_written();
   if (needs_mark()) done += mark_when_idle(now_ns);
   done += start_maintenance();
-  if (needs_segment()) done += preallocate_segment(now_ns);
+  if (needs_segment() && now_ns >= preallocator_.retry_at_ns()) done += start_preallocation();
   if (may_zero_next_segment()) done += zero_next_segment();
   if (!packing_.empty()) done += start_packing();
   if (!tasks_.empty()) done += advance_tasks();
-  pace_background_tasks();
+  packing_.pacer().set_journal_bytes(counters_.bytes);
+  preallocator_.pace(counters_.bytes, stage_ != Stage::open);
   return done;
+}
+
+void JournalWriter::submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) {
+  ++outstanding_;
+  disk_->submit_background(std::move(work), token);
 }
 
 int JournalWriter::start_packing() {
   if (closing_ || stage_ != Stage::open || !packing_.begin(hard_state())) return 0;
-  ++outstanding_;
-  disk_->submit_background(
-      [this](Disk& disk) -> Result<void> {
-        packing_.run(disk);
-        return {};
-      },
-      packing_token);
+  const auto pack = [this](Disk& disk) -> Result<void> {
+    packing_.run(disk);
+    return {};
+  };
+  submit_background(pack, packing_token);
   return 1;
 }
 
@@ -377,21 +346,12 @@ int JournalWriter::advance_tasks() {
     if (tasks_.empty()) return 1;
   }
   first_task_ = FirstTask::running;
-  ++outstanding_;
-  disk_->submit_background(
-      [task = &tasks_.front()](Disk&) -> Result<void> {
-        task->work();
-        return {};
-      },
-      task_token);
+  const auto work = [task = &tasks_.front()](Disk&) -> Result<void> {
+    task->work();
+    return {};
+  };
+  submit_background(work, task_token);
   return 1;
-}
-
-inline void JournalWriter::pace_background_tasks() {
-  packing_.pacer().set_journal_bytes(counters_.bytes);
-  preallocation_pacer_.set_journal_bytes(counters_.bytes);
-  const bool is_needless = stage_ != Stage::open || average_block_bytes_ > 2 * small_block_bytes;
-  if (preallocation_ == Preallocation::zeroing && is_needless) preallocation_pacer_.set_mode(Pacer::Mode::cancelled);
 }
 
 int JournalWriter::reap(std::int64_t now_ns) {
@@ -481,12 +441,10 @@ int JournalWriter::roll() {
     return 1;
   }
   if (stage_ != Stage::between || !all_durable() || (closing_ && !has_waiting_blocks())) return 0;
-  if (preallocated_.empty() || preallocation_ == Preallocation::zeroing) return 0;
+  if (preallocator_.ready().empty() || preallocator_.is_zeroing()) return 0;
   if (segment_.file != FileId::none) disk_->close(segment_.file);
   if (options_.pack) packing_.add(usage_);
-  const Segment next = preallocated_.front();
-  preallocated_.erase(preallocated_.begin());
-  begin_segment(next);
+  begin_segment(preallocator_.take());
   return 1;
 }
 
@@ -510,98 +468,44 @@ std::size_t JournalWriter::wanted_segments() const {
   // Right after a live upgrade, postpone preallocating segments until 128 KiB have been written. Preallocation would
   // slow the writes that the leader election and the first client replies wait for.
   constexpr std::uint64_t first_writes_bytes = 128U << 10U;
-  if (stage_ == Stage::open && segment_.header.segment_id == small_segment_id_ && offset_ < first_writes_bytes &&
+  if (stage_ == Stage::open && preallocator_.is_small(segment_.header.segment_id) && offset_ < first_writes_bytes &&
       fits(block_total_bytes(options_.max_batch_bytes)))
     return 0;
   return options_.preallocated_segments;
 }
 
 inline bool JournalWriter::needs_segment() const {
-  return preallocated_.size() < options_.preallocated_segments && !failure_ && !maintenance_running_ &&
-         preallocation_ == Preallocation::idle && preallocated_.size() < wanted_segments();
+  const std::size_t ready = preallocator_.ready().size();
+  if (ready >= options_.preallocated_segments) return false;  // The usual case, which needs no wanted_segments().
+  const bool may_start = !failure_ && !maintenance_running_ && preallocator_.is_idle();
+  return may_start && ready < wanted_segments();
 }
 
-int JournalWriter::preallocate_segment(std::int64_t now_ns) {
-  if (now_ns < preallocate_after_ns_) return 0;
-  preallocation_ = Preallocation::creating;
-  preallocation_error_.reset();
-  preallocation_pacer_.start();
-  preallocation_pacer_.set_mode(Pacer::Mode::urgent);
-  // The load is not known yet when the first segment is created, and no client waits for it.
-  const bool is_first = counters_.segments == 0 && preallocated_.empty();
-  preallocation_result_ = {FileId::none, next_segment_header(), is_first && gains_from_zeros()};
-  ++outstanding_;
-  disk_->submit_background(
-      [this, reserved_bytes = reserved_bytes_](Disk& disk) -> Result<void> {
-        disk.pace_with(preallocation_pacer_);
-        // Remove any file left by a failed attempt or a crash.
-        static_cast<void>(
-            disk.remove(directory_ + "/" + segment_name(preallocation_result_.header.segment_id) + ".tmp"));
-        Segment& segment = preallocation_result_;
-        const OpenMode mode = durability() == Durability::write ? OpenMode::create : OpenMode::create_direct;
-        const auto file = make_segment(disk, directory_, segment.header, reserved_bytes, mode);
-        if (!file) {
-          preallocation_error_ = file.error();
-          return std::unexpected(file.error());
-        }
-        segment.file = *file;
-        if (!segment.has_written_zeros) return {};
-        if (const auto zeroed = zero_segment(disk, *file, segment.header); !zeroed)
-          preallocation_error_ = zeroed.error();
-        return {};
-      },
-      preallocation_token);
+int JournalWriter::start_preallocation() {
+  submit_background(preallocator_.begin_creating(position_.time_ns), preallocation_token);
   return 1;
 }
 
-bool JournalWriter::gains_from_zeros() const {
-  return syncs_each_write() && average_block_bytes_ <= small_block_bytes;
-}
-
 inline bool JournalWriter::may_zero_next_segment() const {
-  if (preallocation_ != Preallocation::idle || preallocated_.empty() || stage_ != Stage::open) return false;
-  if (closing_ || !gains_from_zeros()) return false;
+  if (!preallocator_.is_idle() || preallocator_.ready().empty()) return false;
+  const bool gains_from_zeros = stage_ == Stage::open && !closing_ && preallocator_.gains_from_zeros();
+  if (!gains_from_zeros) return false;
   if (!segment_.has_written_zeros) return true;
-  return !preallocated_.front().has_written_zeros && offset_ >= segment_.header.segment_bytes / 4;
+  return !preallocator_.ready().front().has_written_zeros && offset_ >= segment_.header.segment_bytes / 4;
 }
 
 int JournalWriter::zero_next_segment() {
-  if (preallocated_.front().has_written_zeros) {
+  if (preallocator_.ready().front().has_written_zeros) {
     stage_ = Stage::seal_pending;  // The load has dropped, so continue where syncs are fast.
-    return 1;
+  } else {
+    submit_background(preallocator_.begin_zeroing(), preallocation_token);
   }
-  preallocation_ = Preallocation::zeroing;
-  preallocation_error_.reset();
-  preallocation_pacer_.start();
-  preallocation_result_ = preallocated_.front();
-  ++outstanding_;
-  disk_->submit_background(
-      [this](Disk& disk) -> Result<void> {
-        disk.pace_with(preallocation_pacer_);
-        const auto zeroed = zero_segment(disk, preallocation_result_.file, preallocation_result_.header);
-        if (!zeroed) preallocation_error_ = zeroed.error();
-        return zeroed;
-      },
-      preallocation_token);
   return 1;
 }
 
 void JournalWriter::finish_preallocation(std::int64_t now_ns) {
-  const bool is_cancelled = preallocation_error_ && preallocation_error_->code == ErrorCode::busy &&
-                            preallocation_pacer_.mode() == Pacer::Mode::cancelled;
-  const bool is_full = preallocation_error_ && preallocation_error_->code == ErrorCode::full;
-  if (preallocation_error_ && !is_cancelled && !is_full && !failure_) failure_ = preallocation_error_;
-  // The zeros are optional. A copy-on-write file system may lack the space for them.
-  if (preallocation_ == Preallocation::zeroing) {
-    preallocated_.front().has_written_zeros = !is_cancelled;
-    preallocation_ = Preallocation::idle;
-    return;
-  }
-  preallocation_ = preallocation_result_.file != FileId::none ? Preallocation::created : Preallocation::idle;
-  if (preallocation_ == Preallocation::created || !is_full) return;
-  const bool may_prune = !closing_ && hard_state().previous_snapshot_index <= verified_index_;
-  if (!may_prune || !maintenance_.request_prune_oldest()) out_of_space_ = preallocation_error_;
-  preallocate_after_ns_ = now_ns + options_.space_retry_ns;
+  auto fatal = preallocator_.finish_task(now_ns, /*may_prune=*/!closing_);
+  if (fatal && !failure_) failure_ = std::move(fatal);
 }
 
 Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
@@ -647,13 +551,12 @@ int JournalWriter::truncate() {
 
 int JournalWriter::start_maintenance() {
   if (failure_ || maintenance_running_) return 0;
-  const bool adds_segment = preallocation_ == Preallocation::created;
+  const bool adds_segment = preallocator_.is_created();
   if (!adds_segment && ((closing_ && !truncate_target_) || !maintenance_.due(durable_index_))) return 0;
   maintenance_running_ = true;
-  if (adds_segment) preallocation_ = Preallocation::recording;
-  maintenance_.begin(next_hard_state(newest_header_.segment_id + (adds_segment ? 1 : 0)));
-  ++outstanding_;
-  disk_->submit_background([this](Disk& disk) { return maintenance_.run(disk); }, maintenance_token);
+  const std::uint64_t newest_segment_id = preallocator_.begin_hard_state_update();
+  maintenance_.begin(next_hard_state(newest_segment_id));
+  submit_background([this](Disk& disk) { return maintenance_.run(disk); }, maintenance_token);
   return 1;
 }
 
@@ -661,36 +564,33 @@ void JournalWriter::finish_maintenance() {
   maintenance_running_ = false;
   auto fatal = maintenance_.finish();
   if (fatal && !failure_) failure_ = std::move(fatal);
-  preallocate_after_ns_ = INT64_MIN;  // Pruning may have freed space, so allow preallocation to retry now.
-  if (failure_ || preallocation_ != Preallocation::recording) return;
-  preallocation_ = Preallocation::idle;
-  out_of_space_.reset();
-  newest_header_ = preallocation_result_.header;
-  preallocated_.push_back(preallocation_result_);
+  preallocator_.finish_hard_state_update(/*has_succeeded=*/!failure_);
 }
 
 std::int64_t JournalWriter::deadline_ns() const {
   std::int64_t deadline = needs_mark() ? idle_since_ns_ + options_.mark_after_ns : INT64_MAX;
-  if (needs_segment()) deadline = std::min(deadline, preallocate_after_ns_);
+  if (needs_segment()) deadline = std::min(deadline, preallocator_.retry_at_ns());
   return std::min({deadline, group_due_ns(), sync_due_ns()});
 }
 
 Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
   closing_ = true;
-  const bool is_needed = wanted_segments() > 0 && preallocation_ != Preallocation::zeroing;
-  preallocation_pacer_.set_mode(is_needed ? Pacer::Mode::urgent : Pacer::Mode::cancelled);
+  const bool is_needed = wanted_segments() > 0 && !preallocator_.is_zeroing();
+  preallocator_.pacer().set_mode(is_needed ? Pacer::Mode::urgent : Pacer::Mode::cancelled);
   packing_.pacer().set_mode(Pacer::Mode::cancelled);
   const auto settled = [this] { return all_durable() && tail_marked_ && !has_waiting_blocks(); };
-  const auto stuck = [this] { return failure_ || (has_waiting_blocks() && out_of_space_ && stage_ == Stage::between); };
+  const auto stuck = [this] {
+    return failure_ || (has_waiting_blocks() && out_of_space() && stage_ == Stage::between);
+  };
   // Drain in-flight operations even after a failure. They use this object's memory and the batch buffers.
   while (outstanding_ > 0 || (!stuck() && !settled())) {
     if (poll_disk) poll_disk();
     if (poll(idle_since_ns_) == 0) std::this_thread::yield();
   }
   if (failure_) return std::unexpected(*failure_);
-  if (has_waiting_blocks()) return std::unexpected(*out_of_space_);
+  if (has_waiting_blocks()) return std::unexpected(*out_of_space());
   const std::uint64_t witness_id = hard_state().witness_id;
-  LOCKSTEP_TRY(maintenance_.store(closed_hard_state(newest_header_.segment_id)));
+  LOCKSTEP_TRY(maintenance_.store(closed_hard_state(preallocator_.newest_segment_id())));
   if (hard_state().witness_id == 0) Witness::remove(*disk_, witness_id);
   return {};
 }
@@ -716,7 +616,7 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
   // down, so that a crash leaves no gap in the segment ids.
   const HardState state = closed_hard_state(segment_.header.segment_id);
   LOCKSTEP_TRY(maintenance_.store(state));
-  for (std::uint64_t id = newest_header_.segment_id; id > state.newest_segment_id; --id) {
+  for (std::uint64_t id = preallocator_.newest_segment_id(); id > state.newest_segment_id; --id) {
     LOCKSTEP_TRY(disk_->remove(directory_ + "/" + segment_name(id)));
     LOCKSTEP_TRY(disk_->sync_directory(directory_));
   }

@@ -11,12 +11,9 @@
 /// | write      | the written index | while a write is in flight        | at most sync_interval_ns apart |
 /// | none       | the last append   | for group_interval_ns             | at most sync_interval_ns apart |
 ///
-/// A full segment ends with a SEAL block, which is durable before the next segment is written. Segments are
-/// preallocated in the background. When space runs out, can_append() returns false. About 1 ms after the last batch
-/// becomes durable, a MARK block records that fact, so later corruption is not mistaken for a torn tail.
-///
-/// A sync is faster if the block replaces written zeros (Disk::write_zeros()), but the zeros double the disk traffic.
-/// The next segment is therefore filled with zeros only while clients wait for the syncs of small blocks.
+/// A full segment ends with a SEAL block, which is durable before the next segment is written. SegmentPreallocator
+/// supplies the segments. When space runs out, can_append() returns false. About 1 ms after the last batch becomes
+/// durable, a MARK block records that fact, so later corruption is not mistaken for a torn tail.
 ///
 /// Single-threaded. No other component may submit calls to the same Disk. append() and poll() allocate only at segment
 /// boundaries. The writer never reads a clock.
@@ -29,32 +26,13 @@
 
 #include "base/metrics.hpp"
 #include "journal/format/segment_file.hpp"
-#include "journal/write/durability.hpp"
 #include "journal/write/maintenance.hpp"
+#include "journal/write/options.hpp"
 #include "journal/write/packing.hpp"
+#include "journal/write/preallocator.hpp"
 #include "journal/write/recovery.hpp"
 
 namespace lockstep {
-
-struct JournalOptions {
-  std::uint64_t segment_bytes = 64 << 20;
-  std::uint32_t max_inflight =
-      8;  ///< Maximum number of blocks submitted but not yet durable (without `fsync`: written).
-  std::uint32_t max_batch_bytes = 1 << 20;
-  std::uint32_t max_record_bytes = 256 << 10;
-  std::uint32_t preallocated_segments = 2;
-  std::int64_t mark_after_ns = 1'000'000;
-  std::int64_t space_retry_ns = 1'000'000'000;  ///< Preallocation retry interval on a full disk.
-  std::uint8_t build_id[32] = {};               ///< Program hash, for diagnostics only.
-  /// With `fsync`: if true, a block is written and synced in one operation when no other block is in flight.
-  /// written_index() then advances only once that block is durable.
-  bool synced_writes = false;
-  bool pack = false;  ///< Save space by removing the padding from finished segments that are mostly padding.
-  /// Must equal RecoveryOptions::durability, unless it is `fsync`.
-  Durability durability = Durability::fsync;
-  std::int64_t sync_interval_ns = 10'000'000;
-  std::int64_t group_interval_ns = 1'000'000;
-};
 
 struct JournalCounters {
   std::uint64_t blocks = 0;
@@ -128,7 +106,7 @@ class JournalWriter {
   [[nodiscard]] std::uint64_t durable_index() const { return durable_index_; }
   [[nodiscard]] const std::optional<Error>& failure() const { return failure_; }
   /// Returns the preallocation error while the disk is full, otherwise nullopt.
-  [[nodiscard]] const std::optional<Error>& out_of_space() const { return out_of_space_; }
+  [[nodiscard]] const std::optional<Error>& out_of_space() const { return preallocator_.out_of_space(); }
   [[nodiscard]] std::uint64_t schema_id() const { return schema_id_; }
   /// Returns the most recently stored hard state.
   [[nodiscard]] const HardState& hard_state() const { return maintenance_.state(); }
@@ -138,13 +116,7 @@ class JournalWriter {
 
   /// Accepts requests to update the hard state and to prune segments. poll() runs them in the background.
   [[nodiscard]] JournalMaintenance& maintenance() { return maintenance_; }
-  /// Reserves disk space for snapshots: the disk counts as full if a new segment would leave less than `reserved_bytes`
-  /// free. On a full disk, the writer prunes its oldest segments, but keeps those needed to replay from the snapshot of
-  /// batch `verified_index`.
-  void share_disk(std::uint64_t reserved_bytes, std::uint64_t verified_index) {
-    reserved_bytes_ = reserved_bytes;
-    verified_index_ = verified_index;
-  }
+  [[nodiscard]] SegmentPreallocator& preallocator() { return preallocator_; }
   /// Runs `work`, which may block, on a background thread. A later poll() calls `done`, unless the writer has failed or
   /// is closing. Tasks run one at a time, in order.
   void run_in_background(std::function<void()> work, std::function<void()> done);
@@ -178,11 +150,6 @@ class JournalWriter {
     std::function<void()> work;
     std::function<void()> done;
   };
-  struct Segment {
-    FileId file = FileId::none;
-    SegmentHeader header;
-    bool has_written_zeros = false;
-  };
   /// The end of the blocks that have reached some stage.
   struct Progress {
     std::uint64_t block = 0;
@@ -194,21 +161,13 @@ class JournalWriter {
     seal_pending,  ///< The segment is full. Its closing SEAL block is not yet submitted.
     between,       ///< No open segment. The next one opens once all blocks are durable.
   };
-  enum class Preallocation {
-    idle,
-    creating,   ///< A background task is creating the file. Hard state updates need not wait for it.
-    created,    ///< The file is durable, but the hard state does not list it yet.
-    recording,  ///< A background hard state update is adding the segment to the hard state.
-    zeroing,    ///< A background task is writing zeros to the first preallocated segment.
-  };
 
   JournalWriter(Disk& disk, Recovered&& recovered, const JournalOptions& options, std::span<const std::byte> schema);
 
   [[nodiscard]] Result<void> check_options() const;
-  [[nodiscard]] SegmentHeader next_segment_header() const;
   [[nodiscard]] HardState next_hard_state(std::uint64_t newest_segment_id) const;
   [[nodiscard]] HardState closed_hard_state(std::uint64_t newest_segment_id) const;
-  void begin_segment(const Segment& segment);
+  void begin_segment(const WritableSegment& segment);
 
   [[nodiscard]] bool syncs_each_write() const { return durability() == Durability::fsync; }
   [[nodiscard]] bool slot_free() const {
@@ -239,13 +198,12 @@ class JournalWriter {
   int sync_written();
   void begin_sync(const Progress& covered);
   int roll();
+  void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token);
   int start_packing();
   int advance_tasks();
-  void pace_background_tasks();
   [[nodiscard]] std::size_t wanted_segments() const;
   [[nodiscard]] bool needs_segment() const;
-  int preallocate_segment(std::int64_t now_ns);
-  [[nodiscard]] bool gains_from_zeros() const;
+  int start_preallocation();
   [[nodiscard]] bool may_zero_next_segment() const;
   int zero_next_segment();
   int start_maintenance();
@@ -261,7 +219,7 @@ class JournalWriter {
   Witness witness_;
   std::string directory_;
   JournalOptions options_;
-  std::uint64_t seed_;
+  SegmentPreallocator preallocator_;
   PackingQueue packing_{directory_};
   std::int64_t polled_at_ns_ = 0;
 
@@ -269,7 +227,7 @@ class JournalWriter {
   std::size_t schema_bytes_ = 0;
   std::uint64_t schema_id_ = 0;
 
-  Segment segment_;
+  WritableSegment segment_;
   Stage stage_ = Stage::between;
   SealBuilder seal_;
   SegmentUsage usage_;
@@ -300,7 +258,6 @@ class JournalWriter {
   GroupBuilder group_;  ///< The appended batches that follow position_ and precede held_.
   std::int64_t next_group_ns_ = 0;
   std::uint64_t borrowed_index_ = 0;  ///< The latest batch that append() did not copy.
-  std::uint64_t average_block_bytes_ = 0;
   std::uint64_t commit_index_ = 0;
   std::optional<JournalPosition> truncate_target_;  ///< Target of a truncation that is not yet submitted to disk.
   /// Value of submitted_ after the latest TRUNCATE block. The truncation is durable once durable_ reaches this value.
@@ -312,25 +269,11 @@ class JournalWriter {
   std::int64_t idle_since_ns_ = 0;
   bool closing_ = false;
 
-  std::vector<Segment> preallocated_;
-  SegmentHeader newest_header_;  ///< Header of the newest segment.
-  /// Id of the first segment after a live upgrade, or 0. That segment is small, because clients wait while it is
-  /// preallocated.
-  std::uint64_t small_segment_id_ = 0;
   /// A background task is updating the hard state and pruning segments. At most one runs at a time.
   bool maintenance_running_ = false;
-  Segment preallocation_result_;  ///< The new segment. Read only after the preallocation task completes.
-  Preallocation preallocation_ = Preallocation::idle;
-  std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
-  Pacer preallocation_pacer_;
-  std::int64_t preallocate_after_ns_ = INT64_MIN;
-  std::uint64_t reserved_bytes_ = 0;
-  std::uint64_t verified_index_ = 0;
-
   std::deque<Task> tasks_;
   enum class FirstTask { waiting, running, finished } first_task_ = FirstTask::waiting;
   std::optional<Error> failure_;
-  std::optional<Error> out_of_space_;
   JournalCounters counters_;
 };
 

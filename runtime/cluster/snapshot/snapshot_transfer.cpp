@@ -17,8 +17,8 @@ namespace lockstep::cluster {
 namespace {
 
 void reserve_snapshot_space(JournalWriter& writer, const SnapshotControl& control) {
-  writer.share_disk(control.reserved_bytes.load(std::memory_order_relaxed),
-                    control.verified_index.load(std::memory_order_relaxed));
+  writer.preallocator().share_disk(control.reserved_bytes.load(std::memory_order_relaxed),
+                                   control.verified_index.load(std::memory_order_relaxed));
 }
 
 }  // namespace

@@ -87,8 +87,8 @@ JournalWriter::~JournalWriter() {
 
 Result<void> JournalWriter::check_options() const {
   const JournalOptions& o = options_;
-  if (o.segment_bytes < min_segment_bytes || o.segment_bytes > max_segment_bytes ||
-      o.segment_bytes % disk_block_bytes != 0)
+  const bool is_in_range = o.segment_bytes >= min_segment_bytes && o.segment_bytes <= max_segment_bytes;
+  if (!is_in_range || o.segment_bytes % disk_block_bytes != 0)
     return fail(ErrorCode::usage, fmt::format("segment_bytes = {} is not a multiple of {} within [{}, {}]",
                                               o.segment_bytes, disk_block_bytes, min_segment_bytes, max_segment_bytes));
   if (o.max_inflight == 0 || o.max_inflight > max_inflight_limit)
@@ -135,9 +135,10 @@ bool JournalWriter::fits(std::uint32_t total_bytes) const {
 }
 
 bool JournalWriter::can_append() const {
-  if (failure_ || closing_ || held_ || truncate_target_) return false;
+  if (failure_ || closing_) return false;
+  if (held_ || truncate_target_) return false;  // The next batch must not overtake them.
   // A batch that waits in a group needs no slot, but must have its space on the disk.
-  if (syncs_each_write() && (stage_ != Stage::open || !slot_free())) return false;
+  if (syncs_each_write() && !can_submit()) return false;
   if (!preallocator_.ready().empty()) return true;
   const std::uint32_t group_bytes = group_.empty() ? 0 : block_total_bytes(group_.bytes());
   return stage_ == Stage::open && fits(group_bytes + block_total_bytes(options_.max_batch_bytes));
@@ -166,8 +167,10 @@ bool JournalWriter::joins_group(const BatchView& batch, std::uint64_t term) cons
 
 /// Returns when the group should be written, or INT64_MAX if it waits for a completion or is empty.
 inline std::int64_t JournalWriter::group_due_ns() const {
-  if (group_.empty() || stage_ != Stage::open || !slot_free() || failure_) return INT64_MAX;
-  if (held_ || truncate_target_ || closing_) return INT64_MIN;
+  const bool is_ready = !group_.empty() && can_submit() && !failure_;
+  if (!is_ready) return INT64_MAX;
+  const bool delays_other_work = held_ || truncate_target_ || closing_;
+  if (delays_other_work) return INT64_MIN;
   if (durability() == Durability::none) return next_group_ns_;
   return written_ == submitted_ ? INT64_MIN : INT64_MAX;
 }
@@ -187,10 +190,11 @@ bool JournalWriter::begin_block(std::size_t payload_bytes) {
 int JournalWriter::submit_waiting() {
   const std::uint64_t before = submitted_;
   if (polled_at_ns_ >= group_due_ns() && begin_block(group_.bytes())) submit_group();
-  if (held_ && group_.empty() && joins_group(*held_, held_term_)) {
+  const bool is_held_next = held_ && group_.empty();
+  if (is_held_next && joins_group(*held_, held_term_)) {
     group_.add(*held_, held_term_);
     held_.reset();
-  } else if (held_ && group_.empty() && begin_block(held_->payload.size())) {
+  } else if (is_held_next && begin_block(held_->payload.size())) {
     submit_batch(*held_, held_term_);
     held_.reset();
   }
@@ -198,6 +202,7 @@ int JournalWriter::submit_waiting() {
 }
 
 void JournalWriter::submit_group() {
+  // The slot keeps the payload until the write completes, and its old buffer collects the next group.
   GroupBuilder& full = slot_of(submitted_ + 1).group;
   std::swap(full, group_);
   group_.clear();
@@ -253,6 +258,7 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   header.durable_block = durable_ > segment_base_ ? durable_ - segment_base_ : 0;
   header.prev_block = last_checksum_;
   const std::size_t header_bytes = block_header_bytes(payload.size());
+  // For a payload below batch_memory_, the difference wraps around, so one comparison checks both ends.
   const std::size_t at =
       reinterpret_cast<std::uintptr_t>(payload.data()) - reinterpret_cast<std::uintptr_t>(batch_memory_.data());
   const bool is_in_place = at < batch_memory_.size();
@@ -263,7 +269,9 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   std::memcpy(&last_checksum_, block.data(), sizeof last_checksum_);
   position_ = end;
 
-  slot.mode = options_.synced_writes && syncs_each_write() && all_durable() ? WriteMode::synced : WriteMode::plain;
+  // A synced write makes only its own block durable, so it can replace a sync only if all earlier blocks are durable.
+  const bool replaces_sync = options_.synced_writes && syncs_each_write() && all_durable();
+  slot.mode = replaces_sync ? WriteMode::synced : WriteMode::plain;
   ++submitted_;
   if (slot.mode == WriteMode::synced) begin_sync({submitted_, position_.index, position_.chain});
   slot.offset = offset_;
@@ -276,8 +284,10 @@ bool JournalWriter::submit(BlockHeader& header, const BatchView& content) {
   std::size_t pieces = 1;
   if (payload.size() > inline_payload_bytes) {
     LOCKSTEP_ASSERT(is_padded_for_journal(payload), "batch buffer must be padded by pad_for_journal()");
-    if (!is_in_place)
-      slot.pieces[pieces++] = {const_cast<std::byte*>(payload.data()), round_up_to_block(payload.size())};
+    if (!is_in_place) {
+      slot.pieces[1] = {const_cast<std::byte*>(payload.data()), round_up_to_block(payload.size())};
+      pieces = 2;
+    }
   }
   if (holds_batches(header.type)) {
     seal_.add_batches(header, offset_);
@@ -302,8 +312,8 @@ int JournalWriter::poll(std::int64_t now_ns) {
   polled_at_ns_ = now_ns;
   int done = reap(now_ns);
   if (failure_) return done;
-  if (truncate_target_) done += truncate();
-  if (stage_ != Stage::open) done += roll();
+  if (truncate_target_) done += advance_truncation();
+  if (stage_ != Stage::open) done += switch_segment();
   if (has_waiting_blocks()) done += submit_waiting();
   if (now_ns >= sync_due_ns()) done += sync_written();
   if (needs_mark()) done += mark_when_idle(now_ns);
@@ -323,7 +333,8 @@ void JournalWriter::submit_background(std::function<Result<void>(Disk&)> work, s
 }
 
 int JournalWriter::start_packing() {
-  if (closing_ || stage_ != Stage::open || !packing_.begin(hard_state())) return 0;
+  if (closing_ || stage_ != Stage::open) return 0;
+  if (!packing_.begin(hard_state())) return 0;
   const auto pack = [this](Disk& disk) -> Result<void> {
     packing_.run(disk);
     return {};
@@ -389,8 +400,10 @@ void JournalWriter::finish_write(Slot& slot, std::int64_t result) {
                                  segment_name(segment_.header.segment_id), reason_of(result, slot.total_bytes)));
   LOCKSTEP_ASSERT(!slot.written, "a write must complete only once");
   slot.written = true;
+  // Writes complete in any order, but a block counts as written only once all earlier blocks are.
   while (written_ < submitted_ && slot_of(written_ + 1).written) {
-    const Slot& next = slot_of(++written_);
+    ++written_;
+    const Slot& next = slot_of(written_);
     written_index_ = next.index;
     witness_.set_index(written_index_);
     written_chain_ = next.chain;
@@ -422,7 +435,9 @@ void JournalWriter::begin_sync(const Progress& covered) {
 
 /// Returns when the next sync should start, or INT64_MAX if it waits for a completion.
 inline std::int64_t JournalWriter::sync_due_ns() const {
-  if (failure_ || sync_running_ || written_ == durable_) return INT64_MAX;
+  const bool can_sync = !failure_ && !sync_running_ && written_ != durable_;
+  if (!can_sync) return INT64_MAX;
+  // A switch of segments, a truncation and close() all wait until every block is durable.
   const bool may_wait = !syncs_each_write() && stage_ == Stage::open && !truncating() && !closing_;
   return may_wait ? sync_started_ns_ + options_.sync_interval_ns : INT64_MIN;
 }
@@ -434,13 +449,15 @@ int JournalWriter::sync_written() {
   return 1;
 }
 
-int JournalWriter::roll() {
+/// Performs the next step from a full segment to a new one: seals the full one, or opens the next.
+int JournalWriter::switch_segment() {
   if (stage_ == Stage::seal_pending && slot_free()) {
     submit_control(BlockType::seal, seal_.payload());
     stage_ = Stage::between;
     return 1;
   }
-  if (stage_ != Stage::between || !all_durable() || (closing_ && !has_waiting_blocks())) return 0;
+  if (stage_ != Stage::between || !all_durable()) return 0;
+  if (closing_ && !has_waiting_blocks()) return 0;
   if (preallocator_.ready().empty() || preallocator_.is_zeroing()) return 0;
   if (segment_.file != FileId::none) disk_->close(segment_.file);
   if (options_.pack) packing_.add(usage_);
@@ -449,7 +466,7 @@ int JournalWriter::roll() {
 }
 
 inline bool JournalWriter::needs_mark() const {
-  return !failure_ && !tail_marked_ && !held_ && group_.empty() && stage_ == Stage::open && all_durable();
+  return !failure_ && !tail_marked_ && !has_waiting_batches() && stage_ == Stage::open && all_durable();
 }
 
 int JournalWriter::mark_when_idle(std::int64_t now_ns) {
@@ -468,9 +485,9 @@ std::size_t JournalWriter::wanted_segments() const {
   // Right after a live upgrade, postpone preallocating segments until 128 KiB have been written. Preallocation would
   // slow the writes that the leader election and the first client replies wait for.
   constexpr std::uint64_t first_writes_bytes = 128U << 10U;
-  if (stage_ == Stage::open && preallocator_.is_small(segment_.header.segment_id) && offset_ < first_writes_bytes &&
-      fits(block_total_bytes(options_.max_batch_bytes)))
-    return 0;
+  const bool follows_upgrade =
+      stage_ == Stage::open && preallocator_.is_small(segment_.header.segment_id) && offset_ < first_writes_bytes;
+  if (follows_upgrade && fits(block_total_bytes(options_.max_batch_bytes))) return 0;
   return options_.preallocated_segments;
 }
 
@@ -509,7 +526,8 @@ void JournalWriter::finish_preallocation(std::int64_t now_ns) {
 }
 
 Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
-  if (target.index < commit_index_ || target.index > appended_index() || truncate_target_)
+  const bool is_in_range = target.index >= commit_index_ && target.index <= appended_index();
+  if (!is_in_range || truncate_target_)
     return fail(ErrorCode::usage, fmt::format("cannot truncate the journal to batch {}: the batch is not between the "
                                               "commit index {} and the last index {}, or another truncation is pending",
                                               target.index, commit_index_, appended_index()));
@@ -519,8 +537,9 @@ Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
 
 /// Performs the next step of a pending log truncation. The steps are: wait for in-flight writes, lower the durable
 /// index in the hard state, and write the TRUNCATE block.
-int JournalWriter::truncate() {
-  if (held_ || !group_.empty() || !all_durable() || maintenance_running_) return 0;
+int JournalWriter::advance_truncation() {
+  const bool is_io_finished = !has_waiting_batches() && all_durable() && !maintenance_running_;
+  if (!is_io_finished) return 0;
   const JournalPosition& target = *truncate_target_;
   if (durable_index_ > target.index) {
     durable_index_ = target.index;
@@ -551,8 +570,10 @@ int JournalWriter::truncate() {
 
 int JournalWriter::start_maintenance() {
   if (failure_ || maintenance_running_) return 0;
-  const bool adds_segment = preallocator_.is_created();
-  if (!adds_segment && ((closing_ && !truncate_target_) || !maintenance_.due(durable_index_))) return 0;
+  // close() stores the pending requests itself, but a truncation cannot finish without its update.
+  const bool serves_requests = !closing_ || truncate_target_;
+  const bool is_due = preallocator_.is_created() || (serves_requests && maintenance_.due(durable_index_));
+  if (!is_due) return 0;
   maintenance_running_ = true;
   const std::uint64_t newest_segment_id = preallocator_.begin_hard_state_update();
   maintenance_.begin(next_hard_state(newest_segment_id));
@@ -606,10 +627,11 @@ Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
   // Bounds the shutdown time. Any remaining segments are packed after the next startup.
   constexpr int max_packed_segments = 3;
   LOCKSTEP_ASSERT(closing_ && all_durable(), "shrink() requires a successful close()");
-  if (!options_.pack || segment_.file == FileId::none || !(packing_.was_used() || usage_.is_worth_packing())) return {};
+  if (!options_.pack || segment_.file == FileId::none) return {};
+  if (!packing_.was_used() && !usage_.is_worth_packing()) return {};
   if (stage_ != Stage::between) {
     stage_ = Stage::seal_pending;
-    roll();
+    switch_segment();
     LOCKSTEP_TRY(close(poll_disk));
   }
   // Remove the unused preallocated segments. Update the hard state first and then remove the files from the highest id

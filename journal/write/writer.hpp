@@ -89,7 +89,8 @@ class JournalWriter {
 
   [[nodiscard]] Durability durability() const { return options_.durability; }
   [[nodiscard]] std::uint64_t appended_index() const {
-    return held_ ? held_->header->index : group_.empty() ? position_.index : group_.header().index;
+    if (held_) return held_->header->index;
+    return group_.empty() ? position_.index : group_.header().index;
   }
   /// Returns the last batch that is as safe as durability() requires.
   [[nodiscard]] std::uint64_t stored_index() const {
@@ -173,8 +174,10 @@ class JournalWriter {
   [[nodiscard]] bool slot_free() const {
     return submitted_ - (syncs_each_write() ? durable_ : written_) < slots_.size();
   }
+  [[nodiscard]] bool can_submit() const { return stage_ == Stage::open && slot_free(); }
   [[nodiscard]] bool all_durable() const { return durable_ == submitted_; }
-  [[nodiscard]] bool has_waiting_blocks() const { return held_ || !group_.empty() || truncate_target_; }
+  [[nodiscard]] bool has_waiting_batches() const { return held_ || !group_.empty(); }
+  [[nodiscard]] bool has_waiting_blocks() const { return has_waiting_batches() || truncate_target_; }
   [[nodiscard]] Slot& slot_of(std::uint64_t block) { return slots_[(block - 1) % slots_.size()]; }
   [[nodiscard]] std::uint64_t schema_block_bytes() const {
     return schema_bytes_ == 0 ? 0 : block_total_bytes(schema_bytes_);
@@ -197,7 +200,7 @@ class JournalWriter {
   void finish_preallocation(std::int64_t now_ns);
   int sync_written();
   void begin_sync(const Progress& covered);
-  int roll();
+  int switch_segment();
   void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token);
   int start_packing();
   int advance_tasks();
@@ -207,7 +210,7 @@ class JournalWriter {
   [[nodiscard]] bool may_zero_next_segment() const;
   int zero_next_segment();
   int start_maintenance();
-  int truncate();
+  int advance_truncation();
   void finish_maintenance();
   int mark_when_idle(std::int64_t now_ns);
   [[nodiscard]] bool needs_mark() const;

@@ -15,6 +15,7 @@ server_sources = files(
   'config/thread_layout.cpp',
   'host/memory_monitor.cpp',
   'host/resources.cpp',
+  'node/bundle_saver.cpp',
   'node/node.cpp',
   'node/repair_node.cpp',
   'node/serving_node.cpp',

@@ -3,13 +3,8 @@
 
 #include <algorithm>
 #include <atomic>
-#include <cerrno>
 #include <chrono>
-#include <condition_variable>
-#include <deque>
-#include <functional>
 #include <memory>
-#include <mutex>
 #include <optional>
 #include <thread>
 #include <utility>
@@ -19,8 +14,6 @@
 #include "base/text.hpp"
 #include "protocols/http/http_codec.hpp"
 #include "protocols/http/json_payloads.hpp"
-#include "replay/core/bundle.hpp"
-#include "replay/core/evidence.hpp"
 #include "runtime/cluster/divergence/divergence_monitor.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/executor/trap_reporter.hpp"
@@ -29,6 +22,7 @@
 #include "server/admin/health_monitor.hpp"
 #include "server/admin/metrics.hpp"
 #include "server/config/client_ports.hpp"
+#include "server/node/bundle_saver.hpp"
 #include "server/node/node.hpp"
 #include "server/startup/commit_log.hpp"
 #include "server/startup/node_recovery.hpp"
@@ -36,120 +30,6 @@
 #include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep {
-
-/// When the members' states diverge, saves a bundle: a directory with the data that `replay bisect` needs to find the
-/// cause (replay/core/bundle.hpp). All I/O runs on a separate thread, so a member of the majority continues to
-/// serve.
-class BundleSaver {
- public:
-  /// The saved diagnostics include each executor's log of recent handler writes, so each executor of `state` must have
-  /// an EvidenceRecorder. `wake_executors` must be thread-safe.
-  BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors);
-  /// Finishes saving all requested divergence diagnostics. The executor threads must have stopped.
-  ~BundleSaver();
-
-  /// Asks the background thread to save diagnostics for this divergence, and returns at once. Thread-safe.
-  void request(const cluster::DivergenceAlarm& alarm);
-
- private:
-  void run();
-  void save(const cluster::DivergenceAlarm& alarm);
-  [[nodiscard]] Evidence collect(const cluster::DivergenceAlarm& alarm);
-
-  const NodeConfig& config_;
-  StateMachine& state_;
-  std::function<void()> wake_executors_;
-  std::uint64_t saved_batch_ = 0;  // Last batch covered by the diagnostics that were saved most recently.
-
-  std::mutex mutex_;  // Guards alarms_ and changes to stopped_.
-  std::condition_variable changed_;
-  std::deque<cluster::DivergenceAlarm> alarms_;
-  // Set by the destructor, once the executor threads have stopped. They can then no longer call
-  // EvidenceRecorder::poll(), so thread_ may call it instead. Sequentially consistent.
-  std::atomic<bool> stopped_{false};
-  std::thread thread_;
-};
-
-namespace {
-
-constexpr std::chrono::milliseconds bundle_poll_interval(5);
-
-}  // namespace
-
-BundleSaver::BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors)
-    : config_(config), state_(state), wake_executors_(std::move(wake_executors)), thread_([this] { run(); }) {}
-
-BundleSaver::~BundleSaver() {
-  {
-    const std::lock_guard lock(mutex_);
-    stopped_ = true;
-  }
-  changed_.notify_one();
-  thread_.join();
-}
-
-void BundleSaver::request(const cluster::DivergenceAlarm& alarm) {
-  const std::lock_guard lock(mutex_);
-  alarms_.push_back(alarm);
-  changed_.notify_one();
-}
-
-void BundleSaver::run() {
-  for (std::unique_lock lock(mutex_);; lock.lock()) {
-    changed_.wait(lock, [this] { return stopped_ || !alarms_.empty(); });
-    if (alarms_.empty()) return;
-    const cluster::DivergenceAlarm alarm = alarms_.front();
-    alarms_.pop_front();
-    lock.unlock();
-    if (alarm.batch > saved_batch_) save(alarm);
-  }
-}
-
-Evidence BundleSaver::collect(const cluster::DivergenceAlarm& alarm) {
-  Execution& execution = state_.execution();
-  // A member of the majority copies no memory pages. Its memory is known to be intact, and copying would delay its
-  // executors.
-  const auto pages_after = alarm.is_in_majority ? std::nullopt : std::optional(alarm.agreed_batch);
-  std::vector<std::future<RecordedEvidence>> requests;
-  for (std::uint32_t i = 0; i < execution.executors(); ++i)
-    requests.push_back(execution.host(i).recorder()->request(pages_after));
-  wake_executors_();
-  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
-    while (requests[i].wait_for(bundle_poll_interval) != std::future_status::ready)
-      if (stopped_) execution.host(i).recorder()->poll();
-  }
-  // Call get() only after all requests have completed, because it can throw and must leave no request pending.
-  std::vector<RecordedEvidence> rings;
-  for (auto& answered : requests) rings.push_back(answered.get());
-  return {config_.cluster_node, describe_host(), rings};
-}
-
-void BundleSaver::save(const cluster::DivergenceAlarm& alarm) try {
-  const Evidence evidence = collect(alarm);
-  saved_batch_ = evidence.header().last_batch;
-  // The diagnostics bundle includes a slice of the journal up to saved_batch_, so wait until that batch is written. A
-  // member can execute a batch before its own disk has stored it.
-  while (!stopped_ && state_.execution().pool().durable().read() < saved_batch_)
-    std::this_thread::sleep_for(bundle_poll_interval);
-  state_.checkpoints().save();
-  const auto path = save_bundle(config_.data, alarm.batch, evidence);
-  if (!path)
-    return log(LogLevel::error, "cluster",
-               "cannot save a complete divergence bundle: {}; pass the data directory {} to `replay bisect` instead",
-               path.error().message, config_.data);
-  // The suggested command uses a wildcard for the peer's bundle. Its name is unknown, because the peer may have
-  // detected the divergence at another batch.
-  log(LogLevel::error, "cluster",
-      "saved a divergence bundle; to find the cause, copy the newest bundle from the data directory of node {0} and "
-      "run: {1} replay bisect {2} bundle-*-node{0}",
-      alarm.peer, program_invocation_name, *path);
-} catch (const std::exception& error) {
-  // Only log the error, such as std::bad_alloc for a large bundle, because the member must continue to serve.
-  log(LogLevel::error, "cluster",
-      "cannot save a divergence bundle: {}; pass the data directory {} to `replay bisect` instead", error.what(),
-      config_.data);
-}
-
 namespace {
 
 /// Size of the rings that carry records to the sequencer from client I/O threads other than the first.

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// When the members' states diverge, saves a bundle: a directory with the data that `replay bisect` needs to find the
+/// cause (replay/core/bundle.hpp). All I/O runs on a separate thread, so a member of the majority continues to
+/// serve.
+
+#include <atomic>
+#include <condition_variable>
+#include <deque>
+#include <functional>
+#include <mutex>
+#include <thread>
+
+#include "replay/core/evidence.hpp"
+#include "runtime/cluster/divergence/divergence_monitor.hpp"
+#include "server/startup/state_machine.hpp"
+
+namespace lockstep {
+
+class BundleSaver {
+ public:
+  /// The saved diagnostics include each executor's log of recent handler writes, so each executor of `state` must have
+  /// an EvidenceRecorder. `wake_executors` must be thread-safe.
+  BundleSaver(const NodeConfig& config, StateMachine& state, std::function<void()> wake_executors);
+  /// Finishes saving all requested divergence diagnostics. The executor threads must have stopped.
+  ~BundleSaver();
+
+  /// Asks the background thread to save diagnostics for this divergence, and returns at once. Thread-safe.
+  void request(const cluster::DivergenceAlarm& alarm);
+
+ private:
+  void run();
+  void save(const cluster::DivergenceAlarm& alarm);
+  [[nodiscard]] Evidence collect(const cluster::DivergenceAlarm& alarm);
+
+  const NodeConfig& config_;
+  StateMachine& state_;
+  std::function<void()> wake_executors_;
+  std::uint64_t saved_batch_ = 0;  // Last batch covered by the diagnostics that were saved most recently.
+
+  std::mutex mutex_;  // Guards alarms_ and changes to stopped_.
+  std::condition_variable changed_;
+  std::deque<cluster::DivergenceAlarm> alarms_;
+  // Set by the destructor, once the executor threads have stopped. They can then no longer call
+  // EvidenceRecorder::poll(), so thread_ may call it instead. Sequentially consistent.
+  std::atomic<bool> stopped_{false};
+  std::thread thread_;
+};
+
+}  // namespace lockstep

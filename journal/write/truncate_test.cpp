@@ -41,11 +41,11 @@ struct Member {
     }
     return false;
   }
-  bool append_one() {
+  bool append_one(std::uint32_t record_bytes = 1500, std::uint64_t term = 0) {
     if (!wait([&] { return writer->can_append(); })) return false;
-    alive.push_back(maker.make({1500}));
+    alive.push_back(maker.make({record_bytes}));
     history.push_back(alive.back().header);
-    writer->append(alive.back().view());
+    writer->append(alive.back().view(), term);
     return true;
   }
   bool settle() {
@@ -344,10 +344,7 @@ TEST_CASE("T31: a power cut during truncation leaves the old suffix or the new o
 TEST_CASE("blocks record the Raft term and the commit index") {
   Member member(0);
   for (const std::uint64_t term : {3U, 3U, 5U}) {
-    REQUIRE(member.wait([&] { return member.writer->can_append(); }));
-    member.alive.push_back(member.maker.make({100}));
-    member.history.push_back(member.alive.back().header);
-    member.writer->append(member.alive.back().view(), term);
+    REQUIRE(member.append_one(100, term));
     REQUIRE(member.settle());
     member.writer->set_commit_index(member.history.size() - 1);
   }
@@ -426,10 +423,7 @@ TEST_CASE("a corrupt truncated batch or TRUNCATE block is repaired by refetching
 TEST_CASE("fill_gap rejects a batch with a higher term than the batch after the gap") {
   Member member(0);
   for (const std::uint64_t term : {2U, 2U, 4U}) {
-    REQUIRE(member.wait([&] { return member.writer->can_append(); }));
-    member.alive.push_back(member.maker.make({100}));
-    member.history.push_back(member.alive.back().header);
-    member.writer->append(member.alive.back().view(), term);
+    REQUIRE(member.append_one(100, term));
     REQUIRE(member.settle());
   }
   member.writer.reset();

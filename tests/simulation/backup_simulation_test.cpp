@@ -441,8 +441,7 @@ TEST_CASE("a backup can be replayed although a repair has removed the manifest f
   BackedUpCluster cluster(1, {.snapshot_every_bytes = 0}, stats);
   cluster.run_for(agent_minute_ns / 10);
   for (std::uint32_t member = 0; member != 3; ++member) {
-    cluster.clients->on_member_crash(member);
-    cluster.members.kill(member, SimulatedMembers::Crash::process_crash);
+    cluster.clients->kill(member, SimulatedMembers::Crash::process_crash);
     const std::uint64_t in_schema_block = sizeof(SegmentHeader) + sizeof(BlockHeader);
     MemoryDisk disk = cluster.members.disk_of(member).copy();
     disk.flip_bit("/node/" + segment_name(1), 8 * in_schema_block);
@@ -525,8 +524,7 @@ TEST_CASE("copies of a restored directory form a cluster, which an old member ca
     return cluster.run_until([&] { return cluster.clients->replied() > replied + 100; });
   };
   for (std::uint32_t member = 0; member != 3; ++member) {
-    cluster.clients->on_member_crash(member);
-    cluster.members.kill(member);
+    cluster.clients->kill(member);
     REQUIRE_MESSAGE(serves(), cluster.members.describe());
     cluster.members.start(member);
     REQUIRE_MESSAGE(serves(), cluster.members.describe());

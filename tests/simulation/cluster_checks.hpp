@@ -76,4 +76,10 @@ inline void check_convergence(SimulatedMembers& members, TestClients& test_clien
   members.compare();
 }
 
+/// Like check_convergence(), but ends the test case if any invariant is violated.
+inline void require_convergence(SimulatedMembers& members, TestClients& test_clients) {
+  check_convergence(members, test_clients);
+  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
+}
+
 }  // namespace lockstep::testing

@@ -47,10 +47,7 @@ std::string bias(std::uint64_t seed, const EngineFaults& faults) {
   if (injected_bug != NodeBug::ignore_checkpoints) members.oracle().disable_state_checks();
   members.before_polls([](std::uint32_t member) { BiasedBranch::extra = member == 2 ? 1 : 0; });
   TestClients test_clients(members, 3, seed);
-  members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > 300;
-  });
+  test_clients.await_replies(300);
   return verdict(members.oracle());
 }
 

@@ -48,10 +48,7 @@ struct RepairFixture {
       return holds();
     });
   }
-  void kill(std::uint32_t member) {
-    test_clients.on_member_crash(member);
-    members.kill(member);
-  }
+  void kill(std::uint32_t member) { test_clients.kill(member); }
   /// Corrupts the disk of a stopped member.
   template <class Corruption>
   void corrupt_disk(std::uint32_t member, Corruption how) {
@@ -63,10 +60,7 @@ struct RepairFixture {
   }
   /// Returns true if the member is running but not participating in Raft.
   bool is_repairing(std::uint32_t member) { return members.is_up(member) && !members.status(member); }
-  void check_all() {
-    check_convergence(members, test_clients);
-    REQUIRE_MESSAGE(members.violation().empty(), members.describe());
-  }
+  void check_all() { require_convergence(members, test_clients); }
   void start_and_repair(std::uint32_t member) {
     members.start(member);
     CHECK(is_repairing(member));
@@ -81,10 +75,9 @@ struct RepairFixture {
   void lose_pruned_batches(std::uint32_t member) {
     kill(member);
     const auto have_pruned = [&] {
-      test_clients.act();
       return oldest_segment_of((member + 1) % 3) > 1 && oldest_segment_of((member + 2) % 3) > 1;
     };
-    REQUIRE_MESSAGE(members.wait(have_pruned, 200'000'000'000), members.describe());
+    REQUIRE_MESSAGE(test_clients.run_until(have_pruned, 200'000'000'000), members.describe());
     corrupt_disk(member, [](MemoryDisk& disk, const std::vector<std::string>& segments) {
       return remove_segment(disk, segments.front());
     });
@@ -239,12 +232,7 @@ TEST_CASE("repair replaces a former leader's corrupt uncommitted batches with co
     const std::size_t tail_offset = round_up_to_block(used_bytes(disk.bytes(path)));
     fixture.members.isolate(first);
     // New batches now reach only the isolated leader's disk.
-    fixture.members.wait(
-        [&] {
-          fixture.test_clients.act();
-          return false;
-        },
-        100'000'000);
+    fixture.test_clients.run_for(100'000'000);
     fixture.kill(first);
     const auto batches = find_blocks(fixture.members.disk_of(first), path, tail_offset, BlockType::batch);
     bool& seen = batches.size() > 1 ? was_first : was_alone;
@@ -266,12 +254,7 @@ TEST_CASE("after all members crash they repair corrupt batches that were replica
   const std::uint32_t leader = fixture.members.leader().value();
   // New batches reach every disk, but the leader receives no acknowledgements.
   for (std::uint32_t other = 0; other < 3; ++other) fixture.members.fabric().cut(other, leader);
-  fixture.members.wait(
-      [&] {
-        fixture.test_clients.act();
-        return false;
-      },
-      100'000'000);
+  fixture.test_clients.run_for(100'000'000);
   for (std::uint32_t i = 0; i < 3; ++i) fixture.kill(i);
   fixture.members.fabric().heal();
   for (std::uint32_t i = 0; i < 2; ++i)
@@ -338,12 +321,7 @@ TEST_CASE("a corrupt truncation record is repaired while the log is still shorte
     const std::uint32_t first = fixture.members.leader().value();
     const auto status = [&] { return fixture.members.status(first).value(); };
     fixture.members.isolate(first);
-    fixture.members.wait(
-        [&] {
-          fixture.test_clients.act();
-          return false;
-        },
-        100'000'000);
+    fixture.test_clients.run_for(100'000'000);
     const std::uint64_t lost = status().last_index;
     REQUIRE(fixture.wait([&] { return fixture.members.leader().value_or(first) != first; }));
     fixture.members.fabric().heal();
@@ -390,16 +368,14 @@ TEST_CASE("a journal corrupt from its first batch is repaired without a snapshot
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   REQUIRE(members.wait([&] { return members.leader() && members.all_caught_up(); }));
-  test_clients.on_member_crash(1);
-  members.kill(1);
+  test_clients.kill(1);
   MemoryDisk disk = members.disk_of(1).copy();
   const std::string path = used_segments(disk).front();
   disk.overwrite(path, 2 * disk_block_bytes, std::vector<std::byte>(8 * disk_block_bytes, std::byte{0x33}));
   members.replace_disk(1, std::move(disk));
   members.start(1);
   REQUIRE_MESSAGE(members.wait([&] { return reopen_pending(members, test_clients) == 1; }), members.describe());
-  check_convergence(members, test_clients);
-  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
+  require_convergence(members, test_clients);
 }
 
 TEST_CASE("repair installs a snapshot if all peers have pruned the missing batches") {
@@ -434,18 +410,13 @@ TEST_CASE("repair succeeds when the snapshot fetched from a peer is the same as 
     const auto state_of = [&](std::uint32_t member) {
       return load_hard_state(members.at(member).disk(), "/node").value();
     };
-    REQUIRE_MESSAGE(members.wait([&] {
-      test_clients.act();
-      return state_of(1).oldest_segment_id > 1;
-    }),
-                    members.describe());
+    REQUIRE_MESSAGE(test_clients.run_until([&] { return state_of(1).oldest_segment_id > 1; }), members.describe());
     const auto same_snapshot = [&] {
       return state_of(0).snapshot_index == state_of(1).snapshot_index &&
              state_of(1).snapshot_index == state_of(2).snapshot_index;
     };
     if (!members.wait(same_snapshot, 20'000'000)) continue;
-    test_clients.on_member_crash(1);
-    members.kill(1);
+    test_clients.kill(1);
     MemoryDisk disk = members.disk_of(1).copy();
     disk.overwrite(used_segments(disk).front(), disk_block_bytes, std::vector<std::byte>(512, std::byte{0x33}));
     members.replace_disk(1, std::move(disk));
@@ -457,8 +428,7 @@ TEST_CASE("repair succeeds when the snapshot fetched from a peer is the same as 
     }),
                     members.describe());
     CHECK(reopened == 1);
-    check_convergence(members, test_clients);
-    REQUIRE_MESSAGE(members.violation().empty(), members.describe());
+    require_convergence(members, test_clients);
     return;
   }
   FAIL("no seed gave all members the same snapshot");

@@ -19,10 +19,7 @@ inline std::uint32_t third(std::uint32_t first, std::uint32_t second) {
 }
 /// Runs some client traffic and returns the leader, if any.
 inline std::optional<std::uint32_t> warm_up(SimulatedMembers& members, TestClients& test_clients) {
-  members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > 20;
-  });
+  test_clients.run_until([&] { return test_clients.replied() > 20; });
   return members.leader();
 }
 
@@ -52,19 +49,12 @@ inline void truncation_while_writes_are_in_flight(SimulatedMembers& members, Tes
   members.at(*first).disk().hold_files("");
   members.wait([] { return false; }, 20 * ms_ns);
   for (const std::uint32_t each : {*second, *first}) {
-    test_clients.on_member_crash(each);
-    members.kill(each);
+    test_clients.kill(each);
   }
   members.fabric().heal();
   members.start(*first);
   members.wait([&] { return members.leader().has_value(); }, 5000 * ms_ns);
-  const std::uint64_t before = test_clients.replied();
-  members.wait(
-      [&] {
-        test_clients.act();
-        return test_clients.replied() > before + 20;
-      },
-      2000 * ms_ns);
+  test_clients.await_replies(20, 2000 * ms_ns);
   members.start(*second);
 }
 
@@ -75,30 +65,14 @@ inline void followers_lose_what_they_were_sent(SimulatedMembers& members, TestCl
   if (!leader) return members.oracle().report_violation(invariant::convergence, "no leader was elected");
   for (std::uint32_t i = 0; i < members.size(); ++i)
     if (i != *leader) members.set_disk(i, SimulatedMembers::Pace::stopped);
-  members.wait(
-      [&] {
-        test_clients.act();
-        return false;
-      },
-      100 * ms_ns);
+  test_clients.run_for(100 * ms_ns);
   for (std::uint32_t i = 0; i < members.size(); ++i)
     if (i != *leader) members.kill(i);
   members.isolate(*leader);
   for (std::uint32_t i = 0; i < members.size(); ++i)
     if (i != *leader) members.start(i);
-  members.wait(
-      [&] {
-        test_clients.act();
-        return members.leader() && members.leader() != leader;
-      },
-      5000 * ms_ns);
-  const std::uint64_t before = test_clients.replied();
-  members.wait(
-      [&] {
-        test_clients.act();
-        return test_clients.replied() > before + 20;
-      },
-      2000 * ms_ns);
+  test_clients.run_until([&] { return members.leader() && members.leader() != leader; }, 5000 * ms_ns);
+  test_clients.await_replies(20, 2000 * ms_ns);
   members.fabric().heal();
 }
 
@@ -109,22 +83,12 @@ inline void the_only_copy_is_cut_off(SimulatedMembers& members, TestClients& tes
   if (!leader) return members.oracle().report_violation(invariant::convergence, "no leader was elected");
   const std::uint32_t follower = (*leader + 1) % members.size();
   members.isolate(third(*leader, follower));
-  members.wait(
-      [&] {
-        test_clients.act();
-        return false;
-      },
-      100 * ms_ns);
+  test_clients.run_for(100 * ms_ns);
   members.kill(follower);
   members.fabric().heal();
   members.isolate(*leader);
   members.start(follower);
-  members.wait(
-      [&] {
-        test_clients.act();
-        return false;
-      },
-      5000 * ms_ns);
+  test_clients.run_for(5000 * ms_ns);
   members.fabric().heal();
 }
 
@@ -138,12 +102,7 @@ inline void a_stream_restarts_below_the_commit_index(SimulatedMembers& members, 
   members.set_disk(follower, SimulatedMembers::Pace::stopped);
   members.fabric().set_link(*leader, follower, {.bytes_per_second = 2'000'000});
   for (int times = 0; times < 4; ++times) {
-    members.wait(
-        [&] {
-          test_clients.act();
-          return false;
-        },
-        300 * ms_ns);
+    test_clients.run_for(300 * ms_ns);
     members.fabric().reset_one();
   }
   members.set_disk(follower, SimulatedMembers::Pace::normal);
@@ -158,18 +117,8 @@ inline void leaders_are_cut_off(SimulatedMembers& members, TestClients& test_cli
     if (!leader) return members.oracle().report_violation(invariant::convergence, "no leader was elected");
     members.set_clock(*leader, 0, -500'000);
     members.isolate(*leader);
-    members.wait(
-        [&] {
-          test_clients.act();
-          return members.leader() && members.leader() != leader;
-        },
-        5000 * ms_ns);
-    members.wait(
-        [&] {
-          test_clients.act();
-          return false;
-        },
-        200 * ms_ns);
+    test_clients.run_until([&] { return members.leader() && members.leader() != leader; }, 5000 * ms_ns);
+    test_clients.run_for(200 * ms_ns);
     members.fabric().heal();
     members.reset_clock(*leader);
   }

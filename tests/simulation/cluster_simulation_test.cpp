@@ -21,11 +21,6 @@ using namespace lockstep::testing;
 
 constexpr std::uint64_t snapshots_often = 100'000;  ///< Journal bytes between snapshots.
 
-void check_all(SimulatedMembers& members, TestClients& test_clients) {
-  check_convergence(members, test_clients);
-  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
-}
-
 /// Prints progress once a minute and tracks the time limit.
 class SeedProgress {
  public:
@@ -53,12 +48,9 @@ TEST_CASE("three nodes elect a leader and reach identical states") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());
   TestClients test_clients(members, 3, 1);
-  members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > 300;
-  });
+  test_clients.await_replies(300);
   CHECK(test_clients.replied() > 300);
-  check_all(members, test_clients);
+  require_convergence(members, test_clients);
   CHECK(members.oracle().roots_compared() > 6);
 }
 
@@ -68,44 +60,33 @@ TEST_CASE("leader failover loses no acknowledged writes") {
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
     TestClients test_clients(members, 3, seed);
     for (std::uint64_t crashes = 1; crashes <= 2; ++crashes) {
-      members.wait([&] {
-        test_clients.act();
-        return test_clients.replied() > 150 * crashes;
-      });
+      test_clients.run_until([&] { return test_clients.replied() > 150 * crashes; });
       const auto first = members.leader();
       REQUIRE_MESSAGE(first, members.describe());
-      test_clients.on_member_crash(*first);
-      members.kill(*first);
+      test_clients.kill(*first);
       REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());
       CHECK(members.leader() != first);
-      members.wait([&] {
-        test_clients.act();
-        return test_clients.replied() > 150 * crashes + 75;
-      });
+      test_clients.run_until([&] { return test_clients.replied() > 150 * crashes + 75; });
       members.start(*first);
     }
-    check_all(members, test_clients);
+    require_convergence(members, test_clients);
   }
 }
 
 TEST_CASE("two members resume service after a power cut even if one lags far behind") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  const auto work = [&](std::uint64_t replies) {
-    const std::uint64_t before = test_clients.replied();
-    return members.wait([&] { return test_clients.act(), test_clients.replied() > before + replies; });
-  };
-  const auto kill = [&](std::uint32_t member) { test_clients.on_member_crash(member), members.kill(member); };
-  REQUIRE(work(50));
-  kill(2);
-  REQUIRE(work(500));  // The stopped member misses far more batches than its peers keep in memory.
-  kill(0);
-  kill(1);
+  REQUIRE(test_clients.await_replies(50));
+  test_clients.kill(2);
+  // The stopped member misses far more batches than its peers keep in memory.
+  REQUIRE(test_clients.await_replies(500));
+  test_clients.kill(0);
+  test_clients.kill(1);
   members.start(0);
   members.start(2);
-  REQUIRE_MESSAGE(work(50), members.describe());
+  REQUIRE_MESSAGE(test_clients.await_replies(50), members.describe());
   members.start(1);
-  check_all(members, test_clients);
+  require_convergence(members, test_clients);
 }
 
 TEST_CASE("batches truncated while being written are never executed") {
@@ -113,30 +94,20 @@ TEST_CASE("batches truncated while being written are never executed") {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
     TestClients test_clients(members, 3, seed);
-    members.wait([&] {
-      test_clients.act();
-      return test_clients.replied() > 20;
-    });
+    test_clients.await_replies(20);
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
     members.isolate(*first);
     // The old leader's new batches reach neither its peers nor its disk.
-    members.wait([&] {
-      test_clients.act();
-      return members.leader() != first;
-    });
+    test_clients.run_until([&] { return members.leader() != first; });
     REQUIRE_MESSAGE(members.wait([&] { return members.leader() && members.leader() != first; }), members.describe());
-    const std::uint64_t before = test_clients.replied();
-    members.wait([&] {
-      test_clients.act();
-      return test_clients.replied() > before + 50;
-    });
+    test_clients.await_replies(50);
     members.fabric().heal();
     // The old leader receives the replacement entries while its disk is still stalled.
     members.wait([] { return false; }, 2'000'000'000);
     members.stall_disk(*first, false);
-    check_all(members, test_clients);
+    require_convergence(members, test_clients);
   }
 }
 
@@ -146,20 +117,12 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
     TestClients test_clients(members, 20, seed);
-    members.wait([&] {
-      test_clients.act();
-      return test_clients.replied() > 300;
-    });
+    test_clients.await_replies(300);
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
     // The leader's disk is stalled, but the two followers form a quorum, so entries still commit for a while.
-    members.wait(
-        [&] {
-          test_clients.act();
-          return false;
-        },
-        200'000'000);
+    test_clients.run_for(200'000'000);
     const auto status = must(members.at(*first).node().consensus_status());
     CHECK(status.applied_index > status.durable_index);
     const auto recorded = must(read_hash_log(members.at(*first).disk(), "/node"));
@@ -169,10 +132,9 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
       ahead += entry.flags == 0 ? 1 : 0;
     }
     // The crash loses only batches that were never durable on this node, so it restarts without repair and catches up.
-    test_clients.on_member_crash(*first);
-    members.kill(*first);
+    test_clients.kill(*first);
     members.start(*first);
-    check_all(members, test_clients);
+    require_convergence(members, test_clients);
   }
   CHECK(ahead >= 10);
 }
@@ -180,16 +142,10 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
 TEST_CASE("a member recovers from its peers if its stored state hashes show that its journal lost durable batches") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > 100;
-  });
+  test_clients.await_replies(100);
   MemoryDisk older = members.at(2).disk().copy();
-  members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > 500;
-  });
-  check_all(members, test_clients);
+  test_clients.run_until([&] { return test_clients.replied() > 500; });
+  require_convergence(members, test_clients);
   const consensus::Index last = members.status(2)->last_index;
   test_clients.on_member_crash(2);
   older.overwrite("/node/hashlog", 0, members.at(2).disk().bytes("/node/hashlog"));
@@ -201,32 +157,21 @@ TEST_CASE("a member recovers from its peers if its stored state hashes show that
   const auto state = load_hard_state(members.at(2).disk(), "/node");
   CHECK(state->recovery_state == RecoveryState::recovering);
   CHECK(state->recovery_target_index >= last);
-  check_all(members, test_clients);
+  require_convergence(members, test_clients);
 }
 
 TEST_CASE("a leader with a skewed clock gives up leadership") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > 50;
-  });
+  test_clients.await_replies(50);
   const auto first = members.leader();
   REQUIRE_MESSAGE(first, members.describe());
   members.set_clock(*first, 3'600'000'000'000, 0);
   const auto another_leads = [&] { return members.leader() && members.leader() != first; };
-  REQUIRE_MESSAGE(members.wait([&] {
-    test_clients.act();
-    return another_leads();
-  }),
-                  members.describe());
-  const std::uint64_t before = test_clients.replied();
-  members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > before + 50;
-  });
+  REQUIRE_MESSAGE(test_clients.run_until(another_leads), members.describe());
+  test_clients.await_replies(50);
   members.reset_clock(*first);
-  check_all(members, test_clients);
+  require_convergence(members, test_clients);
 }
 
 TEST_CASE("members restart at new addresses, or at each other's, while clients write") {
@@ -234,14 +179,9 @@ TEST_CASE("members restart at new addresses, or at each other's, while clients w
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
     TestClients test_clients(members, 3, seed);
     const auto move = [&](std::initializer_list<std::pair<std::uint32_t, const char*>> moves) {
-      const std::uint64_t before = test_clients.replied();
-      REQUIRE(members.wait([&] {
-        test_clients.act();
-        return test_clients.replied() > before + 50;
-      }));
+      REQUIRE(test_clients.await_replies(50));
       for (const auto& [member, address] : moves) {
-        test_clients.on_member_crash(member);
-        members.kill(member);
+        test_clients.kill(member);
         members.move(member, address);
       }
       for (const auto& [member, address] : moves) members.start(member);
@@ -250,7 +190,7 @@ TEST_CASE("members restart at new addresses, or at each other's, while clients w
     move({{seed - 1, "10.0.1.9:7100"}});
     move({{0, "10.0.2.1:7100"}, {1, "10.0.2.2:7100"}, {2, "[fd00::3]:7100"}});
     move({{0, "10.0.2.2:7100"}, {1, "10.0.2.1:7100"}});
-    check_all(members, test_clients);
+    require_convergence(members, test_clients);
   }
 }
 
@@ -259,15 +199,11 @@ TEST_CASE("timestamps follow the majority's clocks through jumps, elections and 
   constexpr std::int64_t year_ns = 31'536'000 * second_ns;
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  const auto kill = [&](std::uint32_t member) { test_clients.on_member_crash(member), members.kill(member); };
   // Waits for `seconds`, then sends requests. Returns how far their timestamps are from the true time, in seconds.
   const auto error_s_after = [&](int seconds) {
     members.wait([] { return false; }, seconds * second_ns);
     const std::uint64_t before = test_clients.replied();
-    REQUIRE_MESSAGE(members.wait([&] {
-      test_clients.act();
-      return test_clients.replied() > before + 100 && members.leader();
-    }),
+    REQUIRE_MESSAGE(test_clients.run_until([&] { return test_clients.replied() > before + 100 && members.leader(); }),
                     members.describe());
     auto reader = must(JournalReader::open(members.at(*members.leader()).disk(), "/node", 0));
     while (must(reader.next())) continue;
@@ -280,11 +216,11 @@ TEST_CASE("timestamps follow the majority's clocks through jumps, elections and 
     members.set_clock((first + 1) % 3, year_ns, 0);
     members.set_clock((first + 2) % 3, -year_ns, 0);
     CHECK(error_s_after(1) == 0);
-    kill(first);
+    test_clients.kill(first);
     CHECK(error_s_after(7) == 0);
   }
   SUBCASE("two members restart after a year, one with a wrong clock") {
-    for (std::uint32_t i = 0; i < 3; ++i) kill(i);
+    for (std::uint32_t i = 0; i < 3; ++i) test_clients.kill(i);
     members.clock().advance(year_ns);
     members.set_clock(0, year_ns, 0);
     for (std::uint32_t i = 0; i < 2; ++i) members.start(i);
@@ -309,18 +245,14 @@ TEST_CASE("timestamps follow the majority's clocks through jumps, elections and 
 TEST_CASE("a standalone node rejects a cluster member's journal without modifying it") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > 50;
-  });
-  test_clients.on_member_crash(1);
-  members.kill(1);
+  test_clients.await_replies(50);
+  test_clients.kill(1);
   SimulatedMembers standalone(application<bank::Branch>(), members.disk_of(1).copy());
   SimulatedNode& alone = standalone.start_standalone();
   CHECK(alone.rejection().find("belongs to member 2 of a cluster") != std::string::npos);
   CHECK(alone.disk().has_files_of(members.disk_of(1)));
   members.start(1);
-  check_all(members, test_clients);
+  require_convergence(members, test_clients);
 }
 
 TEST_CASE("simulation seeds that once exposed bugs now pass") {
@@ -389,31 +321,17 @@ std::uint64_t cut_power_of_majority(std::uint64_t seed, std::uint32_t cuts) {
   members.oracle().allow_reported_loss();
   TestClients before(members, 3, seed);
   const std::uint64_t replies = 50 + random() % 1500;
-  REQUIRE(members.wait([&] {
-    before.act();
-    return before.replied() > replies;
-  }));
+  REQUIRE(before.await_replies(replies));
   const consensus::Index synced = members.oracle().committed_index();
-  members.wait(
-      [&] {
-        before.act();
-        return false;
-      },
-      50 * ms_ns);
+  before.run_for(50 * ms_ns);
 
   std::array<std::uint32_t, 3> order{0, 1, 2};
   std::ranges::shuffle(order, random);
   if (cuts == 2 && random() % 2 == 0) members.isolate(order[2]);
-  members.wait(
-      [&] {
-        before.act();
-        return false;
-      },
-      static_cast<std::int64_t>(random() % 8) * ms_ns);
+  before.run_for(static_cast<std::int64_t>(random() % 8) * ms_ns);
   for (std::uint32_t i = 0; i < 3; ++i) {
     if (i >= cuts && random() % 2 == 0) continue;
-    before.on_member_crash(order[i]);
-    members.kill(order[i], i < cuts ? SimulatedMembers::Crash::power_cut : SimulatedMembers::Crash::process_crash);
+    before.kill(order[i], i < cuts ? SimulatedMembers::Crash::power_cut : SimulatedMembers::Crash::process_crash);
   }
   members.wait([] { return false; }, 3000 * ms_ns);
   members.fabric().heal();

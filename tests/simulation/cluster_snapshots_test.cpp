@@ -14,11 +14,6 @@ namespace lockstep::cluster_snapshots_test {
 
 using namespace lockstep::testing;
 
-void check_all(SimulatedMembers& members, TestClients& test_clients) {
-  check_convergence(members, test_clients);
-  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
-}
-
 /// Returns true if every member has pruned at least one segment.
 bool have_pruned(SimulatedMembers& members) {
   for (std::uint32_t i = 0; i < members.size(); ++i) {
@@ -65,11 +60,8 @@ void corrupt_snapshots(MemoryDisk& disk) {
 TEST_CASE("snapshots taken at the same log index are byte-identical across members") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 100'000);
   TestClients test_clients(members, 3, 1);
-  REQUIRE(members.wait([&] {
-    test_clients.act();
-    return test_clients.replied() > 2000;
-  }));
-  check_all(members, test_clients);
+  REQUIRE(test_clients.await_replies(2000));
+  require_convergence(members, test_clients);
   std::map<std::uint64_t, std::vector<std::byte>> files;
   std::uint64_t equal = 0;
   for (std::uint32_t member = 0; member < members.size(); ++member) {
@@ -90,26 +82,14 @@ TEST_CASE("snapshots taken at the same log index are byte-identical across membe
 TEST_CASE("a member restarts from its snapshot after pruning its journal") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
   TestClients test_clients(members, 3, 1);
-  REQUIRE_MESSAGE(members.wait(
-                      [&] {
-                        test_clients.act();
-                        return have_pruned(members);
-                      },
-                      200'000'000'000),
-                  members.describe());
+  REQUIRE_MESSAGE(test_clients.run_until([&] { return have_pruned(members); }, 200'000'000'000), members.describe());
   for (std::uint32_t member = 0; member < members.size(); ++member) {
     CAPTURE(member);
-    test_clients.on_member_crash(member);
-    members.kill(member);
+    test_clients.kill(member);
     members.start(member);
-    const std::uint64_t before = test_clients.replied();
-    REQUIRE_MESSAGE(members.wait([&] {
-      test_clients.act();
-      return test_clients.replied() > before + 50;
-    }),
-                    members.describe());
+    REQUIRE_MESSAGE(test_clients.await_replies(50), members.describe());
   }
-  check_all(members, test_clients);
+  require_convergence(members, test_clients);
 }
 
 TEST_CASE("a member catches up by snapshot after its peers prune their journals") {
@@ -119,8 +99,7 @@ TEST_CASE("a member catches up by snapshot after its peers prune their journals"
     TestClients test_clients(members, 3, seed);
     REQUIRE(wait(members, test_clients, [&] { return test_clients.replied() > 100; }));
     const std::uint32_t away = static_cast<std::uint32_t>(seed % 3);
-    test_clients.on_member_crash(away);
-    members.kill(away);
+    test_clients.kill(away);
     const auto others_have_pruned = [&] {
       for (std::uint32_t i = 0; i < members.size(); ++i)
         if (members.is_up(i) && load_hard_state(members.at(i).disk(), "/node")->oldest_segment_id == 1) return false;
@@ -134,11 +113,11 @@ TEST_CASE("a member catches up by snapshot after its peers prune their journals"
     REQUIRE_MESSAGE(reopened, members.describe());
     // Each installed snapshot causes one restart. A second snapshot is needed if peers prune again during the transfer.
     CHECK((*reopened == 1 || *reopened == 2));
-    check_all(members, test_clients);
+    require_convergence(members, test_clients);
     // The member must be able to restart from the installed snapshot.
     members.kill(away);
     members.start(away);
-    check_all(members, test_clients);
+    require_convergence(members, test_clients);
   }
 }
 
@@ -146,7 +125,7 @@ TEST_CASE("a member without a usable snapshot fetches one, even if the snapshots
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
   TestClients test_clients(members, 3, 1);
   REQUIRE(wait(members, test_clients, [&] { return have_pruned(members); }));
-  check_all(members, test_clients);
+  require_convergence(members, test_clients);
   for (const std::uint32_t corrupt_members : {1U, 3U}) {
     CAPTURE(corrupt_members);
     test_clients.on_member_crash(0);
@@ -159,7 +138,7 @@ TEST_CASE("a member without a usable snapshot fetches one, even if the snapshots
       return is_close(members, 0);
     }),
                     members.describe());
-    check_all(members, test_clients);
+    require_convergence(members, test_clients);
   }
 }
 

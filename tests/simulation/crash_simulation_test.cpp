@@ -3,18 +3,13 @@
 #include <fmt/format.h>
 
 #include <cstdio>
-#include <cstdlib>
 
+#include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/crash_campaign.hpp"
 
 namespace lockstep::crash_simulation_test {
 
 using namespace lockstep::testing;
-
-std::uint64_t number_in(const char* variable, std::uint64_t fallback) {
-  const char* const text = std::getenv(variable);
-  return text != nullptr ? std::strtoull(text, nullptr, 10) : fallback;
-}
 
 TEST_CASE("a burst of crashing requests is skipped after one round of restarts for each handler") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
@@ -33,8 +28,8 @@ TEST_CASE("an acknowledged request that times out in a replay is not skipped") {
 }
 
 TEST_CASE("no result that a client saw is undone by handlers that crash, loop and run slowly") {
-  const std::uint64_t first = number_in("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = number_in("LOCKSTEP_SEEDS", 5);
+  const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
+  const std::uint64_t seeds = from_environment("LOCKSTEP_SEEDS", 5);
   CrashStats sum;
   for (std::uint64_t seed = first; seed < first + seeds; ++seed) {
     const CrashOutcome outcome = run_crash_campaign(seed);

@@ -54,8 +54,7 @@ struct BiasedCluster {
   }
   bool is_fenced(std::uint32_t member) { return members.is_up(member) && members.at(member).node().is_fenced(); }
   void crash_member(std::uint32_t member, SimulatedMembers::Crash how = SimulatedMembers::Crash::power_cut) {
-    test_clients.on_member_crash(member);
-    members.kill(member, how);
+    test_clients.kill(member, how);
   }
   /// Returns a member to service after a state mismatch: stops it, runs cluster::unfence() on its disk and restarts it.
   cluster::Unfenced unfence_member(std::uint32_t member) {
@@ -76,8 +75,7 @@ struct BiasedCluster {
       return test_clients.all_replied() && members.all_caught_up();
     }),
                     members.describe());
-    check_convergence(members, test_clients);
-    REQUIRE_MESSAGE(members.violation().empty(), members.describe());
+    require_convergence(members, test_clients);
     std::map<std::uint64_t, Digest> roots;
     std::uint64_t compared = 0;
     for (std::uint32_t i = 0; i < members.size(); ++i) {
@@ -222,17 +220,12 @@ TEST_CASE("`cluster unfence` is crash-safe and can be retried") {
 TEST_CASE("a member that stops applying the log after repeated handler crashes still votes and serves stale reads") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
-  const auto serves = [&](std::uint64_t requests) {
-    const std::uint64_t before = test_clients.replied();
-    return members.wait([&] { return test_clients.act(), test_clients.replied() > before + requests; });
-  };
-  REQUIRE(serves(300));
+  REQUIRE(test_clients.await_replies(300));
   const std::uint32_t dead = *members.leader();
   const std::uint32_t halted = (dead + 1) % 3;
   halt(members, halted);
-  test_clients.on_member_crash(dead);
-  members.kill(dead);
-  REQUIRE_MESSAGE(serves(300), members.describe());
+  test_clients.kill(dead);
+  REQUIRE_MESSAGE(test_clients.await_replies(300), members.describe());
   CHECK(members.leader() == 3 - dead - halted);
   for (const SimulatedClient* client : test_clients.depositors()) {
     const auto balance = must(balance_at(members, halted, client->account()));
@@ -243,8 +236,7 @@ TEST_CASE("a member that stops applying the log after repeated handler crashes s
   REQUIRE(cluster::unfence(disk, "/node"));
   members.replace_disk(halted, std::move(disk));
   for (const std::uint32_t each : {halted, dead}) members.start(each);
-  check_convergence(members, test_clients);
-  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
+  require_convergence(members, test_clients);
 }
 
 }  // namespace lockstep::fenced_members_test

@@ -37,7 +37,7 @@ struct Fixture {
     return run_until([this, before = clients.replied()] { return clients.replied() > before + 40; }, limit_ns);
   }
   std::string not_ready(std::uint32_t member) { return members.at(member).node().health().not_ready; }
-  void kill(std::uint32_t member) { clients.on_member_crash(member), members.kill(member); }
+  void kill(std::uint32_t member) { clients.kill(member); }
   void heal_and_check() {
     members.fabric().heal();
     for (std::uint32_t i = 0; i < 3; ++i) {

@@ -88,8 +88,7 @@ class Operator {
     kill_leaders(0);
     if (down_) members_.start(*down_);
     down_.reset();
-    check_convergence(members_, test_clients_);
-    REQUIRE_MESSAGE(members_.violation().empty(), members_.describe());
+    require_convergence(members_, test_clients_);
     CHECK(test_clients_.replied() > 0);
   }
 
@@ -103,8 +102,7 @@ class Operator {
     }
     const auto leader = members_.leader();
     if (!leader || leader == spared_) return;
-    test_clients_.on_member_crash(*leader);
-    members_.kill(*leader);
+    test_clients_.kill(*leader);
     down_ = leader;
   }
 

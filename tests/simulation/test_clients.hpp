@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <deque>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -50,6 +51,27 @@ class TestClients {
     }
     at_.reset();
   }
+  void kill(std::uint32_t member, SimulatedMembers::Crash how = SimulatedMembers::Crash::power_cut) {
+    on_member_crash(member);
+    members_.kill(member, how);
+  }
+
+  /// Runs the cluster under load until `holds` is true. Returns false on timeout or invariant violation.
+  bool run_until(const std::function<bool()>& holds, std::int64_t at_most_ns = default_timeout_ns) {
+    const auto act_and_test = [&] {
+      act();
+      return holds();
+    };
+    return members_.wait(act_and_test, at_most_ns);
+  }
+  /// Runs the cluster until the clients have received more than `count` further replies.
+  bool await_replies(std::uint64_t count, std::int64_t at_most_ns = default_timeout_ns) {
+    return run_until([this, target = replied() + count] { return replied() > target; }, at_most_ns);
+  }
+  void run_for(std::int64_t duration_ns) {
+    run_until([] { return false; }, duration_ns);
+  }
+
   [[nodiscard]] bool all_replied() const {
     return std::ranges::all_of(clients_, [](const auto& client) { return client->all_replied(); });
   }
@@ -78,6 +100,8 @@ class TestClients {
   }
 
  private:
+  static constexpr std::int64_t default_timeout_ns = 20'000'000'000;
+
   template <class Use>
   void each(Use use) {
     const auto leader = members_.leader();

@@ -114,15 +114,11 @@ class Rollout {
     }
   }
 
-  void crash(std::uint32_t member, Crash how = Crash::power_cut) {
-    clients.on_member_crash(member);
-    members.kill(member, how);
-  }
+  void crash(std::uint32_t member, Crash how = Crash::power_cut) { clients.kill(member, how); }
   /// Checks that each request ran once, and that all members have equal journals and states, and run release `number`.
   void check(std::uint32_t number) {
     serve();
-    check_convergence(members, clients);
-    REQUIRE_MESSAGE(members.violation().empty(), members.describe());
+    require_convergence(members, clients);
     for (const SimulatedClient* client : clients.depositors()) CHECK(client->replied() == client->sent());
     for (std::uint32_t i = 0; i < members.size(); ++i) CHECK(members.release_of(i) == number);
   }

@@ -5,6 +5,7 @@
 /// states and journals agree.
 
 #include <cstdlib>
+#include <functional>
 
 #include "base/testing/results.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -15,6 +16,19 @@ namespace lockstep::testing {
 inline std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
   const char* const text = std::getenv(name);  // NOLINT(concurrency-mt-unsafe): one thread
   return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
+}
+
+/// Calls `run` with `known_seed` and the following seeds, until it returns true to report that its scenario occurred.
+/// Any change to the simulation can move a scenario to other seeds. Update `known_seed` then, to keep the test short.
+inline void require_scenario(std::uint64_t known_seed, const std::function<bool(std::uint64_t)>& run) {
+  constexpr std::uint64_t max_seeds = 300;
+  for (std::uint64_t seed = known_seed; seed != known_seed + max_seeds; ++seed) {
+    CAPTURE(seed);
+    if (!run(seed)) continue;
+    WARN_MESSAGE(seed == known_seed, "the scenario has moved to this seed");
+    return;
+  }
+  FAIL("the scenario did not occur in ", max_seeds, " seeds from ", known_seed);
 }
 
 /// Returns a member's disk whose data directory is a copy of `directory` on this host.

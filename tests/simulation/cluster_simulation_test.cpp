@@ -12,8 +12,10 @@
 #include "base/testing/results.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
+#include "runtime/testing/perimeter_fixture.hpp"
 #include "server/admin/admin_server.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
+#include "tests/simulation/rare_events.hpp"
 
 namespace lockstep::cluster_simulation_test {
 
@@ -255,23 +257,52 @@ TEST_CASE("a standalone node rejects a cluster member's journal without modifyin
   require_convergence(members, test_clients);
 }
 
-TEST_CASE("simulation seeds that once exposed bugs now pass") {
-  const auto run = [](std::uint64_t seed, std::uint64_t snapshot_every_bytes) {
-    ClusterCampaign campaign(campaign_application(), seed, {}, snapshot_every_bytes);
-    campaign.run();
-    CHECK_MESSAGE(campaign.members().violation().empty(), campaign.members().describe());
-  };
-  for (const std::uint64_t seed : {5001369ULL, 40000069ULL, 1007000830ULL, 1020001799ULL}) run(seed, 0);
-  for (const std::uint64_t seed : {430000711ULL, 1430000984ULL, 1430002035ULL}) run(seed, snapshots_often);
+struct Outcome {
+  CampaignStats stats;
+  RareEvents::Counts events;
+};
+
+/// Runs one seed of random faults, and checks all invariants.
+Outcome run_checked(std::uint64_t seed, std::uint64_t snapshot_every_bytes, bool has_maintenance = false) {
+  RareEvents events;
+  ClusterCampaign campaign(campaign_application(), seed, events.engine_hook(), snapshot_every_bytes);
+  events.observe(campaign.members());
+  if (has_maintenance) campaign.enable_maintenance();
+  campaign.run();
+  CHECK_MESSAGE(campaign.members().violation().empty(), campaign.members().describe());
+  return {campaign.stats(), events.counts()};
+}
+
+RareEvents::Counts events_with_maintenance(std::uint64_t seed) {
+  return run_checked(seed, snapshots_often, /*has_maintenance=*/true).events;
+}
+
+TEST_CASE("a member appends a new leader's no-op while uncommitted batches hold all its buffers") {
+  require_scenario(5001369, [](std::uint64_t seed) { return run_checked(seed, 0).events.no_ops_without_buffer > 0; });
+}
+
+TEST_CASE("members converge although the faults let no request through") {
+  require_scenario(430000711, [](std::uint64_t seed) { return run_checked(seed, snapshots_often).stats.replied == 0; });
+}
+
+TEST_CASE("members converge after repairing a journal under random faults") {
+  require_scenario(1007000830, [](std::uint64_t seed) { return run_checked(seed, 0).stats.repaired > 0; });
+  for (const std::uint64_t known_seed : {1430000984U, 1430002035U})
+    require_scenario(known_seed,
+                     [](std::uint64_t seed) { return run_checked(seed, snapshots_often).stats.repaired > 0; });
+}
+
+TEST_CASE("a member restarts after a repair has fetched batches of a later term than it knew") {
+  require_scenario(12, [](std::uint64_t seed) { return events_with_maintenance(seed).repairs_with_later_batches > 0; });
+}
+
+TEST_CASE("a member restarts after a repair has fetched a snapshot of a later term than it knew") {
+  require_scenario(67,
+                   [](std::uint64_t seed) { return events_with_maintenance(seed).repairs_with_later_snapshot > 0; });
 }
 
 TEST_CASE("a follower installs a snapshot while received batches wait for its executors") {
-  for (const std::uint64_t seed : {3'401'390'613U, 3'401'390'647U}) {  // Seeds that reach this state.
-    ClusterCampaign campaign(campaign_application(), seed, {}, snapshots_often);
-    campaign.enable_maintenance();
-    campaign.run();
-    CHECK_MESSAGE(campaign.members().violation().empty(), campaign.members().describe());
-  }
+  require_scenario(75, [](std::uint64_t seed) { return events_with_maintenance(seed).installs_behind_batches > 0; });
 }
 
 /// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED. LOCKSTEP_SECONDS

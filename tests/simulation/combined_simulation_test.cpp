@@ -231,6 +231,7 @@ class Site {
     if (token_client_) token_client_->check(totals);
     if (has_[live_queries]) watcher_.check_last_result();
     totals["watched_results"] += watcher_.results;
+    totals["replaced_learners"] += replaced_learners_;
   }
 
   void check_outages() {
@@ -263,6 +264,7 @@ class Site {
     members_.trace("the operator erases the directory of node {}", member + 1);
     if (members_.is_up(member)) members_.kill(member, Crash::process_crash);
     members_.replace_disk(member, MemoryDisk(member));
+    ++replaced_learners_;
   }
 
   [[nodiscard]] bool has_halted(std::uint32_t member) {
@@ -300,16 +302,19 @@ class Site {
   FaultInjector injector_;
   SimulatedOperator operator_;
   bool has_faults_ = true;
+  std::int64_t replaced_learners_ = 0;
   client::Instant working_at_;
   Time crashed_at_;
   Time fixed_until_;
 };
 
 /// Adds the run's work to `totals`. Returns the first violation, or an empty string.
-std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals) {
+std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bool repeats_connection_ids = false) {
   constexpr std::chrono::nanoseconds skews[] = {0ms, 3ms, -3ms, 60ms, -200ms};
   constexpr std::uint64_t steps = 8000;
-  LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup_of(has, seed));
+  Setup setup = setup_of(has, seed);
+  setup.repeats_connection_ids = repeats_connection_ids;
+  LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup);
   Site sites[] = {{linked, 0, has}, {linked, 1, has}};
   linked.run_until([&] { return std::min(linked.replies[0], linked.replies[1]) > 50; });
   linked.before_step = [&] { std::ranges::for_each(sites, &Site::step); };
@@ -332,6 +337,7 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals) {
   std::ranges::for_each(sites, &Site::finish_maintenance);
   if (has[links]) linked.start_relay(0);
   for (const auto& [field, value] : linked.drain()) totals[field] += value;
+  if (has[standalone] && linked.drain_time > 60s) ++totals["slow_drains"];
   if (linked.violation().empty()) std::ranges::for_each(sites, &Site::check_outages);
   for (std::size_t group = 0; group != 2; ++group) {
     sites[group].check_clients(totals);
@@ -374,12 +380,19 @@ TEST_CASE("the guarantees hold when features meet") {
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
 }
 
-TEST_CASE("a standalone node catches up with a clock jump, and a learner that outlives a loss is replaced") {
+/// Checks one seed, without WebSockets and the features after them. Returns true if the run's total `count` is not 0.
+bool has_occurred(std::uint64_t seed, const char* count) {
   Totals totals;
-  for (const std::uint64_t seed : {1063U, 1487U, 2795U}) {
-    CAPTURE(seed);
-    CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0) % (1U << websockets)), totals) == "");
-  }
+  CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0) % (1U << websockets)), totals) == "");
+  return totals[count] != 0;
+}
+
+TEST_CASE("a standalone node catches up with a clock jump") {
+  for (const std::uint64_t seed : {1063U, 1487U}) CHECK_MESSAGE(has_occurred(seed, "slow_drains"), "seed ", seed);
+}
+
+TEST_CASE("a learner that outlives a loss is replaced") {
+  CHECK(has_occurred(2795, "replaced_learners"));
 }
 
 TEST_CASE("an erased member does not send an old reply to a new connection") {
@@ -387,7 +400,10 @@ TEST_CASE("an erased member does not send an old reply to a new connection") {
     return report_skip("lockstep was built without wslay or libjose, which this seed uses");
   constexpr std::uint64_t seed = 116;
   Totals totals;
-  CHECK(run_seed(seed, Features(xxh3_64_of(seed, 0)), totals) == "");
+  const Features has(xxh3_64_of(seed, 0));
+  CHECK(run_seed(seed, has, totals) == "");
+  // The seed still reaches the scenario if repeated IDs give a client a wrong reply.
+  CHECK(run_seed(seed, has, totals, /*repeats_connection_ids=*/true).contains(invariant::results_are_final));
 }
 
 TEST_CASE("a call from a timer that crashes each second leaves most of an hour to other requests") {

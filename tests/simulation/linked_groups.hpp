@@ -312,6 +312,7 @@ struct Setup {
   bool has_transactions = false;
   bool has_websockets = false;  ///< The customers use them.
   std::uint32_t rate_limit = 0;
+  bool repeats_connection_ids = false;           ///< Plants a bug: the IDs depend only on the data directory.
   bool has_signed_tokens = false;                ///< The nodes accept those of token_issuer().
   std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
 };
@@ -348,6 +349,7 @@ class LinkedGroups {
         if (setup_.has_transactions) config.executors = 1;
         if (setup_.has_websockets) config.http = "127.0.0.1:0";
         config.rate_limit = setup_.rate_limit;
+        if (setup_.repeats_connection_ids) config.route_seed = 0;
         if (group == 0) config.rate_limit_exempt = std::to_string(relay_principal);
         config.genesis.max_rounds = max_rounds;
         // Most of a run would otherwise go into clearing the memory of starting nodes.
@@ -453,6 +455,7 @@ class LinkedGroups {
     if (!violation().empty()) return {};
     // A standalone node follows the jump of align_clocks() only after 60 s.
     if (!run_until(is_drained, 120s) || has_diverged) violate(invariant::links_drain, problems());
+    drain_time = now() - quiet_at;
     run_for(20ms);
     if (!run_until(is_quiet)) violate(invariant::convergence, "some members did not apply the whole log");
     return violation().empty() ? check_totals() : Totals{};
@@ -554,6 +557,7 @@ class LinkedGroups {
   Results results[2];
   bool may_have_lost[2] = {};  ///< The group has reported a possible loss of acknowledged writes, or was restored.
   bool checks_totals = true;
+  std::chrono::nanoseconds drain_time = 0s;  ///< How long drain() has waited for the links.
   std::function<void()> before_step;
 
  private:

@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstdlib>
 #include <deque>
 #include <map>
 #include <random>
@@ -12,7 +11,7 @@
 #include <vector>
 
 #include "bank.hpp"
-#include "tests/simulation/test_clients.hpp"
+#include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/simulated_members.hpp"
 
 namespace lockstep::session_simulation_test {
@@ -39,17 +38,25 @@ class Campaign {
     std::uint64_t replied = 0;
     std::uint64_t unknown = 0;
     std::uint64_t resumed = 0;
+    std::uint64_t late_replies = 0;
+    std::uint64_t expiries_read_after_close = 0;
+    std::uint64_t replies_on_reused_id = 0;  ///< They were waiting when the ID's previous owner tried to read.
   };
+
+  /// Makes the disk complete its operations in bursts, so that a request can commit together with its session's expiry.
+  void slow_down_disk() { has_slow_disk_ = true; }
 
   Totals run() {
     const std::uint64_t lives = 1 + random_() % 4;
     for (std::uint64_t incarnation = 0; incarnation < lives; ++incarnation) live(incarnation + 1 == lives);
-    Totals totals;
+    Totals totals{.replies_on_reused_id = replies_on_reused_id_};
     for (const SimulatedClient& client : clients_) {
       check(client);
       totals.replied += client.replied();
       totals.unknown += client.unknown();
       totals.resumed += client.resumed();
+      totals.late_replies += client.late_replies();
+      totals.expiries_read_after_close += client.expiries_read_after_close();
     }
     return totals;
   }
@@ -63,7 +70,8 @@ class Campaign {
     for (SimulatedClient& client : clients_) client.node_lost();
     if (!last) simulated.disk().fail_at(20 + random_() % 100, MemoryDisk::Fault::power_cut, 5);
     for (int step = 0; step < 400 && !simulated.node().failed(); ++step) {
-      for (SimulatedClient& client : clients_) client.act(simulated.network());
+      if (has_slow_disk_) simulated.disk().complete_only(step % 20 < 15 ? 0 : UINT64_MAX);
+      act(simulated.network());
       poll_once(simulated);
       if (random_() % 300 == 0) simulation_.clock().advance(expiry_ns);
     }
@@ -77,6 +85,15 @@ class Campaign {
     for (int i = 0; i < 4; ++i) simulated.poll();
     for (SimulatedClient& client : clients_) client.read(simulated.network());
     simulation_.kill(0, SimulatedMembers::Crash::power_cut, random_());
+  }
+  void act(FakeNetwork& network) {
+    for (auto client = clients_.begin(); client != clients_.end(); ++client) {
+      const auto has_lost_id = [&](const SimulatedClient& earlier) { return earlier.has_lost_id_to(*client); };
+      const bool has_reused_id = std::any_of(clients_.begin(), client, has_lost_id);
+      const std::uint64_t replied_before = client->replied();
+      client->act(network);
+      if (has_reused_id) replies_on_reused_id_ += client->replied() - replied_before;
+    }
   }
   void poll_once(SimulatedNode& simulated) {
     for (std::uint64_t iterations = random_() % 4; iterations > 0; --iterations) simulated.poll();
@@ -110,16 +127,17 @@ class Campaign {
   SimulatedMembers simulation_;
   std::deque<SimulatedClient> clients_;
   std::map<std::uint64_t, std::int64_t> balances_;
+  std::uint64_t replies_on_reused_id_ = 0;
+  bool has_slow_disk_ = false;
 };
 
 TEST_CASE("every request runs once despite retries and power cuts") {
   // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
-  if (const char* one = std::getenv("LOCKSTEP_SEED"); one != nullptr) {  // NOLINT(concurrency-mt-unsafe): one thread
-    Campaign(std::strtoull(one, nullptr, 10)).run();
+  if (const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0); one != 0) {
+    Campaign(one).run();
     return;
   }
-  const char* const many = std::getenv("LOCKSTEP_SEEDS");  // NOLINT(concurrency-mt-unsafe): one thread
-  const std::uint64_t seeds = many != nullptr ? std::strtoull(many, nullptr, 10) : 30;
+  const std::uint64_t seeds = from_environment("LOCKSTEP_SEEDS", 30);
   Campaign::Totals whole;
   for (std::uint64_t seed = 1; seed <= seeds; ++seed) {
     INFO("reproduce with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
@@ -136,15 +154,19 @@ TEST_CASE("every request runs once despite retries and power cuts") {
 }
 
 TEST_CASE("a client tolerates replies that arrive after its session has expired") {
-  Campaign(44).run();
+  require_scenario(52, [](std::uint64_t seed) {
+    Campaign campaign(seed);
+    campaign.slow_down_disk();
+    return campaign.run().late_replies > 0;
+  });
 }
 
 TEST_CASE("a disconnected test client does not read the replies of a client that reuses its connection id") {
-  Campaign(463).run();
+  require_scenario(153, [](std::uint64_t seed) { return Campaign(seed).run().replies_on_reused_id > 0; });
 }
 
 TEST_CASE("a client still reads data that the node sent just before closing the connection") {
-  Campaign(116).run();
+  require_scenario(2, [](std::uint64_t seed) { return Campaign(seed).run().expiries_read_after_close > 0; });
 }
 
 TEST_CASE("with relaxed durability a power cut loses only unsynced writes") {

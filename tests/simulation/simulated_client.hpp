@@ -52,7 +52,11 @@ class SimulatedClient {
   void node_lost() { session_.on_disconnected("simulated fault"); }
   void read(FakeNetwork& network) {
     const std::uint64_t resuming = is_ready() ? 0 : session_.id();
+    const bool had_session = session_.id() != 0;
+    const bool was_closed = !network.is_open(connection_);
     read_all(session_, network, connection_, {}, [this](const client::Response& response) { on_response(response); });
+    const bool has_expired = had_session && session_.id() == 0;
+    if (has_expired && was_closed) ++expiries_read_after_close_;
     if (resuming == 0 || !is_ready()) return;
     ++resumed_;
     if (session_.id() != resuming) report_violation("the node resumed the wrong session");
@@ -64,6 +68,14 @@ class SimulatedClient {
   [[nodiscard]] std::uint64_t sent() const { return session_.pending().next_number() - 1; }
   [[nodiscard]] std::uint64_t unknown() const { return unknown_; }
   [[nodiscard]] std::uint64_t resumed() const { return resumed_; }
+  /// Returns the number of replies to requests that the client had abandoned when its session expired.
+  [[nodiscard]] std::uint64_t late_replies() const { return late_replies_; }
+  /// Returns how often the client read that its session had expired from a connection that the node had closed.
+  [[nodiscard]] std::uint64_t expiries_read_after_close() const { return expiries_read_after_close_; }
+  /// Returns true if this client is disconnected, and `other` now uses the ID of its last connection.
+  [[nodiscard]] bool has_lost_id_to(const SimulatedClient& other) const {
+    return !session_.is_connected() && other.session_.is_connected() && connection_ == other.connection_;
+  }
   /// Returns the first violation (inconsistent replies, a duplicate balance or a rejection), or an empty string.
   [[nodiscard]] const std::string& violation() const { return violation_; }
 
@@ -130,6 +142,7 @@ class SimulatedClient {
         if (is_duplicate && original->second != amount_of(response))
           report_violation("a retried request got a reply that differs from its first reply");
         if (response.request > sent()) report_violation("reply to a request that was never sent");
+        if (!response.was_pending && !is_duplicate) ++late_replies_;
         // Ignore the reply if its request was already answered, or was abandoned when the session expired.
         if (!response.was_pending) return;
         replies_[response.request] = amount_of(response);
@@ -156,6 +169,8 @@ class SimulatedClient {
   std::map<std::int64_t, std::uint64_t> balances_;  ///< Number of the request that returned each balance.
   std::uint64_t unknown_ = 0;
   std::uint64_t resumed_ = 0;
+  std::uint64_t late_replies_ = 0;
+  std::uint64_t expiries_read_after_close_ = 0;
   std::string violation_;
 };
 

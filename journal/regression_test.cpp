@@ -15,15 +15,11 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/testing/journal_run.hpp"
-#include "journal/testing/memory_disk.hpp"
+#include "journal/testing/segments.hpp"
 
 namespace lockstep::regression_test {
 
-const std::string directory = "data";
-
-std::string segment_path(std::uint64_t id) {
-  return directory + "/" + segment_name(id);
-}
+using namespace test_journal;
 
 /// A running journal writer and the headers of the batches it appended.
 struct Case {
@@ -53,21 +49,12 @@ struct Case {
   void kill() { run.reset(); }
   [[nodiscard]] std::vector<std::uint64_t> blocks(std::uint64_t id) const {
     std::vector<std::uint64_t> offsets;
-    const auto bytes = disk.bytes(segment_path(id));
-    for (std::uint64_t at = sizeof(SegmentHeader); at < bytes.size();) {
-      BlockHeader header;
-      std::memcpy(&header, bytes.data() + at, sizeof header);
-      if (header.magic != block_magic) break;
-      offsets.push_back(at);
-      at += header.total_bytes;
-    }
+    for (const LocatedBlock& block : blocks_of(disk, segment_path(id))) offsets.push_back(block.offset);
     return offsets;
   }
   [[nodiscard]] std::uint64_t end_of(std::uint64_t id) const {
-    BlockHeader last;
-    const std::uint64_t at = blocks(id).back();
-    std::memcpy(&last, disk.bytes(segment_path(id)).data() + at, sizeof last);
-    return at + last.total_bytes;
+    const LocatedBlock last = blocks_of(disk, segment_path(id)).back();
+    return last.offset + last.header.total_bytes;
   }
 
   MemoryDisk disk;
@@ -287,8 +274,7 @@ TEST_CASE("T26: recovery fails on a segment stored under another segment's name"
   Case renamed;
   renamed.append_some(20);
   renamed.kill();
-  const auto bytes = renamed.disk.bytes(segment_path(2));
-  renamed.disk.put(segment_path(1), {bytes.begin(), bytes.end()});
+  renamed.disk.put(segment_path(1), renamed.disk.content(segment_path(2)));
   CHECK(rejection(renamed.disk) == ErrorCode::corrupt);
 }
 

@@ -12,15 +12,11 @@
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/testing/journal_run.hpp"
-#include "journal/testing/memory_disk.hpp"
+#include "journal/testing/segments.hpp"
 
 namespace lockstep::corrupt_header_test {
 
-const std::string directory = "data";
-
-std::string segment_path(std::uint64_t id) {
-  return directory + "/" + segment_name(id);
-}
+using namespace test_journal;
 
 /// A 40-batch journal left by a killed process: several finished segments, one active and two preallocated.
 struct CrashedJournal {
@@ -35,10 +31,6 @@ struct CrashedJournal {
     REQUIRE(run->append_durable(batches));
     run->advance(10'000'000);
     for (int iteration = 0; iteration < 10; ++iteration) run->poll();
-  }
-  [[nodiscard]] std::vector<std::byte> content(const std::string& path) const {
-    const auto bytes = disk.bytes(path);
-    return {bytes.begin(), bytes.end()};
   }
   void zero_header(std::uint64_t id) { disk.overwrite(segment_path(id), 0, std::vector<std::byte>(disk_block_bytes)); }
   /// Runs recovery, fills `findings`, and returns the error code, if any.
@@ -119,12 +111,12 @@ TEST_CASE("recovery reports and tolerates a corrupt preallocated segment that fo
       journal.disk.overwrite(file, 0, std::vector<std::byte>(3 * disk_block_bytes, std::byte{0xa7}));
     });
     start_after([](CrashedJournal& journal, const std::string& file) {
-      journal.disk.overwrite(file, 4096, journal.content(segment_path(2)));
+      journal.disk.overwrite(file, 4096, journal.disk.content(segment_path(2)));
     });
     start_after([](CrashedJournal& journal, const std::string& file) { REQUIRE(journal.disk.remove(file)); });
     for (const std::size_t bytes : {0U, 100U, 4096U, 20000U})
       start_after([&](CrashedJournal& journal, const std::string& file) {
-        const auto whole = journal.content(file);
+        const auto whole = journal.disk.content(file);
         journal.disk.put(file, {whole.begin(), whole.begin() + static_cast<std::ptrdiff_t>(bytes)});
       });
   }
@@ -145,15 +137,15 @@ TEST_CASE("recovery ignores corruption after the last finished segment only if t
     CrashedJournal journal;
     const std::uint64_t id = sealed(journal);
     journal.zero_header(id);
-    const auto corrupt = journal.content(segment_path(id));
+    const auto corrupt = journal.disk.content(segment_path(id));
     CHECK(journal.rejection() == ErrorCode::ambiguous);
     REQUIRE(journal.findings.size() == 1);
     CHECK(journal.findings[0].file == segment_path(id));
     CHECK_FALSE(inspect_journal(journal.disk, directory, InspectDepth::records)->valid());
     CHECK(repair_journal(journal.disk, directory, false)->done.empty());
-    CHECK(journal.content(segment_path(id)) == corrupt);
+    CHECK(journal.disk.content(segment_path(id)) == corrupt);
     CHECK(repair_journal(journal.disk, directory, true)->done.size() == 1);
-    CHECK(journal.content(segment_path(id) + ".bad") == corrupt);
+    CHECK(journal.disk.content(segment_path(id) + ".bad") == corrupt);
     journal.check_recovers_all();
   }
   SUBCASE("a zeroed segment header makes a cluster member assume that the segment was full of acknowledged batches") {
@@ -168,7 +160,7 @@ TEST_CASE("recovery ignores corruption after the last finished segment only if t
     CrashedJournal journal;
     const std::uint64_t id = sealed(journal);
     journal.disk.overwrite(segment_path(id), 4096, std::vector<std::byte>(4096, std::byte{0xa7}));
-    const auto corrupt = journal.content(segment_path(id));
+    const auto corrupt = journal.disk.content(segment_path(id));
     CHECK(journal.rejection() == ErrorCode::ambiguous);
     REQUIRE(journal.findings.size() == 1);
     CHECK(journal.findings[0].file == segment_path(id));
@@ -177,7 +169,7 @@ TEST_CASE("recovery ignores corruption after the last finished segment only if t
     CHECK(info->findings[0].file == segment_path(id));
     CHECK(repair_journal(journal.disk, directory, false)->done.empty());
     CHECK(repair_journal(journal.disk, directory, true)->done.size() == 1);
-    CHECK(journal.content(segment_path(id) + ".bad") == corrupt);
+    CHECK(journal.disk.content(segment_path(id) + ".bad") == corrupt);
     journal.check_recovers_all();
   }
   SUBCASE("a corrupt segment is tolerated if the segment before it is intact and unused") {
@@ -208,7 +200,7 @@ TEST_CASE("recovery, inspection and repair reject a used or preallocated segment
   for (const std::uint64_t id : {std::uint64_t{1}, other.last_used, other.last_used + 1}) {
     CrashedJournal journal;
     SegmentHeader header;
-    const auto bytes = journal.content(segment_path(id));
+    const auto bytes = journal.disk.content(segment_path(id));
     std::memcpy(&header, bytes.data(), sizeof header);
     header.cluster_id.low ^= 5;
     finish_segment_header(header);
@@ -239,7 +231,7 @@ TEST_CASE("repair reports missing batches if the last segment has lost all its b
     REQUIRE(hard_state->store(next));
   }
   const std::string file = segment_path(journal.last_used);
-  const auto whole = journal.content(file);
+  const auto whole = journal.disk.content(file);
   journal.disk.put(file, {whole.begin(), whole.begin() + 4096});
   REQUIRE(journal.rejection() == ErrorCode::corrupt);
   for (const bool accept_tail : {false, true}) {
@@ -256,9 +248,9 @@ TEST_CASE("a flipped bit in a used segment's header is reported and repair resto
     for (std::uint64_t bit = 5; bit < disk_block_bytes * 8; bit += 997) {
       CrashedJournal journal;
       const std::string file = segment_path(journal.last_used - from_end);
-      const auto before = journal.content(file);
+      const auto before = journal.disk.content(file);
       journal.disk.flip_bit(file, bit);
-      const auto corrupt = journal.content(file);
+      const auto corrupt = journal.disk.content(file);
       REQUIRE(journal.rejection() == ErrorCode::corrupt);
       CHECK(journal.findings[0].file == file);
       const auto info = must(inspect_journal(journal.disk, directory, InspectDepth::records));
@@ -268,8 +260,8 @@ TEST_CASE("a flipped bit in a used segment's header is reported and repair resto
       const auto report = must(repair_journal(journal.disk, directory, false));
       CHECK(report.done.size() == 1);
       CHECK(report.left.empty());
-      CHECK(journal.content(file) == before);
-      CHECK(journal.content(file + ".bad") == corrupt);
+      CHECK(journal.disk.content(file) == before);
+      CHECK(journal.disk.content(file + ".bad") == corrupt);
       CHECK(repair_journal(journal.disk, directory, false)->done.empty());
       journal.check_recovers_all();
     }
@@ -282,11 +274,11 @@ TEST_CASE("repeated repairs keep one backup of each distinct corrupt version of 
   std::vector<std::vector<std::byte>> corrupt;
   for (const std::uint64_t bit : {100U, 200U, 100U}) {
     journal.disk.flip_bit(file, bit);
-    corrupt.push_back(journal.content(file));
+    corrupt.push_back(journal.disk.content(file));
     REQUIRE(repair_journal(journal.disk, directory, false)->done.size() == 1);
   }
-  CHECK(journal.content(file + ".bad") == corrupt[0]);
-  CHECK(journal.content(file + ".2.bad") == corrupt[1]);
+  CHECK(journal.disk.content(file + ".bad") == corrupt[0]);
+  CHECK(journal.disk.content(file + ".2.bad") == corrupt[1]);
   const auto names = must(journal.disk.list(directory));
   CHECK(std::ranges::count_if(names, [](const std::string& name) { return name.ends_with(".bad"); }) == 2);
   CHECK(std::ranges::none_of(names, [](const std::string& name) { return name.ends_with(".tmp"); }));
@@ -315,14 +307,14 @@ TEST_CASE("repair rebuilds lost headers from the blocks, even in two adjacent se
 TEST_CASE("repairing a lost header does not discard possibly acknowledged data without --accept-tail") {
   CrashedJournal journal;
   const std::string file = segment_path(journal.last_used);
-  const auto bytes = journal.content(file);
+  const auto bytes = journal.disk.content(file);
   std::uint64_t end = bytes.size();
   while (end > 0 && bytes[end - 1] == std::byte{0}) --end;
   journal.disk.overwrite(file, round_up_to_block(end), std::vector<std::byte>(disk_block_bytes, std::byte{0x31}));
   journal.zero_header(journal.last_used);
-  const auto corrupt = journal.content(file);
+  const auto corrupt = journal.disk.content(file);
   CHECK(must(repair_journal(journal.disk, directory, false)).done.empty());
-  CHECK(journal.content(file) == corrupt);
+  CHECK(journal.disk.content(file) == corrupt);
   CHECK(must(repair_journal(journal.disk, directory, true)).left.empty());
   journal.check_recovers_all();
 }

@@ -5,21 +5,16 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstring>
 
 #include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/testing/journal_run.hpp"
-#include "journal/testing/memory_disk.hpp"
+#include "journal/testing/segments.hpp"
 
 namespace lockstep::repair_test {
 
-const std::string directory = "data";
-
-std::string segment_path(std::uint64_t id) {
-  return directory + "/" + segment_name(id);
-}
+using namespace test_journal;
 
 /// A stopped journal of 60 batches, plus a peer's copy of them.
 struct JournalFixture {
@@ -49,17 +44,11 @@ struct JournalFixture {
     return batches;
   }
   /// Returns the offset and header of the segment's nth block of the given type.
-  [[nodiscard]] std::pair<std::uint64_t, BlockHeader> block(std::uint64_t id, BlockType type, int nth = 0) {
-    const auto bytes = disk.bytes(segment_path(id));
-    for (std::uint64_t at = sizeof(SegmentHeader); at < bytes.size();) {
-      BlockHeader header;
-      std::memcpy(&header, bytes.data() + at, sizeof header);
-      REQUIRE(header.magic == block_magic);
-      if (header.type == type && nth-- == 0) return {at, header};
-      at += header.total_bytes;
-    }
-    REQUIRE(false);
-    return {};
+  [[nodiscard]] LocatedBlock block(std::uint64_t id, BlockType type, std::size_t nth = 0) {
+    std::vector<LocatedBlock> blocks = blocks_of(disk, segment_path(id));
+    std::erase_if(blocks, [type](const LocatedBlock& each) { return each.header.type != type; });
+    REQUIRE(nth < blocks.size());
+    return blocks[nth];
   }
   void flip(std::uint64_t id, std::uint64_t offset) {
     const std::byte was = disk.bytes(segment_path(id))[offset];
@@ -132,7 +121,7 @@ TEST_CASE("an unreadable sector is repaired, and the .bad copy keeps the readabl
 
 TEST_CASE("a writer cannot open a journal with gaps") {
   JournalFixture journal;
-  journal.flip(1, journal.block(1, BlockType::batch, 2).first + 700);
+  journal.flip(1, journal.block(1, BlockType::batch, 2).offset + 700);
   auto repairing = must(journal.start_as_member());
   const auto writer = must_fail(JournalWriter::open(journal.disk, std::move(repairing), small_journal, {}));
   CHECK(writer.message.find("repair the journal first") != std::string::npos);
@@ -142,8 +131,8 @@ TEST_CASE("multiple gaps are repaired one at a time") {
   JournalFixture journal;
   const auto ids = list_journal(journal.disk, directory)->segments;
   REQUIRE(ids.size() >= 5);
-  journal.flip(1, journal.block(1, BlockType::batch, 1).first + 300);
-  journal.flip(1, journal.block(1, BlockType::batch, 4).first + 300);
+  journal.flip(1, journal.block(1, BlockType::batch, 1).offset + 300);
+  journal.flip(1, journal.block(1, BlockType::batch, 4).offset + 300);
   std::size_t min_batches = 5;
   SUBCASE("corrupt segment header with intact blocks") {
     journal.flip(2, 100);
@@ -153,10 +142,10 @@ TEST_CASE("multiple gaps are repaired one at a time") {
     REQUIRE(journal.disk.remove(segment_path(2)));
   }
   SUBCASE("corruption across a segment boundary") {
-    const std::uint64_t from = journal.block(2, BlockType::batch, 3).first;
+    const std::uint64_t from = journal.block(2, BlockType::batch, 3).offset;
     const std::uint64_t bytes = journal.disk.bytes(segment_path(2)).size() - from;
     journal.disk.overwrite(segment_path(2), from, std::vector<std::byte>(bytes));
-    const std::uint64_t to = journal.block(3, BlockType::batch, 2).first;
+    const std::uint64_t to = journal.block(3, BlockType::batch, 2).offset;
     journal.disk.overwrite(segment_path(3), sizeof(SegmentHeader),
                            std::vector<std::byte>(to - sizeof(SegmentHeader), std::byte{0x33}));
   }
@@ -208,7 +197,7 @@ TEST_CASE("the journal stays repairable after a power cut at any step of truncat
     REQUIRE(step < 200);
     for (std::uint64_t seed = 1; seed <= 4; ++seed) {
       JournalFixture journal;
-      journal.flip(2, journal.block(2, BlockType::batch, 3).first + 700);
+      journal.flip(2, journal.block(2, BlockType::batch, 3).offset + 700);
       const Gap gap = find_gaps(journal.disk, directory)->front();
       begin_recovering(journal.disk, 60);
       journal.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
@@ -234,7 +223,7 @@ TEST_CASE("the journal stays repairable after a power cut at any step of truncat
 
 TEST_CASE("T66: a segment repair is atomic under power cuts and can be rerun") {
   JournalFixture journal;
-  journal.flip(2, journal.block(2, BlockType::batch, 3).first + 700);
+  journal.flip(2, journal.block(2, BlockType::batch, 3).offset + 700);
   const auto gaps = must(find_gaps(journal.disk, directory));
   const Gap gap = gaps.front();
   int repaired = 0;
@@ -243,7 +232,7 @@ TEST_CASE("T66: a segment repair is atomic under power cuts and can be rerun") {
     REQUIRE(step < 100);
     for (std::uint64_t seed = 1; seed <= 6; ++seed) {
       JournalFixture attempt;
-      attempt.flip(2, attempt.block(2, BlockType::batch, 3).first + 700);
+      attempt.flip(2, attempt.block(2, BlockType::batch, 3).offset + 700);
       attempt.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
       const bool done =
           fill_gap(attempt.disk, directory, gap, attempt.peer(gap.before.index + 1, gap.last_index)).has_value();
@@ -266,10 +255,10 @@ TEST_CASE("T66: a segment repair is atomic under power cuts and can be rerun") {
 TEST_CASE("corrupt metadata blocks are repaired without a peer, and the repair is idempotent") {
   JournalFixture journal;
   SUBCASE("corrupt end-of-segment block (SEAL)") {
-    journal.flip(1, journal.block(1, BlockType::seal).first + 300);
+    journal.flip(1, journal.block(1, BlockType::seal).offset + 300);
   }
   SUBCASE("corrupt durability marker block (MARK)") {
-    journal.flip(1, journal.block(1, BlockType::mark).first + 3000);
+    journal.flip(1, journal.block(1, BlockType::mark).offset + 3000);
   }
   check_error(recover(journal.disk, {.directory = directory}), ErrorCode::corrupt);
   journal.disk.watch_lock(directory);

@@ -143,8 +143,7 @@ TEST_CASE("a slice that begins inside the range of a skip keeps the skip") {
 TEST_CASE("inspection reports and recovery corrects a hard state that does not record that a message was skipped") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
-  const auto bytes = disk.bytes("/j/hardstate");
-  const std::vector<std::byte> older(bytes.begin(), bytes.end());
+  const std::vector<std::byte> older = disk.content("/j/hardstate");
   append_skip(disk, first_in(9));
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
   disk.put("/j/hardstate", older);

@@ -88,8 +88,7 @@ TEST_CASE("inspection reports a pruned journal as corrupt while its only snapsho
   const auto inspect = [&] { return inspect_journal(from.disk, target, InspectDepth::state).value(); };
   CHECK(inspect().valid());
   const std::string path = target + "/" + snapshot_name(20);
-  const auto bytes = from.disk.bytes(path);
-  const std::vector<std::byte> whole(bytes.begin(), bytes.end());
+  const std::vector<std::byte> whole = from.disk.content(path);
   const auto check_named = [&] {
     CHECK_FALSE(inspect().valid());
     REQUIRE(inspect().findings.size() == 1);

@@ -29,15 +29,10 @@ MemoryDisk empty_directory() {
   return disk;
 }
 
-std::vector<std::byte> bytes_of(const MemoryDisk& disk, const std::string& path) {
-  const auto bytes = disk.bytes(path);
-  return {bytes.begin(), bytes.end()};
-}
-
 std::vector<std::byte> small_snapshot() {
   MemoryDisk disk = empty_directory();
   REQUIRE(ExampleSnapshot(somewhere, cluster, small_state).write(disk, directory));
-  return bytes_of(disk, path_of(42));
+  return disk.content(path_of(42));
 }
 
 ErrorCode rejection_of(const std::vector<std::byte>& content) {
@@ -71,7 +66,7 @@ TEST_CASE("a snapshot matches its golden file and can be read back") {
   const ExampleSnapshot expected(somewhere, cluster, {{528, 20}, {512}});
   MemoryDisk written = empty_directory();
   REQUIRE(expected.write(written, directory));
-  const std::vector<std::byte> content = bytes_of(written, path_of(42));
+  const std::vector<std::byte> content = written.content(path_of(42));
   CHECK(dump(content) == golden("journal/golden/snapshot.snp.hex", content));
 
   MemoryDisk disk = empty_directory();
@@ -113,7 +108,7 @@ TEST_CASE("the holes of a snapshot match their golden file") {
   MemoryDisk disk = empty_directory();
   const auto is_zero = [](std::uint64_t page) { return page != 300; };
   REQUIRE(ExampleSnapshot(somewhere, cluster, {{16, 300 * 4096 + 16}}, 1, is_zero).write(disk, directory));
-  const std::vector<std::byte> content = bytes_of(disk, path_of(42));
+  const std::vector<std::byte> content = disk.content(path_of(42));
   CHECK(dump(content) == golden("journal/golden/snapshot_holes.snp.hex", content));
 }
 
@@ -144,7 +139,7 @@ TEST_CASE("an invalid table of contents is rejected even with valid checksums") 
   MemoryDisk disk = empty_directory();
   const auto is_zero = [](std::uint64_t page) { return page != 0; };
   REQUIRE(ExampleSnapshot(somewhere, cluster, {{16, 260 * 4096}}, 1, is_zero).write(disk, directory));
-  const std::vector<std::byte> valid = bytes_of(disk, path_of(42));
+  const std::vector<std::byte> valid = disk.content(path_of(42));
   struct Contents {
     SnapshotShard shard;
     SnapshotArena arenas[2];
@@ -231,7 +226,7 @@ TEST_CASE("a snapshot with the header of another snapshot is rejected") {
   MemoryDisk disk = empty_directory();
   REQUIRE(ExampleSnapshot({43, 1001, 78, {7, 8}}, cluster, small_state).write(disk, directory));
   disk.put("x", small_snapshot());
-  const std::vector<std::byte> other = bytes_of(disk, path_of(43));
+  const std::vector<std::byte> other = disk.content(path_of(43));
   disk.overwrite("x", 0, std::span(other).first(4096));
   check_error(SnapshotReader::open(disk, "x"), ErrorCode::corrupt, "belong to different snapshots");
 }
@@ -279,7 +274,7 @@ TEST_CASE("T46: writing a snapshot is atomic under a crash or error at any step"
   const ExampleSnapshot snapshot(somewhere, cluster, small_state);
   MemoryDisk whole = empty_directory();
   REQUIRE(snapshot.write(whole, directory));
-  const auto expected = bytes_of(whole, path_of(42));
+  const auto expected = whole.content(path_of(42));
   std::uint64_t states = 0;
   std::uint64_t kept = 0;
   for (std::uint64_t at = 1; at <= whole.operations(); ++at) {
@@ -296,7 +291,7 @@ TEST_CASE("T46: writing a snapshot is atomic under a crash or error at any step"
       if (found.empty()) continue;
       ++kept;
       REQUIRE(verify_snapshot(after, path_of(42)));
-      REQUIRE(bytes_of(after, path_of(42)) == expected);
+      REQUIRE(after.content(path_of(42)) == expected);
     }
     MemoryDisk disk = empty_directory();
     disk.fail_at(at, MemoryDisk::Fault::error, ENOSPC);
@@ -377,7 +372,7 @@ TEST_CASE("T48: startup falls back from corrupt snapshots to older ones, then to
 TEST_CASE("startup skips a snapshot whose name states another batch") {
   Directory data(20);
   data.snapshot(5);
-  data.disk.put(path_of(12), bytes_of(data.disk, path_of(5)));
+  data.disk.put(path_of(12), data.disk.content(path_of(5)));
   const auto chosen = must(data.choose());
   CHECK(chosen.snapshot->path() == path_of(5));
   CHECK(chosen.skip_reasons.at(0).contains("is misnamed: it holds the state at batch 5"));

@@ -67,6 +67,11 @@ class MemoryDisk final : public Disk {
 
   /// Returns a file's content as a read would see it, including unsynced writes.
   [[nodiscard]] std::span<const std::byte> bytes(const std::string& path) const;
+  /// Returns a copy of bytes(), which later changes to the file do not affect.
+  [[nodiscard]] std::vector<std::byte> content(const std::string& path) const {
+    const auto current = bytes(path);
+    return {current.begin(), current.end()};
+  }
   /// Corrupts a file. Reads see the new bytes immediately, and they survive a power cut.
   void overwrite(const std::string& path, std::uint64_t offset, std::span<const std::byte> bytes);
   /// Flips one bit, counted from the start of the file.

@@ -6,17 +6,17 @@
 #include <cstring>
 
 #include "base/testing/results.hpp"
-#include "journal/format/directory.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/testing/golden.hpp"
 #include "journal/testing/journal_run.hpp"
-#include "journal/testing/memory_disk.hpp"
+#include "journal/testing/segments.hpp"
 
 namespace lockstep::group_test {
 
-const std::string directory = "data";
-const std::string first_segment = directory + "/" + segment_name(1);
+using namespace test_journal;
+
+const std::string first_segment = segment_path(1);
 
 JournalOptions options_for(Durability durability) {
   JournalOptions options = small_journal;
@@ -39,13 +39,8 @@ struct Journal {
   /// Returns the headers of the GROUP blocks in the first segment.
   [[nodiscard]] std::vector<BlockHeader> groups() const {
     std::vector<BlockHeader> found;
-    const auto bytes = disk.bytes(first_segment);
-    BlockHeader header;
-    for (std::uint64_t at = sizeof(SegmentHeader); at < bytes.size(); at += header.total_bytes) {
-      std::memcpy(&header, bytes.data() + at, sizeof header);
-      if (header.magic != block_magic) break;
-      if (header.type == BlockType::group) found.push_back(header);
-    }
+    for (const LocatedBlock& block : blocks_of(disk, first_segment))
+      if (block.header.type == BlockType::group) found.push_back(block.header);
     return found;
   }
   void check_history() {

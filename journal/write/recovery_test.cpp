@@ -16,16 +16,12 @@
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/testing/journal_run.hpp"
-#include "journal/testing/memory_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
+#include "journal/testing/segments.hpp"
 
 namespace lockstep::recovery_test {
 
-const std::string directory = "data";
-
-std::string segment_path(std::uint64_t id) {
-  return directory + "/" + segment_name(id);
-}
+using namespace test_journal;
 
 /// A journal whose process was killed after `batches` batches were durable.
 struct Journal {
@@ -53,23 +49,13 @@ struct Journal {
   [[nodiscard]] std::map<std::string, std::vector<std::byte>> files() {
     std::map<std::string, std::vector<std::byte>> result;
     const auto names = disk.list(directory);
-    for (const std::string& name : *names) {
-      const auto bytes = disk.bytes(directory + "/" + name);
-      result[name] = {bytes.begin(), bytes.end()};
-    }
+    for (const std::string& name : *names) result[name] = disk.content(directory + "/" + name);
     return result;
   }
   /// Returns the offsets of a segment's blocks.
   [[nodiscard]] std::vector<std::uint64_t> blocks(std::uint64_t id) {
     std::vector<std::uint64_t> offsets;
-    const auto bytes = disk.bytes(segment_path(id));
-    for (std::uint64_t at = sizeof(SegmentHeader); at < bytes.size();) {
-      BlockHeader header;
-      std::memcpy(&header, bytes.data() + at, sizeof header);
-      if (header.magic != block_magic) break;
-      offsets.push_back(at);
-      at += header.total_bytes;
-    }
+    for (const LocatedBlock& block : blocks_of(disk, segment_path(id))) offsets.push_back(block.offset);
     return offsets;
   }
   void zero(std::uint64_t id, std::uint64_t offset, std::size_t bytes) {

@@ -4,17 +4,15 @@
 #include <doctest/doctest.h>
 
 #include <cerrno>
-#include <cstring>
 
 #include "base/testing/results.hpp"
-#include "journal/format/directory.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/testing/journal_run.hpp"
-#include "journal/testing/memory_disk.hpp"
+#include "journal/testing/segments.hpp"
 
 namespace lockstep::writer_test {
 
-const std::string directory = "data";
+using namespace test_journal;
 
 /// Returns the record length that gives a single-record batch of `payload_bytes`.
 constexpr std::uint32_t length_for(std::uint32_t payload_bytes) {
@@ -29,14 +27,7 @@ constexpr JournalOptions large_batches{
 
 std::vector<BlockType> block_types(const MemoryDisk& disk, std::uint64_t segment_id) {
   std::vector<BlockType> types;
-  const auto bytes = disk.bytes(directory + "/" + segment_name(segment_id));
-  for (std::uint64_t at = sizeof(SegmentHeader); at < bytes.size();) {
-    BlockHeader header;
-    std::memcpy(&header, bytes.data() + at, sizeof header);
-    if (header.magic != block_magic) break;
-    types.push_back(header.type);
-    at += header.total_bytes;
-  }
+  for (const LocatedBlock& block : blocks_of(disk, segment_path(segment_id))) types.push_back(block.header.type);
   return types;
 }
 

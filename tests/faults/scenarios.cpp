@@ -21,11 +21,6 @@ std::string path_of(std::uint64_t segment) {
   return data_directory + "/" + segment_name(segment);
 }
 
-std::vector<std::byte> bytes_of(const MemoryDisk& disk, const std::string& path) {
-  const auto bytes = disk.bytes(path);
-  return {bytes.begin(), bytes.end()};
-}
-
 Result<std::string> check_invariants(const ScenarioState& context, MemoryDisk& left) {
   return check_restart(left, context.expected);
 }
@@ -108,7 +103,7 @@ bool prepare_ambiguous(ScenarioState& context) {
   for (int sector = 0; sector < 2; ++sector)
     context.disk.overwrite(path, used->used_bytes + static_cast<std::uint64_t>(sector) * disk_block_bytes,
                            std::vector<std::byte>(disk_block_bytes, static_cast<std::byte>(0x70 + sector)));
-  context.corrupt = bytes_of(context.disk, path);
+  context.corrupt = context.disk.content(path);
   context.expected.accept_tail = true;
   return true;
 }
@@ -123,7 +118,7 @@ Result<std::string> check_copy_kept(const ScenarioState& context, MemoryDisk& le
   if (!verdict) return verdict;
   const auto names = left.list(data_directory);
   const bool kept = std::ranges::any_of(*names, [&](const std::string& name) {
-    return name.ends_with(".bad") && bytes_of(left, data_directory + "/" + name) == context.corrupt;
+    return name.ends_with(".bad") && left.content(data_directory + "/" + name) == context.corrupt;
   });
   if (!kept) return violation("repair did not keep a complete backup (.bad) of the corrupt segment");
   return verdict;
@@ -142,7 +137,7 @@ bool prepare_corrupt(ScenarioState& context) {
     const std::uint64_t seal = info->segments[segment].used_bytes - seal_block_bytes;
     context.disk.flip_bit(path_of(info->segments[segment].segment_id), (seal + 300) * 8);
   }
-  context.corrupt = bytes_of(context.disk, path_of(1));
+  context.corrupt = context.disk.content(path_of(1));
   return true;
 }
 
@@ -169,11 +164,11 @@ bool prepare_gap(ScenarioState& context) {
   const auto names = context.disk.list(data_directory);
   if (!names || !context.disk.make_directory(other_copy)) return false;
   for (const std::string& name : *names)
-    context.disk.put(other_copy + "/" + name, bytes_of(context.disk, data_directory + "/" + name));
+    context.disk.put(other_copy + "/" + name, context.disk.content(data_directory + "/" + name));
   const std::string path = path_of(1);
   const std::uint64_t half = context.disk.bytes(path).size() / 2 / disk_block_bytes * disk_block_bytes;
   context.disk.overwrite(path, half, std::vector<std::byte>(2 * disk_block_bytes, std::byte{0x33}));
-  context.corrupt = bytes_of(context.disk, path);
+  context.corrupt = context.disk.content(path);
   return true;
 }
 

@@ -3,13 +3,13 @@
 #include <doctest/doctest.h>
 
 #include <algorithm>
-#include <cstring>
 #include <utility>
 
 #include "bank.hpp"
 #include "journal/format/block.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
+#include "journal/testing/segments.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/fault_injector.hpp"
@@ -26,7 +26,7 @@ struct RepairFixture {
         test_clients(members, clients, seed) {
     for (std::uint32_t round = 0; round < 6; ++round) {
       work(30);
-      kill(round % 3);
+      test_clients.kill(round % 3);
       work(10);
       members.start(round % 3);
     }
@@ -48,7 +48,6 @@ struct RepairFixture {
       return holds();
     });
   }
-  void kill(std::uint32_t member) { test_clients.kill(member); }
   /// Corrupts the disk of a stopped member.
   template <class Corruption>
   void corrupt_disk(std::uint32_t member, Corruption how) {
@@ -73,7 +72,7 @@ struct RepairFixture {
   /// Destroys every copy of the oldest batches. Kills `member`, waits until its peers have pruned those batches, then
   /// deletes them from the disk of `member`.
   void lose_pruned_batches(std::uint32_t member) {
-    kill(member);
+    test_clients.kill(member);
     const auto have_pruned = [&] {
       return oldest_segment_of((member + 1) % 3) > 1 && oldest_segment_of((member + 2) % 3) > 1;
     };
@@ -97,7 +96,7 @@ TEST_CASE("overwritten sectors in an older journal segment are repaired from pee
     CAPTURE(seed);
     RepairFixture fixture(seed);
     const auto member = static_cast<std::uint32_t>(seed % 3);
-    fixture.kill(member);
+    fixture.test_clients.kill(member);
     fixture.corrupt_disk(member, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
       REQUIRE(segments.size() >= 2);
       return overwrite_sectors(disk, segments[fixture.random() % (segments.size() - 1)], fixture.random);
@@ -113,7 +112,7 @@ TEST_CASE("a deleted segment is restored from peers") {
   for (std::uint64_t seed = 1; seed <= 2; ++seed) {
     CAPTURE(seed);
     RepairFixture fixture(seed);
-    fixture.kill(0);
+    fixture.test_clients.kill(0);
     fixture.corrupt_disk(0, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
       return remove_segment(disk, segments[seed - 1]);
     });
@@ -127,7 +126,7 @@ TEST_CASE("two members missing different segments repair each other while the th
   for (std::uint64_t seed = 1; seed <= 2; ++seed) {
     CAPTURE(seed);
     RepairFixture fixture(seed);
-    for (std::uint32_t i = 0; i < 3; ++i) fixture.kill(i);
+    for (std::uint32_t i = 0; i < 3; ++i) fixture.test_clients.kill(i);
     for (std::uint32_t i = 0; i < 2; ++i)
       fixture.corrupt_disk(i, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
         REQUIRE(segments.size() >= 2);
@@ -146,7 +145,7 @@ TEST_CASE("a lost journal tail is restored from the leader") {
   for (std::uint64_t seed = 1; seed <= 2; ++seed) {
     CAPTURE(seed);
     RepairFixture fixture(seed);
-    fixture.kill(1);
+    fixture.test_clients.kill(1);
     fixture.corrupt_disk(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
       std::string last;
       for (std::size_t i = segments.size() - seed; i < segments.size(); ++i) last = remove_segment(disk, segments[i]);
@@ -159,7 +158,7 @@ TEST_CASE("a lost journal tail is restored from the leader") {
 
 TEST_CASE("a member repairs its journal even if its term is higher than the leader's") {
   RepairFixture fixture(1);
-  fixture.kill(1);
+  fixture.test_clients.kill(1);
   fixture.corrupt_disk(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
     auto state = HardStateFile::open(disk, "/node");
     REQUIRE(state);
@@ -184,13 +183,8 @@ std::vector<FoundBlock> find_blocks(const MemoryDisk& disk, const std::string& p
   std::vector<FoundBlock> found;
   for (const std::string& segment : used_segments(disk)) {
     if (segment < path) continue;
-    const std::span<const std::byte> bytes = disk.bytes(segment);
-    BlockHeader header;
-    for (std::uint64_t at = disk_block_bytes; at + sizeof header <= bytes.size(); at += header.total_bytes) {
-      std::memcpy(&header, bytes.data() + at, sizeof header);
-      if (header.magic != block_magic) break;
+    for (const auto& [at, header] : test_journal::blocks_of(disk, segment))
       if (header.type == type && (segment != path || at >= offset)) found.push_back({segment, at});
-    }
   }
   return found;
 }
@@ -202,7 +196,7 @@ TEST_CASE("a leader that reads a corrupt batch transfers leadership and repairs 
     const auto leader = fixture.members.leader();
     REQUIRE(leader);
     const std::uint32_t away = (*leader + 1) % 3;
-    fixture.kill(away);
+    fixture.test_clients.kill(away);
     MemoryDisk& disk = fixture.members.at(*leader).disk();
     const std::string path = used_segments(disk).back();
     const std::size_t tail_offset = round_up_to_block(used_bytes(disk.bytes(path)));
@@ -233,7 +227,7 @@ TEST_CASE("repair replaces a former leader's corrupt uncommitted batches with co
     fixture.members.isolate(first);
     // New batches now reach only the isolated leader's disk.
     fixture.test_clients.run_for(100'000'000);
-    fixture.kill(first);
+    fixture.test_clients.kill(first);
     const auto batches = find_blocks(fixture.members.disk_of(first), path, tail_offset, BlockType::batch);
     bool& seen = batches.size() > 1 ? was_first : was_alone;
     if (batches.empty() || std::exchange(seen, true)) continue;
@@ -255,7 +249,7 @@ TEST_CASE("after all members crash they repair corrupt batches that were replica
   // New batches reach every disk, but the leader receives no acknowledgements.
   for (std::uint32_t other = 0; other < 3; ++other) fixture.members.fabric().cut(other, leader);
   fixture.test_clients.run_for(100'000'000);
-  for (std::uint32_t i = 0; i < 3; ++i) fixture.kill(i);
+  for (std::uint32_t i = 0; i < 3; ++i) fixture.test_clients.kill(i);
   fixture.members.fabric().heal();
   for (std::uint32_t i = 0; i < 2; ++i)
     fixture.corrupt_disk(i, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
@@ -286,7 +280,7 @@ TEST_CASE("after a log truncation a member repairs corruption in a discarded bat
     }));
     fixture.members.fabric().heal();
     fixture.work(300);
-    fixture.kill(first);
+    fixture.test_clients.kill(first);
     fixture.corrupt_disk(first, [&](MemoryDisk& disk, const std::vector<std::string>&) {
       const FoundBlock place = find_blocks(disk, path, tail_offset, lost).at(lost == BlockType::batch ? 1 : 0);
       disk.overwrite(place.path, place.offset, std::vector<std::byte>(512, std::byte{0x33}));
@@ -354,7 +348,7 @@ TEST_CASE("a corrupt truncation record is repaired while the log is still shorte
 
 TEST_CASE("repair succeeds when the last segment is deleted and the end of the previous one is corrupt") {
   RepairFixture fixture(2);
-  fixture.kill(1);
+  fixture.test_clients.kill(1);
   fixture.corrupt_disk(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
     const std::string& before = segments[segments.size() - 2];
     const std::size_t end = round_up_to_block(used_bytes(disk.bytes(before)));
@@ -394,7 +388,7 @@ TEST_CASE("repair switches peers if the snapshot source crashes") {
     REQUIRE(fixture.wait([&] {
       return std::ranges::count(fixture.members.at(1).disk().list("/node").value(), install_snapshot_name) != 0;
     }));
-    fixture.kill(source_peer);
+    fixture.test_clients.kill(source_peer);
     fixture.work(50);
     fixture.members.start(source_peer);
     fixture.check_all();
@@ -439,7 +433,7 @@ TEST_CASE("a repair over slow links takes about as long as its data needs") {
   RepairFixture fixture(1);
   fixture.work(5000);
   fixture.check_all();
-  fixture.kill(0);
+  fixture.test_clients.kill(0);
   std::uint64_t lost_bytes = 0;
   fixture.corrupt_disk(0, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
     lost_bytes = used_bytes(disk.bytes(segments[1]));

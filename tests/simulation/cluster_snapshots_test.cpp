@@ -50,8 +50,7 @@ void corrupt_snapshots(MemoryDisk& disk) {
   const auto found = list_snapshots(disk, "/node");
   for (const std::uint64_t index : found.value()) {
     const std::string path = "/node/" + snapshot_name(index);
-    const auto stored = disk.bytes(path);
-    std::vector bytes(stored.begin(), stored.end());
+    std::vector<std::byte> bytes = disk.content(path);
     bytes[disk_block_bytes + 100] ^= std::byte{1};
     disk.put(path, bytes);
   }

@@ -53,12 +53,9 @@ struct BiasedCluster {
     return wait([&] { return test_clients.replied() > before + requests; });
   }
   bool is_fenced(std::uint32_t member) { return members.is_up(member) && members.at(member).node().is_fenced(); }
-  void crash_member(std::uint32_t member, SimulatedMembers::Crash how = SimulatedMembers::Crash::power_cut) {
-    test_clients.kill(member, how);
-  }
   /// Returns a member to service after a state mismatch: stops it, runs cluster::unfence() on its disk and restarts it.
   cluster::Unfenced unfence_member(std::uint32_t member) {
-    crash_member(member, SimulatedMembers::Crash::process_crash);
+    test_clients.kill(member, SimulatedMembers::Crash::process_crash);
     MemoryDisk disk = members.disk_of(member).copy();
     const auto unfenced = must(cluster::unfence(disk, "/node"));
     members.replace_disk(member, std::move(disk));
@@ -118,10 +115,10 @@ TEST_CASE("a member whose state differs still counts toward the quorum and recov
 
     const std::uint32_t dead = Roles(cluster).leader;
     REQUIRE(dead != wrong);
-    cluster.crash_member(dead);
+    cluster.test_clients.kill(dead);
     REQUIRE_MESSAGE(cluster.serves(300), members.describe());
     // Restart the diverged member. It stopped applying the log, so it has more unapplied batches than fit in memory.
-    cluster.crash_member(wrong);
+    cluster.test_clients.kill(wrong);
     members.start(wrong);
     REQUIRE(cluster.is_fenced(wrong));
     REQUIRE_MESSAGE(cluster.serves(100), members.describe());
@@ -146,7 +143,7 @@ TEST_CASE("a member whose state still differs after `cluster unfence` is taken o
   cluster.unfence_member(wrong);
   REQUIRE(cluster.is_fenced(wrong));
   const std::uint32_t dead = Roles(cluster).leader;
-  cluster.crash_member(dead);
+  cluster.test_clients.kill(dead);
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
   cluster.members.start(dead);
   cluster.bias[wrong] = 0;
@@ -163,7 +160,7 @@ TEST_CASE("members that all have different states stop and cannot restart until 
   CHECK(cluster.members.violation().find("no majority of members agreed on the state") != std::string::npos);
   for (std::uint32_t i = 0; i < 3; ++i) {
     if (!cluster.members.has_failed(i)) continue;
-    cluster.crash_member(i);
+    cluster.test_clients.kill(i);
     CHECK_FALSE(cluster.members.start(i));
     CHECK(cluster.members.at(i).rejection().find("lockstep cluster unfence --data /node") != std::string::npos);
     CHECK(cluster.unfence_member(i).diverged_at != 0);
@@ -189,7 +186,7 @@ TEST_CASE("`cluster unfence` is crash-safe and can be retried") {
   const std::uint32_t wrong = Roles(cluster).follower;
   cluster.bias[wrong] = 1;
   REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
-  cluster.crash_member(wrong, SimulatedMembers::Crash::process_crash);
+  cluster.test_clients.kill(wrong, SimulatedMembers::Crash::process_crash);
   const MemoryDisk& fenced = cluster.members.disk_of(wrong);
   MemoryDisk whole = fenced.copy();
   whole.watch_lock("/node");

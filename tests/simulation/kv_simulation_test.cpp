@@ -4,16 +4,14 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <cstdlib>
 #include <map>
-#include <optional>
 #include <random>
 
 #include "base/testing/results.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "kv.hpp"
 #include "kv_resp.hpp"
-#include "tests/simulator/simulated_members.hpp"
+#include "tests/simulation/cluster_checks.hpp"
 
 namespace lockstep::kv_simulation_test {
 
@@ -85,11 +83,6 @@ void restart_and_check(SimulatedMembers& simulation, int acknowledged, std::uint
   CHECK(simulated.network().client_reads(reader) == expected);
 }
 
-std::optional<std::uint64_t> number_in_environment(const char* name) {
-  const char* const text = std::getenv(name);  // NOLINT(concurrency-mt-unsafe): one thread
-  return text == nullptr ? std::nullopt : std::optional(std::strtoull(text, nullptr, 10));
-}
-
 void run_seed(std::uint64_t seed) {
   INFO("reproduce with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
        " -tc='*has every acknowledged write'");
@@ -100,8 +93,8 @@ void run_seed(std::uint64_t seed) {
 
 TEST_CASE("after a power cut the node has every acknowledged write") {
   // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
-  if (const auto one = number_in_environment("LOCKSTEP_SEED")) return run_seed(*one);
-  for (std::uint64_t seed = 1; seed <= number_in_environment("LOCKSTEP_SEEDS").value_or(24); ++seed) run_seed(seed);
+  if (const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0); one != 0) return run_seed(one);
+  for (std::uint64_t seed = 1; seed <= from_environment("LOCKSTEP_SEEDS", 24); ++seed) run_seed(seed);
 }
 
 TEST_CASE("T50: a power cut at any step of a snapshot loses no acknowledged writes") {

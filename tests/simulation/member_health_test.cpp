@@ -38,6 +38,20 @@ struct Fixture {
   }
   std::string not_ready(std::uint32_t member) { return members.at(member).node().health().not_ready; }
   void kill(std::uint32_t member) { clients.kill(member); }
+  /// Commits batches without `second`, and then gives `third` an outdated disk. The two must not elect a leader.
+  void check_loss_is_detected(MemoryDisk outdated) {
+    kill(second);
+    REQUIRE(serves(20 * election_ns));
+    kill(leader);
+    kill(third);
+    members.replace_disk(third, std::move(outdated));
+    members.start(second);
+    members.start(third);
+    CHECK_FALSE(members.wait([&] { return members.leader().has_value(); }, 10 * election_ns));
+    CHECK(not_ready(third) == "the node has lost acknowledged batches");
+    members.start(leader);
+    heal_and_check();
+  }
   void heal_and_check() {
     members.fabric().heal();
     for (std::uint32_t i = 0; i < 3; ++i) {
@@ -221,17 +235,7 @@ TEST_CASE_FIXTURE(Fixture, "a voter that lost batches does not help to elect a m
   kill(third);  // On disconnect, the peers persist the last index that this member acknowledged.
   run_for(election_ns);
   members.start(third);
-  kill(second);
-  REQUIRE(serves(20 * election_ns));
-  kill(leader);
-  kill(third);
-  members.replace_disk(third, std::move(returning));
-  members.start(second);
-  members.start(third);
-  CHECK_FALSE(members.wait([&] { return members.leader().has_value(); }, 10 * election_ns));
-  CHECK(not_ready(third) == "the node has lost acknowledged batches");
-  members.start(leader);
-  heal_and_check();
+  check_loss_is_detected(std::move(returning));
   kill(*members.leader() == third ? second : *members.leader());
   CHECK(serves(20 * election_ns));
 }
@@ -243,17 +247,7 @@ TEST_CASE_FIXTURE(Fixture, "a copy from an idle cluster is detected once its mem
   kill(third);
   members.start(third);
   idle();
-  kill(second);
-  REQUIRE(serves(20 * election_ns));
-  kill(leader);
-  kill(third);
-  members.replace_disk(third, std::move(copy));
-  members.start(second);
-  members.start(third);
-  CHECK_FALSE(members.wait([&] { return members.leader().has_value(); }, 10 * election_ns));
-  CHECK(not_ready(third) == "the node has lost acknowledged batches");
-  members.start(leader);
-  heal_and_check();
+  check_loss_is_detected(std::move(copy));
 }
 
 TEST_CASE_FIXTURE(Fixture, "two erased members that still have bootstrap set do not elect each other") {

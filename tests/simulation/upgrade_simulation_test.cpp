@@ -114,6 +114,12 @@ class Rollout {
     }
   }
 
+  void add_member() {
+    const std::uint32_t joiner = members.join();
+    const cluster::MembershipRequest request{cluster::MembershipRequest::Kind::add, joiner + 1,
+                                             members.address(joiner)};
+    REQUIRE(members.at(*members.leader()).node().membership_changer()->post(request));
+  }
   void crash(std::uint32_t member, Crash how = Crash::power_cut) { clients.kill(member, how); }
   /// Checks that each request ran once, and that all members have equal journals and states, and run release `number`.
   void check(std::uint32_t number) {
@@ -255,13 +261,7 @@ TEST_CASE("a member sleeps through two upgrades, and a new member has only the n
   rollout.run_for(1'500'000);  // The members save snapshots of release 3.
   members.remove_release(1);
   members.remove_release(2);
-  const std::uint32_t joiner = members.join();
-  REQUIRE(
-      members.at(*members.leader())
-          .node()
-          .membership_changer()
-          ->post(
-              {.kind = cluster::MembershipRequest::Kind::add, .node = joiner + 1, .address = members.address(joiner)}));
+  rollout.add_member();
   rollout.check(3);
 }
 
@@ -271,13 +271,7 @@ TEST_CASE("a new member of the new release gets a snapshot although the log reac
   CHECK(rollout.upgrade({.release = 2}) == "");
   rollout.serve();
   members.remove_release(3);
-  const std::uint32_t joiner = members.join();
-  REQUIRE(
-      members.at(*members.leader())
-          .node()
-          .membership_changer()
-          ->post(
-              {.kind = cluster::MembershipRequest::Kind::add, .node = joiner + 1, .address = members.address(joiner)}));
+  rollout.add_member();
   rollout.check(2);
 }
 

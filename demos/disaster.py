@@ -24,16 +24,7 @@ def lose_all_disks(bank, work, location):
     heading("1. Run three members and a backup under load")
     with Cluster(bank, work, cluster_settings, tool=bank) as cluster:
         print(f"$ bank backup run --admin {','.join(cluster.admins())} --to {location} &")
-        bench = [
-            bank,
-            "bench",
-            "--connect",
-            cluster.address(cluster.leader()),
-            "--rate",
-            "20000",
-            "--requests",
-            "100000000",
-        ]
+        bench = cluster.nodes[cluster.leader()].client_command("bench", "--rate", "20000", "--requests", "100000000")
         with BackupRun(bank, cluster.admins(), location) as backup, Process(*bench) as load:
             backup.wait_for_seq(40_000)
             run(bank, "snapshot", "take", cluster.admin(cluster.leader()))

@@ -77,19 +77,8 @@ def audit(node):
 
 
 def events(node, start, count):
-    lines = run(
-        node.process.args[0],
-        "subscribe",
-        "depot.Depot/1",
-        "arrivals",
-        "--connect",
-        node.addresses["listen"],
-        "--from",
-        start,
-        "--count",
-        str(count),
-        "--json",
-    )
+    subscribe = node.client_command("subscribe", "depot.Depot/1", "arrivals")
+    lines = run(*subscribe, "--from", start, "--count", str(count), "--json")
     return [json.loads(line) for line in lines.splitlines()]
 
 

@@ -181,6 +181,10 @@ class Node(Process):
     def port(self, name):
         return int(self.addresses[name].rsplit(":", 1)[1])
 
+    def client_command(self, *arguments):
+        """Returns a command of the node's program that connects to this node. The node must have no launcher."""
+        return self.process.args[0], *arguments, "--connect", self.addresses["listen"]
+
     def post(self, path, status=200):
         return self.get(path, status, method="POST")
 

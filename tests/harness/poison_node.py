@@ -72,15 +72,7 @@ def poison_probe(node, how="none"):
     """Queries the actor in poison/faulty.hpp on this node, even if it is not the leader. Returns the actor's counters,
     or the text of the error."""
     done = capture(
-        node.process.args[0],
-        "query",
-        "faulty/1",
-        "poison.Probe",
-        json.dumps({"how": how}),
-        "--stale",
-        "--json",
-        "--connect",
-        node.addresses["listen"],
+        *node.client_command("query", "faulty/1", "poison.Probe", json.dumps({"how": how}), "--stale", "--json")
     )
     assert "(trap " not in done.stderr or done.returncode == 5, done
     return {"beats": 0, "skipped_calls": 0} | json.loads(done.stdout)["body"] if done.returncode == 0 else done.stderr

@@ -129,14 +129,12 @@ def serve_fails(status, phrases, program, data, *arguments):
 
 def send_request(node, actor, message, fields, status=0):
     """Runs the `send` command of the node's program. A `status` of None accepts any exit status."""
-    connect = "--connect", node.addresses["listen"]
-    capture(node.process.args[0], "send", actor, message, json.dumps(fields), *connect, status=status)
+    capture(*node.client_command("send", actor, message, json.dumps(fields)), status=status)
 
 
 def load(node, requests, *arguments):
     """Runs the `bench` command of the node's program, and requires a reply to every request."""
-    program = node.process.args[0]
-    report = run_json(program, "bench", "--connect", node.addresses["listen"], "--requests", str(requests), *arguments)
+    report = run_json(*node.client_command("bench"), "--requests", str(requests), *arguments)
     assert report["replied"] == requests and report["lost"] == 0, report
     return report
 

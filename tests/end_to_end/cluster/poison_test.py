@@ -55,9 +55,7 @@ def test_null_and_assertion_are_traps(data):
                 assert where != "request" or re.search("null_pointer" if how == "null" else "assertion", str(reply)), (
                     reply
                 )
-        fails(
-            5, ["null_pointer"], poison, "send", "faulty/1", "poison.Fault", "{}", "--connect", node.addresses["listen"]
-        )
+        fails(5, ["null_pointer"], *node.client_command("send", "faulty/1", "poison.Fault", "{}"))
         node.wait_log("the message has no where, how")
         node.wait("the timers have fired", lambda: node.metrics().get('lockstep_traps_total{kind="assertion"}') == 3)
         assert "null pointer" in poison_probe(node, "null")

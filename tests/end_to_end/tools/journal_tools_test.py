@@ -107,18 +107,7 @@ def test_python_reader_agrees(data):
 
 def test_python_reader_agrees_on_groups(work):
     with serve(bank, work + "/data", "--durability", "none") as node:
-        run(
-            bank,
-            "bench",
-            "--connect",
-            node.addresses["listen"],
-            "--requests",
-            "2000",
-            "--connections",
-            "1",
-            "--depth",
-            "1",
-        )
+        load(node, 2000, "--connections", "1", "--depth", "1")
         node.stop()
     segment = Path(work, "data", "seg-0000000000000001.jnl").read_bytes()
     assert any(block.kind == journal_reader.group_block for block in journal_reader.blocks(segment))

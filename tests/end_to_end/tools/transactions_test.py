@@ -130,13 +130,9 @@ def test_a_crash_in_a_participant_skips_the_whole_transaction():
     with serve(market, "data") as node:
         pay(node.addresses["listen"], "ann", "bob", 1)
         with Process(
-            market,
-            "send",
-            "market.Player/ann",
-            "market.Pay",
-            '{"to": "bob", "cents": 5, "fault": "crash"}',
-            "--connect",
-            node.addresses["listen"],
+            *node.client_command(
+                "send", "market.Player/ann", "market.Pay", '{"to": "bob", "cents": 5, "fault": "crash"}'
+            )
         ):
             node.finish(status=-SIGFPE)
         assert "market.Pay" in node.log_text()
@@ -207,23 +203,11 @@ def test_a_client_that_is_cut_off_doubts_its_session():
 
 
 def test_the_bank_benchmarks_transactions():
+    bench = bank, "bench", "--workload", "transactions"
     with serve(bank, "branches") as node:
-        fails(
-            5,
-            ["wallets.Wallet"],
-            bank,
-            "bench",
-            "--workload",
-            "transactions",
-            "--requests",
-            "9",
-            "--connect",
-            node.addresses["listen"],
-        )
+        fails(5, ["wallets.Wallet"], *bench, "--requests", "9", "--connect", node.addresses["listen"])
     with serve(wallets, "data") as node:
-        report = run_json(
-            bank, "bench", "--workload", "transactions", "--requests", "40000", "--connect", node.addresses["listen"]
-        )
+        report = run_json(*bench, "--requests", "40000", "--connect", node.addresses["listen"])
         assert (report["replied"], report["trapped"]) == (40000, 0), report
         node.stop()
     total = run_json(wallets, "state", "sql", "select sum(cents) from Wallet", "--data", "data")

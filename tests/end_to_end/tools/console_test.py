@@ -76,6 +76,14 @@ def require_console(module_work):
         pytest.skip("this build has no web console")
 
 
+def see_only_row(browser, table, text):
+    def matches():
+        rows = browser.texts(f"{table} tbody tr")
+        return len(rows) == 1 and text in rows[0]
+
+    browser.wait(f"the only row of {table} contains '{text}'", matches)
+
+
 @pytest.fixture(scope="module")
 def browser(module_work):
     with Browser(module_work) as opened:
@@ -228,13 +236,7 @@ def test_operators_find_failures_events_and_backups(work, browser):
 
         for search in "field=amount%3D777777", "idempotency-key=order-17":
             browser.go("/journal?" + search)
-            browser.wait(
-                "one record matches",
-                lambda: (
-                    [row for row in browser.texts(".records tbody tr") if "1000003" in row]
-                    and len(browser.texts(".records tbody tr")) == 1
-                ),
-            )
+            see_only_row(browser, ".records", "1000003")
         browser.shot("search")
         run("curl", node.addresses["http"] + "/v1/Branch/3/Deposit", "-d", '{"account": 1000003, "amount": 0}')
         browser.go("/journal?field=account%3D1000003")
@@ -298,13 +300,7 @@ def test_operators_find_failures_events_and_backups(work, browser):
         browser.see(".failures .nested li", attack)
         browser.shot("failures")
         browser.submit("text", "INVALID request")
-        browser.wait(
-            "one refusal matches",
-            lambda: (
-                [row for row in browser.texts(".failures tbody tr") if "999" in row]
-                and len(browser.texts(".failures tbody tr")) == 1
-            ),
-        )
+        see_only_row(browser, ".failures", "999")
         browser.submit("text", "it's absent")
         browser.see(".empty", "No failed requests")
         browser.click(".top a", "Journal")

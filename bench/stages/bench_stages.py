@@ -43,24 +43,9 @@ def measure(bank, work, seconds):
         leader = cluster.leader()
         load = (bank, "bench", "--connect", cluster.address(leader), "--connections", "16", "--depth", "256", "--json")
         requests = int(json.loads(run(*load, "--requests", "500000"))["rate"] * seconds)
-        done = capture(
-            "perf",
-            "record",
-            "-g",
-            "-N",
-            "-e",
-            "cpu-clock",
-            "-c",
-            str(SAMPLE_NS),
-            "-o",
-            f"{work}/samples",
-            "-p",
-            str(cluster.nodes[leader].process.pid),
-            "--",
-            *load,
-            "--requests",
-            str(requests),
-        )
+        perf_record = "perf", "record", "-g", "-N", "-e", "cpu-clock", "-c", str(SAMPLE_NS), "-o", f"{work}/samples"
+        leader_pid = cluster.nodes[leader].process.pid
+        done = capture(*perf_record, "-p", str(leader_pid), "--", *load, "--requests", str(requests))
     if done.returncode != 0 or json.loads(done.stdout)["replied"] != requests:
         sys.exit(f"bench_stages: the profiled run failed:\n{done.stdout}{done.stderr}")
     samples = run("perf", "script", "-i", f"{work}/samples", "-F", "comm,ip,sym", "--no-inline")

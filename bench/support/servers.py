@@ -113,20 +113,8 @@ def load_sample(figures, hgrm, hgrm_units_per_us=1):
 def native_load(program, address, requests, *arguments):
     """Runs `program bench`, which fails unless every request gets a reply."""
     with tempfile.NamedTemporaryFile() as hgrm:
-        report = run_load(
-            [
-                program,
-                "bench",
-                "--connect",
-                address,
-                "--requests",
-                str(requests),
-                "--json",
-                "--hgrm",
-                hgrm.name,
-                *map(str, arguments),
-            ]
-        )
+        command = [program, "bench", "--connect", address, "--requests", str(requests)]
+        report = run_load([*command, "--json", "--hgrm", hgrm.name, *map(str, arguments)])
         return load_sample(json.loads(report), hgrm.name, hgrm_units_per_us=1000)
 
 
@@ -139,25 +127,9 @@ class RespServer(Server):
         self.process, self.port = process, port
 
     def load(self, test, pipeline, requests):
-        text = run_load(
-            [
-                "redis-benchmark",
-                "-p",
-                str(self.port),
-                "-t",
-                test,
-                "-n",
-                str(requests),
-                "-P",
-                str(pipeline),
-                "-c",
-                str(CONNECTIONS),
-                "-r",
-                str(self.keys),
-                "-d",
-                str(VALUE_BYTES),
-            ]
-        ).replace("\r", "\n")
+        traffic = "-t", test, "-n", str(requests), "-P", str(pipeline), "-c", str(CONNECTIONS)
+        data_set = "-r", str(self.keys), "-d", str(VALUE_BYTES)
+        text = run_load(["redis-benchmark", "-p", str(self.port), *traffic, *data_set]).replace("\r", "\n")
         rate = re.search(r"throughput summary: ([\d.]+) requests per second", text)
         lines = re.findall(r"^([\d.]+)% <= ([\d.]+) milliseconds \(cumulative count (\d+)\)", text, re.M)
         summary = re.search(r"avg +min +p50 +p95 +p99 +max\n(.+)", text)
@@ -196,26 +168,9 @@ class RespServer(Server):
 class RedisServer(RespServer):
     def __init__(self, work, *arguments):
         port = free_ports(1)[0]
-        super().__init__(
-            start(
-                [
-                    "redis-server",
-                    "--port",
-                    str(port),
-                    "--bind",
-                    "127.0.0.1",
-                    "--save",
-                    "",
-                    "--dir",
-                    work,
-                    "--daemonize",
-                    "no",
-                    *arguments,
-                ],
-                port,
-            ),
-            port,
-        )
+        address = "--port", str(port), "--bind", "127.0.0.1"
+        process = start(["redis-server", *address, "--save", "", "--dir", work, "--daemonize", "no", *arguments], port)
+        super().__init__(process, port)
 
 
 class LockstepServer(RespServer):

@@ -126,24 +126,10 @@ class Namespaces:
 
     def delay(self, member, milliseconds, loss_percent):
         """Adds delay, jitter and loss to the member's outgoing packets."""
+        netem = "netem", "delay", f"{milliseconds}ms", f"{milliseconds // 2}ms", "loss", f"{loss_percent}%"
         with self.inside(member):
             subprocess.run(
-                [
-                    "tc",
-                    "qdisc",
-                    "replace",
-                    "dev",
-                    "wire",
-                    "root",
-                    "netem",
-                    "delay",
-                    f"{milliseconds}ms",
-                    f"{milliseconds // 2}ms",
-                    "loss",
-                    f"{loss_percent}%",
-                ],
-                check=True,
-                stderr=subprocess.DEVNULL,
+                ["tc", "qdisc", "replace", "dev", "wire", "root", *netem], check=True, stderr=subprocess.DEVNULL
             )
 
     def remove_delay(self, member):

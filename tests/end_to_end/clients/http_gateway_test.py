@@ -218,22 +218,9 @@ def test_keys_and_connections_survive_an_upgrade():
 def test_followers_redirect_and_keys_survive_a_failover(new_cluster):
     def deposit(member, key):
         url = cluster.nodes[member].addresses["http"] + "/v1/Branch/3/Deposit"
-        return json.loads(
-            run(
-                "curl",
-                "-fL",
-                "--retry",
-                "60",
-                "--retry-delay",
-                "1",
-                "--retry-all-errors",
-                url,
-                "-H",
-                "Idempotency-Key: " + key,
-                "-d",
-                '{"account": 3, "amount": 1}',
-            )
-        )["body"]["amount"]
+        retries = "--retry", "60", "--retry-delay", "1", "--retry-all-errors"
+        reply = run("curl", "-fL", *retries, url, "-H", "Idempotency-Key: " + key, "-d", '{"account": 3, "amount": 1}')
+        return json.loads(reply)["body"]["amount"]
 
     with new_cluster(bank, {"http.listen": "127.0.0.1:0"}, tool=bank) as cluster:
         leader, feed = cluster.leader(), "/v1/Branch/3/streams/postings?from=oldest"

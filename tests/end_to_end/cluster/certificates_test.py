@@ -17,22 +17,8 @@ class Authority:
     def issue(self, path, days):
         """Issues a certificate and returns the settings that use it."""
         run("openssl", "req", *new_key, "-keyout", path + ".key", "-out", path + ".csr", "-subj", "/CN=test member")
-        run(
-            "openssl",
-            "x509",
-            "-req",
-            "-in",
-            path + ".csr",
-            "-CA",
-            self.path + ".pem",
-            "-CAkey",
-            self.path + ".key",
-            "-CAcreateserial",
-            "-days",
-            str(days),
-            "-out",
-            path + ".pem",
-        )
+        authority = "-CA", self.path + ".pem", "-CAkey", self.path + ".key", "-CAcreateserial"
+        run("openssl", "x509", "-req", "-in", path + ".csr", *authority, "-days", str(days), "-out", path + ".pem")
         return {
             "cluster.certificate": path + ".pem",
             "cluster.certificate_key": path + ".key",

@@ -149,24 +149,11 @@ class Kubernetes(contextlib.ExitStack):
 
     def deposit(self, ordinal):
         """Adds 50 to an account, and returns its balance."""
-        return json.loads(
-            run(
-                bank,
-                "send",
-                "bank.Branch/3",
-                "bank.Deposit",
-                '{"account": 3, "amount": 50}',
-                "--json",
-                "--connect",
-                self.network.address(ordinal, ports["native"]),
-                "--token-file",
-                f"{self.work}/client.token",
-                "--tls-ca",
-                f"{self.work}/tls.crt",
-                "--tls-server-name",
-                "localhost",
-            )
-        )["body"]["amount"]
+        send = bank, "send", "bank.Branch/3", "bank.Deposit", '{"account": 3, "amount": 50}'
+        address = self.network.address(ordinal, ports["native"])
+        tls = "--tls-ca", f"{self.work}/tls.crt", "--tls-server-name", "localhost"
+        reply = run(*send, "--json", "--connect", address, "--token-file", f"{self.work}/client.token", *tls)
+        return json.loads(reply)["body"]["amount"]
 
 
 def check_metrics(pages):

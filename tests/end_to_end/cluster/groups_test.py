@@ -41,34 +41,17 @@ class Groups(contextlib.ExitStack):
             add_token(name)
 
     def start(self, name, data=None):
-        self.nodes[name] = self.enter_context(
-            serve(
-                regions,
-                data or name,
-                "--credentials",
-                "credentials",
-                "--allow-anonymous",
-                "--http",
-                "127.0.0.1:0",
-                listen=self.addresses[name],
-            )
-        )
+        access = "--credentials", "credentials", "--allow-anonymous"
+        node = serve(regions, data or name, *access, "--http", "127.0.0.1:0", listen=self.addresses[name])
+        self.nodes[name] = self.enter_context(node)
         self.clients[name] = Region("http://" + self.nodes[name].addresses["http"])
 
     def link(self):
         for name in names:
             self.start(name)
-        self.relay = self.enter_context(
-            Process(
-                lockstep,
-                "link",
-                *map("=".join, self.addresses.items()),
-                "--token-file",
-                "{group}.token",
-                "--monitoring",
-                "127.0.0.1:0",
-            )
-        )
+        groups = map("=".join, self.addresses.items())
+        relay = Process(lockstep, "link", *groups, "--token-file", "{group}.token", "--monitoring", "127.0.0.1:0")
+        self.relay = self.enter_context(relay)
         self.relay.wait_log("all groups are linked")
         self.clients["us"].deposit(1, 1000)
 
@@ -226,16 +209,9 @@ def test_the_relay_names_its_mistakes():
             2, ["us does not accept this client as its relay"], lockstep, "link", group, "--token-file", "other.token"
         )
         fails(2, ["us: ", "token"], lockstep, "link", group, "--token-file", "wrong.token")
-        fails(
-            2,
-            ["the program of eu has no GroupLink"],
-            lockstep,
-            "link",
-            "eu=" + eu.addresses["listen"],
-            "--token-file",
-            "relay.token",
-        )
-        with Process(lockstep, "link", group, "eu=" + eu.addresses["listen"], "--token-file", "relay.token") as relay:
+        eu_group = "eu=" + eu.addresses["listen"]
+        fails(2, ["the program of eu has no GroupLink"], lockstep, "link", eu_group, "--token-file", "relay.token")
+        with Process(lockstep, "link", group, eu_group, "--token-file", "relay.token") as relay:
             relay.wait_log("the link from eu to eu is waiting: the program of eu has no GroupLink")
             relay.stop()  # It has kept running for the other group.
         fails(2, ["repeats the name or an address"], lockstep, "link", group, "eu=" + us.addresses["listen"])
@@ -259,18 +235,8 @@ def test_the_deployment_files_link_groups_over_tls():
         for name in names:
             add_token(name)
             write_certificate(name, name, *for_loopback)
-            nodes[name] = stack.enter_context(
-                serve(
-                    regions,
-                    name,
-                    "--credentials",
-                    "credentials",
-                    "--tls-cert",
-                    f"{name}.pem",
-                    "--tls-key",
-                    f"{name}.key",
-                )
-            )
+            tls = "--tls-cert", f"{name}.pem", "--tls-key", f"{name}.key"
+            nodes[name] = stack.enter_context(serve(regions, name, "--credentials", "credentials", *tls))
         for command in commands:
             command = re.sub(
                 r"\b(us|eu)=\S+", lambda group: f"{group[1]}={nodes[group[1]].addresses['listen']}", command

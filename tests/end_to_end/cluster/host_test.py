@@ -54,20 +54,9 @@ def test_io_uring_features(work):
         "threads.perimeters": 1,
         "threads.layout": "shared",
     }
-    fails(
-        2,
-        ["needs a dedicated CPU"],
-        "taskset",
-        "-c",
-        str(max(cpus)),
-        program,
-        "serve",
-        "--data",
-        work + "/never",
-        *any_ports,
-        "--config",
-        write_config(work + "/polled.toml", polled),
-    )
+    on_one_cpu = "taskset", "-c", str(max(cpus))
+    config = "--config", write_config(work + "/polled.toml", polled)
+    fails(2, ["needs a dedicated CPU"], *on_one_cpu, program, "serve", "--data", work + "/never", *any_ports, *config)
     if len(cpus) > 1:
         with start(work, settings=polled) as node:
             assert add(node, 1) == 1
@@ -114,18 +103,8 @@ def test_fresh_volumes(work):
 def test_environment(work):
     config = Path(work, "node.toml")
     config.write_text("[threads]\nexecutors = 2\nperimeters = 2\nspin_us = 2\n")
-    text = run(
-        "env",
-        f"LOCKSTEP_CONFIG={config}",
-        "LOCKSTEP_THREADS_EXECUTORS=3",
-        "LOCKSTEP_THREADS_PERIMETERS=3",
-        "LOCKSTEP_THREADS_PIN=true",
-        program,
-        "serve",
-        "--executors",
-        "4",
-        "--dump-config",
-    )
+    variables = "LOCKSTEP_THREADS_EXECUTORS=3", "LOCKSTEP_THREADS_PERIMETERS=3", "LOCKSTEP_THREADS_PIN=true"
+    text = run("env", f"LOCKSTEP_CONFIG={config}", *variables, program, "serve", "--executors", "4", "--dump-config")
     assert all(line in text for line in ("executors = 4", "perimeters = 3", "spin_us = 2", "pin = true")), text
     fails(2, ["LOCKSTEP_LOG_LEVEL: must be one of"], "env", "LOCKSTEP_LOG_LEVEL=loud", program, "serve")
     links = ("PORT", "SERVICE_HOST", "ADMIN_PORT", "NODE_PORT_7070_TCP_ADDR", "CLUSTER_SERVICE_PORT")

@@ -35,19 +35,9 @@ def remote(directory):
         "RCLONE_CONFIG_DAV_URL": f"http://{address}",
         "NO_PROXY": "127.0.0.1",
     }
-    with Process(
-        "setpriv",
-        "--pdeathsig",
-        "KILL",
-        "rclone",
-        "serve",
-        "webdav",
-        directory,
-        "--addr",
-        address,
-        "--dir-cache-time",
-        "0",
-    ) as server:
+    ends_with_parent = "setpriv", "--pdeathsig", "KILL"
+    webdav = "rclone", "serve", "webdav", directory, "--addr", address, "--dir-cache-time", "0"
+    with Process(*ends_with_parent, *webdav) as server:
         server.wait(
             "the remote answers", lambda: capture("rclone", "lsf", "--low-level-retries", "1", "dav:").returncode == 0
         )
@@ -119,19 +109,8 @@ def test_kill_at_each_step_of_a_directory(call):
         for count in 1, 2:
             calls = "/^" + call
             traced = ["-f", "-o", os.devnull, "-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL:when={count}"]
-            doomed = Process(
-                "strace",
-                *traced,
-                lockstep,
-                "backup",
-                "run",
-                "--admin",
-                node.addresses["admin"],
-                "--to",
-                "store/bank",
-                "--keep-days",
-                "1e-9",
-            )
+            backup_run = lockstep, "backup", "run", "--admin", node.addresses["admin"], "--to", "store/bank"
+            doomed = Process("strace", *traced, *backup_run, "--keep-days", "1e-9")
             doomed.wait("the process is killed", lambda: not doomed.running() or (load(node, 2000) and snapshot(node)))
             if "PTRACE" in doomed.log_text():
                 pytest.skip("ptrace is not permitted")

@@ -314,19 +314,8 @@ def test_state_across_releases(work, history):
     renamed = rebuild(work, third, (b"\t\0\0\0period_ms\0", b"\t\0\0\0period_MS\0"))
     upgrade = run_json(renamed, "upgrade", "--data", data)
     assert upgrade["changes"] and served_balance(renamed, data, deposit=True) == 400
-    fails(
-        1,
-        ["micros: 3000000 -> 4000000"],
-        renamed,
-        "state",
-        "diff",
-        str(upgrade["seq"] - 1),
-        "end",
-        "--data",
-        data,
-        "--releases",
-        releases,
-    )
+    across_upgrade = "state", "diff", str(upgrade["seq"] - 1), "end"
+    fails(1, ["micros: 3000000 -> 4000000"], renamed, *across_upgrade, "--data", data, "--releases", releases)
 
 
 def test_cluster_member(new_cluster):

@@ -262,20 +262,8 @@ def test_timeout_variable():
 
 def test_config_file(work):
     path = work + "/node.toml"
-    with open(path, "w") as file:
-        file.write(
-            run(
-                bank,
-                "serve",
-                "--data",
-                work + "/configured",
-                "--durability",
-                "write",
-                "--executors",
-                "2",
-                "--dump-config",
-            )
-        )
+    flags = "--data", work + "/configured", "--durability", "write", "--executors", "2"
+    Path(path).write_text(run(bank, "serve", *flags, "--dump-config"))
     assert 'durability = "write"' in run(bank, "serve", "--config", path, "--dump-config")
     assert 'durability = "none"' in run(bank, "serve", "--config", path, "--durability", "none", "--dump-config")
     with open(path, "a") as file:
@@ -295,14 +283,12 @@ def test_config_file(work):
         (["segment_bytes", "multiple of 4096"], "[journal]\nsegment_bytes = 16777217"),
         (["segment_bytes", "16777216 to"], "[journal]\nsegment_bytes = 65536"),
     ):
-        with open(path, "w") as file:
-            file.write(line)
+        Path(path).write_text(line)
         for more in (["--dump-config"], ["--data", work + "/never4"]):
             fails(2, words, bank, "serve", "--config", path, *more)
     for data in ("a'''b \"c\" \\d", "one\n[two]", "17", "true", '"""', "tab\t\x01"):
         dumped = run(bank, "serve", "--data", data, "--dump-config")
-        with open(path, "w") as file:
-            file.write(dumped)
+        Path(path).write_text(dumped)
         assert run(bank, "serve", "--config", path, "--dump-config") == dumped, data
         other = run(bank, "serve", "--data", "x", "--dump-config")
         assert dumped.endswith(other[other.index("\nlisten = ") :]), dumped

@@ -98,20 +98,8 @@ def test_dump_is_lossless(work):
         for number, value in enumerate(values):
             client.send(Redis.encode("SET", b"key%d" % number, value) + Redis.encode("SET", b"\xfe" + value, "v"))
             assert client.read() == "OK" and client.read() == "OK"
-        followed = run(
-            lockstep,
-            "journal",
-            "dump",
-            "--follow",
-            data,
-            "--type",
-            "kv.Set",
-            "--last",
-            "1000",
-            "--limit",
-            str(2 * len(values)),
-            "--json",
-        )
+        selection = "--type", "kv.Set", "--last", "1000", "--limit", str(2 * len(values))
+        followed = run(lockstep, "journal", "dump", "--follow", data, *selection, "--json")
         node.stop()
     dumped = run(lockstep, "journal", "dump", data, "--type", "kv.Set", "--json")
     assert followed == dumped

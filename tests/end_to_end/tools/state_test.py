@@ -167,15 +167,8 @@ def test_a_cut_with_a_new_snapshot_starts_at_its_range(work, data):
     assert cut["first_batch"] == record["batch"] and contents(data) == before, cut
     run(bank, "replay", "verify", "--data", out)
     run(bank, "state", "diff", data, out)
-    fails(
-        5,
-        ["no position is in both"],
-        bank,
-        "state",
-        "diff",
-        out,
-        run_json(lockstep, "journal", "cut", data, "1..100", "-o", f"{work}/early")["to"],
-    )
+    early = run_json(lockstep, "journal", "cut", data, "1..100", "-o", f"{work}/early")["to"]
+    fails(5, ["no position is in both"], bank, "state", "diff", out, early)
 
 
 def test_the_hash_of_the_starting_snapshot_does_not_verify_a_replay(work, data):
@@ -217,19 +210,9 @@ def test_replicas_are_equal_only_if_the_nodes_were(work):
         node.stop()
     assert differences(run_json(poison, "state", "diff", good, bad, status=1)) == {"adder/1.sum": (664, 665)}
     fails(5, ["INCOMPLETE", "replay bisect"], poison, "state", "diff", good, bad_journal)
-    fails(
-        1,
-        ["cannot confirm"],
-        poison,
-        "journal",
-        "cut",
-        bad_journal,
-        "3..end",
-        "--new-snapshot",
-        "-o",
-        f"{work}/unconfirmed",
-    )
-    assert not os.path.exists(f"{work}/unconfirmed")
+    unconfirmed = f"{work}/unconfirmed"
+    fails(1, ["cannot confirm"], poison, "journal", "cut", bad_journal, "3..end", "--new-snapshot", "-o", unconfirmed)
+    assert not os.path.exists(unconfirmed)
     # Without a hash log, the wrong snapshot is detected only where two parallel jobs meet: the replayed state of the
     # first job must match the snapshot from which the second starts.
     os.remove(f"{bad}/hashlog")

@@ -129,11 +129,8 @@ def test_bisect_names_the_line_in_a_participant(new_cluster):
 def test_a_crash_in_a_participant_skips_the_whole_transaction():
     with serve(market, "data") as node:
         pay(node.addresses["listen"], "ann", "bob", 1)
-        with Process(
-            *node.client_command(
-                "send", "market.Player/ann", "market.Pay", '{"to": "bob", "cents": 5, "fault": "crash"}'
-            )
-        ):
+        fields = '{"to": "bob", "cents": 5, "fault": "crash"}'
+        with Process(*node.client_command("send", "market.Player/ann", "market.Pay", fields)):
             node.finish(status=-SIGFPE)
         assert "market.Pay" in node.log_text()
     with Node(market, "data", "--config", write_config("node.toml", node_settings), wait=False) as node:

@@ -37,7 +37,9 @@ const Address* ActorDirectory::next(const Address& from, bool is_inclusive) cons
   return least;
 }
 
-const detail::IndexEntry* ActorDirectory::next(const detail::IndexEntry& from, bool is_inclusive) const {
+// Without the attribute, g++ may call the comparison of addresses, which adds 4% to a query of an index.
+[[gnu::flatten]] const detail::IndexEntry* ActorDirectory::next(const detail::IndexEntry& from,
+                                                                bool is_inclusive) const {
   ++turn_reads_;
   const detail::IndexEntry* least = nullptr;
   for (ActorHost* host : hosts_) {

@@ -117,7 +117,7 @@ class LockstepRuntime final : public ActorRuntime {
     ByteRing& replies = execution_.replies(executor, 0);
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
       const auto& reply = *reinterpret_cast<const ReplyFrame*>(frame.data());
-      LOCKSTEP_ASSERT(reply.outcome == Outcome::reply, "every transaction must get a reply");
+      LOCKSTEP_ASSERT(reply.outcome == lockstep::Outcome::reply, "every transaction must get a reply");
       replies_.take(reply.request, reply.message_type == message_id<bank::Transferred>);
       replies.release();
     }

@@ -19,12 +19,12 @@ struct Message {
   bool accepted = false;  ///< In a reply, true if the transaction was applied. Unused in a request.
 };
 
-class Actor {
+class MutexActor {
  public:
-  Actor() = default;
-  Actor(const Actor&) = delete;
-  Actor& operator=(const Actor&) = delete;
-  virtual ~Actor() = default;
+  MutexActor() = default;
+  MutexActor(const MutexActor&) = delete;
+  MutexActor& operator=(const MutexActor&) = delete;
+  virtual ~MutexActor() = default;
   virtual void on(const Message& message) = 0;
 
  private:
@@ -50,7 +50,7 @@ class Pool {
   Pool(const Pool&) = delete;
   Pool& operator=(const Pool&) = delete;
 
-  void post(Actor& actor, const Message& message) {
+  void post(MutexActor& actor, const Message& message) {
     {
       const std::scoped_lock lock(actor.mutex_);
       actor.mailbox_.push_back(message);
@@ -64,7 +64,7 @@ class Pool {
   /// Messages handled before the thread moves to another actor.
   static constexpr int messages_per_poll = 64;
 
-  void make_ready(Actor& actor) {
+  void make_ready(MutexActor& actor) {
     {
       const std::scoped_lock lock(mutex_);
       ready_.push_back(&actor);
@@ -77,7 +77,7 @@ class Pool {
       std::unique_lock lock(mutex_);
       ready_changed_.wait(lock, [this] { return stopped_ || !ready_.empty(); });
       if (stopped_) return;
-      Actor& actor = *ready_.front();
+      MutexActor& actor = *ready_.front();
       ready_.pop_front();
       lock.unlock();
       if (run_actor(actor)) make_ready(actor);
@@ -85,7 +85,7 @@ class Pool {
   }
 
   /// Returns true if the actor must be scheduled again.
-  static bool run_actor(Actor& actor) {
+  static bool run_actor(MutexActor& actor) {
     for (int i = 0; i < messages_per_poll; ++i) {
       Message message;
       {
@@ -104,12 +104,12 @@ class Pool {
 
   std::mutex mutex_;
   std::condition_variable ready_changed_;
-  std::deque<Actor*> ready_;
+  std::deque<MutexActor*> ready_;
   bool stopped_ = false;
   std::vector<std::thread> threads_;
 };
 
-class Receiver final : public Actor {
+class Receiver final : public MutexActor {
  public:
   explicit Receiver(Replies& replies) : replies_(replies) {}
   void on(const Message& message) override { replies_.take(message.transaction.number, message.accepted); }
@@ -118,9 +118,9 @@ class Receiver final : public Actor {
   Replies& replies_;
 };
 
-class Teller final : public Actor {
+class MutexTeller final : public MutexActor {
  public:
-  Teller(Pool& pool, Receiver& receiver) : pool_(pool), receiver_(receiver) {}
+  MutexTeller(Pool& pool, Receiver& receiver) : pool_(pool), receiver_(receiver) {}
   void on(const Message& message) override {
     pool_.post(receiver_, {message.transaction, accounts_.apply(message.transaction)});
   }
@@ -144,7 +144,7 @@ class MutexPool final : public ActorRuntime {
 
  private:
   Receiver receiver_;
-  Teller teller_;
+  MutexTeller teller_;
   Pool pool_;  // Declared last, so the threads stop before the actors are destroyed.
 };
 

@@ -16,24 +16,24 @@
 namespace lockstep::bench {
 namespace {
 
-struct Message {
+struct TbbMessage {
   Transaction transaction;
   bool accepted = false;  ///< In a reply, true if the transaction was applied. Unused in a request.
 };
 
 /// Runs `handler` for each message, on one thread at a time.
 template <class Handler>
-class Actor {
+class TbbActor {
  public:
-  Actor(tbb::task_arena& arena, Handler handler) : arena_(arena), handler_(std::move(handler)) {}
+  TbbActor(tbb::task_arena& arena, Handler handler) : arena_(arena), handler_(std::move(handler)) {}
   /// Waits for the last task, which may still be running after it has sent its reply.
-  ~Actor() {
+  ~TbbActor() {
     while (waiting_.load(std::memory_order_acquire) != 0) cpu_relax();  // Pairs with work().
   }
-  Actor(const Actor&) = delete;
-  Actor& operator=(const Actor&) = delete;
+  TbbActor(const TbbActor&) = delete;
+  TbbActor& operator=(const TbbActor&) = delete;
 
-  void post(const Message& message) {
+  void post(const TbbMessage& message) {
     mailbox_.push(message);
     // Release publishes the message. Acquire observes the writes of the task that last decremented the count to 0.
     if (waiting_.fetch_add(1, std::memory_order_acq_rel) == 0) start();
@@ -49,7 +49,7 @@ class Actor {
 
   void work() {
     for (int i = 0; i < messages_per_task; ++i) {
-      Message message;
+      TbbMessage message;
       while (!mailbox_.try_pop(message)) cpu_relax();  // waiting_ is nonzero, so a message will appear.
       handler_(message);
       if (waiting_.fetch_sub(1, std::memory_order_acq_rel) == 1) return;  // Pairs with post() and the destructor.
@@ -59,7 +59,7 @@ class Actor {
 
   tbb::task_arena& arena_;
   Handler handler_;
-  tbb::concurrent_queue<Message> mailbox_;
+  tbb::concurrent_queue<TbbMessage> mailbox_;
   std::atomic<int> waiting_{0};
 };
 
@@ -81,12 +81,12 @@ class TbbPool final : public ActorRuntime {
  private:
   struct Receive {
     Replies& replies;
-    void operator()(const Message& message) const { replies.take(message.transaction.number, message.accepted); }
+    void operator()(const TbbMessage& message) const { replies.take(message.transaction.number, message.accepted); }
   };
   struct Apply {
     Accounts& accounts;
-    Actor<Receive>& receiver;
-    void operator()(const Message& message) const {
+    TbbActor<Receive>& receiver;
+    void operator()(const TbbMessage& message) const {
       receiver.post({message.transaction, accounts.apply(message.transaction)});
     }
   };
@@ -94,8 +94,8 @@ class TbbPool final : public ActorRuntime {
   tbb::global_control parallelism_;
   tbb::task_arena arena_;
   Accounts accounts_;
-  Actor<Receive> receiver_;
-  Actor<Apply> teller_;
+  TbbActor<Receive> receiver_;
+  TbbActor<Apply> teller_;
 };
 
 }  // namespace

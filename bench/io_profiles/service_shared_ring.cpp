@@ -12,8 +12,8 @@
 namespace lockstep::bench {
 namespace {
 
-constexpr unsigned submissions = 1024;
-constexpr unsigned completions = 8192;
+constexpr unsigned shared_submissions = 1024;
+constexpr unsigned shared_completions = 8192;
 
 /// One io_uring shared by all workers, with one lock for submissions and one for completions. Request processing needs
 /// no lock, because only one worker handles a connection at a time: each connection has a single pending receive, which
@@ -23,8 +23,8 @@ class SharedRing final : public Service {
   explicit SharedRing(ServiceState& state) : state_(state) {
     io_uring_params params{};
     params.flags = IORING_SETUP_CQSIZE;
-    params.cq_entries = completions;
-    if (const int result = io_uring_queue_init_params(submissions, &ring_, &params); result != 0)
+    params.cq_entries = shared_completions;
+    if (const int result = io_uring_queue_init_params(shared_submissions, &ring_, &params); result != 0)
       server_failed("io_uring_setup", -result);
     for (std::size_t i = 0; i < state_.connections.size(); ++i) queue_receive(i);
     submit();

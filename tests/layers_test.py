@@ -112,7 +112,7 @@ def test_type_names_are_unique():
     for folder in " ".join(LAYERS[""]).split():
         for source in sorted((ROOT / folder).rglob("*.[ch]pp")):
             path = str(source.relative_to(ROOT))
-            if not is_test_code(path):
+            if not path.startswith(("tests/", "bench/")):  # Those folders have separate programs.
                 for name in types_in(source.read_text()):
                     assert defined_in.setdefault(name, path) == path, f"{name} is defined twice"
     assert "lockstep::DataDirectory" in defined_in

@@ -20,18 +20,18 @@
 namespace lockstep::testing {
 
 /// A random operation. Each test defines the meaning of the fields.
-struct Op {
+struct RandomOp {
   std::uint32_t kind;
   std::uint64_t key;
   std::uint64_t value;
 };
 
-/// The number of kinds of Op that all maps support: assign, insert, erase and update, in that order.
+/// The number of kinds of RandomOp that all maps support: assign, insert, erase and update, in that order.
 inline constexpr std::uint32_t common_map_ops = 4;
 
 /// Applies a common operation to `state.map`. State::key() and State::value() convert the numbers of `op`.
 template <class State>
-void apply_to_map(State& state, const Op& op) {
+void apply_to_map(State& state, const RandomOp& op) {
   const auto key = State::key(op.key);
   using Value = std::remove_cvref_t<decltype(*state.map.peek(key))>;
   const auto value = [&op] { return Value(State::value(op.value)); };
@@ -48,7 +48,7 @@ void apply_to_map(State& state, const Op& op) {
 
 /// Applies a common operation to the standard map that models `State::map`.
 template <class State>
-void apply_to_model(typename State::Model& model, const Op& op) {
+void apply_to_model(typename State::Model& model, const RandomOp& op) {
   const auto key = State::key(op.key);
   const typename State::Model::mapped_type value(State::value(op.value));
   if (op.kind == 0) {

@@ -14,7 +14,7 @@
 namespace lockstep::hash_map_test {
 
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::Op;
+using lockstep::testing::RandomOp;
 using lockstep::testing::TwinState;
 
 struct Numbers {
@@ -31,13 +31,13 @@ struct Strings {
 };
 
 template <class State>
-void run(State& state, const Op& op) {
+void run(State& state, const RandomOp& op) {
   if (op.kind < testing::common_map_ops) return testing::apply_to_map(state, op);
   if (op.value % 100 == 0) state.map = state.map.clone();
 }
 
 template <class State>
-void run_on_model(typename State::Model& model, const Op& op) {
+void run_on_model(typename State::Model& model, const RandomOp& op) {
   if (op.kind < testing::common_map_ops) testing::apply_to_model<State>(model, op);
 }
 
@@ -48,17 +48,17 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
   typename State::Model model;
   for (int step = 0; step < steps; ++step) {
     const std::uint32_t often = step / 100 % 2 == 0 ? 0 : 2;  // Alternate between filling and draining.
-    std::vector<Op> ops(random() % 20 + 1);
-    for (Op& op : ops) {
+    std::vector<RandomOp> ops(random() % 20 + 1);
+    for (RandomOp& op : ops) {
       const auto kind = static_cast<std::uint32_t>(random() % 10);
       op = {kind < 5 ? often : kind - 5, random() % keys, random() % 1'000'000};
     }
     const bool keep = random() % 4 != 0;
     twins.step(keep, [&ops](State& state) {
-      for (const Op& op : ops) run(state, op);
+      for (const RandomOp& op : ops) run(state, op);
     });
     if (keep) {
-      for (const Op& op : ops) run_on_model<State>(model, op);
+      for (const RandomOp& op : ops) run_on_model<State>(model, op);
     }
     if (step % 50 == 0) twins.relocate();
     if (step % 5 != 0) continue;

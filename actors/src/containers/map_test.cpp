@@ -13,7 +13,7 @@
 namespace lockstep::map_test {
 
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::Op;
+using lockstep::testing::RandomOp;
 using lockstep::testing::TwinState;
 
 struct Price {
@@ -52,13 +52,13 @@ struct Sides {
 };
 
 template <class State>
-void run(State& state, const Op& op) {
+void run(State& state, const RandomOp& op) {
   if (op.kind < testing::common_map_ops) return testing::apply_to_map(state, op);
   if (const auto at = state.map.lower_bound(State::key(op.key)); at != state.map.end()) state.map.erase(at);
 }
 
 template <class State>
-void run_on_model(typename State::Model& model, const Op& op) {
+void run_on_model(typename State::Model& model, const RandomOp& op) {
   if (op.kind < testing::common_map_ops) return testing::apply_to_model<State>(model, op);
   if (const auto at = model.lower_bound(State::key(op.key)); at != model.end()) model.erase(at);
 }
@@ -89,8 +89,8 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
   typename State::Model model;
   for (int step = 0; step < steps; ++step) {
     const bool growing = step / 100 % 2 == 0;  // Alternate between filling and draining.
-    std::vector<Op> ops(random() % 20 + 1);
-    for (Op& op : ops) {
+    std::vector<RandomOp> ops(random() % 20 + 1);
+    for (RandomOp& op : ops) {
       const std::uint64_t kind = random() % 10;
       op = {growing ? (kind < 6 ? 0U : static_cast<std::uint32_t>(kind - 5))
                     : (kind < 6 ? 2U : static_cast<std::uint32_t>(kind - 5)),
@@ -98,10 +98,10 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
     }
     const bool keep = random() % 4 != 0;
     twins.step(keep, [&ops](State& state) {
-      for (const Op& op : ops) run(state, op);
+      for (const RandomOp& op : ops) run(state, op);
     });
     if (keep)
-      for (const Op& op : ops) run_on_model<State>(model, op);
+      for (const RandomOp& op : ops) run_on_model<State>(model, op);
     if (step % 5 == 0) check_equal(twins.state(), model, random() % keys);
     if (step % 50 == 0) twins.relocate();
   }

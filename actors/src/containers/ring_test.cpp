@@ -12,7 +12,7 @@
 
 namespace lockstep::ring_test {
 
-using lockstep::testing::Op;
+using lockstep::testing::RandomOp;
 using lockstep::testing::TwinState;
 
 struct Queues {
@@ -30,7 +30,7 @@ std::string name_of(std::uint64_t value) {
 }
 
 template <class State>
-void run(State& queues, const Op& op) {
+void run(State& queues, const RandomOp& op) {
   constexpr bool is_model = std::is_same_v<State, Model>;
   using Name = std::conditional_t<is_model, std::string, String>;
   auto& [numbers, names] = queues;
@@ -80,14 +80,14 @@ TEST_SUITE("ring") {
     TwinState<Queues> twins;
     Model model;
     for (int step = 0; step < 1500; ++step) {
-      std::vector<Op> ops(random() % 10 + 1);
-      for (Op& op : ops) op = {static_cast<std::uint32_t>(random() % 6), random(), random()};
+      std::vector<RandomOp> ops(random() % 10 + 1);
+      for (RandomOp& op : ops) op = {static_cast<std::uint32_t>(random() % 6), random(), random()};
       const bool keep = random() % 4 != 0;
       twins.step(keep, [&ops](Queues& queues) {
-        for (const Op& op : ops) run(queues, op);
+        for (const RandomOp& op : ops) run(queues, op);
       });
       if (keep) {
-        for (const Op& op : ops) run(model, op);
+        for (const RandomOp& op : ops) run(model, op);
       }
       if (step % 50 == 0) twins.relocate();
       const Queues& queues = twins.state();

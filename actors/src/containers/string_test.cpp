@@ -11,21 +11,21 @@
 namespace lockstep::string_test {
 
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::Op;
+using lockstep::testing::RandomOp;
 using lockstep::testing::TwinState;
 
 struct Text {
   String text;
 };
 
-std::string piece(const Op& op) {
+std::string piece(const RandomOp& op) {
   std::string bytes(op.key % (op.value % 5 == 0 ? 300 : 20), '\0');
   for (std::size_t i = 0; i < bytes.size(); ++i) bytes[i] = static_cast<char>((op.value >> (i % 8)) + i);
   return bytes;
 }
 
 template <class Target>
-void run(Target& text, const Op& op) {
+void run(Target& text, const RandomOp& op) {
   switch (op.kind) {
     case 0:
       text.assign(piece(op));
@@ -48,7 +48,7 @@ TEST_SUITE("string") {
     TwinState<Text> twins;
     std::string model;
     for (int step = 0; step < 3000; ++step) {
-      Op op{static_cast<std::uint32_t>(random() % 3), random(), random()};
+      RandomOp op{static_cast<std::uint32_t>(random() % 3), random(), random()};
       if (random() % 100 == 0) op.kind = 3;
       const bool keep = random() % 4 != 0;
       twins.step(keep, [&op](Text& state) { run(state.text, op); });

@@ -12,7 +12,7 @@
 namespace lockstep::vector_test {
 
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::Op;
+using lockstep::testing::RandomOp;
 using lockstep::testing::TwinState;
 
 struct Row {
@@ -51,7 +51,7 @@ auto position(std::vector<T>& list, std::size_t index) {
 }
 
 template <class State>
-void run(State& table, const Op& op) {
+void run(State& table, const RandomOp& op) {
   using Name = decltype(table.rows[0].name);
   auto& [numbers, rows] = table;
   const auto number = static_cast<std::uint32_t>(op.value);
@@ -116,14 +116,14 @@ TEST_SUITE("vector") {
     TwinState<Table> twins;
     Model model;
     for (int step = 0; step < 1500; ++step) {
-      std::vector<Op> ops(random() % 6 + 1);
-      for (Op& op : ops) op = {static_cast<std::uint32_t>(random() % 8), random(), random()};
+      std::vector<RandomOp> ops(random() % 6 + 1);
+      for (RandomOp& op : ops) op = {static_cast<std::uint32_t>(random() % 8), random(), random()};
       const bool keep = random() % 4 != 0;
       twins.step(keep, [&](Table& table) {
-        for (const Op& op : ops) run(table, op);
+        for (const RandomOp& op : ops) run(table, op);
       });
       if (keep)
-        for (const Op& op : ops) run(model, op);
+        for (const RandomOp& op : ops) run(model, op);
       check_equal(twins.state(), model);
       if (step % 50 == 0) twins.relocate();
     }

@@ -1,4 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
+# ../test_kit/meson.build compiles these sources.
 backup_sources = files(
   'agent.cpp',
   'backup.cpp',
@@ -10,8 +11,5 @@ backup_sources = files(
   'source.cpp',
   'store.cpp',
 )
-backup_lib = static_library('lockstep_backup', backup_sources, dependencies: [replay_deps, zstd_dep, cold_pch_dep],
-  override_options: cold_code)
-backup_dep = declare_dependency(link_with: backup_lib, dependencies: [replay_tools_dep, zstd_dep])
 
 backup_tests = files('backup_test.cpp')

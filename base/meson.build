@@ -13,29 +13,34 @@ endif
 
 base_sources = files(
   'assert.cpp',
-  'child_process.cpp',
   'clock.cpp',
   'digest.cpp',
-  'error.cpp',
   'eviction.cpp',
   'histogram.cpp',
+  'ipc_channel.cpp',
+  'json_writer.cpp',
+  'state_digest.cpp',
+  'text.cpp',
+)
+base_cold_sources = files(
+  'child_process.cpp',
+  'error.cpp',
   'host_limits.cpp',
   'host_resolver.cpp',
-  'ipc_channel.cpp',
+  'instantiations.cpp',
   'json_text.cpp',
-  'json_writer.cpp',
   'log.cpp',
   'shared_memory.cpp',
-  'state_digest.cpp',
   'temporary_directory.cpp',
-  'text.cpp',
 )
 if get_option('b_coverage')
   base_sources += files('coverage.cpp')
 endif
 base_deps = [root_dep, fmt_dep, thread_dep]
-base_lib = static_library('lockstep_base', base_sources, dependencies: [base_deps, json_dep, xxhash_dep, pch_dep],
-  link_with: bulk_hash_libs)
+base_cold_lib = static_library('lockstep_base_cold', base_cold_sources, dependencies: [base_deps, json_dep, cold_pch_dep],
+  override_options: cold_code, build_by_default: false)
+base_lib = static_library('lockstep_base', base_sources, dependencies: [base_deps, xxhash_dep, pch_dep],
+  objects: base_cold_lib.extract_all_objects(recursive: false), link_with: bulk_hash_libs)
 base_dep = declare_dependency(link_with: base_lib, dependencies: base_deps)
 
 base_tests = files(

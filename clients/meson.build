@@ -31,5 +31,7 @@ if not meson.is_subproject()
     libraries: ['-L${libdir}', '-llockstep_client'])
 endif
 
+subdir('typescript')
+
 clients_tests = files('cpp/core_test.cpp', 'cpp/relay_test.cpp', 'cpp/session_test.cpp')
 threads_tests += files('cpp/async_client_test.cpp', 'cpp/client_test.cpp')

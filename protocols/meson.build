@@ -23,7 +23,7 @@ redis_sources = files(
   'redis/resp_parser.cpp',
   'redis/resp_session.cpp',
 )
-openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, cold_pch_dep],
+openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, json_pch_dep],
   override_options: cold_code, build_by_default: false)
 redis_lib = static_library('lockstep_redis', redis_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: runtime_args, build_by_default: false)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Two libraries, of which a node needs only the first.
+# ../test_kit/meson.build compiles these sources.
 replay_core_sources = files(
   'core/actor_hashes.cpp',
   'core/actor_names.cpp',
@@ -67,13 +67,6 @@ foreach name : ['commands.py', 'debuggee.py', 'navigator.py', 'printers.py']
 endforeach
 configure_file(input: 'debugger/gdb/gdb_modules.hpp.in', output: 'gdb_modules.hpp',
   configuration: {'modules': gdb_modules})
-
-replay_deps = [protocols_dep, json_dep, openssl_dep, sqlite_dep]
-replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
-replay_core_lib = static_library('lockstep_replay_core', replay_core_sources, kwargs: replay_options)
-replay_tools_lib = static_library('lockstep_replay_tools', replay_tools_sources, kwargs: replay_options)
-replay_core_dep = declare_dependency(link_with: replay_core_lib, dependencies: replay_deps)
-replay_tools_dep = declare_dependency(link_with: replay_tools_lib, dependencies: replay_core_dep)
 
 replay_tests = files(
   'checks/call_checker_test.cpp',

@@ -100,6 +100,8 @@ runtime_cold_sources = files(
   'upgrade/state_migration.cpp',
   'upgrade/upgrade_group.cpp',
 )
+# This file is the last of its unit, so that no other file sees the macros of libjose.
+runtime_cold_sources += files(jose_dep.found() ? 'perimeter/signed_token.cpp' : 'perimeter/signed_token_unsupported.cpp')
 # These files run for every message. They are always compiled as one unit, so that the compiler can inline across them.
 execution_sources = files(
   'executor/actor_host.cpp',
@@ -115,7 +117,7 @@ execution_sources = files(
   'queries/query_server.cpp',
 )
 # The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
-# between object files, so these stay out of unity builds.
+# between object files, so these are a unit of their own.
 runtime_wrapped_sources = files(
   'cluster/divergence/checkpoint_agreement.cpp',
   'cluster/read_index.cpp',
@@ -127,20 +129,15 @@ runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, ur
 # g++ merges reads of adjacent fields. A merged read of freshly written fields stalls on store forwarding.
 runtime_args = cpp.get_id() == 'gcc' ? ['-fno-tree-slp-vectorize'] : []
 runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources, cpp_args: runtime_args,
-  dependencies: [runtime_deps, pch_dep], override_options: 'unity=off', build_by_default: false)
+  dependencies: [runtime_deps, pch_dep], build_by_default: false)
 execution_lib = static_library('lockstep_execution', execution_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: [runtime_args, cpp.get_supported_arguments('-fno-plt', '-Wno-subobject-linkage')],
   override_options: ['unity=on', 'unity_size=100'], build_by_default: false)
 runtime_cold_lib = static_library('lockstep_runtime_cold', runtime_cold_sources, dependencies: [runtime_deps, cold_pch_dep],
   override_options: cold_code, build_by_default: false)
-# The macros of libjose's headers stay out of the unity builds.
-signed_token_lib = static_library('lockstep_signed_token',
-  jose_dep.found() ? 'perimeter/signed_token.cpp' : 'perimeter/signed_token_unsupported.cpp',
-  dependencies: [runtime_deps, cold_pch_dep], override_options: cold_code, build_by_default: false)
 runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: runtime_args, objects: [runtime_wrapped_lib.extract_all_objects(recursive: false),
-    execution_lib.extract_all_objects(recursive: false), runtime_cold_lib.extract_all_objects(recursive: false),
-    signed_token_lib.extract_all_objects(recursive: false)])
+    execution_lib.extract_all_objects(recursive: false), runtime_cold_lib.extract_all_objects(recursive: false)])
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
 runtime_tests = files(

@@ -25,53 +25,67 @@ doctest_dep = declare_dependency(
 fakes_lib = static_library('lockstep_fakes', fakes, dependencies: [runtime_dep, pch_dep])
 fakes_dep = declare_dependency(link_with: fakes_lib, sources: test_messages)
 
+subdir('fuzz')
+
 # Unit tests are stored beside their subjects and listed in each folder's meson.build. NAME becomes tests/NAME_test.
-unit_tests = {
-  'base': [base_tests, base_dep],
-  'actors': [[actors_tests, test_messages], actors_dep],
-  'clients': [clients_tests, clients_dep],
-  'journal': [journal_tests, [journal_dep, fakes_dep]],
-  'runtime': [[runtime_tests, io_test_support], [server_dep, test_kit_dep, fakes_dep]],
-  'replay': [replay_tests, [test_kit_dep, drawing_dep, fakes_dep]],
-  'backup': [backup_tests, [backup_dep, fakes_dep]],
-  'test_kit': [test_kit_tests, [test_kit_dep, drawing_dep, fakes_dep]],
-  'protocols': [protocols_tests, [test_kit_dep, drawing_dep, fakes_dep]],
-  'server': [server_tests, [server_dep, test_kit_dep, fakes_dep]],
-  'tools': [tools_tests, [tools_dep, fakes_dep, drawing_dep, kv_dep]],
-  'bank': [bank_tests, [bank_dep, regions_dep, test_kit_dep]],
-  'matching_engine': [matching_engine_tests, [matching_dep, test_kit_dep, fakes_dep]],
+unit_programs = {
+  # The code that a serving node runs. .ci/run repeats these tests under the sanitizers.
+  'node': [[base_tests, actors_tests, journal_tests, consensus_tests, protocols_tests, server_tests, hostile_tests,
+      runtime_tests, io_test_support], [server_dep, drawing_dep, hostile_dep, hostile_peer_dep]],
+  'tools': [[clients_tests, replay_tests, backup_tests, test_kit_tests, tools_tests, bank_tests, matching_engine_tests],
+    [tools_dep, drawing_dep, bank_dep, regions_dep, kv_dep, matching_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
-  'threads': [[threads_tests, io_test_support], [server_dep, test_kit_dep, load_dep, fakes_dep, bank_dep, kv_dep]],
+  'threads': [[threads_tests, io_test_support], [server_dep, load_dep, bank_dep, kv_dep]],
   # These tests replace operator new.
-  'allocation': [allocation_tests, [test_kit_dep, fakes_dep]],
+  'allocation': [allocation_tests, replay_dep],
   # These tests fork, so their process must have no other threads.
-  'seccomp': [[seccomp_tests, io_test_support], [runtime_dep, fakes_dep]],
+  'seccomp': [[seccomp_tests, io_test_support], runtime_dep],
 }
-unit_tests += {'consensus': [consensus_tests, [consensus_dep, fakes_dep]]}
-# The suite `node` has the unit tests of the code that a serving node runs. .ci/run repeats them under the sanitizers.
-node_tests = ['actors', 'base', 'consensus', 'journal', 'protocols', 'runtime', 'seccomp', 'server', 'threads']
-io_test_programs = []
-# A slow case has doctest::test_suite("campaign"), and its program must be listed below.
+foreach name, parts : unit_programs
+  set_variable(name + '_test', executable(name + '_test', parts[0],
+    dependencies: [parts[1], fakes_dep, doctest_dep, test_pch_dep], override_options: ['optimization=0', 'unity_size=75']))
+endforeach
+
+# Each test is a program, a suite, and the source files whose cases it runs.
+unit_tests = {
+  'actors': [node_test, 'node', 'actors/*'],
+  'allocation': [allocation_test, 'unit', '*'],
+  'backup': [tools_test, 'unit', 'backup/*'],
+  'bank': [tools_test, 'unit', 'examples/bank/*'],
+  'base': [node_test, 'node', 'base/*'],
+  'clients': [tools_test, 'unit', 'clients/*'],
+  'consensus': [node_test, 'node', 'consensus/*'],
+  'hostile': [node_test, 'node', 'tests/fuzz/*'],
+  'journal': [node_test, 'node', 'journal/*'],
+  'matching_engine': [tools_test, 'unit', 'examples/matching_engine/*'],
+  'protocols': [node_test, 'node', 'protocols/*'],
+  'replay': [tools_test, 'unit', 'replay/*'],
+  'runtime': [node_test, 'node', 'runtime/*'],
+  'seccomp': [seccomp_test, 'node', '*'],
+  'server': [node_test, 'node', 'server/*'],
+  'test_kit': [tools_test, 'unit', 'test_kit/*'],
+  'threads': [threads_test, 'node', '*'],
+  'tools': [tools_test, 'unit', 'tools/*'],
+}
 foreach name, parts : unit_tests
-  program = executable(name + '_test', parts[0], dependencies: [parts[1], doctest_dep, test_pch_dep],
-    override_options: 'optimization=0')
-  test(name, program, suite: name in node_tests ? 'node' : 'unit', workdir: meson.project_source_root(), timeout: 600,
-    args: '--test-suite-exclude=campaign', env: fill_heap, priority: name in ['replay', 'runtime', 'server', 'threads'] ? 5 : 0)
-  io_test_programs += name in ['runtime', 'seccomp', 'threads'] ? program : []
+  options = {'workdir': meson.project_source_root(), 'timeout': 600, 'env': fill_heap}
+  filter = '-sf=' + parts[2]  # A later -sf replaces this one.
+  test(name, parts[0], args: [filter, '--test-suite-exclude=campaign'], suite: parts[1], kwargs: options,
+    priority: name in ['replay', 'runtime', 'server', 'threads'] ? 5 : 0)
+  # A slow case has doctest::test_suite("campaign"), and its test must be listed here.
   if name in ['allocation', 'server', 'test_kit']
-    test(name + '_campaign', program, args: '--test-suite=campaign', suite: 'campaign', timeout: 600, env: fill_heap)
+    test(name + '_campaign', parts[0], args: [filter, '--test-suite=campaign'], suite: 'campaign', kwargs: options)
   endif
 endforeach
 
 # The sanitizers report a null dereference themselves.
 foreach level : get_option('b_sanitize') == 'none' ? ['0', '2'] : []
   test('null_trap_O' + level, executable('null_trap_O' + level, '../runtime/crash/null_trap_test.cpp', test_messages,
-    dependencies: [test_kit_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit')
+    dependencies: [replay_dep, doctest_dep, actor_code_dep], override_options: 'optimization=' + level), suite: 'unit')
 endforeach
 
 subdir('determinism')
 subdir('programs')
-subdir('fuzz')
 subdir('simulator')
 subdir('simulation')
 if not get_option('unit_only')

@@ -2,9 +2,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads Meson's descriptions of tests, for ./dev.
 
-usage: meson_tests.py targets BUILD SUITE...  prints the ninja targets that the tests of these suites need, one per line
+usage: meson_tests.py needs NAME              prints what must be installed for this test, one per line; see NEEDS
+       meson_tests.py targets BUILD WORD...   prints the ninja targets of each SUITE and each --test NAME, one per line
        meson_tests.py results TESTLOG.json    prints "RESULT TEXT" for each test and each skipped or flaky case, each ended by a NUL"""
 
+import argparse
 import json
 import os
 import re
@@ -13,19 +15,88 @@ from pathlib import Path
 
 SUITES = {"node", "unit", "simulation", "source", "readme", "end_to_end", "campaign", "fuzz", "vm"}
 
+# What must be installed besides the groups build and test, and the tests that need it. A word on the left is a package
+# or a group of packages.list, or one of PREPARED_BY_DEV.
+NEEDS = {
+    "alerts": "promtool",
+    "chromium chromium-driver chromium-sandbox python3-selenium": (
+        "client_scenario console exchange_demo samples typescript_client"
+    ),
+    "cmake make": "sdk",
+    "console": "console samples tutorial",
+    "e2fsprogs": "health power_cut",
+    "ffi": "go_and_java",
+    "gdb": "corpus debugging_guide gdb readme sdk transactions",
+    "iproute2": "admin_access cluster_rounds_bank cluster_rounds_kv dev",
+    "libfaketime": "clock golden personal_data",
+    "mount": "addresses backup cluster_rounds_bank cluster_rounds_kv full_disk health poison power_cut",
+    "mypy": "typed_python",
+    "nginx-light python3-websockets": "websocket",
+    "node-redis redis-server": "redis",
+    "nodejs": "redis signed_tokens",
+    "oidc": "signed_tokens",
+    "openssl": (
+        "admin_access authentication c_client certificates client_limits client_scenario deploy groups ipc "
+        "signed_tokens typescript_client websocket"
+    ),
+    "python3-confluent-kafka": "kafka kafka_campaign",
+    "python3-pip python3-setuptools python3-wheel": "client_packages",
+    "python3-redis": "authentication redis",
+    "python3-yaml": "deploy groups",
+    "rclone": "backup",
+    "redis-tools": "authentication corpus kv_commands kv_crash",
+    "sql": "history_campaign",
+    "strace": "backup quiet_executor",
+    "typescript": (
+        "client_packages client_scenario exchange_demo http_clients samples session_clients typescript_client websocket"
+    ),
+    "vm": "vm_kernel vm_large_host vm_memory vm_systemd",
+}
+PREPARED_BY_DEV = {
+    "console",  # A build with the web console and lockstep-client.js.
+    "oidc",  # The npm packages in build/oidc.
+    "typescript",  # Node.js, npm and the packages in build/npm.
+}
 
-def print_targets(build, *suites):
+
+def print_needs(name):
+    for needs, names in NEEDS.items():
+        if name in names.split():
+            print(*needs.split(), sep="\n")
+
+
+def suites_of(test):
+    return {suite.partition(":")[2] for suite in test["suite"]} - {""}
+
+
+def check_names(tests, selected):
+    """Exits if `selected` or NEEDS names a test that does not exist."""
+    names = {test["name"] for test in tests}
+    if unknown := set(selected) - names:
+        sys.exit(f"there is no test named {', '.join(sorted(unknown))}; see ./dev test --list")
+    # The trees of the sanitizers have no end-to-end tests.
+    is_complete = any("end_to_end" in suites_of(test) for test in tests)
+    unknown = set(" ".join(NEEDS.values()).split()) - names
+    if is_complete and unknown:
+        sys.exit(f"there is no test named {', '.join(sorted(unknown))}; correct NEEDS in tests/meson_tests.py")
+
+
+def print_targets(build, *words):
+    parser = argparse.ArgumentParser(prog="meson_tests.py targets BUILD")
+    parser.add_argument("suites", nargs="*")
+    parser.add_argument("--test", action="append", default=[], dest="names")
+    selected = parser.parse_intermixed_args(words)
     tests, targets = (
         json.loads(Path(build, f"meson-info/intro-{name}.json").read_text()) for name in ("tests", "targets")
     )
+    check_names(tests, selected.names)
     needed = set()
     for test in tests:
-        test_suites = {suite.partition(":")[2] for suite in test["suite"]} - {""}
-        if not test_suites & SUITES:
+        if not suites_of(test) & SUITES:
             sys.exit(
                 f"./dev would never run the test {test['name']}; give it one of the suites {', '.join(sorted(SUITES))}"
             )
-        if test_suites & set(suites):
+        if test["name"] in selected.names or suites_of(test) & set(selected.suites):
             needed.update(test["depends"])
     for target in targets:
         if target["id"] in needed:
@@ -48,4 +119,4 @@ def print_results(log):
 
 
 if __name__ == "__main__":
-    {"targets": print_targets, "results": print_results}[sys.argv[1]](*sys.argv[2:])
+    {"needs": print_needs, "targets": print_targets, "results": print_results}[sys.argv[1]](*sys.argv[2:])

@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the scripts that find the compiler and the libraries, and that count test results."""
+"""Tests the scripts that find the compiler and the libraries, list what a test needs, and count test results."""
 
 import json
 import os
+import re
 from pathlib import Path
 
+from meson_tests import NEEDS, PREPARED_BY_DEV
 from node import capture, run
 from programs import root
 
@@ -29,6 +31,14 @@ def test_each_archive_of_libraft_has_its_own_hash(work):
     run("tar", "-czf", "packagecache/raft_0.22.1.orig.tar.gz", "-C", "packagecache", "raft-0.22.1")
     capture(str(script), work, "--offline", status=1)
     assert not os.path.exists("raft-0.22.1")
+
+
+def test_the_needs_of_the_tests_agree_with_the_package_list():
+    rows = re.findall(r"(?m)^(\w+) +(\S+)", (root / "packages.list").read_text())
+    needs = set(" ".join(NEEDS).split())
+    assert needs - PREPARED_BY_DEV - {word for row in rows for word in row} == set()
+    unused = {name for group, name in rows if group in ("e2e", "ffi", "sql", "alerts") and not needs & {group, name}}
+    assert unused == {"python3-pytest-rerunfailures"}  # Only .ci/run uses it.
 
 
 def test_a_skipped_case_of_a_passing_test_is_counted():

@@ -29,8 +29,8 @@ attempt() {
 attempt "simulated disk faults" "$here"/faults/torture.sh $form "$build"
 attempt "node simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
   -sf='*/kv_simulation_test.cpp,*/session_simulation_test.cpp'
-cluster=$build/tests/consensus_test
-attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'
+attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$build"/tests/node_test --minimal \
+  -sf=consensus/simulation_test.cpp
 attempt "cluster simulation with membership changes and clean shutdowns, seeds 1 to $campaigns" \
   "$here"/simulation/torture.sh "$build" 0 1 $campaigns
 attempt "upgrade simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
@@ -55,7 +55,7 @@ attempt "kill -9 under load, $kills times" "${pytest[@]}" "$here"/end_to_end/sto
 attempt "file system power cut under load, $cuts times" "${pytest[@]}" "$here"/end_to_end/storage/power_cut_test.py --rounds $cuts
 attempt "the client libraries through $rounds leader kills" "${pytest[@]}" "$here"/end_to_end/clients/client_scenario_test.py --rounds $rounds
 attempt "a full disk" "${pytest[@]}" "$here"/end_to_end/storage/full_disk_test.py
-if [[ -x $cluster && $length == --long ]]; then
+if [[ $length == --long ]]; then
   attempt "explore finds all planted bugs" "${pytest[@]}" "$here"/explore/explore_test.py -k planted --rounds $rounds
   for durability in fsync write; do
     attempt "30-minute soak of three members, durability $durability" \

@@ -47,8 +47,8 @@ load_lib = static_library('lockstep_load', 'load/load.cpp',
   dependencies: [runtime_dep, clients_dep, pch_dep])
 load_dep = declare_dependency(link_with: load_lib, dependencies: clients_dep)
 
-tools_deps = [server_dep, test_kit_dep, clients_dep, parser_dep, load_dep]
-tools_lib = static_library('lockstep_tools', tools_sources, dependencies: [tools_deps, cold_pch_dep],
+tools_deps = [server_dep, clients_dep, parser_dep, load_dep]
+tools_lib = static_library('lockstep_tools', tools_sources, dependencies: [tools_deps, json_pch_dep], link_with: assets_lib,
   cpp_args: '-DLOCKSTEP_VERSION="@0@"'.format(meson.project_version()), override_options: cold_code)
 tools_dep = declare_dependency(link_with: tools_lib, dependencies: tools_deps)
 

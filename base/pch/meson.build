@@ -1,29 +1,4 @@
 # SPDX-License-Identifier: Apache-2.0
-# Precompiled headers that all targets share. Meson's cpp_pch compiles a header once per target, so one empty library
-# compiles it and the other targets include the result. Each optimisation level needs its own, or g++ 14 rejects it.
-pch_dep = declare_dependency()
-cold_pch_dep = declare_dependency()
-test_pch_dep = declare_dependency()
-if get_option('precompiled')
-  if get_option('b_staticpic') or not get_option('b_pch')
-    error('-Dprecompiled=true needs -Db_staticpic=false and -Db_pch=true')
-  endif
-  foreach name, options : {'pch': [], 'cold_pch': cold_code, 'test_pch': ['optimization=0']}
-    header = name + '.hpp'
-    library = static_library(name, 'empty.cpp', cpp_pch: 'include' / header, override_options: options,
-      include_directories: '../../actors', dependencies: [root_dep, control_messages_dep, fmt_dep, json_dep, thread_dep],
-      build_by_default: false)
-    ready = custom_target(output: name + '_ready.h', depends: library, command: ['touch', '@OUTPUT@'])
-    includes = ['-include', 'base/pch/lib@0@.a.p/@1@'.format(name, header)]
-    # g++ leaves the contents of a precompiled header out of an object's dependencies. Meson 1.0 rebuilds the object if
-    # `ready` changes, but later versions do so only if the object includes that file.
-    if meson.version().version_compare('>=1.1')
-      includes += ['-include', 'base/pch/@0@_ready.h'.format(name)]
-    endif
-    set_variable(name + '_dep', declare_dependency(sources: ready, compile_args: includes))
-  endforeach
-endif
-
 # The SDK compiles actor code with these options. `lint`, `replay gdb` and crash reports need debug information. The
 # others make a null dereference trap at every optimisation level. clang checks each pointer. With g++, such checks cost
 # a third more instructions, so it keeps every load in its place instead. Both check each divisor.
@@ -36,5 +11,30 @@ null_args = {
     '-fno-ipa-icf'],  # If two handlers shared their code, the debugger would name the wrong one.
 }
 own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? null_args[cpp.get_id()] : [])
-# Actor code uses this dependency instead of pch_dep, because a precompiled header must have the same options.
 actor_code_dep = declare_dependency(compile_args: own_actor_args)
+
+# Precompiled headers that all targets share. Meson's cpp_pch compiles a header once per target, so one empty library
+# compiles it and the other targets include the result. A target that uses NAME_dep must have the options of NAME, or
+# g++ 14 rejects the header. Actor code at another optimisation level therefore uses actor_code_dep.
+headers = {'pch': [], 'actor_pch': [], 'cold_pch': cold_code, 'json_pch': cold_code, 'test_pch': ['optimization=0']}
+if get_option('precompiled') and (get_option('b_staticpic') or not get_option('b_pch'))
+  error('-Dprecompiled=true needs -Db_staticpic=false and -Db_pch=true')
+endif
+foreach name, options : headers
+  args = name == 'actor_pch' ? own_actor_args : []
+  ready = []
+  if get_option('precompiled')
+    header = name + '.hpp'
+    library = static_library(name, 'empty.cpp', cpp_pch: 'include' / header, cpp_args: args, override_options: options,
+      include_directories: '../../actors', dependencies: [root_dep, control_messages_dep, fmt_dep, json_dep, thread_dep],
+      build_by_default: false)
+    ready = custom_target(output: name + '_ready.h', depends: library, command: ['touch', '@OUTPUT@'])
+    args += ['-include', 'base/pch/lib@0@.a.p/@1@'.format(name, header)]
+    # g++ leaves the contents of a precompiled header out of an object's dependencies. Meson 1.0 rebuilds the object if
+    # `ready` changes, but later versions do so only if the object includes that file.
+    if meson.version().version_compare('>=1.1')
+      args += ['-include', 'base/pch/@0@_ready.h'.format(name)]
+    endif
+  endif
+  set_variable(name + '_dep', declare_dependency(sources: ready, compile_args: args))
+endforeach

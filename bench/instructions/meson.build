@@ -3,8 +3,8 @@
 executable('fixed_journal', 'fixed_journal.cpp', 'bank_workload.cpp', 'exchange_workload.cpp', 'kv_workload.cpp',
   'remote_call_workload.cpp', 'wallet_workloads.cpp', wallets_messages,
   custom_target('exchange_messages', input: 'exchange.fbs', kwargs: compile_schema),
-  dependencies: [bank_dep, kv_dep, regions_dep, test_kit_dep, actor_code_dep], override_options: 'unity=off', build_by_default: false)
-executable('served_cluster', 'served_cluster.cpp', 'bank_workload.cpp', dependencies: [bank_dep, clients_dep, sim_dep, actor_code_dep],
+  dependencies: [bank_dep, kv_dep, regions_dep, replay_dep, actor_pch_dep], override_options: 'unity=off', build_by_default: false)
+executable('served_cluster', 'served_cluster.cpp', 'bank_workload.cpp', dependencies: [bank_dep, clients_dep, sim_dep, actor_pch_dep],
   override_options: 'unity=off', build_by_default: false)
-executable('served_tpcc', 'served_tpcc.cpp', dependencies: [tpcc_dep, clients_dep, sim_dep, actor_code_dep],
+executable('served_tpcc', 'served_tpcc.cpp', dependencies: [tpcc_dep, clients_dep, sim_dep, actor_pch_dep],
   override_options: 'unity=off', build_by_default: false)

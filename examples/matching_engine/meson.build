@@ -4,12 +4,12 @@ matching_messages_dep = declare_dependency(sources: matching_messages, include_d
 
 # The order book and the order generator, shared by the server, the tests and the benchmarks.
 matching_lib = static_library('matching', 'book.cpp', 'exchange.cpp', 'flow_run.cpp', 'lobster.cpp', 'order_flow.cpp',
-  dependencies: [matching_messages_dep, actors_dep, actor_code_dep])
+  dependencies: [matching_messages_dep, actors_dep, actor_pch_dep])
 matching_dep = declare_dependency(link_with: matching_lib, dependencies: [matching_messages_dep, actors_dep])
 
 matching_engine = executable('matching_engine', 'matching_engine.cpp', 'commands.cpp', 'depth_command.cpp',
   'generate_command.cpp', 'import_command.cpp',
-  dependencies: [matching_dep, tools_dep, actor_code_dep])
+  dependencies: [matching_dep, tools_dep, actor_pch_dep])
 
 matching_engine_tests = files(
   'book_test.cpp',

@@ -1,3 +1,3 @@
 # SPDX-License-Identifier: Apache-2.0
 outbox_messages = custom_target('outbox_messages', input: 'outbox.fbs', kwargs: compile_schema)
-outbox = executable('outbox', 'outbox.cpp', outbox_messages, dependencies: [tools_dep, actor_code_dep])
+outbox = executable('outbox', 'outbox.cpp', outbox_messages, dependencies: [tools_dep, actor_pch_dep])

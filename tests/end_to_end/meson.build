@@ -66,7 +66,7 @@ end_to_end = {
   'storage/kv_crash': [kv],
   'storage/power_cut': [kv],
   'storage/releases': [ledgers, lockstep],
-  'storage/restore': [bank, lockstep, poison, ledgers, ledger_client],
+  'storage/restore': [bank, matching_engine, lockstep, poison, ledgers, ledger_client],
   'storage/snapshot': [kv, lockstep],
   'tools/bisect': [cards, bank],
   'tools/checked_replay': [poison],

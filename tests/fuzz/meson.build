@@ -6,8 +6,7 @@ hostile_peer_lib = static_library('hostile_peer', 'hostile_peer.cpp', dependenci
 hostile_peer_dep = declare_dependency(link_with: hostile_peer_lib, dependencies: [runtime_dep, fakes_dep])
 
 # Runs the harnesses on inputs from fixed seeds, without libFuzzer.
-test('hostile', executable('hostile_test', 'hostile_test.cpp', 'hostile_peer_test.cpp',
-  dependencies: [hostile_dep, hostile_peer_dep, doctest_dep, test_pch_dep], override_options: 'optimization=0'), suite: 'node')
+hostile_tests = files('hostile_test.cpp', 'hostile_peer_test.cpp')
 
 if get_option('fuzz')
   foreach name, subject : {

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Complete nodes on one thread, with simulated disks, networks and clocks.
-sim_deps = [server_dep, test_kit_dep, fakes_dep]
+sim_deps = [server_dep, fakes_dep]
 sim_lib = static_library('lockstep_sim', sim_sources, dependencies: [sim_deps, pch_dep])
 sim_dep = declare_dependency(link_with: sim_lib, dependencies: sim_deps)
 
@@ -37,7 +37,7 @@ foreach name : simulations
   simulation_sources += files(name + '_test.cpp')
 endforeach
 simulation_test = executable('simulation_test', simulation_sources,
-  dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, regions_dep, wraps, doctest_dep, cold_pch_dep], override_options: cold_code)
+  dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, regions_dep, wraps, doctest_dep, json_pch_dep], override_options: cold_code)
 
 long_simulations = ['cluster_mutants', 'cluster_repair', 'cluster_simulation', 'combined_simulation', 'kv_simulation',
   'link_simulation', 'shadow_simulation', 'upgrade_simulation']

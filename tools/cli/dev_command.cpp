@@ -14,6 +14,7 @@
 #include "tools/cli/commands.hpp"
 #include "tools/cli/example_request.hpp"
 #include "tools/cli/output.hpp"
+#include "tools/console/console.hpp"
 #include "tools/dev/dev_cluster.hpp"
 #include "tools/dev/dev_issuer.hpp"
 
@@ -55,8 +56,9 @@ class DevCommand final : private DevObserver {
     }
     text += fmt::format("data and logs  {} ({})\n", cluster_.path(),
                         cluster_.is_temporary() ? "deleted on exit; use --data DIR to keep data" : "kept");
+    const Result<void> assets = console::require_assets();
     for (const DevGroup& group : cluster_.groups())
-      text += fmt::format("{:<14} {}\n", "console " + group.name, console_of(group));
+      text += fmt::format("{:<14} {}\n", "console " + group.name, assets ? console_of(group) : assets.error().message);
     if (relay) {
       const std::string monitoring = relay->ports.front().address();
       page["relay"] = {{"pid", relay->process.pid()}, {"monitoring", monitoring}};

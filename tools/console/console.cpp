@@ -168,8 +168,8 @@ Subject Subject::of(const NodeConfig& config) {
 Result<void> require_assets() {
   if (!asset("index.html").empty()) return {};
   return fail(ErrorCode::unsupported,
-              "this build of lockstep has no web console; install Node.js and npm, and rebuild lockstep with "
-              "-Dconsole=enabled");
+              "this build of lockstep has no web console; build it with `./dev demo --keep` or `./dev install`, or "
+              "with npm and Meson's -Dconsole=enabled");
 }
 
 HttpResponse Console::answer(const HttpRequest& request, const std::string& admin) {

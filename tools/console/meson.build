@@ -1,26 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 console_sources = files('command_process.cpp', 'console.cpp', 'jobs.cpp')
 
-# Without Node.js or the npm packages, a node serves an explanation in place of the console.
-node = find_program('node', required: get_option('console'))
-build_script = files('web/build.mjs')
-has_console = node.found() and find_program('npm', required: get_option('console')).found()
-if has_console
-  installed = run_command(node, build_script, 'install', meson.current_build_dir() / 'web',
-    check: get_option('console').enabled())
-  has_console = installed.returncode() == 0
-  if not has_console
-    warning('building without the web console, because npm cannot install its packages:', installed.stderr())
+# Without the web files, a node serves an explanation in place of the console.
+assets = files('no_assets.cpp')
+console = get_option('console').require(has_typescript, error_message: 'the option typescript is off, or npm is missing')
+if console.allowed()
+  web = meson.current_build_dir() / 'web'
+  installed = run_command(npm_install, meson.current_source_dir() / 'web', web, check: console.enabled())
+  if installed.returncode() == 0
+    import('fs').read('web/package-lock.json')  # Meson now configures again when this file changes.
+    assets = custom_target(output: 'assets.cpp', depfile: 'assets.cpp.d',
+      command: [find_program('node'), files('web/build.mjs'), npm_tools, web, '@OUTPUT@'])
+  else
+    warning('building without the web console, because npm failed:', installed.stderr())
   endif
 endif
-if has_console
-  console_assets = custom_target(output: 'assets.cpp', depfile: 'assets.cpp.d',
-    command: [node, build_script, 'bundle', '@OUTDIR@/web', '@OUTPUT@'])
-  console_sources += console_assets
-  browser_client = custom_target(output: 'lockstep-client.js', depfile: 'lockstep-client.js.d', depends: console_assets,
-    command: [node, build_script, 'client', '@OUTDIR@/web', '@OUTPUT@'],
-    install: not meson.is_subproject(), install_dir: get_option('datadir') / 'lockstep', install_tag: 'devel')
-else
-  browser_client = []
-  console_sources += files('no_assets.cpp')
-endif
+# A library of its own, so that adding the console to a build compiles nothing else again.
+assets_lib = static_library('lockstep_assets', assets, dependencies: root_dep)

@@ -8,7 +8,7 @@ public_args = ['-ffp-contract=off', '-fsigned-char', '-Werror=narrowing']
 flatc_options = run_command(lockstep_flatc, '--print-options', check: true).stdout().strip()
 
 if meson.is_subproject()
-  meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, test_kit_lib],
+  meson.override_dependency('lockstep', declare_dependency(link_with: [tools_lib, replay_lib],
     compile_args: public_args + own_actor_args, link_args: build_id_arg, sources: link_messages,
     include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
     variables: {'flatc_options': flatc_options, 'flatc': lockstep_flatc.full_path()}))
@@ -16,8 +16,7 @@ if meson.is_subproject()
 endif
 
 archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, consensus_lib, clients_lib, runtime_lib, protocols_lib,
-  replay_core_lib, replay_tools_lib, backup_lib, test_kit_lib, server_lib, parser_lib, load_lib, tools_lib,
-  raft.get_variable('raft_lib')]
+  replay_lib, server_lib, parser_lib, load_lib, assets_lib, tools_lib, raft.get_variable('raft_lib')]
 installed_lib = custom_target(input: archives, output: 'liblockstep.a', install: true, install_tag: 'devel',
   command: [find_program('merge_archives.sh'), '@OUTPUT@', '@INPUT@'], install_dir: get_option('libdir'))
 alias_target('installed', installed_lib, c_client_lib, browser_client, lockstep)

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-/// The precompiled header of the cold code, and part of that of the unit tests.
+/// The precompiled header of the cold code.
 
 #include <filesystem>
 #include <fstream>
-#include <nlohmann/json.hpp>
 
 #include "pch.hpp"
 
-// Nearly every unit of a unity build includes these headers, which take five seconds to compile. Other builds leave
-// them out, so that editing one of them does not recompile every source.
+// base/instantiations.cpp compiles these once. Hot code does not see them, because they would change its inlining.
+extern template class std::basic_string<char>;
+extern template class std::vector<std::byte>;
+extern template class std::vector<std::string>;
+extern template class std::vector<std::uint64_t>;
+
+// Only unity builds have headers of lockstep here, so that editing one does not recompile every source of other builds.
 #ifdef LOCKSTEP_UNITY_BUILD
 #include "lockstep/actor.hpp"
-#include "replay/core/replayer.hpp"
 #endif

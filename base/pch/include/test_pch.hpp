@@ -3,4 +3,4 @@
 
 #include <doctest/doctest.h>
 
-#include "cold_pch.hpp"
+#include "json_pch.hpp"

@@ -75,9 +75,7 @@ export function HashRows({ list, nameOf }: { list: HashList; nameOf: (source: st
                       ) : (
                         <a
                           class={`hash ${hashes.agreement}`}
-                          href={
-                            hashes.agreement === "differs" ? link("divergence") : link("state", { at: column.seq })
-                          }
+                          href={hashes.agreement === "differs" ? link("divergence") : link("state", { at: column.seq })}
                           title={`seq ${count(column.seq)}\nstate ${hashes.root}\neffects ${hashes.effects}\njournal ${hashes.chain}`}
                         >
                           {shownHash(column, hashes)}

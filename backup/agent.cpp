@@ -114,6 +114,7 @@ Result<void> remove_expired(Backup& backup, BackupStore& store, const BackupObje
   const auto found = std::ranges::find_if(
       newest_first, [&](const BackupObject& each) { return each.is_intact(StoredKind::snapshot) && is_expired(each); });
   if (found == newest_first.end()) return {};
+  // check() may replace the objects. NOLINTNEXTLINE(performance-unnecessary-copy-initialization)
   const BackupObject kept = *found;
   std::vector<std::string> snapshots;
   std::vector<std::string> logs;

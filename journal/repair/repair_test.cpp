@@ -225,7 +225,7 @@ TEST_CASE("T66: a segment repair is atomic under power cuts and can be rerun") {
   JournalFixture journal;
   journal.flip(2, journal.block(2, BlockType::batch, 3).offset + 700);
   const auto gaps = must(find_gaps(journal.disk, directory));
-  const Gap gap = gaps.front();
+  const Gap& gap = gaps.front();
   int repaired = 0;
   int still_corrupt = 0;
   for (std::uint64_t step = 1; repaired == 0 || still_corrupt < 5; ++step) {

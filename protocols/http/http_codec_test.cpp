@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
+#include <fmt/format.h>
 
 #include <random>
 
@@ -62,8 +63,8 @@ TEST_CASE("a node runs nothing that is meant for another cluster") {
     CHECK(output.contains(R"("code":"wrong_cluster")"));
     CHECK(output.contains(R"("executed":"no")"));
   }
-  for (const std::string tag : {"", "ab", "0000000000000abx"})
-    CHECK(statuses(node.ask(rank(1, "Lockstep-Cluster: " + tag + "\r\n"))) == "400");
+  for (const char* const tag : {"", "ab", "0000000000000abx"})
+    CHECK(statuses(node.ask(rank(1, fmt::format("Lockstep-Cluster: {}\r\n", tag)))) == "400");
   CHECK(node.stamped() == 0);
   CHECK(statuses(node.ask(rank(1, "Lockstep-Cluster: 00000000000000ab\r\n") + rank(2))) == "200 200");
 }

@@ -304,9 +304,9 @@ TEST_CASE("a full batch pool pauses pipelined commands without losing or repeati
 
 TEST_CASE("no line of an HTTP or TLS request runs as a command") {
   RespFixture fixture;
-  for (const std::string start : {"POST / HTTP/1.1", "GET /a HTTP/1.0", "PRI * HTTP/2.0", "host:a", "\x16\x03\x01"}) {
+  for (const char* start : {"POST / HTTP/1.1", "GET /a HTTP/1.0", "PRI * HTTP/2.0", "host:a", "\x16\x03\x01"}) {
     const auto client = fixture.client();
-    CHECK(fixture.talk(client, start + "\r\n\r\nDEPOSIT 1 1\r\n").starts_with("-ERR Protocol error"));
+    CHECK(fixture.talk(client, std::string(start) + "\r\n\r\nDEPOSIT 1 1\r\n").starts_with("-ERR Protocol error"));
     CHECK_FALSE(fixture.network.is_open(client));
   }
   CHECK(fixture.stamped() == 0);

@@ -35,7 +35,7 @@ TEST_CASE("reserving too much address space fails") {
 TEST_CASE("moving a Region transfers ownership of its mapping") {
   auto first = must(Region::allocate(4096, "a test"));
   Region second = std::move(first);
-  CHECK(first.data() == nullptr);
+  CHECK(first.data() == nullptr);  // NOLINT(bugprone-use-after-move)
   Region third;
   third = std::move(second);
   third.data()[0] = std::byte{1};

@@ -481,7 +481,9 @@ TEST_CASE("enumerators are matched by name") {
   CHECK(converted<Declared>(Box<Status>{Status::closed}) == "{value: {value: done}}");
   CHECK(converted<MoreFlags>(Flags::any) == "{value: 3}");
   CHECK(describe_state<decltype(local_enum(0, 0))>().encode().ends_with(" 0 only=0\n"));
+#if __clang_major__ < 20  // Later versions, such as that of ./dev lint, cannot list an enum without a fixed type.
   CHECK(describe_state<Unscoped>().encode().ends_with(" 0 first=0 second=1\n"));
+#endif
   CHECK(describe_state<Scope<int, long>::Member>().encode().ends_with(" 0 bit=1099511627776\n"));
 }
 

@@ -78,7 +78,7 @@ Result<Evidence> read_evidence(Disk& disk, const std::string& directory) {
   for (std::size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
     const std::string_view line = rest.substr(0, end);
     rest.remove_prefix(end + 1);
-    if (auto fence = parse_fence(line)) evidence.fence = std::move(fence);  // The last valid line wins.
+    if (const auto fence = parse_fence(line)) evidence.fence = fence;  // The last valid line wins.
     if (!line.starts_with(undecided_at)) continue;
     evidence.is_undecided = true;
     evidence.undecided_at = parse_decimal<std::uint64_t>(field(line, undecided_at)).value_or(evidence.undecided_at);
@@ -105,8 +105,8 @@ Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory
                 fmt::format("{0}/{1}: this member was removed from its cluster; to rejoin, clear the directory, start "
                             "with [cluster] join = true and run 'lockstep cluster add'",
                             directory, removal_name));
-  auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
-  if (evidence.fence || !evidence.is_undecided) return std::move(evidence.fence);
+  const auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
+  if (evidence.fence || !evidence.is_undecided) return evidence.fence;
   return fail(ErrorCode::diverged,
               fmt::format("{0}/{1}: no majority of members agreed on the state; compare their directories with "
                           "'lockstep hash compare', fix the cause, then run 'lockstep cluster unfence --data {0}' on "

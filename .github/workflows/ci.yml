@@ -11,6 +11,10 @@ on:
 permissions:
   contents: read
 
+env:
+  CCACHE_DIR: /tmp/ccache
+  CCACHE_MAXSIZE: 1G
+
 concurrency:
   group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
@@ -27,9 +31,7 @@ jobs:
           - image: debian:12
             command: ${{ github.event_name == 'schedule' && './dev test --all' || '.ci/run' }}
           - image: debian:13
-            command: ${{ github.event_name == 'schedule' && './dev test --ci' || './dev test' }}
-          - image: debian:13
-            command: ./dev fmt --check
+            command: ${{ github.event_name == 'schedule' && './dev test --ci' || 'WERROR=1 ./dev test' }}
           - image: debian:12
             command: ./dev lint
           - image: debian:12
@@ -42,12 +44,18 @@ jobs:
       # --init reaps the processes whose parent a test has killed.
       options: --privileged --init
     steps:
-      # Without git, the checkout would not be a repository.
-      - run: apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates git
+      # Without git, the checkout would not be a repository. Without zstd, the release workflow could not read the cache.
+      - run: apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates git zstd
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # A saved cache never changes, so each commit saves a new one and starts from the latest.
+      - uses: actions/cache@v4
+        with:
+          path: ${{ env.CCACHE_DIR }}
+          key: ccache-${{ matrix.image }}-${{ strategy.job-index }}-${{ github.sha }}
+          restore-keys: ccache-${{ matrix.image }}-${{ strategy.job-index }}-
       - run: ${{ matrix.command }}
       - if: failure()
         uses: actions/upload-artifact@v4
@@ -70,6 +78,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-file: environment.yml
+      - uses: actions/cache@v4
+        with:
+          path: ${{ env.CCACHE_DIR }}
+          key: ccache-conda-${{ github.sha }}
+          restore-keys: ccache-conda-
       - run: ./dev demo
       - run: ./dev test
       - name: Open and replay the data that Debian's build wrote

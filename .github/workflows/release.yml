@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# Builds the Debian packages, and an image of the project template from each. It stores them as artifacts, and publishes nothing.
+# Builds the Debian packages, and an image of the project template from each. It attaches the packages to the tag's
+# release, which it creates as a draft if there is none. It stores the images as artifacts.
 name: Release
 
 on:
@@ -26,9 +27,14 @@ jobs:
       - name: Check that the tag names this version
         run: |
           grep -F "  version: '${GITHUB_REF_NAME#v}'" meson.build
+      - uses: actions/cache@v4
+        with:
+          path: /tmp/ccache
+          key: ccache-release-${{ matrix.debian }}-${{ github.sha }}
+          restore-keys: ccache-debian:${{ matrix.debian }}-
       - name: Build the package, and create a project with it
         run: |
-          docker run --rm -v "$PWD:/src" -w /src "$BASE" sh -ec '
+          docker run --rm -v "$PWD:/src" -v /tmp/ccache:/ccache -e CCACHE_DIR=/ccache -e WERROR=1 -w /src "$BASE" sh -ec '
             ./dev package
             apt-get install -q -y --no-install-recommends ./build/package/lockstep_*.deb
             lockstep new build/shop
@@ -45,3 +51,23 @@ jobs:
             build/package/*.deb
             image.tar
           if-no-files-found: error
+
+  attach:
+    name: Attach the packages to the release
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
+    steps:
+      - uses: actions/download-artifact@v4
+      - run: |
+          gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes 'See CHANGELOG.md.'
+          # The packages of both Debian releases have the same file name.
+          for release in debian-*; do
+            package=$(basename "$release"/build/package/*.deb .deb)
+            cp "$release/build/package/$package.deb" "${package}_$release.deb"
+          done
+          gh release upload "$GITHUB_REF_NAME" --clobber ./*.deb

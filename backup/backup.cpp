@@ -50,7 +50,7 @@ std::optional<BackupObject> BackupObject::parse(const std::string& name) {
   const auto* const kind = std::ranges::find(object_kind_names, std::string_view(name).substr(0, dash));
   if (dash == std::string::npos || kind == std::end(object_kind_names)) return std::nullopt;
   BackupObject object{static_cast<Kind>(kind - object_kind_names)};
-  // NOLINTNEXTLINE(cert-err34-c): the comparison below detects any error.
+  // The comparison below detects any error.
   std::sscanf(&name[dash], "-%" SCNu64 "-%" SCNu64 "-%" SCNu64 "-%" SCNd64 "-%" SCNx64 "-%" SCNu64 "-%" SCNx64 "-%hx",
               &object.first_batch, &object.last.batch, &object.last.seq, &object.last.time_ns, &object.history,
               &object.bytes, &object.hash, &object.writer);

@@ -75,13 +75,11 @@ void execute_in_child(const ChildLaunch& launch) {
 
 /// Uses vfork(), because posix_spawn() cannot set the parent-death signal, and fork() copies the page tables.
 [[gnu::noinline]] pid_t start_child(ChildLaunch& launch) {
-  // NOLINTBEGIN(clang-analyzer-security.insecureAPI.vfork, clang-analyzer-unix.Vfork, bugprone-unsafe-functions)
   const pid_t child = ::vfork();
   if (child != 0) return child;
   execute_in_child(launch);
   launch.error = errno;
   ::_exit(not_executed_status);
-  // NOLINTEND(clang-analyzer-security.insecureAPI.vfork, clang-analyzer-unix.Vfork, bugprone-unsafe-functions)
 }
 
 }  // namespace

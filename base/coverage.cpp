@@ -11,10 +11,8 @@
 #include <cstdlib>
 #include <vector>
 
-// NOLINTBEGIN(bugprone-reserved-identifier)
 extern "C" void __gcov_dump();
 extern "C" void __gcov_reset();
-// NOLINTEND(bugprone-reserved-identifier)
 
 namespace lockstep {
 namespace {
@@ -37,7 +35,6 @@ void write_counts_and_die(int) {
 }  // namespace
 }  // namespace lockstep
 
-// NOLINTBEGIN(bugprone-reserved-identifier)
 extern "C" void _exit(int status) {
   lockstep::write_counts();
   for (;;) ::syscall(SYS_exit_group, status);
@@ -46,7 +43,6 @@ extern "C" void _exit(int status) {
 extern "C" void _Exit(int status) noexcept {
   _exit(status);
 }
-// NOLINTEND(bugprone-reserved-identifier)
 
 extern "C" int fexecve(int file, char* const arguments[], char* const environment[]) noexcept {
   lockstep::write_counts();

@@ -22,7 +22,7 @@ void LogLine::append(fmt::string_view format, fmt::format_args args) {
   bool is_written = false;
   try {
     is_written = run_with_landing(write);
-  } catch (...) {  // NOLINT(bugprone-empty-catch)
+  } catch (...) {
   }
   detail::first_trap = handler_trap;
   TrapLanding::set(handler_landing);

@@ -167,7 +167,6 @@ bool is_rewritten_vdso(std::uintptr_t address) {
 #include <mutex>
 #include <string>
 
-// NOLINTBEGIN(performance-no-int-to-ptr): registers store addresses as integers.
 namespace lockstep {
 namespace {
 
@@ -399,7 +398,6 @@ void CallTraps::disarm() {
 }
 
 }  // namespace lockstep
-// NOLINTEND(performance-no-int-to-ptr)
 
 #else
 

@@ -10,7 +10,6 @@
 #include <cstdint>
 #include <cstring>
 
-// NOLINTBEGIN(performance-no-int-to-ptr): ELF structures store addresses as integers.
 namespace lockstep {
 namespace {
 
@@ -97,4 +96,3 @@ bool wrap_imports(std::initializer_list<Redirection> wrappers) {
 }
 
 }  // namespace lockstep
-// NOLINTEND(performance-no-int-to-ptr)

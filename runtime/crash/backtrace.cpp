@@ -14,7 +14,7 @@
 #include "runtime/crash/symbolizer.hpp"
 
 // The linker defines these bounds of the executable's code.
-extern "C" const char __executable_start;  // NOLINT(bugprone-reserved-identifier)
+extern "C" const char __executable_start;
 extern "C" const char etext;
 
 namespace lockstep {
@@ -65,7 +65,7 @@ void Backtrace::retry_from_caller([[maybe_unused]] ucontext_t& registers) {
 #ifdef __x86_64__
   if (count_ > 1) return;
   greg_t* const values = registers.uc_mcontext.gregs;
-  values[REG_RIP] = *reinterpret_cast<const greg_t*>(values[REG_RSP]) - 1;  // NOLINT(performance-no-int-to-ptr)
+  values[REG_RIP] = *reinterpret_cast<const greg_t*>(values[REG_RSP]) - 1;
   values[REG_RSP] += greg_t{sizeof(greg_t)};
   capture();
 #endif
@@ -88,7 +88,6 @@ std::size_t Backtrace::library_depth() const {
   const std::size_t depth = library_depth();
   if (depth == 0 || depth == count_) return false;
   // The call instruction pushed the return address just below the caller's stack pointer.
-  // NOLINTNEXTLINE(performance-no-int-to-ptr)
   std::uintptr_t& return_address = reinterpret_cast<std::uintptr_t*>(frames_[depth].stack)[-1];
   if (return_address != frames_[depth].address) return false;
   return_address = 0;
@@ -118,7 +117,7 @@ std::vector<std::uintptr_t> Backtrace::program_addresses() const {
 
 void Backtrace::print_addresses() const {
   for (const Frame& frame : std::span(frames_).first(count_)) {
-    void* const address = reinterpret_cast<void*>(frame.address);  // NOLINT(performance-no-int-to-ptr)
+    void* const address = reinterpret_cast<void*>(frame.address);
     backtrace_symbols_fd(&address, 1, crash_report_descriptor());
   }
 }

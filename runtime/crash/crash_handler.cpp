@@ -264,7 +264,7 @@ bool is_null_dereference(int signal, const siginfo_t& info, [[maybe_unused]] con
 #ifdef __x86_64__
   // A call through a null pointer has pushed its return address. A return from an overwritten stack has not.
   if (const greg_t* const values = registers.uc_mcontext.gregs; values[REG_RIP] == 0)
-    return is_in_executable(*reinterpret_cast<const std::uintptr_t*>(values[REG_RSP]));  // NOLINT(*-no-int-to-ptr)
+    return is_in_executable(*reinterpret_cast<const std::uintptr_t*>(values[REG_RSP]));
 #endif
   Backtrace stack;
   return run_despite_faults([&] { stack.capture(); }) && !stack.is_in_allocator();
@@ -317,7 +317,7 @@ std::terminate_handler previous_terminate = nullptr;
     std::string what = error.what();
     blank_controls(what);
     log(LogLevel::error, "executor", "std::terminate() was called for an exception: {}", what);
-  } catch (...) {  // NOLINT(bugprone-empty-catch): it has no text to show.
+  } catch (...) {  // It has no text to show.
   }
   std::abort();
 }
@@ -424,7 +424,6 @@ extern "C" void exit(int status) noexcept {
   std::abort();
 }
 
-// NOLINTBEGIN(bugprone-reserved-identifier)
 // Code from g++ calls this function when it finds a zero divisor. The runtime of a sanitizer may replace it.
 extern "C" [[gnu::weak]] void __ubsan_handle_divrem_overflow_abort(void*, void*, void*) {
   if (lockstep::can_trap()) lockstep::jump_to_landing(lockstep::TrapKind::division_by_zero, "");
@@ -446,4 +445,3 @@ __attribute__((noreturn)) void __glibcxx_assert_fail(const char* file, int line,
                 function);
 }
 }  // namespace std
-// NOLINTEND(bugprone-reserved-identifier)

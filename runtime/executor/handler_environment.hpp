@@ -10,7 +10,7 @@
 ///
 /// The earlier state is not restored. One thread at a time may use an object.
 
-#include <locale.h>  // NOLINT(modernize-deprecated-headers): <clocale> need not declare uselocale().
+#include <locale.h>  // <clocale> need not declare uselocale().
 
 #include <cerrno>
 #include <cfenv>

@@ -74,7 +74,7 @@ struct StoredReply {
     Keyed keyed;
   };
 
-  StoredReply() {}  // NOLINT(modernize-use-equals-default): leaves the fields uninitialised.
+  StoredReply() {}  // Leaves the fields uninitialised.
   [[nodiscard]] bool has_chunks() const {
     return length > keyed_inline_bytes && (length > inline_bytes || requester.is_key());
   }

@@ -289,7 +289,7 @@ class HttpServer::Connection {
     Connection& self = *static_cast<Connection*>(argument);
     try {
       static_cast<void>(self.serve());
-    } catch (const std::exception&) {  // NOLINT(bugprone-empty-catch): without memory, only this connection fails.
+    } catch (const std::exception&) {  // Without memory, only this connection fails.
     }
     self.is_done_.store(true, std::memory_order_relaxed);
     self.shut_down(SHUT_RDWR);

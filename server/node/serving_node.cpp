@@ -387,10 +387,12 @@ void ServingNode::close_journal() {
   if (journal_closed_ && is_shutdown) journal_closed_ = writer.shrink(poll_disk);
 }
 
-void ServingNode::poll_memory() try {
-  state_->memory().poll(env_.clock.steady_ns());
-} catch (const std::bad_alloc&) {  // NOLINT(bugprone-empty-catch)
-  // A greedy handler has reached DataLimit. The crash must happen on that handler's thread, which records it.
+void ServingNode::poll_memory() {
+  try {
+    state_->memory().poll(env_.clock.steady_ns());
+  } catch (const std::bad_alloc&) {
+    // A greedy handler has reached DataLimit. The crash must happen on that handler's thread, which records it.
+  }
 }
 
 void ServingNode::start_bundle_saver() {

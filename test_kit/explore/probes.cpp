@@ -4,7 +4,7 @@
 #include "lockstep/detail/arena.hpp"
 
 // The linker defines these bounds of the executable's code. See end(3).
-extern "C" const char __executable_start[], etext[];  // NOLINT(bugprone-reserved-identifier)
+extern "C" const char __executable_start[], etext[];
 
 namespace lockstep::explore {
 namespace {
@@ -84,7 +84,7 @@ std::span<const Bound> stop_probes() {
 }
 
 // The callbacks of -fsanitize-coverage=trace-pc,trace-cmp (https://clang.llvm.org/docs/SanitizerCoverage.html). They
-// are weak, so that a program can still link libFuzzer. NOLINTBEGIN(bugprone-reserved-identifier)
+// are weak, so that a program can still link libFuzzer.
 extern "C" {
 
 __attribute__((weak)) LOCKSTEP_PROBE void __sanitizer_cov_trace_pc() {
@@ -119,6 +119,5 @@ __attribute__((weak)) LOCKSTEP_PROBE void __sanitizer_cov_trace_switch(std::uint
 }
 
 }  // extern "C"
-// NOLINTEND(bugprone-reserved-identifier)
 
 }  // namespace lockstep::explore

@@ -36,7 +36,7 @@ std::int64_t steady_ns() {
              "--case N    Run only case N.\n  --part I/N  Run every Nth case, starting with the Ith, to split the work "
              "across N processes.\n",
              name, description);
-  std::exit(code);  // NOLINT(concurrency-mt-unsafe): one thread
+  std::exit(code);
 }
 
 std::optional<std::uint64_t> number_of(std::string_view text) {

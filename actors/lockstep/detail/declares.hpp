@@ -7,7 +7,6 @@
 
 #include <type_traits>
 
-// NOLINTBEGIN(bugprone-macro-parentheses)
 #define LOCKSTEP_DECLARES(Name)                                                                            \
   struct Has_##Name {                                                                                      \
     int Name;                                                                                              \
@@ -17,4 +16,3 @@
   template <class T>                                                                                       \
   concept Declares_##Name = !requires { requires std::is_member_object_pointer_v<decltype(&T::Name)>; } && \
                             (requires { &T::Name; } || (!std::is_final_v<T> && !requires { &Probe_##Name<T>::Name; }))
-// NOLINTEND(bugprone-macro-parentheses)

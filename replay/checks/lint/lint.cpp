@@ -120,7 +120,7 @@ bool is_sdk_function(std::string_view name) {
 }
 
 __attribute__((no_sanitize("address", "thread"))) std::uintptr_t word_at(std::uintptr_t address) {
-  return *reinterpret_cast<const std::uintptr_t*>(address);  // NOLINT(performance-no-int-to-ptr)
+  return *reinterpret_cast<const std::uintptr_t*>(address);
 }
 
 ReferenceGraph::ReferenceGraph(const Executable& program, const Instructions& code, Symbolizer& symbolizer,

@@ -45,7 +45,7 @@ bool find_in_notes(std::span<const std::byte> notes, std::size_t alignment, Buil
 int find_in_program(dl_phdr_info* program, std::size_t, void* into) {
   for (const ElfW(Phdr) & segment : std::span(program->dlpi_phdr, program->dlpi_phnum)) {
     if (segment.p_type != PT_NOTE) continue;
-    // The dynamic linker reports addresses as integers. NOLINTNEXTLINE(performance-no-int-to-ptr)
+    // The dynamic linker reports addresses as integers.
     const auto* const notes = reinterpret_cast<const std::byte*>(program->dlpi_addr + segment.p_vaddr);
     if (find_in_notes({notes, segment.p_memsz}, segment.p_align == 8 ? 8 : 4, *static_cast<BuildId*>(into))) break;
   }

@@ -56,8 +56,8 @@ __attribute__((noinline, no_sanitize("undefined"))) inline void misbehave(std::s
   if (std::getenv("POISON_FIXED") != nullptr) return;
   if (how == "null") *nowhere = 1;
   if (how == "assert") assert(!forever);
-  if (how == "wild") *reinterpret_cast<int*>(unmapped) = 1;     // NOLINT(*-no-int-to-ptr)
-  if (how == "jump") reinterpret_cast<void (*)()>(unmapped)();  // NOLINT(*-no-int-to-ptr)
+  if (how == "wild") *reinterpret_cast<int*>(unmapped) = 1;
+  if (how == "jump") reinterpret_cast<void (*)()>(unmapped)();
   if (how == "arithmetic") std::raise(SIGFPE);
   if (how == "abort") std::abort();
   if (how == "terminate") try {

@@ -266,7 +266,7 @@ void add_kernel(std::vector<Capability>& rows) {
   utsname name{};
   ::uname(&name);
   int major = 0, minor = 0;
-  const bool parsed = std::sscanf(name.release, "%d.%d", &major, &minor) == 2;  // NOLINT(cert-err34-c)
+  const bool parsed = std::sscanf(name.release, "%d.%d", &major, &minor) == 2;
   rows.push_back(row("kernel 6.1 or newer", parsed && (major > 6 || (major == 6 && minor >= 1)), name.release,
                      "see the io_uring rows", "use Linux 6.1 or newer"));
   const auto disabled = number_in("/proc/sys/kernel/io_uring_disabled");

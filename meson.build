@@ -40,8 +40,12 @@ endif
 
 # Options for cold code, which a node does not run per message. A higher level than -O1 would mainly slow down the build.
 cold_code = get_option('optimization') in ['2', '3'] ? ['optimization=1'] : []
+# Options for the commands, the node's startup and the unit tests, which leave their heavy work to the other code. With
+# g++, -Og compiles faster than -O1, and no slower than -O0.
+tool_code = get_option('optimization') == '0' ? [] : ['optimization=g']
 if get_option('b_sanitize') != 'none'
   cold_code = ['optimization=0']  # Optimising instrumented code takes longer than it saves in the tests.
+  tool_code = cold_code
 endif
 
 root_dep = declare_dependency(include_directories: ['.', 'base/include'])

@@ -23,8 +23,8 @@ redis_sources = files(
   'redis/resp_parser.cpp',
   'redis/resp_session.cpp',
 )
-openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, json_pch_dep],
-  override_options: cold_code, build_by_default: false)
+openapi_lib = static_library('lockstep_openapi', openapi_sources, dependencies: [runtime_deps, json_dep, tool_pch_dep],
+  override_options: tool_code, build_by_default: false)
 redis_lib = static_library('lockstep_redis', redis_sources, dependencies: [runtime_deps, pch_dep],
   cpp_args: runtime_args, build_by_default: false)
 protocols_lib = static_library('lockstep_protocols', http_sources, dependencies: [runtime_dep, json_dep, wslay_dep, pch_dep],

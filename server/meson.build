@@ -33,8 +33,8 @@ server_sources = files(
   'upgrade/upgrade_agent.cpp',
   'upgrade/upgrade_coordinator.cpp',
 )
-server_lib = static_library('lockstep_server', server_sources, override_options: cold_code,
-  dependencies: [replay_dep, clients_dep, toml_dep, json_pch_dep])
+server_lib = static_library('lockstep_server', server_sources, override_options: tool_code,
+  dependencies: [replay_dep, clients_dep, toml_dep, tool_pch_dep])
 server_dep = declare_dependency(link_with: server_lib, dependencies: [replay_dep, clients_dep])
 
 server_tests = files(

@@ -16,7 +16,7 @@ test_kit_sources = files(
 
 # replay/, backup/ and this folder are two units of similar size. Each further unit would compile the same templates again.
 replay_deps = [protocols_dep, json_dep, openssl_dep, sqlite_dep, zstd_dep]
-replay_options = {'dependencies': [replay_deps, json_pch_dep], 'override_options': cold_code}
+replay_options = {'dependencies': [replay_deps, cold_pch_dep], 'override_options': cold_code}
 replay_tools_lib = static_library('lockstep_replay_tools', replay_tools_sources, kwargs: replay_options)
 replay_lib = static_library('lockstep_replay', replay_core_sources, backup_sources, test_kit_sources, kwargs: replay_options,
   objects: replay_tools_lib.extract_all_objects(recursive: false))

@@ -43,7 +43,7 @@ unit_programs = {
 }
 foreach name, parts : unit_programs
   set_variable(name + '_test', executable(name + '_test', parts[0],
-    dependencies: [parts[1], fakes_dep, doctest_dep, test_pch_dep], override_options: ['optimization=0', 'unity_size=75']))
+    dependencies: [parts[1], fakes_dep, doctest_dep, tool_pch_dep], override_options: tool_code + ['unity_size=75']))
 endforeach
 
 # Each test is a program, a suite, and the source files whose cases it runs.

@@ -16,7 +16,7 @@ actor_code_dep = declare_dependency(compile_args: own_actor_args)
 # Precompiled headers that all targets share. Meson's cpp_pch compiles a header once per target, so one empty library
 # compiles it and the other targets include the result. A target that uses NAME_dep must have the options of NAME, or
 # g++ 14 rejects the header. Actor code at another optimisation level therefore uses actor_code_dep.
-headers = {'pch': [], 'actor_pch': [], 'cold_pch': cold_code, 'json_pch': cold_code, 'test_pch': ['optimization=0']}
+headers = {'pch': [], 'actor_pch': [], 'cold_pch': cold_code, 'tool_pch': tool_code}
 if get_option('precompiled') and (get_option('b_staticpic') or not get_option('b_pch'))
   error('-Dprecompiled=true needs -Db_staticpic=false and -Db_pch=true')
 endif

@@ -38,7 +38,8 @@ struct Caller {
 
   std::uint64_t unused = 0;
 
-  void on(const Deposit&, Context&) { action(); }
+  // Without debug information, a backtrace cannot name an inlined function.
+  [[gnu::noinline]] void on(const Deposit&, Context&) { action(); }
   void on(const GetBalance&, Query&) const { action(); }
 };
 
@@ -62,7 +63,7 @@ void require_failure(const char* expected, void (*code)()) {
 
 struct TimedAllocation {
   [[gnu::noinline]] static void* operator new(std::size_t bytes) { return std::time(nullptr), ::operator new(bytes); }
-  static void operator delete(void* block) { ::operator delete(block); }
+  [[gnu::noinline]] static void operator delete(void* block) { ::operator delete(block); }
 };
 
 TEST_CASE("checked mode detects calls that are in no list of functions") {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-/// The precompiled header of the cold code that uses JSON. Its templates cost each unit three more seconds.
+/// The precompiled header of the commands and the unit tests. The JSON library costs each unit three more seconds.
 
 #include "cold_pch.hpp"
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # The programs that each demo runs. ./dev demo builds these targets.
-alias_target('demo', lockstep, bank)
+alias_target('demo', bank)
 alias_target('disaster_demo', bank)
 alias_target('divergence_demo', cards)
 alias_target('exchange_demo', matching_engine, typescript)

@@ -175,12 +175,9 @@ class alignas(8) Pool {
   }
 
  private:
-  struct Slot {
-    std::uint32_t generation;
-    std::uint32_t next_free;  // Index + 1 of the next free slot, or 0.
+  struct Slot : detail::PoolSlotHeader {
     alignas(T) std::byte bytes[sizeof(T)];
 
-    [[nodiscard]] bool in_use() const { return generation % 2 != 0; }
     [[nodiscard]] T& object() { return *reinterpret_cast<T*>(bytes); }
     [[nodiscard]] const T& object() const { return *reinterpret_cast<const T*>(bytes); }
   };

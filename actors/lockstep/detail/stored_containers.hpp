@@ -48,7 +48,8 @@ struct StoredPool {
   std::uint32_t slots, free, size, base_generation, zero;
 };
 struct PoolSlotHeader {
-  std::uint32_t generation, next_free;
+  std::uint32_t generation;
+  std::uint32_t next_free;  // Index + 1 of the next free slot, or 0.
   [[nodiscard]] bool in_use() const { return generation % 2 != 0; }
 };
 struct StoredMap {

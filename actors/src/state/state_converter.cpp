@@ -240,7 +240,8 @@ void StateConverter::convert_pool(const Conversion& how, const StateReader& old,
   auto pool = stored_header<StoredPool>(old);
   pool.directory = pool.slots == 0 ? BlockRef{} : allocate_block(pool_directory_bytes);
   BlockRef* segment = block_at<BlockRef>(pool.directory);
-  for (std::uint64_t index = 0, count = first_segment_slots; index < pool.slots; count *= 2, ++segment) {
+  for (std::uint64_t index = 0; index < pool.slots; ++segment) {
+    const std::uint64_t count = segment_slots(segment_of(index));
     *segment = allocate_block(count * slot_bytes);
     std::byte* slot = block_at<std::byte>(*segment);
     for (const auto end = std::min<std::uint64_t>(index + count, pool.slots); index < end; ++index) {

@@ -359,8 +359,11 @@ std::vector<StateEntry> StateReader::entries(std::uint64_t first, std::uint64_t 
 std::vector<std::uint64_t> StateReader::touched_indexes(const TouchedUnits& touched) const {
   std::vector<std::uint64_t> found;
   if (kind_ == Kind::pool || kind_ == Kind::hash_map) {
-    for (std::uint64_t first = 0, count = first_segment_slots; first < slots(); first += count, count *= 2)
-      touched.add_slots({slot_offset(first), slot_bytes(), first, std::min(count, slots() - first)}, found);
+    for (std::uint64_t first = 0; first < slots();) {
+      const std::uint64_t count = std::min(segment_slots(segment_of(first)), slots() - first);
+      touched.add_slots({slot_offset(first), slot_bytes(), first, count}, found);
+      first += count;
+    }
   } else {
     touched.add_slots({storage(), slot_bytes(), 0, slots()}, found);
     for (std::uint64_t& index : found) index = (index - front()) % slots();

@@ -65,9 +65,4 @@ jobs:
       - uses: actions/download-artifact@v4
       - run: |
           gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes 'See CHANGELOG.md.'
-          # The packages of both Debian releases have the same file name.
-          for release in debian-*; do
-            package=$(basename "$release"/build/package/*.deb .deb)
-            cp "$release/build/package/$package.deb" "${package}_$release.deb"
-          done
-          gh release upload "$GITHUB_REF_NAME" --clobber ./*.deb
+          gh release upload "$GITHUB_REF_NAME" --clobber debian-*/build/package/*.deb

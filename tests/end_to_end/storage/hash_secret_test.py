@@ -2,7 +2,9 @@
 """Each journal has its own hash secret, which all members share and which no command shows. Keys that collide under the
 unkeyed hash do not slow a node."""
 
+import contextlib
 import glob
+import http.client
 import shutil
 import struct
 
@@ -85,8 +87,14 @@ def test_a_new_member_keeps_its_ports_open_after_its_ready_file(new_cluster):
         node = cluster.nodes[0]
         redis = Redis(node.port("resp"))
         assert redis.ask("PING") == "PONG"
+
+        def is_ready():
+            # The restart may end a request in progress. A refused connection fails the test.
+            with contextlib.suppress(ConnectionResetError, http.client.IncompleteRead):
+                return node.status().get("ready")
+
         cluster.start(1, 2)
-        cluster.wait("the member leads or follows", lambda: node.status().get("ready"))  # status() does not retry.
+        cluster.wait("the member leads or follows", is_ready)
         assert "reopen" in node.log_text() and redis.ask("PING") == "PONG"
 
 

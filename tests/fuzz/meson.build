@@ -22,7 +22,8 @@ if get_option('fuzz')
   } + (jose_dep.found() ? {'token': runtime_dep} : {})
     fuzzer = executable('fuzz_' + name, 'fuzz_' + name + '.cpp', 'fuzzer.cpp', dependencies: [subject, pch_dep],
       link_args: '-fsanitize=fuzzer')
-    test('fuzz_' + name, fuzzer, suite: 'fuzz', args: ['-max_total_time=24', '-rss_limit_mb=2048', '-timeout=30',
+    # By default, libFuzzer exits with 77 after a crash, which Meson counts as a skipped test.
+    test('fuzz_' + name, fuzzer, suite: 'fuzz', args: ['-error_exitcode=1', '-max_total_time=24', '-rss_limit_mb=2048', '-timeout=30',
       '-print_final_stats=1', '-artifact_prefix=@0@/@1@-'.format(meson.current_build_dir(), name)])
   endforeach
 endif

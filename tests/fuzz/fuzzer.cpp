@@ -46,6 +46,9 @@ void run_within_limits(std::span<const std::uint8_t> input) {
 }  // namespace
 
 extern "C" int LLVMFuzzerInitialize(int*, char***) {
+  // A target builds its fixtures in its first call, such as an RSA key. That time must not count against an input.
+  const std::uint8_t unused = 0;
+  fuzz(&unused, 0);
   __sanitizer_install_malloc_and_free_hooks(count_allocation, count_free);
   return 0;
 }

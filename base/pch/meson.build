@@ -13,15 +13,25 @@ null_args = {
 own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? null_args[cpp.get_id()] : [])
 actor_code_dep = declare_dependency(compile_args: own_actor_args)
 
+# Cold code omits the passes of g++ that take the most time for the least gain. At -O1, the inliner needs the guessed
+# branch probabilities, and -Wmaybe-uninitialized needs jump threading.
+cold_args = []
+tool_args = []
+if cpp.get_id() == 'gcc'
+  cold_args = ['-fno-tree-pta', '-fno-ipa-modref', '-fno-ipa-reference', '-fno-dse', '-fno-forward-propagate', '-fira-region=one']
+  tool_args = cold_args + ['-fno-guess-branch-probability', '-fno-thread-jumps']
+endif
+
 # Precompiled headers that all targets share. Meson's cpp_pch compiles a header once per target, so one empty library
 # compiles it and the other targets include the result. A target that uses NAME_dep must have the options of NAME, or
 # g++ 14 rejects the header. Actor code at another optimisation level therefore uses actor_code_dep.
 headers = {'pch': [], 'actor_pch': [], 'cold_pch': cold_code, 'tool_pch': tool_code}
+header_args = {'pch': [], 'actor_pch': own_actor_args, 'cold_pch': cold_args, 'tool_pch': tool_args}
 if get_option('precompiled') and (get_option('b_staticpic') or not get_option('b_pch'))
   error('-Dprecompiled=true needs -Db_staticpic=false and -Db_pch=true')
 endif
 foreach name, options : headers
-  args = name == 'actor_pch' ? own_actor_args : []
+  args = header_args[name]
   ready = []
   if get_option('precompiled')
     header = name + '.hpp'

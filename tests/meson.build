@@ -16,6 +16,9 @@ pytest_env = {'TEST_BUILD': meson.project_build_root(), 'CXX': ' '.join(compiler
 # buffers of a node makes it start four times slower, so only the tests that list `fill_heap` do that.
 add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0', 'LOCKSTEP_CACHE='])
 fill_heap = ['MALLOC_PERTURB_=165']
+# The sanitizers have their own operator new[].
+lazy_fill_dep = get_option('b_sanitize') != 'none' ? [] : declare_dependency(
+  link_whole: static_library('lazy_fill', 'lazy_fill.cpp', dependencies: root_dep))
 
 cpp.has_header('doctest/doctest.h', required: true)
 doctest_dep = declare_dependency(
@@ -31,9 +34,9 @@ subdir('fuzz')
 unit_programs = {
   # The code that a serving node runs. .ci/run repeats these tests under the sanitizers.
   'node': [[base_tests, actors_tests, journal_tests, consensus_tests, protocols_tests, server_tests, hostile_tests,
-      runtime_tests, io_test_support], [server_dep, drawing_dep, hostile_dep, hostile_peer_dep]],
+      runtime_tests, io_test_support], [server_dep, drawing_dep, hostile_dep, hostile_peer_dep, lazy_fill_dep]],
   'tools': [[clients_tests, replay_tests, backup_tests, test_kit_tests, tools_tests, bank_tests, matching_engine_tests],
-    [tools_dep, drawing_dep, bank_dep, regions_dep, kv_dep, matching_dep]],
+    [tools_dep, drawing_dep, bank_dep, regions_dep, kv_dep, matching_dep, lazy_fill_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
   'threads': [[threads_tests, io_test_support], [server_dep, load_dep, bank_dep, kv_dep]],
   # These tests replace operator new.

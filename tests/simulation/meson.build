@@ -37,7 +37,8 @@ foreach name : simulations
   simulation_sources += files(name + '_test.cpp')
 endforeach
 simulation_test = executable('simulation_test', simulation_sources,
-  dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, regions_dep, wraps, doctest_dep, tool_pch_dep], override_options: tool_code)
+  dependencies: [sim_dep, clients_dep, bank_dep, kv_dep, regions_dep, wraps, doctest_dep, lazy_fill_dep, tool_pch_dep],
+  override_options: tool_code)
 
 long_simulations = ['cluster_mutants', 'cluster_repair', 'cluster_simulation', 'combined_simulation', 'kv_simulation',
   'link_simulation', 'shadow_simulation', 'upgrade_simulation']

@@ -6,8 +6,10 @@
 #include <map>
 
 #include "bank.hpp"
+#include "consensus/testing/forwarding_engine.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "server/admin/admin_server.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
 namespace lockstep::cluster_snapshots_test {
@@ -139,6 +141,57 @@ TEST_CASE("a member without a usable snapshot fetches one, even if the snapshots
                     members.describe());
     require_convergence(members, test_clients);
   }
+}
+
+/// While `offers_left` is not 0, replaces each message to node 1 with an offer of this member's newest snapshot.
+class OfferingEngine final : public consensus::testing::ForwardingEngine {
+ public:
+  OfferingEngine(std::unique_ptr<consensus::Engine> engine, int& offers_left)
+      : ForwardingEngine(std::move(engine)), offers_left_(offers_left) {}
+
+  Result<void> snapshot_taken(std::uint64_t now_ms, consensus::Snapshot snapshot, consensus::Index trailing,
+                              consensus::Update& update) override {
+    newest_ = snapshot;
+    return ForwardingEngine::snapshot_taken(now_ms, std::move(snapshot), trailing, update);
+  }
+
+ private:
+  void after(std::uint64_t /*now_ms*/, consensus::Update& update) override {
+    for (consensus::Message& message : update.messages) {
+      if (message.peer != 1 || offers_left_ == 0) continue;
+      message.body = consensus::InstallRequest{status().term, newest_.value()};
+      --offers_left_;
+    }
+  }
+
+  int& offers_left_;
+  std::optional<consensus::Snapshot> newest_;
+};
+
+TEST_CASE("a repair completes if a snapshot is offered before any leader has reported its last index") {
+  int offers_left = 0;
+  const auto wrap = [&](auto engine) { return std::make_unique<OfferingEngine>(std::move(engine), offers_left); };
+  SimulatedMembers members(application<bank::Branch>(), 3, 1, {.wrap = wrap}, 1'200'000);
+  TestClients test_clients(members, 3, 1);
+  REQUIRE(wait(members, test_clients, [&] { return have_pruned(members); }));
+  require_convergence(members, test_clients);
+
+  corrupt_snapshots(members.at(0).disk());
+  test_clients.kill(0);
+  test_clients.kill(2);
+  REQUIRE(members.wait([&] { return members.status(1)->role != consensus::Role::leader; }));
+  members.start(0);
+  const auto lacks_only_leader = [&] {
+    return members.at(0).node().admin_handlers().status(true).contains(R"("waiting for a leader")");
+  };
+  REQUIRE_MESSAGE(members.wait(lacks_only_leader), members.describe());
+
+  offers_left = 2;  // The first offer arrives long before the next election timeout causes the second.
+  REQUIRE_MESSAGE(members.wait([&] { return offers_left == 0; }), members.describe());
+  REQUIRE(lacks_only_leader());
+
+  members.start(2);
+  require_convergence(members, test_clients);
 }
 
 }  // namespace lockstep::cluster_snapshots_test

@@ -2,8 +2,9 @@
 // Replaces operator new[], so that a large array is filled with garbage only where a test touches it.
 //
 // Each executor reserves tens of megabytes, of which a test uses a few pages. Under MALLOC_PERTURB_, malloc would fill
-// them all. Here, a large array is a copy-on-write mapping of one filled file. It has the same contents as with malloc,
-// and delete[] unmaps it. Thread-safe.
+// them all. Here, a large array is a copy-on-write mapping of one filled file. It holds garbage even without that
+// variable. The first large array opens the file, which stays open. An array that exceeds the file comes from malloc.
+// Thread-safe.
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -17,7 +18,7 @@
 namespace {
 
 constexpr std::size_t min_mapped_bytes = std::size_t{4} << 20;
-constexpr std::size_t file_bytes = 10 * min_mapped_bytes;
+constexpr std::size_t file_bytes = std::size_t{40} << 20;  // The largest buffer is the undo log, with 32 MiB.
 constexpr char garbage = 0x5A;  // malloc uses the complement of MALLOC_PERTURB_, which is 165.
 
 /// Precedes each array.

@@ -13,8 +13,8 @@ null_args = {
 own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? null_args[cpp.get_id()] : [])
 actor_code_dep = declare_dependency(compile_args: own_actor_args)
 
-# Cold code omits the passes of g++ that take the most time for the least gain. At -O1, the inliner needs the guessed
-# branch probabilities, and -Wmaybe-uninitialized needs jump threading.
+# Cold code omits the passes of g++ that take the most time for the least gain. Only tool code omits branch prediction
+# and jump threading, because -Wmaybe-uninitialized gives false reports without them at -O1.
 cold_args = []
 tool_args = []
 if cpp.get_id() == 'gcc'

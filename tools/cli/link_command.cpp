@@ -14,6 +14,7 @@
 #include <sstream>
 #include <thread>
 
+#include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "base/text_file.hpp"

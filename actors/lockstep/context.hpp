@@ -9,6 +9,7 @@
 
 #include <fmt/format.h>
 
+#include <atomic>
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
@@ -261,7 +262,7 @@ class Context {
   }
   /// Cancels a timer of this actor. Returns false if the timer is not pending. A periodic timer is pending during its
   /// own handler.
-  bool cancel(TimerId id);
+  bool cancel(TimerId id) { return without_tail_call(remove_timer(id)); }
 
   /// Deletes this actor, with its state, streams and timers, if the handler succeeds. The handler continues, and its
   /// replies and sends are delivered. Further messages to this address in the same batch trap with `no_actor`. A
@@ -371,7 +372,17 @@ class Context {
   void open_call(EffectHeader& request);
   void call_through_link(EffectHeader& request, const Address& callee, const StringKey& group);
   void answer_call(EffectHeader& effect);
-  TimerId set_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload);
+  TimerId set_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload) {
+    return without_tail_call(add_timer(deadline, period, message_type, payload));
+  }
+  TimerId add_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload);
+  bool remove_timer(TimerId id);
+  /// Keeps the handler on the stack during the call that computes `result`, so that tools can find its source line.
+  template <class T>
+  static T without_tail_call(T result) {
+    std::atomic_signal_fence(std::memory_order_seq_cst);
+    return result;
+  }
 
   const Delivery* delivery_ = nullptr;
   const ActorType* type_ = nullptr;

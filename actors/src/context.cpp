@@ -8,7 +8,7 @@
 
 namespace lockstep {
 
-TimerId Context::set_timer(Time deadline, Duration period, std::uint32_t message_type,
+TimerId Context::add_timer(Time deadline, Duration period, std::uint32_t message_type,
                            std::span<const std::byte> payload) {
   if (application_.dispatch(type_->id, message_type).handles[0] == nullptr)
     detail::trap(TrapKind::no_handler, "a timer's message must be in the actor's Receives or Accepts, and not a query");
@@ -18,7 +18,7 @@ TimerId Context::set_timer(Time deadline, Duration period, std::uint32_t message
   return id;
 }
 
-bool Context::cancel(TimerId id) {
+bool Context::remove_timer(TimerId id) {
   return ActorCalls(*arena_, *header_).find(id) == nullptr && ActorTimers(*arena_, *header_).cancel(id);
 }
 

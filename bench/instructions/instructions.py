@@ -64,7 +64,7 @@ COMPONENTS = {
     "sessions": r"session_table|reply_store|Session|ReplyStore",
     "write barrier": r"undo_log|UndoLog|Arena::(before_|save)",
     "state hash": r"Arena::hash_|page_sum|ShardMemory|[Cc]heckpoint|Scrubber",
-    "timers and calls": r"timers\.|calls\.|LinkState|Timer|_timer|Call|_call$|Context::cancel",
+    "timers and calls": r"timers\.|calls\.|LinkState|Timer|_timer|Call|_call$",
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
     "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|tpcc|wallets)::|detail::handle",

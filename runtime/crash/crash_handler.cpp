@@ -387,7 +387,8 @@ PreparedThread prepare_thread_for_crashes() {
 
 fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation, bool shows_key,
                                        const StringKey& string_key) {
-  constexpr std::array kinds{"request", "actor message", "timer", "answer for call", "failure of call", "query"};
+  constexpr std::array kinds{"request",         "actor message", "timer",  "answer for call",
+                             "failure of call", "query",         "invoked"};
   const auto kind = static_cast<std::size_t>(invocation.kind);
   const ActorType* const actor = application.actor(invocation.actor_type);
   const InvocationId& id = invocation.id;
@@ -398,7 +399,8 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
                    application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?");
   if (shows_key && (actor == nullptr || actor->keys.is_integer() || !string_key.empty()))
     append_formatted(text, "/{}", detail::PrintedKey({invocation.actor_type, 0, invocation.key, string_key}).view());
-  if (invocation.kind == InvocationKind::request) append_formatted(text, ", seq {}", invocation.cause_seq);
+  if (invocation.kind == InvocationKind::request || invocation.kind == InvocationKind::invoked)
+    append_formatted(text, ", seq {}", invocation.cause_seq);
   if (id.is_valid()) text.push_back(')');
   return text;
 }

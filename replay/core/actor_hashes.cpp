@@ -33,7 +33,7 @@ ActorHashes actor_hashes(const Manifest& manifest, const Evidence& evidence, con
   std::map<ShortAddress, ActorHash> by_address;
   std::set<ShortAddress> corrupt;
   for (const EvidenceRecord& record : evidence.records()) {
-    if (!range.contains(record.batch())) continue;
+    if (!range.contains(record.batch()) || record.kind != EvidenceRecord::Kind::result) continue;
     ActorHash& hash = by_address[record.actor()];
     if (record.is_invocation()) hash.effects = xxh3_64(object_bytes(record.trap), hash.effects);
     if ((record.flags & EvidenceRecord::stopped_actor) != 0) hash.state = 0;

@@ -32,8 +32,11 @@ bool is_well_formed(const EvidencePart& part) {
     case EvidencePart::Kind::omitted_writes:
     case EvidencePart::Kind::page_hash:
     case EvidencePart::Kind::actor_hash:
-    case EvidencePart::Kind::input_hash:
       return bytes == sizeof(std::uint64_t);
+    case EvidencePart::Kind::message:
+      return part.at <= bytes;
+    case EvidencePart::Kind::actor_header:
+      return bytes == sizeof(ActorHeader);
     case EvidencePart::Kind::corrupt_page:
       return bytes == 0;
     case EvidencePart::Kind::page:
@@ -55,6 +58,7 @@ bool are_well_formed(PackedItems<Item> items) {
 }
 
 bool is_well_formed(const EvidenceRecord& record) {
+  if (record.kind > EvidenceRecord::Kind::corrupt_reply || record.info.kind > InvocationKind::invoked) return false;
   return are_well_formed(record.parts()) && for_each_write(record, [](std::uint64_t, const std::byte*, auto) {});
 }
 
@@ -98,6 +102,12 @@ std::vector<std::span<const std::byte>> recorded_effects(const EvidenceRecord& r
   return effects;
 }
 
+const EvidencePart* find_part(const EvidenceRecord& record, EvidencePart::Kind kind) {
+  for (const EvidencePart& part : record.parts())
+    if (part.kind() == kind) return &part;
+  return nullptr;
+}
+
 Evidence::Evidence(std::uint64_t node, std::string description, std::span<const RecordedEvidence> rings) {
   description.resize(round_up(description.size(), 8), '\n');
   EvidenceHeader head{
@@ -124,7 +134,6 @@ Address Evidence::address_of(const ShortAddress& actor) const {
 
 void Evidence::index_keys() {
   for (const EvidenceRecord& record : records()) {
-    if (record.is_invocation()) continue;
     for (const EvidencePart& part : record.parts())
       if (part.kind() == EvidencePart::Kind::string_key)
         string_keys_[record.actor()] = StringKey::from_stored(part.data());

@@ -4,6 +4,7 @@
 /// The validated contents of an evidence file, which records what the recent handlers of one node wrote and sent. See
 /// runtime/executor/evidence_recorder.hpp for the format. Immutable and thread-safe.
 
+#include <array>
 #include <functional>
 #include <map>
 #include <span>
@@ -32,8 +33,7 @@ class Evidence {
   [[nodiscard]] PackedItems<EvidenceRecord> records() const {
     return {bytes().subspan(sizeof(EvidenceHeader) + host().size())};
   }
-  /// Adds the string key of an actor. An actor that was never hashed, such as one whose first handler trapped, has
-  /// none.
+  /// Adds the string key of an actor, if a record has it.
   [[nodiscard]] Address address_of(const ShortAddress& actor) const;
 
  private:
@@ -48,8 +48,26 @@ using WriteVisitor = std::function<void(std::uint64_t offset, const std::byte* o
 /// Visits each range of its arena that an invocation may have written. `old` is null if the range held zeros. Returns
 /// false if the record is malformed, which a record of an Evidence is not.
 bool for_each_write(const EvidenceRecord& record, const WriteVisitor& visit);
+
+using ImageUnit = std::array<std::byte, 16>;
+
+/// Calls visit(offset, old, now) for each 16 bytes that an invocation wrote.
+template <class Visit>
+void for_each_written_unit(const EvidenceRecord& record, Visit visit) {
+  for_each_write(record, [&](std::uint64_t offset, const std::byte* old, std::span<const std::byte> now) {
+    for (std::size_t at = 0; at < now.size(); at += sizeof(ImageUnit))
+      visit(offset + at, old == nullptr ? ImageUnit{} : *reinterpret_cast<const ImageUnit*>(old + at),
+            *reinterpret_cast<const ImageUnit*>(&now[at]));
+  });
+}
+
 /// Returns the effects of an invocation. Each is an EffectHeader, followed by its payload if that was recorded.
 [[nodiscard]] std::vector<std::span<const std::byte>> recorded_effects(const EvidenceRecord& record);
+[[nodiscard]] inline const EffectHeader& head_of(std::span<const std::byte> effect) {
+  return *reinterpret_cast<const EffectHeader*>(effect.data());
+}
+/// Returns the first part of this kind, or null.
+[[nodiscard]] const EvidencePart* find_part(const EvidenceRecord& record, EvidencePart::Kind kind);
 
 /// The batches after `after`, up to and including `last`.
 struct BatchRange {

@@ -11,77 +11,14 @@
 #include <utility>
 
 #include "journal/disk/posix_disk.hpp"
-#include "lockstep/state_view.hpp"
 #include "replay/core/evidence.hpp"
 #include "replay/core/replayer.hpp"
+#include "replay/debugger/invocation_record.hpp"
+#include "replay/debugger/record_finder.hpp"
 #include "replay/debugger/store_watch.hpp"
 
 namespace lockstep {
 namespace {
-
-using ImagePair = std::array<std::span<const std::byte>, 2>;
-constexpr std::uint64_t max_compared_fields = 6;
-
-std::optional<std::uint64_t> first_unequal_byte(const ImagePair& images) {
-  const std::uint64_t end = std::min(images[0].size(), images[1].size());
-  for (std::uint64_t at = unrecorded_prefix_bytes; at < end; at += page_bytes) {
-    if (std::memcmp(&images[0][at], &images[1][at], std::min(page_bytes, end - at)) == 0) continue;
-    while (images[0][at] == images[1][at]) ++at;
-    return at;
-  }
-  return std::nullopt;
-}
-
-ValueDifference describe_field(const std::string& actor, const StateDifference& field, const ImagePair& images) {
-  const auto text = [](const std::optional<StateView>& side) { return side ? side->text(8) : "absent"; };
-  const StateView& value = field.left ? *field.left : field.right.value();
-  ValueDifference found{ValueDifference::Kind::field,
-                        actor + "." + field.path,
-                        {text(field.left), text(field.right)},
-                        value.offset(),
-                        value.type().bytes};
-  if (field.left && field.right && value.type().is_string()) {  // Find the first differing character.
-    const auto left = value.as<std::string_view>();
-    const auto right = field.right->as<std::string_view>();
-    const auto [in_left, in_right] = std::ranges::mismatch(left, right);
-    if (in_left == left.end() || left.size() != right.size()) return found;
-    found.offset = static_cast<std::uint64_t>(reinterpret_cast<const std::byte*>(&*in_left) - images[0].data());
-    found.size = 1;
-  }
-  return found;
-}
-
-std::string owner_of_byte(const StateDescriptor& descriptor, const ImagePair& images, std::uint64_t offset) {
-  std::string owner;
-  for (const auto image : images) {
-    try {
-      if (const auto location = StateView(descriptor, image).locate(offset)) return "the storage of " + location->path;
-      owner = "timers, calls or free memory";
-    } catch (const StateError& error) {
-      if (owner.empty()) owner = error.what();
-    }
-  }
-  return owner;
-}
-
-const EffectHeader& head_of(std::span<const std::byte> effect) {
-  return *reinterpret_cast<const EffectHeader*>(effect.data());
-}
-
-std::string recorded_effect_text(const DataDirectory& directory, std::span<const std::byte> effect) {
-  if (effect.empty()) return "absent";
-  const EffectHeader& head = head_of(effect);
-  const auto body = effect.subspan(sizeof head).first(std::min<std::size_t>(head.length, effect.size() - sizeof head));
-  const auto key = body.first(std::min<std::size_t>(head.key_units * 16U, body.size()));
-  const std::string target =
-      head.target_type == 0 ? "the client"
-                            : directory.name_of({head.target_type, 0, head.target_key, StringKey::from_stored(key)});
-  const auto data = body.subspan(key.size());
-  const std::vector<std::byte> aligned(data.begin(), data.end());
-  const std::uint32_t type = head.role == MessageRole::outcome ? head.answer.type : head.message_type;
-  return fmt::format("{} {} to {}", directory.decoder().name(type),
-                     directory.decoder().json(type, aligned).value_or(fmt::format("({} bytes)", head.length)), target);
-}
 
 /// Reconstructs an actor's memory image as it was on one node, just before a given invocation. The starting point is
 /// the image from a replay. The writes that the node recorded before the invocation are applied to it. load_pages() can
@@ -126,48 +63,13 @@ class NodeImage {
   std::map<std::uint64_t, std::uint64_t> page_hashes_;
 };
 
-using ImageUnit = std::array<std::byte, 16>;
-
-/// Calls visit(offset, old, now) for each 16 bytes that an invocation wrote.
-template <class Visit>
-void for_each_written_unit(const EvidenceRecord& record, Visit visit) {
-  for_each_write(record, [&](std::uint64_t offset, const std::byte* old, std::span<const std::byte> now) {
-    for (std::size_t at = 0; at < now.size(); at += sizeof(ImageUnit))
-      visit(offset + at, old == nullptr ? ImageUnit{} : *reinterpret_cast<const ImageUnit*>(old + at),
-            *reinterpret_cast<const ImageUnit*>(&now[at]));
-  });
-}
-
-auto changed_units(const EvidenceRecord& record) {
-  std::map<std::uint64_t, std::pair<ImageUnit, ImageUnit>> units;
-  for_each_written_unit(
-      record, [&](std::uint64_t offset, const ImageUnit& old, const ImageUnit& now) { units[offset] = {old, now}; });
-  std::erase_if(units, [](const auto& unit) { return unit.second.first == unit.second.second; });
-  return units;
-}
-
-std::uint64_t hash_other_parts(const EvidenceRecord& record) {
-  std::uint64_t hash = 0;
-  for (const EvidencePart& part : record.parts())
-    if (part.kind() > EvidencePart::Kind::effect && part.kind() != EvidencePart::Kind::input_hash)
-      hash = xxh3_64(part.data(), hash);
-  for (const auto effect : recorded_effects(record)) hash = xxh3_64(effect, hash);
-  return hash;
-}
-
-/// Returns true if two invocations made the same changes, and had the same effects and trap.
-bool have_same_result(const EvidenceRecord& one, const EvidenceRecord& other) {
-  if (one.bytes == other.bytes && std::memcmp(&one, &other, one.bytes) == 0) return true;
-  return one.trap == other.trap && hash_other_parts(one) == hash_other_parts(other) &&
-         changed_units(one) == changed_units(other);
-}
-
 NodeImage::NodeImage(const Evidence& evidence, const Replayed& replayed, std::uint64_t after_batch)
     : image_(replayed.image.begin(), replayed.image.end()), capacity_bytes_(replayed.capacity_bytes) {
   image_.resize(std::max(image_.size(), unrecorded_prefix_bytes));
   std::vector<const EvidenceRecord*> earlier;
   for (const EvidenceRecord& record : evidence.records()) {
     if (record.actor() != replayed.actor || record.batch() <= after_batch) continue;
+    if (record.kind != EvidenceRecord::Kind::result) continue;
     if (record.info.id >= replayed.before) {
       later_.push_back(&record);
     } else if (record.flags != 0) {
@@ -229,66 +131,22 @@ void NodeImage::store(std::uint64_t offset, std::span<const std::byte> data) {
   std::memcpy(&image_[begin], &data[begin - offset], end - begin);
 }
 
-/// Callback that picks the handler call to examine. Returns the values whose writes should be traced during that call,
-/// or null to be asked again before the next handler.
-using ChooseValues = std::function<ValueDifferences*(const InvocationId&, const Actor&, const Delivery&)>;
-
-/// Finds the source lines that write selected values. Replays through `batch`, and calls `choose` before the handlers
-/// of that batch. For each value that `choose` returns, stores those lines in its `stores` field. The replayer must
-/// have one executor. See store_watch.hpp for the side effects on the process.
-Result<void> find_stores(Replayer& replayer, std::uint64_t batch, const ChooseValues& choose) {
-  LOCKSTEP_TRY(replayer.run_through(batch - 1));
-  ValueDifferences* values = nullptr;
-  const StoreFinder finder(replayer.execution().host(0), [&](const Invocation& invocation) {
-    std::vector<StoreFinder::Range> ranges;
-    if (values != nullptr) return ranges;
-    values = choose(invocation.info.id, invocation.actor, invocation.delivery);
-    if (values == nullptr) return ranges;
-    for (ValueDifference& value : *values)
-      ranges.push_back({value.offset, value.size, value.kind == ValueDifference::Kind::effect, &value.stores});
-    return ranges;
-  });
-  return replayer.run_through(batch);
+StoreFinder::Place place_of_value(const ValueDifference& value) {
+  if (value.kind == ValueDifference::Kind::effect) return StoreFinder::Place::effect;
+  if (value.kind == ValueDifference::Kind::invoke) return StoreFinder::Place::invoke;
+  if (value.kind == ValueDifference::Kind::outcome) return StoreFinder::Place::failure;
+  return StoreFinder::Place::arena;
 }
 
-using RecordPair = std::array<const EvidenceRecord*, 2>;
-
-/// Returns false if an invoked actor got different requests or answers on the two nodes.
-bool have_same_input(const RecordPair& records) {
-  std::array<std::uint64_t, 2> hashes{};
-  for (std::size_t side = 0; side < 2; ++side)
-    for (const EvidencePart& part : records[side]->parts())
-      if (part.kind() == EvidencePart::Kind::input_hash) hashes[side] = part.hash();
-  return hashes[0] == hashes[1];
-}
-
-/// Finds the first batch in `range` in which the two nodes recorded different handler results, and returns the
-/// invocations of that batch that differ. An invoked actor that differs although its input is equal is a cause. It then
-/// replaces the earlier handlers of its transaction, which may only have used its answer.
-std::map<InvocationId, RecordPair> differing_invocations(const Evidence& one, const Evidence& other, BatchRange range) {
-  std::map<InvocationId, const EvidenceRecord*> of_one;
-  for (const EvidenceRecord& record : one.records())
-    if (record.is_invocation() && range.contains(record.batch())) of_one[record.info.id] = &record;
-  std::map<InvocationId, RecordPair> found;
-  std::vector<InvocationId> suspects;  // The records of the current transaction that are not known to be causes.
-  for (const EvidenceRecord& record : other.records()) {
-    const bool is_invoked = record.info.kind == InvocationKind::invoked;
-    if (!is_invoked) suspects.clear();
-    const auto twin = range.contains(record.batch()) ? of_one.find(record.info.id) : of_one.end();
-    if (twin == of_one.end() || twin->second->actor() != record.actor() || have_same_result(*twin->second, record))
-      continue;
-    if (range.last != record.batch()) {
-      range.last = record.batch();
-      found.clear();
-    }
-    const RecordPair& records = found[record.info.id] = {twin->second, &record};
-    if (is_invoked && have_same_input(records)) {
-      for (const InvocationId& id : suspects) found.erase(id);
-    } else {
-      suspects.push_back(record.info.id);
-    }
+/// Returns the first reply to request `seq` and its record. The record is null if `evidence` has no such reply.
+std::pair<const EvidenceRecord*, std::span<const std::byte>> find_recorded_reply(const Evidence& evidence,
+                                                                                 std::uint64_t seq) {
+  for (const EvidenceRecord& record : evidence.records()) {
+    if (!record.is_invocation() || record.info.cause_seq != seq || record.info.kind == InvocationKind::timer) continue;
+    for (const auto effect : recorded_effects(record))
+      if (head_of(effect).kind != EffectKind::send) return {&record, effect};
   }
-  return found;
+  return {};
 }
 
 /// Chooses which node's journal to replay. Prefers a journal that starts before the divergence. In a tie, prefers the
@@ -386,11 +244,11 @@ class Bisector {
   Result<void> compare_invocations() {
     list_actors();
     LOCKSTEP_TRY(start_replay());
-    const auto candidates = differing_invocations(evidence(0), evidence(1), range_);
+    const auto candidates = differing_handlers(evidence(0), evidence(1), range_);
     if (!candidates.empty()) LOCKSTEP_TRY(explain_first_of(candidates));
     LOCKSTEP_TRY(replay_to_divergence());
     if (candidates.empty()) {
-      compare_checkpoint();
+      if (!explain_corrupt_reply()) compare_checkpoint();
       if (!found_.differences.empty()) found_.cause = Bisection::Cause::memory;
     } else if (found_.differences.empty()) {
       LOCKSTEP_TRY(explain_large_invocation());
@@ -399,59 +257,177 @@ class Bisector {
     return {};
   }
 
-  /// `candidates` are invocations whose records differ between the two nodes. Reports the differences of the one that
-  /// runs first. Finding it takes a replay, because invocation IDs do not give the order between shards.
-  Result<void> explain_first_of(const std::map<InvocationId, RecordPair>& candidates) {
-    const auto choose = [&](const InvocationId& id, const Actor& actor, const Delivery& delivery) -> ValueDifferences* {
-      if (!candidates.contains(id) || candidates.at(id)[0]->actor() != ShortAddress(actor.address())) return nullptr;
-      explain(candidates.at(id), actor.arena->image());
+  /// Replays through `batch`, and finds the source lines of the differences. `is_wanted` is called before the first
+  /// handler of each actor in a delivery, until it returns true. Returns StoreFinder::last_writer(). See
+  /// store_watch.hpp for the side effects on the process.
+  Result<InvocationId> find_stores(std::uint64_t batch, const std::function<bool(const Invocation&)>& is_wanted) {
+    LOCKSTEP_TRY(replayer_->run_through(batch - 1));
+    bool has_chosen = false;
+    const StoreFinder finder(replayer_->execution().host(0), [&](const Invocation& invocation) {
+      std::vector<StoreFinder::Range> ranges;
+      if (has_chosen) return ranges;
+      has_chosen = is_wanted(invocation);
+      if (!has_chosen || found_.cause != Bisection::Cause::handler) return ranges;
+      for (ValueDifference& value : found_.differences) {
+        if (value.kind == ValueDifference::Kind::read) continue;
+        ranges.push_back(
+            {value.offset, value.size, &value.stores, place_of_value(value), found_.invocation.value().id});
+      }
+      return ranges;
+    });
+    LOCKSTEP_TRY(replayer_->run_through(batch));
+    return finder.last_writer();
+  }
+
+  /// Reports the differences of the candidate that runs first. Finding it takes a replay, because invocation IDs do not
+  /// give the order between shards.
+  Result<void> explain_first_of(const std::map<InvocationId, DifferingHandler>& candidates) {
+    const DifferingHandler* first = nullptr;
+    const auto explain_if_candidate = [&](const Invocation& invocation) {
+      const Delivery& delivery = invocation.delivery;
+      const auto candidate = candidates.find(invocation.info.id);
+      if (candidate == candidates.end() || candidate->second.start().actor() != ShortAddress(delivery.target))
+        return false;
+      first = &candidate->second;
       if (!delivery.is_outcome())
         found_.message = directory_.decoder().json(delivery.message_type, delivery.payload).value_or("");
-      return found_.cause == Bisection::Cause::handler ? &found_.differences : &nothing_;
+      if (request_of(delivery)) name_request(delivery.cause_seq);
+      explain(*first, invocation.actor.arena->image());
+      return true;
     };
-    const RecordPair& records = candidates.begin()->second;
-    LOCKSTEP_TRY(find_stores(*replayer_, records[0]->batch(), choose));
-    if (found_.invocation) return {};
+    const std::uint64_t batch = candidates.begin()->first.batch;
+    const InvocationId writer = LOCKSTEP_TRY(find_stores(batch, explain_if_candidate));
+    if (first != nullptr) {
+      // The evidence does not say which of an actor's handlers in a transaction made a write.
+      for (const EvidenceRecord* const start : first->starts_of_actor)
+        if (start->info.id == writer && start->kind == EvidenceRecord::Kind::invoke) name_invocation(*start);
+      return {};
+    }
     undetermined(
         "could not determine which difference came first in batch {}: this replay and the nodes ran different handler "
         "calls, so the order between shards is unknown",
-        records[0]->batch());
-    explain(records, replayer_->image(evidence(0).address_of(records[0]->actor())));
+        batch);
+    const DifferingHandler& any = candidates.begin()->second;
+    if (any.start().info.kind != InvocationKind::timer) name_request(any.start().info.cause_seq);
+    explain(any, replayer_->image(address_of(any.start())));
     return {};
   }
 
+  [[nodiscard]] Address address_of(const EvidenceRecord& record) const {
+    const Address address = evidence(0).address_of(record.actor());
+    return address.string_key.empty() ? evidence(1).address_of(record.actor()) : address;
+  }
+
+  void name_invocation(const EvidenceRecord& record) {
+    found_.invocation = record.info;
+    found_.string_key = address_of(record).string_key;
+    found_.actor = directory_.name_of(address_of(record));
+    found_.message_type = directory_.decoder().name(record.info.message_type);
+    if (record.kind == EvidenceRecord::Kind::invoke) found_.message = invoked_message_json(directory_, record);
+  }
+
+  /// A request from before the snapshot of a bundle is not in its journal, but may be in the evidence.
+  void name_request(std::uint64_t seq) {
+    const auto name = [&](std::uint32_t type, const Address& actor) {
+      found_.request = Bisection::Request{seq, directory_.decoder().name(type), directory_.name_of(actor)};
+    };
+    for (const EvidenceRecord& record : evidence(0).records()) {
+      if (record.is_invocation() && record.info.kind == InvocationKind::request && record.info.cause_seq == seq)
+        return name(record.info.message_type, address_of(record));
+    }
+    found_.request = Bisection::Request{seq};
+    if (seq <= directory_.first().seq) return;
+    RecordFinder journal(directory_);
+    if (const auto record = journal.find(seq)) name(record->header->message_type, record_target(*record->header));
+  }
+
+  /// Reports a stored reply that did not match its checksum. Returns false if there is none.
+  bool explain_corrupt_reply() {
+    // A snapshot checks the replies after its checkpoint, so its finding changes the next one.
+    const BatchRange batches{std::max<std::uint64_t>(range_.after, 1) - 1, range_.last};
+    for (std::size_t side = 0; side < 2; ++side) {
+      for (const EvidenceRecord& record : evidence(side).records()) {
+        if (record.kind != EvidenceRecord::Kind::corrupt_reply || !batches.contains(record.batch())) continue;
+        name_request(record.info.cause_seq);
+        const auto [sender, intact] = find_recorded_reply(evidence(1 - side), record.info.cause_seq);
+        found_.actor = sender != nullptr ? directory_.name_of(address_of(*sender)) : found_.request.value().actor;
+        ValueDifference reply{ValueDifference::Kind::effect, "stored reply", {}};
+        for (const auto effect : recorded_effects(record))
+          reply.values[side] = recorded_effect_text(directory_, effect);
+        reply.values[1 - side] =
+            sender != nullptr ? recorded_effect_text(directory_, intact) : "intact, and older than the evidence";
+        found_.differences = {reply};
+        return true;
+      }
+    }
+    return false;
+  }
+
   [[nodiscard]] std::array<NodeImage, 2> node_images(const Address& actor, std::span<const std::byte> image,
-                                                     const InvocationId& before) const {
+                                                     const InvocationId& before, std::uint64_t after_batch) const {
     const ActorType* const type = application_.actor(actor.type);
     const NodeImage::Replayed replayed{actor, image, type == nullptr ? 0 : type->arena_bytes, before};
-    return {NodeImage(evidence(0), replayed, range_.after), NodeImage(evidence(1), replayed, range_.after)};
+    return {NodeImage(evidence(0), replayed, after_batch), NodeImage(evidence(1), replayed, after_batch)};
   }
 
   /// Compares the state of the two nodes before an invocation and, if that is equal, the results of the invocation.
-  void explain(const RecordPair& records, std::span<const std::byte> image) {
-    const Address actor = evidence(0).address_of(records[0]->actor());
-    const InvocationInfo& info = found_.invocation.emplace(records[0]->info);
-    found_.actor = directory_.name_of(actor);
-    found_.message_type = directory_.decoder().name(info.message_type);
+  void explain(const DifferingHandler& handler, std::span<const std::byte> image) {
+    name_invocation(handler.start());
     found_.cause = Bisection::Cause::memory;
-    found_.differences = differences_before(records, image);
+    found_.differences = differences_before(*handler.starts_of_actor.front(), handler.results, image);
     if (names_a_field(found_.differences)) return;
+    for (const EvidenceRecord* const read : handler.reads_of_others) {
+      const std::span<const std::byte> other = replayer_->image(address_of(*read));
+      if (other.empty()) continue;
+      found_.differences = differences_before(*read, {&absent_record, &absent_record}, other);
+      if (!names_a_field(found_.differences)) continue;
+      found_.actor = directory_.name_of(address_of(*read));
+      return;
+    }
 
     found_.cause = Bisection::Cause::handler;
-    if (!have_same_input(records))
-      undetermined(
-          "could not determine which handler of the transaction diverged first: this actor got different messages on "
-          "the two nodes; `replay trace {}` shows who invoked it",
-          info.cause_seq);
-    auto nodes = node_images(actor, image, info.id);
-    for (std::size_t side = 0; side < 2; ++side) nodes[side].load_new_bytes(*records[side]);
-    found_.differences = compare_images(directory_, actor, {nodes[0].bytes(), nodes[1].bytes()});
-    for (ValueDifference& output : compare_outputs(directory_, *records[0], *records[1]))
-      found_.differences.push_back(std::move(output));
+    found_.differences.clear();
+    if (handler.have_both_committed) add_state_differences(handler, image);
+    add(compare_accesses(directory_, handler));
+    add(compare_outputs(directory_, *handler.sides[0].end, *handler.sides[1].end));
+    // Timers and calls also change bytes that belong to no field.
+    if (found_.differences.size() > 1 && found_.differences.front().kind == ValueDifference::Kind::bytes)
+      found_.differences.erase(found_.differences.begin());
   }
 
-  [[nodiscard]] ValueDifferences differences_before(const RecordPair& records, std::span<const std::byte> image) const {
-    auto nodes = node_images(evidence(0).address_of(records[0]->actor()), image, records[0]->info.id);
+  void add(const ValueDifferences& values) {
+    found_.differences.insert(found_.differences.end(), values.begin(), values.end());
+  }
+
+  void add_state_differences(const DifferingHandler& handler, std::span<const std::byte> image) {
+    const Address actor = address_of(handler.start());
+    const auto images_after = [&](std::uint64_t after_batch) {
+      auto nodes = node_images(actor, image, handler.starts_of_actor.front()->info.id, after_batch);
+      for (std::size_t side = 0; side < 2; ++side) nodes[side].load_new_bytes(*handler.results[side]);
+      return nodes;
+    };
+    auto nodes = images_after(range_.after);
+    add(compare_images(directory_, actor, {nodes[0].bytes(), nodes[1].bytes()}));
+    if (found_.differences.empty() && nodes[0].bytes().size() != nodes[1].bytes().size()) {
+      const auto size = [&](std::size_t side) { return fmt::format("{} bytes", nodes[side].bytes().size()); };
+      found_.differences.push_back({ValueDifference::Kind::bytes,
+                                    "arena size of " + found_.actor,
+                                    {size(0), size(1)},
+                                    offsetof(ArenaHeader, high_water_bytes),
+                                    sizeof(ArenaHeader::high_water_bytes)});
+    }
+    // The writes of earlier handlers would bring back the timers that have fired since.
+    nodes = images_after(UINT64_MAX);
+    const auto& replayed = frame_at<ActorHeader>(nodes[0].bytes().subspan(sizeof(ArenaHeader)));
+    add(compare_timers(directory_, {nodes[0].bytes(), nodes[1].bytes()},
+                       {handler.headers[0].value_or(replayed), handler.headers[1].value_or(replayed)}));
+    add(compare_stops(handler.results));
+  }
+
+  /// Compares the actor of `start` just before that record. `records` are its results in the same delivery.
+  [[nodiscard]] ValueDifferences differences_before(const EvidenceRecord& start, const RecordPair& records,
+                                                    std::span<const std::byte> image) const {
+    auto nodes = node_images(address_of(start), image, start.info.id, range_.after);
     for (std::size_t side = 0; side < 2; ++side) {
       // Reconstruct this node's memory as it was before the invocation. The node recorded only the bytes that it
       // overwrote, so the replay supplies the remaining bytes. If the replay already differs from both nodes, bytes
@@ -463,8 +439,7 @@ class Bisector {
       // then be incomplete, so use them only if the replay cannot supply the state before the invocation.
       if (!starts_equal_ || (records[0]->flags | records[1]->flags) == 0) nodes[side].load_old_bytes(*records[side]);
     }
-    return compare_images(directory_, evidence(0).address_of(records[0]->actor()),
-                          {nodes[0].bytes(), nodes[1].bytes()});
+    return compare_images(directory_, address_of(start), {nodes[0].bytes(), nodes[1].bytes()});
   }
 
   /// Handles an invocation that wrote too much for the node to record. Finds the differing fields by comparing the
@@ -474,9 +449,8 @@ class Bisector {
     if (found_.differences.empty()) return {};
     const InvocationId wanted = found_.invocation.value().id;
     LOCKSTEP_TRY(start_replay());
-    return find_stores(*replayer_, wanted.batch, [&](const InvocationId& id, const Actor&, const Delivery&) {
-      return id == wanted ? &found_.differences : nullptr;
-    });
+    LOCKSTEP_TRY(find_stores(wanted.batch, [&](const Invocation& invocation) { return invocation.info.id == wanted; }));
+    return {};
   }
 
   /// Finds the values in which one actor's state differs between the two nodes at the first differing checkpoint. The
@@ -486,7 +460,8 @@ class Bisector {
       return each.state && (found_.actor.empty() || each.name == found_.actor);
     });
     if (actor != found_.actors.end()) {
-      auto nodes = node_images(actor->address, replayer_->image(actor->address), {.batch = range_.last + 1});
+      auto nodes =
+          node_images(actor->address, replayer_->image(actor->address), {.batch = range_.last + 1}, range_.after);
       for (NodeImage& node : nodes)
         node.load_pages([&](std::uint64_t offset) { return nodes[0].page_hash(offset) != nodes[1].page_hash(offset); });
       found_.actor = actor->name;
@@ -554,7 +529,12 @@ class Bisector {
       return undetermined(
           "could not determine what changed the memory: suspect faulty hardware, or a write through a stale pointer or "
           "by a query");
-    const auto lacks_line = [](const ValueDifference& value) {
+    // A replay that fails cannot show the output of the node that succeeded.
+    const bool has_failed = std::ranges::any_of(found_.differences, [](const ValueDifference& value) {
+      return value.kind == ValueDifference::Kind::outcome && !value.stores.empty();
+    });
+    const auto lacks_line = [&](const ValueDifference& value) {
+      if (has_failed && value.stores.empty()) return false;
       return value.size != 0 && (value.stores.empty() || value.stores.back().file.empty());
     };
     const auto value = std::ranges::find_if(found_.differences, lacks_line);
@@ -581,12 +561,10 @@ class Bisector {
   BatchRange range_;  // The batches in which the nodes' recorded handler results are compared.
   std::unique_ptr<Replayer> replayer_;
   bool starts_equal_ = true;  // True if the replay matches the nodes at their last equal checkpoint.
-  // Always empty. It is given to find_stores() when there are no differing values whose writes need to be traced.
-  ValueDifferences nothing_;
 };
 
 nlohmann::json value_difference_json(const ValueDifference& value) {
-  constexpr std::array kinds{"field", "bytes", "effect", "outcome"};
+  constexpr std::array kinds{"field", "bytes", "effect", "outcome", "timer", "stop", "invoke", "read"};
   nlohmann::json stores = nlohmann::json::array();
   for (const SourceFrame& frame : value.stores)
     stores.push_back({{"function", frame.function}, {"file", frame.file}, {"line", frame.line}});
@@ -602,52 +580,6 @@ nlohmann::json bisection_side_json(const Bisection::Side& side) {
 }
 
 }  // namespace
-
-ValueDifferences compare_images(const DataDirectory& directory, const Address& actor, ImagePair images) {
-  const auto offset = first_unequal_byte(images);
-  const StateDescriptor* const descriptor = directory.descriptor_of(actor.type);
-  if (!offset || descriptor == nullptr) return {};
-  const std::string name = directory.name_of(actor);
-  ValueDifferences found;
-  try {
-    for (const StateDifference& field : diff({*descriptor, images[0]}, {*descriptor, images[1]}, max_compared_fields))
-      found.push_back(describe_field(name, field, images));
-  } catch (const StateError&) {
-    found.clear();
-  }
-  if (!found.empty()) return found;
-  const auto hex = [&](std::size_t side) {
-    return fmt::format("{:#04x}", std::to_integer<unsigned>(images[side][*offset]));
-  };
-  return {{ValueDifference::Kind::bytes,
-           fmt::format("byte {} of {} ({})", *offset, name, owner_of_byte(*descriptor, images, *offset)),
-           {hex(0), hex(1)},
-           *offset,
-           1}};
-}
-
-ValueDifferences compare_outputs(const DataDirectory& directory, const EvidenceRecord& one,
-                                 const EvidenceRecord& other) {
-  const auto outcome = [](TrapKind trap) {
-    return trap == TrapKind::none ? "committed" : fmt::format("trapped ({})", trap_name(trap));
-  };
-  if (one.trap != other.trap)
-    return {{ValueDifference::Kind::outcome, "outcome", {outcome(one.trap), outcome(other.trap)}}};
-  auto left = recorded_effects(one);
-  auto right = recorded_effects(other);
-  left.resize(std::max(left.size(), right.size()));
-  right.resize(left.size());
-  for (std::uint64_t i = 0, offset = 0; i < left.size(); offset += effect_bytes(head_of(left[i++]).length)) {
-    if (std::ranges::equal(left[i], right[i])) continue;
-    const bool is_reply = head_of(left[i].empty() ? right[i] : left[i]).kind == EffectKind::reply;
-    return {{ValueDifference::Kind::effect,
-             is_reply ? "reply" : "actor message",
-             {recorded_effect_text(directory, left[i]), recorded_effect_text(directory, right[i])},
-             offset,
-             sizeof(EffectHeader::length)}};
-  }
-  return {};
-}
 
 Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
                          std::optional<RemoteBundle> remote, const std::function<void(std::uint64_t)>& on_progress) {
@@ -678,9 +610,12 @@ void to_json(nlohmann::json& out, const Bisection& found) {
   if (!found.actor.empty()) out["actor"] = found.actor;
   if (found.invocation)
     out["invocation"] = {{"id", found.invocation->id.text()},
+                         {"kind", invocation_kind_name(found.invocation->kind)},
                          {"seq", found.invocation->cause_seq},
                          {"type", found.message_type},
                          {"message", found.message}};
+  if (found.request)
+    out["request"] = {{"seq", found.request->seq}, {"type", found.request->type}, {"actor", found.request->actor}};
   for (const ValueDifference& value : found.differences) out["differences"].push_back(value_difference_json(value));
 }
 

@@ -11,7 +11,6 @@
 #include <array>
 #include <functional>
 #include <optional>
-#include <span>
 #include <string>
 #include <vector>
 
@@ -19,38 +18,10 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replica_pair.hpp"
-#include "runtime/crash/symbolizer.hpp"
+#include "replay/debugger/value_difference.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 
 namespace lockstep {
-
-// Lists the first few fields and effects in which two nodes differ. Pure functions.
-
-struct ValueDifference {
-  enum class Kind {
-    field,
-    bytes,  ///< Bytes of the actor's memory that belong to no field's value.
-    effect,
-    outcome,  ///< Whether the handler committed or trapped.
-  };
-  Kind kind;
-  std::string name;  ///< For a field, a path such as `bank.Branch/3.accounts[19]`.
-  std::array<std::string, 2> values;
-  std::uint64_t offset = 0;  ///< Position in the actor's image, or in the handler's output for an effect.
-  std::uint64_t size = 0;
-  std::vector<SourceFrame> stores = {};  ///< The source lines that last wrote the value in a replay, earliest first.
-};
-using ValueDifferences = std::vector<ValueDifference>;
-
-/// Returns up to six fields that differ between two memory images of an actor. If no field differs or an image is
-/// corrupt, returns the first differing byte instead.
-[[nodiscard]] ValueDifferences compare_images(const DataDirectory& directory, const Address& actor,
-                                              std::array<std::span<const std::byte>, 2> images);
-
-/// Compares one invocation on two nodes. If it committed or trapped differently, returns that difference. Otherwise
-/// returns the first reply or actor message that differs, if any.
-[[nodiscard]] ValueDifferences compare_outputs(const DataDirectory& directory, const EvidenceRecord& one,
-                                               const EvidenceRecord& other);
 
 struct Bisection {
   enum class Cause {
@@ -66,6 +37,12 @@ struct Bisection {
     /// At the first checkpoint where the nodes differ, the local replay got the same hashes as this node.
     bool is_reproduced = false;
   };
+  /// The client's request that led to `invocation`. `type` and `actor` are empty if no input has the request any more.
+  struct Request {
+    std::uint64_t seq = 0;
+    std::string type = {};
+    std::string actor = {};
+  };
 
   Cause cause = Cause::none;
   std::array<Side, 2> sides = {};
@@ -73,7 +50,9 @@ struct Bisection {
   BatchRange batches = {};
   std::vector<DifferingActor> actors = {};
   std::optional<InvocationInfo> invocation = {};  ///< The first invocation whose result differs.
-  std::string actor = {};  ///< The actor that ran `invocation`, or else the one that `differences` refer to.
+  StringKey string_key = {};                      ///< Of the actor that ran `invocation`.
+  std::optional<Request> request = {};            ///< Empty if a timer led to `invocation`.
+  std::string actor = {};                         ///< The actor that `differences` refer to.
   std::string message_type = {};
   std::string message = {};  ///< The fields of the invocation's message as JSON, if known.
   ValueDifferences differences = {};

@@ -230,8 +230,7 @@ Result<void> find_source_lines(const DataDirectory& directory, const Application
     std::vector<StoreFinder::Range> ranges;
     if (next == entries.end() || next->invocation.id != invocation.info.id) return ranges;
     for (const WrittenRange& place : std::views::take(next->places, StoreWatch::max_ranges))
-      ranges.push_back(
-          {place.offset, place.bytes, false, &found.emplace_back(&*next, std::vector<SourceFrame>()).second});
+      ranges.push_back({place.offset, place.bytes, &found.emplace_back(&*next, std::vector<SourceFrame>()).second});
     ++next;
     return ranges;
   });

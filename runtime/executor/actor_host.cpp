@@ -60,6 +60,18 @@ void check_stop(const Actor& actor, bool is_outcome) {
   actor.header().stopped = has_calls ? 0 : 1;
 }
 
+void stage_trap_report(EffectStage& stage, const Delivery& delivery, TrapKind trap) {
+  const bool is_call = delivery.role == MessageRole::call;
+  EffectHeader report{.kind = delivery.sender.type == 0 ? EffectKind::trap : EffectKind::incomplete, .trap = trap};
+  if (delivery.is_outcome()) report.kind = EffectKind::stuck;
+  if (is_call) {
+    report.message_type = delivery.message_type;
+    report.answer = delivery.answer;
+  }
+  stage.replace_by(report);
+  if (is_call) stage.send_to(stage.first(), delivery.sender, MessageRole::outcome);
+}
+
 }  // namespace
 
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
@@ -85,6 +97,11 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
 void ActorHost::log_to(LogSink* sink) {
   context_.log_ = sink;
   for (const auto& frame : frames_) frame->context.log_ = sink;
+}
+
+void ActorHost::record_to(EvidenceRecorder* evidence) {
+  recorder_ = evidence;
+  services_.sessions->record_to(evidence);
 }
 
 // The handler of the delivered message.
@@ -237,6 +254,7 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     note_stop(step.actor);
   } else if (!timers.empty()) {
     derived_.add_timers(header, timers);
+    if (recorder_ != nullptr) recorder_->record_timers(header);
   }
 }
 
@@ -247,8 +265,11 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
   Shard& shard = shard_of(delivery().target);
   close();
   if (depth_ != 0) note_failure(*frames_[depth_ - 1]);
-  for (; depth_ != 0; --depth_)
+  for (; depth_ != 0; --depth_) {
+    const Frame& frame = *frames_[depth_ - 1];
     if (observer_ != nullptr) observer_->after(trap, {});
+    if (recorder_ != nullptr) recorder_->record_output(frame.info, depth_, frame.delivery, frame.mark);
+  }
   first_.arena.make_current();
   roll_back(trap, shard);
   return end_delivery(delivery(), shard, trap);
@@ -258,7 +279,6 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
   if (observer_ != nullptr) observer_->after(trap, stage_.staged());
   random_.end_transaction();
   undo(first_, trap);
-  if (recorder_ != nullptr) recorder_->record_trap(monitor_.current(), trap);
   if (stage_.has_invoked()) roll_back_participants(trap);
   remove_if_new(first_, shard);
 }
@@ -321,15 +341,13 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     metrics_.count_invoked_refusal(failed_frame_->delivery);
   failed_frame_ = nullptr;
   metrics_.count_failure(delivery, is_refusal);
-  if (is_refusal && !is_call) return stage_.keep_only_refusal();
-  EffectHeader report{.kind = delivery.sender.type == 0 ? EffectKind::trap : EffectKind::incomplete, .trap = trap};
-  if (delivery.is_outcome()) report.kind = EffectKind::stuck;
-  if (is_call) {
-    report.message_type = delivery.message_type;
-    report.answer = delivery.answer;
+  if (is_refusal && !is_call) {
+    stage_.keep_only_refusal();
+  } else {
+    stage_trap_report(stage_, delivery, trap);
   }
-  stage_.replace_by(report);
-  if (is_call) stage_.send_to(stage_.first(), delivery.sender, MessageRole::outcome);
+  if (recorder_ != nullptr)
+    recorder_->record_failure(monitor_.current(), delivery.target.string_key, trap, stage_.staged());
   if (delivery.is_outcome()) {
     store_stuck_call(delivery, shard, trap);
   } else if (trap == TrapKind::skipped && delivery.is_timer()) {
@@ -500,6 +518,7 @@ inline void ActorHost::add_participant(Frame& frame, Shard& shard, std::uint32_t
 [[gnu::noinline]] const std::byte* ActorHost::reject(Frame& frame, TrapKind trap) {
   detail::note_trap(trap, "");
   frame.participant = nullptr;
+  if (recorder_ != nullptr) identify_invoked(frame, shard_of(frame.delivery.target));
   note_failure(frame);
   environment_.reset_errno();
   return nullptr;
@@ -541,9 +560,8 @@ const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& sh
   return answer;
 }
 
-/// Tells the observer and the evidence recorder about a handler that is about to run.
-[[gnu::noinline]] void ActorHost::observe_invoked(Frame& frame, const Shard& shard, const Actor& actor,
-                                                  const Handler& handler, bool is_first) {
+/// Sets the `info` of a frame, and adds its request to the evidence.
+inline void ActorHost::identify_invoked(Frame& frame, const Shard& shard) {
   const Delivery& delivery = frame.delivery;
   frame.info = {{monitor_.current().id.batch, shard.number, services_.invocations[shard.number]},
                 delivery.target.key,
@@ -551,16 +569,20 @@ const std::byte* ActorHost::run_invoked(Frame& frame, ActorStep& step, Shard& sh
                 delivery.target.type,
                 delivery.message_type,
                 InvocationKind::invoked};
-  if (Participant* const participant = frame.participant) {
-    if (is_first) participant->info = frame.info;
-    const std::uint64_t earlier = is_first ? 0 : participant->input_hash;
-    participant->input_hash = xxh3_64(delivery.payload, earlier + delivery.message_type);
-  }
-  if (observer_ != nullptr) observer_->before({actor, handler, delivery, frame.info, is_first});
+  if (recorder_ != nullptr) recorder_->record_invoke(frame.info, depth_, delivery);
+}
+
+/// Tells the observer and the evidence recorder about a handler that is about to run.
+[[gnu::noinline]] void ActorHost::observe_invoked(Frame& frame, const Shard& shard, const Actor& actor,
+                                                  const Handler& handler, bool is_first) {
+  identify_invoked(frame, shard);
+  if (is_first) frame.participant->info = frame.info;
+  if (observer_ != nullptr) observer_->before({actor, handler, frame.delivery, frame.info, is_first});
 }
 
 /// Returns the answer of an invoked handler that has ended, or null after a trap.
 [[gnu::noinline]] const std::byte* ActorHost::finish_invoked(Frame& frame, bool is_self) {
+  if (recorder_ != nullptr) recorder_->record_output(frame.info, depth_ + 1, frame.delivery, frame.mark);
   const std::byte* answer = nullptr;
   if (detail::pending_trap() == TrapKind::none)
     static_cast<void>(traps_.guard([&] { answer = take_output(frame, is_self); }));
@@ -609,8 +631,6 @@ inline const std::byte* ActorHost::take_output(const Frame& frame, bool is_self)
     stage_.drop_timers_since(frame.mark);
   }
   if (answer == nullptr) return scratch_.data();
-  Participant* const invoker = depth_ != 0 ? frames_[depth_ - 1]->participant : nullptr;
-  if (invoker != nullptr && recorder_ != nullptr) invoker->input_hash = xxh3_64(answer->body(), invoker->input_hash);
   return answer->body().data();
 }
 
@@ -651,11 +671,7 @@ inline void ActorHost::commit_participants(const Delivery& cause) {
 
 void ActorHost::roll_back_participants(TrapKind trap) {
   LOCKSTEP_ASSERT(first_.is_closed() && depth_ == 0, "the first actor of a transaction must be undone first");
-  for (Participant* const each : participants_.all()) {
-    const bool has_failed = failed_frame_ != nullptr && failed_frame_->participant == each;
-    if (recorder_ != nullptr && has_failed) recorder_->record_trap(*each, trap);
-    undo(*each, trap);
-  }
+  for (Participant* const each : participants_.all()) undo(*each, trap);
   if (has_created_) {
     for (const Participant* const each : std::views::reverse(participants_.all())) remove_if_new(*each, *each->shard);
   }
@@ -676,6 +692,9 @@ const std::byte* ActorHost::open(const Address& actor) {
     detail::trap(TrapKind::misuse, "the function passed to read() must not call read()");
   const detail::SavedErrno saved;
   Shard& shard = shard_of(actor);
+  if (recorder_ != nullptr)
+    recorder_->record_read({invocation().id.batch, shard.number, services_.invocations[shard.number] + 1}, depth_,
+                           actor);
   const std::uint32_t index = shard.memory.find(actor);
   if (index == ShardMemory::none) return nullptr;
   const auto& header = frame_at<ActorHeader>(shard.memory.image(index).subspan(sizeof(ArenaHeader)));

@@ -136,7 +136,7 @@ class ActorHost final : private detail::Invoker {
 
   /// Sets the object that records each handler's writes and output for diagnosing divergence. May be null. Call only
   /// between batches.
-  void record_to(EvidenceRecorder* evidence) { recorder_ = evidence; }
+  void record_to(EvidenceRecorder* evidence);
   [[nodiscard]] EvidenceRecorder* recorder() const { return recorder_; }
   [[nodiscard]] UndoLog& undo_log() { return first_.arena.undo_log(); }
   /// Returns the invocation that is running. In a transaction, that is the first.
@@ -226,6 +226,7 @@ class ActorHost final : private detail::Invoker {
   template <Visit visit>
   [[nodiscard]] const std::byte* run_invoked(Frame& frame, ActorStep& step, Shard& shard,
                                              const Application::Dispatch& dispatch);
+  void identify_invoked(Frame& frame, const Shard& shard);
   void observe_invoked(Frame& frame, const Shard& shard, const Actor& actor, const Handler& handler, bool is_first);
   [[nodiscard]] const std::byte* finish_invoked(Frame& frame, bool is_self);
   [[nodiscard]] const std::byte* take_output(const Frame& frame, bool is_self);

@@ -12,6 +12,7 @@ namespace lockstep {
 namespace {
 
 using PartKind = EvidencePart::Kind;
+using RecordedKind = EvidenceRecord::Kind;
 
 /// The record of one handler call has three sections: replies and messages, writes to containers, and writes to the
 /// actor struct. Each section may use this many bytes, plus any that the earlier sections left unused.
@@ -43,6 +44,17 @@ class PartWriter {
       if (fits(sizeof effect)) add(PartKind::effect, 0, {bytes, is_whole ? effect.size() : sizeof effect});
     }
     if (omitted_ != 0) add_hash(PartKind::omitted_effects, 0, std::exchange(omitted_, 0));
+  }
+
+  /// `message` must be followed by its padding.
+  void add_message(std::span<const std::byte> message) {
+    const std::span padded(message.data(), padded_bytes(message.size()));
+    if (!fits(padded.size())) [[unlikely]]
+      return add_hash(PartKind::omitted_effects, 0, xxh3_64(message, 0));
+    add(PartKind::message, 16 * message.size(), padded);
+  }
+  void add_key(const StringKey& key) {
+    if (!key.empty()) add(PartKind::string_key, 0, key.stored());
   }
 
   /// Calls on_omitted(offset, bytes) for each range that does not fit.
@@ -124,7 +136,7 @@ class PageCopier {
     std::set<ShortAddress> actors;
     for (const auto chunk : evidence_.chunks) {
       for (const EvidenceRecord& record : PackedItems<EvidenceRecord>{chunk}) {
-        if (record.batch() <= batch) continue;
+        if (record.batch() <= batch || record.kind == RecordedKind::corrupt_reply) continue;
         actors.insert(record.actor());
         for (const EvidencePart& part : record.parts())
           if (part.kind() == PartKind::page_hash) copy(record.actor(), part.offset() / page_bytes);
@@ -219,10 +231,12 @@ inline void EvidenceRecorder::make_room() {
   open_chunk(chunk_ + 1);
 }
 
-EvidenceRecord& EvidenceRecorder::open_record(const InvocationInfo& info) {
+inline EvidenceRecord& EvidenceRecorder::open_record(const InvocationInfo& info, RecordedKind kind,
+                                                     std::uint32_t depth) {
   host_.undo_log().give_back();
   make_room();
-  return *new (std::exchange(top_, top_ + sizeof(EvidenceRecord))) EvidenceRecord{.info = info};
+  return *new (std::exchange(top_, top_ + sizeof(EvidenceRecord)))
+      EvidenceRecord{.depth = static_cast<std::uint8_t>(depth), .kind = kind, .info = info};
 }
 
 inline bool EvidenceRecorder::fits_step(const Arena& arena, std::span<const std::byte> effects) {
@@ -272,25 +286,10 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
   Arena& arena = participant.arena;
   const std::span<const std::byte> sends = participant.sends;
   const bool is_step = fits_step(arena, sends) && participant.actor.header().stopped == 0;
-  if (!is_step || !copy_log(arena.undo_log()))
-    return add_input_hash(commit_in_parts(participant.info, arena, sends), participant);
-  auto& record = *reinterpret_cast<EvidenceRecord*>(top_);
+  if (!is_step || !copy_log(arena.undo_log())) return commit_in_parts(participant.info, arena, sends);
   commit_as_step(participant.info, arena, [&] { return std::span(sends.empty() ? top_ : sends.data(), sends.size()); });
-  add_input_hash(record, participant);
   make_room();
   host_.undo_log().borrow(top_);
-}
-
-[[gnu::noinline]] void EvidenceRecorder::record_trap(const Participant& participant, TrapKind trap) {
-  EvidenceRecord& record = open_record(participant.info);
-  record.trap = trap;
-  add_input_hash(record, participant);
-}
-
-void EvidenceRecorder::add_input_hash(EvidenceRecord& record, const Participant& participant) {
-  PartWriter parts(top_);
-  parts.add_hash(PartKind::input_hash, 0, participant.input_hash);
-  top_ = parts.finish(record);
 }
 
 /// Copies a log that is in its own memory to the place of the next record. Returns false if it is too large.
@@ -301,20 +300,69 @@ void EvidenceRecorder::add_input_hash(EvidenceRecord& record, const Participant&
   return true;
 }
 
-[[gnu::noinline]] void EvidenceRecorder::record_trap(const InvocationInfo& info, TrapKind trap) {
+[[gnu::noinline]] void EvidenceRecorder::record_failure(const InvocationInfo& info, const StringKey& key, TrapKind trap,
+                                                        std::span<const std::byte> effects) {
   UndoLog& log = host_.undo_log();
   LOCKSTEP_ASSERT(log.contents().empty(), "a step must be undone before its trap is recorded");
   make_room();
-  EvidenceRecord& record = *new (top_) EvidenceRecord{.info = info};
-  record.trap = trap;
-  record.bytes = sizeof record;
-  top_ += sizeof record;
+  EvidenceRecord& record = *new (top_) EvidenceRecord{.trap = trap, .info = info};
+  PartWriter parts(top_ + sizeof record);
+  parts.add_key(key);
+  parts.add_effects(effects);
+  top_ = parts.finish(record);
   make_room();
   log.borrow(top_);
 }
 
-[[gnu::noinline]] EvidenceRecord& EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,
-                                                                    std::span<const std::byte> effects) {
+[[gnu::noinline, gnu::flatten]] void EvidenceRecorder::record_invoke(const InvocationInfo& info, std::uint32_t depth,
+                                                                     const Delivery& delivery) {
+  EvidenceRecord& record = open_record(info, RecordedKind::invoke, depth);
+  PartWriter parts(top_);
+  parts.add_key(delivery.target.string_key);
+  parts.add_message(delivery.payload);
+  top_ = parts.finish(record);
+}
+
+[[gnu::noinline]] void EvidenceRecorder::record_output(const InvocationInfo& info, std::uint32_t depth,
+                                                       const Delivery& delivery, const EffectStage::Mark& start) {
+  EvidenceRecord& record = open_record(info, RecordedKind::output, depth);
+  record.trap = detail::pending_trap();
+  if (delivery.answer.type == 0) record.flags = EvidenceRecord::discards_replies;
+  EffectStage& stage = host_.stage();
+  PartWriter parts(top_);
+  if (record.trap == TrapKind::none) parts.add_effects(stage.staged_since(start));
+  if (record.trap == TrapKind::refused && !stage.staged().empty())
+    parts.add_effects(stage.staged().first(stage.first().size()));
+  top_ = parts.finish(record);
+}
+
+[[gnu::noinline]] void EvidenceRecorder::record_read(const InvocationId& next, std::uint32_t depth,
+                                                     const Address& actor) {
+  EvidenceRecord& record =
+      open_record({.id = next, .key = actor.key, .actor_type = actor.type}, RecordedKind::read, depth);
+  PartWriter parts(top_);
+  parts.add_key(actor.string_key);
+  top_ = parts.finish(record);
+}
+
+[[gnu::noinline]] void EvidenceRecorder::record_timers(const ActorHeader& header) {
+  EvidenceRecord& record = open_record(actor_in_batch({header.type, 0, header.key}, batch_), RecordedKind::timers);
+  PartWriter parts(top_);
+  parts.add(PartKind::actor_header, 0, object_bytes(header));
+  top_ = parts.finish(record);
+  make_room();
+  host_.undo_log().borrow(top_);
+}
+
+[[gnu::noinline]] void EvidenceRecorder::record_corrupt_reply(std::uint64_t seq, const EffectHeader& reply) {
+  EvidenceRecord& record = open_record({.id = {.batch = batch_}, .cause_seq = seq}, RecordedKind::corrupt_reply);
+  PartWriter parts(top_);
+  parts.add_effects({reinterpret_cast<const std::byte*>(&reply), reply.size()});
+  top_ = parts.finish(record);
+}
+
+[[gnu::noinline]] void EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,
+                                                         std::span<const std::byte> effects) {
   EvidenceRecord& record = open_record(info);
   PartWriter parts(top_);
   parts.add_effects(effects);
@@ -323,11 +371,11 @@ void EvidenceRecorder::add_input_hash(EvidenceRecord& record, const Participant&
       unexplained_pages_.emplace(record.actor(), page);
   });
   if (arena.has_disposals()) record.flags |= EvidenceRecord::has_unrecorded_writes;
-  if (reinterpret_cast<const ActorHeader*>(arena.first_block_data())->stopped != 0)
-    record.flags |= EvidenceRecord::stopped_actor;
+  const auto& header = *reinterpret_cast<const ActorHeader*>(arena.first_block_data());
+  if ((header.stopped | header.stopping) != 0)
+    record.flags |= header.stopped != 0 ? EvidenceRecord::stopped_actor : EvidenceRecord::postponed_stop;
   top_ = parts.finish(record);
   arena.commit();
-  return record;
 }
 
 void EvidenceRecorder::record_corrupt_page(const ShortAddress& actor, std::uint64_t page) {

@@ -33,9 +33,13 @@ namespace lockstep {
 //     record   EvidenceRecord | parts
 //     part     EvidencePart | data
 //
-// All sizes are multiples of 8 bytes. The records of an executor are in the order of execution. A transaction has one
-// record for each actor, with the ID of its first handler. After a trap, it has only those of the outermost actor and
-// of the actor that failed.
+// All sizes are multiples of 8 bytes. The records of an executor are in the order of execution. Each delivery of a
+// message has these consecutive records, which are named by their EvidenceRecord::Kind:
+//
+//     invoke, output and read, as they occur | result of the target | result of each other actor | timers
+//
+// A result has the ID of its actor's first handler. A delivery that fails has only the first result. The results hold
+// the effects exactly as the EffectRouter gets and hashes them.
 
 /// Size of the region at the start of an actor's arena whose changes are left out of the evidence. The region holds
 /// lockstep's own bookkeeping, such as counters and the time of the actor's last handler call.
@@ -44,7 +48,7 @@ inline constexpr std::uint64_t unrecorded_prefix_bytes = sizeof(ArenaHeader) + s
 struct EvidenceHeader {
   Digest checksum = {};  ///< XXH3-128 of the rest of the file.
   std::uint64_t file_magic = magic("LKSTEVID");
-  std::uint32_t version = 3;
+  std::uint32_t version = 4;
   std::uint32_t host_bytes = 0;  ///< Size of the host description, which consists of lines `NAME=VALUE`.
   std::uint64_t node = 0;
   std::uint64_t first_batch = 0;  ///< The file has every EvidenceRecord of batches first_batch to last_batch.
@@ -69,8 +73,9 @@ struct EvidencePart {
     actor_hash,       ///< Hash of the actor's whole arena, after reduce().
     page,             ///< Contents of a page when the evidence file was saved.
     corrupt_page,     ///< Marks a page that did not match its checksum. This kind carries no data.
-    string_key,       ///< The stored StringKey of the actor. It accompanies the actor's hash.
-    input_hash,       ///< Participant::input_hash. It ends the record of an actor that a transaction invoked.
+    string_key,       ///< The stored StringKey of the actor.
+    message,          ///< The padded request of an invoked handler. `at` is its size in bytes.
+    actor_header,     ///< The ActorHeader after the commit.
   };
   std::uint32_t at = 0;              ///< Offset in the actor's arena, in 16-byte units.
   std::uint32_t bytes_and_kind = 0;  ///< The size of the data times 256, plus the kind.
@@ -86,17 +91,29 @@ struct EvidencePart {
 static_assert(sizeof(EvidencePart) == 8);
 
 struct EvidenceRecord {
-  static constexpr std::uint16_t has_unrecorded_writes = 1;
-  static constexpr std::uint16_t stopped_actor = 2;
+  static constexpr std::uint8_t has_unrecorded_writes = 1;
+  static constexpr std::uint8_t stopped_actor = 2;
+  static constexpr std::uint8_t postponed_stop = 4;
+  static constexpr std::uint8_t discards_replies = 8;  ///< In an `output`: the invoker expects no answer.
+
+  enum class Kind : std::uint8_t {
+    result,         ///< An actor's writes and effects in one delivery, or its hashes or pages.
+    invoke,         ///< A transaction invokes a handler.
+    output,         ///< An invoked handler has ended. It has no such record if it succeeds and leaves nothing.
+    read,           ///< A transaction reads an actor. The ID is that of the next invocation in the actor's shard.
+    timers,         ///< An actor has set timers.
+    corrupt_reply,  ///< A stored reply did not match its checksum. Only the batch and `cause_seq` are set.
+  };
 
   std::uint32_t bytes = 0;  ///< Includes this header.
-  std::uint16_t flags = 0;
+  std::uint8_t flags = 0;
+  std::uint8_t depth = 0;  ///< For `invoke`, `output` and `read`: the number of invoked handlers that are running.
   TrapKind trap = TrapKind::none;
-  std::uint8_t zero = 0;
+  Kind kind = Kind::result;
   /// Identifies the recorded handler call. For a record of hashes or page contents, only the batch and actor are set.
   InvocationInfo info = {};
 
-  [[nodiscard]] bool is_invocation() const { return info.id.ordinal != 0; }
+  [[nodiscard]] bool is_invocation() const { return kind == Kind::result && info.id.ordinal != 0; }
   [[nodiscard]] std::uint64_t batch() const { return info.id.batch; }
   [[nodiscard]] ShortAddress actor() const { return {info.actor_type, 0, info.key}; }
   [[nodiscard]] std::size_t size() const { return bytes; }
@@ -107,6 +124,7 @@ struct EvidenceRecord {
 static_assert(sizeof(EvidenceRecord) == 56 && offsetof(EvidenceRecord, info) == 8);
 
 class ActorHost;
+struct Delivery;
 struct Participant;
 
 /// The records taken from an EvidenceRecorder's ring buffer.
@@ -131,10 +149,18 @@ class EvidenceRecorder final : private HashObserver {
   void end_batch() { ring_.last_batch = batch_; }
   /// Records an invocation that succeeded, and commits its step in `arena`.
   void commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage);
-  void record_trap(const InvocationInfo& info, TrapKind trap);
-  /// The same two functions, for the other actors of a transaction. Call them after those for its first handler.
+  /// Does the same for another actor of a transaction. Call it after the commit of the first actor.
   void commit(Participant& participant);
-  void record_trap(const Participant& participant, TrapKind trap);
+  /// Records a delivery that failed. `effects` is its refusal or the report of its trap.
+  void record_failure(const InvocationInfo& info, const StringKey& key, TrapKind trap,
+                      std::span<const std::byte> effects);
+  /// Each of the next five functions adds a record of the EvidenceRecord::Kind in its name.
+  void record_invoke(const InvocationInfo& info, std::uint32_t depth, const Delivery& delivery);
+  void record_output(const InvocationInfo& info, std::uint32_t depth, const Delivery& delivery,
+                     const EffectStage::Mark& start);
+  void record_read(const InvocationId& next, std::uint32_t depth, const Address& actor);
+  void record_timers(const ActorHeader& header);
+  void record_corrupt_reply(std::uint64_t seq, const EffectHeader& reply);
   /// Records that a page of an actor did not match its checksum. Call before ShardMemory::rehash().
   void record_corrupt_page(const ShortAddress& actor, std::uint64_t page);
 
@@ -159,8 +185,7 @@ class EvidenceRecorder final : private HashObserver {
   [[nodiscard]] static bool fits_step(const Arena& arena, std::span<const std::byte> effects);
   template <class GetEffects>
   void commit_as_step(const InvocationInfo& info, Arena& arena, const GetEffects& get_effects);
-  EvidenceRecord& commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects);
-  void add_input_hash(EvidenceRecord& record, const Participant& participant);
+  void commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects);
 
   void attach(EvidenceRecorder* recorder);
   RecordedEvidence start_ring(std::uint64_t last_batch);
@@ -168,7 +193,8 @@ class EvidenceRecorder final : private HashObserver {
   void close_chunk();
   void make_room();
   [[nodiscard]] bool copy_log(const UndoLog& log);
-  EvidenceRecord& open_record(const InvocationInfo& info);
+  EvidenceRecord& open_record(const InvocationInfo& info, EvidenceRecord::Kind kind = EvidenceRecord::Kind::result,
+                              std::uint32_t depth = 0);
   void serve_request();
 
   ActorHost& host_;

@@ -24,9 +24,8 @@ struct Participant : ActorStep {
   explicit Participant(std::size_t undo_budget_bytes) : ActorStep(undo_budget_bytes, /*is_preallocated=*/false) {}
 
   Shard* shard = nullptr;
-  InvocationInfo info;  ///< Its first invocation in the transaction.
+  InvocationInfo info;  ///< Its first invocation in the transaction. Set only for an observer or for evidence.
   bool has_events = false;
-  std::uint64_t input_hash = 0;  ///< Covers the requests and answers that it got. Set only for evidence, like `info`.
   std::vector<std::byte> sends;  ///< Its effects.
   std::vector<StagedTimer> timers;
 

@@ -10,6 +10,7 @@
 #include "base/eviction.hpp"
 #include "base/log.hpp"
 #include "runtime/core/placement.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/shard.hpp"
 
 namespace lockstep {
@@ -565,11 +566,12 @@ const EffectHeader* SessionTable::load(StoredReply& stored, EffectStage& stage) 
   copy_out(stored, stage.replace_by(header_of(stored)));
   const auto& reply = frame_at<EffectHeader>(stage.staged());
   if (effect_hash(reply, stored.requester, stored.request) == stored.hash) return &reply;
-  note_corrupt(stored);
+  note_corrupt(stored, reply);
   return nullptr;
 }
 
-void SessionTable::note_corrupt(const StoredReply& stored) {
+void SessionTable::note_corrupt(const StoredReply& stored, const EffectHeader& reply) {
+  if (recorder_ != nullptr) recorder_->record_corrupt_reply(stored.seq, reply);
   if (exposes_corruption_) digests_[stored.shard] += 1;
   corrupt_replies_.add();
   if (corrupt_replies() > 10) return;
@@ -620,7 +622,7 @@ void SessionTable::save_reply(const StoredReply& stored, SavedTables& tables) {
   copy_out(stored, reinterpret_cast<std::byte*>(&saved + 1));
   if (stored.state == RequestState::running) return;
   const std::uint64_t hash = hash_of_saved(saved);
-  if (hash != stored.hash) note_corrupt(stored);
+  if (hash != stored.hash) note_corrupt(stored, saved.reply);
   tables.digest += hash;
 }
 

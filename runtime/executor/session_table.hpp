@@ -40,6 +40,8 @@
 
 namespace lockstep {
 
+class EvidenceRecorder;
+
 /// The record of one request. It takes one ReplyChunk.
 struct StoredReply {
   /// The largest payload that the record itself holds. A request with an idempotency key needs part of that space.
@@ -200,6 +202,8 @@ class SessionTable {
   /// Makes a corrupt reply change its shard's digest, so that the other members of a cluster notice it.
   void expose_corruption() { exposes_corruption_ = true; }
   [[nodiscard]] bool exposes_corruption() const { return exposes_corruption_; }
+  /// Sets the recorder of corrupt replies, which may be null.
+  void record_to(EvidenceRecorder* recorder) { recorder_ = recorder; }
   /// Returns the end of a log line about corrupt memory.
   [[nodiscard]] const char* corruption_remedy() const {
     return exposes_corruption_ ? "this member will diverge at the next checkpoint"
@@ -242,7 +246,7 @@ class SessionTable {
   void mark_lost(StoredReply& stored);
   void destroy(StoredReply& stored);
   void copy_out(const StoredReply& stored, std::byte* payload) const;
-  void note_corrupt(const StoredReply& stored);
+  void note_corrupt(const StoredReply& stored, const EffectHeader& reply);
   void save_reply(const StoredReply& stored, SavedTables& tables);
 
   Genesis genesis_;
@@ -271,6 +275,7 @@ class SessionTable {
 
   Counter corrupt_replies_;
   bool exposes_corruption_ = false;
+  EvidenceRecorder* recorder_ = nullptr;
   AuditPacer audits_;
   std::vector<std::uint64_t> audited_digests_;  // Scratch space.
 };

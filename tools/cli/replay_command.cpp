@@ -626,13 +626,26 @@ void print_store(const SourceFrame& frame) {
   if (source && !line.empty()) fmt::print("      {} | {}\n", frame.line, line.erase(0, line.find_first_not_of(" \t")));
 }
 
+std::string bisected_request_text(const Bisection::Request& request) {
+  if (request.type.empty()) return fmt::format("the request at seq {}", request.seq);
+  return fmt::format("request {} to {}, seq {}", request.type, request.actor, request.seq);
+}
+
 void print_first_difference(const Application& application, const Bisection& found) {
   if (found.invocation) {
-    fmt::print("\nThe results first differ in {}\n",
-               fmt::to_string(describe_invocation(application, *found.invocation)));
+    fmt::print(
+        "\nThe results first differ in {}\n",
+        fmt::to_string(describe_invocation(application, *found.invocation, /*shows_key=*/true, found.string_key)));
     if (!found.message.empty()) fmt::print("  {:.500}\n", found.message);
+    if (!found.request) {
+      fmt::print("  caused by a timer, at seq {}\n", found.invocation->cause_seq);
+    } else if (found.invocation->kind != InvocationKind::request) {
+      fmt::print("  caused by {}\n", bisected_request_text(*found.request));
+    }
   }
-  if (found.cause == Bisection::Cause::memory)
+  if (found.request && !found.invocation)
+    fmt::print("\nA stored reply changed in memory. It belongs to {}.\n", bisected_request_text(*found.request));
+  else if (found.cause == Bisection::Cause::memory)
     fmt::print("\nThe state of {} changed{}, but no tracked write by a handler explains the change.\n", found.actor,
                found.invocation ? " before that invocation" : "");
   if (found.values_at_batch != 0 && !found.differences.empty())

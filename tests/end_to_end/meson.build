@@ -68,7 +68,7 @@ end_to_end = {
   'storage/releases': [ledgers, lockstep],
   'storage/restore': [bank, matching_engine, lockstep, poison, ledgers, ledger_client],
   'storage/snapshot': [kv, lockstep],
-  'tools/bisect': [cards, bank],
+  'tools/bisect': [cards, bank, market],
   'tools/checked_replay': [poison],
   'tools/client_commands': [bank],
   'tools/client_limits': [bank],

@@ -1,19 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes real members diverge in several ways (cards/faults.hpp). `replay bisect` must name the field, both values and the
-source line, or state what it could not determine. Its only input is the diagnostic bundle that each member saves."""
+"""Makes real members diverge in several ways (faults.hpp of cards and of market). `replay bisect` must name the value,
+its two versions and the source line, or state what it could not determine.
+Its only input is the diagnostic bundle that each member saves."""
 
+import contextlib
 import glob
 import json
 import os
+import re
 import shutil
+import urllib.request
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
 
 from cards_cluster import send_event, start, wait_bundle
 from node import run
-from programs import bank as other_program, cards, root
-from support import fails, flip_bit, load, run_json, serve, wait_idle_checkpoint
+from programs import bank as other_program, cards, market, root
+from support import fails, flip_bit, journal_records, load, run_json, send_request, serve, wait_idle_checkpoint
 
 source = (root / "tests/programs/cards/faults.hpp").read_text().splitlines()
 
@@ -199,3 +204,143 @@ def test_missing_inputs_are_reported(cluster):
     os.remove(f"{bundles[1]}/evidence")
     report = bisect(bundles)
     assert report["cause"] == "unknown" and "has no log of its handlers" in report["undetermined"][0], report
+
+
+# The remaining cases cover each input of the hashes (docs/reference/replay.md).
+
+market_source = (root / "tests/programs/market/faults.hpp").read_text().splitlines()
+ann, bob, cid = (f"market.Faults/{key}" for key in ("ann", "bob", "cid"))
+
+
+def numbers(pattern):
+    return [pattern.replace("#", f'market.Number {{"value": {n}}}') for n in (10, 13)]
+
+
+def steps(target):
+    return [f'market.Step {{"name": "store","value": {n}}} to {target}' for n in (10, 13)]
+
+
+# Fault: the kind of the invocation that differs, its actor, the name of the value, and patterns for nodes 1 and 3.
+hashed = {
+    "refusal": ("request", ann, "refusal", *numbers("refusal # to the client")),
+    "one_refusal": ("request", ann, "refusal", "absent", "refusal *13} to the client"),
+    "exception": ("request", ann, "outcome", "committed", "trapped (exception)"),
+    "misuse": ("request", ann, "outcome", "committed", "trapped (misuse)"),
+    "large_reply": ("request", ann, "reply", *["market.Step (* bytes) to the client, hash *"] * 2),
+    "call": ("request", ann, "call", *steps(bob)),
+    "call/answer": ("message", bob, "answer", *numbers(f"# to {ann}")),
+    "call/one_refusal": ("message", bob, "outcome", "committed", "refused"),
+    "call/answered": ("answered", ann, "reply", *numbers("# to the client")),
+    "remote_call": ("request", ann, "call", f"market.Step * to {bob} in group eu", f"* to {cid} in group eu"),
+    "timer": ("request", ann, "timer", *numbers("# at 2*")),
+    "call/last_statement": ("answered", ann, "timer", *numbers("# at 2*")),
+    "cancel": ("request", ann, "timer", "market.Number * at 2*", "absent"),
+    "cancelled_timer": ("request", ann, "number of timers ever set", "1", "2"),
+    "after/send": ("timer", ann, "actor message", *steps(cid)),
+    "event": ("request", ann, f"{ann}.events[1]", *numbers("#")),
+    "stop": ("request", ann, "stop", "continues", "stops"),
+    "temporary": ("request", ann, f"arena size of {ann}", "* bytes", "* bytes"),
+    "invoke": ("request", ann, "invoke", *steps(cid)),
+    "one_invoke": ("request", ann, "invoke", "absent", f"market.Step * to {cid}"),
+    "invoke/invoke": ("invoked", bob, "invoke", *steps(cid)),
+    "invoke/answer": ("invoked", bob, "answer", *numbers("# to the invoker")),
+    "invoke/refusal": ("invoked", bob, "refusal", *numbers("refusal # to the invoker")),
+    "invoke/null": ("invoked", bob, "outcome", "returned", "trapped (null_pointer)"),
+    "invoke/send": ("invoked", bob, "actor message", *steps(cid)),
+    "invoke/deadline": ("invoked", bob, "timer", "* at 2100-01-01*10:00:00*", "* at 2100-01-01*13:00:00*"),
+    "invoke/write": ("invoked", bob, f"{bob}.plain", "10", "13"),
+    "read": ("request", ann, "reply", *numbers("# to the client")),
+}
+
+
+@pytest.fixture
+def markets(new_cluster):
+    """A running cluster of `market`, in which only node 3 has the variable SALT."""
+    cluster = new_cluster(market, {"http.listen": "127.0.0.1:0"}, start=False)
+    cluster.overrides[0] = {"cluster.election_ms": 200}  # Shortens the first election.
+    start(cluster, [{}, {}, {"SALT": "3"}])
+    send_fault(cluster, "prepare")
+    return cluster
+
+
+def send_fault(cluster, fault):
+    send_request(cluster.nodes[cluster.leader()], ann, "market.Fault", {"name": fault}, status=None)
+
+
+def explain(cluster, actor, name, patterns, has_request=True):
+    """Requires the JSON and the text to name the actor, the second Fault, and both versions of the value `name`.
+    Returns the JSON and the source lines of that value."""
+    seq = journal_records(market, cluster.data(cluster.leader()), "--type", "Fault")[1]["seq"]
+    cluster.request_checkpoint()
+    bundles = take_bundles(cluster)
+    report = bisect(bundles, 3, market)
+    text = run("env", "SALT=3", market, "replay", "bisect", *bundles, status=1)
+    found = {each["name"]: each for each in report["differences"]}.get(name)
+    assert found and report["actor"] == actor and found["a"] != found["b"], text
+    assert fnmatchcase(found["a"], patterns[0]) and fnmatchcase(found["b"], patterns[1]), text
+    assert f"  {name}\n    A: {found['a']}\n    B: {found['b']}\n" in text and "(? " not in text, text
+    lines = [f"{Path(store['file']).name}:{store['line']}" for store in found["stores"]]
+    assert all(line in text for line in lines), text
+    if has_request:
+        assert f"request market.Fault to {ann}, seq {seq}" in text, text
+        assert report["request"].items() >= {"type": "market.Fault", "actor": ann, "seq": seq}.items(), report
+    else:
+        assert "request" not in report and f"a timer, at seq {report['invocation']['seq']}" in text, text
+    return report, lines
+
+
+@pytest.mark.parametrize("fault", hashed)
+def test_a_hashed_value_is_explained(markets, fault):
+    kind, actor, name, *patterns = hashed[fault]
+    send_fault(markets, fault)
+    if kind == "timer":
+        run(*markets.nodes[markets.leader()].client_command("send", "market.Player/ann", "market.Enter"))
+    report, lines = explain(markets, actor, name, patterns, has_request=kind != "timer")
+    assert report["cause"] == "handler" and report["invocation"]["kind"] == kind and not report["undetermined"], report
+    step = fault.split("/")[-1]
+    assert kind == "answered" or json.loads(report["invocation"]["message"])["name"] == step, report
+    condition = f'fault == "{step}"'
+    assert lines == [f"faults.hpp:{n}" for n, text in enumerate(market_source, 1) if condition in text], report
+
+
+def test_a_transaction_reads_different_actors(markets):
+    send_fault(markets, "read_target")
+    explain(markets, ann, "read", (bob, cid))
+
+
+def test_a_transaction_reads_a_flipped_bit(markets):
+    run(market, "snapshot", "take", markets.admin(markets.leader()))
+    markets.wait_converged()
+    run(market, "query", bob, "market.FlipBit", "--stale", "--connect", markets.address(2))
+    send_fault(markets, "read_values")
+    report, _ = explain(markets, bob, f"{bob}.values[1000]", ("0", "64"))
+    assert report["cause"] == "memory", report
+
+
+def replace_in_memory(pid, old, new):
+    """Replaces the bytes in the resident anonymous pages of a process."""
+    page = os.sysconf("SC_PAGE_SIZE")
+    mappings = re.findall(r"^(\w+)-(\w+) rw-p \w+ 00:00 ", Path(f"/proc/{pid}/maps").read_text(), re.MULTILINE)
+    with open(f"/proc/{pid}/mem", "r+b", 0) as memory, open(f"/proc/{pid}/pagemap", "rb", 0) as pagemap:
+        for begin, end in ((int(address, 16) for address in mapping) for mapping in mappings):
+            entries = os.pread(pagemap.fileno(), (end - begin) // page * 8, begin // page * 8)
+            for resident in re.finditer(rb"[\x80-\xff]+", entries[7::8]):
+                address = begin + resident.start() * page
+                for match in re.finditer(re.escape(old), os.pread(memory.fileno(), len(resident[0]) * page, address)):
+                    os.pwrite(memory.fileno(), new, address + match.start())
+
+
+def test_a_stored_reply_is_corrupt(markets):
+    url = f"http://{markets.nodes[markets.leader()].addresses['http']}/v1/{ann}/Fault"
+    headers = {"Idempotency-Key": "the-key-of-this-request", "Content-Type": "application/json"}
+    request = urllib.request.Request(url, b'{"name": "negate", "value": -123456789012}', headers)
+    urllib.request.urlopen(request).close()
+    run(market, "snapshot", "take", markets.admin(markets.leader()))
+    markets.wait_converged()
+    values = 123456789012, 123456789013
+    replace_in_memory(markets.nodes[2].process.pid, *(value.to_bytes(8, "little") for value in values))
+    with contextlib.suppress(OSError):  # Node 3 fails the retry if it leads.
+        urllib.request.urlopen(request).close()
+    markets.wait_log("does not match its checksum", 2)
+    report, _ = explain(markets, ann, "stored reply", [f"market.Number *{value}*" for value in values])
+    assert report["cause"] == "memory", report

@@ -7,6 +7,7 @@
 #include <csignal>
 #include <cstdlib>
 
+#include "faults.hpp"
 #include "market_bfbs_generated.h"
 #include "market_generated.h"
 
@@ -74,5 +75,5 @@ int stay(int argc, char** argv) {
 
 int main(int argc, char** argv) {
   const lockstep::ProgramCommand commands[] = {{"stay", "Enter as a player, and keep the session alive", market::stay}};
-  return lockstep::run<market::Player>(argc, argv, {.commands = commands});
+  return lockstep::run<market::Player, market::Faults, market::Link>(argc, argv, {.commands = commands});
 }

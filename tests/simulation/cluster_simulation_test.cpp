@@ -461,6 +461,43 @@ TEST_CASE_FIXTURE(LateSyncs, "a cluster elects a leader after a power cut, while
   cut_power(4);
 }
 
+TEST_CASE_FIXTURE(LateSyncs, "a member reports the loss of synced batches, but not that of unsynced ones") {
+  const std::uint32_t follower = (*members.leader() + 1) % 3;
+  const auto commit_batch = [&] {
+    const consensus::Index before = members.oracle().committed_index();
+    FakeNetwork& network = members.at(*members.leader()).network();
+    network.client_sends(network.connect(), hello_frame());
+    until([&] { return members.status(follower)->commit_index > before; });
+  };
+  MemoryDisk old_copy = members.at(follower).disk().copy();
+  commit_batch();
+  idle(500);
+  members.stall_disk(follower, true);
+  commit_batch();
+  idle(100);
+  members.kill(follower);
+
+  bool is_restored = true;
+  SUBCASE("the follower loses power") {
+    is_restored = false;
+  }
+  SUBCASE("the follower boots from an old copy of its disk") {}
+  SUBCASE("the other voters lose power too") {
+    members.kill((follower + 1) % 3);
+    members.kill((follower + 2) % 3);
+  }
+  if (is_restored) members.replace_disk(follower, std::move(old_copy));
+  for (std::uint32_t i = 0; i != 3; ++i)
+    if (!members.is_up(i)) members.start(i);
+  until([&] { return members.all_caught_up(); });
+  idle(500);
+  for (std::uint32_t i = 0; i != 3; ++i) {
+    const std::string metrics = members.at(i).node().admin_handlers().metrics();
+    CHECK(metrics.contains("\nlockstep_cluster_data_losses_total 1") == (is_restored && i == follower));
+    CHECK(members.at(i).node().health().not_ready == "");
+  }
+}
+
 TEST_CASE_FIXTURE(LateSyncs, "a leader sends a membership change only after it has synced it") {
   const std::uint32_t leader = *members.leader();
   const consensus::Index before = members.status(leader)->last_index;

@@ -120,14 +120,23 @@ void LossDetector::log_awaited_member() {
       awaited_member());
 }
 
+/// Returns true if this member is new or has a corrupt tail, and that explains all the batches that it lacks. A power
+/// loss explains none of them, because the recorded indexes count only synced batches.
+bool LossDetector::is_loss_explained() const {
+  const HardState& stored = context_.writer.hard_state();
+  if (!context_.engine.status().recovering || stored.recovery_state == RecoveryState::lost_unsynced) return false;
+  return stored.recovery_state != RecoveryState::recovering ||
+         stored.recovery_target_index >= acknowledged_[context_.self];
+}
+
 void LossDetector::check_own_log() {
   const consensus::Status& status = context_.engine.status();
-  if (status.recovering) return;
   if (has_lost_batches_) {
+    if (status.recovering) return;
     has_lost_batches_ = false;
     log(LogLevel::info, "cluster", "this member has recovered its lost batches and can vote again");
   }
-  if (status.last_index >= acknowledged_[context_.self]) return;
+  if (status.last_index >= acknowledged_[context_.self] || is_loss_explained()) return;
   const std::string loss = fmt::format(
       "this member has lost acknowledged batches: it had stored batch {}, but its log ends at batch {}; check whether "
       "its data directory was erased or restored from a copy",
@@ -135,7 +144,10 @@ void LossDetector::check_own_log() {
   if (status.role == consensus::Role::leader) return context_.state.fail_with({ErrorCode::corrupt, loss});
   log(LogLevel::error, "cluster", "{}; it does not vote until it has caught up with a leader", loss);
   has_lost_batches_ = true;
-  context_.engine.start_recovery();
+  // The other voters may have lost power too. They can then elect a leader only together with this member.
+  const bool needs_unanimity =
+      status.recovering && context_.writer.hard_state().recovery_state == RecoveryState::lost_unsynced;
+  if (!needs_unanimity) context_.engine.start_recovery();
 }
 
 /// Saves the last index that each member has acknowledged, so that a member that later loses data can be detected.

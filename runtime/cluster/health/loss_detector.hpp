@@ -69,6 +69,7 @@ class LossDetector {
   [[nodiscard]] static consensus::Index founding_index_of(const consensus::StoredState& stored);
   [[nodiscard]] consensus::Index synced_index_of(consensus::NodeId node) const;
   [[nodiscard]] consensus::NodeId awaited_member() const;
+  [[nodiscard]] bool is_loss_explained() const;
   void log_awaited_member();
   void check_own_log();
   void log_own_loss() const;

@@ -5,12 +5,15 @@
 #include <fmt/format.h>
 #include <sys/personality.h>
 #include <sys/prctl.h>
+#include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
 #include <csignal>
+#include <cstdlib>
+#include <filesystem>
 #include <fstream>
 #include <string_view>
 
@@ -46,6 +49,31 @@ void inherit_environment(std::vector<std::string>& variables) {
   }
 }
 
+/// Returns true if signal `number` is fatal by default, but is neither a fault nor a request to stop.
+bool is_notification(int number) {
+  constexpr int standard[] = {SIGALRM, SIGVTALRM, SIGPROF, SIGIO, SIGUSR1, SIGUSR2, SIGXCPU, SIGPWR, SIGSTKFLT};
+  return number >= SIGRTMIN || std::ranges::count(standard, number) != 0;
+}
+
+/// Discards the pending notifications. Ignores those that have a handler, because exec() would make them fatal again.
+void ignore_notifications() {
+  for (int number = 1; number < NSIG; ++number) {
+    if (!is_notification(number)) continue;
+    const auto previous = std::signal(number, SIG_IGN);
+    if (previous == SIG_DFL) std::signal(number, SIG_DFL);
+  }
+}
+
+/// Makes exec() close the descriptors that send signals, such as the perf events of a profiler.
+void close_async_descriptors_on_exec() {
+  std::error_code ignored;
+  for (const auto& entry : std::filesystem::directory_iterator("/proc/self/fd", ignored)) {
+    const int descriptor = std::atoi(entry.path().filename().c_str());
+    const int flags = ::fcntl(descriptor, F_GETFL);
+    if (descriptor > STDERR_FILENO && flags >= 0 && (flags & O_ASYNC) != 0) ::fcntl(descriptor, F_SETFD, FD_CLOEXEC);
+  }
+}
+
 /// Runs in the child. Returns only on failure, with errno set.
 void execute_in_child(const ChildLaunch& launch) {
   const ChildOptions& options = launch.options;
@@ -59,6 +87,7 @@ void execute_in_child(const ChildLaunch& launch) {
     const auto persona = static_cast<unsigned long>(::personality(0xFFFFFFFF));
     ::personality(*options.random_addresses ? persona & ~fixed_addresses : persona | fixed_addresses);
   }
+  ignore_notifications();
   // A handler of the parent must not run here, because it would change the parent's memory.
   for (int number = 1; number < NSIG; ++number) {
     struct sigaction action{};
@@ -153,6 +182,13 @@ std::optional<ExitStatus> ChildProcess::reap(int wait_flags) {
   if (has_own_group_) ::kill(-pid_, SIGKILL);
   ::waitpid(std::exchange(pid_, 0), nullptr, 0);
   return end.si_code == CLD_EXITED ? ExitStatus{.code = end.si_status} : ExitStatus{.signal = end.si_status};
+}
+
+void prepare_for_exec() {
+  ignore_notifications();  // Comes first, because a handler may start its timer again.
+  const itimerval stopped{};
+  for (const auto timer : {ITIMER_REAL, ITIMER_VIRTUAL, ITIMER_PROF}) ::setitimer(timer, &stopped, nullptr);
+  close_async_descriptors_on_exec();
 }
 
 std::vector<char*> argv_of(std::vector<std::string>& words) {

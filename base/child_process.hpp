@@ -73,6 +73,11 @@ class ChildProcess {
   bool has_own_group_ = false;
 };
 
+/// Call directly before exec() in this process. Stops the sources of signals that a profiler or a preloaded library may
+/// have set up, because they would outlast their handlers and kill the next program. That program starts with such
+/// signals ignored, and can install its own handlers. SIGTERM, SIGINT and SIGHUP stay as they are, even if pending.
+void prepare_for_exec();
+
 /// Returns the null-terminated array that exec() takes. The result points into `words`.
 [[nodiscard]] std::vector<char*> argv_of(std::vector<std::string>& words);
 

@@ -212,8 +212,9 @@ Result<std::shared_ptr<std::byte[]>> PosixFiles::map_shared(const std::string& p
       (::ftruncate(file.get(), 0) != 0 || ::ftruncate(file.get(), static_cast<off_t>(bytes)) != 0))
     return system_failure("size", path, errno);
   // Allocate now: storing into a sparse mapping raises SIGBUS if the disk is full.
-  if (const int error = ::posix_fallocate(file.get(), 0, static_cast<off_t>(bytes)); error != 0)
-    return system_failure(fmt::format("reserve {} bytes of", bytes), path, error);
+  int error = EINTR;
+  while (error == EINTR) error = ::posix_fallocate(file.get(), 0, static_cast<off_t>(bytes));
+  if (error != 0) return system_failure(fmt::format("reserve {} bytes of", bytes), path, error);
   void* const memory = ::mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, file.get(), 0);
   if (memory == MAP_FAILED) return system_failure("map", path, errno);
   return std::shared_ptr<std::byte[]>(static_cast<std::byte*>(memory), [bytes](std::byte* at) { ::munmap(at, bytes); });

@@ -194,6 +194,7 @@ Result<void> continue_in_new_process(Replayer& replayer, StreamSettings settings
   if (saved) {
     settings.saved_snapshot = directory + '/' + snapshot_name(replayer.position().batch);
     settings.restore_batches.erase(settings.restore_batches.begin());
+    prepare_for_exec();
     execl("/proc/self/exe", program_invocation_name, "replay", "stream", settings.encode().c_str(), nullptr);
     saved = system_failure("execute", program_invocation_name, errno);
   }

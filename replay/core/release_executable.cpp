@@ -71,11 +71,16 @@ Result<ReleaseExecutable> ReleaseExecutable::own() {
 Result<ReleaseExecutable> ReleaseExecutable::open(const std::string& file, std::string name) {
   Descriptor opened(::open(file.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
   if (!opened.is_open() || ::access(file.c_str(), X_OK) != 0) return system_failure("execute", name, errno);
-  return ReleaseExecutable(std::move(name), std::move(opened));
+  // The redirections of a child process must not replace the descriptor through which it is executed.
+  constexpr int lowest_descriptor = 10;
+  Descriptor moved(::fcntl(opened.get(), F_DUPFD_CLOEXEC, lowest_descriptor));
+  if (!moved.is_open()) return system_failure("execute", name, errno);
+  return ReleaseExecutable(std::move(name), std::move(moved));
 }
 
 Error ReleaseExecutable::exec(std::vector<std::string> arguments) const {
   arguments.insert(arguments.begin(), path_);
+  prepare_for_exec();
   ::fexecve(file_.get(), argv_of(arguments).data(), environ);
   return system_failure("execute", path_, errno).error();
 }

@@ -358,6 +358,7 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   ReleaseHandover handover{.frozen_at_ns = inherited.frozen_at_ns, .clients = std::move(inherited.clients)};
   if (inherited.state) handover.state.emplace(LOCKSTEP_TRY(inherited.state->reader()));
   auto opened = Node::open(application_, config_, clock_, make_reactor, show, &handover);
+  if (!opened && stopped_at_start_) return std::unexpected(opened.error());  // The signal is no longer pending.
   if (handover.needed_release != 0) LOCKSTEP_TRY(exec_release(handover.needed_release));
   if (handover.is_same_program) return start();
   node_ = LOCKSTEP_TRY(std::move(opened));

@@ -12,6 +12,7 @@
 #include "base/child_process.hpp"
 #include "base/error.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "runtime/memory/temporary_data_limit.hpp"
 #include "runtime/upgrade/migration_guard.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/host/memory_monitor.hpp"
@@ -48,6 +49,13 @@ Result<void> write_migration_report(const Result<UpgradeMessage>& report) {
                            encode(report ? *report : upgrade_failure(report.error().message)));
 }
 
+/// Starts a child that does not inherit the limit that the node sets during a slow handler.
+Result<ChildProcess> start_without_data_limit(const ChildOptions& options) {
+  Result<ChildProcess> child;
+  TemporaryDataLimit::exempt(0, [&] { child = ChildProcess::start(options); });
+  return child;
+}
+
 }  // namespace
 
 std::future<Result<UpgradeMessage>> ReleaseProcess::start(Job job) {
@@ -82,8 +90,6 @@ Result<UpgradeMessage> ReleaseProcess::rehearse(const MigrationTask& task) const
 }
 
 Result<Digest> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {
-  // The child is started through the executable's file descriptor. That must not be 3 or 4, which the child uses for
-  // its report and its input. The number is higher, because the caller's snapshot and `input` are opened first.
   const Descriptor input = LOCKSTEP_TRY(create_memory_file("genesis"));
   LOCKSTEP_TRY(write_memory_file(input.get(), encode(genesis)));
   ReleaseProcess process("");
@@ -98,15 +104,15 @@ Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task, int 
   const Descriptor errors = LOCKSTEP_TRY(create_memory_file("migration errors"));
   std::vector<std::string> arguments = own_arguments();
   arguments.insert(arguments.begin(), executable_->path());
-  auto child = LOCKSTEP_TRY(
-      ChildProcess::start({.file = executable_->descriptor_path(),
-                           .arguments = std::move(arguments),
-                           .variables = {fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path),
-                                         fmt::format("{}={}", reserve_variable, task.reserved_bytes)},
-                           .descriptors = {{STDOUT_FILENO, ChildOptions::null_device},
-                                           {STDERR_FILENO, errors.get()},
-                                           {migration_report_descriptor, report.get()},
-                                           {migration_state_descriptor, input}}}));
+  auto child = LOCKSTEP_TRY(start_without_data_limit(
+      {.file = executable_->descriptor_path(),
+       .arguments = std::move(arguments),
+       .variables = {fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path),
+                     fmt::format("{}={}", reserve_variable, task.reserved_bytes)},
+       .descriptors = {{STDOUT_FILENO, ChildOptions::null_device},
+                       {STDERR_FILENO, errors.get()},
+                       {migration_report_descriptor, report.get()},
+                       {migration_state_descriptor, input}}}));
   const ExitStatus status = LOCKSTEP_TRY(await_exit(std::move(child)));
   const std::string bytes = read_memory_file(report.get(), 1 << 20);
   if (!bytes.empty()) return decode_upgrade_message(std::as_bytes(std::span(bytes)));

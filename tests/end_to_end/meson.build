@@ -98,9 +98,9 @@ foreach path, programs : end_to_end
 endforeach
 
 foreach name : ['standalone_node_keeps_its_connections', 'failures_leave_the_old_release', 'kill_the_leader', 'kill_all_members',
-    'hot_fix_then_upgrade']
+    'hot_fix_then_upgrade', 'profiler']
   test('online_' + name, python, args: [pytest, files('cluster/online_upgrade_test.py'), '-k', name], env: pytest_env,
-    depends: [ledgers, ledger_client], suite: 'end_to_end', timeout: 300)
+    depends: [ledgers, ledger_client, profiler], suite: 'end_to_end', timeout: 300)
 endforeach
 test('groups_demo', python, args: [files('../../demos/groups.py'), meson.project_build_root()], depends: regions, suite: 'campaign',
   env: {'LOCKSTEP_CLUSTER_ELECTION_MS': '1000', 'PYTHONDONTWRITEBYTECODE': '1'}, timeout: 300)

@@ -445,6 +445,7 @@ Result<void> launch(const LaunchOptions& options) {
       json_text(package), json_text(replay), json_text(options.position), json_text(options.watch));
   std::vector<std::string> command{options.debugger, "-quiet", replay.front(), "-ex", start};
   command.insert(command.end(), options.arguments.begin(), options.arguments.end());
+  prepare_for_exec();
   execvp(options.debugger.c_str(), argv_of(command).data());
   return system_failure("run", options.debugger, errno);
 }

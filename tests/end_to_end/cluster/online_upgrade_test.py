@@ -13,8 +13,8 @@ import pytest
 
 from ledger_cluster import Ledger, OldClient
 from node import Node, Process, Redis, capture, run
-from programs import ledgers
-from support import fails, patched_build, run_json, with_resp
+from programs import ledgers, profiler
+from support import fails, patched_build, run_json, serve, with_resp
 
 programs = os.path.dirname(ledgers[0])
 
@@ -213,3 +213,40 @@ def test_hot_fix_then_upgrade():
         cluster.start(0, 1, 2)
         client.wait_rounds()
         upgrade_under_redis_load(cluster.nodes[cluster.leader()].port("resp"), cluster.upgrade_command(2))
+
+
+def profiled_node(source):
+    preload = "env", f"LD_PRELOAD={profiler}", f"PROFILER_SOURCE={source}", "ASAN_OPTIONS=verify_asan_link_order=0"
+    env = {"LEDGER_FAULTS": "fault"}
+    return serve(ledgers[0], "data", "--releases", programs, launcher=("setsid", *preload), env=env)
+
+
+def start_upgrade(node):
+    return Process(ledgers[0], "upgrade", "2", "--max-pause", "100", "--admin", node.addresses["admin"])
+
+
+@pytest.mark.parametrize("source", ["prof", "virtual", "real", "descriptor", "pending"])
+def test_a_profiler_continues_in_the_new_executable(source):
+    def is_sampled():
+        os.write(node.process.stdin.fileno(), b".")
+        return "sampled ledger-2" in node.log_text()
+
+    with profiled_node(source) as node, start_upgrade(node) as upgrade:
+        node.wait("the upgrade switches or fails", lambda: is_sampled() or not upgrade.running())
+        upgrade.finish()
+        node.wait("the new executable is sampled", is_sampled)
+        node.stop()
+    with profiled_node(source) as node:
+        node.wait("the executable that the data needs is sampled", is_sampled)
+        node.stop()
+
+
+def test_sigterm_during_the_switch_stops_a_node_with_a_profiler():
+    with profiled_node("real") as node:
+        hang = Path("fault-hang-start")
+        hang.touch()
+        with start_upgrade(node):
+            node.wait("the new executable starts", hang.read_text)
+            node.process.terminate()
+            hang.unlink()
+            node.finish()

@@ -15,6 +15,7 @@
 #include <map>
 #include <nlohmann/json.hpp>
 
+#include "actors/src/state/upgrade_plan.hpp"
 #include "base/child_process.hpp"
 #include "base/error.hpp"
 #include "base/json_text.hpp"
@@ -217,13 +218,19 @@ Result<void> stream_endlessly(Replayer& replayer, BatchStreamer& streamer, bool 
   return {};
 }
 
+/// Returns true if `application` declares the number that follows the data's program, or another one that an upgrade
+/// accepts.
+bool is_next_release(const Application& application, const DataDirectory& directory) {
+  const UpgradePlan plan = plan_upgrade(directory.manifest(), application, directory.release().genesis.history);
+  return plan.to == plan.from + 1 || (plan.to != plan.from && plan.is_compatible());
+}
+
 Result<void> stream_frames(const Application& application, const StreamSettings& settings) {
   if (settings.last_batch == StreamSettings::endless) become_expendable_child();
   PosixDisk disk;
   auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data));
   directory = LOCKSTEP_TRY(directory.only(directory.release_at(settings.last_batch)));
-  const bool migrates =
-      settings.variation == "build" && application.release() == directory.release().genesis.release + 1;
+  const bool migrates = settings.variation == "build" && is_next_release(application, directory);
   if (migrates) directory = LOCKSTEP_TRY(directory.with_manifest(application.manifest()));
   auto opened = Replayer::open(directory, application, settings.from_batch,
                                {.executors = settings.variation == "executors" ? 3U : 1U,

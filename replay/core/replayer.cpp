@@ -127,7 +127,7 @@ Result<void> Replayer::migrate(ReplayStart& start) const {
   start.genesis->release = application_.release();
   if (!start.snapshot) {
     const Manifest manifest = LOCKSTEP_TRY(read_manifest(directory_.disk(), directory_.path(), old));
-    const UpgradePlan plan = plan_upgrade(manifest, old, application_, *start.genesis);
+    const UpgradePlan plan = plan_upgrade(manifest, old, application_, *start.genesis, old.history);
     if (plan.is_compatible()) return {};
     return fail(ErrorCode::incompatible, fmt::format("cannot upgrade from release {} to release {}:\n  {}", plan.from,
                                                      plan.to, join(plan.problems, "\n  ")));

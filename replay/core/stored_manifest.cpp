@@ -87,7 +87,7 @@ Result<void> check_application(const Application& application, const Genesis& ge
                                          : "The differences are unknown: " + stored.error().message;
   return fail(ErrorCode::incompatible,
               fmt::format("{}: written by a different application or release. {}. Use the executable of release {}",
-                          directory, differences, genesis.release));
+                          directory, differences, genesis.executable_number()));
 }
 
 Result<void> require_schemas(const Application& application) {

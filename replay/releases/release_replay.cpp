@@ -36,7 +36,7 @@ Result<Release> numbered_release(const DataDirectory& directory, std::uint32_t n
 /// there is none, or if it is the running build.
 Result<std::optional<ReleaseExecutable>> other_executable_at(const std::string& releases,
                                                              const DataDirectory& directory, const Position& position) {
-  auto found = ReleaseExecutable::find(releases, directory.release_at(position.batch).genesis.release);
+  auto found = ReleaseExecutable::find(releases, directory.release_at(position.batch).genesis.executable_number());
   if (found && *found && (*found)->build() == cluster::own_build()) found->reset();
   return found;
 }
@@ -100,7 +100,7 @@ class ReleaseRunner {
   }
 
   Result<std::optional<ReleaseExecutable>> executable_of(const Release& release) const {
-    auto installed = ReleaseExecutable::find(options_.releases, release.genesis.release);
+    auto installed = ReleaseExecutable::find(options_.releases, release.genesis.executable_number());
     if (!installed || *installed || !release.is_run_by(application_)) return installed;
     return std::optional(LOCKSTEP_TRY(ReleaseExecutable::own()));
   }
@@ -152,9 +152,9 @@ class ReleaseRunner {
     const std::uint64_t last = std::min(release.last_batch(), batches_.last);
     const auto executable = LOCKSTEP_TRY(executable_of(release));
     if (!executable)
-      return note_not_run(
-          release, last,
-          fmt::format("its executable is missing; pass --releases DIR, where DIR contains NAME-{}", number));
+      return note_not_run(release, last,
+                          fmt::format("its executable is missing; pass --releases DIR, where DIR contains NAME-{}",
+                                      release.genesis.executable_number()));
     const bool can_start = has_state(release, first == release.first_batch() ? first : first - 1);
     const bool wants_migration = !can_start || (replay_.repeats_migrations && first == release.first_batch());
     const bool is_migrated = wants_migration && LOCKSTEP_TRY(migrate_to(release));

@@ -128,6 +128,11 @@ std::vector<std::byte> encode(const Genesis& genesis) {
     table.add_release(genesis.release);
     table.add_frozen_batch(genesis.frozen_batch);
   }
+  fbb.ForceDefaults(false);
+  table.add_executable(genesis.executable);
+  table.add_oldest_release(genesis.history.oldest_release);
+  table.add_hook_actor_type(genesis.history.hook_actor_type);
+  table.add_rolled_back_release(genesis.history.rolled_back_release);
   fbb.Finish(table.Finish());
   const auto bytes = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
   return {bytes.begin(), bytes.end()};
@@ -166,6 +171,8 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
   Genesis genesis(limits, read.application(), read.cluster_seed());
   genesis.release = read.release();
   genesis.frozen_batch = read.frozen_batch();
+  genesis.executable = read.executable();
+  genesis.history = {read.oldest_release(), read.hook_actor_type(), read.rolled_back_release()};
   genesis.hash_secret = {read.hash_secret()->low(), read.hash_secret()->high()};
   LOCKSTEP_TRY(validate(genesis));
   return genesis;

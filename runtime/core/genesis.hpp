@@ -10,6 +10,7 @@
 #include <span>
 #include <vector>
 
+#include "actors/src/state/release_history.hpp"
 #include "base/error.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/siphash.hpp"
@@ -33,6 +34,12 @@ struct Genesis : Limits {
   /// Key of every hash table whose keys a client can choose. A node generates it with a new journal, and it never
   /// changes. Never log or print it.
   HashSecret hash_secret = test_hash_secret;
+  /// N if this release runs the file NAME-N of an earlier release, as after a rollback; otherwise 0.
+  std::uint32_t executable = 0;
+  ReleaseHistory history;
+
+  /// Returns the N of the file NAME-N that runs this release.
+  [[nodiscard]] std::uint32_t executable_number() const { return executable != 0 ? executable : release; }
 
   friend bool operator==(const Genesis&, const Genesis&) = default;
 };

@@ -125,7 +125,7 @@ ActorMigrator::ActorMigrator(const Manifest& old, const Application& application
     type.name = name;
     type.state = &state;
     type.now = application.actor(name_id(name));
-    if (std::ranges::count(plan.migrated_actors, name) != 0) type.conversions.emplace(state, plan.from, plan.to);
+    if (std::ranges::count(plan.migrated_actors, name) != 0) type.conversions.emplace(state, plan.hooks_from, plan.to);
   }
 }
 
@@ -320,7 +320,7 @@ Result<CheckedMigration> check_migration(const SnapshotReader& snapshot, const S
   if (!old) return fail(ErrorCode::incompatible, fmt::format("{}: {}", snapshot.path(), old.error()));
   const Genesis old_genesis = LOCKSTEP_TRY(decode_genesis(snapshot.genesis()));
   LOCKSTEP_ASSERT(genesis.hash_secret == old_genesis.hash_secret, "an upgrade must keep the hash secret");
-  UpgradePlan plan = plan_upgrade(*old, old_genesis, application, genesis);
+  UpgradePlan plan = plan_upgrade(*old, old_genesis, application, genesis, old_genesis.history);
   if (plan.is_compatible()) return CheckedMigration{std::move(*old), std::move(plan)};
   std::string text = fmt::format("cannot upgrade from release {} to release {}:", plan.from, plan.to);
   for (const std::string& problem : plan.problems) text += "\n  " + problem;
@@ -392,8 +392,8 @@ Result<void> run_on_threads(std::size_t count, const std::function<Result<void>(
 }  // namespace
 
 UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Application& application,
-                         const Limits& limits) {
-  UpgradePlan plan = plan_upgrade(old, application);
+                         const Limits& limits, const ReleaseHistory& history) {
+  UpgradePlan plan = plan_upgrade(old, application, history);
   const Genesis before(old_limits, 0);
   const Genesis after(limits, 0);
   if (const auto valid = validate(after); !valid) plan.problems.push_back(valid.error().message);

@@ -16,7 +16,7 @@ using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint
 
 /// Lists the changes from the old release to `application`, including changed limits, and any reasons to reject them.
 [[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Application& application,
-                                       const Limits& limits);
+                                       const Limits& limits, const ReleaseHistory& history = {});
 
 /// Converts a snapshot of the previous release for `application`. Verifies and migrates one arena at a time, and writes
 /// the results to `out` unless it is null. Returns the old header updated with the new state hash and settings, which

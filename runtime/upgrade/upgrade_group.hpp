@@ -34,7 +34,7 @@ struct UpgradeMessageHeader {
   std::uint64_t attempt = 0;  ///< Identifies one run of the `upgrade` command.
   /// Batch at which requests were paused for the migration, or 0 during the trial run (rehearsal).
   std::uint64_t frozen_batch = 0;
-  std::uint32_t release = 0;  ///< The number of the next release.
+  std::uint32_t release = 0;  ///< The N of the file NAME-N that is to run the next release.
   /// How long the upgrade pauses client requests: the limit in a message from the leader, or an estimate in a report to
   /// the leader.
   std::uint32_t pause_ms = 0;

@@ -80,7 +80,7 @@ std::string handle_skip_request(cluster::Replicator& replicator, Parameters para
   return json_text(page);
 }
 
-Result<void> start_upgrade(UpgradeAgent& agent, Parameters& parameters) {
+Result<std::uint32_t> start_upgrade(UpgradeAgent& agent, Parameters& parameters) {
   bool is_valid = true;
   const auto number = [&](const std::string& text) {
     const auto parsed = parse_decimal<std::uint32_t>(text);
@@ -105,6 +105,7 @@ Result<void> start_upgrade(UpgradeAgent& agent, Parameters& parameters) {
 
 /// Handles POST /upgrade?attempt=ID&release=N&max_pause_ms=MS&timeout_ms=MS&dry_run=0|1&without=ID,ID,
 /// POST /upgrade?proceed=1 and POST /upgrade?cancel=1. Returns JSON whose `error` is empty if the request was accepted.
+/// `release` is then the data's release number after the upgrade.
 std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& clock, Parameters parameters) {
   nlohmann::json page{{"schema", "lockstep.upgrade.request/1"}, {"error", ""}};
   if (parameters.size() == 1 && parameters.contains("cancel"))
@@ -117,6 +118,8 @@ std::string handle_upgrade_request(UpgradeAgent& agent, const ClusterClock& cloc
         "the clock, or run `lockstep clock accept` if it is right";
   else if (const auto started = start_upgrade(agent, parameters); !started)
     page["error"] = started.error().message;
+  else
+    page["release"] = *started;
   return json_text(page);
 }
 

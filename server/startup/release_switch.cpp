@@ -33,8 +33,8 @@ void begin_release(HardState& state, std::uint64_t index) {
 /// Returns advice on how to upgrade the data to this program. If the upgrade would be rejected, the text starts with
 /// the first reason.
 std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manifest>& old,
-                                   const Application& application) {
-  const UpgradePlan plan = old ? plan_upgrade(*old, application) : UpgradePlan{};
+                                   const Application& application, const ReleaseHistory& history) {
+  const UpgradePlan plan = old ? plan_upgrade(*old, application, history) : UpgradePlan{};
   if (plan.is_compatible()) return upgrade_advice(config);
   const std::string rejection = "An upgrade would be rejected: " + plan.problems.front();
   return plan.to < plan.from ? rejection : fmt::format("{}. Correct that first. {}", rejection, upgrade_advice(config));
@@ -105,7 +105,7 @@ Result<void> ReleaseSwitch::record_start(const ReplayStart& start, HardStateFile
 }
 
 Result<void> ReleaseSwitch::require(const Release& release) {
-  const std::uint32_t number = release.genesis.release;
+  const std::uint32_t number = release.genesis.executable_number();
   const auto installed = LOCKSTEP_TRY(ReleaseExecutable::find(config_.releases, number));
   if (installed && installed->build() != cluster::own_build())
     return std::unexpected(ask_for(number, "this build differs from " + installed->path()));
@@ -119,17 +119,18 @@ Result<void> ReleaseSwitch::require(const Release& release) {
       !same ? same.error().message
             : fmt::format("{0}: release {1} has replaced this build. Use the executable of release {1}", config_.data,
                           number);
-  const std::string advice =
-      installed
-          ? fmt::format("{} is installed under the wrong number; the next release is {}", installed->path(), number + 1)
-          : checked_upgrade_advice(config_, read_manifest(disk_, config_.data, release.genesis), application_);
+  const std::string advice = installed
+                                 ? fmt::format("{} is installed under the wrong number; the next release is {}",
+                                               installed->path(), release.genesis.release + 1)
+                                 : checked_upgrade_advice(config_, read_manifest(disk_, config_.data, release.genesis),
+                                                          application_, release.genesis.history);
   return fail(ErrorCode::incompatible, fmt::format("{}. {}", reason, advice));
 }
 
 Error ReleaseSwitch::leave(const Activation& activation, HardStateFile& hard_state) {
   if (const auto noted = raise_activation_index(hard_state, activation.position.index); !noted) return noted.error();
   handover_.is_same_program = Release{activation.to, activation}.is_run_by(application_);
-  return ask_for(activation.to.release,
+  return ask_for(activation.to.executable_number(),
                  fmt::format("batch {} ends release {}", activation.position.index, activation.from.release));
 }
 

@@ -23,14 +23,25 @@ std::uint64_t image_bytes_of(const SnapshotReader& snapshot) {
   return bytes;
 }
 
-Result<UpgradeRecord> describe_upgrade(const Application& application, const NodeConfig& config,
-                                       const SnapshotReader& old, std::uint64_t frozen_batch) {
+struct PlannedUpgrade {
+  UpgradeRecord record;
+  UpgradePlan plan;
+};
+
+Result<PlannedUpgrade> describe_upgrade(const Application& application, const NodeConfig& config,
+                                        const MigrationTask& task, const SnapshotReader& old,
+                                        std::uint64_t frozen_batch) {
   UpgradeRecord record{.new_build = own_build_bytes()};
   record.from = LOCKSTEP_TRY(decode_genesis(old.genesis()));
   record.to = LOCKSTEP_TRY(next_release(record.from, limits_for_upgrade(config, record.from), application.digest(),
                                         application.release(), frozen_batch));
   LOCKSTEP_TRY(check_genesis(config, record.to));
-  return record;
+  const auto manifest = Manifest::decode(old.manifest());
+  if (!manifest) return fail(ErrorCode::corrupt, fmt::format("{}: {}", old.path(), manifest.error()));
+  const UpgradePlan plan = plan_upgrade(*manifest, record.from, application, record.to, record.from.history);
+  if (task.release <= record.from.release) record.to.executable = task.release;
+  if (task.records_history) record.to.history = plan.history;
+  return PlannedUpgrade{record, plan};
 }
 
 /// Migrates `state`, and checks that the disk can hold the first snapshot of the new release. Returns the root hash of
@@ -64,18 +75,17 @@ Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConf
   const std::string& path = task.snapshot_path;
   auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
   config.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
-  UpgradeRecord record = LOCKSTEP_TRY(describe_upgrade(application, config, old, 0));
-  const auto manifest = Manifest::decode(old.manifest());
-  if (!manifest) return fail(ErrorCode::corrupt, fmt::format("{}: {}", path, manifest.error()));
-  const UpgradePlan plan = plan_upgrade(*manifest, record.from, application, record.to);
+  auto [record, plan] = LOCKSTEP_TRY(describe_upgrade(application, config, task, old, 0));
   record.reason = plan.text();
   if (!plan.is_compatible()) return fail(ErrorCode::incompatible, join(plan.problems, "\n"));
-  if (plan.to == plan.from)
+  // `upgrade --data` needs no new number, so a standalone node can return to an executable with the same one.
+  const bool is_standalone_rollback = config.cluster_node == 0 && record.to.executable != 0;
+  if (plan.to == plan.from && !is_standalone_rollback)
     return fail(
         ErrorCode::incompatible,
         fmt::format("both executables declare release {}; pass {{.release = {}}} to lockstep::run in the new one",
                     plan.from, plan.from + 1));
-  if (record.to.release != task.release)
+  if (record.to.executable_number() != task.release)
     return fail(ErrorCode::usage,
                 fmt::format("the next release is {0}; install the executable as NAME-{0} and run `upgrade {0}`",
                             record.to.release));
@@ -104,7 +114,7 @@ Result<UpgradeMessage> run_migration_task(const Application& application, const 
                                           Clock& clock, const MigrationTask& task) {
   if (task.state == nullptr) return rehearse_upgrade(application, config, disk, clock, task);
   const auto old = LOCKSTEP_TRY(task.state->reader());
-  UpgradeRecord record = LOCKSTEP_TRY(describe_upgrade(application, config, old, old.header().index));
+  UpgradeRecord record = LOCKSTEP_TRY(describe_upgrade(application, config, task, old, old.header().index)).record;
   record.old_root = old.header().root;
   record.new_root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, *task.state, record.to));
   return UpgradeMessage{{.step = UpgradeStep::migrated}, record};

@@ -18,10 +18,12 @@
 namespace lockstep {
 
 struct MigrationTask {
-  std::uint32_t release = 0;
+  std::uint32_t release = 0;         ///< The N of the file NAME-N.
   std::string snapshot_path = {};    ///< The snapshot to migrate in a rehearsal (a trial run).
   MemorySnapshot* state = nullptr;   ///< A copy of the node's state, migrated in place; null in a rehearsal.
   std::uint64_t reserved_bytes = 0;  ///< The node's MemoryBudget::reserved_bytes, which a rehearsal must leave free.
+  /// False for a node of version 0.4.0 or earlier, which would drop Genesis::history from the activate record.
+  bool records_history = true;
 };
 
 /// Converts the actors' state to the next release and returns the result to report to the leader. `application` and

@@ -4,10 +4,12 @@
 #include <fmt/format.h>
 
 #include <bit>
+#include <ranges>
 
 #include "base/text.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/write/append_record.hpp"
+#include "replay/core/release_executable.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replay.hpp"
 #include "replay/core/stored_manifest.hpp"
@@ -88,12 +90,30 @@ class OfflineUpgrader {
 
   Result<void> plan() {
     const Manifest old = LOCKSTEP_TRY(read_manifest(disk_, data_, record_.from));
-    const UpgradePlan planned = plan_upgrade(old, record_.from, application_, record_.to);
+    const UpgradePlan planned = plan_upgrade(old, record_.from, application_, record_.to, record_.from.history);
+    record_.to.history = planned.history;
+    record_.to.executable = find_earlier_executable();
     result_.changes = planned.changes;
     runs_actor_code_ = !planned.migrated_actors.empty();
     if (planned.is_compatible()) return {};
     return fail(ErrorCode::incompatible,
                 fmt::format("{}: cannot upgrade to this program:\n  {}", data_, join(planned.problems, "\n  ")));
+  }
+
+  [[nodiscard]] bool is_installed_as(std::uint32_t number) const {
+    const auto installed = ReleaseExecutable::find(config_.releases, number).value_or(std::nullopt);
+    return installed && installed->build() == cluster::own_build();
+  }
+
+  /// Returns the value of Genesis::executable, so that an old executable need not be installed a second time.
+  [[nodiscard]] std::uint32_t find_earlier_executable() const {
+    if (is_installed_as(record_.to.release)) return 0;
+    if (record_.old_build == record_.new_build) return record_.from.executable;
+    const auto releases = read_releases(disk_, data_).value_or(std::vector<Release>());
+    for (const Release& release : std::views::reverse(releases))
+      if (release.end && release.end->old_build == record_.new_build) return release.genesis.executable_number();
+    const std::uint32_t declared = application_.release();
+    return declared != record_.from.executable_number() && is_installed_as(declared) ? declared : 0;
   }
 
   /// Opens the state at the end of the journal.

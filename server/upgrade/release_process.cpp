@@ -24,6 +24,7 @@ namespace {
 
 constexpr const char* migration_variable = "LOCKSTEP_MIGRATION";        // "RELEASE:SNAPSHOT_PATH" or "RELEASE:".
 constexpr const char* reserve_variable = "LOCKSTEP_MIGRATION_RESERVE";  // Version 0.3.0 does not set it.
+constexpr const char* history_variable = "LOCKSTEP_MIGRATION_HISTORY";  // Version 0.4.0 does not set it.
 constexpr int migration_report_descriptor = 3;
 constexpr int migration_state_descriptor = 4;
 
@@ -39,6 +40,7 @@ MigrationTask begin_migration_process(const NodeConfig& config) {
   std::getline((text >> task.release).ignore(), task.snapshot_path, '\0');
   if (const char* const reserve = std::getenv(reserve_variable))
     task.reserved_bytes = std::strtoull(reserve, nullptr, 10);
+  task.records_history = std::getenv(history_variable) != nullptr;
   install_crash_handler();
   MigrationGuard::set_timeout(config.handler_timeout_ms);
   return task;
@@ -108,7 +110,8 @@ Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task, int 
       {.file = executable_->descriptor_path(),
        .arguments = std::move(arguments),
        .variables = {fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path),
-                     fmt::format("{}={}", reserve_variable, task.reserved_bytes)},
+                     fmt::format("{}={}", reserve_variable, task.reserved_bytes),
+                     fmt::format("{}=1", history_variable)},
        .descriptors = {{STDOUT_FILENO, ChildOptions::null_device},
                        {STDERR_FILENO, errors.get()},
                        {migration_report_descriptor, report.get()},

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <cstdint>
@@ -27,14 +28,18 @@ constexpr std::int64_t order_lease_ns = 10'000'000'000;
 /// upgrade is committed.
 constexpr std::int64_t leader_linger_ns = 10'000'000;
 
-/// Fails if the executable that `directory` holds for the running release is not the build that is running.
-Result<void> require_installed_build(const std::string& directory, std::uint32_t release) {
-  const auto installed = LOCKSTEP_TRY(ReleaseExecutable::find(directory, release));
-  if (!installed || installed->build() == cluster::own_build()) return {};
+/// Returns true if `upgrade NUMBER` asks for what is already running. Fails if the file of the running release in
+/// `directory` is another build.
+Result<bool> is_running_executable(const std::string& directory, const Genesis& running, std::uint32_t number) {
+  if (number > running.release) return false;
+  const auto installed = LOCKSTEP_TRY(ReleaseExecutable::find(directory, number));
+  if (!installed) return number == running.release || number == running.executable_number();
+  if (installed->build() == cluster::own_build()) return true;
+  if (number != running.executable_number()) return false;
   return fail(ErrorCode::usage,
               fmt::format("release {0} is running, but {1} is another build; to upgrade to that build, install it as "
-                          "NAME-{2}, install the running build as NAME-{0}, and run `upgrade {2}`",
-                          release, installed->path(), release + 1));
+                          "NAME-{2}, install the running build as NAME-{3}, and run `upgrade {2}`",
+                          running.release, installed->path(), running.release + 1, number));
 }
 
 }  // namespace
@@ -156,6 +161,9 @@ bool MemberMigration::start_rehearsal() {
     // Omit the state hash. Each member runs this trial migration at a different batch, so the hashes would differ.
     result.record.new_root = {};
     if (result.header.step != UpgradeStep::rehearsed) return result;
+    if (result.record.from != state_.genesis())
+      return fail(ErrorCode::incompatible,
+                  "the executable cannot read all settings of the data; build it with the running version of lockstep");
     LOCKSTEP_TRY(state_.memory().budget().require(copy_bytes_, "the copy of the state"));
     copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(copy_bytes_)));
     return result;
@@ -227,24 +235,19 @@ void UpgradeAgent::stop() {
   migration_.reset();
 }
 
-Result<void> UpgradeAgent::request(UpgradeRequest wanted) {
-  const std::uint32_t current = state_.genesis().release;
-  if (wanted.release == current) return require_installed_build(env_.config.releases, current);
-  if (wanted.release < current)
-    return fail(ErrorCode::usage,
-                fmt::format("release {0} is running, so the next release is {1}; to upgrade or to roll back, build the "
-                            "program with `.release = {2}`, install it as NAME-{1} and run `upgrade {1}`. A rollback "
-                            "needs a migrate() hook that reverses each hook that changed the meaning of a value",
-                            current, current + 1, env_.application.release() + 1));
+Result<std::uint32_t> UpgradeAgent::request(UpgradeRequest wanted) {
+  const Genesis& running = state_.genesis();
+  if (LOCKSTEP_TRY(is_running_executable(env_.config.releases, running, wanted.release))) return running.release;
+  const std::uint32_t next = std::max(wanted.release, running.release + 1);
   const std::lock_guard guard(mutex_);
-  if (wanted.attempt == status_.progress.attempt) return {};
+  if (wanted.attempt == status_.progress.attempt) return next;
   if (is_coordinating_.exchange(true, std::memory_order_relaxed))
     return fail(ErrorCode::busy, "another upgrade is in progress; wait until it ends");
   status_.progress = {.attempt = wanted.attempt, .phase = UpgradePhase::rehearsing};
   requested_ = std::move(wanted);
   is_cancelled_ = false;
   env_.reactor().wake();
-  return {};
+  return next;
 }
 
 void UpgradeAgent::cancel() {

@@ -48,8 +48,8 @@ class UpgradeAgent final : public Agent {
   ~UpgradeAgent() override;
 
   /// Starts an upgrade attempt. Fails with `busy` if another attempt is in progress. Does not start one if the request
-  /// is a repeat or names the running release.
-  [[nodiscard]] Result<void> request(UpgradeRequest wanted);
+  /// is a repeat or names the running executable. Returns the data's release number after the upgrade.
+  [[nodiscard]] Result<std::uint32_t> request(UpgradeRequest wanted);
   /// Abandons the current upgrade attempt, unless its activate record is already in the log.
   void cancel();
   /// See UpgradeCoordinator::proceed(). Thread-safe.

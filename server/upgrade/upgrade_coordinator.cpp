@@ -149,7 +149,7 @@ bool UpgradeCoordinator::freeze() {
   deadline_ns_ = pause_end_ns;
   reports_.clear();
   log(LogLevel::info, "upgrade", "paused writes at batch {} for the upgrade to release {}", progress_.frozen_batch,
-      request_.release);
+      freeze_.to.release);
   send_order(UpgradeStep::migrate);
   return true;
 }
@@ -158,7 +158,7 @@ bool UpgradeCoordinator::activate() {
   const UpgradeRecord& agreed = reports_.begin()->second.record;
   if (!sequencer_.seal_upgrade(RecordKind::activate, encode(agreed))) return false;
   progress_.phase = UpgradePhase::activating;
-  log(LogLevel::info, "upgrade", "activating release {} with state root {}", request_.release,
+  log(LogLevel::info, "upgrade", "activating release {} with state root {}", agreed.to.release,
       agreed.new_root.short_hex());
   return true;
 }

@@ -29,7 +29,7 @@ namespace lockstep {
 
 struct UpgradeRequest {
   std::uint64_t attempt = 0;  ///< Identifies this upgrade attempt. The caller chooses a random nonzero value.
-  std::uint32_t release = 0;
+  std::uint32_t release = 0;  ///< The N of the file NAME-N that is to run the next release.
   bool is_dry_run = false;
   /// Longest time for which the upgrade may pause writes. The limit applies both to the pause estimated in advance and
   /// to the actual pause, measured until the leader decides to activate the new release.

@@ -23,6 +23,7 @@ scenario_client = f"{build}/tests/programs/bank_clients/scenario_client"
 sample_journal = f"{build}/tests/programs/bank_clients/sample_journal"
 inspected = [f"{build}/tests/programs/inspected/inspected_O{level}" for level in (0, 3)]
 ledgers = [f"{build}/tests/programs/ledger/ledger-{release}" for release in (1, 2, 3)]
+ledger_variant = f"{build}/tests/programs/ledger/ledger_variant"
 profiler = f"{build}/tests/programs/ledger/libprofiler.so"
 corpus, corpus_second = f"{build}/tests/divergence/corpus", f"{build}/tests/divergence/corpus_second"
 depot = f"{build}/tests/golden/depot"

@@ -296,7 +296,7 @@ Result<void> SimulatedMembers::switch_release(std::uint32_t member) {
   if (!next.state) return note_activation(members_[member].disk, "/node", next.activation.position.index);
   handover_.state.emplace(LOCKSTEP_TRY(next.state->reader()));
   handover_.frozen_at_ns = next.frozen_at_ns;
-  handover_.needed_release = next.activation.to.release;
+  handover_.needed_release = next.activation.to.executable_number();
   return {};
 }
 

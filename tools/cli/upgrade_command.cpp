@@ -16,6 +16,7 @@
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/application.hpp"
+#include "replay/core/releases.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/upgrade/state_migration.hpp"
@@ -56,8 +57,10 @@ Result<CheckedUpgrade> check_upgrade_from(const Application* application, const 
   LOCKSTEP_TRY(require_schemas(*application));
   PosixDisk disk;
   const Manifest old = LOCKSTEP_TRY(read_manifest(disk, path));
-  CheckedUpgrade checked{plan_upgrade(old, *application)};
   auto snapshot = SnapshotReader::open(disk, path);
+  Genesis genesis = newest_genesis(disk, path).value_or(Genesis());
+  if (snapshot) genesis = LOCKSTEP_TRY(decode_genesis(snapshot->genesis()));
+  CheckedUpgrade checked{plan_upgrade(old, *application, genesis.history)};
   checked.has_tried_migration = snapshot && checked.plan.is_compatible();
   if (!checked.has_tried_migration) return checked;
 
@@ -142,6 +145,9 @@ class OnlineUpgrade {
   Result<void> abandoned(const std::string& reason, bool by_election);
   [[nodiscard]] bool is_lost(const WatchedNode& node) const;
   void say(const std::string& line) const;
+  [[nodiscard]] std::string executable_note() const {
+    return to_ == options_.release ? "" : fmt::format(" with the executable of release {}", options_.release);
+  }
   [[nodiscard]] std::chrono::steady_clock::duration elapsed() const {
     return std::chrono::steady_clock::now() - began_;
   }
@@ -156,6 +162,7 @@ class OnlineUpgrade {
   std::vector<WatchedNode> nodes_;
   WatchedNode* leader_ = nullptr;
   std::uint32_t from_ = 0;
+  std::uint32_t to_ = options_.release;  // The data's next number. In a rollback, it differs from that of the file.
   std::uint64_t term_ = 0;
   bool was_interrupted_ = false;
   bool lost_leadership_ = false;
@@ -175,7 +182,7 @@ ExitCode OnlineUpgrade::run() {
     done = upgrade();
   }
   result_["from"] = from_;
-  result_["to"] = options_.release;
+  result_["to"] = to_;
   if (!done) result_["error"] = done.error().message;
   if (as_json_) print_json_line(result_);
   return done ? ExitCode::success : report(done.error());
@@ -187,12 +194,13 @@ Result<void> OnlineUpgrade::upgrade() {
   for (const std::string& admin : options_.admins) nodes_.push_back({LOCKSTEP_TRY(parse_admin_address(admin))});
   LOCKSTEP_TRY(find_leader());
   LOCKSTEP_TRY(start());
-  if (from_ == options_.release) {
+  if (from_ == to_) {
     result_["outcome"] = "unchanged";
-    say(fmt::format("release {} is already running; the next release is {}", from_, from_ + 1));
+    say(fmt::format("release {} is already running{}; the next release is {}", from_, executable_note(), from_ + 1));
     return {};
   }
-  say(fmt::format("running a trial migration from release {} to {} on a new snapshot", from_, options_.release));
+  say(fmt::format("running a trial migration from release {} to {}{} on a new snapshot", from_, to_,
+                  executable_note()));
   LOCKSTEP_TRY(await_decision());
   result_["outcome"] = is_dry_run_ ? "rehearsed" : "upgraded";
   if (!is_dry_run_) return await_members();
@@ -236,6 +244,7 @@ Result<void> OnlineUpgrade::start() {
     result_["outcome"] = "rejected";
     return fail(ErrorCode::usage, error);
   }
+  to_ = reply.value("release", options_.release);
   return {};
 }
 
@@ -252,7 +261,7 @@ Result<void> OnlineUpgrade::await_decision() {
       if (phase == "abandoned") return abandoned(reason, reason.starts_with("the leader changed"));
     }
     for (const WatchedNode& node : nodes_) {
-      if (node.release() == options_.release) return {};
+      if (node.release() == to_) return {};
       // The upgrade has been abandoned if a new or restarted leader accepts requests while it runs the old release. It
       // would not accept them if its log held the record that activates the new release.
       if (node.leads() && (node.term() > term_ || (&node == leader_ && !is_known)))
@@ -280,20 +289,18 @@ void OnlineUpgrade::show_progress(const WatchedNode& leader) {
 
 /// Waits until each node can restart without the old executable.
 Result<void> OnlineUpgrade::await_members() {
-  say(fmt::format("activated release {}; waiting until each node has saved a snapshot of it", options_.release));
-  const auto is_done = [&](const WatchedNode& node) {
-    return node.release() >= options_.release && node.upgrade().has_snapshot;
-  };
+  say(fmt::format("activated release {}; waiting until each node has saved a snapshot of it", to_));
+  const auto is_done = [&](const WatchedNode& node) { return node.release() >= to_ && node.upgrade().has_snapshot; };
   began_ = std::chrono::steady_clock::now();
   for (auto late = nodes_.begin(); late != nodes_.end(); late = std::ranges::find_if_not(nodes_, is_done))
     if (!refresh() || is_lost(*late))
       return fail(ErrorCode::incomplete,
                   fmt::format("release {} is active, but the node at {} has not finished upgrading; check its log, "
                               "and keep the executable of release {} installed",
-                              options_.release, late->admin.text(), from_));
+                              to_, late->admin.text(), from_));
   const auto pause_ms = leader_->upgrade().pause_ms.value_or(0);
   if (pause_ms != 0) result_["pause_ms"] = pause_ms;
-  say(fmt::format("done: release {} is running{}", options_.release,
+  say(fmt::format("done: release {} is running{}{}", to_, executable_note(),
                   pause_ms == 0 ? "" : fmt::format("; writes were paused for {} ms", pause_ms)));
   return {};
 }
@@ -337,9 +344,10 @@ void OnlineUpgrade::say(const std::string& line) const {
 }
 
 void add_online_upgrade_options(cli::Command command, OnlineUpgradeOptions& options) {
-  command.integer("RELEASE", &options.release,
-                  "With --admin: new release number; its executable must be in the [node] releases directory", 1,
-                  UINT32_MAX);
+  command.integer(
+      "RELEASE", &options.release,
+      "With --admin: N of the executable NAME-N in the [node] releases directory; an earlier one rolls back", 1,
+      UINT32_MAX);
   add_admin_list(command, &options.admins, "Upgrade running nodes: the admin addresses (HOST:PORT) of all members");
   command.integer("--max-pause", &options.max_pause_s,
                   "With --admin: abandon a migration that pauses writes for more than this many seconds", 1, 86'400);
@@ -403,7 +411,7 @@ struct UpgradeCommand {
     if (application->release() != record.to.release)
       fmt::print(
           "note: this program declares release {0}, so the next migrate() hook needs From<{0}> and `.release = {1}`\n",
-          application->release(), application->release() + 1);
+          application->release(), std::max(application->release(), record.to.history.rolled_back_release) + 1);
     if (dry_run) return fmt::print("dry run: the migration succeeded, and nothing was written\n");
     fmt::print("upgraded at seq {}; the state root was {} and is now {}\n", record.position.seq,
                record.old_root.short_hex(), record.new_root.short_hex());

@@ -258,6 +258,7 @@ void ConversionPlan::plan_hook(Conversion& structure, const std::string& path) {
                              hook.from, to_, hook.from + 1, hook.from == from_ ? "" : ", or " + hook_advice(from_))});
     } else if (hook.from == from_) {
       structure.hook = hook.run;
+      runs_hook_ = true;
       actions_.push_back({path, "is converted by its migrate() hook"});
     }
   }

@@ -65,6 +65,7 @@ class ConversionPlan {
   [[nodiscard]] const std::vector<StateChange>& problems() const { return problems_; }
   /// Returns what the upgrade will do: the migrate() hooks that it runs and the fields that it renames or drops.
   [[nodiscard]] const std::vector<StateChange>& actions() const { return actions_; }
+  [[nodiscard]] bool runs_hook() const { return runs_hook_; }
   /// Returns true if a map with this old key type may iterate in a different order after the upgrade.
   [[nodiscard]] bool reorders(const StateType& key) const { return reordered_keys_.contains(&key); }
 
@@ -86,6 +87,7 @@ class ConversionPlan {
   std::set<const StateType*> reordered_keys_;
   std::vector<StateChange> problems_;
   std::vector<StateChange> actions_;
+  bool runs_hook_ = false;
 };
 
 }  // namespace lockstep::detail

@@ -38,8 +38,9 @@ Manifest::Properties schema_members(const Manifest::Properties& all, const std::
 
 class UpgradePlanner {
  public:
-  UpgradePlanner(const Manifest& old, const Application& application)
+  UpgradePlanner(const Manifest& old, const Application& application, const ReleaseHistory& history)
       : old_(old),
+        history_(history),
         application_(application),
         before_(old.properties()),
         after_(application.manifest().properties()),
@@ -51,11 +52,16 @@ class UpgradePlanner {
   }
 
   UpgradePlan run() && {
-    check_release();
+    plan_.hooks_from = plan_.from;
+    plan_.history = history_;
+    if (plan_.to > plan_.from) check_later_release();
+    if (number_after(before_["execution version"], "") > execution_version)
+      reject("the data was written by a newer version of lockstep; build this program with that version");
     for (const auto& [name, state] : old_.states()) check_actor(name, state);
     for (const auto& [name, kind] : properties_under(before_, "type ")) {
       if (!name.contains(':') && after_.contains("type " + name)) check_schema_type(name, kind);
     }
+    if (plan_.to < plan_.from) check_rollback();
     warn_of_ambiguous_names();
     return std::move(plan_);
   }
@@ -66,20 +72,80 @@ class UpgradePlanner {
     plan_.problems.push_back(fmt::format(text, std::forward<Args>(args)...));
   }
 
-  void check_release() {
-    if (plan_.to < plan_.from)
-      reject(
-          "this program declares release {}, but the data belongs to release {}; to roll back, build the old "
-          "handlers with `.release = {}`, and add a migrate() hook that reverses each hook that changed the meaning of "
-          "a value",
-          plan_.to, plan_.from, plan_.from + 1);
-    else if (plan_.to - plan_.from > 1)
-      reject(
+  void check_later_release() {
+    // The rollback itself has taken a number of the data, which the program may skip too.
+    const bool is_rolled_back = plan_.from < history_.rolled_back_release;
+    const std::uint32_t highest = is_rolled_back ? history_.rolled_back_release + 2 : plan_.from + 1;
+    if (plan_.to > highest)
+      return reject(
           "this program declares release {0}, but the data belongs to release {1}; first upgrade to the "
           "program that declares release {2}, or set `.release = {2}` if there is none",
-          plan_.to, plan_.from, plan_.from + 1);
-    if (number_after(before_["execution version"], "") > execution_version)
-      reject("the data was written by a newer version of lockstep; build this program with that version");
+          plan_.to, plan_.from, highest);
+    if (history_.oldest_release == 0) plan_.history.oldest_release = plan_.from;
+    choose_hooks();
+  }
+
+  /// No hook has run between the releases that an upgrade skips, so a hook for any one of them suits the data.
+  void choose_hooks() {
+    bool has_hooks = false;
+    for (std::uint32_t from = plan_.from; from != plan_.to; ++from) {
+      const ActorType* const actor = find_actor_with_hook(from);
+      if (actor == nullptr) continue;
+      if (has_hooks)
+        return reject(
+            "the migrate() hooks for From<{0}> and From<{1}> have both not run, but an upgrade runs the hooks of one "
+            "release; merge them into hooks for From<{1}>",
+            plan_.hooks_from, from);
+      has_hooks = true;
+      plan_.hooks_from = from;
+      plan_.history.oldest_release = plan_.to;
+      plan_.history.hook_actor_type = actor->id;
+    }
+    // Otherwise two programs with one number would read the values differently.
+    if (has_hooks && plan_.to <= history_.rolled_back_release)
+      reject(
+          "this program has a migrate() hook for From<{}>, but the data has already belonged to a release {} without "
+          "that hook; set `.release = {}`",
+          plan_.hooks_from, history_.rolled_back_release, history_.rolled_back_release + 1);
+  }
+
+  [[nodiscard]] const ActorType* find_actor_with_hook(std::uint32_t from) const {
+    for (const auto& [name, state] : old_.states()) {
+      const ActorType* const actor = application_.actor(name_id(name));
+      if (actor == nullptr) continue;
+      detail::ConversionPlan conversions(state, from, plan_.to);
+      conversions.add(state.root(), actor->table());
+      if (conversions.runs_hook()) return actor;
+    }
+    return nullptr;
+  }
+
+  /// Call after the other checks. Replaces their problems, whose remedies would need a change to the old program.
+  void check_rollback() {
+    plan_.history.rolled_back_release = std::max(history_.rolled_back_release, plan_.from);
+    std::string obstacles;
+    if (!plan_.is_compatible() || old_.states() != application_.manifest().states()) {
+      for (const std::string& change : compare(application_.manifest(), old_))
+        if (!change.starts_with("release ")) obstacles += change + "; ";
+      if (obstacles.empty()) return;
+    }
+    if (history_.oldest_release == 0 || plan_.to < history_.oldest_release) obstacles += describe_hook() + "; ";
+    if (obstacles.empty()) return;
+    plan_.problems.clear();
+    reject(
+        "this program declares release {0}, but the data belongs to release {1}. Since release {0}, {2}to roll back, "
+        "build the old "
+        "handlers with `.release = {3}` and the current messages, and add a migrate() hook that reverses each hook "
+        "that changed the meaning of a value",
+        plan_.to, plan_.from, obstacles, plan_.history.rolled_back_release + 1);
+  }
+
+  [[nodiscard]] std::string describe_hook() const {
+    if (history_.hook_actor_type == 0)
+      return "a migrate() hook may have run, because no upgrade from that release is recorded";
+    const ActorType* const actor = application_.actor(history_.hook_actor_type);
+    return fmt::format("a migrate() hook of {} has run in the upgrade to release {}",
+                       actor != nullptr ? actor->name : "a later actor type", history_.oldest_release);
   }
 
   void check_actor(const std::string& name, const StateDescriptor& state) {
@@ -92,7 +158,7 @@ class UpgradePlanner {
           "`.retired_actors = {{\"{0}\"}}` to lockstep::run()",
           name);
     }
-    detail::ConversionPlan conversions(state, plan_.from, plan_.to);
+    detail::ConversionPlan conversions(state, plan_.hooks_from, plan_.to);
     conversions.add(state.root(), actor->table());
     for (const StateChange& problem : conversions.problems()) reject("actor {}: {}", name, problem.text());
     for (const StateChange& action : conversions.actions()) add_action(name, action);
@@ -268,6 +334,7 @@ class UpgradePlanner {
   }
 
   const Manifest& old_;
+  const ReleaseHistory history_;
   const Application& application_;
   Manifest::Properties before_;
   Manifest::Properties after_;
@@ -286,8 +353,8 @@ std::string UpgradePlan::text() const {
   return migrated_actors.empty() ? lines + "  no actor needs migration\n" : lines;
 }
 
-UpgradePlan plan_upgrade(const Manifest& old, const Application& application) {
-  return UpgradePlanner(old, application).run();
+UpgradePlan plan_upgrade(const Manifest& old, const Application& application, const ReleaseHistory& history) {
+  return UpgradePlanner(old, application, history).run();
 }
 
 }  // namespace lockstep

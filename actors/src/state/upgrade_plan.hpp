@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "actors/src/state/release_history.hpp"
 #include "lockstep/application.hpp"
 
 namespace lockstep {
@@ -19,6 +20,8 @@ struct UpgradePlan {
   std::vector<std::string> problems = {};         ///< The reasons to reject the upgrade, each with a remedy.
   std::vector<std::string> warnings = {};         ///< The changes that break clients of the HTTP port.
   std::vector<std::string> migrated_actors = {};  ///< The actor types whose state is rebuilt. Others are unchanged.
+  std::uint32_t hooks_from = 0;                   ///< The hooks for From<hooks_from> run.
+  ReleaseHistory history = {};                    ///< The data's history after the upgrade.
 
   [[nodiscard]] bool is_compatible() const { return problems.empty(); }
   /// Returns the plan as lines that each end in a newline.
@@ -26,7 +29,9 @@ struct UpgradePlan {
 };
 
 /// Plans the upgrade from the program that `old` describes to `application`. The release number must increase by 1 or
-/// stay the same. If it stays the same, no migrate() hook runs.
-[[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Application& application);
+/// stay the same. If it stays the same, no migrate() hook runs. `history` can also allow a rollback to a lower number,
+/// and an upgrade that skips the releases that were rolled back.
+[[nodiscard]] UpgradePlan plan_upgrade(const Manifest& old, const Application& application,
+                                       const ReleaseHistory& history = {});
 
 }  // namespace lockstep

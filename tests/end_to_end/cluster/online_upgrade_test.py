@@ -96,7 +96,8 @@ def test_failures_leave_the_old_release():
         cluster.start(2)
         wait_release(cluster, 2)
         assert run_json(*cluster.upgrade_command(2))["outcome"] == "unchanged"
-        fails(2, ["to roll back"], *cluster.upgrade_command(1))
+        obstacles = ["counters.rejected was added", "message ledger.GetRejected was added", "to roll back"]
+        fails(5, obstacles, *cluster.upgrade_command(1))
 
 
 def kill_at(cluster, release, step, kills_all):

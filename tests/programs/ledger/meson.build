@@ -8,3 +8,5 @@ foreach release : ['1', '2', '3']
 endforeach
 ledger_client = executable('ledger_client', 'ledger_client.cpp', dependencies: [ledger_dep, clients_dep, actors_dep, pch_dep])
 profiler = shared_module('profiler', 'profiler.cpp', override_options: ['b_sanitize=none', 'b_coverage=false'])
+ledger_variant = executable('ledger_variant', 'ledger_variant.cpp', dependencies: [ledger_dep, tools_dep, cold_pch_dep],
+  override_options: cold_code)

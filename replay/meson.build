@@ -27,6 +27,7 @@ replay_tools_sources = files(
   'checks/call_log.cpp',
   'checks/call_traps.cpp',
   'checks/comparison.cpp',
+  'checks/delivery_file.cpp',
   'checks/full_replay.cpp',
   'checks/handler_heap.cpp',
   'checks/imports.cpp',

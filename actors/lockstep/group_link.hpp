@@ -94,6 +94,8 @@ struct LinkState {
   void publish_call(std::uint32_t capacity_bytes, Context& cx);
   template <class Entry, class... Fields>
   void publish(EventLog& log, std::uint32_t capacity_bytes, Context& cx, const Fields&... fields);
+  [[nodiscard]] bool receive_outcomes(const link::Deliver& delivery, Context& cx);
+  [[nodiscard]] bool receive_compared_outcomes(const link::Deliver& delivery, Context& cx);
   [[nodiscard]] bool run_call(const link::Call& call, std::uint32_t capacity_bytes, Context& cx) const;
   [[nodiscard]] bool close_call(const link::OutcomeHeader& outcome, std::span<const std::byte> answer, Context& cx);
   [[nodiscard]] bool is_busy() const {

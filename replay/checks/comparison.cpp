@@ -8,6 +8,7 @@
 
 #include "base/json_text.hpp"
 #include "base/text.hpp"
+#include "replay/checks/delivery_file.hpp"
 
 namespace lockstep {
 namespace {
@@ -241,6 +242,8 @@ void to_json(nlohmann::json& out, const BuildDiff& diff) {
 Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options) {
   auto settings = LOCKSTEP_TRY(settings_for_range(directory, options.from, options.to));
   settings.describe_all = true;
+  const Descriptor deliveries = LOCKSTEP_TRY(DeliveryFile::create());
+  settings.delivery_file = deliveries.get();
   BuildDiff diff;
   DifferenceSelector selector(options.limit);
   const auto collect = [&](InvocationDifference&& found) {

@@ -11,6 +11,7 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
+#include <cstdlib>
 #include <filesystem>
 #include <map>
 #include <nlohmann/json.hpp>
@@ -22,6 +23,7 @@
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "replay/checks/delivery_file.hpp"
 #include "replay/checks/variation.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
@@ -106,6 +108,8 @@ std::set<std::string> differing_parts(std::string_view ours, std::string_view th
 }
 
 constexpr std::string_view crash_report_phrase = " crashed the program: ";  // See crash_handler.cpp.
+constexpr const char* deliveries_variable = "LOCKSTEP_DELIVERIES";
+constexpr int deliveries_descriptor = 4;
 constexpr std::size_t max_frame_header_bytes = 64;
 constexpr std::size_t max_frame_body_bytes = std::size_t{4} << 30U;
 
@@ -131,12 +135,18 @@ class BatchStreamer {
               return is_described(record) ? RecordDetail::full : RecordDetail::digest;
             },
             [this](InvocationRecord&& record) { add(record); }),
-        conditions_(settings.variation, replayer.execution()) {}
+        conditions_(settings.variation, replayer.execution()) {
+    if (std::getenv(deliveries_variable) != nullptr && replayer.application().actor(detail::link_type) != nullptr)
+      deliveries_.emplace(Descriptor(deliveries_descriptor), settings.variation != "build",
+                          [this] { return begin_delivery(); });
+  }
 
   /// Sends the batches that all executors have finished.
   void flush() {
+    if (deliveries_) deliveries_->finish(replayer_.execution().pool().executed_by_all());
     while (!bodies_.empty() && bodies_.begin()->first <= replayer_.execution().pool().executed_by_all()) {
       send_frame("batch", bodies_.begin()->first, bodies_.begin()->second);
+      sent_batch_ = bodies_.begin()->first;
       bodies_.erase(bodies_.begin());
     }
   }
@@ -151,6 +161,15 @@ class BatchStreamer {
   [[nodiscard]] const std::string& shortfall() const { return conditions_.shortfall(); }
 
  private:
+  /// Returns the running batch. Sends the previous one even if it is empty, so that the parent does not wait for this
+  /// process while this process waits for the baseline.
+  std::uint64_t begin_delivery() {
+    const std::uint64_t previous = replayer_.execution().pool().executed_by_all();
+    if (previous > sent_batch_) bodies_.try_emplace(previous);
+    flush();
+    return previous + 1;
+  }
+
   [[nodiscard]] bool is_described(const InvocationRecord& record) const {
     return settings_.describe_all || settings_.described_batches.contains(record.id.batch);
   }
@@ -185,6 +204,8 @@ class BatchStreamer {
   // Output that has not been sent yet, by batch index. Several batches can be in progress, because executors that
   // exchange no messages do not wait for each other.
   std::map<std::uint64_t, std::string> bodies_;
+  std::uint64_t sent_batch_ = replayer_.start().batch;
+  std::optional<DeliveryFile> deliveries_;
 };
 
 /// Saves the state as a snapshot in a temporary directory, and restarts this program with exec() to continue the replay
@@ -385,14 +406,19 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
   // Disable address space randomisation in the child, except in the "addresses" variation, which tests whether a
   // handler depends on memory addresses. If a container forbids personality(), all children have random addresses. Such
   // a handler is then reported by the "repeat" variation, which otherwise changes nothing.
-  child_ = LOCKSTEP_TRY(ChildProcess::start({.file = program,
-                                             .arguments = std::move(arguments),
-                                             .variables = environment_for(settings.variation),
-                                             .descriptors = {{STDIN_FILENO, standard_input},
-                                                             {STDOUT_FILENO, ChildOptions::null_device},
-                                                             {STDERR_FILENO, fileno(error_output_.get())},
-                                                             {record_stream_descriptor, write_end.get()}},
-                                             .random_addresses = settings.variation == "addresses"}));
+  ChildOptions options{.file = program,
+                       .arguments = std::move(arguments),
+                       .variables = environment_for(settings.variation),
+                       .descriptors = {{STDIN_FILENO, standard_input},
+                                       {STDOUT_FILENO, ChildOptions::null_device},
+                                       {STDERR_FILENO, fileno(error_output_.get())},
+                                       {record_stream_descriptor, write_end.get()}},
+                       .random_addresses = settings.variation == "addresses"};
+  if (settings.delivery_file >= 0) {
+    options.variables.push_back(fmt::format("{}=1", deliveries_variable));
+    options.descriptors.push_back({deliveries_descriptor, settings.delivery_file});
+  }
+  child_ = LOCKSTEP_TRY(ChildProcess::start(std::move(options)));
   return {};
 }
 

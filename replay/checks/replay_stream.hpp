@@ -6,7 +6,7 @@
 /// line `KIND NUMBER BYTES`, followed by a body of that size:
 ///
 ///     start VERSION   The body is the index of the batch after which the replay starts.
-///     batch INDEX     One StreamedInvocation per line, in execution order. Batches without invocations are omitted.
+///     batch INDEX     One StreamedInvocation per line, in execution order. Batches without invocations may be omitted.
 ///                     The replay named "calls" lists only the invocations that made a forbidden call.
 ///     end 0           A StreamEnd as JSON.
 ///     error CODE      An error message. It can replace any other frame.
@@ -16,6 +16,8 @@
 /// checkpoint is preceded by:
 ///
 ///     hashes INDEX    A StreamedHashes as JSON.
+///
+/// If the variable LOCKSTEP_DELIVERIES is set, descriptor 4 is a DeliveryFile. The replay named "build" reads it.
 
 #include <chrono>
 #include <cstdint>
@@ -52,6 +54,7 @@ struct StreamSettings {
   /// process.
   std::set<std::uint64_t> restore_batches = {};
   std::string saved_snapshot = {};  ///< Path of the snapshot that the previous process saved.
+  int delivery_file = -1;           ///< The DeliveryFile of one baseline and one other build, or -1. It is not encoded.
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static Result<StreamSettings> decode(std::string_view text);

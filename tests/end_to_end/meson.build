@@ -31,7 +31,7 @@ end_to_end = {
   'cluster/deploy': [bank, lockstep],
   'cluster/far_follower': [kv, lockstep],
   'cluster/force_reconfigure': [bank, lockstep, bank_client],
-  'cluster/groups': [regions, bank, lockstep],
+  'cluster/groups': [regions, regions_second, bank, lockstep],
   'cluster/health': [poison, bank, lockstep],
   'cluster/host': [poison],
   'cluster/log_only_member': [poison, lockstep],

@@ -19,6 +19,7 @@ canvas, cards, echo, market, poison = (
 )
 bank_client = f"{build}/tests/programs/bank_clients/bank_client"
 bank_second = f"{build}/tests/programs/bank_clients/bank_second"
+regions_second = f"{build}/tests/programs/bank_clients/regions_second"
 scenario_client = f"{build}/tests/programs/bank_clients/scenario_client"
 sample_journal = f"{build}/tests/programs/bank_clients/sample_journal"
 inspected = [f"{build}/tests/programs/inspected/inspected_O{level}" for level in (0, 3)]

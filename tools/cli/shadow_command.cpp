@@ -13,6 +13,7 @@
 #include "base/log.hpp"
 #include "base/temporary_directory.hpp"
 #include "base/text.hpp"
+#include "replay/checks/delivery_file.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/monitoring_server.hpp"
@@ -151,14 +152,18 @@ Result<ExitCode> run_shadow(const ShadowOptions& options) {
   const auto store = options.admins.empty() ? BackupStore::at(options.backup) : nullptr;
   const auto feed = store != nullptr ? HistoryFeed::of_backup(*store, scratch.path() + "/objects")
                                      : HistoryFeed::of_members(clock, options.admins, get);
-  const auto start_replay = [&](ShadowReplay::Build build, std::uint64_t batch) {
+  Descriptor deliveries;
+  const auto start_replay = [&](ShadowReplay::Build build,
+                                std::uint64_t batch) -> Result<std::unique_ptr<ShadowReplay>> {
     const bool is_other = build == ShadowReplay::Build::other;
+    if (!is_other) deliveries = LOCKSTEP_TRY(DeliveryFile::create());  // The baseline starts first.
     return ShadowProcess::start(is_other ? options.diff.other_build : this_program,
                                 {.data = data,
                                  .variation = is_other ? "build" : "repeat",
                                  .from_batch = batch,
                                  .last_batch = StreamSettings::endless,
-                                 .describe_all = true});
+                                 .describe_all = true,
+                                 .delivery_file = deliveries.get()});
   };
   ShadowPolicy policy{.limit = options.diff.limit,
                       .only_replies = options.diff.only_replies,

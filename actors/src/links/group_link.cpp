@@ -6,8 +6,12 @@
 
 #include <algorithm>
 #include <cstring>
+#include <map>
+#include <optional>
 #include <ranges>
+#include <vector>
 
+#include "actors/src/links/delivery_observer.hpp"
 #include "actors/src/links/link_trailer.hpp"
 #include "actors/src/messages/calls.hpp"
 #include "lockstep/application.hpp"
@@ -148,6 +152,95 @@ TrapKind obstacle_to(const link::Call& call, const Address& callee, const CallTy
   return call.message()->size() > max_link_message_bytes ? TrapKind::effect_bytes : TrapKind::none;
 }
 
+void release_outcomes(detail::LinkState& state, const link::Position& received) {
+  if (received.number() > state.outcomes.stored().dropped) state.progress.released_outcome_hash = received.hash();
+  while (state.outcomes.stored().dropped < received.number()) state.outcomes.drop_oldest();
+}
+
+/// Drops the oldest call, and the closed ones that follow it.
+[[gnu::always_inline]] inline void drop_oldest_call(detail::LinkState& state) {
+  detail::EventLog& calls = state.calls;
+  do {
+    state.progress.released_call_hash = entry_at<link::Call>(calls, calls.stored().dropped + 1).header()->hash();
+    calls.drop_oldest();
+  } while (state.progress.closed_calls.erase(calls.stored().dropped + 1) != 0);
+}
+
+// Comparing two builds. See delivery_observer.hpp.
+
+bool is_other_build() {
+  return detail::DeliveryObserver::current != nullptr && !detail::DeliveryObserver::current->is_baseline();
+}
+
+[[gnu::cold]] detail::CallIdentity call_identity(const link::Call& call) {
+  const link::CallHeader& header = *call.header();
+  const std::uint64_t route[] = {header.seq(),         header.caller_type(), header.caller_key(),
+                                 header.callee_type(), header.callee_key(),  header.message_type()};
+  return {xxh3_64(std::as_bytes(std::span(route))), xxh3_64(bytes_of(call.message()))};
+}
+
+[[gnu::cold]] detail::AcceptedDelivery describe_delivery(const detail::EventLog& calls, const link::Deliver& delivery,
+                                                         std::uint64_t seq) {
+  detail::AcceptedDelivery described{.seq = seq, .oldest_call_seq = seq};
+  calls.for_each(0, [&](std::uint64_t, const detail::StoredEvent& event) {
+    described.oldest_call_seq =
+        std::min(described.oldest_call_seq, decode<link::Call>(event.message().data()).header()->seq());
+    return true;
+  });
+  for (const link::Outcome* const outcome : *delivery.outcomes()) {
+    const std::uint64_t number = outcome->header()->call();
+    described.calls.push_back(calls.stored().holds(number) ? call_identity(entry_at<link::Call>(calls, number))
+                                                           : detail::CallIdentity{});
+  }
+  return described;
+}
+
+/// Returns for each new outcome the number of the open call that corresponds to the baseline's, or 0 if there is none.
+[[gnu::cold]] std::vector<std::uint64_t> match_calls(const detail::LinkState& state, const link::Deliver& delivery,
+                                                     const detail::AcceptedDelivery& baseline) {
+  std::map<std::uint64_t, std::map<std::uint64_t, std::uint64_t>> contents;  // By route, and then by number.
+  for (const detail::CallIdentity& call : baseline.calls) contents.try_emplace(call.route);
+  state.calls.for_each(0, [&](std::uint64_t number, const detail::StoredEvent& event) {
+    const detail::CallIdentity call = call_identity(decode<link::Call>(event.message().data()));
+    if (contents.contains(call.route) && !state.progress.closed_calls.contains(number))
+      contents[call.route][number] = call.content;
+    return true;
+  });
+  std::vector<std::uint64_t> numbers(baseline.calls.size());
+  const std::uint64_t repeated = state.progress.received_outcomes.number - delivery.outcomes_after()->number();
+  // One record can cause several calls on one route. Equal messages are matched first, and then the rest in order.
+  for (const bool needs_equal_content : {true, false}) {
+    for (std::uint64_t index = repeated; index < numbers.size(); ++index) {
+      if (numbers[index] != 0) continue;
+      auto& open = contents[baseline.calls[index].route];
+      const auto is_equal = [&](const auto& call) { return call.second == baseline.calls[index].content; };
+      auto match = open.find(delivery.outcomes()->Get(static_cast<std::uint32_t>(index))->header()->call());
+      if (match == open.end() || !is_equal(*match))
+        match = needs_equal_content ? std::ranges::find_if(open, is_equal) : open.begin();
+      if (match == open.end()) continue;
+      numbers[index] = match->first;
+      open.erase(match);
+    }
+  }
+  return numbers;
+}
+
+/// Skips the entries for which only the baseline had room. Drops the calls that only this build has made, because they
+/// never get an outcome and would fill the link.
+[[gnu::cold]] void align_with_baseline(detail::LinkState& state, const link::Deliver& delivery,
+                                       const detail::AcceptedDelivery& baseline) {
+  detail::LinkProgress& progress = state.progress;
+  if (const link::Position& start = *delivery.calls_after(); start.number() > progress.received_calls.number) {
+    progress.outcome_offset -= start.number() - progress.received_calls.number;
+    progress.received_calls = {start.number(), start.hash()};
+  }
+  if (const link::Position& start = *delivery.outcomes_after(); start.number() > progress.received_outcomes.number)
+    progress.received_outcomes = {start.number(), start.hash()};
+  while (state.calls.size() != 0 &&
+         entry_at<link::Call>(state.calls, state.calls.stored().dropped + 1).header()->seq() < baseline.oldest_call_seq)
+    drop_oldest_call(state);
+}
+
 }  // namespace
 
 void Context::call_through_link(EffectHeader& request, const Address& callee, const StringKey& group) {
@@ -267,14 +360,23 @@ void LinkState::deliver(const link::Deliver& delivery, std::uint32_t capacity_by
   // The link is new, or the entries were fetched before a restore.
   if (delivery.destination_born() != cx.header_->born) return cx.reply<link::Receipt>(receipt(now_ns));
   if (now_ns < source.time_ns()) return cx.refuse<link::Refused>(link::Reason::Early, now_ns);
-  if (progress.state == link::State::Paused || !has_sent(source) ||
+  const bool is_accepted =
+      DeliveryObserver::current == nullptr ? receive_outcomes(delivery, cx) : receive_compared_outcomes(delivery, cx);
+  if (!is_accepted) return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
+  const std::uint64_t earlier_calls = progress.received_calls.number;
+  receive_entries(progress.received_calls, *delivery.calls_after(), *delivery.calls(),
+                  [&](const link::Call& call) { return run_call(call, capacity_bytes, cx); });
+  if (progress.received_calls.number != earlier_calls) progress.source_born = source.born();
+  cx.reply<link::Receipt>(receipt(now_ns));
+}
+
+/// Applies the receipt and the outcomes in `delivery`. Returns false if the link is paused or has diverged.
+bool LinkState::receive_outcomes(const link::Deliver& delivery, Context& cx) {
+  if (progress.state == link::State::Paused || !has_sent(*delivery.source()) ||
       !continues(progress.received_calls, *delivery.calls_after(), *delivery.calls()) ||
       !continues(progress.received_outcomes, *delivery.outcomes_after(), *delivery.outcomes()))
-    return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
-
-  if (source.outcomes().number() > outcomes.stored().dropped) progress.released_outcome_hash = source.outcomes().hash();
-  while (outcomes.stored().dropped < source.outcomes().number()) outcomes.drop_oldest();
-
+    return false;
+  release_outcomes(*this, delivery.source()->outcomes());
   bool has_unknown_call = false;
   receive_entries(
       progress.received_outcomes, *delivery.outcomes_after(), *delivery.outcomes(), [&](const link::Outcome& outcome) {
@@ -282,12 +384,34 @@ void LinkState::deliver(const link::Deliver& delivery, std::uint32_t capacity_by
             !calls.stored().holds(outcome.header()->call()) || progress.closed_calls.contains(outcome.header()->call());
         return !has_unknown_call && close_call(*outcome.header(), bytes_of(outcome.answer()), cx);
       });
-  if (has_unknown_call) return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
-  const std::uint64_t earlier_calls = progress.received_calls.number;
-  receive_entries(progress.received_calls, *delivery.calls_after(), *delivery.calls(),
-                  [&](const link::Call& call) { return run_call(call, capacity_bytes, cx); });
-  if (progress.received_calls.number != earlier_calls) progress.source_born = source.born();
-  cx.reply<link::Receipt>(receipt(now_ns));
+  return !has_unknown_call;
+}
+
+/// Replaces receive_outcomes() in a comparison of two builds. The other build accepts what the baseline has accepted.
+[[gnu::cold]] bool LinkState::receive_compared_outcomes(const link::Deliver& delivery, Context& cx) {
+  DeliveryObserver& observer = *DeliveryObserver::current;
+  if (observer.is_baseline()) {
+    const AcceptedDelivery described = describe_delivery(calls, delivery, cx.seq());
+    const bool is_accepted = receive_outcomes(delivery, cx);
+    if (is_accepted) observer.add(described);
+    return is_accepted;
+  }
+  const AcceptedDelivery* const baseline = observer.find(cx.seq());
+  if (baseline == nullptr) return receive_outcomes(delivery, cx);
+  LOCKSTEP_ASSERT(baseline->calls.size() == delivery.outcomes()->size(), "both builds must run the same Deliver");
+  align_with_baseline(*this, delivery, *baseline);
+  const link::Position& received = delivery.source()->outcomes();
+  release_outcomes(*this, {std::min(received.number(), outcomes.stored().last), received.hash()});
+  const std::vector<std::uint64_t> numbers = match_calls(*this, delivery, *baseline);
+  receive_entries(
+      progress.received_outcomes, *delivery.outcomes_after(), *delivery.outcomes(), [&](const link::Outcome& outcome) {
+        const std::uint64_t number = numbers[progress.received_outcomes.number - delivery.outcomes_after()->number()];
+        const link::OutcomeHeader& recorded = *outcome.header();
+        const link::OutcomeHeader own(recorded.hash(), recorded.seq(), number, recorded.answer_type(),
+                                      recorded.failure());
+        return number == 0 || close_call(own, bytes_of(outcome.answer()), cx);
+      });
+  return true;
 }
 
 /// Calls the local actor. Returns false if the call must wait for a later Deliver.
@@ -384,10 +508,7 @@ bool LinkState::close_call(const link::OutcomeHeader& outcome, std::span<const s
     progress.closed_calls.insert(outcome.call());
     return true;
   }
-  do {
-    progress.released_call_hash = entry_at<link::Call>(calls, calls.stored().dropped + 1).header()->hash();
-    calls.drop_oldest();
-  } while (progress.closed_calls.erase(calls.stored().dropped + 1) != 0);
+  drop_oldest_call(*this);
   return true;
 }
 
@@ -445,10 +566,12 @@ void LinkState::inspect(const link::Inspect& request, Query& query) const {
 
 void LinkState::resume(const link::Resume& request, Context& cx) {
   const std::int64_t now_ns = cx.delivery_->stamp_ns;
+  std::uint64_t in_doubt_through = request.in_doubt_through();
+  if (is_other_build()) in_doubt_through = std::min(in_doubt_through, calls.stored().last);  // It may have fewer calls.
   if (progress.state != link::State::Paused || request.born() != cx.header_->born || is_busy() ||
-      request.in_doubt_through() > calls.stored().last)
+      in_doubt_through > calls.stored().last)
     return cx.refuse<link::Refused>(link::Reason::Diverged, now_ns);
-  while (calls.stored().dropped < request.in_doubt_through()) {
+  while (calls.stored().dropped < in_doubt_through) {
     const link::OutcomeHeader outcome(0, 0, calls.stored().dropped + 1, 0, std::to_underlying(TrapKind::in_doubt));
     if (!close_call(outcome, {}, cx)) return cx.reply<link::Receipt>(receipt(now_ns));
   }

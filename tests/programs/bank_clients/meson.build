@@ -7,3 +7,5 @@ add_languages('c', native: false)
 scenario_client = executable('scenario_client', 'scenario_client.c', dependencies: c_client_dep,
   override_options: 'c_std=c99')
 bank_second = executable('bank_second', 'bank_second.cpp', dependencies: [bank_dep, tools_dep, cold_pch_dep], override_options: cold_code)
+regions_second = executable('regions_second', 'regions_second.cpp', dependencies: [regions_dep, tools_dep, cold_pch_dep],
+  override_options: cold_code)

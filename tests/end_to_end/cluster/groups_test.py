@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from node import Process, capture, free_ports, run, wait_until
-from programs import bank, lockstep, regions, root
+from programs import bank, lockstep, regions, regions_second, root
 from region_client import Region, records, region_of
 from support import Dev, fails, for_loopback, run_json, serve, write_certificate
 
@@ -296,3 +296,34 @@ def test_dev_restarts_the_relay_and_a_trace_crosses_the_journals():
     fails(2, ["add --groups eu,us"], regions, "dev", "--free-ports", "--data", "dev")
     check = f"""{regions} query regions.Branch/2 regions.GetBalance '{{"account": 2}}' --connect $DEV_CONNECT_EU"""
     assert '{"cents": 30}' in run(regions, "dev", "--groups", "us,eu", "--free-ports", "--data", "dev", "--exec", check)
+
+
+@pytest.mark.parametrize("change", ["changed_call", "omitted_call", "added_call", "changed_answer"])
+def test_another_build_runs_the_deliveries_after_it_has_changed_the_traffic_of_a_link(change):
+    special = {"changed_call": 101, "omitted_call": 102, "added_call": 103, "changed_answer": 104}[change]
+    diff = regions, "replay", "diff", "--limit", "1000", "--with"
+    with Groups() as groups:
+        groups.link()
+        us, eu = groups.clients.values()
+        eu.deposit(1, 1000)
+        shadow = Process(*diff, regions_second, "--follow", "--json", "--admin", groups.nodes["us"].addresses["admin"])
+        shadow.wait_log("comparing the batches after")
+        for amounts in (5, special, 6), (7,):
+            groups.relay.process.send_signal(signal.SIGSTOP)  # Several calls are open at once.
+            for cents in amounts:
+                us.transfer(1, "eu", 4 * cents, cents)  # The account is new, so the answer equals the amount.
+                eu.transfer(1, "us", 4 * cents, cents)
+            groups.relay.process.send_signal(signal.SIGCONT)
+            wait_until("all are settled", lambda: us.total("unsettled_cents") + eu.total("unsettled_cents") == 0)
+        shadow.process.terminate()
+        followed = [json.loads(line) for line in shadow.finish(1).splitlines()]
+        groups.nodes["us"].stop()
+
+    for differences in followed, run_json(*diff, regions_second, "--data", "us", status=1)["differences"]:
+        results = [result for difference in differences for result in difference.get("results", [])]
+        assert not [result for result in results if result["kind"] in ("link", "refuse")]
+        results = [result for result in results if result["other"] != "0"]  # A new actor lists all its fields.
+        assert [int(result["other"]) for result in results if result["name"] == "credited"] == [5, special, 6, 7]
+        answered = [5, 6, 7] if change == "omitted_call" else [5, special, 6, 7]
+        assert [int(result["other"]) for result in results if result["name"] == "answer"] == answered
+    run(*diff, regions, "--data", "us")

@@ -22,7 +22,7 @@ struct SecondBranch {
 
   // A comparison shows these fields for each handler that runs.
   std::uint64_t credited = 0;
-  std::uint64_t answer = 0;
+  std::uint64_t answer = 0;  // 0 if the answer belongs to another call.
 
   void on(const Deposit&, lockstep::Context&) {}
   void on(const Transfer& m, lockstep::Context& cx) {
@@ -34,7 +34,9 @@ struct SecondBranch {
     credited = m.cents();
     cx.answer<Credited>(m.cents() == changed_answer ? 0 : credited);
   }
-  void answered(const Credit&, const Credited& result, lockstep::Context&) { answer = result.balance(); }
+  void answered(const Credit& m, const Credited& result, lockstep::Context&) {
+    answer = result.balance() == m.cents() ? m.cents() : 0;
+  }
   void failed(const Credit&, lockstep::TrapKind, lockstep::Context&) {}
 };
 

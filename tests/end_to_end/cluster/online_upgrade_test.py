@@ -14,7 +14,7 @@ import pytest
 from ledger_cluster import Ledger, OldClient
 from node import Node, Process, Redis, capture, run
 from programs import ledgers, profiler
-from support import fails, patched_build, run_json, serve, with_resp
+from support import fails, patched_build, run_json, with_resp
 
 programs = os.path.dirname(ledgers[0])
 
@@ -218,8 +218,8 @@ def test_hot_fix_then_upgrade():
 
 def profiled_node(source):
     preload = "env", f"LD_PRELOAD={profiler}", f"PROFILER_SOURCE={source}", "ASAN_OPTIONS=verify_asan_link_order=0"
-    env = {"LEDGER_FAULTS": "fault"}
-    return serve(ledgers[0], "data", "--releases", programs, launcher=("setsid", *preload), env=env)
+    env = {"LEDGER_FAULTS": "fault", "LOCKSTEP_JOURNAL_SEGMENT_BYTES": str(16 << 20)}
+    return Node(ledgers[0], "data", "--releases", programs, launcher=("setsid", *preload), env=env)
 
 
 def start_upgrade(node):

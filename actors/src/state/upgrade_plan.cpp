@@ -120,7 +120,7 @@ class UpgradePlanner {
     return nullptr;
   }
 
-  /// Call after the other checks. Replaces their problems, whose remedies would need a change to the old program.
+  /// Call after the other checks. Puts a summary of the obstacles before their problems.
   void check_rollback() {
     plan_.history.rolled_back_release = std::max(history_.rolled_back_release, plan_.from);
     std::string obstacles;
@@ -131,13 +131,13 @@ class UpgradePlanner {
     }
     if (history_.oldest_release == 0 || plan_.to < history_.oldest_release) obstacles += describe_hook() + "; ";
     if (obstacles.empty()) return;
-    plan_.problems.clear();
     reject(
         "this program declares release {0}, but the data belongs to release {1}. Since release {0}, {2}to roll back, "
         "build the old "
         "handlers with `.release = {3}` and the current messages, and add a migrate() hook that reverses each hook "
         "that changed the meaning of a value",
         plan_.to, plan_.from, obstacles, plan_.history.rolled_back_release + 1);
+    std::ranges::rotate(plan_.problems, plan_.problems.end() - 1);
   }
 
   [[nodiscard]] std::string describe_hook() const {

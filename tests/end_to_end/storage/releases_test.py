@@ -211,7 +211,7 @@ def test_data_number_ahead_of_declared_number(work):
         upgrade = (third, "upgrade", "--admin", node.addresses["admin"], "--max-pause", "100")
         os.symlink(os.path.abspath(third), releases + "/ledger-3")
         fails(2, ["ledger-3 is another build", "run `upgrade 4`"], *upgrade, "3")
-        fails(2, ["`.release = 3`, install it as NAME-4"], *upgrade, "2")
+        fails(5, ["release 2 is not installed", "release 3 is still running"], *upgrade, "2")
         os.rename(releases + "/ledger-3", releases + "/ledger-4")
         assert [run_json(*upgrade, "4")["outcome"] for _ in range(2)] == ["upgraded", "unchanged"]
         node.stop()

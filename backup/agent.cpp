@@ -717,7 +717,9 @@ bool BackupAgent::is_snapshot_due(const BackupOffer& offer) const {
     if (each.is_intact(StoredKind::snapshot)) newest = each;
   if (offer.snapshot_batch <= newest.last.batch) return false;
   const bool is_upgraded = offer.frozen_batch >= newest.last.batch && offer.snapshot_batch > offer.frozen_batch;
-  return is_upgraded || log_bytes_ >= newest.bytes || offer.snapshot_batch - newest.last.batch >= max_batches ||
+  const bool is_needed = newest.last.batch < offer.needed_snapshot && offer.needed_snapshot <= offer.snapshot_batch;
+  return is_upgraded || is_needed || log_bytes_ >= newest.bytes ||
+         offer.snapshot_batch - newest.last.batch >= max_batches ||
          offer.snapshot_time_ns - newest.last.time_ns >= snapshot_period_ns();
 }
 

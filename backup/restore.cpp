@@ -68,18 +68,24 @@ class Restorer {
     const std::uint64_t last = std::min(plan_.end.batch, directory_.last().batch);
     const std::uint64_t unchanged = std::clamp(plan_.first_changed - 1, directory_.release().first_batch(), last);
     const Position fork = LOCKSTEP_TRY(directory_.after_batch(unchanged));
-    replayer_ = LOCKSTEP_TRY(
-        Replayer::open(directory_, application_, unchanged,
-                       {.stop_at_mismatch = true, .scan_for_skips = true, .on_progress = options_.on_progress}));
-    LOCKSTEP_TRY(replayer_->run_to(fork));
+    LOCKSTEP_TRY(replay_to(fork, ""));
+    // A member's replay avoids the snapshots that no majority has confirmed, but they hold the state that it had.
+    const auto later = std::ranges::upper_bound(directory_.snapshots(), fork.batch, {}, &Position::batch);
+    if (replayer_->has_diverged() && later != directory_.snapshots().begin() &&
+        later[-1].batch > replayer_->start().batch) {
+      const std::string saved = directory_.path() + "/" + snapshot_name(later[-1].batch);
+      if (verify_snapshot(directory_.disk(), saved)) LOCKSTEP_TRY(replay_to(fork, saved));
+    }
+    LOCKSTEP_TRY(verify());
     position_ = {fork.batch, fork.seq, fork.time_ns, {}};
     if (plan_.first_changed <= last) {
       LOCKSTEP_TRY(load_changed_state());
       LOCKSTEP_TRY(run_changed_batches(last));
     }
 
-    Restored restored{LOCKSTEP_TRY(replayer_->verify_here())};
+    Restored restored{LOCKSTEP_TRY(verify())};
     Execution& result = changed_ != nullptr ? *changed_ : replayer_->execution();
+    restored.last_break = break_.exists() ? break_ : result.executor(0).last_break();
     if (last == plan_.end.batch)
       restored.cluster_id = LOCKSTEP_TRY(begin_history(result));
     else
@@ -88,13 +94,41 @@ class Restorer {
   }
 
  private:
+  Result<void> replay_to(const Position& target, const std::string& snapshot_file) {
+    replies_.reset();
+    replayer_.reset();
+    replayer_ = LOCKSTEP_TRY(
+        Replayer::open(directory_, application_, target.batch,
+                       {.scan_for_skips = true, .snapshot_file = snapshot_file, .on_progress = options_.on_progress}));
+    replies_.emplace(*replayer_);
+    LOCKSTEP_TRY(replayer_->run_to(target));
+    LOCKSTEP_TRY(replayer_->verify_here());
+    return {};
+  }
+
+  /// Fails if the replay has differed from the recorded hashes, unless the operator accepts that.
+  Result<Verification> verify() {
+    Verification verification = LOCKSTEP_TRY(replayer_->verify_here());
+    if (!replayer_->has_diverged() || break_.exists()) return verification;
+    const DoubtedRequests doubted = LOCKSTEP_TRY(replies_->list(plan_.end.batch));
+    if (!options_.confirm_break || !options_.confirm_break(doubted))
+      return fail(
+          ErrorCode::diverged,
+          fmt::format("{}. If a member still runs, take a snapshot there and restore from its directory. To accept "
+                      "that acknowledged results may change, repeat the command with --confirm",
+                      verification.reason));
+    break_ = doubted.range;
+    return verification;
+  }
+
   [[nodiscard]] std::string scratch_snapshot(std::uint64_t batch) const {
     return options_.scratch + "/" + snapshot_name(batch);
   }
 
   Result<void> save(Execution& execution, Disk& disk, const std::string& to, const ClusterId& cluster_id) const {
-    const SnapshotHeader header =
+    SnapshotHeader header =
         snapshot_header_of(execution.end(batch_at(position_)), cluster_id, encode(replayer_->genesis()));
+    header.last_break = break_;
     return save_shards(disk, to, execution.all_executors(), header, application_);
   }
 
@@ -222,6 +256,8 @@ class Restorer {
   const RestorePlan& plan_;
   const RestoreOptions& options_;
   std::unique_ptr<Replayer> replayer_;
+  std::optional<UnverifiedReplies> replies_;
+  HistoryBreak break_;  // The one that this restore makes.
   std::unique_ptr<Execution> changed_;
   JournalPosition position_;  // Of the result. Its chain hash is meaningless until begin_history().
 };

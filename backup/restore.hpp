@@ -14,6 +14,7 @@
 #include <string>
 #include <vector>
 
+#include "replay/debugger/doubted_requests.hpp"
 #include "replay/debugger/request_log.hpp"
 
 namespace lockstep {
@@ -36,15 +37,19 @@ struct RestoreOptions {
   /// kind "left_out".
   std::function<void(const LoggedRequest& original, const RequestOutcome& now)> on_difference;
   std::function<void(std::uint64_t seq)> on_progress = {};
+  /// Called if the replay differs from the recorded hashes. Returns true if the restore may continue with a break.
+  std::function<bool(const DoubtedRequests&)> confirm_break = {};
 };
 
 struct Restored {
   Verification verification;
   std::optional<ClusterId> cluster_id = {};  ///< Unset if a later release has to continue.
+  HistoryBreak last_break = {};
 };
 
 /// Does the part of a restore that belongs to the release of `directory`. Call it for each release in turn, from the
-/// one that has the first changed batch or else the end. Fails with ErrorCode::diverged if a recorded hash differs.
+/// one that has the first changed batch or else the end. Fails with ErrorCode::diverged if a recorded hash differs
+/// and the break is not confirmed.
 /// Fails with ErrorCode::usage if a GroupLink would no longer accept all that another group has delivered.
 [[nodiscard]] Result<Restored> restore_release(const DataDirectory& directory, const Application& application,
                                                const RestorePlan& plan, const RestoreOptions& options);

@@ -11,11 +11,13 @@
 namespace lockstep {
 
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(BackupOffer, history, first_batch, last_batch, frozen_batch, snapshot_batch,
-                                   snapshot_seq, snapshot_time_ns, snapshot_bytes)
+                                   snapshot_seq, snapshot_time_ns, snapshot_bytes, needed_snapshot)
 
 Result<BackupOffer> BackupOffer::decode(std::string_view text) {
   try {
-    return parse_json(text).get<BackupOffer>();
+    nlohmann::json offer = parse_json(text);
+    offer.emplace("needed_snapshot", 0);  // Version 0.4.0 does not send this field.
+    return offer.get<BackupOffer>();
   } catch (const nlohmann::json::exception&) {
     return fail(ErrorCode::incomplete, "the reply is not from a lockstep node");
   }
@@ -106,6 +108,7 @@ Result<BackupOffer> BackupSource::offer() {
   offer.history = history_;
   offer.last_batch = last_batch();
   offer.frozen_batch = node_.genesis.frozen_batch;
+  offer.needed_snapshot = node_.execution.snapshots()->needed.load(std::memory_order_relaxed);
   lock.lock();
   offer_ = offer;
   offered_segment_ = state.oldest_segment_id;

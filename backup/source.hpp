@@ -47,6 +47,7 @@ struct BackupOffer {
   std::uint64_t snapshot_seq = 0;
   std::int64_t snapshot_time_ns = 0;
   std::uint64_t snapshot_bytes = 0;
+  std::uint64_t needed_snapshot = 0;  ///< A replay from a snapshot before this batch may not reach the member's state.
 
   [[nodiscard]] static Result<BackupOffer> decode(std::string_view text);
 };

@@ -44,6 +44,7 @@ replay_tools_sources = files(
   'debugger/blame.cpp',
   'debugger/change_tracker.cpp',
   'debugger/differing_handlers.cpp',
+  'debugger/doubted_requests.cpp',
   'debugger/entry_points.cpp',
   'debugger/gdb/gdb.cpp',
   'debugger/invocation_record.cpp',

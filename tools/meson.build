@@ -29,6 +29,7 @@ tools_sources = files(
   'cli/snapshot_command.cpp',
   'cli/state_command.cpp',
   'cli/ui_command.cpp',
+  'cli/unfence_command.cpp',
   'cli/upgrade_command.cpp',
   'dev/dev_cluster.cpp',
   'dev/dev_directory.cpp',

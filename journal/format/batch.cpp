@@ -107,6 +107,10 @@ std::optional<const char*> batch_defect(const BatchView& batch) {
   return std::nullopt;
 }
 
+std::optional<HistoryBreak> break_in(const RecordView& record) {
+  return record.header->kind == RecordKind::history_break ? HistoryBreak::decode(record.payload) : std::nullopt;
+}
+
 std::optional<Skip> skipped_by(const RecordView& record) {
   return record.header->kind == RecordKind::skip ? Skip::decode(record.payload) : std::nullopt;
 }

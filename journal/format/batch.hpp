@@ -20,6 +20,7 @@
 #include <optional>
 #include <span>
 
+#include "journal/format/history_break.hpp"
 #include "journal/format/record.hpp"
 #include "journal/format/skip.hpp"
 #include "lockstep/detail/digest.hpp"
@@ -157,6 +158,8 @@ class RecordCursor {
 /// Returns nullopt unless the record, or the batch's only record, is a valid skip record.
 [[nodiscard]] std::optional<Skip> skipped_by(const RecordView& record);
 [[nodiscard]] std::optional<Skip> skipped_by(const BatchView& batch);
+/// Returns nullopt unless the record is a valid break record.
+[[nodiscard]] std::optional<HistoryBreak> break_in(const RecordView& record);
 
 /// A batch together with its Raft metadata, which the chain hash does not cover.
 struct StoredBatch {

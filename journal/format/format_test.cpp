@@ -60,6 +60,14 @@ TEST_CASE("segment, hard state and hash log match the golden files") {
   }
 }
 
+TEST_CASE("the payload of a break record matches its golden file") {
+  const HistoryBreak example{58, 170, 66};
+  const auto payload = object_bytes(example);
+  const std::vector<std::byte> bytes(payload.begin(), payload.end());
+  CHECK(HistoryBreak::decode(undump(golden("journal/golden/break.hex", bytes))) == example);
+  CHECK_FALSE(HistoryBreak::decode(payload.first(16)));
+}
+
 TEST_CASE("T56: the golden files are readable") {
   Example example;
   MemoryDisk disk;

@@ -18,8 +18,8 @@
 ///     +---------------+------+------------+-------------+-----------+------+------------+------------+------------+
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
-/// The boot clock, the backup index, the witness ID and the index of a resumption follow, up to offset 2360. The last
-/// 512 bytes hold the highest batch index that each cluster member is known to have stored.
+/// The boot clock, the backup index, the witness ID, the index of a resumption and the confirmed break follow, up to
+/// offset 2384. The last 512 bytes hold the highest batch index that each cluster member is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -33,6 +33,7 @@
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/format.hpp"
+#include "journal/format/history_break.hpp"
 
 namespace lockstep {
 
@@ -128,7 +129,9 @@ struct HardState {
   std::uint64_t witness_id = 0;
   /// If not 0, the cluster may have lost acknowledged batches after this one. An operator's shutdown resets it.
   std::uint64_t resumed_after_index = 0;
-  std::uint8_t zero2[3584 - 2360] = {};
+  /// The last break that an operator confirmed on this node. The node serves only once its journal has that break.
+  HistoryBreak confirmed_break;
+  std::uint8_t zero2[3584 - 2384] = {};
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
@@ -152,7 +155,7 @@ static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, co
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, last_build) == 2280);
 static_assert(offsetof(HardState, activation_index) == 2312 && offsetof(HardState, boot_clock) == 2320);
 static_assert(offsetof(HardState, backup_index) == 2336 && offsetof(HardState, witness_id) == 2344);
-static_assert(offsetof(HardState, resumed_after_index) == 2352);
+static_assert(offsetof(HardState, resumed_after_index) == 2352 && offsetof(HardState, confirmed_break) == 2360);
 
 /// An open hard state file. The destructor closes the file, which releases any lock on it.
 class HardStateFile {

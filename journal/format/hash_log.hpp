@@ -40,6 +40,8 @@ enum class HashKind : std::uint32_t {
 /// Flags an entry whose batch was already durable in the local journal when the entry was written. Older versions and
 /// nodes with durability "write" or "none" do not set this flag.
 inline constexpr std::uint32_t hash_entry_durable = 1;
+/// Flags an entry of a member that has answered clients, as the leader, since its previous entry.
+inline constexpr std::uint32_t hash_entry_served = 2;
 
 struct HashLogHeader {
   Digest checksum;  ///< XXH3-128 of bytes [16, 128).
@@ -59,7 +61,7 @@ static_assert(offsetof(HashLogHeader, zero) == 56);
 struct HashEntry {
   Digest checksum;  ///< XXH3-128 of bytes [16, 128).
   HashKind kind = HashKind::checkpoint;
-  std::uint32_t flags = 0;  ///< Bits other than hash_entry_durable are ignored.
+  std::uint32_t flags = 0;  ///< The hash_entry_* bits. Others are ignored.
   std::uint64_t index = 0;  ///< The entry describes the state after this batch.
   std::uint64_t last_seq = 0;
   std::int64_t time_ns = 0;  ///< Last timestamp of the batch.

@@ -43,6 +43,7 @@ enum class RecordKind : std::uint8_t {
   resolve = 13,  ///< An operator's decision about a stuck call of the actor in the header (payload: control.Resolve).
   ban = 14,      ///< The handlers that do not run in this batch (payload: HandlerBans). Always the first record.
   unban = 15,    ///< An operator ends the bans that an invocation has started (payload: InvocationId).
+  history_break = 16,  ///< An operator has confirmed that earlier results may have changed (payload: HistoryBreak).
 };
 
 /// Set if the body starts with a RecordPrefix. The record's `length` then includes the prefix.

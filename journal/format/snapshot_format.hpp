@@ -28,6 +28,7 @@
 #include <string_view>
 
 #include "journal/format/format.hpp"
+#include "journal/format/history_break.hpp"
 
 namespace lockstep {
 
@@ -47,10 +48,10 @@ inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 ///     | image bytes | table bytes | total bytes | arenas | shards | genesis bytes | genesis 2048 | manifest |
 ///     +-------------+-------------+-------------+--------+--------+---------------+--------------+----------+
 ///      128           136           144           152      160      164             168            2216
-///     +-------+------+
-///     | holes | zero |
-///     +-------+------+
-///      2232    2240   4096
+///     +-------+------------+------+
+///     | holes | last break | zero |
+///     +-------+------------+------+
+///      2232    2240         2264   4096
 struct SnapshotHeader {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = snapshot_magic;
@@ -76,7 +77,8 @@ struct SnapshotHeader {
   std::uint64_t manifest_bytes = 0;
   std::uint64_t manifest_digest = 0;  ///< XXH3-64 of the manifest, or 0 if it is empty.
   std::uint64_t hole_count = 0;
-  std::uint8_t zero[disk_block_bytes - 2240] = {};
+  HistoryBreak last_break;  ///< The last break up to batch `index`, or zeros.
+  std::uint8_t zero[disk_block_bytes - 2264] = {};
 };
 static_assert(sizeof(SnapshotHeader) == 4096 && alignof(SnapshotHeader) == 8);
 static_assert(offsetof(SnapshotHeader, magic) == 16 && offsetof(SnapshotHeader, version) == 24);
@@ -90,7 +92,7 @@ static_assert(offsetof(SnapshotHeader, total_bytes) == 144 && offsetof(SnapshotH
 static_assert(offsetof(SnapshotHeader, shard_count) == 160 && offsetof(SnapshotHeader, genesis_bytes) == 164);
 static_assert(offsetof(SnapshotHeader, genesis) == 168 && offsetof(SnapshotHeader, manifest_bytes) == 2216);
 static_assert(offsetof(SnapshotHeader, manifest_digest) == 2224 && offsetof(SnapshotHeader, hole_count) == 2232);
-static_assert(offsetof(SnapshotHeader, zero) == 2240);
+static_assert(offsetof(SnapshotHeader, last_break) == 2240 && offsetof(SnapshotHeader, zero) == 2264);
 
 /// A snapshot's table of contents has one SnapshotShard per shard, then one SnapshotArena per arena, and then one
 /// SnapshotHole per hole, each in file order.

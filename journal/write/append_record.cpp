@@ -63,6 +63,14 @@ Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeade
   return batch.header;
 }
 
+JournalOptions small_segment_for(std::span<const std::byte> schema) {
+  const std::uint32_t block_bytes = block_total_bytes(schema.size());
+  return {.segment_bytes = min_segment_bytes + 3ULL * block_bytes,
+          .max_batch_bytes = block_bytes,
+          .max_record_bytes = block_bytes,
+          .preallocated_segments = 1};
+}
+
 JournalPosition position_after_record(const JournalPosition& after, RecordHeader record,
                                       std::span<const std::byte> payload, std::int64_t now_ns,
                                       std::span<const std::byte> schema) {

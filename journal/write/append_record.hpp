@@ -18,6 +18,9 @@ namespace lockstep {
                                                 std::span<const std::byte> schema, const JournalOptions& options,
                                                 std::uint64_t term = 0);
 
+/// Returns options for append_record() whose segments hold only `schema` and one record of at most that size.
+[[nodiscard]] JournalOptions small_segment_for(std::span<const std::byte> schema);
+
 /// Returns the journal position that would result from calling append_record() with these arguments on a journal that
 /// ends at `after`. Writes nothing.
 [[nodiscard]] JournalPosition position_after_record(const JournalPosition& after, RecordHeader record,

@@ -87,7 +87,8 @@ Result<std::uint64_t> link_snapshot(Disk& disk, const SliceRequest& request, std
   return index;
 }
 
-Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, const Evidence& evidence) {
+Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, std::uint64_t last_batch,
+                         std::uint64_t evidence_bytes) {
   const auto source = LOCKSTEP_TRY(DataDirectory::open(disk, request.from));
   // Start from a snapshot that predates the divergence. The snapshot named in the hard state qualifies, because a
   // member records it there only after the majority has confirmed its hashes.
@@ -95,9 +96,9 @@ Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, 
   std::uint64_t start = source.first().batch;
   for (const Position& snapshot : source.snapshots())
     if (snapshot.batch <= agreed && snapshot.batch < batch) start = snapshot.batch;
-  const std::uint64_t bytes = LOCKSTEP_TRY(journal_bytes_after(disk, request.from, start)) + evidence.bytes().size();
+  const std::uint64_t bytes = LOCKSTEP_TRY(journal_bytes_after(disk, request.from, start)) + evidence_bytes;
   LOCKSTEP_TRY(require_free_space(request.from, bytes));
-  request.last_seq = LOCKSTEP_TRY(source.after_batch(std::min(evidence.header().last_batch, source.last().batch))).seq;
+  request.last_seq = LOCKSTEP_TRY(source.after_batch(std::min(last_batch, source.last().batch))).seq;
   if (start != 0) request.write_snapshot = [&] { return link_snapshot(disk, request, start, bytes); };
   return cut_slice(disk, request);
 }
@@ -150,12 +151,26 @@ Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, co
   for (auto older = LOCKSTEP_TRY(list_bundles(disk, data)); older.size() > 1; older.erase(older.begin()))
     std::filesystem::remove_all(older.begin()->second, ignored);
   LOCKSTEP_TRY(require_free_space(data, evidence.bytes().size()));
-  const auto slice = cut_bundle(disk, {.from = data, .to = unfinished}, batch, evidence);
+  const auto slice =
+      cut_bundle(disk, {.from = data, .to = unfinished}, batch, evidence.header().last_batch, evidence.bytes().size());
   LOCKSTEP_TRY(write_evidence_file(disk, unfinished, evidence));
   std::filesystem::remove_all(path, ignored);
   LOCKSTEP_TRY(disk.rename(unfinished, path));
   LOCKSTEP_TRY(disk.sync_directory(data));
   if (!slice) return std::unexpected(slice.error());
+  return path;
+}
+
+Result<std::string> save_journal_bundle(const std::string& data, std::uint64_t batch) {
+  PosixDisk disk;
+  std::string path = data + "/" + bundle_name(batch, LOCKSTEP_TRY(load_hard_state(disk, data)).node_id());
+  if (disk.list(path)) return path;
+  const std::string unfinished = data + "/unfinished-bundle";
+  std::error_code ignored;  // The next step reports a directory that remains.
+  std::filesystem::remove_all(unfinished, ignored);
+  LOCKSTEP_TRY(cut_bundle(disk, {.from = data, .to = unfinished}, batch, UINT64_MAX, 0));
+  LOCKSTEP_TRY(disk.rename(unfinished, path));
+  LOCKSTEP_TRY(disk.sync_directory(data));
   return path;
 }
 

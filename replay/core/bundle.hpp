@@ -30,6 +30,10 @@ inline constexpr std::uint64_t max_evidence_file_bytes = 13ULL << 30U;
 /// handler calls) but returns an error.
 [[nodiscard]] Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, const Evidence& evidence);
 
+/// Saves a bundle without evidence, which holds the journal and the recorded hashes, and returns its path. Keeps an
+/// existing bundle of `batch` instead.
+[[nodiscard]] Result<std::string> save_journal_bundle(const std::string& data, std::uint64_t batch);
+
 /// Reads the evidence file (the recording of recent handler calls) in the divergence bundle `directory`. If `directory`
 /// is a data directory, uses its oldest bundle whose recording reaches `batch`. Returns nullopt if there is no such
 /// file.

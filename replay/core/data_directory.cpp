@@ -121,8 +121,12 @@ Result<void> DataDirectory::find_first() {
   for (const std::uint64_t index : indexes) {
     if (index < first_.batch) break;
     // Skip an unreadable snapshot silently. A Replayer reports the problem if it needs that snapshot.
-    if (const auto snapshot = SnapshotReader::open(*disk_, path_ + "/" + snapshot_name(index)))
-      snapshots_.insert(snapshots_.begin(), Position::after(position_of(snapshot->header())));
+    const auto snapshot = SnapshotReader::open(*disk_, path_ + "/" + snapshot_name(index));
+    if (!snapshot) continue;
+    const SnapshotHeader& header = snapshot->header();
+    if (snapshots_.empty()) last_break_ = header.last_break;
+    snapshots_.insert(snapshots_.begin(), Position::after(position_of(header)));
+    if (last_break_.exists() && header.last_break == last_break_) after_break_ = snapshots_.front();
   }
   if (reader.hard_state().oldest_segment_id != 1 && !snapshots_.empty()) first_ = snapshots_.front();
   return {};
@@ -264,6 +268,16 @@ std::unexpected<Error> DataDirectory::unavailable(const std::string& what, bool 
   return fail(is_early ? ErrorCode::incomplete : ErrorCode::usage,
               fmt::format("{}: {} {}; the available positions are from {} to {}", path_, what,
                           is_early ? "was pruned" : "is after the end of the journal", first_.text(), last_.text()));
+}
+
+Result<HistoryBreak> find_break(Disk& disk, const std::string& directory, std::uint64_t first_batch) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, first_batch));
+  for (;;) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return HistoryBreak();
+    for (RecordCursor records(batch->payload); const auto record = records.next();)
+      if (const auto found = break_in(*record)) return *found;
+  }
 }
 
 Result<std::vector<SnapshotActor>> read_snapshot_actors(const SnapshotReader& snapshot, const Manifest& manifest) {

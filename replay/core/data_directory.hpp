@@ -66,6 +66,9 @@ class DataDirectory {
   /// Returns the positions of the snapshots from which a replay can start, oldest first. Their contents have not been
   /// verified.
   [[nodiscard]] const std::vector<Position>& snapshots() const { return snapshots_; }
+  /// Returns the last break that a snapshot records, and the oldest snapshot after it. Both are zero if there is none.
+  [[nodiscard]] const HistoryBreak& last_break() const { return last_break_; }
+  [[nodiscard]] const Position& after_break() const { return after_break_; }
   /// Describes the torn write that follows the last readable batch, if there is one.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
   /// Returns an error if durable batches after last() are corrupt.
@@ -112,11 +115,16 @@ class DataDirectory {
   Position first_;
   Position last_;
   std::vector<Position> snapshots_;
+  HistoryBreak last_break_;
+  Position after_break_;
   std::optional<Finding> tail_;
   std::optional<Error> corruption_;
   std::uint64_t last_hashed_batch_ = 0;
   std::uint64_t last_durable_batch_ = 0;
 };
+
+/// Reads the journal from `first_batch`, and returns the first break record, or zeros.
+[[nodiscard]] Result<HistoryBreak> find_break(Disk& disk, const std::string& directory, std::uint64_t first_batch);
 
 struct SnapshotActor {
   Address address;

@@ -18,6 +18,16 @@ std::string Position::text() const {
   return fmt::format("seq {} (batch {}, {})", seq, batch, time_text(time_ns));
 }
 
+void to_json(nlohmann::json& out, const HistoryBreak& found) {
+  out = {{"equal_batch", found.equal_batch}, {"equal_seq", found.equal_seq}, {"last_batch", found.last_batch}};
+}
+
+void from_json(const nlohmann::json& in, HistoryBreak& found) {
+  in.at("equal_batch").get_to(found.equal_batch);
+  in.at("equal_seq").get_to(found.equal_seq);
+  in.at("last_batch").get_to(found.last_batch);
+}
+
 void to_json(nlohmann::json& out, const Position& position) {
   out = {{"batch", position.batch},
          {"seq", position.seq},

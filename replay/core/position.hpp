@@ -33,6 +33,8 @@ struct Position {
   friend bool operator==(const Position&, const Position&) = default;
 };
 
+void to_json(nlohmann::json& out, const HistoryBreak& found);
+void from_json(const nlohmann::json& in, HistoryBreak& found);
 void to_json(nlohmann::json& out, const Position& position);
 
 /// Parses an RFC 3339 timestamp into Unix nanoseconds. The seconds are optional, and the default zone is UTC.

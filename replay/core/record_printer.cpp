@@ -16,6 +16,7 @@
 #include "journal/repair/skips.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/timers.hpp"
+#include "replay/core/position.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/upgrade_record.hpp"
 
@@ -80,6 +81,8 @@ std::string kind_name(RecordKind kind) {
       return "ban";
     case RecordKind::unban:
       return "unban";
+    case RecordKind::history_break:
+      return "break";
   }
   return {};
 }
@@ -144,6 +147,7 @@ nlohmann::json control_fields(const RecordView& record) {
                           {"last_key", ban.last_key}});
     return {{"handlers", handlers}};
   }
+  if (const auto found = break_in(record)) return *found;
   if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
   if (kind == RecordKind::checkpoint || kind == RecordKind::lookup) return nlohmann::json::object();
   if (std::uint64_t term = 0; kind == RecordKind::no_op && payload.size() == sizeof term) {
@@ -242,7 +246,7 @@ Result<void> RecordPrinter::check_filter() const {
   for (const RecordKind kind :
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::no_op,
         RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
-        RecordKind::lookup, RecordKind::resolve, RecordKind::ban, RecordKind::unban})
+        RecordKind::lookup, RecordKind::resolve, RecordKind::ban, RecordKind::unban, RecordKind::history_break})
     types[kind_name(kind)] = "";
   std::vector<std::string> names, reasons;
   for (const auto& [name, reason] : types) {

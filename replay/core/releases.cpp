@@ -71,14 +71,19 @@ Result<std::vector<Release>> read_releases(Disk& disk, const std::string& direct
   }
 }
 
+bool is_within_break(Disk& disk, const std::string& directory, const Activation& activation) {
+  return load_hard_state(disk, directory).value_or(HardState{}).confirmed_break.covers(activation.position.index);
+}
+
 std::optional<SnapshotReader> find_frozen_state(Disk& disk, const std::string& directory,
                                                 const Activation& activation) {
   for (const std::uint64_t index : list_snapshots(disk, directory).value_or(std::vector<std::uint64_t>())) {
     if (index < activation.to.frozen_batch || index >= activation.position.index) continue;
     const std::string path = directory + "/" + snapshot_name(index);
     auto snapshot = SnapshotReader::open(disk, path);
-    if (snapshot && snapshot->header().root == activation.old_root && verify_snapshot(disk, path))
-      return std::move(*snapshot);
+    const bool is_accepted =
+        snapshot && (snapshot->header().root == activation.old_root || is_within_break(disk, directory, activation));
+    if (is_accepted && verify_snapshot(disk, path)) return std::move(*snapshot);
   }
   return std::nullopt;
 }
@@ -98,7 +103,7 @@ Result<void> write_activation_snapshot(Disk& disk, const std::string& to, Snapsh
                                        const Application& application, const Activation& activation) {
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, activation.position.index));
   const SnapshotHeader migrated = LOCKSTEP_TRY(migrate_snapshot(frozen, application, activation.to, &writer));
-  LOCKSTEP_TRY(check_new_root(activation, migrated.root));
+  if (!is_within_break(disk, to, activation)) LOCKSTEP_TRY(check_new_root(activation, migrated.root));
   LOCKSTEP_TRY(seal_activation_snapshot(writer, migrated, activation.position, application));
   return writer.publish();
 }

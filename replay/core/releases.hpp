@@ -62,6 +62,9 @@ struct Release {
 [[nodiscard]] Result<void> write_activation_snapshot(Disk& disk, const std::string& to, SnapshotReader& frozen,
                                                      const Application& application, const Activation& activation);
 
+/// Returns true if an operator has confirmed on this node that the state at `activation` may differ from its record.
+[[nodiscard]] bool is_within_break(Disk& disk, const std::string& directory, const Activation& activation);
+
 /// These two functions fail with ErrorCode::diverged unless `root` equals the state hash that `activation` records for
 /// the state before the migration (old) or after it (new).
 [[nodiscard]] Result<void> check_old_root(const Activation& activation, const Digest& root);

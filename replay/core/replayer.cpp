@@ -72,6 +72,13 @@ std::string explain_other_build(const DataDirectory& directory, std::uint64_t ba
       start, has_records ? std::to_string(snapshot->seq + 1) : "end");
 }
 
+std::string explain_mismatch(const DataDirectory& directory, std::uint64_t batch) {
+  const auto next = find_break(directory.disk(), directory.path(), batch).value_or(HistoryBreak());
+  if (!next.covers(batch)) return explain_other_build(directory, batch);
+  return fmt::format("the history has a break here: {}; replay from a later snapshot, for example with `--from end`",
+                     next.text());
+}
+
 Result<void> save_shard(const Shard& shard, const SavedTables& tables, SnapshotWriter& writer) {
   writer.begin_shard(shard.effects, tables.digest);
   writer.begin_arena(0, 0, tables.image.size());
@@ -188,7 +195,7 @@ Result<void> Replayer::load(std::uint64_t batch) {
                                             .sparse_buffers = true}));
   if (options_.migrates) return {};
   recorded_ = LOCKSTEP_TRY(RecordedRoots::open(disk, path));
-  recorded_.explain_with([this](std::uint64_t differing) { return explain_other_build(directory_, differing); });
+  recorded_.explain_with([this](std::uint64_t differing) { return explain_mismatch(directory_, differing); });
   if (!from.snapshot) return {};
   hashes_ = checkpoint_of(from.snapshot->header());
   if (const Release& release = directory_.release(); read_.index == release.first_batch() && release.start)
@@ -355,7 +362,8 @@ std::optional<StateView> Replayer::state(const Address& actor) {
 }
 
 Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std::unique_ptr<Executor>> executors,
-                         const SnapshotHeader& header, const Application& application) {
+                         SnapshotHeader header, const Application& application) {
+  if (!header.last_break.exists()) header.last_break = executors[0]->last_break();
   auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, to, header.index));
   std::vector<std::vector<SavedTables>> saved;
   for (const auto& executor : executors) saved.push_back(save_tables(*executor));

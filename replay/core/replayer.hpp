@@ -127,10 +127,11 @@ class Replayer {
   std::uint64_t traps_ = 0;
 };
 
-/// Writes all shards of an idle node, in order, as a snapshot in the existing directory `to`.
+/// Writes all shards of an idle node, in order, as a snapshot in the existing directory `to`. Adds the executors' last
+/// break to `header`, unless it has one.
 [[nodiscard]] Result<void> save_shards(Disk& disk, const std::string& to,
-                                       std::span<const std::unique_ptr<Executor>> executors,
-                                       const SnapshotHeader& header, const Application& application);
+                                       std::span<const std::unique_ptr<Executor>> executors, SnapshotHeader header,
+                                       const Application& application);
 
 /// Writes the state of `replayer`, which must be at the end of a batch, as a snapshot in the existing directory `to`.
 [[nodiscard]] Result<void> save_snapshot(Replayer& replayer, const std::string& to);

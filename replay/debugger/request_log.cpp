@@ -6,6 +6,21 @@
 
 namespace lockstep {
 
+RequestOutcome RequestOutcome::of(const EffectHeader& reply) {
+  constexpr std::string_view kinds[] = {"no_reply", "reply", "", "trap", "incomplete", "pending", "stuck"};
+  RequestOutcome outcome{kinds[std::to_underlying(reply.kind)], reply.trap};
+  if (reply.kind != EffectKind::reply) return outcome;
+  if (reply.trap == TrapKind::refused) outcome.kind = "refused";
+  outcome.message_type = reply.message_type;
+  outcome.payload.assign(reply.payload().begin(), reply.payload().end());
+  return outcome;
+}
+
+std::string RequestOutcome::text(const DataDirectory& directory) const {
+  const std::string reply = decode(directory).text();
+  return kind == "reply" ? reply : fmt::format("({}{}{})", kind, reply.empty() ? "" : ": ", reply);
+}
+
 DecodedMessage RequestOutcome::decode(const DataDirectory& directory) const {
   if (message_type != 0) return decode_message(directory, message_type, payload);
   return {trap == TrapKind::none ? "" : std::string(trap_name(trap))};
@@ -30,14 +45,7 @@ RequestOutcome* RequestLog::pending_outcome(std::uint64_t seq) {
 }
 
 void RequestLog::replied(std::uint64_t seq, const EffectHeader& reply) {
-  constexpr std::string_view kinds[] = {"no_reply", "reply", "", "trap", "incomplete", "pending", "stuck"};
-  RequestOutcome* const outcome = pending_outcome(seq);
-  if (outcome == nullptr) return;
-  *outcome = {kinds[std::to_underlying(reply.kind)], reply.trap};
-  if (reply.kind != EffectKind::reply) return;
-  if (reply.trap == TrapKind::refused) outcome->kind = "refused";
-  outcome->message_type = reply.message_type;
-  outcome->payload.assign(reply.payload().begin(), reply.payload().end());
+  if (RequestOutcome* const outcome = pending_outcome(seq)) *outcome = RequestOutcome::of(reply);
 }
 
 void RequestLog::declined(std::uint64_t seq, Verdict verdict) {

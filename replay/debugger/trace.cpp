@@ -180,6 +180,8 @@ const char* why_no_handler(RecordKind kind) {
       return "lists the handlers that are banned in its batch";
     case RecordKind::unban:
       return "is an operator's decision to end a ban";
+    case RecordKind::history_break:
+      return "is an operator's decision that earlier results may have changed";
     case RecordKind::lookup:
       return "asks for the reply to an earlier attempt of a request";
     case RecordKind::resolve:

@@ -119,6 +119,7 @@ struct Context : Dependencies {
   }
 
   RunState state{leadership};
+  ServedBatches served;
   consensus::Index lost_index = 0;  ///< Set by fail_after_loss().
   /// The last batch that this member may treat as committed. A cast vote sets it (skip_agreement.hpp).
   std::uint64_t commit_limit = UINT64_MAX;

@@ -15,6 +15,7 @@ const char* LeaderGate::find_obstacle() const {
   if (divergence_.is_fenced()) return "it is fenced";
   if (context_.is_log_only) return "it has stopped applying the log";
   if (context_.state.has_ended()) return "it is stopping or restarting";
+  if (divergence_.awaits_break()) return "it has not yet executed the break record";
   if (is_clock_off_) return "its clock disagrees with the majority";
   if (!clock_watch_.has_time()) return "it does not know the cluster time";
   if (status.transferring_to != 0) return "it is transferring leadership";
@@ -27,7 +28,7 @@ const char* LeaderGate::find_obstacle() const {
 }
 
 void LeaderGate::update_candidacy() {
-  const bool may_lead = !is_clock_off_ && !divergence_.is_fenced() && !context_.is_log_only && !losses_.may_be_erased();
+  const bool may_lead = !is_clock_off_ && divergence_.may_lead() && !losses_.may_be_erased();
   if (may_lead != may_lead_) context_.engine.may_lead(may_lead);
   may_lead_ = may_lead;
 }
@@ -53,10 +54,13 @@ void LeaderGate::update() {
   led_term_ = status.term;
   context_.sequencer.set_sequencing(may_sequence);
   ++changes_;
-  if (may_sequence)
+  if (may_sequence) {
+    context_.served = {batch, UINT64_MAX};
     leadership.sequencing.store(true, std::memory_order_relaxed);
-  else
+  } else {
+    context_.served.last = context_.pool.committed().read();
     context_.sequencer.set_step_downs(leadership.step_down());
+  }
 }
 
 void LeaderGate::watch_clock(const Now& now) {

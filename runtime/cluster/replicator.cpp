@@ -36,7 +36,7 @@ Replicator::Replicator(Dependencies dependencies, MembershipChanger& changer, co
       losses_(context_, stored_),
       progress_(context_, losses_, options.progress),
       transfer_(context_),
-      divergence_(context_, transfer_),
+      divergence_(context_, transfer_, options.divergence),
       gate_(context_, transfer_, divergence_, losses_),
       roster_(context_, stored_),
       snapshots_(context_, divergence_, stored_.snapshot),
@@ -169,7 +169,9 @@ Result<void> Replicator::on_frame(consensus::NodeId peer, PeerFrameKind kind, st
   if (kind != PeerFrameKind::append_request && kind != PeerFrameKind::append_reply) next_maintenance_ns_ = 0;
   switch (kind) {
     case PeerFrameKind::checkpoint:
-      divergence_.on_checkpoint(peer, LOCKSTEP_TRY(read_checkpoint(body)));
+    case PeerFrameKind::served:
+    case PeerFrameKind::fenced:
+      divergence_.on_checkpoint(peer, kind, LOCKSTEP_TRY(read_checkpoint(body)));
       return {};
     case PeerFrameKind::clock:
       gate_.on_clock(peer, LOCKSTEP_TRY(read_clock(body)));
@@ -296,7 +298,7 @@ int Replicator::run_actions() {
   const std::uint64_t committed = appender_.committed_here();
   context_.writer.set_commit_index(committed);
   const bool may_execute_more =
-      committed > pool.committed().read() && !divergence_.is_fenced() && !upgrades_.is_copying();
+      committed > pool.committed().read() && divergence_.may_execute() && !upgrades_.is_copying();
   if (may_execute_more) {
     skips_.note_committed(committed);
     if (context_.state.has_ended()) return moved + 1;
@@ -421,7 +423,7 @@ bool Replicator::needs_maintenance(const Now& now) {
   step_down();
   if (const consensus::NodeId successor = progress_.poll(gate_.is_clock_off()))
     (void)transfer_leadership_to(successor);  // Retried later.
-  divergence_.reopen_if_fenced();
+  if (const consensus::NodeId successor = divergence_.poll()) (void)transfer_leadership_to(successor);
   if (!losses_.lacks_batches()) repair_.poll_recovery();
   losses_.report_possible_loss();
   gate_.update();
@@ -442,7 +444,7 @@ int Replicator::keep_snapshots() {
   return compacted + kept.value_or(0) + run_actions();
 }
 
-/// Bounds the in-memory Raft log of a node that sends it to no peer: a standalone node or a log-only member. The engine
+/// Bounds the in-memory Raft log of a standalone node, which has no peers, or of a log-only member. The engine
 /// trims its log only after a snapshot, so this function reports a fake, empty one. The trimmed entries stay on disk.
 int Replicator::compact_engine_log() {
   const consensus::Index remembered = consensus::Index{4} * context_.pool.buffers();
@@ -461,6 +463,7 @@ int Replicator::fetch_snapshot() {
   const int done = snapshots_.download();
   auto offer = snapshots_.take_downloaded();
   if (!offer) return done;
+  if (snapshots_.adopt_state(std::get<consensus::InstallRequest>(offer->body).snapshot.mark.index)) return done + 1;
   const auto taken = context_.engine.receive(context_.state.now_ms(), std::move(*offer), update_);
   if (!taken && taken.error().code == ErrorCode::corrupt)
     log(LogLevel::error, "cluster", "{}", taken.error().message);
@@ -544,6 +547,13 @@ Result<void> Replicator::start_catch_up(consensus::NodeId learner) {
   return {};
 }
 
+/// Lets the next leader compare its results with all replies of this one, before it adds its own.
+void Replicator::seal_last_checkpoint() {
+  context_.sequencer.seal_open();
+  if (!context_.sequencer.is_hashed()) context_.sequencer.seal_checkpoint();
+  submit_sealed();
+}
+
 Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
   if (context_.peers.is_connected(node) && progress_.health().has_wrong_clock(node))
     return fail(
@@ -551,6 +561,7 @@ Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
         fmt::format(
             "cannot transfer leadership: the clock of node {} differs from the majority; check its time service",
             node));
+  seal_last_checkpoint();
   LOCKSTEP_TRY(transfer_.start(context_.state.now_ms(), node, update_));
   apply_update();
   return {};
@@ -560,9 +571,7 @@ void Replicator::step_down() {
   const consensus::Status& status = context_.engine.status();
   const bool must_transfer = transfer_.is_requested() && status.role == Role::leader && status.transferring_to == 0;
   if (!must_transfer) return;
-  if (Sequencer& sequencer = context_.sequencer; sequencer.is_stopping() && !sequencer.is_hashed())
-    sequencer.seal_checkpoint();
-  submit_sealed();
+  seal_last_checkpoint();
   const auto started = transfer_.start(context_.state.now_ms(), 0, update_);
   if (!started && consensus::voter_count(context_.engine.membership()) > 1)
     log(LogLevel::info, "cluster", "{}; peers will elect a leader after this node stops", started.error().message);

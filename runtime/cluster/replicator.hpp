@@ -15,12 +15,11 @@
 /// * A follower keeps received batches in a queue until it has free batch buffers for them.
 /// * A standalone node is the only voter. It commits a batch before the engine knows of it if its Durability is `none`.
 /// * A poll without input returns at once. Other threads' requests wait for maintenance, at most a millisecond.
-/// * A log-only member stores the log and votes, but never executes batches or leads. It treats a batch as executed as
+/// * A log-only member stores the log and votes, but never executes batches or serves. It treats a batch as executed as
 ///   soon as the batch commits.
 ///
-/// The node stops if a write or sync fails, if the leader's log conflicts with committed data, or if no majority agrees
-/// on a state hash. The node restarts as log-only if its state differs from the majority's, and restarts for repair if
-/// its journal is corrupt.
+/// The node stops if a write or sync fails, or if the leader's log conflicts with committed data. The node restarts as
+/// log-only if its state has diverged, and restarts for repair if its journal is corrupt.
 ///
 /// Runs on the thread that owns the Disk, the sequencer and the peer Network. failed() and status() are thread-safe.
 
@@ -54,6 +53,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
     SkipAgreement::Options skips = {};
     std::uint64_t executed_batch = 0;  ///< The last batch that an earlier process is known to have executed.
     ProgressOptions progress = {};
+    DivergenceMonitor::Options divergence = {};
     /// The members of a new cluster, while this member waits for the hash secret in order to create batch 1.
     consensus::Membership initial_members = {};
   };
@@ -69,7 +69,12 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 
   /// Broadcasts this member's state hashes and compares them with those of peers. Call on the replicator's thread.
-  void take_checkpoint(const Checkpoint& checkpoint) { divergence_.take_checkpoint(checkpoint); }
+  void take_checkpoint(const Checkpoint& checkpoint, bool is_served) {
+    divergence_.take_checkpoint(checkpoint, is_served);
+  }
+  /// Use these two results on the replicator's thread, or after it has stopped.
+  [[nodiscard]] const ServedBatches& served() const { return context_.served; }
+  [[nodiscard]] const std::optional<Fence>& fence() const { return divergence_.fence(); }
   /// Sets a callback that runs on the replicator's thread, once for each divergence. Call before that thread starts.
   void on_divergence(DivergenceListener listener) { divergence_.set_listener(std::move(listener)); }
 
@@ -140,6 +145,7 @@ class Replicator final : public Agent, private PeerHandler, private MembershipLo
   int compact_engine_log();
   int fetch_snapshot();
   int append_operator_records(const Now& now);
+  void seal_last_checkpoint();
   void step_down();
   void publish_status();
   /// Takes the result of a Raft engine call. Queues the actions that the call produced, or stops the node on an error.

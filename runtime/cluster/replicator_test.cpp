@@ -455,7 +455,7 @@ TEST_CASE("leadership transfer tries each connected voter in turn and skips thos
 
   Checkpoint checkpoint;
   checkpoint.batch = 1;
-  fixture.replicator->take_checkpoint(checkpoint);
+  fixture.replicator->take_checkpoint(checkpoint, false);
   fixture.leader_mesh->broadcast(checkpoint);
   checkpoint.root = {1, 1};
   fixture.third_mesh->broadcast(checkpoint);
@@ -516,7 +516,7 @@ TEST_CASE_FIXTURE(Fixture, "an old snapshot is kept while a peer downloads it, u
   ask(0);
   Checkpoint agreed_checkpoint;
   agreed_checkpoint.batch = 2;
-  replicator->take_checkpoint(agreed_checkpoint);
+  replicator->take_checkpoint(agreed_checkpoint, false);
   leader_mesh->broadcast(agreed_checkpoint);
   snapshots.mark.index = 2;
   snapshots.published.publish(2);

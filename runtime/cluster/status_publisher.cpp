@@ -75,8 +75,7 @@ void add_member_samples(const MemberFacts& facts, std::vector<Sample>& all) {
       "1 if this member is new or lost log entries, and its voting is restricted until it catches up.",
       status.recovering);
   add(Sample::Kind::gauge, "lockstep_cluster_fenced",
-      "1 if this member diverged from the majority and stopped executing. It still stores the log and votes.",
-      facts.is_fenced);
+      "1 if this member diverged and stopped executing. It still stores the log and votes.", facts.is_fenced);
 }
 
 namespace {

@@ -30,7 +30,7 @@ struct MemberFacts {
   consensus::NodeId self = 0;
   consensus::Status status;
   bool accepts_requests = false;  ///< The member is the leader and serves clients.
-  bool is_fenced = false;         ///< The member's state differs from the majority's.
+  bool is_fenced = false;         ///< The member's state has diverged.
   MembershipView members;
   std::uint64_t leaders_total = 0;
 };

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
@@ -66,15 +67,20 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
   auto base = LOCKSTEP_TRY(find_base(directory, hard_state, snapshot));
   log.state.first_index = base.index + 1;
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, log.state.first_index));
+  // A batch that has run is committed, so the replay at startup can check every recorded hash.
+  const auto hashed = LOCKSTEP_TRY(last_hash_entry(disk, directory, hard_state.cluster_id, hard_state.replica_id, 0));
   for (;;) {
     auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
     log.state.entries.push_back(LOCKSTEP_TRY(entry_of(reader.term(), *batch)));
+    if (hashed && hashed->chain == batch->header->chain) log.commit_index = hashed->index;
+    if (is_only(*batch, RecordKind::activate)) log.activations.push_back(batch->header->index);
   }
   // A new cluster starts in term 1 without storing that term, so a non-empty log implies a term of at least 1.
   if (!log.state.entries.empty()) log.state.vote.term = std::max<consensus::Term>(log.state.vote.term, 1);
   const consensus::Index last = base.index + log.state.entries.size();
-  log.commit_index = std::min<std::uint64_t>(std::max(reader.commit_index(), hard_state.activation_index), last);
+  log.commit_index =
+      std::min<std::uint64_t>(std::max({log.commit_index, reader.commit_index(), hard_state.activation_index}), last);
   if (snapshot == nullptr) return log;
   const SnapshotManifest manifest = manifest_of(*snapshot);
   if (last < manifest.index)

@@ -16,7 +16,8 @@ namespace lockstep::cluster {
 
 struct StoredLog {
   consensus::StoredState state;
-  std::uint64_t commit_index = 0;  ///< Highest index known to be committed; at most the last entry's index.
+  std::uint64_t commit_index = 0;          ///< Highest index known to be committed; at most the last entry's index.
+  std::vector<std::uint64_t> activations;  ///< The batches that hold an activate record, in ascending order.
 };
 
 /// Reads the log after recovery. `snapshot` is the starting state, or null to replay from the first batch. Fails if the

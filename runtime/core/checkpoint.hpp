@@ -36,6 +36,12 @@ struct Checkpoint {
   friend bool operator==(const Checkpoint&, const Checkpoint&) = default;
 };
 
+/// The batches whose results a member has sent to clients, in its latest term as the leader.
+struct ServedBatches {
+  std::uint64_t after = 0;
+  std::uint64_t last = 0;  ///< UINT64_MAX while the member accepts requests.
+};
+
 /// Returns true if a checkpoint is taken at the end of this batch.
 [[nodiscard]] constexpr bool is_checkpoint(std::uint64_t first_seq, std::uint32_t record_count,
                                            std::uint64_t interval) {

@@ -11,6 +11,7 @@
 
 #include <atomic>
 #include <cstdint>
+#include <mutex>
 #include <vector>
 
 #include "journal/write/maintenance.hpp"
@@ -39,7 +40,7 @@ struct SnapshotControl {
   std::atomic<bool> checkpoint_wanted{false};
   /// True while the disk of a sole voter is full and a new snapshot would let it delete old journal segments.
   std::atomic<bool> journal_stalled{false};
-  /// Requests a snapshot to send to a peer. The snapshot must include at least the batch with this index.
+  /// Requests a snapshot of this batch or a later one, because peers and backups cannot start from an earlier one.
   std::atomic<std::uint64_t> needed{0};
   /// Batch index of the newest snapshot that this process has restored or stored.
   std::atomic<std::uint64_t> verified_index{0};
@@ -59,6 +60,7 @@ struct SnapshotControl {
   /// fields before they send any snapshot data to the SnapshotAgent.
   BatchHeader batch;
   std::vector<ShardDigests> shards;
+  HistoryBreak break_before_batch;
 
   /// The SnapshotAgent advances `published` once the snapshot file is durable and the fields below describe it. The
   /// journal advances `stored` once the hard state references the snapshot; the fields must not change until then.
@@ -74,6 +76,27 @@ struct SnapshotControl {
   [[nodiscard]] bool awaits_checkpoint() const {
     return wanted.load(std::memory_order_relaxed) || checkpoint_wanted.load(std::memory_order_relaxed);
   }
+  /// Raises `needed`. Returns false if an earlier request already covers batch `index`.
+  bool require_snapshot(std::uint64_t index) {
+    for (std::uint64_t seen = needed.load(std::memory_order_relaxed); seen < index;)
+      if (needed.compare_exchange_weak(seen, index, std::memory_order_relaxed)) return true;
+    return false;
+  }
+
+  /// Records that the state after batch `index` follows a break. No replay crosses a break, so this needs a snapshot.
+  void note_break(const HistoryBreak& executed, std::uint64_t index) {
+    require_snapshot(index);
+    const std::lock_guard lock(mutex_);
+    last_break_ = executed;
+  }
+  [[nodiscard]] HistoryBreak last_break() const {
+    const std::lock_guard lock(mutex_);
+    return last_break_;
+  }
+
+ private:
+  mutable std::mutex mutex_;  // Guards last_break_.
+  HistoryBreak last_break_;
 };
 
 }  // namespace lockstep

@@ -766,8 +766,12 @@ void ActorHost::renew_streams(std::uint64_t batch) {
   const CurrentArena current = enter_thread();
   for (const std::uint32_t number : owned()) {
     for (std::uint32_t index = 0; index < shard(number).memory.arena_count(); ++index) {
-      if (!application_.actor(shard(number).memory.short_owner_of(index).type)->streams.empty())
-        change_actor(shard(number), index, [&](const Actor& actor) { actor.header().born = batch; });
+      if (application_.actor(shard(number).memory.short_owner_of(index).type)->streams.empty()) continue;
+      change_actor(shard(number), index, [&](const Actor& actor) {
+        if (actor.header().born == batch) return;
+        actor.header().born = batch;
+        derived_.schedule_timers(actor);  // Their entries name the old `born`.
+      });
     }
   }
 }

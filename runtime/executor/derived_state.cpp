@@ -49,7 +49,7 @@ void DerivedState::remove_new(const Actor& actor) {
 void DerivedState::restore(const Actor& actor) {
   add_new(actor);
   for_each_index_entry(actor, [this](const detail::IndexEntry& entry) { index_entries_.insert(entry); });
-  for_each_timer(actor, [this](const TimerIndex::Entry& timer, std::int64_t period_ns) { schedule(timer, period_ns); });
+  schedule_timers(actor);
   for_each_stuck_call(actor, [this](const StuckCall& call) { stuck_calls_.put(call); });
   if (actor.type->is_link()) update_link(actor);
 }
@@ -92,6 +92,10 @@ std::set<std::string> DerivedState::stopped_links() const {
 }
 
 // Timers.
+
+void DerivedState::schedule_timers(const Actor& actor) {
+  for_each_timer(actor, [this](const TimerIndex::Entry& timer, std::int64_t period_ns) { schedule(timer, period_ns); });
+}
 
 void DerivedState::add_timers(const ActorHeader& actor, std::span<const StagedTimer> timers) {
   for (const StagedTimer& timer : timers)

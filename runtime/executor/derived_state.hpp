@@ -43,6 +43,8 @@ class DerivedState {
 
   /// Moves an actor's index entries from the values in its undo log to the current ones. Call just before its commit.
   void update_indexes(const Actor& actor);
+  /// Adds all pending timers of an actor.
+  void schedule_timers(const Actor& actor);
   /// Adds the timers that a committed handler has set.
   void add_timers(const ActorHeader& actor, std::span<const StagedTimer> timers);
   /// Records whether a GroupLink has stopped.

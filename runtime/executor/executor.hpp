@@ -82,7 +82,7 @@ class Executor {
   void cancel_prepare() { is_prepared_ = false; }
 
   /// Continues after `position`. Call once, when a snapshot has been loaded into a new executor (snapshot_load.hpp).
-  void resume(const JournalPosition& position);
+  void resume(const JournalPosition& position, const HistoryBreak& last_break = {});
 
   /// Sets the observer of all invocations, which may be null. Call only between handlers.
   void observe_deliveries(DeliveryObserver* observer) { observer_ = observer; }
@@ -100,6 +100,7 @@ class Executor {
   [[nodiscard]] ExecutedPoint executed() const { return {batch_.index, executed_seq_, executed_ns_}; }
   /// Returns the header of the latest batch that has begun.
   [[nodiscard]] const BatchHeader& batch() const { return batch_; }
+  [[nodiscard]] const HistoryBreak& last_break() const { return last_break_; }
   [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_ + host_.invoked_handlers(); }
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
@@ -151,6 +152,7 @@ class Executor {
   [[nodiscard]] bool has_reached_breakpoint() const;
   void report_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects);
   void run_control_record(const RecordHeader& header);
+  void run_break(const HistoryBreak& next);
   void open_session(const RecordView& record);
   void close_session(const RecordView& record);
   void notify(std::uint64_t session, RouteId route, SessionEvent event);
@@ -226,6 +228,7 @@ class Executor {
   std::uint64_t executed_seq_ = 0;
   std::uint64_t handlers_run_ = 0;
   std::uint64_t progress_ = 0;
+  HistoryBreak last_break_;
 };
 
 }  // namespace lockstep

@@ -44,7 +44,10 @@ SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& option
   std::vector<SavedTables> tables = save_tables(executor);
   ActorHost& host = executor.host();
   batch_ = executor.batch().index;
-  if (host.owns(0)) control_.batch = executor.batch();
+  if (host.owns(0)) {
+    control_.batch = executor.batch();
+    control_.break_before_batch = executor.last_break();
+  }
   std::uint64_t state_bytes = 0;
   for (const std::uint32_t number : host.owned()) {
     Shard& shard = host.shard(number);

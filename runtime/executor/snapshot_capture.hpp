@@ -78,6 +78,7 @@ class SnapshotCapture {
     return control_.forced.load(std::memory_order_relaxed) != forced_.load(std::memory_order_relaxed);
   }
 
+  [[nodiscard]] SnapshotControl& control() { return control_; }
   [[nodiscard]] ByteRing& ring() { return ring_; }
 
  private:

@@ -81,7 +81,7 @@ Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique
   }
   if (take_memory) discard_copied_images(snapshot);
   const JournalPosition position = position_of(snapshot.header());
-  for (const auto& executor : executors) executor->resume(position);
+  for (const auto& executor : executors) executor->resume(position, snapshot.header().last_break);
   return {};
 }
 

@@ -64,7 +64,7 @@ class Sequencer final : public Agent {
     SnapshotControl* snapshots = nullptr;       ///< Source of snapshot requests; null disables snapshots.
     std::uint64_t checkpoint_interval = 1024;   ///< Number of records between state hashes.
     HashSecret hash_secret = test_hash_secret;  ///< See Genesis::hash_secret.
-    /// A checkpoint record follows unhashed batches after this long without a record. With 0, none follows them.
+    /// A checkpoint record follows this long after the first unhashed batch. With 0, none follows it.
     std::int64_t idle_checkpoint_ns = 0;
     bool starts_at_checkpoint = false;         ///< The journal's last batch is a checkpoint.
     std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
@@ -238,8 +238,7 @@ class Sequencer final : public Agent {
   };
   Grace grace_;
   std::atomic<bool> is_hashed_;
-  std::uint64_t idle_seq_ = 0;  ///< The last sequence number when checkpoint_due_ns_ was set.
-  std::int64_t checkpoint_due_ns_ = 0;
+  std::int64_t checkpoint_due_ns_ = 0;            ///< 0 until the first batch after a checkpoint.
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall minus monotonic time at the last poll. Detects jumps.
   std::int64_t deadline_ns_ = INT64_MAX;
   /// What the last call of run_duty_cycle() started from.

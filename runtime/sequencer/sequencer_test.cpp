@@ -432,28 +432,28 @@ TEST_CASE("a requested snapshot starts at a checkpoint record") {
   CHECK(sequencer.do_work({}) == 0);
 }
 
-TEST_CASE("one checkpoint record follows the last request, when the node is idle or stops") {
+TEST_CASE("one checkpoint record follows a fixed time after the first unhashed request, or when the node stops") {
   constexpr std::int64_t idle_ns = 1000;
   Fixture fixture({}, 1, 0, idle_ns);
   const auto work_at = [&](std::int64_t steady_ns) { return fixture.work(2 * steady_ns); };
-  for (const std::int64_t now_ns : {100, 900}) {
+  for (const std::int64_t now_ns : {50, 100, 900}) {  // Batch 1 needs no hash.
     REQUIRE(fixture.add("request", 0));
     work_at(now_ns);
     fixture.finish(fixture.pool.sealed());
   }
   CHECK_FALSE(fixture.sequencer.is_hashed());
-  CHECK(work_at(900 + idle_ns - 1) == 0);
-  CHECK(fixture.sequencer.deadline_ns() == 900 + idle_ns);
+  CHECK(work_at(100 + idle_ns - 1) == 0);
+  CHECK(fixture.sequencer.deadline_ns() == 100 + idle_ns);
   SUBCASE("idle") {
-    CHECK(work_at(900 + idle_ns) == 1);
+    CHECK(work_at(100 + idle_ns) == 1);
   }
   SUBCASE("stopping") {
     fixture.sequencer.begin_stopping();
-    CHECK(work_at(900 + idle_ns - 1) == 1);
+    CHECK(work_at(100 + idle_ns - 1) == 1);
   }
-  CHECK(is_only(fixture.pool.view(3), RecordKind::checkpoint));
+  CHECK(is_only(fixture.pool.view(4), RecordKind::checkpoint));
   CHECK(fixture.sequencer.is_hashed());
-  fixture.finish(3);
+  fixture.finish(4);
   CHECK(work_at(100 * idle_ns) == 0);
 }
 

@@ -36,18 +36,27 @@ int CheckpointAgent::do_work(const Now&) {
   int taken = 0;
   while (const auto checkpoint = collector_.poll()) {
     ++taken;
+    const bool was_served = is_served(checkpoint->batch);
     remember(*checkpoint);
-    append(*checkpoint);
+    append(*checkpoint, was_served);
     // Call the listener last. If it detects divergence, it saves diagnostics that include the hash log.
-    if (listener_) listener_(*checkpoint);
+    if (listener_) listener_(*checkpoint, was_served);
   }
   return taken;
 }
 
-void CheckpointAgent::append(const Checkpoint& checkpoint) {
+bool CheckpointAgent::is_served(std::uint64_t batch) const {
+  if (served_ == nullptr) return false;
+  const std::lock_guard lock(mutex_);
+  const std::uint64_t previous = recent_.empty() ? 0 : recent_.back().batch;
+  return std::max(previous, served_->after) < std::min(batch, served_->last);
+}
+
+void CheckpointAgent::append(const Checkpoint& checkpoint, bool was_served) {
   const bool is_durable = durable_ != nullptr && checkpoint.batch <= durable_->read();
   std::unique_lock lock(mutex_);
   unsaved_.push_back(hash_entry(checkpoint, HashKind::checkpoint, is_durable));
+  if (was_served) unsaved_.back().flags |= hash_entry_served;
   lock.unlock();
   if (!defers_writes_) save();
 }

@@ -40,7 +40,12 @@ class CheckpointAgent final : public Agent {
   int do_work(const Now& now) override;
 
   /// Sets a callback that runs on the agent's thread for each checkpoint. Call before do_work().
-  void set_listener(std::function<void(const Checkpoint&)> listener) { listener_ = std::move(listener); }
+  using Listener = std::function<void(const Checkpoint&, bool is_served)>;
+  void set_listener(Listener listener) { listener_ = std::move(listener); }
+  /// Sets the source of hash_entry_served. `served` must change only on the agent's thread.
+  void watch(const ServedBatches& served) { served_ = &served; }
+  /// Returns true if this member has answered clients after the newest checkpoint, and up to `batch`.
+  [[nodiscard]] bool is_served(std::uint64_t batch) const;
 
   /// If `is_deferred`, do_work() leaves the hash log to another thread, which must call save() periodically. It does
   /// not wake that thread, because the system calls would delay a request.
@@ -59,12 +64,13 @@ class CheckpointAgent final : public Agent {
 
  private:
   int take_checkpoints();
-  void append(const Checkpoint& checkpoint);
+  void append(const Checkpoint& checkpoint, bool was_served);
 
   CheckpointCollector& collector_;
   HashLog& log_;
-  const SharedCursor* durable_;                      // Last batch synced to the local journal; may be null.
-  std::function<void(const Checkpoint&)> listener_;  // Optional callback for each checkpoint.
+  const SharedCursor* durable_;  // Last batch synced to the local journal; may be null.
+  const ServedBatches* served_ = nullptr;
+  Listener listener_;
   bool defers_writes_ = false;
   std::mutex log_mutex_;  // Guards log_ and log_failed_.
   bool log_failed_ = false;

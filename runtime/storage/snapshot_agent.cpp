@@ -253,7 +253,8 @@ Result<int> SnapshotAgent::wait() {
   }
   if (execution_.pool().durable().read() < index_) return 0;
   checkpoint_ = combine(control_.batch, xxh3_128(options_.genesis), control_.shards);
-  const SnapshotHeader header = snapshot_header_of(checkpoint_, options_.cluster_id, options_.genesis);
+  SnapshotHeader header = snapshot_header_of(checkpoint_, options_.cluster_id, options_.genesis);
+  header.last_break = control_.break_before_batch;
   LOCKSTEP_TRY(writer_->seal(header, options_.manifest));
   stage_ = Stage::verifying;
   return 1;

@@ -36,7 +36,7 @@ Result<UpgradeMessage> decode_upgrade_message(std::span<const std::byte> bytes) 
   if (bytes.size() < sizeof header) return fail(ErrorCode::corrupt, "an upgrade message is shorter than its header");
   std::memcpy(&header, bytes.data(), sizeof header);
   if (header.version != UpgradeMessageHeader{}.version || header.step < UpgradeStep::rehearse ||
-      header.step > UpgradeStep::snapshot_needed)
+      header.step > UpgradeStep::fenced)
     return fail(ErrorCode::corrupt, "an upgrade message has an unknown version or kind");
   const auto payload = bytes.subspan(sizeof header);
   if (carries_record(header.step))

@@ -26,6 +26,7 @@ enum class UpgradeStep : std::uint32_t {
   migrated = 5,         ///< The payload is an UpgradeRecord with the state hashes before and after migration.
   failed = 6,           ///< The payload is the text of the error.
   snapshot_needed = 7,  ///< A new member asks for a snapshot, because its release cannot replay the oldest batches.
+  fenced = 8,           ///< The member has no state to migrate, but has the executable of the next release.
 };
 
 struct UpgradeMessageHeader {

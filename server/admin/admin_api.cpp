@@ -21,6 +21,7 @@
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/metrics.hpp"
 #include "server/admin/node_status.hpp"
+#include "server/admin/unfence_api.hpp"
 
 namespace lockstep {
 namespace {
@@ -409,7 +410,9 @@ std::string status_page(const NodeView& node, bool has_token) {
                     .upgrade = upgrade_status(node.upgrades, node.state)};
   if (!status.ready) status.not_ready = health.not_ready;
   if (status.failed) status.failure = node.log.failure().message;
-  if (const auto& fence = node.state.fence()) status.fenced = NodeStatus::Fence{fence->batch};
+  if (const auto& fence = node.state.fence()) status.fenced = NodeStatus::Fence{fence->batch, fence->text()};
+  if (const HistoryBreak last = node.state.execution().snapshots()->last_break(); last.exists())
+    status.last_break = last;
   const auto describe = [&](const auto& crash) {
     return fmt::to_string(describe_invocation(node.env.application, crash.invocation, has_token, crash.string_key));
   };
@@ -480,6 +483,7 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
           .snapshot = std::bind_front(snapshot_page, node),
           .cluster =
               [node, &member](const std::string& verb, const Parameters& parameters) {
+                if (verb == "unfence") return handle_unfence_request(node, parameters);
                 if (verb == "resolve" || verb == "unban") return handle_decision(node, verb, parameters);
                 return verb == "skip" ? handle_skip_request(*member.replicator(), parameters)
                                       : handle_membership_request(member.changer(), verb, parameters);

@@ -11,6 +11,7 @@
 ///     POST /cluster/skip?invocation=ID[&confirm=yes]
 ///     POST /cluster/resolve?call=ID&resolution=retry|abandon|discard|fail
 ///     POST /cluster/unban?invocation=BATCH.SHARD.ORDINAL
+///     POST /cluster/unfence?step=STEP (unfence_api.hpp)
 ///
 /// If a membership change returns the outcome `waiting`, poll GET /cluster for the result.
 
@@ -41,7 +42,7 @@ struct NodeView {
   std::span<const std::unique_ptr<Perimeter>> perimeters;
   const ClientEndpoints& endpoints;
 
-  /// Returns the last executed batch. A fenced member (one whose state diverged from the majority) loads no state, so
+  /// Returns the last executed batch. A fenced member (one whose state has diverged) loads no state, so
   /// it reports the batch at which it diverged.
   [[nodiscard]] std::uint64_t executed_batch() const;
   /// Returns the Raft status. If this member has stopped executing, its last executed batch is the applied index.

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "journal/format/history_break.hpp"
 
 namespace lockstep {
 
@@ -85,6 +86,7 @@ struct NodeStatus {
   };
   struct Fence {
     std::uint64_t at_batch = 0;
+    std::string reason = {};  ///< See cluster::Fence::text().
   };
   struct Halt {
     std::string invocation = {};
@@ -138,6 +140,7 @@ struct NodeStatus {
   Cluster cluster = {};
   std::optional<Upgrade> upgrade = {};
   std::optional<Fence> fenced = {};
+  std::optional<HistoryBreak> last_break = {};
   std::optional<Halt> halted = {};
   std::optional<StuckCalls> stuck_calls = {};
   std::vector<std::string> stopped_links = {};  ///< The names of the other groups.

@@ -178,7 +178,8 @@ std::vector<Key> make_config_keys() {
       integer("batches", "seal_depth", &NodeConfig::seal_depth, 1, 64,
               "Keep adding requests to the current batch while this many earlier batches await commit."),
       integer("batches", "idle_checkpoint_ms", &NodeConfig::idle_checkpoint_ms, 10, 86'400'000,
-              "Append a checkpoint record after this long without requests, so that the last ones are hashed too."),
+              "Longest time for which requests stay unhashed. An idle or lightly loaded node then appends a checkpoint "
+              "record."),
       integer("journal", "segment_bytes", &NodeConfig::segment_bytes, 16 << 20, 1 << 30,
               "Size of a segment file. The node raises it to fit the largest batch."),
       integer("clock", "max_jump_s", &NodeConfig::clock_max_jump_s, 0, 4'000'000'000,
@@ -263,7 +264,7 @@ std::vector<Key> make_config_keys() {
       integer("snapshots", "history_bytes", &NodeConfig::snapshot_history_bytes, 0, any,
               "Disk space for older snapshots, from which the debugging commands start."),
       flag("snapshots", "on_shutdown", &NodeConfig::snapshot_on_shutdown,
-           "Save the state of a standalone node when it stops. `upgrade --data` needs that state."),
+           "Save the state when the node stops. `upgrade --data` needs it, and so does a start whose replay differs."),
       integer("snapshots", "keep", &NodeConfig::snapshots_kept, 2, 64,
               "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
       integer(

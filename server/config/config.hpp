@@ -75,7 +75,7 @@ struct NodeConfig {
   std::uint32_t batch_buffers = 16;
   std::uint32_t max_batch_bytes = 1 << 20;
   std::uint32_t seal_depth = 2;             ///< Keep filling the current batch while this many batches await commit.
-  std::uint32_t idle_checkpoint_ms = 1000;  ///< Time without records after which a checkpoint record is appended.
+  std::uint32_t idle_checkpoint_ms = 1000;  ///< Longest time from a batch to the next checkpoint.
   std::uint64_t segment_bytes = 64 << 20;
   bool journal_pack = true;  ///< Pack full segments. Not configurable from a file.
 
@@ -153,8 +153,8 @@ struct NodeConfig {
   std::uint32_t snapshot_every_replay_ms = 500;  ///< Execution time between snapshots of a small state; 0: no limit.
   std::uint32_t snapshots_kept = 2;
   std::uint64_t snapshot_history_bytes = 2ULL << 30;  ///< Disk space for older snapshots, which speed up debugging.
-  bool snapshot_on_shutdown = true;                ///< A standalone node saves its state for `upgrade` when it stops.
-  std::uint64_t snapshot_quota_bytes = 0;          ///< Memory for state modified during a snapshot; 0 is automatic.
+  bool snapshot_on_shutdown = true;                   ///< The node saves its state when it stops.
+  std::uint64_t snapshot_quota_bytes = 0;             ///< Memory for state modified during a snapshot; 0 is automatic.
   bool snapshot_quota_grows = false;               ///< Lets an automatic snapshot quota grow to a quarter of the state.
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
   std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.

@@ -100,7 +100,7 @@ class Node {
   /// Reloads the certificates and the admin token, and reopens the actor log. Returns the result of each reload.
   [[nodiscard]] virtual std::vector<Result<void>> reload() = 0;
 
-  /// Returns true if this member stopped applying the log because its state differs from the majority's. It still
+  /// Returns true if this member stopped applying the log because its state has diverged. It still
   /// stores the log and votes.
   [[nodiscard]] virtual bool is_fenced() const = 0;
   /// Returns the Raft status, or nullopt during journal repair. On a member that has stopped

@@ -132,7 +132,7 @@ class ServingNode final : public Node {
   Health health() const override { return health_.health(); }
   bool failed() const override { return log_->failed(); }
   const Error& failure() const override { return log_->failure(); }
-  bool wants_reopening() const override { return log_->replicator().wants_reopening(); }
+  bool wants_reopening() const override { return log_->replicator().wants_reopening() || state_->has_unfence_order(); }
   HashSecret hash_secret() const override { return member_.hash_secret(); }
   ClientEndpoints client_endpoints() const override { return endpoints_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
@@ -158,6 +158,7 @@ class ServingNode final : public Node {
   void hold_queries(bool hold);
   void await_first_batches(bool is_overdue);
   Result<void> stop_and_keep_sockets(std::vector<ClientSockets>& kept);
+  bool must_save_state() const;
   bool poll_drain();
   void stop_threads();
   void close_journal();
@@ -440,16 +441,24 @@ Result<void> ServingNode::stop() {
   LOCKSTEP_TRY(journal_closed_);
   const std::uint64_t durable_index = log_->writer().durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
-  const Result<void> recorded = state_->record_final_hashes(durable_index);
+  const Result<void> recorded = state_->record_final_hashes(durable_index, log_->replicator().fence().has_value());
   // The evidence lets a member take part in a skip before it has heard from a leader again.
   if (env_.is_member() && !is_switching_) LOCKSTEP_TRY(state_->crash_file().end_serving());
   if (ActorLog* const actor_log = state_->actor_log())
     actor_log->close_within(std::chrono::milliseconds(config_.shutdown_timeout_ms));
-  if (recorded && !env_.is_member() && !state_->is_log_only() && !is_switching_ && config_.snapshot_on_shutdown) {
+  if (recorded && must_save_state()) {
     if (const auto saved = state_->save_final_snapshot(durable_index); !saved)
-      log(LogLevel::warning, "node", "cannot save the state for `upgrade --data`: {}", saved.error().message);
+      log(LogLevel::warning, "node", "cannot save the state for the next start or `upgrade --data`: {}",
+          saved.error().message);
   }
   return recorded;
+}
+
+/// A replay cannot reproduce the state of a nondeterministic actor, so this process may hold the only copy.
+bool ServingNode::must_save_state() const {
+  if (state_->is_log_only() || is_switching_) return false;
+  if (const auto& fence = log_->replicator().fence()) return log_->replicator().served().last > fence->equal_batch;
+  return config_.snapshot_on_shutdown && !wants_reopening();
 }
 
 Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {

@@ -125,22 +125,30 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                           .local_work = [&state] { return state.activity().local_work; },
                                           .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4,
                                           .is_memory_full = [&state] { return state.memory().is_full(); }};
-  LOCKSTEP_TRY(member_->join(
-      config,
-      {.network = split_.second(),
-       .disk = env.reactor().blocking_disk(),
-       .writer = *writer_,
-       .pool = *pool_,
-       .sequencer = *sequencer_,
-       .clock = clock(),
-       .snapshots = snapshots,
-       .hello = peer_hello(env.application, state.genesis()),
-       .committed = committed,
-       .is_log_only = is_log_only,
-       .options = {.skips = state.skip_options(), .executed_batch = state.executed_batch(), .progress = progress}}));
+  const cluster::DivergenceMonitor::Options divergence{
+      .fence = state.fence(),
+      .last_served = state.last_served(),
+      .last_recorded = state.last_recorded(),
+      .find_own = [&state](std::uint64_t batch) { return state.checkpoints().find(batch); },
+      .election_ms = config.election_ms};
+  LOCKSTEP_TRY(member_->join(config, {.network = split_.second(),
+                                      .disk = env.reactor().blocking_disk(),
+                                      .writer = *writer_,
+                                      .pool = *pool_,
+                                      .sequencer = *sequencer_,
+                                      .clock = clock(),
+                                      .snapshots = snapshots,
+                                      .hello = peer_hello(env.application, state.genesis()),
+                                      .committed = committed,
+                                      .is_log_only = is_log_only,
+                                      .options = {.skips = state.skip_options(),
+                                                  .executed_batch = state.executed_batch(),
+                                                  .progress = progress,
+                                                  .divergence = divergence}}));
+  if (env.is_member()) state.checkpoints().watch(replicator().served());
   if (!is_log_only)
     state.checkpoints().set_listener(
-        [this](const Checkpoint& checkpoint) { replicator().take_checkpoint(checkpoint); });
+        [this](const Checkpoint& checkpoint, bool is_served) { replicator().take_checkpoint(checkpoint, is_served); });
   return {};
 }
 

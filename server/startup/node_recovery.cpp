@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <ranges>
 
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
@@ -19,6 +20,7 @@
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
+#include "server/startup/unfence.hpp"
 
 namespace lockstep {
 namespace {
@@ -37,13 +39,15 @@ Genesis first_genesis(const NodeEnvironment& env) {
 struct Preflight {
   Genesis genesis;
   std::optional<cluster::Fence> fence;
+  std::optional<cluster::Fence> retried_fence;  ///< The fence of a replay that this start tries again.
   std::optional<ReplayStart>
       replay_start;  ///< Where replay begins. Unset if the journal is missing batches or a snapshot.
 };
 
 /// Returns where replay begins, or nullopt if a member has no usable snapshot and must fetch one from a peer.
-Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, ReleaseSwitch& releases) {
-  auto start = releases.choose_start();
+Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, ReleaseSwitch& releases,
+                                                    bool is_fenced) {
+  auto start = releases.choose_start(is_fenced);
   const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
   if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
     log(LogLevel::warning, "snapshot",
@@ -97,8 +101,9 @@ Result<void> require_only_member(const NodeEnvironment& env, const HardState& st
                     "section, or first remove all other members",
                     data, state.node_id()));
   if (is_fenced)
-    return fail(ErrorCode::diverged,
-                data + ": this member is fenced and cannot run standalone; first run `lockstep cluster unfence`");
+    return fail(ErrorCode::diverged, data +
+                                         ": this member is fenced and cannot run standalone; start it with its "
+                                         "[cluster] section, and run `lockstep cluster unfence --admin ADDRESS`");
   return {};
 }
 
@@ -188,17 +193,26 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
   return file.store(state);
 }
 
+/// A replay that failed may succeed once its cause is fixed, for example a variable of the environment.
+bool may_retry_replay(const cluster::Fence& fence, const HardState& state) {
+  return fence.cause == cluster::Fence::Cause::replay && fence.next == cluster::Fence::Next::wait &&
+         state.activation_index <= state.snapshot_index && state.snapshot_index < fence.batch &&
+         state.last_build.id == own_build_bytes();
+}
+
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
 Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
                                    Preflight& preflight) {
-  auto& [genesis, fence, replay_start] = preflight;
+  auto& [genesis, fence, retried_fence, replay_start] = preflight;
   const NodeConfig& config = env.config;
   Disk& disk = env.disk();
   fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
+  if (fence && !has_gaps && may_retry_replay(*fence, state)) retried_fence = std::exchange(fence, std::nullopt);
   replay_start.reset();
   if (!has_gaps)
-    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases))) replay_start.emplace(std::move(*start));
-  const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
+    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases, fence.has_value())))
+      replay_start.emplace(std::move(*start));
   genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data)).value_or(first_genesis(env));
   if (!replay_start) {
     LOCKSTEP_TRY(releases.require({.genesis = genesis}));
@@ -349,6 +363,17 @@ Result<void> record_halt(StateMachine& state, HardStateFile& hard_state) {
   return hard_state.store(next);
 }
 
+/// A fenced member replays nothing, so it must look for a committed upgrade that ends the release of `genesis`.
+Result<std::optional<Activation>> find_missed_upgrade(const NodeEnvironment& env, const cluster::StoredLog& log,
+                                                      const Genesis& genesis) {
+  for (const std::uint64_t index : std::views::reverse(log.activations)) {
+    if (index > log.commit_index) continue;
+    auto activation = LOCKSTEP_TRY(read_activation(env.disk(), env.config.data, index));
+    if (activation && activation->to.release > genesis.release) return activation;
+  }
+  return std::nullopt;
+}
+
 }  // namespace
 
 Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory, const StartProgress& progress,
@@ -358,6 +383,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   RecoveryOptions options = member->recovery_options(config);
   options.durability = config.durability;
   options.boot_id = env.clock.boot_id();
+  bool is_unfenced = false;
   if (env.is_member()) {
     // A founder has no peer from which to fetch what recovery drops, so it recovers as a standalone node.
     options.cluster = !LOCKSTEP_TRY(check_founder(env.disk(), config, member->initial_members()));
@@ -365,6 +391,8 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
     const bool installed = LOCKSTEP_TRY(apply_pending_install(env.disk(), config.data));
     if (installed)
       log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
+    is_unfenced =
+        LOCKSTEP_TRY(cluster::complete_unfence(env.disk(), config.data, /*saves_bundle=*/!config.is_simulated));
   }
   ReleaseSwitch releases(env.disk(), config, env.application, handover);
   options.is_handover = handover.state.has_value();
@@ -396,20 +424,28 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
                                 .fence = preflight.fence,
                                 .progress = progress};
   LOCKSTEP_TRY(releases.record_start(plan.start, journal.hard_state));
-  plan.is_handed_over = releases.is_handed_over();
+  plan.is_unlisted = releases.is_handed_over();
   LOCKSTEP_TRY(member->read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr,
-                                plan.is_handed_over));
+                                releases.is_handed_over()));
   plan.commit_index = member->stored().commit_index;
   if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
+  if (state->fence()) {
+    if (const auto missed = LOCKSTEP_TRY(find_missed_upgrade(env, member->stored(), preflight.genesis)))
+      return std::unexpected(releases.leave(*missed, journal.hard_state));
+  } else if (preflight.retried_fence) {
+    LOCKSTEP_TRY(cluster::archive_marker(env.disk(), config.data, *preflight.retried_fence));
+  }
+  // The next replay may not reach this state again. The snapshot's checkpoint also lets the peers confirm the state.
+  if (is_unfenced && !state->is_log_only())
+    state->execution().snapshots()->require_snapshot(state->replay_end().index + 1);
   if (state->activation()) return std::unexpected(releases.leave(*state->activation(), journal.hard_state));
   LOCKSTEP_TRY(record_halt(*state, journal.hard_state));
   if (releases.is_superseded() && env.is_member())
-    return fail(
-        ErrorCode::incompatible,
-        fmt::format("{0}: the cluster has upgraded from release {1}, but this member is fenced or halted and cannot "
-                    "migrate; run `lockstep cluster unfence --data {0}` and restart it, or replace it",
-                    config.data, preflight.genesis.release));
+    return fail(ErrorCode::incompatible,
+                fmt::format("{0}: the cluster has upgraded from release {1}, but this member is halted and cannot "
+                            "migrate; run `lockstep cluster unfence --data {0}` and restart it, or replace it",
+                            config.data, preflight.genesis.release));
   return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
 }
 

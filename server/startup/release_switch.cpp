@@ -42,12 +42,15 @@ std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manife
 
 }  // namespace
 
-Result<ReplayStart> ReleaseSwitch::choose_start() {
+Result<ReplayStart> ReleaseSwitch::choose_start(bool is_fenced) {
   if (handover_.state) return take_handover();
   ReplayStart start = LOCKSTEP_TRY(find_replay_start(disk_, config_.data, UINT64_MAX, SnapshotUse::startup));
   if (!start.genesis) return start;
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, config_.data));
-  if (state.activation_index > start.position.index) return resume_upgrade(std::move(start));
+  if (state.activation_index > start.position.index) {
+    if (!is_fenced) return resume_upgrade(std::move(start));
+    start.genesis = newest_genesis(disk_, config_.data).value_or(*start.genesis);
+  }
   Release release{.genesis = *start.genesis};
   if (state.last_build.id != own_build_bytes() || state.last_build.start_index < state.activation_index)
     release.start = LOCKSTEP_TRY(find_activation(disk_, config_.data, release.genesis));

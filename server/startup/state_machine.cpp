@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <cerrno>
 #include <utility>
 
 #include "base/host_limits.hpp"
@@ -21,7 +22,6 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
                                                          const Genesis& genesis, ReplayPlan plan) {
   std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
   state->fence_ = plan.fence;
-  state->start_index_ = plan.start.position.index;
   const std::int64_t began_ns = env.clock.steady_ns();
   LOCKSTEP_TRY(state->restore(plan));
   // A ban must not run out while the node replays its journal.
@@ -34,6 +34,7 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
 }
 
 Result<void> StateMachine::restore(ReplayPlan& plan) {
+  start_index_ = plan.start.position.index;
   LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
   auto options = LOCKSTEP_TRY(execution_options(plan));
   if (fence_) return open_fenced(plan.journal_end, options);
@@ -49,16 +50,17 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
       log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided", skip.invocation.text());
   if (halted_before_) log_halt();
   auto run = replay(plan);
-  if (!run && fence_) return fence_after_mismatch(plan, run.error());
+  if (!run && fence_) return restore_after_mismatch(plan, run.error());
   if (!run) return std::unexpected(run.error());
   replayed_ = *run;
-  if (replayed_.activation) {
-    LOCKSTEP_TRY(check_old_root(*replayed_.activation, replayed_.final_state.root));
-    return save_state(replayed_.final_state);
-  }
+  // Until a snapshot follows a break, only these hashes keep the next replay from changing the results again.
+  if (identity_.confirmed_break.last_batch > start_index_) LOCKSTEP_TRY(hash_log_->sync());
+  if (replayed_.activation) return save_state(replayed_.final_state);
   if (halted_before_) return {};
-  make_snapshots(plan.is_handed_over ? identity_.snapshot_index : plan.start.position.index);
-  if (plan.is_handed_over) execution_->snapshots()->needed.store(plan.start.position.index, std::memory_order_relaxed);
+  make_snapshots(plan.is_unlisted ? identity_.snapshot_index : plan.start.position.index);
+  if (plan.is_unlisted) execution_->snapshots()->require_snapshot(plan.start.position.index);
+  if (const HistoryBreak last = execution_->snapshots()->last_break(); last.exists())
+    log(LogLevel::info, "node", "the history has a break: {}", last.text());
   return open_actor_log();
 }
 
@@ -296,14 +298,24 @@ Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
   return {};
 }
 
+void StateMachine::note_recorded(const HashLogContent& recorded) {
+  for (const HashEntry& entry : recorded.entries) {
+    if ((entry.flags & hash_entry_served) != 0) last_served_ = checkpoint_of(entry);
+    if (entry.kind == HashKind::checkpoint) last_recorded_ = checkpoint_of(entry);
+  }
+}
+
 Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   const ReplayStart& start = plan.start;
   Disk& disk = env_.disk();
   auto content = LOCKSTEP_TRY(read_hash_log(disk, config_.data));
+  note_recorded(content);
+  const bool ends_between_checkpoints = !content.entries.empty() && content.entries.back().kind == HashKind::closing;
   RecordedRoots roots(std::move(content));
-  // A member whose replayed state differs from the hash log is fenced: it stops executing.
   const auto fence_if_diverged = [&](const Checkpoint& at, Result<void> equal) {
-    if (!equal && equal.error().code == ErrorCode::diverged && env_.is_member()) fence_ = cluster::Fence{at.batch, {}};
+    if (equal || equal.error().code != ErrorCode::diverged) return equal;
+    const std::uint64_t equal_batch = std::max(roots.last_equal_batch(), start.position.index);
+    fence_ = cluster::Fence{at.batch, {}, cluster::Fence::Cause::replay, std::min(equal_batch, at.batch - 1)};
     return equal;
   };
   if (start.snapshot) {
@@ -326,17 +338,66 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
     return hash_log_->append(hash_entry(checkpoint, HashKind::checkpoint, true));
   };
   if (plan.progress) options.on_progress = [&](std::uint64_t seq) { return plan.progress(seq, plan.journal_end.seq); };
-  auto run = replay_journal(reader, *execution_, env_.clock, options);
-  if (run && run->end.index != 0 && !halted_before_)
-    LOCKSTEP_TRY(fence_if_diverged(run->final_state, roots.compare_end(run->final_state)));
-  return run;
+  const auto run_through = [&](std::uint64_t index) -> Result<ReplayResult> {
+    options.last_index = index;
+    ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution_, env_.clock, options));
+    options.from = run.end;
+    if (run.end.index != 0 && !halted_before_)
+      LOCKSTEP_TRY(fence_if_diverged(run.final_state, roots.compare_end(run.final_state)));
+    if (run.activation && !is_within_break(disk, config_.data, *run.activation))
+      LOCKSTEP_TRY(fence_if_diverged(run.final_state, check_old_root(*run.activation, run.final_state.root)));
+    return run;
+  };
+  const std::uint64_t last_index = options.last_index;
+  if (!ends_between_checkpoints || hash_log_->last_index() >= last_index) return run_through(last_index);
+  ReplayResult hashed = LOCKSTEP_TRY(run_through(hash_log_->last_index()));
+  if (hashed.activation) return hashed;
+  ReplayResult rest = LOCKSTEP_TRY(run_through(last_index));
+  rest.journal_bytes += hashed.journal_bytes;
+  return rest;
 }
 
-/// Handles a state hash mismatch during replay: writes a report, then repeats startup with execution disabled.
-Result<void> StateMachine::fence_after_mismatch(ReplayPlan& plan, const Error& difference) {
-  log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
-  LOCKSTEP_TRY(
-      cluster::write_evidence(env_.disk(), config_.data, cluster::first_line(*fence_) + difference.message + "\n"));
+/// Returns the newest snapshot after the start of `plan` that holds a state which the hash log records.
+Result<std::optional<ReplayStart>> StateMachine::find_saved_state(const ReplayPlan& plan) {
+  const auto indexes = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
+  for (const std::uint64_t index : indexes) {
+    if (index <= plan.start.position.index || index > plan.commit_index) continue;
+    const std::string path = config_.data + "/" + snapshot_name(index);
+    auto saved = start_from_snapshot(env_.disk(), path);
+    const auto recorded = LOCKSTEP_TRY(hash_log_->find(index));
+    if (!saved || !recorded || saved->genesis != genesis_) continue;
+    if (checkpoint_of(*recorded) == checkpoint_of(saved->snapshot->header()) && verify_snapshot(env_.disk(), path))
+      return std::move(*saved);
+  }
+  return std::nullopt;
+}
+
+/// Handles a replay that differs from the hash log. Repeats startup from a later snapshot, or else as a fenced member.
+Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error& difference) {
+  if (auto saved = LOCKSTEP_TRY(find_saved_state(plan))) {
+    log(LogLevel::error, "node",
+        "{0}: the replay differs from this node's own hash log: {1}. Starting from {2} instead, which has the state "
+        "that the node had. A crash could change later results, so find the cause with `{3} replay verify --matrix "
+        "--data "
+        "{0}`, "
+        "and upgrade to its fix",
+        config_.data, difference.message, saved->snapshot->path(), program_invocation_name);
+    fence_.reset();
+    plan.start.snapshot.emplace(std::move(*saved->snapshot));
+    plan.start.position = saved->position;
+    plan.is_unlisted = true;
+  } else if (env_.is_member()) {
+    log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
+    LOCKSTEP_TRY(
+        cluster::append_marker(env_.disk(), config_.data, cluster::fence_line(*fence_) + difference.message + "\n"));
+  } else {
+    return fail(
+        ErrorCode::diverged,
+        fmt::format(
+            "{0}: the replay differs from this node's own hash log: {1}. If the node's environment has changed, "
+            "restore that. Otherwise run: {2} cluster unfence --data {0}",
+            config_.data, difference.message, program_invocation_name));
+  }
   // These two read crash_markers_, which restore() replaces.
   watchdog_.reset();
   data_limit_.reset();
@@ -347,7 +408,7 @@ Result<void> StateMachine::fence_after_mismatch(ReplayPlan& plan, const Error& d
   return restore(plan);
 }
 
-/// Starts a member whose state has diverged from the majority's. It replays and executes nothing, but loads its
+/// Starts a member whose state has diverged. It replays and executes nothing, but loads its
 /// recorded state hashes so that they can still be queried.
 Result<void> StateMachine::open_fenced(const JournalPosition& end, const Execution::Options& options) {
   LOCKSTEP_TRY(Execution::require_capacity(env_.application, genesis_, options));
@@ -355,10 +416,27 @@ Result<void> StateMachine::open_fenced(const JournalPosition& end, const Executi
   LOCKSTEP_TRY(open_hash_log(end.index));
   const auto recorded = LOCKSTEP_TRY(read_hash_log(env_.disk(), config_.data));
   for (const HashEntry& entry : recorded.entries) checkpoints_->remember(checkpoint_of(entry));
-  log(LogLevel::error, "cluster",
-      "{}: fenced: state diverged from the majority at batch {}. This member stores the log and votes but does not "
-      "execute. Fix the cause, stop it, run `lockstep cluster unfence --data {}` and restart it",
-      config_.data, fence_->batch, config_.data);
+  note_recorded(recorded);
+  if (fence_->next == cluster::Fence::Next::fetch)
+    log(LogLevel::warning, "cluster",
+        "{}: this member is fenced until it has the leader's state; if no member serves, run `lockstep cluster unfence "
+        "--admin ADDRESSES`",
+        config_.data);
+  else
+    log(LogLevel::error, "cluster", "{}: fenced: this member {}. It stores the log and votes but does not execute; {}",
+        config_.data, fence_->text(), cluster::unfence_advice);
+  return {};
+}
+
+Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed) {
+  if (!fence_) return fail(ErrorCode::incomplete, "the member is no longer fenced; run the command again");
+  const std::lock_guard lock(order_mutex_);
+  if (fence_->next == next || has_unfence_order()) return {};
+  cluster::Fence ordered = *fence_;
+  ordered.next = next;
+  ordered.confirmed_break = confirmed;
+  LOCKSTEP_TRY(cluster::append_marker(env_.reactor().blocking_disk(), config_.data, cluster::fence_line(ordered)));
+  has_unfence_order_.store(true, std::memory_order_relaxed);
   return {};
 }
 
@@ -424,7 +502,7 @@ void StateMachine::finish_committed_batches() {
   }
 }
 
-Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index) {
+Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index, bool has_diverged) {
   if (fence_) return {};  // After a state mismatch, leave the hash log unchanged for diagnosis.
   finish_committed_batches();
   if (checkpoints_->log_failed()) return {};
@@ -432,7 +510,10 @@ Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index) {
   const std::uint64_t last = pool.committed().read();
   if (pool.executed_by_all() == last && pool.header(last).index == last && last != hash_log_->last_index()) {
     const Checkpoint end = execution_->end(pool.header(last));
-    LOCKSTEP_TRY(hash_log_->append(hash_entry(end, HashKind::closing, durable_index >= last)));
+    HashEntry entry = hash_entry(end, HashKind::closing, durable_index >= last);
+    // No peer has a hash of this batch, so `cluster unfence` will doubt the replies since the last checkpoint.
+    if (has_diverged && checkpoints_->is_served(last)) entry.flags |= hash_entry_served;
+    LOCKSTEP_TRY(hash_log_->append(entry));
   }
   return hash_log_->sync();
 }
@@ -442,8 +523,10 @@ Result<void> StateMachine::save_state(const Checkpoint& hashes) {
   return save_shards(env_.disk(), config_.data, execution_->all_executors(), header, env_.application);
 }
 
-Result<void> StateMachine::save_final_snapshot(std::uint64_t last) {
+Result<void> StateMachine::save_final_snapshot(std::uint64_t durable_index) {
   BatchPool& pool = execution_->pool();
+  const std::uint64_t last = pool.committed().read();
+  if (last > durable_index || (last != replayed_.end.index && pool.header(last).index != last)) return {};
   const auto saved = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
   if (last == 0 || pool.executed_by_all() != last || std::ranges::find(saved, last) != saved.end()) return {};
   return save_state(last == replayed_.end.index ? replayed_.final_state : execution_->end(pool.header(last)));
@@ -451,7 +534,8 @@ Result<void> StateMachine::save_final_snapshot(std::uint64_t last) {
 
 void StateMachine::remove_final_snapshot() {
   const std::uint64_t last = replayed_.end.index;
-  if (last > std::max(identity_.snapshot_index, start_index_) && !is_log_only())
+  const bool is_needed = execution_->snapshots()->needed.load(std::memory_order_relaxed) > last;
+  if (last > std::max(identity_.snapshot_index, start_index_) && !is_log_only() && !is_needed)
     static_cast<void>(env_.disk().remove(config_.data + "/" + snapshot_name(last)));  // The file may not exist.
 }
 

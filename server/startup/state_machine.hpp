@@ -4,11 +4,14 @@
 /// Owns a node's executors, which run the actors, and their output files: state hashes, snapshots, records of handler
 /// crashes and actor log lines.
 ///
-/// No field changes after open(), so any thread may call the accessors. Each component has its own threading rules.
+/// No field that an accessor returns changes after open(), so any thread may call the accessors. Each component has its
+/// own threading rules.
 
+#include <atomic>
 #include <cstdint>
 #include <deque>
 #include <memory>
+#include <mutex>
 #include <optional>
 
 #include "journal/format/hard_state.hpp"
@@ -46,23 +49,24 @@ class StateMachine {
     std::uint64_t commit_index = UINT64_MAX;  ///< Last batch to replay.
     std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
     StartProgress progress;                   ///< Optional progress callback.
-    /// True if replay starts from a state that the previous release handed over in memory during an upgrade. That state
-    /// is not on disk yet, so a snapshot is taken at once.
-    bool is_handed_over = false;
+    /// True if the hard state does not list the state from which replay starts, so a snapshot is taken at once. An
+    /// upgrade hands over such a state in memory, and a clean shutdown saves one.
+    bool is_unlisted = false;
   };
 
   /// Replays the journal, stopping before any message that keeps crashing the program, and checks the state against the
-  /// hash log. On a mismatch, a standalone node fails to open and a cluster member opens with execution disabled.
+  /// hash log. After a mismatch, starts from a later snapshot. Without one, a standalone node fails to open and a
+  /// cluster member opens with execution disabled.
   [[nodiscard]] static Result<std::unique_ptr<StateMachine>> open(const NodeEnvironment& env, const HardState& identity,
                                                                   const Genesis& genesis, ReplayPlan plan);
 
   /// Executes the remaining committed batches and records the hashes after the last one, so that a replay or another
   /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
-  [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index);
-  /// Writes a snapshot of batch `last`, which ends the journal, so that an offline upgrade (`upgrade --data`) can
-  /// migrate it. Does nothing unless that batch has run. Call after record_final_hashes(). The hard state does not list
-  /// this snapshot, so the next start still replays and verifies the journal, and no older snapshot is deleted.
-  [[nodiscard]] Result<void> save_final_snapshot(std::uint64_t last);
+  [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index, bool has_diverged = false);
+  /// Writes a snapshot of the last executed batch, unless it follows `durable_index`. `upgrade --data` migrates that
+  /// snapshot, and the next start uses it if its replay differs. Call after record_final_hashes(). The hard state does
+  /// not list this snapshot, so the next start still replays and verifies the journal, and no older one is deleted.
+  [[nodiscard]] Result<void> save_final_snapshot(std::uint64_t durable_index);
   /// Removes the snapshot that save_final_snapshot() wrote in the previous run, unless the node depends on it.
   void remove_final_snapshot();
 
@@ -73,6 +77,13 @@ class StateMachine {
   [[nodiscard]] const Genesis& genesis() const { return genesis_; }
   [[nodiscard]] const JournalPosition& replay_end() const { return replayed_.end; }
   [[nodiscard]] const std::optional<cluster::Fence>& fence() const { return fence_; }
+  /// Returns the newest hashes whose results this member had sent to clients when it started, or zeros.
+  [[nodiscard]] const Checkpoint& last_served() const { return last_served_; }
+  /// Returns the newest checkpoint that was in the hash log before this start, or zeros.
+  [[nodiscard]] const Checkpoint& last_recorded() const { return last_recorded_; }
+  /// Stores the next step of a fenced member, which must then be reopened. Thread-safe.
+  [[nodiscard]] Result<void> order_unfence(cluster::Fence::Next next, const HistoryBreak& confirmed);
+  [[nodiscard]] bool has_unfence_order() const { return has_unfence_order_.load(std::memory_order_relaxed); }
   [[nodiscard]] const std::optional<Crash>& halted_before() const { return halted_before_; }
   /// Returns true if the node executes no more batches, because it is fenced or halted.
   [[nodiscard]] bool is_log_only() const { return fence_ || halted_before_; }
@@ -122,8 +133,10 @@ class StateMachine {
   [[nodiscard]] Skip::Request find_request(const InvocationInfo& invocation) const;
   void log_halt() const;
   Result<void> open_hash_log(std::uint64_t last_index);
+  void note_recorded(const HashLogContent& recorded);
   Result<ReplayResult> replay(const ReplayPlan& plan);
-  Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);
+  Result<void> restore_after_mismatch(ReplayPlan& plan, const Error& difference);
+  Result<std::optional<ReplayStart>> find_saved_state(const ReplayPlan& plan);
   Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
   void make_snapshots(std::uint64_t newest_index);
   Result<void> save_state(const Checkpoint& hashes);
@@ -138,6 +151,10 @@ class StateMachine {
   std::uint64_t start_index_ = 0;  // The batch of the snapshot from which the node started.
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
+  Checkpoint last_served_;
+  Checkpoint last_recorded_;
+  std::mutex order_mutex_;                      // Guards the marker file.
+  std::atomic<bool> has_unfence_order_{false};  // Relaxed: it publishes no data.
   std::optional<Crash> halted_before_;
   Skip skip_proposal_;  // Valid if this node asks its peers to skip that crash.
   Skips skips_;

@@ -1,35 +1,52 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Lets a member apply the log again after a state hash mismatch or repeated handler crashes stopped it. The journal is
-/// intact, so nothing is fetched. The next start replays from the newest snapshot confirmed by a majority and compares
-/// the result with the majority's hash, if known. The mismatching state is archived:
+/// Changes the data directory of a stopped node, so that it executes again after a divergence or repeated crashes.
+/// server/admin/unfence_api.hpp decides which state a cluster continues from. The state that is given up is archived:
 ///
 ///     diverged-64/hashlog           the old hash log
-///     diverged-64/snap-*.snp        snapshots not confirmed by a majority
-///     diverged-64/diverged          the marker file that stops the member from applying the log. It is moved last,
-///                                   so it remains in effect if this operation is interrupted.
+///     diverged-64/snap-*.snp        the snapshots after the last equal hash
+///     diverged-64/diverged          a member's marker file. It is moved last, so an interrupted step is repeated.
 ///
-/// The member must be stopped. Blocking; single-threaded.
+/// Blocking; single-threaded.
 
 #include <cstdint>
+#include <functional>
+#include <optional>
 #include <string>
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
+#include "replay/debugger/doubted_requests.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 
 namespace lockstep::cluster {
 
-struct Unfenced {
-  std::uint64_t diverged_at = 0;    ///< Batch at which the state diverged, or 0.
-  std::string crashed_at;           ///< ID of the invocation that kept crashing the program, or empty.
-  std::uint64_t from_snapshot = 0;  ///< Batch of the snapshot to replay from, or 0.
-  bool is_compared = false;         ///< True if the next start will check its state against the majority's hash.
-  std::string evidence;             ///< Folder to which the mismatching state was moved, or empty.
+struct UnfenceOptions {
+  const Application* application = nullptr;  ///< Needed for a standalone node that has diverged.
+  bool is_confirmed = false;                 ///< Acknowledged results may change.
+  bool saves_bundle = true;                  ///< Requires the host's file system.
+  std::function<void(std::uint64_t seq, std::uint64_t last_seq)> on_progress = {};
 };
 
-/// Prepares a member's data directory so that the member applies the log again at its next start. Fails if the
-/// directory is in use, belongs to a standalone node, or shows neither a state mismatch nor repeated handler crashes.
-[[nodiscard]] Result<Unfenced> unfence(Disk& disk, const std::string& directory);
+struct Unfenced {
+  std::uint64_t diverged_at = 0;    ///< The batch at which a member diverged, or 0. It now fetches the leader's state.
+  std::string crashed_at = {};      ///< ID of the invocation that kept crashing the program, or empty.
+  std::uint64_t from_snapshot = 0;  ///< Batch of the snapshot from which that invocation is replayed, or 0.
+  /// Set if a standalone node has lost its state. Nothing has changed then, unless the break was confirmed.
+  std::optional<DoubtedRequests> doubted = {};
+  std::string bundle = {};  ///< Path of the bundle of a confirmed break.
+};
+
+/// Implements `cluster unfence --data`. Fails if the directory is in use, if there is nothing to do, or if a member may
+/// have the only copy of results that clients have seen.
+[[nodiscard]] Result<Unfenced> unfence(Disk& disk, const std::string& directory, const UnfenceOptions& options = {});
+
+/// Takes the step Fence::Next::load or Fence::Next::resume, if the marker file has one. Call before a member's
+/// recovery. Can be repeated after a crash. Returns true if it has taken a step.
+[[nodiscard]] Result<bool> complete_unfence(Disk& disk, const std::string& directory, bool saves_bundle);
+
+/// Ends a fence. The caller must hold the directory's lock.
+[[nodiscard]] Result<void> archive_marker(Disk& disk, const std::string& directory, const Fence& fence);
 
 }  // namespace lockstep::cluster

@@ -42,6 +42,8 @@ class NextRelease {
   /// Runs `task` in the next release's executable (see run_migration_task()) and waits for the result. Call from a job
   /// passed to start().
   [[nodiscard]] virtual Result<UpgradeMessage> migrate(const MigrationTask& task) = 0;
+  /// Fails if the executable of `release` is missing.
+  [[nodiscard]] virtual Result<void> require_installed(std::uint32_t /*release*/) { return {}; }
   /// Makes migrate() fail soon. Thread-safe.
   virtual void cancel() {}
 };

@@ -132,7 +132,8 @@ class OfflineUpgrader {
     return fail(ErrorCode::incomplete,
                 fmt::format("{}: the state after batch {} was not saved, because {}. Only release {} can compute that "
                             "state. Run `serve` on the directory with build {} or with a new build of the same source, "
-                            "stop the node with SIGTERM, and run this command again",
+                            "stop the node with SIGTERM, and run this command again. If `serve` reports that its "
+                            "replay differs, run `cluster unfence --data` with that build instead",
                             data_, end_.index, reason, record_.from.release,
                             std::bit_cast<cluster::BuildId>(record_.old_build).text()));
   }
@@ -158,13 +159,9 @@ class OfflineUpgrader {
     next.activation_index = record_.position.index;
     LOCKSTEP_TRY(journal.hard_state.store(next));
 
-    const std::uint32_t block_bytes = block_total_bytes(application_.schema().size());
-    const JournalOptions small_segment{.segment_bytes = min_segment_bytes + 3ULL * block_bytes,
-                                       .max_batch_bytes = block_bytes,
-                                       .max_record_bytes = block_bytes,
-                                       .preallocated_segments = 1};
     LOCKSTEP_TRY(append_record(disk_, std::move(journal), activate_header, encode(record_), end_.time_ns,
-                               application_.schema(), small_segment, std::max<std::uint64_t>(next.term, 1)));
+                               application_.schema(), small_segment_for(application_.schema()),
+                               std::max<std::uint64_t>(next.term, 1)));
     return writer.publish();
   }
 

@@ -69,11 +69,15 @@ std::future<Result<UpgradeMessage>> ReleaseProcess::start(Job job) {
   });
 }
 
+Result<void> ReleaseProcess::require_installed(std::uint32_t release) {
+  if (!executable_) executable_ = LOCKSTEP_TRY(ReleaseExecutable::find(directory_, release));
+  if (executable_) return {};
+  return fail(ErrorCode::usage,
+              fmt::format("release {0} is not installed; copy its executable to {1}/NAME-{0}", release, directory_));
+}
+
 Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
-  if (!executable_) executable_ = LOCKSTEP_TRY(ReleaseExecutable::find(directory_, task.release));
-  if (!executable_)
-    return fail(ErrorCode::usage, fmt::format("release {0} is not installed; copy its executable to {1}/NAME-{0}",
-                                              task.release, directory_));
+  LOCKSTEP_TRY(require_installed(task.release));
   return task.state == nullptr ? rehearse(task) : run_child(task, task.state->descriptor());
 }
 

@@ -25,6 +25,7 @@ class ReleaseProcess final : public NextRelease {
 
   [[nodiscard]] std::future<Result<UpgradeMessage>> start(Job job) override;
   [[nodiscard]] Result<UpgradeMessage> migrate(const MigrationTask& task) override;
+  [[nodiscard]] Result<void> require_installed(std::uint32_t release) override;
   void cancel() override { is_cancelled_.store(true, std::memory_order_relaxed); }
 
   /// Migrates a snapshot file in a child process of this program, and returns the root hash of the result. Writes

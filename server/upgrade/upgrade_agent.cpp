@@ -97,10 +97,13 @@ class MemberMigration {
 
 MemberMigration::MemberMigration(const NodeEnvironment& env, StateMachine& state, const UpgradeMessageHeader& order)
     : env_(env), state_(state), order_(order) {
-  if (order.step != UpgradeStep::rehearse) {
+  if (state.fence() && env.config.next_release) {
+    const Result<void> installed = env.config.next_release()->require_installed(order.release);
+    finish(installed ? UpgradeMessage{{.step = UpgradeStep::fenced}} : upgrade_failure(installed.error().message));
+  } else if (order.step != UpgradeStep::rehearse) {
     finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
-  } else if (state.snapshots() == nullptr) {
-    finish(upgrade_failure("the node is fenced (diverged) or halted (a handler crashes); repair or remove it first"));
+  } else if (state.halted_before()) {
+    finish(upgrade_failure("the node is halted, because a handler crashes; repair or remove it first"));
   } else if (!env.config.next_release) {
     finish(upgrade_failure("the node has no releases directory; set [node] releases and restart it"));
   } else {
@@ -184,7 +187,8 @@ bool MemberMigration::start_migration() {
     if (!is_frozen || !execution.query_server(i).has_stopped()) return false;
 
   log(LogLevel::info, "upgrade", "migrating the state of batch {} to release {}", frozen->batch, order_.release);
-  const SnapshotHeader header = snapshot_header_of(*frozen, state_.identity().cluster_id, encode(state_.genesis()));
+  SnapshotHeader header = snapshot_header_of(*frozen, state_.identity().cluster_id, encode(state_.genesis()));
+  header.last_break = execution.snapshots()->last_break();
   const MigrationTask task{.release = order_.release, .state = &*copy_};
   is_copying_.store(true, std::memory_order_relaxed);
   task_ = next_->start([this, header, task]() -> Result<UpgradeMessage> {

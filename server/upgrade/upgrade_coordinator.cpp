@@ -61,6 +61,10 @@ void UpgradeCoordinator::abandon(std::string reason) {
 
 void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& report) {
   if (report.header.attempt != request_.attempt) return;
+  if (report.header.step == UpgradeStep::fenced) {
+    fenced_.insert(sender);
+    reports_.erase(sender);
+  }
   const bool had_reported = reports_.contains(sender);
   if (report.header.step == UpgradeStep::failed)
     abandon(fmt::format("the {} failed on node {}: {}", is_frozen() ? "migration" : "trial migration", sender,
@@ -93,7 +97,7 @@ bool UpgradeCoordinator::has_all_reports() {
   bool has_all = true;
   bool are_connected = true;
   for (const auto& each : group_.participants()) {
-    if (request_.without.contains(each.id) || (each.is_connected && reports_.contains(each.id))) continue;
+    if (!migrates(each.id) || (each.is_connected && reports_.contains(each.id))) continue;
     has_all = false;
     are_connected = are_connected && each.is_connected;
     if (!each.is_connected && now_ns_ >= all_connected_ns_ + reconnect_limit_ns)
@@ -190,14 +194,14 @@ void UpgradeCoordinator::send_order(UpgradeStep step) {
   for (const auto& each : group_.participants()) {
     const bool must_wait =
         step == UpgradeStep::rehearse && !reports_.contains(each.id) && each.id != rehearsing_member();
-    if (!request_.without.contains(each.id) && !must_wait) group_.send(each.id, {order});
+    if (migrates(each.id) && !must_wait) group_.send(each.id, {order});
   }
 }
 
 /// Returns the member whose turn it is to run the trial migration. The leader is last.
 std::uint64_t UpgradeCoordinator::rehearsing_member() const {
   for (const auto& each : group_.participants())
-    if (each.id != group_.self() && !request_.without.contains(each.id) && !reports_.contains(each.id)) return each.id;
+    if (each.id != group_.self() && migrates(each.id) && !reports_.contains(each.id)) return each.id;
   return group_.self();
 }
 

@@ -87,6 +87,9 @@ class UpgradeCoordinator {
   bool end(UpgradePhase phase);
   void send_order(UpgradeStep step);
   [[nodiscard]] std::uint64_t rehearsing_member() const;
+  [[nodiscard]] bool migrates(std::uint64_t member) const {
+    return !request_.without.contains(member) && !fenced_.contains(member);
+  }
   [[nodiscard]] bool is_frozen() const { return progress_.frozen_batch != 0; }
 
   UpgradeGroup& group_;
@@ -94,6 +97,7 @@ class UpgradeCoordinator {
   UpgradeRequest request_;
   UpgradeProgress progress_;
   std::map<std::uint64_t, UpgradeMessage> reports_;  // The reports of the current phase, by sender.
+  std::set<std::uint64_t> fenced_;                   // The members that only switch their executable.
   UpgradeRecord freeze_;
   std::int64_t now_ns_;
   std::int64_t deadline_ns_;       // End of the time allowed for the current phase.

@@ -128,6 +128,8 @@ class Victim final : PeerHandler {
     const auto checked = [](const auto& read) { return read ? Result<void>{} : std::unexpected(read.error()); };
     switch (kind) {
       case PeerFrameKind::checkpoint:
+      case PeerFrameKind::served:
+      case PeerFrameKind::fenced:
         return checked(read_checkpoint(body));
       case PeerFrameKind::clock:
         return checked(read_clock(body));

@@ -1,10 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """Makes a cluster of tests/programs/cards diverge."""
 
+import os
 import re
 
 from node import capture, wait_until
 from support import load
+
+
+def install_releases(program, work):
+    """Installs both releases of the program, and returns the setting that names their directory."""
+    os.mkdir(f"{work}/releases")
+    os.symlink(program, f"{work}/releases/cards-1")
+    os.symlink(f"{program}-2", f"{work}/releases/cards-2")
+    return {"node.releases": f"{work}/releases"}
 
 
 def start(cluster, environments):

@@ -17,6 +17,7 @@ accounts = f"{build}/examples/accounts/accounts"
 canvas, cards, echo, market, poison = (
     f"{build}/tests/programs/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison")
 )
+cards_fixed = f"{cards}-2"
 bank_client = f"{build}/tests/programs/bank_clients/bank_client"
 bank_second = f"{build}/tests/programs/bank_clients/bank_second"
 regions_second = f"{build}/tests/programs/bank_clients/regions_second"

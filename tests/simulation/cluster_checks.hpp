@@ -9,6 +9,7 @@
 
 #include "base/testing/results.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "server/admin/unfence_api.hpp"
 #include "tests/simulation/test_clients.hpp"
 
 namespace lockstep::testing {
@@ -43,6 +44,17 @@ inline MemoryDisk node_disk_from(const std::string& directory) {
     disk.put("/node/" + name, std::move(bytes));
   }
   return disk;
+}
+
+/// Returns what `cluster unfence --admin` uses to reach the members.
+inline Unfencer unfencer_of(SimulatedMembers& members) {
+  return {members.size(), [&members](std::size_t address, const UnfenceParameters& parameters) -> Result<std::string> {
+            const auto member = static_cast<std::uint32_t>(address);
+            const ClusterHandler handler =
+                members.is_up(member) ? members.at(member).node().admin_handlers().cluster : nullptr;
+            if (!handler) return fail(ErrorCode::incomplete, "the member is down");
+            return handler("unfence", parameters);
+          }};
 }
 
 /// Restarts each node that is waiting for a restart after a repair or snapshot install. Returns the number restarted.

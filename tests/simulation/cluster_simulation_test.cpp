@@ -130,8 +130,9 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
     const auto recorded = must(read_hash_log(members.at(*first).disk(), "/node"));
     for (const HashEntry& entry : recorded.entries) {
       CAPTURE(entry.index);
-      CHECK(entry.flags == (entry.index <= status.durable_index ? hash_entry_durable : 0));
-      ahead += entry.flags == 0 ? 1 : 0;
+      const std::uint32_t flags = entry.flags & ~hash_entry_served;
+      CHECK(flags == (entry.index <= status.durable_index ? hash_entry_durable : 0));
+      ahead += flags == 0 ? 1 : 0;
     }
     // The crash loses only batches that were never durable on this node, so it restarts without repair and catches up.
     test_clients.kill(*first);

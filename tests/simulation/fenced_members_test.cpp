@@ -12,6 +12,7 @@
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/crash/crash_record.hpp"
 #include "server/startup/unfence.hpp"
+#include "server/upgrade/upgrade_agent.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/nondeterministic_branch.hpp"
 
@@ -39,7 +40,12 @@ struct BiasedCluster {
   explicit BiasedCluster(std::uint64_t seed, std::uint64_t snapshot_every_bytes = 0)
       : members(application<BiasedBranch>(), 3, seed, {}, snapshot_every_bytes), test_clients(members, 3, seed) {
     members.oracle().disable_state_checks();
-    members.before_polls([this](std::uint32_t member) { BiasedBranch::extra = bias[member]; });
+    members.before_polls(
+        [this](std::uint32_t member) { BiasedBranch::extra = members.release_of(member) == 2 ? 0 : bias[member]; });
+  }
+  ~BiasedCluster() {
+    BiasedBranch::extra = 0;
+    BiasedBranch::changes_replies = false;
   }
 
   template <class Condition>
@@ -53,14 +59,41 @@ struct BiasedCluster {
     return wait([&] { return test_clients.replied() > before + requests; });
   }
   bool is_fenced(std::uint32_t member) { return members.is_up(member) && members.at(member).node().is_fenced(); }
-  /// Returns a member to service after a state mismatch: stops it, runs cluster::unfence() on its disk and restarts it.
-  cluster::Unfenced unfence_member(std::uint32_t member) {
+  bool are_all_fenced() { return is_fenced(0) && is_fenced(1) && is_fenced(2); }
+  UnfencePlan plan(std::uint64_t source = 0) {
+    REQUIRE_MESSAGE(wait([&] { return unfencer_of(members).plan(source).has_value(); }), members.describe());
+    return must(unfencer_of(members).plan(source));
+  }
+  void start(const UnfencePlan& step) { REQUIRE(unfencer_of(members).start(step)); }
+  /// Gives the state of the serving leader to the first fenced member, and waits until it executes.
+  void unfence_next() {
+    REQUIRE_MESSAGE(serves(20), members.describe());
+    const UnfencePlan step = plan();
+    REQUIRE_MESSAGE(!step.needed_break.exists(), join(step.doubts, "; "));
+    start(step);
+    const auto member = static_cast<std::uint32_t>(step.fenced.at(0).address);
+    REQUIRE_MESSAGE(wait([&] { return !is_fenced(member); }), members.describe());
+  }
+  void restart(std::uint32_t member) {
     test_clients.kill(member, SimulatedMembers::Crash::process_crash);
-    MemoryDisk disk = members.disk_of(member).copy();
-    const auto unfenced = must(cluster::unfence(disk, "/node"));
-    members.replace_disk(member, std::move(disk));
     members.start(member);
-    return unfenced;
+  }
+  void upgrade_to_fix() {
+    static const Application fixed = application<BiasedBranch>().as_release(2, {});
+    members.install_release(fixed);
+    REQUIRE_MESSAGE(serves(20), members.describe());
+    UpgradeRequest request{.attempt = 1, .release = 2};
+    for (std::uint32_t i = 0; i < 3; ++i)
+      if (!members.is_up(i)) request.without.insert(i + 1);
+    const std::uint32_t leader = *members.leader();
+    REQUIRE(members.at(leader).node().upgrades()->request(request));
+    REQUIRE_MESSAGE(wait([&] { return members.release_of(leader) == 2; }), members.describe());
+  }
+  std::uint64_t last_hashed(std::uint32_t member) {
+    return must(read_hash_log(members.at(member).disk(), "/node")).entries.back().index;
+  }
+  HistoryBreak recorded_break(std::uint32_t member) {
+    return must(DataDirectory::open(members.at(member).disk(), "/node")).last_break();
   }
   /// Checks that all members catch up and have recorded the same state hashes.
   void check_convergence_and_hashes() {
@@ -126,46 +159,202 @@ TEST_CASE("a member whose state differs still counts toward the quorum and recov
 
     members.start(dead);
     cluster.bias[wrong] = 0;
-    const cluster::Unfenced unfenced = cluster.unfence_member(wrong);
-    CHECK(unfenced.is_compared);
+    cluster.unfence_next();
     CHECK_FALSE(cluster.is_fenced(wrong));
     cluster.check_convergence_and_hashes();
   }
 }
 
-TEST_CASE("a member whose state still differs after `cluster unfence` is taken out of service again at startup") {
+TEST_CASE("a member whose state still differs after `cluster unfence` is taken out of service again") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   const std::uint32_t wrong = Roles(cluster).follower;
   cluster.bias[wrong] = 1;
   REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
   REQUIRE(cluster.serves(100));
-  cluster.unfence_member(wrong);
-  REQUIRE(cluster.is_fenced(wrong));
+  cluster.unfence_next();
+  REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
   const std::uint32_t dead = Roles(cluster).leader;
   cluster.test_clients.kill(dead);
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
   cluster.members.start(dead);
   cluster.bias[wrong] = 0;
-  CHECK(cluster.unfence_member(wrong).evidence.ends_with(".2"));
+  const std::uint64_t batch = cluster.plan().fenced.at(0).fenced_batch;
+  cluster.unfence_next();
+  CHECK(cluster::read_fence(cluster.members.at(wrong).disk(), fmt::format("/node/diverged-{}", batch)).value());
   CHECK_FALSE(cluster.is_fenced(wrong));
   cluster.check_convergence_and_hashes();
 }
 
-TEST_CASE("members that all have different states stop and cannot restart until `cluster unfence` is run") {
+TEST_CASE(
+    "members that all have different states stay fenced, until the leader resumes and an upgrade brings the fix") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
-  for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = i;
-  CHECK_FALSE(cluster.serves(1000));
-  CHECK(cluster.members.violation().find("no majority of members agreed on the state") != std::string::npos);
-  for (std::uint32_t i = 0; i < 3; ++i) {
-    if (!cluster.members.has_failed(i)) continue;
-    cluster.test_clients.kill(i);
-    CHECK_FALSE(cluster.members.start(i));
-    CHECK(cluster.members.at(i).rejection().find("lockstep cluster unfence --data /node") != std::string::npos);
-    CHECK(cluster.unfence_member(i).diverged_at != 0);
-    CHECK(cluster.members.is_up(i));
+  const std::uint32_t leader = Roles(cluster).leader;
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = i + 1;
+  REQUIRE(cluster.wait([&] { return cluster.are_all_fenced(); }));
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.restart(i);
+  CHECK(cluster.are_all_fenced());
+  const UnfencePlan plan = cluster.plan();
+  CHECK(plan.source.reason.contains("no majority of members agreed on the state"));
+  CHECK(plan.source.node == leader + 1);
+  CHECK_FALSE(plan.needed_break.exists());
+  cluster.start(plan);
+  cluster.upgrade_to_fix();
+  cluster.unfence_next();
+  cluster.unfence_next();
+  cluster.check_convergence_and_hashes();
+}
+
+TEST_CASE("a majority does not overrule the replies of a leader, unless an operator confirms the break") {
+  for (const bool keeps_majority : {false, true}) {
+    CAPTURE(keeps_majority);
+    BiasedCluster cluster(2);
+    REQUIRE(cluster.serves(100));
+    const Roles roles(cluster);
+    BiasedBranch::changes_replies = true;
+    cluster.bias[roles.leader] = 1;
+    REQUIRE_MESSAGE(cluster.wait([&] { return cluster.are_all_fenced(); }), cluster.members.describe());
+    cluster.bias[roles.leader] = 0;
+    const UnfencePlan plan = cluster.plan(keeps_majority ? roles.follower + 1 : 0);
+    CHECK(plan.source.address == (keeps_majority ? roles.follower : roles.leader));
+    CHECK(plan.needed_break.exists() == keeps_majority);
+    cluster.start(plan);
+    cluster.unfence_next();
+    cluster.unfence_next();
+    cluster.check_convergence_and_hashes();
+    for (std::uint32_t i = 0; i < 3; ++i) CHECK(cluster.recorded_break(i) == plan.needed_break);
   }
+}
+
+TEST_CASE("a member with the shortest log can be the source") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(100));
+  const std::uint32_t first = Roles(cluster).follower;
+  cluster.bias[first] = 1;
+  REQUIRE(cluster.wait([&] { return cluster.is_fenced(first); }));
+  cluster.test_clients.kill(first);
+  REQUIRE(cluster.serves(10));
+  cluster.bias[(first + 1) % 3] = 2;
+  REQUIRE(cluster.wait([&] { return cluster.is_fenced((first + 1) % 3) && cluster.is_fenced((first + 2) % 3); }));
+  cluster.members.start(first);
+  std::ranges::fill(cluster.bias, 0);
+  // The first attempt finds that the member cannot reproduce its state.
+  for (int attempt = 0; attempt != 2; ++attempt) cluster.start(cluster.plan(first + 1));
+  REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
+  CHECK(cluster.members.leader() == first);
+  CHECK(cluster.recorded_break(first).exists());
+}
+
+TEST_CASE("a member that is not fenced, but too far behind to be elected, does not block the way back") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(100));
+  const std::uint32_t late = Roles(cluster).follower;
+  cluster.test_clients.kill(late);
+  REQUIRE(cluster.serves(2000));
+  for (const std::uint32_t member : {(late + 1) % 3, (late + 2) % 3}) {
+    cluster.bias[member] = 1;
+    cluster.restart(member);
+  }
+  cluster.members.start(late);
+  CHECK_FALSE(cluster.serves(1));
+  cluster.start(cluster.plan());
+  REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
+}
+
+TEST_CASE("a break starts before the replies of a killed leader that no peer has compared") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(100));
+  const std::uint32_t leader = Roles(cluster).leader;
+  const std::uint64_t equal_batch = cluster.last_hashed(leader);
+  BiasedBranch::changes_replies = true;
+  cluster.bias[leader] = 1;
+  REQUIRE(cluster.wait([&] { return cluster.last_hashed(leader) != equal_batch; }));
+  cluster.test_clients.kill(leader, SimulatedMembers::Crash::process_crash);
+  for (const std::uint32_t member : {(leader + 1) % 3, (leader + 2) % 3}) cluster.restart(member);
+  REQUIRE(cluster.serves(100));
+  cluster.members.start(leader);
+  REQUIRE(cluster.wait([&] { return cluster.is_fenced(leader); }));
+  const UnfencePlan plan = cluster.plan();
+  CHECK(plan.needed_break.covers(equal_batch + 1));
+  cluster.start(plan);
+  cluster.bias[leader] = 0;
+  cluster.unfence_next();
+}
+
+TEST_CASE("a member that comes back before the fix does not fence the only member that serves") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(200));
+  const std::uint32_t leader = Roles(cluster).leader;
+  for (const std::uint32_t member : {(leader + 1) % 3, (leader + 2) % 3}) {
+    cluster.bias[member] = 1;
+    cluster.restart(member);
+  }
+  cluster.unfence_next();
+  REQUIRE_MESSAGE(cluster.serves(1000), cluster.members.describe());
+  CHECK(cluster.plan().fenced.size() == 2);
+}
+
+TEST_CASE("the replies of a leader that was killed before their hash need a break") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(100));
+  const std::uint32_t leader = Roles(cluster).leader;
+  do {
+    REQUIRE(cluster.serves(1));
+    REQUIRE(cluster.members.wait([&] { return cluster.members.all_caught_up(); }));
+  } while (cluster.members.status(leader)->last_index < cluster.last_hashed(leader) + 2);
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = i + 1;
+  cluster.restart(leader);
+  REQUIRE(cluster.wait([&] { return cluster.are_all_fenced(); }));
+  CHECK(cluster.plan().has_unknown_replies);
+  CHECK(cluster.plan().needed_break.exists());
+}
+
+TEST_CASE("a member that has missed the upgrade to a fix, and cannot replay the old release, comes back") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(100));
+  const std::uint32_t late = Roles(cluster).follower;
+  cluster.test_clients.kill(late);
+  cluster.bias[late] = 1;
+  cluster.upgrade_to_fix();
+  REQUIRE(cluster.serves(100));
+  cluster.members.start(late);
+  REQUIRE_MESSAGE(cluster.wait([&] { return cluster.is_fenced(late) && cluster.members.release_of(late) == 2; }),
+                  cluster.members.describe());
+  cluster.unfence_next();
+  cluster.check_convergence_and_hashes();
+}
+
+TEST_CASE("a cluster comes back if its only executing member crashes before the first snapshot of the fix") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(100));
+  const std::uint32_t leader = Roles(cluster).leader;
+  for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = i + 1;
+  REQUIRE(cluster.wait([&] { return cluster.are_all_fenced(); }));
+  cluster.start(cluster.plan());
+  cluster.upgrade_to_fix();
+  cluster.bias[leader] = 7;
+  cluster.restart(leader);
+  REQUIRE(cluster.is_fenced(leader));
+  const UnfencePlan plan = cluster.plan(leader + 1);
+  CHECK(plan.needed_break.exists());
+  cluster.start(plan);
+  cluster.unfence_next();
+  cluster.unfence_next();
+  cluster.check_convergence_and_hashes();
+}
+
+TEST_CASE("a member whose replay differs blames its own hash log, and tries again at each start") {
+  BiasedCluster cluster(1);
+  REQUIRE(cluster.serves(200));
+  const std::uint32_t wrong = Roles(cluster).follower;
+  cluster.bias[wrong] = 1;
+  cluster.restart(wrong);
+  CHECK(cluster.plan().fenced.at(0).reason.contains("its own hash log"));
+  cluster.bias[wrong] = 0;
+  cluster.restart(wrong);
+  CHECK_FALSE(cluster.is_fenced(wrong));
+  cluster.check_convergence_and_hashes();
 }
 
 TEST_CASE("the cluster stops if two members disagree on the state while the third has stopped applying the log") {
@@ -176,8 +365,9 @@ TEST_CASE("the cluster stops if two members disagree on the state while the thir
   halt(cluster.members, roles.follower);
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
   cluster.bias[Roles(cluster).leader] = 1;
-  CHECK_FALSE(cluster.serves(1000));
-  CHECK(cluster.members.violation().find("no majority of members agreed on the state") != std::string::npos);
+  REQUIRE(cluster.wait(
+      [&] { return cluster.is_fenced((roles.follower + 1) % 3) && cluster.is_fenced((roles.follower + 2) % 3); }));
+  CHECK(cluster.plan().source.reason.contains("no majority of members agreed on the state"));
 }
 
 TEST_CASE("`cluster unfence` is crash-safe and can be retried") {
@@ -186,11 +376,14 @@ TEST_CASE("`cluster unfence` is crash-safe and can be retried") {
   const std::uint32_t wrong = Roles(cluster).follower;
   cluster.bias[wrong] = 1;
   REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
+  cluster.start(cluster.plan());
+  REQUIRE(cluster.wait([&] { return cluster.plan().fenced.at(0).is_fetching; }));
+  REQUIRE(cluster.members.wait([&] { return cluster.members.wants_reopening(wrong); }));
   cluster.test_clients.kill(wrong, SimulatedMembers::Crash::process_crash);
   const MemoryDisk& fenced = cluster.members.disk_of(wrong);
   MemoryDisk whole = fenced.copy();
   whole.watch_lock("/node");
-  REQUIRE(cluster::unfence(whole, "/node"));
+  REQUIRE(cluster::complete_unfence(whole, "/node", false));
   CHECK(whole.lock_was_held());
   CHECK_FALSE(cluster::read_fence(whole, "/node").value());
   const auto right = must(read_hash_log(whole, "/node"));
@@ -199,14 +392,15 @@ TEST_CASE("`cluster unfence` is crash-safe and can be retried") {
     CAPTURE(at);
     MemoryDisk disk = fenced.copy();
     disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
-    (void)cluster::unfence(disk, "/node");
+    (void)cluster::complete_unfence(disk, "/node", false);
     MemoryDisk after = disk.after_power_cut(at);
     const auto fence = must(cluster::read_fence(after, "/node"));
     if (fence) {
       ++again;
-      REQUIRE(cluster::unfence(after, "/node"));
+      REQUIRE(cluster::complete_unfence(after, "/node", false));
     }
     const auto recorded = must(read_hash_log(after, "/node"));
+    CHECK(must(load_hard_state(after, "/node")).snapshot_index == must(load_hard_state(whole, "/node")).snapshot_index);
     CHECK(recorded.entries.size() == right.entries.size());
     CHECK(recorded.entries.back().state_root == right.entries.back().state_root);
   }

@@ -13,6 +13,7 @@
 #include "journal/repair/inspect.hpp"
 #include "journal/write/witness.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
@@ -279,6 +280,14 @@ bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
 }
 
 void SimulatedMembers::reopen(std::uint32_t member) {
+  if (!at(member).node().is_fenced() && cluster::read_fence(at(member).disk(), "/node").value_or(std::nullopt)) {
+    // The member has just diverged, and may save its state.
+    stall_disk(member, false);
+    running_ = member;
+    static_cast<void>(poll_shutdown(member));
+    static_cast<void>(at(member).node().stop());
+    running_.reset();
+  }
   if (at(member).node().upgrades() == nullptr || !at(member).node().upgrades()->wants_switch())
     kill(member, Crash::process_crash);
   else if (const auto switched = switch_release(member); !switched)
@@ -430,7 +439,6 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   ++it.starts;
   config.route_seed = ++total_starts_;
   it.may_fail = it.failed = it.is_watched = false;
-  if (before_poll_) before_poll_(member);
   // Small sizes make a short run reach the limits.
   config.segment_bytes = 1 << 20;
   config.max_batch_bytes = 64 << 10;
@@ -450,6 +458,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   if (before_start_) before_start_(config);
   it.release = handover_.state ? std::exchange(handover_.needed_release, 0) : releases_.rbegin()->first;
   for (;;) {
+    if (before_poll_) before_poll_(member);
     running_ = member;
     it.is_opening = true;
     it.node = std::make_unique<SimulatedNode>(*releases_.at(it.release), resp, config, std::move(it.disk), *it.clock,
@@ -499,9 +508,7 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
   members_[member].failed = true;
   const std::string text = fmt::format("node {} has failed: {}", member + 1, node.failure().message);
   trace("{}", text);
-  if (text.find("no majority") != std::string::npos)
-    oracle_.report_violation(invariant::equal_states, text);
-  else if (text.contains("has lost committed batches") && oracle_.lost_entries() != 0)
+  if (text.contains("has lost committed batches") && oracle_.lost_entries() != 0)
     members_[member].has_outlived_loss = true;
   else if (!members_[member].may_fail && !(members_[member].is_leaving && text.contains("was removed")))
     oracle_.report_violation(invariant::members_stay_up, text);

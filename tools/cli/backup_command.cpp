@@ -110,7 +110,10 @@ class BackupCheck {
                       : code == ExitCode::different ? "diverged"
                       : code == ExitCode::corrupt   ? "corrupt"
                                                     : "incomplete";
-    say("{}", code == ExitCode::success     ? "ok: the backup reproduces the recorded hashes"
+    const char* const success = out_.contains("breaks")
+                                    ? "ok: outside its breaks, the backup reproduces the recorded hashes"
+                                    : "ok: the backup reproduces the recorded hashes";
+    say("{}", code == ExitCode::success     ? success
               : code == ExitCode::different ? "DIVERGED"
               : code == ExitCode::corrupt   ? "CORRUPT"
                                             : "NOT VERIFIED");
@@ -208,7 +211,14 @@ class BackupCheck {
       std::filesystem::remove_all(data);
       LOCKSTEP_TRY(backup.extract({.to = {.batch = last.batch}, .exactly_from = first.batch}, data));
       if (previous.contains("root")) LOCKSTEP_TRY(compare_snapshot(previous, data + "/" + snapshot_name(first.batch)));
-      previous = LOCKSTEP_TRY(run_replay(data, scratch + "/result.json"));
+      PosixDisk disk;
+      if (const HistoryBreak found = LOCKSTEP_TRY(find_break(disk, data, first.batch + 1)); found.exists()) {
+        LOCKSTEP_TRY(replay_up_to_break(found, first, scratch));
+        if (i + 1 == starts.size()) note("incomplete", "no snapshot follows the break yet; `backup run` stores one");
+        previous = nullptr;
+        continue;
+      }
+      previous = LOCKSTEP_TRY(run_replay(scratch));
       const std::string verdict = previous.value("verdict", "failed");
       const std::string part = first.batch == last.batch ? fmt::format("the snapshot at seq {}", first.seq)
                                                          : fmt::format("seq {} to {}", first.seq + 1, last.seq);
@@ -232,8 +242,24 @@ class BackupCheck {
     return {};
   }
 
-  Result<nlohmann::json> run_replay(const std::string& data, const std::string& output) const {
-    std::vector<std::string> arguments{"replay", "verify", "--json", "--data", data};
+  /// Nothing can be compared from a break to the next snapshot.
+  Result<void> replay_up_to_break(const HistoryBreak& found, const Position& first, const std::string& scratch) {
+    if (found.equal_seq > first.seq) {
+      const nlohmann::json before = LOCKSTEP_TRY(run_replay(scratch, {"--to", std::to_string(found.equal_seq)}));
+      const std::string part = fmt::format("seq {} to {}", first.seq + 1, found.equal_seq);
+      if (const std::string verdict = before.value("verdict", "failed"); verdict != "equal")
+        note(verdict, part + ": " + before.value("error", before.value("reason", "the replay failed")));
+      else
+        say("replayed   {}: {} equal", part, pluralize(before.value("compared", std::uint64_t{0}), "checkpoint"));
+    }
+    out_["breaks"].push_back(found);
+    say("break      {}; the comparison continues at the next snapshot", found.text());
+    return {};
+  }
+
+  Result<nlohmann::json> run_replay(const std::string& scratch, std::vector<std::string> arguments = {}) const {
+    const std::string output = scratch + "/result.json";
+    arguments.insert(arguments.begin(), {"replay", "verify", "--json", "--data", scratch + "/data"});
     if (!releases.empty()) arguments.insert(arguments.end(), {"--releases", releases});
     const auto own = LOCKSTEP_TRY(ReleaseExecutable::own());
     LOCKSTEP_TRY(own.run(std::move(arguments), output));
@@ -263,6 +289,7 @@ struct RestoreCommand {
   std::string before = {};
   std::vector<std::string> without = {};
   ReleaseOptions releases = {};
+  bool is_confirmed = false;
   bool json = false;
 
   static constexpr const char* schema = "lockstep.restore/1";
@@ -338,11 +365,20 @@ struct RestoreCommand {
       progress.finish();
       json ? stream->add(difference_json(directory, request, now)) : print_difference(directory, request, now);
     };
-    const auto restored =
-        restore_release(directory, application, plan,
-                        {data, scratch + "/changed", on_difference, [&](std::uint64_t seq) { progress.update(seq); }});
+    nlohmann::json summary = nlohmann::json::object();
+    const auto confirm_break = [&](const DoubtedRequests& doubted) {
+      progress.finish();
+      summary["break"] = doubted;
+      if (!json) fmt::print("{}", doubted.text());
+      std::fflush(stdout);
+      return is_confirmed;
+    };
+    const auto restored = restore_release(
+        directory, application, plan,
+        {data, scratch + "/changed", on_difference, [&](std::uint64_t seq) { progress.update(seq); }, confirm_break});
     progress.finish();
-    if (json) stream->finish(summary_json(plan, restored));
+    summary.update(summary_json(plan, restored));
+    if (json) stream->finish(summary);
     if (!restored) return std::unexpected(restored.error());
     if (!json && restored->cluster_id) print_summary(plan, *restored, whole.last());
     return ExitCode::success;
@@ -369,19 +405,16 @@ struct RestoreCommand {
 
   static void print_difference(const DataDirectory& directory, const LoggedRequest& request,
                                const RequestOutcome& now) {
-    const auto text = [&](const RequestOutcome& outcome) {
-      const std::string reply = outcome.decode(directory).text();
-      return outcome.kind == "reply" ? reply : fmt::format("({}{}{})", outcome.kind, reply.empty() ? "" : ": ", reply);
-    };
     const RecordHeader& header = request.header;
     fmt::print("seq {} {} {}, session {}, request {}\n  told  {}\n  now   {}\n", header.seq,
                directory.name_of(request.actor), decode_message(directory, header.message_type, request.payload).text(),
-               header.requester.bits(), header.request, text(request.outcome), text(now));
+               header.requester.bits(), header.request, request.outcome.text(directory), now.text(directory));
   }
 
   [[nodiscard]] nlohmann::json summary_json(const RestorePlan& plan, const Result<Restored>& restored) const {
     if (!restored) return {{"schema", schema}, {"error", restored.error().message}};
     nlohmann::json out{{"schema", schema}, {"data", data}, {"end", plan.end}, {"verification", restored->verification}};
+    if (restored->last_break.exists()) out["last_break"] = restored->last_break;
     if (restored->cluster_id) out["cluster"] = restored->cluster_id->hex();
     return out;
   }
@@ -389,7 +422,11 @@ struct RestoreCommand {
   void print_summary(const RestorePlan& plan, const Restored& restored, const Position& last) const {
     fmt::print("created {} with the state at {}{}\n", data, plan.end.text(),
                without.empty() ? "" : ", without seq " + join(plan.without, ", "));
-    if (const std::uint64_t batch = restored.verification.equal_up_to_batch; batch != 0)
+    if (restored.last_break.exists()) fmt::print("the history has a break: {}\n", restored.last_break.text());
+    if (restored.verification.verdict == Verification::Verdict::diverged)
+      fmt::print("keep {}, which has the journal and the hashes from before the break\n",
+                 with_backup_locations(source));
+    else if (const std::uint64_t batch = restored.verification.equal_up_to_batch; batch != 0)
       fmt::print("the original history replays to the recorded hashes up to batch {}{}\n", batch,
                  batch < plan.end.batch ? "; the later batches have no hash to compare with" : "");
     else
@@ -441,6 +478,8 @@ void add_restore(cli::Command parent, const Application& application) {
         return parse_decimal<std::uint64_t>(text) > 0U ? std::string()
                                                        : fmt::format("'{}' is not a sequence number", text);
       });
+  command.flag("--confirm", &own->is_confirmed,
+               "Continue if the replay differs from the results that clients were told");
   add_release_options(command, own->releases);
   command.json_flag(&own->json);
 }

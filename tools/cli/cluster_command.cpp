@@ -17,7 +17,6 @@
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/cluster/membership/force_reconfigure.hpp"
 #include "server/admin/admin_client.hpp"
-#include "server/startup/unfence.hpp"
 #include "tools/cli/cluster_status.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
@@ -155,48 +154,6 @@ void add_cluster_changes(cli::Command parent) {
     add_admin_options(command);
     command.json_flag(&options->json);
   }
-}
-
-struct ClusterUnfenceOptions {
-  std::string data;
-  bool json = false;
-};
-
-/// Lets a stopped member apply the log again after a state mismatch or repeated crashes. See
-/// server/startup/unfence.hpp.
-ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
-  PosixDisk disk;
-  const auto unfenced = cluster::unfence(disk, options.data);
-  if (!unfenced) return report(unfenced.error());
-  if (options.json) {
-    print_json_line({{"schema", "lockstep.cluster.unfence/1"},
-                     {"data", options.data},
-                     {"diverged_at_batch", unfenced->diverged_at},
-                     {"crashed_invocation", unfenced->crashed_at},
-                     {"from_snapshot", unfenced->from_snapshot},
-                     {"compared", unfenced->is_compared},
-                     {"evidence", unfenced->evidence}});
-    return ExitCode::success;
-  }
-  if (!unfenced->evidence.empty())
-    fmt::print("{}: moved the state that diverged at batch {} to {}{}\n", options.data, unfenced->diverged_at,
-               unfenced->evidence,
-               unfenced->is_compared ? "; the next start must match the majority's hash at that batch" : "");
-  if (!unfenced->crashed_at.empty())
-    fmt::print("{}: invocation {}, which crashed the program, will be executed again\n", options.data,
-               unfenced->crashed_at);
-  fmt::print("{}: the next start replays the journal from {}; fix the program or hardware first\n", options.data,
-             unfenced->from_snapshot == 0 ? std::string("the first batch")
-                                          : fmt::format("the snapshot of batch {}", unfenced->from_snapshot));
-  return ExitCode::success;
-}
-
-void add_cluster_unfence(cli::Command parent) {
-  auto options = std::make_shared<ClusterUnfenceOptions>();
-  cli::Command command = parent.add("unfence", "Let a member execute again after divergence or repeated crashes",
-                                    [options] { return cluster_unfence_command(*options); });
-  command.text("--data", &options->data, "Data directory of the stopped member").required();
-  command.json_flag(&options->json);
 }
 
 struct ForceReconfigureOptions {
@@ -391,7 +348,7 @@ Result<void> accept_clock(const ClockAcceptOptions& options) {
 
 }  // namespace
 
-void add_cluster(cli::Command parent) {
+void add_cluster(cli::Command parent, const Application* application) {
   cli::Command group = parent.add("cluster", "Inspect and manage a cluster");
   auto options = std::make_shared<ClusterStatusOptions>();
   cli::Command status = group.add("status", "Show each member's role, progress and state hash",
@@ -403,7 +360,7 @@ void add_cluster(cli::Command parent) {
   add_admin_options(status);
   status.json_flag(&options->json);
   add_cluster_changes(group);
-  add_cluster_unfence(group);
+  add_unfence(group, application);
   add_force_reconfigure(group);
 }
 

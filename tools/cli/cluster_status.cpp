@@ -11,6 +11,7 @@
 #include "base/text.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
@@ -32,10 +33,8 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
   if (cluster.repairing) row.notes.push_back(repair_note(*cluster.repairing));
   if (status.failed) row.notes.push_back("FAILED: " + status.failure.value_or(""));
   if (status.fenced)
-    row.notes.push_back(
-        fmt::format("FENCED: state diverged from the majority at batch {}; the member stores the log and votes but "
-                    "does not execute. Fix the cause, stop it and run: lockstep cluster unfence --data {}",
-                    status.fenced->at_batch, status.data));
+    row.notes.push_back(fmt::format("FENCED: the member {}; it stores the log and votes but does not execute",
+                                    status.fenced->reason.empty() ? "has diverged" : status.fenced->reason));
   if (status.halted)
     row.notes.push_back(fmt::format(
         "HALTED before {}, which crashes the program; the member stores the log and votes. Run: lockstep skip {} "
@@ -53,6 +52,8 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
         fmt::format("resumed after a possible loss of acknowledged writes; any that followed batch {} are lost; check "
                     "them, and restart this node to clear the report",
                     cluster.resumed_after_batch));
+  if (status.last_break && cluster.accepts_requests)
+    row.notes.push_back("the history has a break: " + status.last_break->text());
   if (cluster.installing) row.notes.emplace_back("installing a snapshot");
   if (cluster.transferring_to != 0)
     row.notes.push_back(fmt::format("transferring leadership to node {}", cluster.transferring_to));
@@ -169,13 +170,18 @@ void assess_health(ClusterReport& summary) {
                                    summary.roots.last_equal_batch, summary.roots.first_different_batch));
   if (summary.roots.kind == HashVerdict::Kind::incompatible)
     return set_verdict(ExitCode::incompatible, summary.roots.reason);
-  // A member whose state differs from the majority's is fenced: it stops executing and hashing. The hash comparison
-  // above therefore does not cover it.
+  // A fenced member stops executing and hashing. The hash comparison above therefore does not cover it.
+  const bool has_leader =
+      std::ranges::any_of(summary.rows, [](const ClusterRow& row) { return row.role == "leader" && !row.fenced_at; });
+  const char* const advice =
+      has_leader ? "first fix the cause, with `upgrade` if it is in the program, and then run" : "to serve again, run";
+  std::vector<std::string> admins;
+  for (const ClusterRow& row : summary.rows)
+    if (!row.admin.empty()) admins.push_back(row.admin);
   for (const ClusterRow& row : summary.rows)
     if (row.fenced_at)
-      return set_verdict(
-          ExitCode::different,
-          fmt::format("node {} diverged from the majority at batch {} and is fenced", row.node, *row.fenced_at));
+      return set_verdict(ExitCode::different, fmt::format("node {} diverged at batch {} and is fenced; {}: {}",
+                                                          row.node, *row.fenced_at, advice, unfence_command(admins)));
   for (const ClusterRow& row : summary.rows)
     if (row.has_lost_data)
       return set_verdict(

@@ -36,7 +36,7 @@ struct ClusterRow {
   bool has_clock_alarm = false;
   bool is_disk_full = false;
   bool is_memory_full = false;
-  std::optional<std::uint64_t> fenced_at;   ///< Batch at which the member's state differed from the majority's.
+  std::optional<std::uint64_t> fenced_at;   ///< Batch at which the member's state diverged.
   std::optional<std::uint64_t> lag;         ///< Number of the leader's batches not yet durable on this member.
   std::optional<Checkpoint> checkpoint;     ///< The member's latest state hash.
   std::vector<std::string> notes;           ///< Remarks printed below the member's row in the status table.

@@ -179,18 +179,18 @@ TEST_CASE("a member whose state differs is shown with the command that fixes it 
   };
   json fenced = page_of({.node = 2});
   fenced["data"] = "/var/lib/bank";
-  fenced["fenced"] = {{"at_batch", 64}};
+  fenced["fenced"] = {{"at_batch", 64}, {"reason", "diverged from the majority at batch 64"}};
   json leader = page_of({.node = 1, .role = "leader"});
   leader["cluster"]["members"][1]["diverged_at"] = 64;
   const auto summary = make_cluster_report({read_cluster_row("127.0.0.1:9001", leader.dump()).value(),
                                             read_cluster_row("127.0.0.1:9002", fenced.dump()).value()},
                                            {});
-  CHECK(note_of(node_in(summary, 2), "FENCED: state diverged from the majority at batch 64"));
-  CHECK(note_of(node_in(summary, 2), "lockstep cluster unfence --data /var/lib/bank"));
+  CHECK(note_of(node_in(summary, 2), "FENCED: the member diverged from the majority at batch 64"));
+  CHECK(summary.reason.contains("cluster unfence --admin 127.0.0.1:9001 127.0.0.1:9002"));
   CHECK(note_of(node_in(summary, 2), "node 1 reports that this member diverged"));
   CHECK(node_in(summary, 1).notes.empty());
   CHECK(summary.verdict == ExitCode::different);
-  CHECK(summary.reason.find("node 2 diverged from the majority") != std::string::npos);
+  CHECK(summary.reason.find("node 2 diverged at batch 64") != std::string::npos);
 }
 
 TEST_CASE("a leader that is stalled, stuck or deposed does not make the cluster healthy") {

@@ -84,7 +84,7 @@ void add_commands(cli::Command root, const Application* application, const Progr
 
   const cli::Command operate = root.section("Operate nodes");
   if (application != nullptr) add_serve(operate, *application, program);
-  add_cluster(operate);
+  add_cluster(operate, application);
   add_upgrade(operate, application);
   add_snapshot(operate);
   add_backup(operate, application);

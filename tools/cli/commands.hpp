@@ -30,7 +30,8 @@ void add_subscribe(cli::Command parent, const Application& application);
 void add_bench(cli::Command parent, const Program& program);
 
 void add_serve(cli::Command parent, const Application& application, const Program& program);
-void add_cluster(cli::Command parent);
+void add_cluster(cli::Command parent, const Application* application);
+void add_unfence(cli::Command cluster, const Application* application);
 void add_upgrade(cli::Command parent, const Application* application);
 void add_snapshot(cli::Command parent);
 void add_backup(cli::Command parent, const Application* application);

@@ -144,6 +144,11 @@ std::string shell_word(std::string_view word) {
   return quoted + '\'';
 }
 
+std::string unfence_command(const std::vector<std::string>& admins) {
+  return fmt::format("{} cluster unfence --admin {}", shell_word(program_invocation_name),
+                     join(admins, " ", shell_word));
+}
+
 std::string next_command(std::string_view arguments, const std::string& data) {
   return fmt::format("{} {} --data {}", shell_word(program_invocation_name), arguments,
                      shell_word(with_backup_locations(data)));

@@ -9,6 +9,7 @@
 #include <nlohmann/json_fwd.hpp>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/error.hpp"
 #include "base/exit_code.hpp"
@@ -77,5 +78,7 @@ ExitCode report_withheld(const Verification& verification, const std::string& da
 
 /// Builds a command line to suggest to the user: "PROGRAM ARGUMENTS --data DATA", where PROGRAM is argv[0].
 [[nodiscard]] std::string next_command(std::string_view arguments, const std::string& data);
+/// Returns the command line that brings back the fenced members among `admins`.
+[[nodiscard]] std::string unfence_command(const std::vector<std::string>& admins);
 
 }  // namespace lockstep

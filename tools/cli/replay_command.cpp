@@ -766,9 +766,26 @@ struct ReplayCommandOptions {
   bool json = false;
 };
 
+/// Returns where a replay to `last` starts. No replay can cross a break, so the default is the snapshot after it.
+Result<Position> first_position(const ReplayCommandOptions& options, const DataDirectory& directory,
+                                const Position& last) {
+  const bool skips_break =
+      options.from.empty() && directory.last_break().exists() && directory.after_break().batch <= last.batch;
+  if (skips_break) return directory.after_break();
+  auto first = directory.resolve(options.from.empty() ? "start" : options.from);
+  if (first && first->batch > last.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
+  return first;
+}
+
 void print_text(const ReplayCommandOptions& options, const DataDirectory& directory, const FullReplay& run,
                 double seconds) {
-  if (run.from.batch != directory.release().first_batch())
+  const HistoryBreak& last_break = directory.last_break();
+  if (last_break.exists()) fmt::print("the history has a break: {}\n", last_break.text());
+  if (last_break.exists() && options.from.empty() && run.from == directory.after_break())
+    fmt::print(
+        "starting from the first snapshot after the break, of batch {}; `--to {}` verifies the part before the break\n",
+        with_separators(run.from.batch), last_break.equal_seq);
+  else if (run.from.batch != directory.release().first_batch())
     fmt::print(
         "starting from the snapshot of batch {}{}\n", with_separators(run.from.batch),
         options.from.empty() && directory.releases().size() == 1 ? ": the journal no longer starts at batch 1" : "");
@@ -803,7 +820,8 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
         next_command("state show --at " + shell_word(options.to) + releases_argument(options.releases), options.data));
 }
 
-void print_json(const ReplayCommandOptions& options, const FullReplay& run, double seconds) {
+void print_json(const ReplayCommandOptions& options, const DataDirectory& directory, const FullReplay& run,
+                double seconds) {
   const Verification& verification = run.verification;
   nlohmann::json out{{"schema", "lockstep.replay/1"},
                      {"data", options.data},
@@ -824,6 +842,7 @@ void print_json(const ReplayCommandOptions& options, const FullReplay& run, doub
                      {"parts", run.parts},
                      {"verdict", run.not_compared.empty() ? "equal" : "incomplete"},
                      {"seconds", seconds}};
+  if (directory.last_break().exists()) out["last_break"] = directory.last_break();
   if (!run.not_compared.empty()) out["reason"] = run.not_compared;
   print_json_line(out);
 }
@@ -863,11 +882,8 @@ Result<ExitCode> replay_and_print(const Application& application, ReplayCommandO
   if (std::uint32_t& executors = options.replay.replayer.executors; executors == 0)
     executors = application.has_transactions() ? 1 : default_replay_executors(options, last);
   FullReplayOptions settings = options.replay;
-  if (!options.from.empty()) {
-    const Position first = LOCKSTEP_TRY(directory.resolve(options.from));
-    if (first.batch > last.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
-    settings.from_batch = first.completed_batch();
-  }
+  if (!options.from.empty() || directory.last_break().exists())
+    settings.from_batch = LOCKSTEP_TRY(first_position(options, directory, last)).completed_batch();
   if (!options.to.empty()) settings.last_batch = last.batch;
   settings.replayer.own_threads = options.threads == "dedicated";
   settings.replayer.scan_for_skips = options.to.empty();
@@ -881,7 +897,7 @@ Result<ExitCode> replay_and_print(const Application& application, ReplayCommandO
   progress.finish();
   const double seconds = static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9;
   if (options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
-  options.json ? print_json(options, run, seconds) : print_text(options, directory, run, seconds);
+  options.json ? print_json(options, directory, run, seconds) : print_text(options, directory, run, seconds);
   return run.not_compared.empty() ? ExitCode::success : ExitCode::incomplete;
 }
 
@@ -904,9 +920,8 @@ ExitCode replay_command(const Application& application, ReplayCommandOptions opt
   if (!options.matrix.other_build.empty() || !options.matrix.skipped.empty())
     return report({ErrorCode::usage, "--with and --skip require --matrix"});
   const auto batches = [&](const DataDirectory& directory) -> Result<ReleaseReplay::Batches> {
-    const Position first = LOCKSTEP_TRY(directory.resolve(options.from.empty() ? "start" : options.from));
     const Position last = LOCKSTEP_TRY(directory.resolve(options.to.empty() ? "end" : options.to));
-    if (first.batch > last.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
+    const Position first = LOCKSTEP_TRY(first_position(options, directory, last));
     return ReleaseReplay::Batches{first.batch, last.batch};
   };
   const ReleaseReplay across{options.data, batches, options.json ? "lockstep.replay/1" : nullptr, true};

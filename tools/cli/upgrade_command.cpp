@@ -214,6 +214,10 @@ Result<void> OnlineUpgrade::find_leader() {
     LOCKSTEP_TRY(refresh());
     if (std::ranges::all_of(nodes_, [](const WatchedNode& node) { return !node.error.empty(); }))
       return fail(ErrorCode::incomplete, nodes_.front().error);
+    if (std::ranges::all_of(nodes_, [](const WatchedNode& node) { return !node.error.empty() || node.status.fenced; }))
+      return fail(ErrorCode::incomplete,
+                  "all reachable members are fenced, and an upgrade needs one that serves; first run: " +
+                      unfence_command(options_.admins));
     if (elapsed() > std::chrono::milliseconds(default_timeout_ms(20'000)))
       return fail(ErrorCode::incomplete,
                   "none of the given nodes is the leader; pass the admin addresses of all members, or check `lockstep "
@@ -290,7 +294,9 @@ void OnlineUpgrade::show_progress(const WatchedNode& leader) {
 /// Waits until each node can restart without the old executable.
 Result<void> OnlineUpgrade::await_members() {
   say(fmt::format("activated release {}; waiting until each node has saved a snapshot of it", to_));
-  const auto is_done = [&](const WatchedNode& node) { return node.release() >= to_ && node.upgrade().has_snapshot; };
+  const auto is_done = [&](const WatchedNode& node) {
+    return node.release() >= to_ && (node.upgrade().has_snapshot || node.status.fenced);
+  };
   began_ = std::chrono::steady_clock::now();
   for (auto late = nodes_.begin(); late != nodes_.end(); late = std::ranges::find_if_not(nodes_, is_done))
     if (!refresh() || is_lost(*late))
@@ -302,6 +308,8 @@ Result<void> OnlineUpgrade::await_members() {
   if (pause_ms != 0) result_["pause_ms"] = pause_ms;
   say(fmt::format("done: release {} is running{}{}", to_, executable_note(),
                   pause_ms == 0 ? "" : fmt::format("; writes were paused for {} ms", pause_ms)));
+  if (std::ranges::any_of(nodes_, [](const WatchedNode& node) { return node.status.fenced.has_value(); }))
+    say("next, bring back the fenced members: " + unfence_command(options_.admins));
   return {};
 }
 

@@ -17,10 +17,12 @@ bool is_same(const Checkpoint& one, const Checkpoint& other) {
 }  // namespace
 
 void CheckpointAgreement::note_log_only(consensus::NodeId node, bool is_log_only) {
-  if (is_log_only)
+  if (is_log_only) {
     log_only_nodes_.insert(node);
-  else
+  } else {
     log_only_nodes_.erase(node);
+    if (fenced_nodes_.erase(node) != 0) unfenced_nodes_.insert(node);
+  }
 }
 
 void CheckpointAgreement::forget_reports_ahead(consensus::NodeId node) {
@@ -47,28 +49,48 @@ std::size_t CheckpointAgreement::count_equal(const Batch& batch, const Checkpoin
       batch.by_node, [&](const auto& known) { return is_voter(known.first) && is_same(known.second, checkpoint); }));
 }
 
+/// Returns true if a majority has reported `checkpoint` or was fenced before it, and the other voters are down. A
+/// fenced voter will take this state.
+bool CheckpointAgreement::is_unopposed(const Batch& batch, const Checkpoint& checkpoint) const {
+  std::size_t down = 0;
+  for (const consensus::NodeId voter : voters_) {
+    if (const auto report = batch.by_node.find(voter); report != batch.by_node.end()) {
+      if (!is_same(report->second, checkpoint)) return false;
+    } else if (!fenced_nodes_.contains(voter)) {
+      if (!is_down_ || !is_down_(voter)) return false;
+      ++down;
+    }
+  }
+  return is_majority(voters_.size() - down);
+}
+
 AgreementVerdict CheckpointAgreement::evaluate(std::uint64_t number, Batch& batch, consensus::NodeId newest) {
+  const auto own = batch.by_node.find(self_);
+  if (own == batch.by_node.end()) return {};
   std::size_t highest = 0;
   const Checkpoint* majority = nullptr;
   for (const auto& [node, checkpoint] : batch.by_node) {
     const std::size_t count = count_equal(batch, checkpoint);
     highest = std::max(highest, count);
-    if (is_majority(count)) majority = &checkpoint;
+    if (is_majority(count) || (count != 0 && is_unopposed(batch, checkpoint))) majority = &checkpoint;
   }
   if (majority == nullptr) {
     // Count the voters that may still report a state hash. Exclude those that have stopped applying the log.
     const auto silent = static_cast<std::size_t>(std::ranges::count_if(voters_, [&](consensus::NodeId voter) {
       return !batch.by_node.contains(voter) && !differing_.contains(voter) && !log_only_nodes_.contains(voter);
     }));
-    // Halted members alone are no sign of a divergence. They report the batch after a skip or a fix.
+    // Missing reports are no sign of a divergence, because halted and fenced members come back.
     const auto reports = std::ranges::count_if(batch.by_node, [&](const auto& known) { return is_voter(known.first); });
-    const bool has_conflict = std::cmp_less(highest, reports) || !differing_.empty();
+    const bool has_conflict = std::cmp_less(highest, reports);
     if (is_majority(highest + silent) || !has_conflict || batch.decided) return {};
+    // A member that has diverged before loses a tie. Bringing it back too early must not end the service.
+    const bool wins_tie = std::ranges::all_of(batch.by_node, [&](const auto& known) {
+      return is_same(known.second, own->second) || unfenced_nodes_.contains(known.first);
+    });
+    if (wins_tie) return {};
     batch.decided = true;
     return {Agreement::undecided, number, 0};
   }
-  const auto own = batch.by_node.find(self_);
-  if (own == batch.by_node.end()) return {};
   if (!is_same(own->second, *majority)) {
     if (batch.decided) return {};
     batch.decided = true;

@@ -6,13 +6,15 @@
 ///
 ///     a majority matches this member        agreed; any diverged peer is reported
 ///     a majority agrees on another state    this member diverged and must stop executing
-///     a majority is no longer possible      undecided; all members stop
+///     the others are fenced, or down        agreed, if fewer than half are down
+///     a majority is no longer possible      undecided; this member must stop executing
 ///     otherwise                             pending
 ///
 /// No clock or I/O. Single-threaded.
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <optional>
 #include <set>
@@ -54,6 +56,11 @@ class CheckpointAgreement {
   void set_voters(std::vector<consensus::NodeId> voters) { voters_ = std::move(voters); }
   /// Records whether a member is log-only. Such a member does not execute batches, so it reports no state hashes.
   void note_log_only(consensus::NodeId node, bool is_log_only);
+  /// Records that a log-only member is fenced, until it is no longer log-only.
+  void note_fenced(consensus::NodeId node) { fenced_nodes_.insert(node); }
+  /// Sets the test for a peer that is not connected. By default, all peers are connected.
+  void detect_down_with(std::function<bool(consensus::NodeId)> is_down) { is_down_ = std::move(is_down); }
+  [[nodiscard]] bool is_log_only(consensus::NodeId node) const { return log_only_nodes_.contains(node); }
   /// Discards what `node` has reported about batches that this member has not reported itself.
   void forget_reports_ahead(consensus::NodeId node);
   /// Records a member's state hashes and ignores duplicates. Learners are compared but do not count toward a majority.
@@ -81,6 +88,7 @@ class CheckpointAgreement {
   /// Counts the voters that reported `checkpoint`.
   [[nodiscard]] std::size_t count_equal(const Batch& batch, const Checkpoint& checkpoint) const;
   [[nodiscard]] bool is_majority(std::size_t count) const { return 2 * count > voters_.size(); }
+  [[nodiscard]] bool is_unopposed(const Batch& batch, const Checkpoint& checkpoint) const;
   [[nodiscard]] AgreementVerdict evaluate(std::uint64_t number, Batch& batch, consensus::NodeId newest);
   void update_diverged(std::uint64_t number, const Batch& batch, const Checkpoint& majority);
 
@@ -89,6 +97,9 @@ class CheckpointAgreement {
   std::map<std::uint64_t, Batch> batches_;
   std::map<consensus::NodeId, std::uint64_t> differing_;
   std::set<consensus::NodeId> log_only_nodes_;
+  std::set<consensus::NodeId> fenced_nodes_;
+  std::set<consensus::NodeId> unfenced_nodes_;  ///< They execute again after a divergence.
+  std::function<bool(consensus::NodeId)> is_down_;
   std::uint64_t agreed_batch_ = 0;
 };
 

@@ -90,6 +90,29 @@ TEST_CASE("the verdict is undecided once no state hash can reach a majority") {
   CHECK(even.note(2, at(10, 2)).kind == Agreement::undecided);
 }
 
+TEST_CASE("the only voter that is not fenced agrees with itself, unless a peer has reported other hashes") {
+  CheckpointAgreement agreement(1, {1, 2, 3});
+  (void)agreement.note(2, at(20, 8));
+  for (const consensus::NodeId node : {2U, 3U}) {
+    CHECK(agreement.note(1, at(node, 7)).kind == Agreement::pending);
+    agreement.note_log_only(node, true);
+    agreement.note_fenced(node);
+  }
+  CHECK(agreement.note(1, at(10, 7)).kind == Agreement::agreed);
+  CHECK(agreement.note(1, at(20, 7)).kind == Agreement::undecided);
+  agreement.note_log_only(2, false);
+  CHECK(agreement.note(1, at(30, 7)).kind == Agreement::pending);
+}
+
+TEST_CASE("the return of a member that has diverged does not fence the only other one that executes") {
+  CheckpointAgreement agreement(1, {1, 2, 3});
+  for (const consensus::NodeId node : {1U, 2U, 3U}) (void)agreement.note(node, at(10, node == 3 ? 99 : 7));
+  agreement.note_log_only(2, true);
+  agreement.note_fenced(2);
+  CHECK(agreement.note(1, at(20, 7)).kind == Agreement::pending);
+  CHECK(agreement.note(3, at(20, 7)).kind == Agreement::agreed);
+}
+
 TEST_CASE("a mismatch in the state hash, effects hash or journal chain hash counts as divergence") {
   for (int field = 0; field < 3; ++field) {
     CheckpointAgreement agreement(1, {1, 2, 3});

@@ -3,97 +3,194 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+
 #include "base/log.hpp"
-#include "runtime/cluster/divergence/marker_files.hpp"
 
 namespace lockstep::cluster {
 
-void DivergenceMonitor::take_checkpoint(const Checkpoint& checkpoint) {
-  if (!context_.state.is_working()) return;
-  context_.peers.broadcast(checkpoint);
-  newest_checkpoint_ = checkpoint;
-  handle_verdict(context_.agreement.note(context_.self, checkpoint));
+DivergenceMonitor::DivergenceMonitor(Context& context, LeadershipTransfer& transfer, Options options)
+    : context_(context),
+      transfer_(transfer),
+      options_(std::move(options)),
+      fence_(options_.fence),
+      newest_served_(options_.last_recorded),
+      matched_batch_(options_.last_served.batch),
+      awaits_break_(context.snapshots != nullptr && context.writer.hard_state().confirmed_break.exists()) {
+  context.agreement.detect_down_with([&context](consensus::NodeId node) { return !context.peers.is_connected(node); });
+  if (!fence_ || fence_->cause == Fence::Cause::replay) return;
+  // The last recorded hashes are those that diverged.
+  const bool has_served = options_.last_served.batch >= fence_->batch;
+  newest_served_ = has_served ? options_.last_served : fence_->expected.value_or(Checkpoint());
 }
 
-/// Resends the newest state hash to a reconnected peer, which may have missed it. In an idle cluster, the peer would
-/// otherwise wait indefinitely for the next hash.
+// Comparing.
+
+void DivergenceMonitor::take_checkpoint(const Checkpoint& checkpoint, bool is_served) {
+  if (!context_.state.is_working()) return;
+  newest_checkpoint_ = checkpoint;
+  context_.peers.broadcast(checkpoint, is_served ? PeerFrameKind::served : PeerFrameKind::checkpoint);
+  if (is_served) note_served(checkpoint);
+  handle_verdict(context_.agreement.note(context_.self, checkpoint));
+  compare_served(checkpoint);
+}
+
+/// Resends the newest state hash to a reconnected peer, which may have missed it. The peer gets it before any vote.
 void DivergenceMonitor::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
   context_.agreement.note_log_only(peer, is_log_only);
   // The peer may have reported batches that the whole cluster has lost since, and whose indexes will be used again.
   if (context_.writer.durability() == Durability::write) context_.agreement.forget_reports_ahead(peer);
-  if (newest_checkpoint_)
+  if (fence_ || newest_served_.batch != 0)
+    context_.peers.send(peer, fence_ ? PeerFrameKind::fenced : PeerFrameKind::served,
+                        object_bytes(body_of(newest_served_)));
+  if (newest_checkpoint_ && newest_checkpoint_ != newest_served_)
     context_.peers.send(peer, PeerFrameKind::checkpoint, object_bytes(body_of(*newest_checkpoint_)));
 }
 
-void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) {
-  if (context_.state.is_working()) handle_verdict(context_.agreement.note(peer, checkpoint));
+void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, PeerFrameKind kind, const Checkpoint& checkpoint) {
+  if (kind == PeerFrameKind::fenced) context_.agreement.note_fenced(peer);
+  // A fenced member votes, so it must be able to tell a candidate what the clients have seen.
+  if (context_.is_log_only && kind == PeerFrameKind::served && peer == context_.engine.status().leader)
+    note_served(checkpoint);
+  if (context_.state.has_ended() || context_.is_log_only) return;
+  if (kind != PeerFrameKind::fenced) handle_verdict(context_.agreement.note(peer, checkpoint));
+  if (kind == PeerFrameKind::checkpoint) return;
+  served_.emplace(checkpoint.batch, Served{peer, checkpoint});
+  if (served_.size() > CheckpointAgreement::kept) served_.erase(served_.begin());
+  if (const auto own = options_.find_own(checkpoint.batch)) compare_served(*own);
 }
 
+/// Applies rule 1.
 void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
-  if (fenced_) return;
-  raise_alarm(verdict);
-  switch (verdict.kind) {
-    case Agreement::pending:
-    case Agreement::agreed:
-      return;
-    case Agreement::other_differs:
-      log(LogLevel::error, "cluster",
-          "node {} diverged from the majority at batch {}; see its log for recovery steps:\n{}", verdict.node,
-          verdict.batch, context_.agreement.describe(verdict.batch));
-      return;
-    case Agreement::self_differs:
-      return fence(verdict);
-    case Agreement::undecided:
-      break;
-  }
-  const std::string known = context_.agreement.describe(verdict.batch);
-  if (auto written = write_evidence(context_.disk, context_.directory, first_line_undecided(verdict.batch) + known);
-      !written)
-    log(LogLevel::error, "cluster", "{}", written.error().message);
-  context_.state.fail_with(
-      {ErrorCode::diverged, fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); "
-                                        "run 'replay bisect' on two members' divergence bundles, fix the cause, then "
-                                        "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
-                                        verdict.batch, context_.directory, evidence_name, context_.directory, known)});
-}
-
-void DivergenceMonitor::raise_alarm(const AgreementVerdict& verdict) {
+  if (fence_) return;
   const CheckpointAgreement& agreement = context_.agreement;
   std::erase_if(reported_, [&](consensus::NodeId peer) { return !agreement.differing().contains(peer); });
-  if (!listener_ || verdict.kind == Agreement::pending || verdict.kind == Agreement::agreed) return;
-  const bool is_in_majority = verdict.kind == Agreement::other_differs;
-  if (is_in_majority && !reported_.insert(verdict.node).second) return;
-  listener_({verdict.batch, agreement.agreed_batch(),
-             is_in_majority ? verdict.node : agreement.differing_peer(verdict.batch), is_in_majority});
+  if (verdict.kind == Agreement::pending || verdict.kind == Agreement::agreed) return;
+  if (verdict.kind != Agreement::other_differs) {
+    const auto cause = verdict.majority ? Fence::Cause::majority : Fence::Cause::undecided;
+    return begin_fence({verdict.batch, verdict.majority, cause, agreed_batch()},
+                       agreement.differing_peer(verdict.batch));
+  }
+  log(LogLevel::error, "cluster", "node {} diverged from the majority at batch {}; see its log for recovery steps:\n{}",
+      verdict.node, verdict.batch, agreement.describe(verdict.batch));
+  const bool is_new = reported_.insert(verdict.node).second;
+  if (listener_ && is_new) listener_({verdict.batch, agreed_batch(), verdict.node, true});
 }
 
-/// Handles a state that differs from the majority's: writes a marker file, then stops executing and leading.
-void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
-  const std::string known = context_.agreement.describe(verdict.batch);
-  if (auto written =
-          write_evidence(context_.disk, context_.directory, first_line({verdict.batch, verdict.majority}) + known);
-      !written)
+/// Applies rule 2. Two members have served a checkpoint if the leader changed since the previous one.
+void DivergenceMonitor::compare_served(const Checkpoint& own) {
+  std::optional<Served> differing;
+  for (; !served_.empty() && served_.begin()->first <= own.batch; served_.erase(served_.begin())) {
+    const Served& served = served_.begin()->second;
+    if (served.hashes.chain != own.chain) continue;
+    if (served.hashes.effects == own.effects) {
+      note_served(own);
+      peer_matched_batch_ = std::max(peer_matched_batch_, own.batch);
+    } else {
+      differing = served;
+    }
+  }
+  if (!differing || fence_ || own.batch <= matched_batch_) return;
+  const bool is_confirmed = context_.writer.hard_state().confirmed_break.covers(own.batch) ||
+                            context_.snapshots->last_break().covers(own.batch);
+  if (is_confirmed) return;
+  // This member's own replies count as equal only as far as a majority has confirmed them.
+  const std::uint64_t equal_batch = std::max(peer_matched_batch_, std::min(matched_batch_, agreed_batch()));
+  begin_fence({own.batch, differing->hashes, Fence::Cause::leader, equal_batch}, differing->sender);
+}
+
+void DivergenceMonitor::note_served(const Checkpoint& served) {
+  matched_batch_ = std::max(matched_batch_, served.batch);
+  if (served.batch >= newest_served_.batch) newest_served_ = served;
+}
+
+// Leaving the service.
+
+/// Writes the marker file. `peer` has other hashes than this member.
+void DivergenceMonitor::begin_fence(Fence fence, consensus::NodeId peer) {
+  // The effects hash is cumulative, but a root can become equal again.
+  if (fence.equal_batch >= fence.batch) fence.equal_batch = 0;
+  if (listener_) listener_({fence.batch, fence.equal_batch, peer, false});
+  if (const std::uint64_t snapshot = context_.writer.hard_state().snapshot_index; snapshot < fence.batch)
+    fence.equal_batch = std::max(fence.equal_batch, snapshot);
+  const std::string known = context_.agreement.describe(fence.batch);
+  if (auto written = append_marker(context_.disk, context_.directory, fence_line(fence) + known); !written)
     return context_.state.fail_with(
         {written.error().code,
-         fmt::format("this member diverged from the majority at batch {} and cannot write the marker file: {}",
-                     verdict.batch, written.error().message)});
+         fmt::format("this member {}, and cannot write the marker file: {}", fence.text(), written.error().message)});
   log(LogLevel::error, "cluster",
-      "this member diverged from the majority at batch {} (seq {}) and is fenced: it stores the log and votes, but "
-      "does not execute (hashes in {}/{}); run 'replay bisect', fix the cause, stop this member, run "
-      "'lockstep cluster unfence --data {}' "
-      "and restart it:\n{}",
-      verdict.batch, verdict.majority->seq, context_.directory, evidence_name, context_.directory, known);
-  fenced_ = true;
-  context_.engine.may_lead(false);
-  transfer_.request();
+      "this member {}, and is fenced: it stores the log and votes, but does not execute (hashes in {}/{}):\n{}",
+      fence.text(), context_.directory, fence_marker_name, known);
+  // If the effects differ, rule 2 leaves no member to take over.
+  const auto own = options_.find_own(fence.batch);
+  must_transfer_ = own && fence.expected && own->effects == fence.expected->effects;
+  fence_ = fence;
+  if (!context_.leadership.sequencing.load(std::memory_order_relaxed)) stop_serving();
 }
 
-void DivergenceMonitor::reopen_if_fenced() {
-  if (!fenced_ || context_.state.has_ended()) return;
+/// A leader has answered more clients since the checkpoint that differs. A final checkpoint covers those replies.
+void DivergenceMonitor::stop_serving() {
+  if (context_.leadership.sequencing.load(std::memory_order_relaxed) && !context_.sequencer.is_frozen()) {
+    if (!context_.sequencer.seal_checkpoint()) return;
+    final_batch_ = context_.sequencer.end().index;
+  }
+  is_fenced_ = true;
+  context_.engine.may_lead(false);
+}
+
+void DivergenceMonitor::reopen_fenced() {
   const consensus::Status& status = context_.engine.status();
-  const bool is_transferring = transfer_.is_requested() || status.transferring_to != 0;
-  if (status.role == consensus::Role::leader && is_transferring) return;
+  if (status.role == consensus::Role::leader) {
+    if (newest_checkpoint_.value_or(Checkpoint()).batch < final_batch_) return;
+    if (must_transfer_) transfer_.request();
+    must_transfer_ = false;
+    if (transfer_.is_requested() || status.transferring_to != 0) return;
+  }
   context_.state.request_reopening();
+}
+
+consensus::NodeId DivergenceMonitor::poll() {
+  if (context_.state.has_ended()) return 0;
+  if (awaits_break_ && !fence_) append_break();
+  if (!fence_) return 0;
+  if (context_.is_log_only) return pass_on_log();
+  if (!is_fenced_) stop_serving();
+  if (is_fenced_) reopen_fenced();
+  return 0;
+}
+
+// Returning to the service.
+
+void DivergenceMonitor::append_break() {
+  const HistoryBreak& confirmed = context_.writer.hard_state().confirmed_break;
+  awaits_break_ = context_.snapshots->last_break().last_batch < confirmed.last_batch;
+  const consensus::Status& status = context_.engine.status();
+  const bool may_append =
+      status.settled && status.transferring_to == 0 && context_.sequencer.end().index == status.last_index;
+  if (!awaits_break_ || !may_append || break_term_ == status.term) return;
+  if (!context_.sequencer.seal_control(RecordKind::history_break, object_bytes(confirmed))) return;
+  break_term_ = status.term;
+  log(LogLevel::warning, "cluster", "recording a break in the history: {}", confirmed.text());
+}
+
+/// A voter that executes cannot be elected while the fenced voters have longer logs. One of those then leads, without
+/// serving, until that voter has its log. Returns the voter while this member leads.
+consensus::NodeId DivergenceMonitor::pass_on_log() {
+  constexpr std::uint64_t election_timeouts = 5;
+  consensus::NodeId successor = 0;
+  consensus::Index longest_log = 0;
+  for (const consensus::NodeId peer : context_.peers.connected()) {
+    if (!consensus::is_voter(context_.engine.membership(), peer) || context_.agreement.is_log_only(peer)) continue;
+    const consensus::Index matched = context_.engine.progress(peer).value_or(consensus::PeerProgress()).match_index;
+    if (matched < longest_log) continue;
+    longest_log = matched;
+    successor = peer;
+  }
+  const consensus::Status& status = context_.engine.status();
+  const std::uint64_t now_ms = context_.state.now_ms();
+  if (successor == 0 || status.leader != 0 || !leaderless_since_ms_) leaderless_since_ms_ = now_ms;
+  passes_on_log_ = now_ms > *leaderless_since_ms_ + election_timeouts * options_.election_ms;
+  return status.settled && status.transferring_to == 0 ? successor : 0;
 }
 
 }  // namespace lockstep::cluster

@@ -1,19 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// DivergenceMonitor exchanges state hashes with peers. If this member's state differs from the majority's, the member
-/// is fenced: it restarts, then stores the log and votes but applies nothing. If no majority agrees on any state, the
-/// member stops.
+/// DivergenceMonitor exchanges state hashes with peers. A member executes only while both of these rules hold:
+///
+/// 1. Its hashes can still be those of a majority (checkpoint_agreement.hpp).
+/// 2. Its effects equal those of the newest *served* checkpoint, whose member answered the clients.
+///
+/// Otherwise it is fenced: it restarts, then stores the log and votes but applies nothing. If the leader's replies
+/// differ from the majority's, rule 1 thus fences the leader and rule 2 all others, so no acknowledged result changes.
 ///
 /// Runs on the replicator's thread.
 
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <optional>
 #include <set>
 #include <utility>
 
 #include "runtime/cluster/context.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
 
 namespace lockstep::cluster {
@@ -21,7 +27,7 @@ namespace lockstep::cluster {
 /// Reports that the hashes of this member and of `peer` differ after `batch`.
 struct DivergenceAlarm {
   std::uint64_t batch = 0;
-  std::uint64_t agreed_batch = 0;  ///< Last batch at which this member matched the majority, or 0.
+  std::uint64_t agreed_batch = 0;  ///< The last batch at which the hashes are known to have been equal, or 0.
   consensus::NodeId peer = 0;
   bool is_in_majority = false;
 };
@@ -29,31 +35,68 @@ using DivergenceListener = std::function<void(const DivergenceAlarm&)>;
 
 class DivergenceMonitor {
  public:
-  DivergenceMonitor(Context& context, LeadershipTransfer& transfer) : context_(context), transfer_(transfer) {}
+  struct Options {
+    std::optional<Fence> fence = {};  ///< Set if the member has started fenced.
+    Checkpoint last_served = {};      ///< The newest served checkpoint in this member's hash log, or zeros.
+    Checkpoint last_recorded = {};    ///< The newest checkpoint that an earlier process recorded, or zeros.
+    /// Returns this member's hashes of a recent batch, which may be from the replay at startup.
+    std::function<std::optional<Checkpoint>(std::uint64_t batch)> find_own = {};
+    std::uint64_t election_ms = 0;
+  };
+
+  DivergenceMonitor(Context& context, LeadershipTransfer& transfer, Options options);
 
   void set_listener(DivergenceListener listener) { listener_ = std::move(listener); }
   /// Broadcasts this member's state hashes and compares them with those of peers.
-  void take_checkpoint(const Checkpoint& checkpoint);
-  /// If this member's state differs from the majority's, requests a restart after which it no longer applies the log.
-  /// Waits for any leadership transfer to end first. Client requests not yet proposed to Raft are dropped.
-  void reopen_if_fenced();
+  void take_checkpoint(const Checkpoint& checkpoint, bool is_served);
+  /// Does the work that may append to the log or reopen the node. Returns the peer to which this member should transfer
+  /// leadership, or 0.
+  [[nodiscard]] consensus::NodeId poll();
 
-  /// Returns true if this member's state differs from the majority's. The member must then execute no more batches.
-  [[nodiscard]] bool is_fenced() const { return fenced_; }
+  /// Returns true if this process has found that the member must be fenced.
+  [[nodiscard]] bool is_fenced() const { return is_fenced_; }
+  [[nodiscard]] bool may_execute() const { return !is_fenced_ || context_.pool.committed().read() < final_batch_; }
+  [[nodiscard]] bool may_lead() const { return context_.is_log_only ? passes_on_log_ : !is_fenced_; }
+  /// Returns true until this member has executed the break that an operator confirmed on it.
+  [[nodiscard]] bool awaits_break() const { return awaits_break_; }
+  [[nodiscard]] const std::optional<Fence>& fence() const { return fence_; }
   [[nodiscard]] std::uint64_t agreed_batch() const { return context_.agreement.agreed_batch(); }
 
   void on_handshake_done(consensus::NodeId peer, bool is_log_only);
-  void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint);
+  /// Takes a frame of the kind `checkpoint`, `served` or `fenced`.
+  void on_checkpoint(consensus::NodeId peer, PeerFrameKind kind, const Checkpoint& checkpoint);
 
  private:
+  struct Served {
+    consensus::NodeId sender = 0;
+    Checkpoint hashes;
+  };
+
   void handle_verdict(const AgreementVerdict& verdict);
-  void raise_alarm(const AgreementVerdict& verdict);
-  void fence(const AgreementVerdict& verdict);
+  void compare_served(const Checkpoint& own);
+  void note_served(const Checkpoint& served);
+  void begin_fence(Fence fence, consensus::NodeId peer);
+  void stop_serving();
+  void reopen_fenced();
+  void append_break();
+  [[nodiscard]] consensus::NodeId pass_on_log();
 
   Context& context_;
   LeadershipTransfer& transfer_;
+  Options options_;
+  std::optional<Fence> fence_;
   std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.
-  bool fenced_ = false;
+  Checkpoint newest_served_;  ///< The newest hashes that clients have seen, as far as this member knows.
+  std::multimap<std::uint64_t, Served> served_;  ///< Not yet compared, by batch.
+  std::uint64_t matched_batch_ = 0;              ///< The newest served checkpoint that has this member's effects.
+  std::uint64_t peer_matched_batch_ = 0;         ///< The same, of those that a peer has served.
+  std::uint64_t final_batch_ = 0;                ///< The checkpoint with which a fenced leader ends its term.
+  bool is_fenced_ = false;
+  bool must_transfer_ = false;
+  bool awaits_break_ = false;
+  consensus::Term break_term_ = 0;  ///< The last term in which this member appended the break record.
+  bool passes_on_log_ = false;
+  std::optional<std::uint64_t> leaderless_since_ms_;
   DivergenceListener listener_;
   /// Diverged peers already reported to the listener. A peer is removed when it matches the majority again.
   std::set<consensus::NodeId> reported_;

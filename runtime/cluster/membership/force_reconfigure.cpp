@@ -25,12 +25,7 @@ namespace {
 /// Checks that this data directory can become the cluster's only member. Changes nothing on disk.
 Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
   const std::string& directory = request.directory;
-  const auto fence = LOCKSTEP_TRY(read_fence(disk, directory));
-  if (fence)
-    return fail(ErrorCode::diverged,
-                fmt::format("{0}: this member diverged from the majority at batch {1}; use another member's directory, "
-                            "or run 'lockstep cluster unfence --data {0}' first",
-                            directory, fence->batch));
+  LOCKSTEP_TRY(read_fence(disk, directory));  // Fails if the member was removed. A fenced member stays fenced.
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (!state.is_member())
     return fail(ErrorCode::usage, fmt::format("{}: cannot reconfigure a standalone node", directory));

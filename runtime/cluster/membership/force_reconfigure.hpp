@@ -30,7 +30,7 @@ struct ForcedMembership {
 };
 
 /// Makes a stopped member the only member of its cluster. Fails if its data directory is in use or belongs to a
-/// standalone, diverged or removed node. `findings` receives the truncations and repairs made by journal recovery.
+/// standalone or removed node. `findings` receives the truncations and repairs made by journal recovery.
 [[nodiscard]] Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureRequest& request,
                                                          std::vector<Finding>* findings);
 

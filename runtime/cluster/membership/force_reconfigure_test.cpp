@@ -86,15 +86,18 @@ TEST_CASE("force_reconfigure rejects an ineligible directory and leaves it uncha
   }
   SUBCASE("removed member") {
     make_member(disk, 1);
-    REQUIRE(write_evidence(disk, directory, "by batch 2", removal_name));
+    REQUIRE(append_marker(disk, directory, "by batch 2", removal_name));
     CHECK(rejection_of(disk, {}) == ErrorCode::incompatible);
   }
-  SUBCASE("member whose state differs from the majority's") {
-    make_member(disk, 1);
-    REQUIRE(write_evidence(disk, directory, first_line({2, {}})));
-    CHECK(rejection_of(disk, {}) == ErrorCode::diverged);
-  }
   CHECK(log_of(disk).state.entries.size() == 2);
+}
+
+TEST_CASE("a fenced member can become the only member, and stays fenced") {
+  MemoryDisk disk;
+  make_member(disk, 1);
+  REQUIRE(append_marker(disk, directory, fence_line({2, {}})));
+  CHECK(force_reconfigure(disk, {.directory = directory}, nullptr));
+  CHECK(read_fence(disk, directory).value());
 }
 
 TEST_CASE("force_reconfigure requires accept_tail if acknowledged batches may be missing") {

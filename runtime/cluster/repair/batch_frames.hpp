@@ -44,6 +44,8 @@ inline constexpr std::uint32_t batch_fetch_proven = 2;
 /// The requester wants to take a snapshot, which can start only at a checkpoint. An idle leader responds by appending
 /// empty records until the log reaches the next checkpoint.
 inline constexpr std::uint32_t batch_fetch_checkpoint = 4;
+/// The requester is fenced, and needs a snapshot of batch `first` or a later one.
+inline constexpr std::uint32_t batch_fetch_state = 8;
 
 struct BatchFetch {
   std::uint64_t first = 0;

@@ -101,13 +101,6 @@ constexpr std::uint64_t install_bytes_per_ms = 20'000;
 /// A snapshot can start only at a checkpoint. A follower that wants one asks the leader for one at this interval.
 constexpr std::uint64_t checkpoint_request_ms = 250;
 
-/// Requests a snapshot of batch `index` or a later one. Returns false if an earlier request already covers it.
-bool require_snapshot(SnapshotControl& control, std::uint64_t index) {
-  if (control.needed.load(std::memory_order_relaxed) >= index) return false;
-  control.needed.store(index, std::memory_order_relaxed);
-  return true;
-}
-
 struct EmptyBatchSource final : BatchSource {
   Result<BatchView> batch(consensus::Index, const consensus::Entry&) override {
     return fail(ErrorCode::incomplete, "cannot read a log batch while encoding an InstallSnapshot message");
@@ -181,7 +174,7 @@ void SnapshotTransfer::request_checkpoint() {
 void SnapshotTransfer::replace(std::uint64_t index, consensus::NodeId peer) {
   if (control_ == nullptr || !retention_.newest() || retention_.newest()->mark.index != index) return;
   receivers_[peer] = {.fetched = {index, UINT64_MAX}};
-  if (!require_snapshot(*control_, index + 1)) return;
+  if (!control_->require_snapshot(index + 1)) return;
   log(LogLevel::warning, "cluster",
       "{}/{} is unreadable or arrived corrupt at node {}; taking a new snapshot; check both disks", context_.directory,
       snapshot_name(index), peer);
@@ -193,8 +186,43 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
     context_.peers.send({peer, consensus::InstallRequest{context_.engine.status().term, *retention_.newest()}},
                         no_batches);
   } else if (control_ != nullptr && !divergence_.is_fenced()) {
-    require_snapshot(*control_, 1);
+    control_->require_snapshot(1);
   }
+}
+
+void SnapshotTransfer::offer_state_to(consensus::NodeId peer, std::uint64_t index) {
+  if (control_ == nullptr || index > context_.engine.status().last_index + 1) return;
+  control_->require_snapshot(index);
+  const auto& newest = retention_.newest();
+  if (newest && newest->mark.index >= control_->needed.load(std::memory_order_relaxed)) offer_to(peer);
+}
+
+/// An older snapshot is of no use to a fenced member, because it could diverge again in the batches after it.
+void SnapshotTransfer::ask_for_state() {
+  const consensus::Status& status = context_.engine.status();
+  const std::uint64_t now_ms = context_.state.now_ms();
+  if (status.role != consensus::Role::follower || status.leader == 0 || now_ms < next_state_request_ms_) return;
+  next_state_request_ms_ = now_ms + checkpoint_request_ms;
+  wanted_state_ = std::min(wanted_state_, std::max(context_.pool.committed().read(), status.commit_index) + 1);
+  context_.peers.send(status.leader, PeerFrameKind::batch_fetch,
+                      object_bytes(BatchFetch{.first = wanted_state_, .flags = batch_fetch_state}));
+}
+
+bool SnapshotTransfer::adopt_state(std::uint64_t index) {
+  if (index < wanted_state_ || index > std::min(context_.pool.committed().read(), context_.pool.durable().read()))
+    return false;
+  Fence fence = *divergence_.fence();
+  fence.next = Fence::Next::load;
+  fence.fetched_batch = index;
+  const std::string& directory = context_.directory;
+  auto stored = context_.disk.rename(directory + "/" + install_snapshot_name, directory + "/" + snapshot_name(index));
+  if (stored) stored = context_.disk.sync_directory(directory);
+  if (stored) stored = append_marker(context_.disk, directory, fence_line(fence));
+  if (stored)
+    context_.state.request_reopening();
+  else
+    context_.state.fail_with(stored.error());
+  return true;
 }
 
 /// Returns true if the newest snapshot may be offered to peers. A majority must have agreed on its state hash, which is
@@ -234,13 +262,15 @@ bool SnapshotTransfer::take_offer(consensus::Message& message) {
   auto* const request = std::get_if<consensus::InstallRequest>(&message.body);
   const consensus::Status& status = context_.engine.status();
   if (request == nullptr || request->term < status.term) return false;
-  if (request->snapshot.mark.index <= status.commit_index || status.installing) return status.installing;
+  const consensus::Index index = request->snapshot.mark.index;
+  if ((index <= status.commit_index && index < wanted_state_) || status.installing) return status.installing;
   fetch_.offer(message.peer, std::move(*request), context_.state.now().steady_ns);
   return true;
 }
 
 int SnapshotTransfer::download() {
-  fetch_.drop_through(context_.engine.status().commit_index);
+  if (const auto& fence = divergence_.fence(); fence && fence->next == Fence::Next::fetch) ask_for_state();
+  fetch_.drop_through(std::min(context_.engine.status().commit_index, wanted_state_ - 1));
   if (const auto fetching = fetch_.progress();
       fetching && context_.peers.is_receiving(fetching->peer, PeerFrameKind::snapshot_piece))
     fetch_.note_progress(context_.state.now().steady_ns);

@@ -58,6 +58,8 @@ class SnapshotTransfer {
   [[nodiscard]] Result<int> retain(bool lacks_space, consensus::Update& update);
   /// Offers `peer` the newest snapshot if a majority has confirmed its state. Otherwise schedules a new snapshot.
   void offer_to(consensus::NodeId peer);
+  /// Like offer_to(), but first takes a snapshot of batch `index` or a later one. `peer` is fenced.
+  void offer_state_to(consensus::NodeId peer, std::uint64_t index);
   /// Call on the leader when a follower wants to take a snapshot, which can start only at a checkpoint.
   void request_checkpoint();
 
@@ -68,6 +70,9 @@ class SnapshotTransfer {
   int download();
   /// Removes and returns the install request held back by take_offer(), once its snapshot is downloaded and verified.
   [[nodiscard]] std::optional<consensus::Message> take_downloaded() { return fetch_.take(); }
+  /// If this member is fenced and has asked for the downloaded snapshot of batch `index`, keeps the file beside the
+  /// journal and stops the replicator. Returns false if the snapshot is Raft's to install instead.
+  [[nodiscard]] bool adopt_state(std::uint64_t index);
   /// Persists the decision to install `snapshot` and stops the replicator. The node then restarts from the snapshot.
   void install(const consensus::Snapshot& snapshot);
 
@@ -89,6 +94,7 @@ class SnapshotTransfer {
   [[nodiscard]] bool has_agreed_snapshot() const;
   [[nodiscard]] bool awaits_receiver();
   void ask_for_checkpoint();
+  void ask_for_state();
   void replace(std::uint64_t index, consensus::NodeId peer);
 
   Context& context_;
@@ -101,6 +107,9 @@ class SnapshotTransfer {
   /// The time at which this follower next asks the leader for a checkpoint. Set only while the follower wants to take a
   /// snapshot, which normally starts at a checkpoint.
   std::optional<std::uint64_t> ask_at_ms_;
+  /// The oldest snapshot with which this fenced member replaces its state, once it has asked for one.
+  std::uint64_t wanted_state_ = UINT64_MAX;
+  std::uint64_t next_state_request_ms_ = 0;
 };
 
 }  // namespace lockstep::cluster

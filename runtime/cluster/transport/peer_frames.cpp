@@ -241,6 +241,8 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::client_addresses:
     case PeerFrameKind::alive:
     case PeerFrameKind::checkpoint:
+    case PeerFrameKind::served:
+    case PeerFrameKind::fenced:
     case PeerFrameKind::clock:
     case PeerFrameKind::progress:
     case PeerFrameKind::removed:
@@ -328,7 +330,7 @@ Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
 }
 
 bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
-  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::skip_vote &&
+  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::fenced &&
          header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 

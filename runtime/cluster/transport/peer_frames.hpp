@@ -28,6 +28,8 @@
 ///     append_reply     AppendReplyBody
 ///     elect_now        ElectNowBody
 ///     checkpoint       CheckpointBody: the sender's state hashes after a batch
+///     served           like checkpoint, for hashes whose results a leader has sent to clients
+///     fenced           CheckpointBody: the sender is fenced; the newest served hashes that it knows, or zeros
 ///     clock            ClockBody: a request for the receiver's clocks, or the reply (clock_watch.hpp)
 ///     progress         ProgressBody: the sender's health (progress_monitor.hpp)
 ///     removed          RemovedBody: the receiver was removed from the cluster
@@ -69,7 +71,7 @@
 namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
-inline constexpr std::uint32_t peer_version = 9;
+inline constexpr std::uint32_t peer_version = 10;
 /// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
@@ -100,6 +102,8 @@ enum class PeerFrameKind : std::uint8_t {
   upgrade = 27,
   hash_secret = 28,
   skip_vote = 29,
+  served = 30,
+  fenced = 31,
 };
 
 struct PeerFrameHeader {

@@ -425,12 +425,12 @@ void PeerMesh::send(consensus::NodeId node, PeerFrameKind kind, std::span<const 
   if (std::string* const output = output_for(node); output != nullptr) write_frame(kind, body, *output);
 }
 
-void PeerMesh::broadcast(const Checkpoint& checkpoint) {
+void PeerMesh::broadcast(const Checkpoint& checkpoint, PeerFrameKind kind) {
   for (const Peer& peer : peers_) {
     if (peer.connection == nullptr || !peer.connection->channel->is_open()) continue;
     std::string& output = peer.connection->channel->output();
     if (output.size() + peer.connection->in_flight.size() > options_.max_output_bytes) continue;
-    write_frame(PeerFrameKind::checkpoint, object_bytes(body_of(checkpoint)), output);
+    write_frame(kind, object_bytes(body_of(checkpoint)), output);
   }
 }
 

@@ -158,7 +158,7 @@ class PeerMesh {
   /// Queues a frame whose body is already encoded.
   void send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body);
   /// Queues this member's state hashes for every connected peer.
-  void broadcast(const Checkpoint& checkpoint);
+  void broadcast(const Checkpoint& checkpoint, PeerFrameKind kind = PeerFrameKind::checkpoint);
   /// Sends the queued frames. Call once per poll iteration. Returns the number of sends.
   int flush();
 

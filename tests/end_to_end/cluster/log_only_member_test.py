@@ -30,14 +30,13 @@ def unfence(cluster):
     cluster.stop(faulty)
     text = run(*command[:-1], shutil.copytree(cluster.data(faulty), "copy"))
     report = run_json(*command)
-    assert (f"diverged at batch {report['diverged_at_batch']} to copy/" in text) == bool(report["evidence"]), text
-    assert ("must match the majority's hash" in text) == report["compared"], text
+    assert (f"diverged at batch {report['diverged_at_batch']};" in text) == bool(report["diverged_at_batch"]), text
     assert (f"invocation {report['crashed_invocation']}, which crashed" in text) == bool(report["crashed_invocation"])
     start = f"the snapshot of batch {report['from_snapshot']}" if report["from_snapshot"] else "the first batch"
-    assert f"replays the journal from {start};" in text, text
+    assert (f"replays the journal from {start};" in text) == bool(report["crashed_invocation"]), text
     cluster.env[faulty] = cluster.env[0]
     cluster.start(faulty)
-    assert not {"fenced", "halted"} & cluster.nodes[faulty].status().keys()
+    assert "halted" not in cluster.nodes[faulty].status()
     return report
 
 
@@ -72,7 +71,7 @@ def test_fenced_member_votes(new_cluster):
     )
     fails(
         1,
-        [f"lockstep cluster unfence --data {cluster.data(faulty)}"],
+        [f"lockstep cluster unfence --admin {' '.join(cluster.admins())}"],
         lockstep,
         "cluster",
         "status",
@@ -82,8 +81,9 @@ def test_fenced_member_votes(new_cluster):
     killed = kill_leader(cluster)
     assert poison_add(cluster, 1, 40) == 40 * host_value + 40
     report = unfence(cluster)
-    assert report["compared"] and os.path.exists(report["evidence"] + "/diverged"), report
     cluster.start(killed)
+    cluster.wait_log("no longer fenced", faulty)
+    assert os.path.exists(f"{cluster.data(faulty)}/diverged-{report['diverged_at_batch']}/diverged"), report
     check_convergence(cluster, 40 * host_value + 40)
 
 

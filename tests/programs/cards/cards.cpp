@@ -3,6 +3,7 @@
 
 #include "faults.hpp"
 #include "issuer.hpp"
+#include "road.hpp"
 
 namespace {
 
@@ -23,5 +24,5 @@ void load(std::uint64_t index, lockstep::LoadCommand& command) {
 }  // namespace
 
 int main(int argc, char** argv) {
-  return lockstep::run<cards::Issuer, cards::Faults>(argc, argv, {.load = load});
+  return lockstep::run<cards::Issuer, cards::Faults, cards::Road>(argc, argv, {.load = load, .release = CARDS_RELEASE});
 }

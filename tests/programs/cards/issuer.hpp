@@ -2,13 +2,12 @@
 #pragma once
 
 /// The actor of `./dev demo divergence` applies a daily limit to card purchases. It has a deliberate bug: the date of a
-/// purchase depends on an environment variable.
-
-#include <lockstep/actor.hpp>
+/// purchase depends on an environment variable. Release 2 fixes it.
 
 #include <cstdint>
 #include <cstdlib>
 #include <ctime>
+#include <lockstep/actor.hpp>
 
 #include "cards_bfbs_generated.h"
 #include "cards_generated.h"
@@ -16,7 +15,8 @@
 namespace cards {
 
 inline std::int64_t local_date(std::time_t time_s) {
-  if (const char* const hours = std::getenv("UTC_OFFSET")) time_s += 3600 * std::strtol(hours, nullptr, 10);
+  const char* const hours = std::getenv("UTC_OFFSET");
+  if (hours != nullptr && CARDS_RELEASE == 1) time_s += 3600 * std::strtol(hours, nullptr, 10);
   std::tm parts{};
   gmtime_r(&time_s, &parts);
   return (parts.tm_year + 1900) * 10'000 + (parts.tm_mon + 1) * 100 + parts.tm_mday;

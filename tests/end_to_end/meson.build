@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
 test('readme', python, args: [pytest, files('docs' / 'readme_test.py')], env: pytest_env, suite: 'readme', timeout: 900, priority: 10,
-  depends: [bank, cards, ledgers, ledger_client, broker, regions])
+  depends: [bank, cards, cards_fixed, ledgers, ledger_client, broker, regions])
 
 # Each other FOLDER/NAME_test.py, with the programs that it runs. The test is named NAME.
 end_to_end = {
@@ -45,6 +45,7 @@ end_to_end = {
   'cluster/quiet_executor': [bank],
   'cluster/two_builds': [bank, lockstep, bank_client],
   'docs/debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, cards],
+  'docs/divergence_recovery': [cards, cards_fixed, lockstep],
   'docs/docs_commands': [bank, kv, lockstep, tpcc],
   'docs/limits': [echo],
   'docs/procedures': [poison, lockstep],
@@ -90,7 +91,7 @@ if get_option('b_sanitize') == 'none'
   end_to_end += {'cluster/clock': [kv, lockstep], 'docs/personal_data': [kv, lockstep]}
 endif
 # Starting the longest tests first shortens a parallel run.
-long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
+long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'divergence_recovery', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
 campaigns = ['client_packages', 'go_and_java', 'hostile_clients', 'kv_commands', 'memory', 'samples']
 foreach path, programs : end_to_end
   name = path.split('/')[1]

@@ -5,6 +5,7 @@
 
 #include "base/testing/skip.hpp"
 #include "protocols/http/websocket.hpp"
+#include "tests/simulation/divergence_incidents.hpp"
 #include "tests/simulation/linked_groups.hpp"
 #include "tests/simulation/token_client.hpp"
 #include "tests/simulation/watcher.hpp"
@@ -39,13 +40,14 @@ enum Feature : std::size_t {
   rate_limits,
   live_queries,
   signed_tokens,
+  nondeterminism,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
-    "transactions", "calls",        "timers",          "hostile_sessions", "streams",     "links",
-    "snapshots",    "late_syncs",   "standalone",      "sleeping",         "kills",       "network_faults",
-    "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance", "crashing_handler",
-    "websockets",   "rate_limits",  "live_queries",    "signed_tokens"};
+    "transactions", "calls",        "timers",          "hostile_sessions", "streams",       "links",
+    "snapshots",    "late_syncs",   "standalone",      "sleeping",         "kills",         "network_faults",
+    "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",   "crashing_handler",
+    "websockets",   "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -345,6 +347,11 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
     totals["held_events"] += std::ssize(linked.results[group].held);
     totals["lost_batches"] += static_cast<std::int64_t>(linked.groups[group].oracle().lost_entries());
   }
+  // This comes last, because it turns off the oracle that compares the members' hashes.
+  if (has[nondeterminism] && linked.violation().empty()) {
+    const FaultKinds faults{has[kills], has[network_faults], false, false, has[volume_failures]};
+    DivergenceIncidents(linked, linked.below(2), faults, totals).run();
+  }
   return linked.violation();
 }
 
@@ -375,7 +382,8 @@ TEST_CASE("the guarantees hold when features meet") {
   if (seeds < 40) return;
   CHECK(std::ranges::min(meetings) >= seeds / 20);
   CHECK(totals["answers"] > 100 * seeds);
-  for (const char* count : {"full_links", "skips", "held_events", "limited", "watched_results"})
+  for (const char* count : {"full_links", "skips", "held_events", "limited", "watched_results", "fetch_steps",
+                            "lossless_resumptions", "breaks"})
     CHECK(totals[count] > 0);
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
 }

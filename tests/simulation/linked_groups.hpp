@@ -42,6 +42,16 @@ constexpr std::uint64_t offices = 3;
 
 /// If set, an office calls this with each Credit.
 inline std::function<void(const regions::Credit&, const Context&)> before_credit;
+/// One step of an office's history.
+struct HistoryStep {
+  std::uint64_t seq = 0;
+  std::uint64_t office = 0;
+  std::uint64_t length = 0;  ///< Of the history before this step.
+  std::uint64_t previous = 0;
+  std::uint64_t digest = 0;
+};
+/// If set, an office calls this before it reports a digest. Changing that digest makes the office nondeterministic.
+inline std::function<void(HistoryStep&)> before_report;
 /// The amount of the calls that a "poison" Transfer repeats. An office refuses them, unless before_credit crashes.
 constexpr std::uint32_t poison_cents = 5000;
 
@@ -108,7 +118,10 @@ struct OfficeWith {
     cx.call<regions::Credit>(payee, from, calls, amount);
   }
   void report(const regions::Transfer& m, Context& cx) {
-    const std::uint64_t digest = xxh3_64_of(digests.empty() ? 0 : digests.back(), m.to());
+    HistoryStep step{cx.seq(), cx.self().key, digests.size(), digests.empty() ? 0 : digests.back()};
+    step.digest = xxh3_64_of(step.previous, m.to());
+    if (before_report) before_report(step);
+    const std::uint64_t digest = step.digest;
     digests.push_back(digest);
     cx.publish<regions::Credited>(feed, digest);
     cx.publish<regions::Credited>(outbox, digest);
@@ -489,6 +502,7 @@ class LinkedGroups {
     may_have_lost[group] = true;
     start_group(group);
   }
+  [[nodiscard]] const Application& application() const { return program(setup_.has_transactions); }
   [[nodiscard]] MemoryDisk leader_disk(std::size_t group) {
     return groups[group].at(*groups[group].leader()).disk().copy();
   }
@@ -499,9 +513,9 @@ class LinkedGroups {
                                      const std::set<std::uint64_t>& limited = {}) const {
     std::set<std::uint64_t> digests;
     const auto directory = must(DataDirectory::open(disk, "/node"));
-    const auto replayer =
-        must(Replayer::open(directory, program(setup_.has_transactions),
-                            directory.first().batch == 0 ? 0 : directory.last().batch, {.stop_at_mismatch = true}));
+    const auto replayer = must(Replayer::open(
+        directory, program(setup_.has_transactions),
+        directory.first().batch == 0 && !before_report ? 0 : directory.last().batch, {.stop_at_mismatch = true}));
     REQUIRE(replayer->run_through(UINT64_MAX));
     for (std::uint64_t key = 0; key != offices; ++key) {
       const Actor* const office = replayer->execution().host(0).find(ref<Office>(key).address());

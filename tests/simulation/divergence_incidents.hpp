@@ -1,0 +1,179 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Makes the offices of one group nondeterministic, restarts its members, and runs `cluster unfence` as an operator
+/// would. The oracle: each reply continues the history of all earlier replies, except for those that a confirmed break
+/// has named by then.
+///
+/// Only a hash can reveal a changed result, so no fault strikes between a nondeterministic request and its checkpoint.
+
+#include "server/startup/unfence.hpp"
+#include "tests/simulation/cluster_checks.hpp"
+#include "tests/simulation/linked_groups.hpp"
+#include "tests/simulator/fault_injector.hpp"
+
+namespace lockstep::linked_groups {
+
+class DivergenceIncidents {
+ public:
+  DivergenceIncidents(LinkedGroups& linked, std::size_t group, const FaultKinds& faults, Totals& totals)
+      : linked_(linked),
+        members_(linked.groups[group]),
+        acknowledged_(linked.results[group].acknowledged),
+        injector_(
+            members_, linked.below(UINT64_MAX), [](std::uint32_t) {}, faults),
+        totals_(totals) {
+    members_.oracle().disable_state_checks();
+    before_report = std::bind_front(&DivergenceIncidents::on_report, this);
+    linked.before_step = [this] { check_replies(); };
+  }
+  ~DivergenceIncidents() {
+    before_report = nullptr;
+    linked_.before_step = nullptr;
+  }
+
+  void run() {
+    linked_.has_load = true;
+    for (int incident = 0; incident != 2; ++incident) {
+      run_nondeterministic_request();
+      for (int step = 0; step != 4000 && linked_.violation().empty(); ++step) {
+        if (!is_standalone()) injector_.step();
+        if (linked_.below(1000) == 0) restart_some();
+        if (linked_.below(500) == 0) unfence();
+        linked_.step();
+      }
+      injector_.stop();
+      await("a member is still fenced", [&] { return linked_.below(100) == 0 && unfence(); });
+      take_snapshots();
+    }
+    linked_.before_step = nullptr;
+    for (const auto& [place, digest] : seen_) acknowledged_.insert(digest);
+    linked_.drain();
+  }
+
+ private:
+  using Crash = SimulatedMembers::Crash;
+
+  [[nodiscard]] bool is_standalone() const { return members_.size() == 1; }
+  [[nodiscard]] std::vector<std::uint32_t> running() const {
+    std::vector<std::uint32_t> all;
+    for (std::uint32_t i = 0; i != members_.size(); ++i)
+      if (members_.is_up(i)) all.push_back(i);
+    return all;
+  }
+  void await(const char* failure, const std::function<bool()>& holds) {
+    if (!linked_.run_until(holds, 30s)) members_.oracle().report_violation(invariant::convergence, failure);
+  }
+
+  /// With few values, the request behaves like a cache that some processes share. With many, it is like a clock.
+  void on_report(HistoryStep& step) {
+    const std::optional<std::uint32_t> member = members_.running_member();
+    if (!member && !is_replaying_offline_) return;
+    if (faulty_seq_ == 0) faulty_seq_ = step.seq;
+    if (step.seq == faulty_seq_) step.digest += linked_.below(values_);
+    steps_[step.digest] = step;
+  }
+
+  void run_nondeterministic_request() {
+    values_ = linked_.below(3) == 0 ? UINT64_MAX : 2;
+    await("the members have not caught up", [&] { return members_.all_caught_up(); });
+    faulty_seq_ = 0;
+    const auto has_hash = [&](std::uint32_t member) {
+      const HashLogContent recorded = must(read_hash_log(members_.at(member).disk(), "/node"));
+      return faulty_seq_ != 0 && !recorded.entries.empty() && recorded.entries.back().last_seq >= faulty_seq_;
+    };
+    await("no checkpoint follows the request",
+          [&] { return linked_.below(50) == 0 && std::ranges::all_of(running(), has_hash); });
+    members_.trace("seq {} was nondeterministic", faulty_seq_);
+    for (const std::uint32_t member : running()) {
+      MemoryDisk& disk = members_.at(member).disk();
+      REQUIRE(disk.sync(must(OwnedFile::open(disk, "/node/hashlog", OpenMode::append)).id()));
+    }
+  }
+
+  void restart_some() {
+    const bool restarts_all = linked_.below(2) == 0;
+    const bool is_clean = linked_.below(2) == 0 || members_.durability() == Durability::none;
+    for (const std::uint32_t member : running()) {
+      if (!restarts_all && linked_.below(3) != 0) continue;
+      if (is_clean) linked_.run_until([&] { return members_.poll_shutdown(member); });
+      if (is_clean && members_.tolerates_power_cut(member)) {
+        members_.stop(member);
+      } else {
+        members_.kill(member, Crash::process_crash);
+      }
+      if (!members_.start(member, is_standalone()) && is_standalone()) unfence_standalone();
+    }
+  }
+
+  void unfence_standalone() {
+    members_.kill(0, Crash::process_crash);
+    MemoryDisk disk = members_.disk_of(0).copy();
+    is_replaying_offline_ = true;
+    const auto unfenced = cluster::unfence(disk, "/node", {&linked_.application(), true, false});
+    is_replaying_offline_ = false;
+    if (unfenced) confirm(unfenced->doubted.value().range);
+    // This replay may happen to reproduce the hashes.
+    if (!unfenced) REQUIRE_MESSAGE(unfenced.error().message.contains("nothing to unfence"), unfenced.error().message);
+    members_.replace_disk(0, std::move(disk));
+    if (!members_.start(0, !unfenced) && !unfenced) unfence_standalone();
+  }
+
+  /// Takes one step of the command. Returns true if all members execute.
+  bool unfence() {
+    const Unfencer command = unfencer_of(members_);
+    const auto plan = command.plan();
+    if (!plan || plan->fenced.empty()) return plan && plan->agreed.size() == running().size();
+    if (plan->needed_break.exists()) confirm(plan->needed_break);
+    if (!plan->source.serves)
+      members_.trace("the operator resumes node {}; {}", plan->source.node, join(plan->doubts, "; "));
+    if (!plan->needed_break.exists()) ++totals_[plan->source.serves ? "fetch_steps" : "lossless_resumptions"];
+    REQUIRE(command.start(*plan));
+    return false;
+  }
+
+  void confirm(const HistoryBreak& named) {
+    members_.trace("the operator confirms that {}", named.text());
+    ++totals_["breaks"];
+    check_replies();
+    std::erase_if(seen_, [&](const auto& each) { return steps_.at(each.second).seq > named.equal_seq; });
+  }
+
+  /// No replay runs the nondeterministic request afterwards, as after an upgrade to its fix.
+  void take_snapshots() {
+    const auto has_snapshot = [&, after = members_.status(running().front())->last_index](std::uint32_t member) {
+      if (must(load_hard_state(members_.at(member).disk(), "/node")).snapshot_index > after) return true;
+      members_.at(member).node().admin_handlers().snapshot(true);
+      return false;
+    };
+    await("a member takes no snapshot",
+          [&] { return linked_.below(200) == 0 && std::ranges::all_of(running(), has_snapshot); });
+  }
+
+  void check_replies() {
+    for (const std::uint64_t digest : std::exchange(acknowledged_, {})) {
+      for (auto step = steps_.find(digest); step != steps_.end(); step = steps_.find(step->second.previous)) {
+        const auto [known, is_new] = seen_.try_emplace({step->second.office, step->second.length}, step->first);
+        if (known->second != step->first)
+          members_.oracle().report_violation(
+              invariant::results_are_final,
+              fmt::format("the result of seq {} has changed, and no confirmed break names it", step->second.seq));
+        if (!is_new) break;
+      }
+    }
+  }
+
+  LinkedGroups& linked_;
+  SimulatedMembers& members_;
+  std::set<std::uint64_t>& acknowledged_;
+  FaultInjector injector_;
+  Totals& totals_;
+  std::uint64_t faulty_seq_ = UINT64_MAX;  // 0 selects the next request.
+  std::uint64_t values_ = 1;               // The number of results that it can have.
+  bool is_replaying_offline_ = false;
+  std::map<std::uint64_t, HistoryStep> steps_;  // By digest.
+  // The digests that the replies imply, by office and length.
+  std::map<std::pair<std::uint64_t, std::uint64_t>, std::uint64_t> seen_;
+};
+
+}  // namespace lockstep::linked_groups

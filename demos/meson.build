@@ -2,7 +2,7 @@
 # The programs that each demo runs. ./dev demo builds these targets.
 alias_target('demo', bank)
 alias_target('disaster_demo', bank)
-alias_target('divergence_demo', cards)
+alias_target('divergence_demo', cards, cards_fixed)
 alias_target('exchange_demo', matching_engine, typescript)
 alias_target('explore_demo', broker)
 alias_target('groups_demo', regions)

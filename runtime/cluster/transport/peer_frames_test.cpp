@@ -265,10 +265,10 @@ TEST_CASE("an upgrade message of an unknown version or step is rejected") {
     return decode_upgrade_message(lockstep::encode(UpgradeMessage{header}));
   };
   CHECK(read(1, 1));
-  CHECK(read(1, 7));
+  CHECK(read(1, 8));
   CHECK_FALSE(read(2, 1));
   CHECK_FALSE(read(1, 0));
-  CHECK_FALSE(read(1, 8));
+  CHECK_FALSE(read(1, 9));
 }
 
 TEST_CASE("the entry kind is derived from the batch's records") {

@@ -178,8 +178,9 @@ class Incident:
     def steps(self, heading):
         return steps(heading, self.admins)
 
-    def drive(self, reads_clock=False):
+    def drive(self, reads_clock=False, fences=()):
         told = ask(self.leader(), "Drive", reads_clock=reads_clock)
+        self.wait_fenced(*fences)  # These members replace journal files while they restart.
         for i in self.cluster.running():
             wait_hashes_saved(self.cluster.nodes[i], self.cluster.data(i))
         return told
@@ -234,8 +235,7 @@ def test_one_member_reads_another_clock_value(incident):
     """The third member is down, so the leader keeps serving."""
     cluster, (fenced, down) = incident.cluster, incident.followers
     cluster.stop(down)
-    told = incident.drive(reads_clock=True)
-    incident.wait_fenced(fenced)
+    told = incident.drive(reads_clock=True, fences=[fenced])
     assert total(incident.leader()) == told
     status, upgrade, unfence = incident.steps("Some members are fenced")
     fails(1, ["first fix the cause"], *status)
@@ -255,8 +255,7 @@ def test_all_members_keep_what_the_leader_answered(incident, reads_clock):
     for i in incident.followers:
         incident.cluster.restart(i, {})
         incident.cluster.wait_healthy()
-    told = incident.drive(reads_clock)
-    incident.wait_fenced(0, 1, 2)
+    told = incident.drive(reads_clock, fences=range(3))
     (unfence,) = incident.steps("All members are fenced")
     fails(5, [shlex.join(unfence)], *incident.steps("Some members are fenced")[1])
     other = run(*unfence, "--from", str(incident.followers[0] + 1), status=1)
@@ -280,9 +279,8 @@ def test_a_rolling_restart_keeps_the_state(incident):
 @causes
 def test_all_members_have_lost_the_state(incident, reads_clock):
     cluster = incident.cluster
-    told = incident.drive(reads_clock)
+    told = incident.drive(reads_clock, fences=range(3) if reads_clock else ())
     if reads_clock:  # The leader saves its state when it is fenced, and its disk then loses that file.
-        incident.wait_fenced(0, 1, 2)
         os.remove(max(glob.glob(f"{cluster.data(incident.first_leader)}/snap-*")))
     incident.crash(0, 1, 2)
     preview, confirmed = incident.steps("The state that clients saw is lost")

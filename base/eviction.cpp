@@ -2,38 +2,70 @@
 #include "base/eviction.hpp"
 
 #include <algorithm>
+#include <array>
 #include <bit>
 #include <functional>
-#include <map>
 #include <utility>
 
 namespace lockstep {
 namespace {
 
-/// Keeps only the holders that have the most frequent key. The lowest key wins a tie.
-void keep_largest_group(std::vector<SlotHolder>& holders, std::uint64_t (*key_of)(const SlotHolder&)) {
-  std::map<std::uint64_t, std::size_t> sizes;
-  for (const SlotHolder& holder : holders) ++sizes[key_of(holder)];
-  const auto largest = std::ranges::max_element(sizes, {}, [](const auto& group) { return group.second; });
-  std::erase_if(holders, [&](const SlotHolder& holder) { return key_of(holder) != largest->first; });
+/// Orders holders from the least to the most recently used.
+constexpr auto recency_of = [](const SlotHolder& holder) { return std::pair(holder.last_use_ns, holder.id); };
+
+/// Returns the source with the most holders. The source that has been idle for longest wins a tie.
+std::uint64_t largest_source(const std::vector<SlotHolder>& holders) {
+  struct Source {
+    std::uint32_t count = 0;
+    std::uint32_t latest = 0;  // The index of its most recently used holder.
+  };
+  std::vector<Source> sources(std::bit_ceil(2 * holders.size()));  // A hash table with linear probing.
+  const std::size_t mask = sources.size() - 1;
+  for (std::uint32_t index = 0; index != holders.size(); ++index) {
+    const SlotHolder& holder = holders[index];
+    std::size_t at = (holder.source * 0x9E3779B97F4A7C15U) >> std::countl_zero(mask);
+    while (sources[at].count != 0 && holders[sources[at].latest].source != holder.source) at = (at + 1) & mask;
+    Source& source = sources[at];
+    if (source.count == 0 || recency_of(holder) > recency_of(holders[source.latest])) source.latest = index;
+    ++source.count;
+  }
+  const auto rank_of = [&](const Source& source) {
+    return std::pair(~source.count, recency_of(holders[source.latest]));
+  };
+  return holders[std::ranges::min(sources, {}, rank_of).latest].source;
 }
 
-/// Keeps the `count` holders that have the lowest keys, in ascending order.
+/// Keeps the largest group of holders with a similar number of uses. The least used group wins a tie.
+void keep_largest_group(std::vector<SlotHolder>& holders) {
+  constexpr std::uint64_t many_uses = 256;
+  const auto group_of = [](const SlotHolder& holder) {
+    return static_cast<std::size_t>(std::bit_width(std::min(holder.uses, std::uint64_t{many_uses})));
+  };
+  std::array<std::size_t, std::bit_width(many_uses) + 1> sizes = {};
+  for (const SlotHolder& holder : holders) ++sizes[group_of(holder)];
+  const auto largest = static_cast<std::size_t>(std::ranges::max_element(sizes) - sizes.begin());
+  std::erase_if(holders, [&](const SlotHolder& holder) { return group_of(holder) != largest; });
+}
+
+/// Keeps the `count` holders that have the lowest keys.
 template <class Key>
 void keep_lowest(std::vector<SlotHolder>& holders, std::size_t count, Key key_of) {
-  std::ranges::sort(holders, {}, key_of);
+  std::ranges::nth_element(holders, holders.begin() + static_cast<std::ptrdiff_t>(count), {}, key_of);
   holders.resize(count);
 }
 
 }  // namespace
 
 std::vector<SlotHolder> choose_slot_victims(std::vector<SlotHolder> holders) {
-  keep_largest_group(holders, [](const SlotHolder& holder) { return holder.source; });
-  keep_largest_group(
-      holders, [](const SlotHolder& holder) { return std::bit_floor(std::min<std::uint64_t>(holder.uses, 256)); });
+  const auto is_reserved = [](const SlotHolder& holder) { return holder.is_reserved; };
+  const auto reserved = static_cast<std::uint64_t>(std::ranges::count_if(holders, is_reserved));
+  if (is_within_reserve(reserved, holders.size())) std::erase_if(holders, is_reserved);
+  const std::uint64_t source = largest_source(holders);
+  std::erase_if(holders, [&](const SlotHolder& holder) { return holder.source != source; });
+  keep_largest_group(holders);
   keep_lowest(holders, holders.size() / 2 + 1, [](const SlotHolder& holder) { return ~holder.id; });
-  keep_lowest(holders, holders.size() / 64 + 1,
-              [](const SlotHolder& holder) { return std::pair(holder.last_use_ns, holder.id); });
+  keep_lowest(holders, holders.size() / 64 + 1, recency_of);
+  std::ranges::sort(holders, {}, recency_of);
   return holders;
 }
 

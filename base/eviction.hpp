@@ -17,13 +17,20 @@ struct SlotHolder {
   std::uint64_t source = 0;  ///< The client's principal, a hash of its IP address, or 0 if unknown.
   std::uint64_t uses = 0;    ///< How often the client has used the slot.
   std::int64_t last_use_ns = 0;
+  bool is_reserved = false;  ///< The client is a principal of the credentials file.
 };
+
+/// Returns true if `reserved` of `all` slots are within the reserve, so that only the other slots may be evicted.
+[[nodiscard]] constexpr bool is_within_reserve(std::uint64_t reserved, std::uint64_t all) {
+  return 2 * reserved <= all;
+}
 
 /// Returns the holders to evict: at least one, and at most about 1% of `holders`, which must not be empty.
 ///
-/// The candidates are narrowed in four steps: to the `source` with the most holders, to the largest group with a
-/// similar number of `uses`, to the newer half of that group, and to the least recently used. A flood of new
-/// connections or sessions therefore evicts its own members instead of established clients.
+/// Reserved holders are spared while they have at most half of the slots. The candidates are then narrowed in four
+/// steps: to the `source` with the most holders (the idlest of several), to the largest group with a similar number of
+/// `uses`, to the newer half of that group, and to the least recently used. A flood of new connections or sessions
+/// therefore evicts its own members instead of established clients. Takes linear time on average.
 [[nodiscard]] std::vector<SlotHolder> choose_slot_victims(std::vector<SlotHolder> holders);
 
 struct MemoryHolder {

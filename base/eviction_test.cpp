@@ -28,6 +28,26 @@ TEST_CASE("a flood evicts only holders that resemble the flood") {
   CHECK(survives_flood({.id = 100, .source = 1, .uses = 1, .last_use_ns = 300}));
 }
 
+TEST_CASE("reserved holders are spared while they have at most half of the slots") {
+  for (std::uint64_t reserved = 2; reserved <= 10; ++reserved) {
+    std::vector<SlotHolder> table;
+    for (std::uint64_t id = 1; id <= 10; ++id)
+      table.push_back({.id = id, .source = id <= reserved ? 1 : id, .is_reserved = id <= reserved});
+    CHECK(choose_slot_victims(table).at(0).is_reserved == (reserved > 5));
+  }
+}
+
+TEST_CASE("of sources with equally many slots, the one that has been idle for longest loses a slot") {
+  for (std::uint64_t idle = 0; idle != 50; ++idle) {
+    std::vector<SlotHolder> table;
+    for (std::uint64_t source = 0; source != 50; ++source) {
+      table.push_back({.id = source, .source = source, .last_use_ns = source == idle ? 5 : 1});
+      table.push_back({.id = 100 + source, .source = source, .last_use_ns = source == idle ? 5 : 9});
+    }
+    CHECK(choose_slot_victims(table).at(0).source == idle);
+  }
+}
+
 TEST_CASE("memory is taken from a stalled holder before a larger active one, and never from a small one") {
   const auto victims = choose_memory_victims({{1, 500, 0}, {2, 300, 1'000'000'000}, {3, 100, INT64_MAX}}, 800);
   REQUIRE(victims.size() == 1);

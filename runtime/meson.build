@@ -50,6 +50,7 @@ runtime_sources = files(
   'perimeter/rate_limiter.cpp',
   'perimeter/subscriptions.cpp',
   'sequencer/session_directory.cpp',
+  'sequencer/session_shares.cpp',
   'storage/checkpoint_agent.cpp',
 )
 runtime_cold_sources = files(
@@ -111,6 +112,7 @@ execution_sources = files(
   'executor/effect_router.cpp',
   'executor/evidence_recorder.cpp',
   'executor/executor.cpp',
+  'executor/reply_holdings.cpp',
   'executor/reply_store.cpp',
   'executor/session_table.cpp',
   'queries/query_runner.cpp',
@@ -170,6 +172,7 @@ runtime_tests = files(
   'executor/keys_test.cpp',
   'executor/prefetcher_test.cpp',
   'executor/principal_test.cpp',
+  'executor/reply_holdings_test.cpp',
   'executor/reply_store_test.cpp',
   'executor/session_table_test.cpp',
   'executor/sessions_test.cpp',

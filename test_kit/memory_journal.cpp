@@ -34,10 +34,10 @@ void MemoryJournal::add(const Message& message, std::span<const std::byte> paylo
 }
 
 std::uint64_t MemoryJournal::add_session_open(std::uint64_t secret, RouteId route, std::int64_t time_ns,
-                                              std::uint64_t resume) {
+                                              std::uint64_t resume, Principal principal) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionOpen(fbb, secret));
-  append({.kind = RecordKind::session_open, .requester = Requester::of_session(resume)}, {.route = route}, {},
+  append({.kind = RecordKind::session_open, .requester = Requester::of_session(resume)}, {principal, route}, {},
          std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), time_ns);
   return resume != 0 ? resume : seq_;
 }

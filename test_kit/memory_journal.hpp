@@ -36,7 +36,8 @@ class MemoryJournal {
   /// Adds a record to the open batch. The timestamp is clamped so that it never decreases.
   void add(const Message& message, std::span<const std::byte> payload, std::int64_t time_ns);
   /// Opens a session on connection `route`, or resumes session `resume` if nonzero. Returns the session ID.
-  std::uint64_t add_session_open(std::uint64_t secret, RouteId route, std::int64_t time_ns, std::uint64_t resume = 0);
+  std::uint64_t add_session_open(std::uint64_t secret, RouteId route, std::int64_t time_ns, std::uint64_t resume = 0,
+                                 Principal principal = anonymous);
   /// Adds a record that closes `session`. `route` is the requesting connection, or none if the session expired.
   void add_session_close(std::uint64_t session, RouteId route, std::int64_t time_ns);
   void add_resolve(const Address& actor, std::uint64_t call, control::Resolution resolution, std::int64_t time_ns);

@@ -55,6 +55,12 @@ groups:
         expr: lockstep_arena_fullest_ratio >= 0.8
       - alert: LockstepShardNearlyFull
         expr: lockstep_shard_fullest_ratio >= 0.8
+      - alert: LockstepStoredRepliesHigh
+        expr: lockstep_stored_reply_bytes / lockstep_stored_reply_limit_bytes >= 0.4
+        for: 1m
+      - alert: LockstepSessionsNearlyFull
+        expr: lockstep_sessions / lockstep_sessions_limit >= 0.8
+        for: 1m
       - alert: LockstepLimitExceeded
         expr: increase(lockstep_traps_total{kind=~"arena_exhausted|shard_full|stream_full|effect_bytes|too_many_effects|write_budget|message_flood"}[10m]) > 0
       - alert: LockstepBackpressure

@@ -167,6 +167,22 @@ tests:
           - {labels: '{alertname="LockstepArenaHalfFull"}', value: 1}
           - {labels: '{alertname="LockstepArenaNearlyFull"}', value: 1}
           - {labels: '{alertname="LockstepShardNearlyFull"}', value: 1}
+  - name: stored replies and sessions fire before a principal is limited
+    interval: 10s
+    input_series:
+      - {series: 'lockstep_stored_reply_bytes{pool="small"}', values: '39x12 40x12'}
+      - {series: 'lockstep_stored_reply_limit_bytes{pool="small"}', values: '100x25'}
+      - {series: 'lockstep_sessions', values: '79x12 80x12'}
+      - {series: 'lockstep_sessions_limit', values: '100x25'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="LockstepSessionsNearlyFull"}', value: 1}
+          - {labels: '{alertname="LockstepStoredRepliesHigh"}', value: 1}
   - name: each certificate fires 14 days before it expires
     interval: 10s
     input_series:

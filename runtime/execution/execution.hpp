@@ -158,6 +158,7 @@ class Execution {
     return sum;
   }
   [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
+  [[nodiscard]] const SharedReplyStore& reply_store() const { return reply_store_; }
   [[nodiscard]] const NextDue& due(std::uint32_t executor) const { return due_[executor]; }
   [[nodiscard]] ByteRing& replies(std::uint32_t executor, std::uint32_t perimeter) {
     return *replies_[executor * options_.perimeters + perimeter];

@@ -111,6 +111,8 @@ class Executor {
   [[nodiscard]] Prefetcher& prefetcher() { return prefetcher_; }
   [[nodiscard]] SessionTable& sessions() { return sessions_; }
   [[nodiscard]] Scrubber& scrubber() { return scrubber_; }
+  /// Returns the principals with the most bytes of stored replies in this executor's shards. Thread-safe.
+  [[nodiscard]] const LargestHolders& reply_holders() const { return sessions_.largest_holders(); }
 
  private:
   enum class Phase : std::uint8_t {

@@ -6,11 +6,13 @@
 
 #include "runtime/core/frames.hpp"
 #include "runtime/core/placement.hpp"
+#include "runtime/core/principals.hpp"
 
 namespace lockstep {
 namespace {
 
 constexpr std::size_t chunks_per_list = 512;
+constexpr std::uint64_t list_bytes = chunks_per_list * sizeof(ReplyChunk);
 /// An executor keeps up to this many free chunks for itself.
 constexpr std::size_t max_kept_chunks = 8192;
 
@@ -26,9 +28,10 @@ SharedReplyStore::SharedReplyStore(std::uint32_t executors, std::uint32_t max_le
 ReplyStore::ReplyStore(const Limits& limits, SharedReplyStore& shared, std::uint32_t executor)
     : shares_(limits.shards), shared_(shared), history_(shared.histories_[executor]), is_active_(limits.shards) {
   for (const Pool pool : {small, large}) {
-    const std::uint64_t pool_bytes = limits.reply_bytes / 4 * (pool == small ? 3 : 1);
-    own_bytes_[pool] = pool_bytes / 4 / limits.shards;
-    lendable_bytes_[pool] = pool_bytes - own_bytes_[pool] * limits.shards;
+    const std::uint64_t bytes = pool_bytes(limits, pool);
+    own_bytes_[pool] = bytes / 4 / limits.shards;
+    lendable_bytes_[pool] = bytes - own_bytes_[pool] * limits.shards;
+    reserve_bytes_[pool] = bytes / 16;
   }
 }
 
@@ -59,21 +62,27 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
   return usage;
 }
 
-[[gnu::noinline]] ReplyStore::Room ReplyStore::borrow(Pool pool, std::uint32_t shard, std::uint64_t bytes,
-                                                      std::uint64_t held_bytes) {
+[[gnu::noinline]] ReplyStore::Room ReplyStore::room(Pool pool, std::uint32_t shard, const Claim& claim,
+                                                    std::uint64_t freed_bytes) {
+  const std::uint64_t wanted_bytes = used_bytes(pool, shard) - freed_bytes + claim.bytes;
+  if (wanted_bytes + claim.assured_bytes <= own_bytes_[pool]) return Room::yes;
   if (!offer_) offer_ = compute_offer();
   if (!offer_) return Room::unknown;
   may_have_borrowed_ = true;
-  const std::uint64_t limit = limit_bytes(pool, shard);
-  if (used_bytes(pool, shard) + bytes > limit) return Room::no;
-  // A shard cannot know what the others have taken in this batch, so it assumes that they have as much left as it has.
-  const std::uint64_t free_bytes = (limit - used_bytes(pool, shard)) * offer_->active_shards;
-  const bool is_fair = free_bytes > lendable_bytes_[pool] / 4 || held_bytes <= 4 * free_bytes / shares_.size();
-  return is_fair ? Room::yes : Room::no;
-}
-
-[[gnu::noinline]] std::uint64_t ReplyStore::limit_bytes(Pool pool, std::uint32_t shard) const {
-  return own_bytes_[pool] + shares_[shard].borrowed_bytes[pool] + offer_.value().share_bytes[pool];
+  const std::uint64_t active = offer_->active_shards;
+  const auto is_granted_from = [&](std::uint64_t offered_bytes) {
+    const std::uint64_t limit = own_bytes_[pool] + shares_[shard].borrowed_bytes[pool] + offered_bytes / active;
+    if (wanted_bytes + claim.assured_bytes > limit) return false;
+    // A shard cannot know what the others have taken in this batch, so it assumes that they have as much left as it
+    // has.
+    const std::uint64_t free_bytes = (limit - wanted_bytes) * active;
+    return free_bytes > (lendable_bytes_[pool] - reserve_bytes_[pool]) / 4 ||
+           claim.held_bytes + claim.bytes <= 4 * free_bytes / shares_.size();
+  };
+  // While the reserve is in use, memory that becomes free in the batch must refill it.
+  const std::uint64_t reserve = std::min(offer_->free_bytes[pool], reserve_bytes_[pool]);
+  if (reserve == reserve_bytes_[pool] && is_granted_from(offer_->free_bytes[pool] - reserve)) return Room::yes;
+  return has_reserve(claim.principal) && is_granted_from(reserve) ? Room::yes : Room::no;
 }
 
 [[gnu::noinline]] std::optional<ReplyStore::Offer> ReplyStore::compute_offer() {
@@ -95,11 +104,12 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
     is_active_[shard] = true;
   }
   active = std::clamp<std::uint64_t>(active, 1, shares_.size());
-  return Offer{active, {free_bytes[small] / active, free_bytes[large] / active}};
+  return Offer{active, free_bytes};
 }
 
 [[gnu::noinline]] void ReplyStore::take_list() {
   const std::lock_guard lock(shared_.mutex_);
+  shared_.taken_bytes_.add(list_bytes);
   if (shared_.free_lists_.empty()) {
     auto& block = shared_.blocks_.emplace_back(std::make_unique_for_overwrite<ReplyChunk[]>(chunks_per_list));
     for (std::size_t i = chunks_per_list; i-- != 0;) free(&block[i]);
@@ -117,6 +127,7 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
   ReplyChunk* const list = free_;
   free_ = std::exchange(last->next, nullptr);
   const std::lock_guard lock(shared_.mutex_);
+  shared_.taken_bytes_.add(-list_bytes);
   shared_.free_lists_.push_back(list);
 }
 

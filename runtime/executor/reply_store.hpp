@@ -12,8 +12,14 @@
 /// * A quarter of a pool is divided equally. A shard uses its own part without asking.
 /// * Shards borrow the rest. In one batch, each shard that is active in the batch may borrow an equal share of what was
 ///   free after the previous batch. An executor that wants to borrow waits until all have finished that batch.
-/// * The last quarter of the borrowed memory is only for clients that hold little: at most four times the free memory
-///   per shard. This is a "dynamic threshold" (Choudhury and Hahne, IEEE/ACM Transactions on Networking, 1998).
+/// * A sixteenth of a pool is lent only to the principals of the credentials file. To other clients it is never free.
+/// * The last quarter of the other borrowed memory, and that reserve, are only for principals that hold little in the
+///   shard: at most four times the free memory per shard. This is a "dynamic threshold" (Choudhury and Hahne, IEEE/ACM
+///   Transactions on Networking, 1998).
+///
+/// With a sixteenth of the pool free, the threshold equals a shard's own part. A principal that is alone must hold more
+/// than that part to borrow. It therefore leaves about a sixteenth free besides the reserve, in whatever order it fills
+/// the shards. For the same reason, the reserve does not let a service take what remains for the users.
 
 #include <array>
 #include <cstddef>
@@ -24,7 +30,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/metrics.hpp"
 #include "journal/format/batch.hpp"
+#include "lockstep/address.hpp"
 #include "lockstep/limits.hpp"
 #include "runtime/core/batch_pool.hpp"
 
@@ -42,6 +50,9 @@ class SharedReplyStore {
   /// No executor may be more than `max_lead` batches ahead of another.
   SharedReplyStore(std::uint32_t executors, std::uint32_t max_lead);
 
+  /// Returns the memory that the executors have taken. Each may keep 1 MiB more than it needs.
+  [[nodiscard]] std::uint64_t taken_bytes() const { return taken_bytes_.value(); }
+
  private:
   friend class ReplyStore;
 
@@ -56,9 +67,10 @@ class SharedReplyStore {
   };
 
   std::vector<History> histories_;
-  std::mutex mutex_;  // Guards the next two members. It is taken once for a list of chunks.
+  std::mutex mutex_;  // Guards the next three members. It is taken once for a list of chunks.
   std::vector<std::unique_ptr<ReplyChunk[]>> blocks_;
   std::vector<ReplyChunk*> free_lists_;
+  Counter taken_bytes_;  // Readers need no lock.
 };
 
 /// One executor's access to the store. Executor thread only.
@@ -72,6 +84,18 @@ class ReplyStore {
     unknown,  ///< Another executor has not finished the previous batch. Ask again later.
   };
 
+  /// A client's demand for more memory in one shard.
+  struct Claim {
+    Principal principal = anonymous;
+    std::uint64_t held_bytes = 0;  ///< What the client already holds there.
+    std::uint64_t bytes = 0;
+    std::uint64_t assured_bytes = 0;  ///< Must fit too, but is mostly returned at once. The threshold ignores it.
+  };
+
+  [[nodiscard]] static constexpr std::uint64_t pool_bytes(const Limits& limits, Pool pool) {
+    return limits.reply_bytes / 4 * (pool == small ? 3 : 1);
+  }
+
   ReplyStore(const Limits& limits, SharedReplyStore& shared, std::uint32_t executor);
 
   /// `batch` must stay readable until end_batch().
@@ -81,13 +105,13 @@ class ReplyStore {
   /// Call once, after charging for the contents of a snapshot and before the first batch of any executor.
   void resume(std::uint64_t running);
 
-  /// Tells whether `shard` may use `bytes` more, for a client that already holds `held_bytes` there.
-  [[nodiscard]] Room room(Pool pool, std::uint32_t shard, std::uint64_t bytes, std::uint64_t held_bytes) {
-    if (shares_[shard].used_bytes[pool] + bytes + held_bytes / 4 <= own_bytes_[pool]) return Room::yes;
-    return borrow(pool, shard, bytes, held_bytes);
+  /// Returns true if `bytes` more fit in the shard's own part, so that room() would agree for any client.
+  [[nodiscard]] bool has_own_room(Pool pool, std::uint32_t shard, std::uint64_t bytes) const {
+    return used_bytes(pool, shard) + bytes <= own_bytes_[pool];
   }
-  /// Returns how much `shard` may use in this batch. Call only after room() has returned `no`.
-  [[nodiscard]] std::uint64_t limit_bytes(Pool pool, std::uint32_t shard) const;
+  /// Tells whether `shard` may grant a claim, supposing that it first frees `freed_bytes`.
+  [[nodiscard]] Room room(Pool pool, std::uint32_t shard, const Claim& claim, std::uint64_t freed_bytes = 0);
+  [[nodiscard]] const SharedReplyStore& shared() const { return shared_; }
   [[nodiscard]] std::uint64_t used_bytes(Pool pool, std::uint32_t shard) const {
     return shares_[shard].used_bytes[pool];
   }
@@ -116,10 +140,9 @@ class ReplyStore {
   /// What every executor computes alike for one batch.
   struct Offer {
     std::uint64_t active_shards = 0;
-    std::array<std::uint64_t, 2> share_bytes = {};  ///< The part of the free memory that one shard may borrow.
+    std::array<std::uint64_t, 2> free_bytes = {};  ///< What was not borrowed, including the reserve.
   };
 
-  [[nodiscard]] Room borrow(Pool pool, std::uint32_t shard, std::uint64_t bytes, std::uint64_t held_bytes);
   [[nodiscard]] std::optional<Offer> compute_offer();
   [[nodiscard]] SharedReplyStore::Usage measure(std::uint64_t running);
   void take_list();
@@ -129,7 +152,8 @@ class ReplyStore {
   std::size_t free_count_ = 0;
   std::vector<Share> shares_;  // Indexed by shard.
   std::array<std::uint64_t, 2> own_bytes_ = {};
-  std::array<std::uint64_t, 2> lendable_bytes_ = {};
+  std::array<std::uint64_t, 2> lendable_bytes_ = {};  // Includes the reserve.
+  std::array<std::uint64_t, 2> reserve_bytes_ = {};
   SharedReplyStore& shared_;
   SharedReplyStore::History& history_;
   std::uint64_t batches_ = 0;  // Number of batches finished.

@@ -7,12 +7,15 @@
 #include <algorithm>
 #include <map>
 #include <random>
+#include <string>
 #include <utility>
 #include <vector>
 
 #include "lockstep/wire.hpp"
+#include "runtime/core/principals.hpp"
 #include "runtime/testing/drifting_replica.hpp"
 #include "runtime/testing/replier.hpp"
+#include "runtime/testing/session_table_fixture.hpp"
 #include "runtime/testing/snapshot_fixture.hpp"
 
 namespace lockstep::reply_store_test {
@@ -44,7 +47,7 @@ class RandomClients {
   static constexpr std::size_t max_sessions = 6;
 
   RandomClients(const Limits& limits, std::uint64_t seed) : load_(limits), random_(seed) {
-    while (clients_.size() < max_sessions) clients_.push_back({load_.open_session()});
+    while (clients_.size() < max_sessions) clients_.push_back({load_.open_session_of(any_principal())});
     for (int batch = 0; batch < 60; ++batch) {
       if (batch % 10 == 0) actors_ = {below(32), 1 + below(2) * below(32)};
       for (std::uint64_t i = below(8) == 0 ? 0 : below(40); i != 0; --i) step();
@@ -63,6 +66,7 @@ class RandomClients {
   };
 
   std::uint64_t below(std::uint64_t bound) { return random_() % bound; }
+  Principal any_principal() { return below(2) * first_token_principal + below(2); }
   RouteId new_route() { return route_id(1, 0, ++connections_); }
 
   void step() {
@@ -71,9 +75,9 @@ class RandomClients {
     const std::uint64_t action = below(200);
     if (action == 0) {
       load_.close_session(client.session);
-      client = {load_.open_session(new_route())};
+      client = {load_.open_session_of(any_principal(), new_route())};
     } else if (action < 4) {
-      load_.open_session(new_route(), client.session);
+      load_.open_session_of(any_principal(), new_route(), client.session);
     } else if (action < 10) {
       client.ack_below += below(client.next - client.ack_below + 1);
     } else if (action < 60 && !sent_.empty()) {
@@ -91,7 +95,7 @@ class RandomClients {
                     .actor = actors_.first + below(actors_.second),
                     .reply_bytes = below(size_bounds[below(std::size(size_bounds))]),
                     .hops = static_cast<std::uint32_t>(below(2) * below(12)),
-                    .principal = below(3),
+                    .principal = any_principal(),
                     .route = new_route()};
     if (below(3) == 0) return request;
     request.requester = Requester::of_session(client.session);
@@ -256,6 +260,147 @@ TEST_CASE("a principal or a session that floods the shards leaves room for other
       }
     }
   }
+}
+
+constexpr Principal service = 1;
+constexpr Principal user = first_token_principal;
+
+/// Lets principals claim memory in a store of the default size. The oracle is the record of what each was granted.
+class Contest {
+ public:
+  static constexpr Limits limits = {};
+
+  explicit Contest(ReplyStore::Pool pool) : pool_(pool) { store_.begin_batch({&batch_, {}}); }
+
+  [[nodiscard]] std::uint64_t pool_bytes() const { return ReplyStore::pool_bytes(limits, pool_); }
+  [[nodiscard]] std::uint64_t total_bytes() const { return total_bytes_; }
+  void next_batch(std::uint32_t active_shards) { store_.end_batch(active_shards); }
+  bool has_room(Principal principal, std::uint32_t shard, std::uint64_t bytes) {
+    return store_.room(pool_, shard, {principal, held_[{principal, shard}], bytes}) == ReplyStore::Room::yes;
+  }
+  /// Takes all that the store grants, in pieces of `bytes` and then in ever smaller ones.
+  void take_all(Principal principal, std::uint32_t shard, std::uint64_t bytes) {
+    for (; bytes >= sizeof(ReplyChunk); bytes /= 2) {
+      while (has_room(principal, shard, bytes)) {
+        store_.charge(pool_, shard, bytes);
+        held_[{principal, shard}] += bytes;
+        total_bytes_ += bytes;
+      }
+    }
+  }
+  void release(Principal principal, std::uint32_t shard) {
+    const std::uint64_t bytes = std::exchange(held_[{principal, shard}], 0);
+    store_.refund(pool_, shard, bytes);
+    total_bytes_ -= bytes;
+  }
+  /// Runs batches with random sets of active shards, and calls act(shard) for each of those.
+  void run(std::mt19937_64& random, const auto& act) {
+    for (int batch = 0; batch != 100; ++batch) {
+      const std::uint32_t active = 1U << (random() % 2 * (random() % 7));
+      const auto first = static_cast<std::uint32_t>(random() % limits.shards);
+      next_batch(active);
+      for (std::uint32_t i = 0; i != active; ++i) act((first + i) % limits.shards);
+      REQUIRE(total_bytes_ <= pool_bytes());
+    }
+  }
+
+ private:
+  ReplyStore::Pool pool_;
+  SharedReplyStore shared_{1, 1};
+  ReplyStore store_{limits, shared_, 0};
+  BatchHeader batch_;
+  std::map<std::pair<Principal, std::uint32_t>, std::uint64_t> held_;
+  std::uint64_t total_bytes_ = 0;
+};
+
+TEST_CASE("one principal can use most of a pool, and leaves room in every shard and batch however it fills them") {
+  for (std::uint64_t seed = 0; seed != 16; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    Contest contest(seed % 2 == 0 ? ReplyStore::small : ReplyStore::large);
+    const Principal greedy = seed % 4 < 2 ? service : user;
+    const std::uint64_t promised_bytes = contest.pool_bytes() / 32 / Contest::limits.shards;
+    contest.run(random, [&](std::uint32_t shard) {
+      if (seed >= 8 && random() % 4 == 0) contest.release(greedy, shard);
+      contest.take_all(greedy, shard, 65'536 + random() % (32U << 20U));
+      for (const Principal other : {anonymous, service + 1, user + 1})
+        REQUIRE(contest.has_room(other, shard, promised_bytes));
+    });
+    CHECK(contest.total_bytes() > contest.pool_bytes() / 2);
+  }
+}
+
+TEST_CASE("no number of users takes the reserve, even as a service returns parts of it") {
+  for (std::uint64_t seed = 0; seed != 4; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    Contest contest(seed % 2 == 0 ? ReplyStore::small : ReplyStore::large);
+    Principal next_user = user;
+    contest.run(random, [&](std::uint32_t shard) {
+      contest.release(service, shard);
+      contest.take_all(anonymous, shard, 1U << 20U);
+      for (int i = 0; i != 8; ++i) contest.take_all(++next_user, shard, 1U << 20U);
+      contest.take_all(service, shard, 1U << 20U);
+    });
+    for (std::uint32_t shard = 0; shard != Contest::limits.shards; ++shard) contest.release(service, shard);
+    CHECK(contest.total_bytes() <= contest.pool_bytes() / 16 * 15);
+    contest.next_batch(Contest::limits.shards);
+    for (std::uint32_t shard = 0; shard != Contest::limits.shards; ++shard) {
+      for (int i = 0; i != 16; ++i) contest.take_all(++next_user, shard, 1U << 20U);
+      CHECK_FALSE(contest.has_room(++next_user, shard, 1024));
+      CHECK(contest.has_room(service, shard, contest.pool_bytes() / 32 / Contest::limits.shards));
+    }
+  }
+}
+
+/// Sends the first request of a new session, or a request with a new key. Returns the verdict for its retry.
+Verdict submit(SessionTableFixture& fixture, Principal principal, std::uint64_t number, std::size_t reply_bytes) {
+  const bool has_key = number % 2 == 0;
+  const auto admit = [&] {
+    return (has_key ? fixture.admit_key(number, principal) : fixture.admit(number, number, 0)).verdict;
+  };
+  fixture.next_batch();
+  if (!has_key && fixture.table().find(number) == nullptr)
+    REQUIRE(fixture.table().open(number, 1, RouteId{1}, 0, 0, principal));
+  if (admit() == Verdict::fresh && reply_bytes != 0)
+    fixture.reply(has_key ? SessionTableFixture::key_requester : Requester::of_session(number), number,
+                  std::string(reply_bytes, 'x'));
+  return admit();
+}
+
+TEST_CASE("the sessions, keys and running requests of a principal count together, also after a restore") {
+  for (const std::size_t bytes : {0U, 1U, 100U, 4096U, 5000U, 16'000U}) {
+    CAPTURE(bytes);
+    SessionTableFixture original(small_limits);
+    REQUIRE(submit(original, user + 1, 1, 12'000) == Verdict::replied);
+    for (std::uint64_t number = 100; number != 1500; ++number) submit(original, user, number, bytes);
+    SessionTableFixture restored(small_limits, original.save());
+    for (SessionTableFixture* const fixture : {&original, &restored}) {
+      CHECK(submit(*fixture, user, 2001, 1) == Verdict::no_capacity);
+      CHECK(submit(*fixture, user, 2002, 1) == Verdict::keys_full);
+      CHECK(submit(*fixture, user + 1, 1, 0) == Verdict::replied);
+      CHECK(submit(*fixture, user + 2, 2, 4096) == Verdict::replied);
+      CHECK(submit(*fixture, user + 2, 3, 5000) == Verdict::replied);
+      fixture->table().audit();
+      REQUIRE_FALSE(fixture->table().publish_usage(0));
+      const HolderRanking ranking = fixture->table().largest_holders().read();
+      REQUIRE(ranking.largest().size() == 3);
+      CHECK(ranking.largest()[0].principal == user);
+      CHECK(ranking.largest()[1].amount == SessionTable::request_bytes + 12'800);
+    }
+  }
+}
+
+TEST_CASE("an idle node needs a batch to remove expired keys only while they take much memory") {
+  SessionTableFixture fixture({.idempotency_window_ms = 1000});
+  submit(fixture, user, 2, 1'000'000);
+  CHECK(fixture.table().cleanup_due_ns() == INT64_MAX);
+  for (std::uint64_t key = 4; key != 24; key += 2) submit(fixture, user, key, 1'000'000);
+  REQUIRE(fixture.table().cleanup_due_ns() == 2 * window_ns);
+  fixture.set_time(2 * window_ns);
+  fixture.next_batch();
+  CHECK(fixture.table().saved_bytes(0) == 0);
+  CHECK(fixture.table().cleanup_due_ns() == INT64_MAX);
 }
 
 TEST_CASE("the keys of an idle shard expire, and another shard gets their memory") {

@@ -23,12 +23,13 @@ void Scrubber::step(std::int64_t now_ns) {
   // tiny arena costs a few cache misses.
   constexpr std::uint64_t min_cost_bytes = 1024;
   next_step_ns_ = now_ns + step_interval_ns;
+  const bool is_ranking = sessions_.publish_usage(now_ns);
   if (collapser_ && collapser_->step()) return;
   for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
     if (!find_next_page()) {
       next_ = {};
       corrupt_pages_.set(std::exchange(found_in_pass_, 0));
-      next_step_ns_ = now_ns + rest_ns;
+      if (!is_ranking) next_step_ns_ = now_ns + rest_ns;
       return;
     }
     ShardMemory& memory = shard_at(next_).memory;

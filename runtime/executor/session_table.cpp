@@ -47,7 +47,7 @@ std::uint64_t fingerprint_of(const RecordView& record, const HashSecret& secret)
 }
 
 std::uint64_t hash_of_session(const SavedSession& session) {
-  return xxh3_64_of(xxh3_64_of(session.number, session.secret), std::to_underlying(session.route));
+  return xxh3_64_of(xxh3_64_of(session.number, session.secret) + session.principal, std::to_underlying(session.route));
 }
 
 /// `saved` must have its reply, or have lost it.
@@ -147,7 +147,7 @@ void SessionTable::audit() {
     }
   }
   for (const Keys& keys : keys_) {
-    for (const StoredReply* const stored : keys.by_expiry) {
+    for (const StoredReply* const stored : keys) {
       LOCKSTEP_ASSERT(stored->requester.is_key(), "only an idempotency key may expire by time");
       digests[stored->shard] += hash_of_key(stored->request, stored->keyed.use);
       count(*stored);
@@ -156,37 +156,68 @@ void SessionTable::audit() {
   LOCKSTEP_ASSERT(running == running_, "each request without a reply must be counted");
   LOCKSTEP_CROSS_CHECK(digests == digests_ || corrupt_replies() != 0,
                        "a shard's digest must be the sum of the hashes of its replies, keys and sessions");
+  audit_holdings();
   audits_.note_audited(items);
+}
+
+void SessionTable::audit_holdings() const {
+  std::uint64_t bytes = 0;
+  const auto count = [&](const StoredReply* stored) {
+    bytes += request_bytes + (stored->has_chunks() ? chunk_bytes_for(stored->length) : 0);
+    if (stored->requester.is_key() && stored->state == RequestState::running) bytes += assured_bytes;
+  };
+  for (const auto& [number, session] : sessions_)
+    if (session.principal != anonymous) std::ranges::for_each(unacknowledged(session), count);
+  for (const Keys& keys : keys_) std::ranges::for_each(keys, count);
+  LOCKSTEP_CROSS_CHECK(bytes == holdings_.counted_bytes(), "each stored request must count for its principal");
+}
+
+[[gnu::noinline]] bool SessionTable::publish_usage(std::int64_t now_ns) {
+  constexpr std::int64_t interval_ns = 500'000'000;
+  if (now_ns < next_usage_ns_) return false;
+  for (const ReplyStore::Pool pool : {ReplyStore::small, ReplyStore::large}) {
+    std::uint64_t bytes = 0;
+    for (std::uint32_t shard = 0; shard != genesis_.shards; ++shard) bytes += store_.used_bytes(pool, shard);
+    published_bytes_[pool].set(bytes);
+  }
+  const auto ranking = holdings_.rank(published_bytes(ReplyStore::small) + published_bytes(ReplyStore::large));
+  if (!ranking) return true;
+  largest_holders_.publish(*ranking);
+  next_usage_ns_ = now_ns + interval_ns;
+  return false;
 }
 
 // Sessions.
 
 bool SessionTable::open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns,
-                        std::uint32_t expiry_ms) {
+                        std::uint32_t expiry_ms, Principal principal) {
   if (size() >= genesis_.max_sessions) return false;
   Session& session = sessions_[number];
   LOCKSTEP_ASSERT(session.number == 0, "the number of a session must not be reused");
   session = {{number, secret, route, stamp_ns, 0, expiry_ms}, {}};
+  session.principal = principal;
   hash_session(session, 1);
   return true;
 }
 
 std::optional<RouteId> SessionTable::resume(std::uint64_t number, std::uint64_t secret, RouteId route,
-                                            std::int64_t stamp_ns) {
+                                            std::int64_t stamp_ns, Principal principal) {
   Session* const session = look_up(number);
   if (session == nullptr || session->secret != secret) return std::nullopt;
   hash_session(*session, -1);
   const RouteId before = std::exchange(session->route, route);
   session->last_activity_ns = stamp_ns;
+  if (session->principal == anonymous) set_principal(*session, principal);
   hash_session(*session, 1);
   return before;
 }
 
 std::optional<RouteId> SessionTable::close(std::uint64_t number) {
-  const Session* const session = look_up(number);
+  Session* const session = look_up(number);
   if (session == nullptr) return std::nullopt;
-  for (StoredReply* const stored : unacknowledged(*session)) destroy(*stored);
   hash_session(*session, -1);
+  set_principal(*session, anonymous);
+  for (StoredReply* const stored : unacknowledged(*session)) destroy(*stored);
   last_ = &no_session_;
   return sessions_.extract(number).mapped().route;
 }
@@ -202,7 +233,30 @@ void SessionTable::hash_session(const Session& session, int sign) {
   digests_[0] += static_cast<std::uint64_t>(sign) * hash_of_session(session);
 }
 
+/// Makes a session and its replies count for another principal.
+void SessionTable::set_principal(Session& session, Principal principal) {
+  const Principal before = std::exchange(session.principal, principal);
+  if (before == principal) return;
+  const auto move = [&](ReplyStore::Pool pool, std::uint32_t shard, std::uint64_t bytes) {
+    if (before != anonymous) holdings_.subtract(before, pool, shard, bytes);
+    if (principal != anonymous) holdings_.add(principal, pool, shard, bytes);
+  };
+  for (const StoredReply* const stored : unacknowledged(session)) {
+    move(ReplyStore::small, stored->shard, request_bytes);
+    if (stored->has_chunks()) move(pool_of(stored->length), stored->shard, chunk_bytes_for(stored->length));
+  }
+}
+
+/// Stops counting the records of the acknowledged requests for the session's principal.
+[[gnu::noinline]] void SessionTable::release_acknowledged(const Session& session) {
+  for (const StoredReply* const stored : unacknowledged(session)) {
+    if (stored->request >= session.ack_below) return;
+    holdings_.subtract(session.principal, ReplyStore::small, stored->shard, request_bytes);
+  }
+}
+
 [[gnu::noinline]] void SessionTable::drop_acknowledged(Session& session) {
+  if (session.principal != anonymous) release_acknowledged(session);
   std::vector<StoredReply*>& replies = session.replies;
   auto oldest = replies.begin() + static_cast<std::ptrdiff_t>(session.oldest);
   const std::uint64_t ack_below = session.ack_below;
@@ -236,10 +290,12 @@ RequestAdmission SessionTable::admit(Session& session, const RecordHeader& recor
 }
 
 inline RequestAdmission SessionTable::append(Session& session, const RecordHeader& record, std::uint32_t shard) {
-  // The number of requests that this executor has stored would depend on the executor count. The window does not.
-  const Room room = store_.room(ReplyStore::small, shard, request_bytes, record.ack_distance * request_bytes);
-  if (room != Room::yes) [[unlikely]]
-    return {room == Room::no ? Verdict::no_capacity : Verdict::undecided};
+  if (!store_.has_own_room(ReplyStore::small, shard, request_bytes)) [[unlikely]] {
+    const Room room = room_for_request(session, record, shard);
+    if (room != Room::yes) return {room == Room::no ? Verdict::no_capacity : Verdict::undecided};
+  }
+  if (session.principal != anonymous) [[unlikely]]
+    hold_request(session.principal, shard);
   session.highest_request = record.request;
   StoredReply* const stored = &create(Requester::of_session(session.number), record.request, session.route, shard);
   if (session.replies.size() == session.replies.capacity()) [[unlikely]]
@@ -248,6 +304,24 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
   if (session.replies.size() == session.replies.capacity()) std::unreachable();
   session.replies.push_back(stored);
   return {Verdict::fresh, stored};
+}
+
+[[gnu::noinline]] Room SessionTable::room_for_request(const Session& session, const RecordHeader& record,
+                                                      std::uint32_t shard) {
+  return store_.room(ReplyStore::small, shard,
+                     claim_of(session, ReplyStore::small, shard, request_bytes, record.ack_distance));
+}
+
+/// An anonymous session is assumed to hold `bytes` for each of the `window` earlier requests. The number of requests
+/// that this executor has stored for it would depend on the executor count.
+ReplyStore::Claim SessionTable::claim_of(const Session& session, ReplyStore::Pool pool, std::uint32_t shard,
+                                         std::uint64_t bytes, std::uint64_t window) const {
+  const Principal principal = session.principal;
+  return {principal, principal == anonymous ? window * bytes : holdings_.held(principal, pool, shard), bytes};
+}
+
+[[gnu::noinline]] void SessionTable::hold_request(Principal principal, std::uint32_t shard) {
+  holdings_.add(principal, ReplyStore::small, shard, request_bytes);
 }
 
 [[gnu::noinline]] void SessionTable::make_queue_room(Session& session) {
@@ -281,9 +355,11 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
       key_waiters_.emplace(known, prefix.route);
     return duplicate_of(*known);
   }
-  const Room room = store_.room(ReplyStore::small, shard, request_bytes + assured_bytes,
-                                held_by(ReplyStore::small, shard, use.principal));
-  if (room != Room::yes) return {room == Room::no ? Verdict::keys_full : Verdict::undecided};
+  if (!store_.has_own_room(ReplyStore::small, shard, request_bytes + assured_bytes)) {
+    const std::uint64_t held = holdings_.held(use.principal, ReplyStore::small, shard);
+    const Room room = store_.room(ReplyStore::small, shard, {use.principal, held, request_bytes, assured_bytes});
+    if (room != Room::yes) return {room == Room::no ? Verdict::keys_full : Verdict::undecided};
+  }
   StoredReply& stored = create(header.requester, header.request, prefix.route, shard);
   add_key(stored, use, header.seq);
   return {Verdict::fresh, &stored};
@@ -343,9 +419,9 @@ void SessionTable::add_key(StoredReply& stored, const KeyUse& use, std::uint64_t
   stored.seq = seq;
   stored.keyed.use = use;
   stored.keyed.next_in_bucket = std::exchange(bucket_of(stored.requester, stored.request), &stored);
-  keys_[stored.shard].by_expiry.push_back(&stored);
+  keys_[stored.shard].push_back(&stored);
   store_.charge(ReplyStore::small, stored.shard, assured_bytes);
-  hold(ReplyStore::small, stored, request_bytes, 1);
+  holdings_.add(use.principal, ReplyStore::small, stored.shard, request_bytes + assured_bytes);
   digests_[stored.shard] += hash_of_key(stored.request, use);
   next_expiry_ns_ = std::min(next_expiry_ns_, use.time_ns + std::int64_t{genesis_.idempotency_window_ms} * 1'000'000);
 }
@@ -355,7 +431,7 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
   const std::int64_t window_ns = std::int64_t{genesis_.idempotency_window_ms} * 1'000'000;
   next_expiry_ns_ = INT64_MAX;
   for (std::uint32_t shard = executor_; shard < genesis_.shards; shard += executors_) {
-    std::deque<StoredReply*>& queue = keys_[shard].by_expiry;
+    Keys& queue = keys_[shard];
     for (std::uint64_t left = std::min<std::uint64_t>(limit, queue.size()); left != 0; --left) {
       StoredReply& stored = *queue.front();
       if (now_ns <= stored.keyed.use.time_ns + window_ns) break;
@@ -368,7 +444,7 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
       StoredReply** link = &bucket_of(stored.requester, stored.request);
       while (*link != &stored) link = &(*link)->keyed.next_in_bucket;
       *link = stored.keyed.next_in_bucket;
-      hold(ReplyStore::small, stored, request_bytes, -1);
+      holdings_.subtract(stored.keyed.use.principal, ReplyStore::small, shard, request_bytes);
       digests_[shard] -= hash_of_key(stored.request, stored.keyed.use);
       destroy(stored);
     }
@@ -376,22 +452,9 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
   }
 }
 
-std::uint64_t SessionTable::held_by(ReplyStore::Pool pool, std::uint32_t shard, Principal principal) const {
-  const auto found = keys_[shard].held_bytes.find({pool, principal});
-  return found == keys_[shard].held_bytes.end() ? 0 : found->second;
-}
-
-/// Adds `bytes` to what the client of a request holds, or subtracts them.
-void SessionTable::hold(ReplyStore::Pool pool, const StoredReply& stored, std::uint64_t bytes, int sign) {
-  bytes *= static_cast<std::uint64_t>(sign);
-  if (!stored.requester.is_key()) {
-    find(stored.requester.session())->chunked_bytes += bytes;
-    return;
-  }
-  auto& held = keys_[stored.shard].held_bytes;
-  const std::pair holder{pool, stored.keyed.use.principal};
-  held[holder] += bytes;
-  if (held[holder] == 0) held.erase(holder);
+void SessionTable::return_assured(const StoredReply& stored) {
+  store_.refund(ReplyStore::small, stored.shard, assured_bytes);
+  holdings_.subtract(stored.keyed.use.principal, ReplyStore::small, stored.shard, assured_bytes);
 }
 
 // Replies.
@@ -437,7 +500,7 @@ bool SessionTable::store(StoredReply& stored, const EffectHeader& reply, std::ui
   const Room room = room_for_reply(stored, reply.length);
   if (room == Room::unknown) return false;
   if (stored.requester.is_key()) {
-    store_.refund(ReplyStore::small, stored.shard, assured_bytes);
+    return_assured(stored);
     first_key_waiter_ = stored.keyed.route;
   }
   if (room == Room::yes) {
@@ -454,19 +517,22 @@ Room SessionTable::room_for_reply(const StoredReply& stored, std::uint32_t lengt
   const std::uint64_t bytes = chunk_bytes_for(length);
   if (stored.requester.is_key()) {
     if (pool == ReplyStore::small) return Room::yes;
-    return store_.room(pool, stored.shard, bytes, held_by(pool, stored.shard, stored.keyed.use.principal));
+    const Principal principal = stored.keyed.use.principal;
+    return store_.room(pool, stored.shard, {principal, holdings_.held(principal, pool, stored.shard), bytes});
   }
   const Session& session = *find(stored.requester.session());
   // `chunked_bytes` covers all shards of this executor, so it serves only to skip the exact count.
   if (session.chunked_bytes + length > genesis_.session_reply_bytes &&
       chunked_bytes_in(session, stored.shard, StoredReply::inline_bytes) + length > genesis_.session_reply_bytes)
     return Room::no;
-  // As in append(), the window gives an estimate of what the session holds.
-  if (pool == ReplyStore::small)
-    return store_.room(pool, stored.shard, bytes, (stored.request - session.ack_below) * bytes);
-  if (const Room room = store_.room(pool, stored.shard, bytes, 0); room != Room::no) return room;
-  evict_large_replies(stored, bytes);
-  return store_.room(pool, stored.shard, bytes, 0);
+  if (store_.has_own_room(pool, stored.shard, bytes)) return Room::yes;
+  // Eviction divides the large pool among the anonymous sessions.
+  const std::uint64_t window = pool == ReplyStore::small ? stored.request - session.ack_below : 0;
+  const ReplyStore::Claim claim = claim_of(session, pool, stored.shard, bytes, window);
+  const Room room = store_.room(pool, stored.shard, claim);
+  if (room != Room::no || pool == ReplyStore::small) return room;
+  evict_large_replies(session, stored.shard, claim);
+  return store_.room(pool, stored.shard, claim_of(session, pool, stored.shard, bytes, window));
 }
 
 /// Returns the total size of a session's replies in one shard that are larger than `above_bytes`.
@@ -478,24 +544,30 @@ std::uint64_t SessionTable::chunked_bytes_in(const Session& session, std::uint32
   return bytes;
 }
 
-/// Makes room for `bytes` by discarding the large replies of some sessions in one shard. Their requests stay recorded,
-/// so a retry is not executed a second time. This reads every session, so a shard does it once per batch.
-void SessionTable::evict_large_replies(const StoredReply& wanting, std::uint64_t bytes) {
-  const std::uint32_t shard = wanting.shard;
+/// Makes room for a claim by discarding large replies of the same principal's sessions in one shard. Their requests
+/// stay recorded, so a retry is not executed a second time. This reads every session, so a shard does it once per
+/// batch.
+void SessionTable::evict_large_replies(const Session& wanting, std::uint32_t shard, const ReplyStore::Claim& claim) {
+  if (wanting.principal != anonymous && claim.held_bytes == 0) return;
   has_evicted_.resize(genesis_.shards);
   if (has_evicted_[shard]) return;
   has_evicted_[shard] = true;
-  const std::int64_t now_ns = find(wanting.requester.session())->last_activity_ns;
+  const std::int64_t now_ns = wanting.last_activity_ns;
   std::vector<MemoryHolder> holders;
   std::uint64_t evictable_bytes = 0;
   for (const auto& [number, session] : sessions_) {
+    if (session.principal != wanting.principal) continue;
     const std::uint64_t held = chunked_bytes_in(session, shard, ReplyStore::max_small_reply_bytes);
     if (held != 0) holders.push_back({number, held, now_ns - session.last_activity_ns});
     evictable_bytes += held;
   }
-  const std::uint64_t excess_bytes =
-      store_.used_bytes(ReplyStore::large, shard) + bytes - store_.limit_bytes(ReplyStore::large, shard);
-  if (excess_bytes > evictable_bytes) return;
+  const auto is_enough = [&](std::uint64_t freed_bytes) {
+    const std::uint64_t held = claim.held_bytes - std::min(claim.held_bytes, freed_bytes);
+    return store_.room(ReplyStore::large, shard, {claim.principal, held, claim.bytes}, freed_bytes) == Room::yes;
+  };
+  if (!is_enough(evictable_bytes)) return;
+  std::uint64_t excess_bytes = std::min(claim.bytes, evictable_bytes);
+  while (!is_enough(excess_bytes)) excess_bytes = std::min(2 * excess_bytes, evictable_bytes);
   for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), evictable_bytes - excess_bytes)) {
     for (StoredReply* const stored : unacknowledged(*find(victim.id)))
       if (stored->shard == shard && pool_of(stored->length) == ReplyStore::large) mark_lost(*stored);
@@ -515,9 +587,19 @@ inline void SessionTable::complete(StoredReply& stored, const EffectHeader& repl
   if (reply.length != 0) copy_units(stored.payload, reply.body().data(), padded_bytes(reply.length));
 }
 
+/// Adds the chunks of a reply to what its shard, session and principal hold, or subtracts them.
+inline void SessionTable::count_payload(const StoredReply& stored, int sign) {
+  const ReplyStore::Pool pool = pool_of(stored.length);
+  const std::uint64_t bytes = static_cast<std::uint64_t>(sign) * chunk_bytes_for(stored.length);
+  store_.charge(pool, stored.shard, bytes);
+  if (stored.requester.is_key()) return holdings_.add(stored.keyed.use.principal, pool, stored.shard, bytes);
+  Session& session = *find(stored.requester.session());
+  session.chunked_bytes += static_cast<std::uint64_t>(sign) * stored.length;
+  if (session.principal != anonymous) holdings_.add(session.principal, pool, stored.shard, bytes);
+}
+
 [[gnu::noinline]] void SessionTable::keep_payload(StoredReply& stored, const EffectHeader& reply) {
-  store_.charge(pool_of(reply.length), stored.shard, chunk_bytes_for(reply.length));
-  hold(pool_of(reply.length), stored, reply.length, 1);
+  count_payload(stored, 1);
   ReplyChunk** link = &stored.chunks;
   for (std::span<const std::byte> rest = reply.body(); !rest.empty(); link = &(*link)->next) {
     *link = store_.allocate();
@@ -529,8 +611,7 @@ inline void SessionTable::complete(StoredReply& stored, const EffectHeader& repl
 }
 
 [[gnu::noinline]] void SessionTable::free_payload(StoredReply& stored) {
-  store_.refund(pool_of(stored.length), stored.shard, chunk_bytes_for(stored.length));
-  hold(pool_of(stored.length), stored, stored.length, -1);
+  count_payload(stored, -1);
   for (ReplyChunk* chunk = stored.chunks; chunk != nullptr;) store_.free(std::exchange(chunk, chunk->next));
 }
 
@@ -602,7 +683,7 @@ void SessionTable::save(std::span<SavedTables> tables) {
   for (const Session* const session : sorted)
     for (const StoredReply* const stored : unacknowledged(*session)) save_reply(*stored, tables[stored->shard]);
   for (const Keys& keys : keys_)
-    for (const StoredReply* const stored : keys.by_expiry) save_reply(*stored, tables[stored->shard]);
+    for (const StoredReply* const stored : keys) save_reply(*stored, tables[stored->shard]);
 }
 
 void SessionTable::save_reply(const StoredReply& stored, SavedTables& tables) {
@@ -659,6 +740,7 @@ Result<void> SessionTable::restore_replies(std::uint32_t shard, PackedItems<Save
     StoredReply& stored = create(saved.requester, saved.request, saved.route, shard);
     stored.waiters = saved.waiters;
     if (is_new) {
+      if (session->principal != anonymous) hold_request(session->principal, shard);
       queue_capacity_ -= session->replies.capacity();
       const auto position = static_cast<std::ptrdiff_t>(position_after(*session, saved.request));
       session->highest_request = std::max(session->highest_request, saved.request);
@@ -668,7 +750,7 @@ Result<void> SessionTable::restore_replies(std::uint32_t shard, PackedItems<Save
       add_key(stored, saved.key, saved.seq);
     }
     if (saved.state == RequestState::running) continue;
-    if (!is_new) store_.refund(ReplyStore::small, shard, assured_bytes);
+    if (!is_new) return_assured(stored);
     complete(stored, saved.reply, effect_hash(saved.reply, saved.requester, saved.request));
     if (saved.state == RequestState::lost) mark_lost(stored);
   }

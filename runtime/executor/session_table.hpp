@@ -11,14 +11,18 @@
 /// request runs. It is never evicted earlier.
 ///
 /// A new request is rejected if the ReplyStore has no room for it. A reply that does not fit is marked as lost. A large
-/// reply to a session first evicts those of the shard's largest idle sessions. A key's reply of at most 4 KiB is
-/// always stored.
+/// reply to a session first evicts those of the same principal's largest idle sessions in the shard. A key's reply of
+/// at most 4 KiB is always stored.
+///
+/// The store is shared among principals, whose sessions and keys count together. Each anonymous session counts as a
+/// client of its own instead, and its window gives an estimate of what it holds.
 ///
 /// Results depend only on genesis and the journal. Each shard has a digest, which is the sum of the hashes of its
 /// replies, keys and sessions, and is part of the state hash. A session's acknowledgement, idle limit and time of last
 /// activity, and a key's sequence number, are copied from the journal and are not hashed. Executor thread only, between
 /// handlers.
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <deque>
@@ -34,6 +38,8 @@
 #include "journal/format/batch.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/core/largest_holders.hpp"
+#include "runtime/executor/reply_holdings.hpp"
 #include "runtime/executor/reply_store.hpp"
 #include "runtime/executor/shard_tables.hpp"
 #include "runtime/memory/shard_memory.hpp"
@@ -135,10 +141,11 @@ class SessionTable {
 
   /// Opens a session. Returns false if max_sessions are already open.
   [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns,
-                          std::uint32_t expiry_ms = 0);
+                          std::uint32_t expiry_ms = 0, Principal principal = anonymous);
   /// Redirects the session's replies to the connection `route`. Returns the previous connection, or nullopt if the
-  /// session is unknown or the secret is wrong.
-  std::optional<RouteId> resume(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns);
+  /// session is unknown or the secret is wrong. A session from tables of version 1 learns its principal here.
+  std::optional<RouteId> resume(std::uint64_t number, std::uint64_t secret, RouteId route, std::int64_t stamp_ns,
+                                Principal principal = anonymous);
   /// Removes the session and its replies. Returns its connection, or nullopt if the session is unknown.
   std::optional<RouteId> close(std::uint64_t number);
   /// Returns null if the session is unknown.
@@ -185,6 +192,21 @@ class SessionTable {
   [[nodiscard]] const EffectHeader* load(StoredReply& stored, EffectStage& stage);
   /// Returns the number of requests that have no reply yet.
   [[nodiscard]] std::uint64_t running() const { return running_; }
+  /// Returns the time at which an idle node should run a batch to remove expired keys, or INT64_MAX.
+  [[nodiscard]] std::int64_t cleanup_due_ns() const {
+    constexpr std::uint64_t negligible_bytes = 8U << 20U;
+    constexpr std::int64_t delay_ns = 1'000'000'000;
+    const bool is_needed =
+        next_expiry_ns_ != INT64_MAX && running_ == 0 && store_.shared().taken_bytes() > negligible_bytes;
+    return is_needed ? next_expiry_ns_ + delay_ns : INT64_MAX;
+  }
+
+  /// Updates the results of the next two functions, if that is due at the monotonic time `now_ns`. Returns true if it
+  /// needs another call to finish.
+  [[nodiscard]] bool publish_usage(std::int64_t now_ns);
+  /// These two functions are thread-safe, and cover this executor's shards.
+  [[nodiscard]] const LargestHolders& largest_holders() const { return largest_holders_; }
+  [[nodiscard]] std::uint64_t published_bytes(ReplyStore::Pool pool) const { return published_bytes_[pool].value(); }
 
   [[nodiscard]] std::uint64_t digest(std::uint32_t shard) const { return digests_[shard]; }
   /// Returns an upper bound on the size of a shard's replies and sessions in a snapshot.
@@ -211,16 +233,19 @@ class SessionTable {
   }
 
  private:
-  struct Keys {
-    std::deque<StoredReply*> by_expiry;
-    std::map<std::pair<ReplyStore::Pool, Principal>, std::uint64_t> held_bytes;
-  };
+  using Keys = std::deque<StoredReply*>;  // In the order in which they expire.
 
+  void audit_holdings() const;
   [[nodiscard]] Session* look_up(std::uint64_t number);
   void hash_session(const Session& session, int sign);
+  void set_principal(Session& session, Principal principal);
   void drop_acknowledged(Session& session);
+  void release_acknowledged(const Session& session);
   [[nodiscard]] RequestAdmission admit_older(Session& session, const RecordHeader& record, std::uint32_t shard);
   [[nodiscard]] RequestAdmission append(Session& session, const RecordHeader& record, std::uint32_t shard);
+  [[nodiscard]] ReplyStore::Room room_for_request(const Session& session, const RecordHeader& record,
+                                                  std::uint32_t shard);
+  void hold_request(Principal principal, std::uint32_t shard);
   void make_queue_room(Session& session);
   void trim_queues();
 
@@ -231,16 +256,18 @@ class SessionTable {
   void add_key(StoredReply& stored, const KeyUse& use, std::uint64_t seq);
   [[nodiscard]] std::optional<RouteId> take_key_waiter(const StoredReply& stored);
   void expire_keys(std::int64_t now_ns, std::uint64_t limit);
-  [[nodiscard]] std::uint64_t held_by(ReplyStore::Pool pool, std::uint32_t shard, Principal principal) const;
-  void hold(ReplyStore::Pool pool, const StoredReply& stored, std::uint64_t bytes, int sign);
+  void return_assured(const StoredReply& stored);
 
   [[nodiscard]] StoredReply& create(Requester requester, std::uint64_t request, RouteId route, std::uint32_t shard);
   [[nodiscard]] bool store_other(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
   [[nodiscard]] ReplyStore::Room room_for_reply(const StoredReply& stored, std::uint32_t length);
   [[nodiscard]] static std::uint64_t chunked_bytes_in(const Session& session, std::uint32_t shard,
                                                       std::uint32_t above_bytes);
-  void evict_large_replies(const StoredReply& wanting, std::uint64_t bytes);
+  [[nodiscard]] ReplyStore::Claim claim_of(const Session& session, ReplyStore::Pool pool, std::uint32_t shard,
+                                           std::uint64_t bytes, std::uint64_t window) const;
+  void evict_large_replies(const Session& wanting, std::uint32_t shard, const ReplyStore::Claim& claim);
   void complete(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
+  void count_payload(const StoredReply& stored, int sign);
   void keep_payload(StoredReply& stored, const EffectHeader& reply);
   void free_payload(StoredReply& stored);
   void mark_lost(StoredReply& stored);
@@ -272,6 +299,11 @@ class SessionTable {
   RouteId first_key_waiter_ = RouteId::none;
   // Further connections that wait for a key's reply. They are not replicated, because they do not survive a restart.
   std::multimap<const StoredReply*, RouteId> key_waiters_;
+
+  ReplyHoldings holdings_{genesis_};
+  LargestHolders largest_holders_;
+  std::array<Counter, 2> published_bytes_;  // By pool.
+  std::int64_t next_usage_ns_ = INT64_MIN;
 
   Counter corrupt_replies_;
   bool exposes_corruption_ = false;

@@ -113,6 +113,31 @@ TEST_CASE_FIXTURE(Fixture, "closing a session frees all its memory") {
   CHECK(table().digest(0) == 0);
 }
 
+TEST_CASE_FIXTURE(Fixture, "a session without a principal gets that of the client that resumes it") {
+  std::int64_t steady_ns = 0;
+  const auto holdings = [&] {
+    steady_ns += 1'000'000'000;
+    REQUIRE_FALSE(table().publish_usage(steady_ns));
+    const HolderRanking ranking = table().largest_holders().read();
+    std::map<Principal, std::uint64_t> all;
+    for (const Holding& each : ranking.largest()) all[each.principal] = each.amount;
+    return all;
+  };
+  using Expected = std::map<Principal, std::uint64_t>;
+  REQUIRE(submit(1) == Verdict::fresh);
+  REQUIRE(reply(5, 1, std::string(120, 'x')));
+  const std::uint64_t digest = table().digest(0);
+  CHECK_FALSE(table().resume(5, 98, route_a, 20, 8));
+  CHECK(holdings() == Expected{{anonymous, 144 + 128}});
+  CHECK(table().resume(5, 99, route_a, 20, 7));
+  CHECK(holdings() == Expected{{7, 144 + 128}});
+  CHECK(table().digest(0) != digest);
+  CHECK(submit(2, 0) == Verdict::fresh);
+  CHECK(holdings() == Expected{{7, 144}});
+  CHECK(table().close(5));
+  CHECK(holdings().empty());
+}
+
 TEST_CASE("the queues of past bursts shrink and keep their unacknowledged requests") {
   constexpr std::uint32_t burst = 4100;  // Grows a queue to 8192 entries. The table tolerates 32 such queues.
   SessionTableFixture fixture({.reply_window = 2 * burst});

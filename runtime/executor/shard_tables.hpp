@@ -12,6 +12,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 #include <optional>
 #include <span>
 #include <vector>
@@ -23,7 +24,7 @@
 namespace lockstep {
 
 struct TablesHeader {
-  static constexpr std::uint32_t current_version = 1;
+  static constexpr std::uint32_t current_version = 2;
 
   std::uint32_t version = current_version;
   std::uint32_t sessions = 0;
@@ -39,8 +40,11 @@ struct SavedSession {
   std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
   std::uint32_t expiry_ms = 0;        ///< The idle time that the client chose, or 0.
   std::uint32_t zero = 0;
+  std::uint64_t principal = 0;  ///< In version 1, a session ends before this field.
+  std::uint64_t padding = 0;
 };
-static_assert(sizeof(SavedSession) == 48 && offsetof(SavedSession, ack_below) == 32);
+static_assert(offsetof(SavedSession, principal) == 48);
+static_assert(sizeof(SavedSession) == 64 && offsetof(SavedSession, ack_below) == 32);
 
 enum class RequestState : std::uint8_t {
   running,  ///< The request was accepted and has no reply yet.
@@ -88,14 +92,14 @@ struct TablesView {
     if (image.size() < sizeof(TablesHeader)) return std::nullopt;
     const auto& header = *reinterpret_cast<const TablesHeader*>(image.data());
     image = image.subspan(sizeof header);
-    const std::size_t session_bytes = header.sessions * sizeof(SavedSession);
-    if (header.version != TablesHeader::current_version || header.deferred_bytes > image.size() ||
+    const std::size_t stride = header.version == 1 ? offsetof(SavedSession, principal) : sizeof(SavedSession);
+    const std::size_t session_bytes = header.sessions * stride;
+    if (header.version == 0 || header.version > TablesHeader::current_version || header.deferred_bytes > image.size() ||
         session_bytes > image.size() - header.deferred_bytes)
       return std::nullopt;
-    const TablesView view{
-        {image.first(header.deferred_bytes)},
-        {reinterpret_cast<const SavedSession*>(image.data() + header.deferred_bytes), header.sessions},
-        {image.subspan(header.deferred_bytes + session_bytes)}};
+    TablesView view{{image.first(header.deferred_bytes)},
+                    read_sessions(image.subspan(header.deferred_bytes, session_bytes), stride),
+                    {image.subspan(header.deferred_bytes + session_bytes)}};
     if (!are_whole(view.deferred) || !are_whole(view.replies)) return std::nullopt;
     for (const Envelope& each : view.deferred)
       if (each.effect.key_units * 16U > each.effect.length || each.sender_key_units * 16U > each.trailer_bytes)
@@ -104,10 +108,15 @@ struct TablesView {
   }
 
   PackedItems<Envelope> deferred;
-  std::span<const SavedSession> sessions;
+  std::vector<SavedSession> sessions;
   PackedItems<SavedReply> replies;
 
  private:
+  [[nodiscard]] static std::vector<SavedSession> read_sessions(std::span<const std::byte> bytes, std::size_t stride) {
+    std::vector<SavedSession> all(bytes.size() / stride);
+    for (std::size_t i = 0; i != all.size(); ++i) std::memcpy(static_cast<void*>(&all[i]), &bytes[i * stride], stride);
+    return all;
+  }
   template <class Item>
   [[nodiscard]] static bool are_whole(PackedItems<Item> items) {
     for (; !items.rest.empty(); ++items)

@@ -30,7 +30,7 @@ std::vector<std::byte> example() {
   ReplierJournal<Forwarder> load(limits);
   load.advance(1000);
   const std::uint64_t session = load.open_session();
-  load.open_session(route_id(1, 0, 2));
+  load.open_session_of(8, route_id(1, 0, 2));
   load.add({.request = 9, .principal = 7});
   load.add({.requester = Requester::of_session(session), .request = 1, .ack_distance = 0, .reply_bytes = 100});
   load.add({.requester = Requester::of_session(session), .request = 2, .ack_distance = 1, .reply_bytes = 100});
@@ -59,6 +59,7 @@ TEST_CASE("the tables of a shard match their golden file") {
   const TablesView view = TablesView::of(image).value();
   CHECK((*view.deferred).request == 3);
   CHECK(view.sessions.size() == 2);
+  CHECK(view.sessions.at(1).principal == 8);
   std::vector<RequestState> states;
   for (const SavedReply& saved : view.replies) states.push_back(saved.state);
   using enum RequestState;

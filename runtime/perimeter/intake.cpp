@@ -150,7 +150,7 @@ Admission Intake::submit_control(RecordHeader header, const RecordPrefix& prefix
   if (!actor.string_key.empty() && body.size() > sizeof prefix + max_payload_bytes_) return Admission::too_large;
   header.timestamp_ns = arrival_ns;
   if (destinations_.sequencer != nullptr) {
-    if (!destinations_.sequencer->make_room_for(header)) return Admission::no_capacity;
+    if (!destinations_.sequencer->make_room_for(header, prefix.principal)) return Admission::no_capacity;
     std::byte* const at = destinations_.sequencer->claim(body.size());
     if (at == nullptr) return Admission::no_capacity;
     copy(at, body);

@@ -26,11 +26,11 @@
 #include "base/error.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/siphash.hpp"
+#include "runtime/core/principals.hpp"
 #include "runtime/perimeter/authentication.hpp"
 
 namespace lockstep {
 
-inline constexpr Principal first_token_principal = 1'000'000'000'000;
 inline constexpr std::uint64_t max_principal_claim = 9'000'000'000'000'000'000U;
 inline constexpr Principal first_hashed_principal = Principal{1} << 63U;
 static_assert(first_token_principal + max_principal_claim < first_hashed_principal);

@@ -90,12 +90,17 @@ class Sequencer final : public Agent {
   void add_session(std::uint64_t session, std::int64_t last_activity_ns, std::uint32_t expiry_ms = 0,
                    const SessionDirectory::Owner& owner = {}) {
     sessions_.touch(session, last_activity_ns, expiry_ms);
-    if (SessionDirectory::Owner* const stored = sessions_.owner_of(session)) *stored = owner;
+    sessions_.set_owner(session, owner);
   }
+  /// These four functions are thread-safe.
+  [[nodiscard]] const LargestHolders& session_holders() const { return sessions_.shares().largest(); }
+  [[nodiscard]] std::uint64_t open_sessions() const { return sessions_.shares().size(); }
+  [[nodiscard]] std::uint64_t session_limit() const { return options_.session_limit; }
+  [[nodiscard]] std::uint64_t evicted_sessions() const { return evicted_sessions_.value(); }
 
   /// If the record `next` would open a session beyond the session limit, closes idle sessions first. Call before
   /// claiming space for a session record. Returns false if the batch pool is full; retry on a later poll.
-  [[nodiscard]] bool make_room_for(const RecordHeader& next);
+  [[nodiscard]] bool make_room_for(const RecordHeader& next, Principal sender);
 
   /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if the pool is full or sequencing is
   /// disabled; retry on a later poll. Calling it again before commit() discards the reservation. Requires payload_bytes
@@ -220,6 +225,7 @@ class Sequencer final : public Agent {
   std::atomic<bool> is_stopping_ = false;
   std::vector<HandlerBan> bans_;
   SessionDirectory sessions_;
+  Counter evicted_sessions_;
   struct Closed {
     SessionDirectory::Owner owner;
     std::uint64_t session = 0;

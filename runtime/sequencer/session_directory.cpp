@@ -43,12 +43,12 @@ void SessionDirectory::touch(std::uint64_t session, std::int64_t stamp_ns, std::
   if (expiry_ns_ == 0) return;
   std::size_t at = find(session);
   if (slots_[at].session == 0) {
-    if (2 * (size_ + 1) > slots_.size()) {
+    if (2 * (size() + 1) > slots_.size()) {
       grow();
       at = find(session);
     }
     slots_[at] = {.session = session, .last_activity_ns = stamp_ns, .expiry_ms = expiry_ms};
-    ++size_;
+    shares_.add(anonymous, session);
     push({due_ns(slots_[at]), session});
   }
   slots_[at].last_activity_ns = stamp_ns;
@@ -57,11 +57,20 @@ void SessionDirectory::touch(std::uint64_t session, std::int64_t stamp_ns, std::
   last_slot_ = at;
 }
 
+void SessionDirectory::set_owner(std::uint64_t session, const Owner& owner) {
+  if (!select(session)) return;
+  const Owner before = std::exchange(slots_[last_slot_].owner, owner);
+  if (before.principal == owner.principal) return;
+  shares_.remove(before.principal, session);
+  shares_.add(owner.principal, session);
+}
+
 std::optional<std::int64_t> SessionDirectory::remove(std::uint64_t session) {
   std::size_t gap = find(session);
   if (slots_[gap].session == 0) return std::nullopt;
   const std::int64_t last_activity_ns = slots_[gap].last_activity_ns;
   const std::size_t mask = slots_.size() - 1;
+  shares_.remove(slots_[gap].owner.principal, session);
   slots_[gap] = {};
   // Backward-shift deletion keeps probe sequences intact.
   for (std::size_t at = (gap + 1) & mask; slots_[at].session != 0; at = (at + 1) & mask) {
@@ -69,7 +78,6 @@ std::optional<std::int64_t> SessionDirectory::remove(std::uint64_t session) {
     slots_[gap] = std::exchange(slots_[at], Slot{});
     gap = at;
   }
-  --size_;
   last_session_ = no_session;
   return last_activity_ns;
 }
@@ -97,10 +105,12 @@ std::optional<SessionDirectory::Expired> SessionDirectory::find_expired(std::int
   return std::nullopt;
 }
 
-std::vector<SessionDirectory::Expired> SessionDirectory::choose_victims() const {
+std::vector<SessionDirectory::Expired> SessionDirectory::choose_victims(Principal opener) {
   std::vector<SlotHolder> holders;
-  for (const Slot& slot : slots_)
-    if (slot.session != 0) holders.push_back({slot.session, slot.principal, slot.uses - 1, slot.last_activity_ns});
+  for (const std::uint64_t session : shares_.candidates_for(opener)) {
+    const Slot& slot = slots_[find(session)];
+    holders.push_back({session, slot.owner.principal, slot.uses - 1, slot.last_activity_ns});
+  }
   std::vector<Expired> victims;
   for (const SlotHolder& holder : choose_slot_victims(std::move(holders)))
     victims.push_back({holder.id, holder.last_use_ns});

@@ -13,6 +13,7 @@
 
 #include "journal/format/record.hpp"
 #include "lockstep/detail/siphash.hpp"
+#include "runtime/sequencer/session_shares.hpp"
 
 namespace lockstep {
 
@@ -26,6 +27,7 @@ class SessionDirectory {
   struct Owner {
     std::uint64_t secret = 0;       ///< A record needs this to resume the session.
     RouteId route = RouteId::none;  ///< Only this connection can close it.
+    Principal principal = anonymous;
   };
 
   /// Records activity, adding the session if it is new. A nonzero `expiry_ms` shortens a new session's idle time.
@@ -37,12 +39,11 @@ class SessionDirectory {
     ++slots_[last_slot_].uses;
   }
   /// Returns null if the session is unknown.
-  [[nodiscard]] Owner* owner_of(std::uint64_t session) { return select(session) ? &slots_[last_slot_].owner : nullptr; }
-  /// Records which client uses a session, which helps to choose the sessions to evict. Call directly after touch() or
-  /// extend().
-  void set_principal(std::uint64_t session, std::uint64_t principal) {
-    if (session == last_session_) slots_[last_slot_].principal = principal;
+  [[nodiscard]] const Owner* owner_of(std::uint64_t session) {
+    return select(session) ? &slots_[last_slot_].owner : nullptr;
   }
+  /// Does nothing if the session is unknown. A new session is anonymous.
+  void set_owner(std::uint64_t session, const Owner& owner);
   [[nodiscard]] bool contains(std::uint64_t session) const { return slots_[find(session)].session != 0; }
   [[nodiscard]] std::uint32_t expiry_ms_of(std::uint64_t session) const { return slots_[find(session)].expiry_ms; }
   /// Removes the session. Returns its last activity time, or nullopt if it is unknown.
@@ -58,18 +59,18 @@ class SessionDirectory {
   };
   /// Returns the next session that has expired at `now_ns`, without removing it.
   [[nodiscard]] std::optional<Expired> find_expired(std::int64_t now_ns);
-  /// Returns sessions to close early so that a new one fits (see base/eviction.hpp). Requires size() > 0.
-  [[nodiscard]] std::vector<Expired> choose_victims() const;
+  /// Returns sessions to close early so that a new one of `opener` fits. Requires size() > 0.
+  [[nodiscard]] std::vector<Expired> choose_victims(Principal opener);
   /// Returns a time before which no session expires, or INT64_MAX if no expiry is scheduled. Takes O(1) time.
   [[nodiscard]] std::int64_t next_expiry_ns() const { return queue_.empty() ? INT64_MAX : queue_.front().due_ns; }
-  [[nodiscard]] std::size_t size() const { return size_; }
+  [[nodiscard]] std::size_t size() const { return shares_.size(); }
+  [[nodiscard]] const SessionShares& shares() const { return shares_; }
 
  private:
   struct Slot {
     std::uint64_t session = 0;  ///< Session id, or 0 if the slot is free.
     std::int64_t last_activity_ns = 0;
     std::uint64_t uses = 0;  ///< Number of records, including the one that opened the session.
-    std::uint64_t principal = 0;
     std::uint32_t expiry_ms = 0;
     Owner owner = {};
   };
@@ -92,11 +93,11 @@ class SessionDirectory {
   std::int64_t expiry_ns_;
   HashSecret hash_secret_;
   std::int64_t start_ns_ = INT64_MIN;
-  std::vector<Slot> slots_;  // Open-addressing hash table of sessions; the size is a power of two.
-  std::vector<Due> queue_;   // Min-heap by deadline.
-  std::size_t size_ = 0;
+  std::vector<Slot> slots_;                  // Open-addressing hash table of sessions; the size is a power of two.
+  std::vector<Due> queue_;                   // Min-heap by deadline.
   std::uint64_t last_session_ = UINT64_MAX;  // Caches the last lookup.
   std::size_t last_slot_ = 0;
+  SessionShares shares_;
 };
 
 }  // namespace lockstep

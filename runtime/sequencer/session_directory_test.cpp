@@ -8,6 +8,7 @@
 #include <random>
 
 #include "base/testing/results.hpp"
+#include "runtime/core/principals.hpp"
 
 namespace lockstep::session_directory_test {
 
@@ -79,6 +80,63 @@ TEST_CASE("session expiry matches a model under random operations") {
       CHECK(directory.size() == model.size());
       CHECK(std::ranges::all_of(model, [&](const auto& entry) { return entry.second + 50 > now; }));
     }
+  }
+}
+
+/// Counts the sessions of each principal, and judges evictions.
+struct ShareModel {
+  std::map<std::uint64_t, Principal> owners;
+  std::map<Principal, std::uint64_t> counts;
+
+  void check_victim(Principal victim, Principal opener) {
+    std::uint64_t reserved = 0;
+    for (const auto& [principal, count] : counts) reserved += has_reserve(principal) ? count : 0;
+    const auto exposed = [&](Principal principal) {
+      return has_reserve(principal) && reserved <= owners.size() / 2 ? 0 : counts[principal];
+    };
+    REQUIRE(std::ranges::all_of(counts, [&](const auto& each) { return exposed(each.first) <= exposed(victim); }));
+    REQUIRE((victim == opener || exposed(victim) > exposed(opener)));
+  }
+};
+
+TEST_CASE("a new session evicts only those of the largest principal outside the reserve, and its own in a tie") {
+  for (std::uint64_t seed = 1; seed <= 12; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    SessionDirectory directory(100);
+    ShareModel model;
+    for (std::uint64_t session = 1; session != 600; ++session) {
+      const Principal kinds[] = {first_token_principal + random() % (seed * seed), first_token_principal, random() % 4};
+      const Principal opener = kinds[random() % (1 + seed % 3)];
+      if (directory.size() == 80) {
+        const std::uint64_t victim = directory.choose_victims(opener).at(0).session;
+        model.check_victim(model.owners.at(victim), opener);
+        --model.counts[model.owners.extract(victim).mapped()];
+        directory.remove(victim);
+      }
+      directory.touch(session, static_cast<std::int64_t>(session));
+      directory.set_owner(session, {.principal = opener});
+      model.owners[session] = opener;
+      ++model.counts[opener];
+    }
+    const HolderRanking ranking = directory.shares().largest().read();
+    REQUIRE_FALSE(ranking.largest().empty());
+    for (const Holding& each : ranking.largest()) CHECK(model.counts.extract(each.principal).mapped() == each.amount);
+    for (const auto& rest : model.counts) CHECK(rest.second <= ranking.largest().back().amount);
+  }
+}
+
+TEST_CASE("among many principals with one session each, idle ones are evicted from the whole range") {
+  SessionDirectory directory(100);
+  for (std::uint64_t session = 1; session <= 1000; ++session) {
+    directory.touch(session, session % 10 == 0 ? 1 : 2);
+    directory.set_owner(session, {.principal = first_token_principal + session});
+  }
+  for (int i = 0; i != 30; ++i) {
+    const auto victims = directory.choose_victims(1);
+    REQUIRE(victims.size() == 1);
+    CHECK(victims[0].session % 10 == 0);
+    directory.remove(victims[0].session);
   }
 }
 

@@ -75,6 +75,9 @@ class ReplierJournal {
   std::uint64_t open_session(RouteId route = default_route, std::uint64_t resume = 0) {
     return journal_.add_session_open(1, route, now_ns_, resume);
   }
+  std::uint64_t open_session_of(Principal principal, RouteId route = default_route, std::uint64_t resume = 0) {
+    return journal_.add_session_open(1, route, now_ns_, resume, principal);
+  }
   void close_session(std::uint64_t session) { journal_.add_session_close(session, RouteId::none, now_ns_); }
   void add(const Request& each) {
     journal_.add({.target = ref<A>(each.actor).address(),

@@ -266,6 +266,33 @@ void add_state_samples(const Application& application, StateMachine& state, std:
   add(counter, "lockstep_snapshot_delayed_batches_total", "Times an executor delayed a batch for a snapshot.", delayed);
 }
 
+void add_session_samples(const Sequencer& sequencer, std::vector<Sample>& all) {
+  using enum Sample::Kind;
+  const auto add = [&](Sample::Kind kind, const char* name, const char* help, std::uint64_t value) {
+    all.push_back({kind, name, help, static_cast<double>(value), {}});
+  };
+  add(gauge, "lockstep_sessions", "Open sessions.", sequencer.open_sessions());
+  add(gauge, "lockstep_sessions_limit", "Open sessions at which a new one evicts others.", sequencer.session_limit());
+  add(counter, "lockstep_sessions_evicted_total", "Sessions closed at the session limit.",
+      sequencer.evicted_sessions());
+}
+
+void add_stored_reply_samples(StateMachine& state, std::vector<Sample>& all) {
+  const auto add = [&](const char* name, const char* help, const auto& bytes_of) {
+    for (const ReplyStore::Pool pool : {ReplyStore::small, ReplyStore::large}) {
+      const char* const label = pool == ReplyStore::small ? "small" : "large";
+      all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(bytes_of(pool)), {{"pool", label}}});
+    }
+  };
+  add("lockstep_stored_reply_bytes", "Memory of the replies that are stored for retries.", [&](ReplyStore::Pool pool) {
+    std::uint64_t bytes = 0;
+    for (const auto& executor : state.execution().all_executors()) bytes += executor->sessions().published_bytes(pool);
+    return bytes;
+  });
+  add("lockstep_stored_reply_limit_bytes", "The part of reply_bytes that a pool has.",
+      [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(state.genesis(), pool); });
+}
+
 /// Appends one line: NAME{LABEL="TEXT",...} VALUE. `bound` is the upper bound of a histogram bucket, or empty.
 void append_series(std::string& out, const Sample& sample, std::string_view suffix, double value,
                    const std::string& bound = {}) {
@@ -360,6 +387,8 @@ std::vector<Sample> node_samples(const NodeView& node) {
   add_actor_samples(node.env.application, node.state.execution(), all);
   add_handler_samples(node.env.application, node.state, all);
   add_state_samples(node.env.application, node.state, all);
+  add_session_samples(node.log.sequencer(), all);
+  add_stored_reply_samples(node.state, all);
   add_trap_samples(node.state.execution(), all);
   add_rejection_samples(node.perimeters, all);
   return all;

@@ -34,7 +34,8 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
   for (const auto& [number, session] : execution.sessions())
-    sequencer->add_session(number, session.last_activity_ns, session.expiry_ms, {session.secret, session.route});
+    sequencer->add_session(number, session.last_activity_ns, session.expiry_ms,
+                           {session.secret, session.route, session.principal});
   for (std::uint32_t i = 0; i < execution.executors(); ++i) sequencer->add_due(execution.due(i));
   return sequencer;
 }

@@ -78,11 +78,29 @@ std::uint64_t soft_limit(int resource) {
   return ::getrlimit(resource, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY ? HostLimits::unlimited : limit.rlim_cur;
 }
 
+std::uint64_t own_resident_bytes() {
+  return 1024 * sum_of_fields("/proc/self/status", {"RssAnon:", "RssShmem:"});
+}
+
+MemoryUse tighter_of(const MemoryUse& first, const MemoryUse& second) {
+  return second.safe_bytes() + first.used_bytes < first.safe_bytes() + second.used_bytes ? second : first;
+}
+
+/// `field` is the line of proc_pid_status(5) that `resource` limits.
+MemoryUse apply_rlimit(const MemoryUse& use, int resource, std::string_view field) {
+  const std::uint64_t limit_bytes = soft_limit(resource);
+  if (limit_bytes == HostLimits::unlimited) return use;
+  const std::uint64_t mapped_bytes = std::min(1024 * sum_of_fields("/proc/self/status", {field}), limit_bytes);
+  const std::uint64_t own_bytes = own_resident_bytes();
+  return tighter_of(use, {own_bytes, own_bytes + limit_bytes - mapped_bytes});
+}
+
 HostLimits read_host_limits() {
   HostLimits limits;
   limits.cpus = affinity_cpus();
   limits.cores = std::max(1U, static_cast<std::uint32_t>(limits.cpus.size()));
   limits.memory_bytes = std::min({physical_memory_bytes(), soft_limit(RLIMIT_AS), soft_limit(RLIMIT_DATA)});
+  limits.has_data_limit = soft_limit(RLIMIT_DATA) != HostLimits::unlimited;
   limits.open_files = soft_limit(RLIMIT_NOFILE);
   limits.file_bytes = soft_limit(RLIMIT_FSIZE);
   if (::getuid() != 0) limits.threads = soft_limit(RLIMIT_NPROC);  // The kernel exempts root.
@@ -114,15 +132,14 @@ void apply_cgroup_limits(const std::string& process, HostLimits& limits) {
 }
 
 MemoryUse read_memory_use_in(const std::vector<std::string>& cgroups) {
-  const std::uint64_t own_bytes = 1024 * sum_of_fields("/proc/self/status", {"RssAnon:", "RssShmem:"});
+  const std::uint64_t own_bytes = own_resident_bytes();
   const std::uint64_t available_bytes = 1024 * sum_of_fields("/proc/meminfo", {"MemAvailable:", "SwapFree:"});
   const bool has_meminfo = ::access("/proc/meminfo", R_OK) == 0;
   MemoryUse tightest{own_bytes, has_meminfo ? own_bytes + available_bytes : physical_memory_bytes()};
   for (const std::string& directory : cgroups) {
     const std::uint64_t limit_bytes = cgroup_memory_limit(directory);
     if (limit_bytes > physical_memory_bytes()) continue;
-    const MemoryUse use{cgroup_memory_used(directory), limit_bytes};
-    if (use.safe_bytes() + tightest.used_bytes < tightest.safe_bytes() + use.used_bytes) tightest = use;
+    tightest = tighter_of(tightest, {cgroup_memory_used(directory), limit_bytes});
   }
   return tightest;
 }
@@ -130,7 +147,9 @@ MemoryUse read_memory_use_in(const std::vector<std::string>& cgroups) {
 MemoryUse read_memory_use() {
   // Never destroyed, because threads may still use it at exit.
   static const auto& cgroups = *new std::vector(cgroup_directories("/proc/self"));
-  return read_memory_use_in(cgroups);
+  const MemoryUse use = apply_rlimit(read_memory_use_in(cgroups), RLIMIT_AS, "VmSize:");
+  // An RLIMIT_DATA that appears later is the node's own, for one slow handler.
+  return host_limits().has_data_limit ? apply_rlimit(use, RLIMIT_DATA, "VmData:") : use;
 }
 
 const HostLimits& host_limits() {

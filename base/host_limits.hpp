@@ -18,6 +18,7 @@ struct HostLimits {
   std::uint64_t memory_bytes =
       unlimited;  ///< The least of physical memory, the cgroup limit, RLIMIT_AS and RLIMIT_DATA.
   std::uint64_t cgroup_memory_bytes = unlimited;
+  bool has_data_limit = false;           ///< RLIMIT_DATA is set.
   std::uint64_t open_files = unlimited;  ///< RLIMIT_NOFILE.
   std::uint64_t file_bytes = unlimited;  ///< RLIMIT_FSIZE.
   std::uint64_t threads = unlimited;     ///< The lesser of pids.max and RLIMIT_NPROC. Shared with other processes.
@@ -47,7 +48,8 @@ struct MemoryUse {
 /// or the host. On the host, the use is that of this process, and the limit adds the available memory and swap. See
 /// "Memory Interface Files" in the kernel's cgroup-v2.rst, and proc_meminfo(5).
 [[nodiscard]] MemoryUse read_memory_use_in(const std::vector<std::string>& cgroups);
-/// Does the same for the cgroups of this process.
+/// Does the same for the cgroups of this process. If RLIMIT_DATA or RLIMIT_AS is tighter, the use is that of this
+/// process, and the limit adds what it may still map.
 [[nodiscard]] MemoryUse read_memory_use();
 
 }  // namespace lockstep

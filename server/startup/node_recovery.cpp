@@ -25,10 +25,35 @@
 namespace lockstep {
 namespace {
 
+/// A snapshot copies the stored replies, and the rest of the node needs memory too.
+bool replies_can_fill_memory(const Limits& limits) {
+  return 3 * limits.reply_bytes > host_limits().memory_bytes;
+}
+
+std::uint64_t fitting_reply_bytes() {
+  constexpr std::uint64_t mib = 1U << 20U;
+  return host_limits().memory_bytes / 8 / mib * mib;
+}
+
+void log_reply_limit(const NodeConfig& config, const Genesis& genesis) {
+  if (replies_can_fill_memory(genesis)) {
+    log(LogLevel::warning, "host",
+        "one client can fill this node's {} MiB of memory, because stored replies can need twice [genesis] reply_bytes "
+        "({} MiB); add memory, or set reply_bytes to {} in a new journal or with an upgrade",
+        host_limits().memory_bytes >> 20, genesis.reply_bytes >> 20, fitting_reply_bytes());
+  } else if (genesis.reply_bytes != config.genesis.reply_bytes) {
+    log(LogLevel::info, "host", "the journal has [genesis] reply_bytes = {}", genesis.reply_bytes);
+  }
+}
+
 /// Builds the first record of a new journal. In a cluster it depends only on the configuration and on the hash secret
 /// that the members have agreed on, so all members build the same record.
 Genesis first_genesis(const NodeEnvironment& env) {
   Genesis first(env.config.genesis, env.application.digest(), env.config.seed);
+  // Members must agree on the limit, so only a standalone node can choose it.
+  if (!env.is_member() && !env.config.is_simulated && !env.config.genesis_keys.contains("reply_bytes") &&
+      replies_can_fill_memory(first))
+    first.reply_bytes = fitting_reply_bytes();
   first.release = env.application.release();
   first.hash_secret = env.config.hash_secret;
   if (first.hash_secret == unknown_hash_secret && !env.is_member()) first.hash_secret = generate_hash_secret();
@@ -400,12 +425,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, releases, preflight); };
   Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
   derive_sizes(env.config, preflight.genesis, env.application.schema().size());
-  // A snapshot copies the stored replies. All members share the limit, so one node cannot lower it.
-  if (const std::uint64_t bytes = preflight.genesis.reply_bytes; 2 * bytes > host_limits().memory_bytes)
-    log(LogLevel::warning, "host",
-        "clients can exhaust this node's {} MiB of memory, because stored replies can need twice [genesis] reply_bytes "
-        "({} MiB); add memory, or lower reply_bytes in a new journal or with an upgrade",
-        host_limits().memory_bytes >> 20, bytes >> 20);
+  log_reply_limit(env.config, preflight.genesis);
   member->set_hash_secret(preflight.genesis.hash_secret);
   const bool was_fenced = preflight.fence.has_value();
   if (journal.gaps.empty() && !preflight.replay_start)

@@ -246,6 +246,8 @@ MemoryBudget StateMachine::measure_memory() {
       doubling_bytes = std::max(doubling_bytes, metrics.doubling_bytes.value());
     }
   }
+  // state_bytes() is as old as the last checkpoint, and a few requests can store many large replies.
+  table_bytes = std::max(table_bytes, execution_->reply_store().taken_bytes());
   return {config_.read_memory(), table_bytes + doubling_bytes};
 }
 

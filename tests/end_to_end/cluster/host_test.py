@@ -70,7 +70,8 @@ def test_rlimits(work):
     memory = [f"--as={512 << 20}", f"--data={384 << 20}"]
     if capture("prlimit", *memory, program, "--version").returncode == 0:  # Sanitizers need more address space.
         limits += memory
-    with Node(program, work + "/limited", *with_resp, launcher=("prlimit", *limits)) as node:
+    launcher = "env", f"LOCKSTEP_GENESIS_REPLY_BYTES={384 << 20}", "prlimit", *limits
+    with Node(program, work + "/limited", *with_resp, launcher=launcher) as node:
         redis = Redis(node.port("resp"))
         assert redis.ask("ADD", 1) == 1
         crowd = [Redis(node.port("resp")) for _ in range(300)]

@@ -36,7 +36,7 @@ NEEDS = {
     "nodejs": "redis signed_tokens",
     "oidc": "signed_tokens",
     "openssl": (
-        "admin_access authentication c_client certificates client_limits client_scenario deploy groups ipc "
+        "admin_access authentication c_client certificates client_limits client_scenario deploy fair_shares groups ipc "
         "signed_tokens typescript_client websocket"
     ),
     "python3-confluent-kafka": "kafka kafka_campaign",

@@ -9,6 +9,7 @@ end_to_end = {
   'clients/c_client': [bank, matching_engine, sdk],
   'clients/client_packages': [bank, kv, matching_engine, outbox, canvas, typescript],
   'clients/client_scenario': [bank, bank_second, bank_client, scenario_client, typescript],
+  'clients/fair_shares': [bank, kv, lockstep],
   'clients/go_and_java': [bank, sdk],
   'clients/hostile_clients': [kv],
   'clients/http_clients': [bank, typescript],

@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: Apache-2.0
+"""No principal can take the stored replies or the sessions from the others, or exhaust a node's memory with them."""
+
+import contextlib
+import http.client
+import itertools
+import socket
+import struct
+
+import pytest
+
+from hostile import get_request, hello
+from node import Redis, capture, run, timeout_s
+from programs import bank, kv, lockstep
+from support import serve, with_resp
+from tokens import Issuer, require_signed_tokens
+
+hello_ok, reply = 2, 5
+small_store = {"genesis.reply_bytes": 1 << 20}
+stored_bytes = 'lockstep_stored_reply_bytes{pool="small"}'
+
+
+class Session:
+    """A client of the key-value store that never acknowledges a reply. `identity` is None if the hello fails."""
+
+    def __init__(self, node, token="", identity=(0, 0)):
+        self.socket = socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s)
+        self.file, self.numbers = self.socket.makefile("rb"), itertools.count(1)
+        self.socket.sendall(hello(*identity, token.encode()))
+        kind, payload = self.read()
+        self.identity = struct.unpack_from("<QQ", payload, 16) if kind == hello_ok else None
+
+    def read(self):
+        length, kind = struct.unpack_from("<IB", self.file.read(32))
+        return kind, self.file.read(length)
+
+    def send(self, count, key=b"key"):
+        """Returns how many of `count` requests have run."""
+        self.socket.sendall(b"".join(get_request(next(self.numbers), key) for _ in range(count)))
+        return sum(self.read()[0] == reply for _ in range(count))
+
+
+class Access:
+    def __init__(self, work):
+        require_signed_tokens(kv)
+        self.issuer = Issuer("issuer")
+        self.service = run(kv, "credentials", "add", f"{work}/credentials", "--principal", "1").strip()
+        self.settings = self.issuer.settings | {
+            "clients.credentials": f"{work}/credentials",
+            "genesis.session_expiry_ms": 3_600_000,
+        }
+
+
+@pytest.fixture
+def access(work):
+    return Access(work)
+
+
+def fill(node, token):
+    """Stores replies in new sessions until the node rejects the first request of one."""
+    count = 500
+    while count:
+        count = Session(node, token).send(count)
+
+
+def test_one_user_cannot_fill_the_reply_store(access):
+    mallory, alice = access.issuer.token("mallory"), access.issuer.token("alice")
+    for _ in "new", "from the snapshot":
+        with serve(kv, "data", *with_resp, settings=access.settings | small_store) as node:
+            fill(node, mallory)
+            assert Session(node, alice).send(8) == 8
+            assert Session(node, access.service).send(8) == 8
+            half = node.metrics()['lockstep_stored_reply_limit_bytes{pool="small"}'] / 2
+            node.wait("the metric shows the replies", lambda half=half: node.metrics()[stored_bytes] > half)
+            assert node.metrics()[stored_bytes] < 1.1 * half
+            run(kv, "snapshot", "take", node.addresses["admin"])
+    run(kv, "replay", "verify", "--data", "data", "--executors", "3")
+
+
+def test_many_users_leave_the_reserve_of_keys(access):
+    keys = map(str, itertools.count())
+    settings = access.settings | {"genesis.reply_bytes": 128 << 10, "genesis.shards": 2, "http.listen": "127.0.0.1:0"}
+    with (
+        serve(bank, "data", settings=settings) as node,
+        contextlib.closing(http.client.HTTPConnection(node.addresses["http"], timeout=timeout_s)) as connection,
+    ):
+
+        def has_room(token):
+            headers = {"Authorization": "Bearer " + token, "Idempotency-Key": next(keys)}
+            connection.request("POST", "/v1/Branch/3/Deposit", '{"account": 3, "amount": 1}', headers)
+            response = connection.getresponse()
+            response.read()
+            assert response.getheader("Lockstep-Seq"), response.status
+            return response.status != 429
+
+        for user in itertools.count():
+            token = access.issuer.token(user)
+            if not has_room(token):
+                break
+            while has_room(token):
+                pass
+        assert user > 1
+        assert all(has_room(access.service) for _ in range(5))
+
+
+def test_sessions_keep_their_principals_in_a_snapshot_and_a_failover(access, new_cluster):
+    mallory = access.issuer.token("mallory")
+    tokens = [access.service] * 7 + [access.issuer.token(user) for user in range(6)]
+    with new_cluster(kv, access.settings | {"genesis.max_sessions": 16}, tool=lockstep, resp=True) as cluster:
+
+        def leader():
+            return cluster.nodes[cluster.leader()]
+
+        def attack():
+            node = leader()
+            assert all(Session(node, mallory).identity for _ in range(20))
+            assert [Session(node, *each).identity for each in zip(tokens, sessions, strict=True)] == sessions
+            metrics = node.metrics()
+            assert metrics["lockstep_sessions"] == metrics["lockstep_sessions_limit"] == 16
+            assert metrics["lockstep_sessions_evicted_total"] >= 17
+
+        sessions = [Session(leader(), token).identity for token in tokens]
+        for admin in cluster.admins():
+            run(lockstep, "snapshot", "take", admin)
+        cluster.stop()
+        cluster.start(0, 1, 2)
+        attack()
+        cluster.kill(cluster.leader())
+        attack()
+
+        node = leader()
+        assert all(Session(node, access.issuer.token(user)).identity for user in range(10, 30))
+        assert [Session(node, access.service, each).identity for each in sessions[:7]] == sessions[:7]
+
+
+@pytest.mark.parametrize("settings", [{}, {"genesis.reply_bytes": 384 << 20}], ids=["default", "too_large"])
+def test_stored_replies_and_their_snapshot_fit_under_ulimit(settings):
+    launcher = "prlimit", f"--data={400 << 20}"
+    if capture(*launcher, kv, "--version").returncode != 0:
+        pytest.skip("a sanitizer needs more address space than the limit")
+    settings = settings | {"genesis.session_expiry_ms": 3_600_000}
+    with serve(kv, "data", *with_resp, settings=settings, launcher=launcher) as node:
+        redis = Redis(node.port("resp"))
+        redis.ask("SELECT", 15)
+        redis.ask("SET", "large", "x" * 500_000)
+        redis.ask("SET", "small", "x" * 4000)
+        for _ in range(40):  # The replies add up to 200 MB.
+            Session(node).send(4, b"large")
+            Session(node).send(750, b"small")
+        run(kv, "snapshot", "take", node.addresses["admin"])
+        if "genesis.reply_bytes" in settings:
+            node.wait_log("memory is full")
+        else:
+            assert redis.ask("INCR", "count") == 1
+    with serve(kv, "data", *with_resp, settings=settings, launcher=launcher) as node:
+        node.stop()

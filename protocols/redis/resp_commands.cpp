@@ -135,6 +135,8 @@ bool log_in(Command& command, const RespServerInfo& info, std::string_view user,
   if (outcome == Authentication::accepted) return true;
   if (outcome == Authentication::unknown_credential)
     command.reply().error("WRONGPASS invalid username-password pair or user is disabled.");
+  else if (outcome == Authentication::unknown_key)
+    command.reply().error(fmt::format("TRYAGAIN {}", report_of(outcome).text));
   else if (outcome != Authentication::pending)
     command.reply().error(
         fmt::format("{} {}", outcome == Authentication::no_hash_secret ? "ERR" : "WRONGPASS", report_of(outcome).text));

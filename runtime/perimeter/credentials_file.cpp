@@ -8,12 +8,15 @@
 #include <sys/stat.h>
 
 #include <cerrno>
+#include <cstdio>
+#include <filesystem>
 #include <sstream>
 #include <unordered_set>
 
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
 #include "base/text.hpp"
+#include "base/text_file.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
@@ -44,6 +47,12 @@ Result<std::string> read_access_file(const std::string& path, std::string_view k
   return text;
 }
 
+Result<void> sync_path(const std::string& path) {
+  const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  if (!file.is_open() || ::fsync(file.get()) != 0) return system_failure("sync", path, errno);
+  return {};
+}
+
 }  // namespace
 
 std::array<unsigned char, 32> sha256(std::string_view bytes) {
@@ -66,7 +75,15 @@ Result<std::string> read_credentials_file(const std::string& path) {
 }
 
 Result<std::string> read_jwks_file(const std::string& path) {
-  return read_access_file(path, "JWKS", 1, "download it from the issuer's jwks_uri");
+  return read_access_file(path, "JWKS", 1, "name an existing file, or the issuer's jwks_uri");
+}
+
+Result<void> write_jwks_file(const std::string& path, std::string_view text) {
+  const std::string unsynced = path + ".new";
+  LOCKSTEP_TRY(write_text_file(unsynced, text, 0600));
+  LOCKSTEP_TRY(sync_path(unsynced));
+  if (::rename(unsynced.c_str(), path.c_str()) != 0) return system_failure("replace", path, errno);
+  return sync_path(std::filesystem::path(path).parent_path());
 }
 
 Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path) {

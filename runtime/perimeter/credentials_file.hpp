@@ -38,6 +38,8 @@ struct Credential {
 [[nodiscard]] Result<std::string> read_credentials_file(const std::string& path);
 /// Like read_credentials_file(), for a JWKS file of at most 1 MiB.
 [[nodiscard]] Result<std::string> read_jwks_file(const std::string& path);
+/// Replaces a JWKS file atomically and durably.
+[[nodiscard]] Result<void> write_jwks_file(const std::string& path, std::string_view text);
 /// Parses the text of the file `path`. An error never quotes the text, because a user may have pasted a token into it.
 [[nodiscard]] Result<std::vector<Credential>> parse_credentials(const std::string& text, const std::string& path);
 

@@ -20,6 +20,8 @@ extern "C" {
 #include <algorithm>
 #include <cstring>
 #include <optional>
+#include <set>
+#include <sstream>
 #include <utility>
 #include <vector>
 
@@ -41,10 +43,13 @@ struct Algorithm {
   std::string_view key_type;
   std::string_view curve = {};
 };
-/// No HMAC, whose key would let every node issue tokens, and no "none".
-constexpr Algorithm algorithms[] = {{"RS256", "RSA"},         {"RS384", "RSA"},        {"RS512", "RSA"},
-                                    {"PS256", "RSA"},         {"PS384", "RSA"},        {"PS512", "RSA"},
-                                    {"ES256", "EC", "P-256"}, {"ES384", "EC", "P-384"}};
+/// No HMAC, whose key would let every node issue tokens, and no "none". If libjose is too old for ES256K, it
+/// rejects the keys of that curve.
+constexpr Algorithm algorithms[] = {{"RS256", "RSA"},         {"RS384", "RSA"},
+                                    {"RS512", "RSA"},         {"PS256", "RSA"},
+                                    {"PS384", "RSA"},         {"PS512", "RSA"},
+                                    {"ES256", "EC", "P-256"}, {"ES384", "EC", "P-384"},
+                                    {"ES512", "EC", "P-521"}, {"ES256K", "EC", "secp256k1"}};
 
 struct ReleaseJson {
   void operator()(json_t* value) const { json_decref(value); }
@@ -152,10 +157,27 @@ PublicKey read_key(const Json& jwk, const TokenRules& rules) {
   PublicKey key{std::string(string_at(jwk, "kid")), algorithms_of(jwk), Json(json_object())};
   for (const char* name : {"kty", "crv", "x", "y", "n", "e"})
     if (has_member(jwk, name)) json_object_set(key.jwk.get(), name, json_object_get(jwk.get(), name));
-  const std::string all = fmt::format("{}\n{}\n{}\n{}\n{}", dump(key.jwk.get()), string_at(jwk, "alg"), rules.issuer,
-                                      rules.audience, rules.principal_claim);
+  std::string all = fmt::format("{}\n{}\n{}\n{}\n{}", dump(key.jwk.get()), string_at(jwk, "alg"), rules.issuer,
+                                rules.audience, rules.principal_claim);
+  if (!rules.audience_claim.empty()) all += "\n" + rules.audience_claim;
   hex_bytes(sha256(all)).copy(key.fingerprint.data(), key.fingerprint.size());
   return key;
+}
+
+/// Returns why the node must not use `key`, which was read from `jwk`, or "".
+std::string_view reason_to_skip(const Json& jwk, const PublicKey& key) {
+  if (has_member(jwk, "d") || has_member(jwk, "k")) return "is private or symmetric";
+  if (key.algorithms.empty()) return "is not for signatures with a supported algorithm";
+  return defect_of(key.jwk);
+}
+
+/// The whole text is also an audience, because a provider may allow a space or a comma in one.
+std::set<std::string> split_audiences(std::string text) {
+  std::set<std::string> audiences{text};
+  std::ranges::replace(text, ',', ' ');
+  std::istringstream words(text);
+  for (std::string word; words >> word;) audiences.insert(word);
+  return audiences;
 }
 
 /// The three parts of a token, in base64url.
@@ -190,10 +212,13 @@ std::optional<std::int64_t> time_at(const Json& claims, const char* name) {
   return whole * 1'000'000'000 + static_cast<std::int64_t>((seconds - static_cast<double>(whole)) * 1e9);
 }
 
-/// Returns `anonymous` unless the claim is an integer in range. A string must have no sign or leading zero, because
-/// "7" and "007" may be different users.
-Principal principal_of_number(const json_t* claim) {
-  const std::string text(json_is_integer(claim) ? std::to_string(json_integer_value(claim)) : string_of(claim));
+bool has_expired(const Json& claims, std::int64_t now_ns) {
+  return time_at(claims, "exp").value_or(INT64_MAX) <= std::max<std::int64_t>(now_ns, 0);
+}
+
+/// Returns `anonymous` unless `text` is an integer in range. It must have no sign or leading zero, because "7" and
+/// "007" may be different users.
+Principal principal_of_number(std::string_view text) {
   const std::optional<std::uint64_t> number = parse_decimal<std::uint64_t>(text);
   return number && *number <= max_principal_claim ? first_token_principal + *number : anonymous;
 }
@@ -213,35 +238,61 @@ Principal principal_of_subject(std::string_view issuer, std::string_view subject
 
 class JoseKeySet final : public KeySet {
  public:
-  JoseKeySet(std::vector<PublicKey> keys, std::size_t skipped, TokenRules rules)
-      : keys_(std::move(keys)), skipped_(skipped), rules_(std::move(rules)) {}
+  /// `list` is an array of keys. `previous` may be null.
+  JoseKeySet(const json_t* list, const TokenRules& rules, const JoseKeySet* previous)
+      : rules_(rules), audiences_(split_audiences(rules.audience)) {
+    for (std::size_t i = 0; i != json_array_size(list); ++i) add_key(Json(json_incref(json_array_get(list, i))), i + 1);
+    if (previous == nullptr) return;
+    for (const PublicKey& key : previous->keys_) note_if_removed(key.id);
+    for (const std::string& id : previous->removed_ids_) note_if_removed(id);
+  }
 
   std::size_t size() const override { return keys_.size(); }
-  std::size_t skipped() const override { return skipped_; }
-  bool contains(std::string_view fingerprint) const override {
-    return std::ranges::any_of(keys_,
-                               [&](const PublicKey& key) { return std::ranges::equal(key.fingerprint, fingerprint); });
-  }
+  const std::vector<std::string>& skipped() const override { return skipped_; }
+  bool contains(std::string_view fingerprint) const override { return fingerprints_.contains(fingerprint); }
 
   VerifiedToken verify(std::string_view token, std::int64_t now_ns, const HashSecret& hash_secret) const override {
     const std::optional<TokenParts> parts = split_token(token);
     if (!parts) return {Authentication::malformed_token};
     const auto signer = find_signer(*parts);
-    if (!signer) return {signer.error()};
+    if (!signer && signer.error() != Authentication::unknown_key) return {signer.error()};
     const Json claims = decode_object(parts->claims);
     if (claims == nullptr) return {Authentication::malformed_token};
+    if (!signer) return {outcome_of_unknown_key(claims, now_ns)};
     if (const Authentication outcome = check_claims(claims, now_ns); outcome != Authentication::accepted)
       return {outcome};
+    const auto principal = principal_of(subject_of(claims), hash_secret);
+    if (!principal) return {principal.error()};
+    return {Authentication::accepted, *principal, *time_at(claims, "exp"), (*signer)->fingerprint};
+  }
+
+  std::expected<Principal, Authentication> principal_of(std::string_view subject,
+                                                        const HashSecret& hash_secret) const override {
     const bool is_hashed = rules_.principal_claim.empty();
-    if (is_hashed && hash_secret == unknown_hash_secret) return {Authentication::no_hash_secret};
+    if (is_hashed && hash_secret == unknown_hash_secret) return std::unexpected(Authentication::no_hash_secret);
     const Principal principal =
-        is_hashed ? principal_of_subject(rules_.issuer, string_at(claims, "sub"), hash_secret)
-                  : principal_of_number(json_object_get(claims.get(), rules_.principal_claim.c_str()));
-    if (principal == anonymous) return {Authentication::no_principal};
-    return {Authentication::accepted, principal, *time_at(claims, "exp"), (*signer)->fingerprint};
+        is_hashed ? principal_of_subject(rules_.issuer, subject, hash_secret) : principal_of_number(subject);
+    if (principal == anonymous) return std::unexpected(Authentication::no_principal);
+    return principal;
   }
 
  private:
+  void add_key(const Json& jwk, std::size_t number) {
+    PublicKey key = read_key(jwk, rules_);
+    if (const std::string_view reason = reason_to_skip(jwk, key); !reason.empty()) {
+      skipped_.push_back(fmt::format("key {} {}", number, reason));
+      if (!key.id.empty()) skipped_ids_.push_back(key.id);
+      return;
+    }
+    fingerprints_.emplace(key.fingerprint.data(), key.fingerprint.size());
+    keys_.push_back(std::move(key));
+  }
+
+  void note_if_removed(const std::string& id) {
+    if (id.empty() || id.size() > max_signed_token_bytes || removed_ids_.size() == max_keys) return;
+    if (std::ranges::count(keys_, id, &PublicKey::id) == 0) removed_ids_.push_back(id);
+  }
+
   /// Matches the algorithm to the key here, because libjose 11 accepts some algorithms that a key does not allow.
   [[nodiscard]] std::expected<const PublicKey*, Authentication> find_signer(const TokenParts& token) const {
     const Json header = decode_object(token.header);
@@ -257,27 +308,63 @@ class JoseKeySet final : public KeySet {
       is_known = true;
       if (std::ranges::count(key.algorithms, algorithm) != 0) candidates.push_back(&key);
     }
-    if (!is_known || candidates.size() > max_keys_tried) return std::unexpected(Authentication::unknown_key);
+    if (!is_known) return std::unexpected(outcome_of_missing_key(id));
+    if (candidates.size() > max_keys_tried) return std::unexpected(Authentication::unknown_key);
     for (const PublicKey* const key : candidates)
       if (is_signed_by(token, *key)) return key;
+    // Without a key ID, the token of a new key looks like a forged one.
+    if (id.empty()) return std::unexpected(Authentication::unknown_key);
     return std::unexpected(candidates.empty() ? Authentication::wrong_algorithm : Authentication::bad_signature);
+  }
+
+  [[nodiscard]] Authentication outcome_of_missing_key(std::string_view id) const {
+    if (std::ranges::count(removed_ids_, id) != 0) return Authentication::removed_key;
+    return std::ranges::count(skipped_ids_, id) != 0 ? Authentication::wrong_algorithm : Authentication::unknown_key;
+  }
+
+  /// Uses the unverified `claims` to choose an error. A client keeps its token after unknown_key, so that outcome must
+  /// not last for a key that was removed before this node started.
+  [[nodiscard]] Authentication outcome_of_unknown_key(const Json& claims, std::int64_t now_ns) const {
+    constexpr std::int64_t max_key_delay_ns = 60'000'000'000;
+    if (has_expired(claims, now_ns)) return Authentication::expired;
+    const bool is_overdue = time_at(claims, "iat").value_or(INT64_MAX) < now_ns - max_key_delay_ns;
+    return is_overdue && !keys_.empty() ? Authentication::removed_key : Authentication::unknown_key;
+  }
+
+  [[nodiscard]] std::string subject_of(const Json& claims) const {
+    if (rules_.principal_claim.empty()) return std::string(string_at(claims, "sub"));
+    const json_t* const claim = json_object_get(claims.get(), rules_.principal_claim.c_str());
+    return json_is_integer(claim) ? std::to_string(json_integer_value(claim)) : std::string(string_of(claim));
+  }
+
+  /// Only one claim counts. A token whose `aud` names another service is for that service, whichever client has it.
+  [[nodiscard]] const json_t* audience_of(const Json& claims) const {
+    if (!rules_.audience_claim.empty()) return json_object_get(claims.get(), rules_.audience_claim.c_str());
+    for (const char* name : {"aud", "client_id", "azp"})
+      if (has_member(claims, name)) return json_object_get(claims.get(), name);
+    return nullptr;
   }
 
   [[nodiscard]] Authentication check_claims(const Json& claims, std::int64_t now_ns) const {
     if (string_at(claims, "iss") != rules_.issuer) return Authentication::wrong_issuer;
-    if (!includes_string(json_object_get(claims.get(), "aud"), rules_.audience)) return Authentication::wrong_audience;
-    const std::optional<std::int64_t> expiry_ns = time_at(claims, "exp");
-    if (!expiry_ns) return Authentication::no_expiry;
-    if (*expiry_ns <= std::max<std::int64_t>(now_ns, 0)) return Authentication::expired;
+    const json_t* const audience = audience_of(claims);
+    if (std::ranges::none_of(audiences_, [&](const std::string& each) { return includes_string(audience, each); }))
+      return Authentication::wrong_audience;
+    if (!time_at(claims, "exp")) return Authentication::no_expiry;
+    if (has_expired(claims, now_ns)) return Authentication::expired;
     for (const char* name : {"nbf", "iat"})
       if (has_member(claims, name) && time_at(claims, name).value_or(INT64_MAX) - leeway_ns > now_ns)
         return Authentication::not_yet_valid;
     return Authentication::accepted;
   }
 
-  std::vector<PublicKey> keys_;
-  std::size_t skipped_;
   TokenRules rules_;
+  std::set<std::string> audiences_;
+  std::vector<PublicKey> keys_;
+  std::set<std::string, std::less<>> fingerprints_;
+  std::vector<std::string> skipped_;
+  std::vector<std::string> skipped_ids_;
+  std::vector<std::string> removed_ids_;  // The latest removals come first.
 };
 
 }  // namespace
@@ -287,7 +374,7 @@ Result<void> require_signed_tokens() {
 }
 
 Result<std::shared_ptr<const KeySet>> KeySet::parse(std::string_view text, const std::string& path,
-                                                    const TokenRules& rules) {
+                                                    const TokenRules& rules, const KeySet* previous) {
   LOCKSTEP_ASSERT(!rules.issuer.empty() && !rules.audience.empty(), "a missing claim must not match the rules");
   const auto reject = [&](std::string_view why) {
     return fail(ErrorCode::usage, fmt::format("cannot use the JWKS file {}: {}", path, why));
@@ -297,21 +384,18 @@ Result<std::shared_ptr<const KeySet>> KeySet::parse(std::string_view text, const
   if (!json_is_array(list)) return reject("it must be a JSON object with the array \"keys\"");
   const std::size_t count = json_array_size(list);
   if (count > max_keys) return reject(fmt::format("it has more than {} keys", max_keys));
-  std::vector<PublicKey> keys;
-  for (std::size_t i = 0; i != count; ++i) {
-    const Json jwk(json_incref(json_array_get(list, i)));
-    if (has_member(jwk, "d") || has_member(jwk, "k"))
-      return reject(fmt::format("key {} is private or symmetric; list only the issuer's public keys", i + 1));
-    PublicKey key = read_key(jwk, rules);
-    if (key.algorithms.empty()) continue;
-    if (const std::string_view defect = defect_of(key.jwk); !defect.empty())
-      return reject(fmt::format("key {} {}; remove it", i + 1, defect));
-    keys.push_back(std::move(key));
-  }
-  if (keys.empty() && count != 0)
-    return reject("none of its keys is for signatures with " + join(algorithms, ", ", &Algorithm::name));
-  const std::size_t skipped = count - keys.size();
-  return std::make_shared<const JoseKeySet>(std::move(keys), skipped, rules);
+  auto keys = std::make_shared<const JoseKeySet>(list, rules, static_cast<const JoseKeySet*>(previous));
+  if (keys->size() == 0 && count != 0)
+    return reject(fmt::format("none of its keys is usable: {}; list a public key for one of {}",
+                              keys->skipped().front(), join(algorithms, ", ", &Algorithm::name)));
+  return keys;
+}
+
+std::optional<std::string> claimed_issuer(std::string_view token) {
+  const std::optional<TokenParts> parts = split_token(token);
+  const Json claims = parts ? decode_object(parts->claims) : nullptr;
+  if (claims == nullptr) return std::nullopt;
+  return std::string(string_at(claims, "iss"));
 }
 
 Result<SigningKey> generate_signing_key(const char* algorithm) {

@@ -4,14 +4,14 @@
 /// Verifies signed tokens (JWTs, RFC 7519) with the public keys of a JWKS file (RFC 7517), following RFC 8725.
 /// libjose checks the signatures. A build without that library has signed_token_unsupported.cpp instead.
 ///
-/// A token only selects among the keys of the file. Its `jwk`, `jku`, `x5u` and `x5c` headers are never read, and its
-/// claims are parsed only once the signature is valid.
+/// Each issuer has its own KeySet, which accepts only tokens that name that issuer. A token only selects among those
+/// keys. Its `jwk`, `jku`, `x5u` and `x5c` headers are never read.
 ///
 /// Principals come from disjoint ranges, so a token's principal never equals one of the credentials file:
 ///
 ///     0            anonymous
 ///     1 ...        the credentials file, on a node with a JWKS file
-///     10^12 ...    10^12 + a numeric claim
+///     10^12 ...    10^12 + a numeric claim, which only one of a node's issuers may use
 ///     2^63 ...     a keyed hash of the issuer and the subject
 ///
 /// All functions are thread-safe.
@@ -19,9 +19,12 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <expected>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/error.hpp"
 #include "lockstep/address.hpp"
@@ -39,8 +42,18 @@ inline constexpr std::size_t max_signed_token_bytes = 16U << 10U;
 
 struct TokenRules {
   std::string issuer;
-  std::string audience;
+  std::string audience;              ///< One or more values, separated by spaces or commas.
   std::string principal_claim = {};  ///< If empty, the principal is a hash of the issuer and the subject.
+  std::string audience_claim = {};   ///< If empty, the first of `aud`, `client_id` and `azp` that the token has.
+
+  bool operator==(const TokenRules&) const = default;
+};
+
+struct TrustedIssuer {
+  std::string jwks;  ///< The path or the HTTPS URL of its keys.
+  TokenRules rules;
+
+  [[nodiscard]] bool has_url() const { return jwks.starts_with("https://"); }
 };
 
 /// A hash of a public key, of the algorithms that it allows and of the TokenRules, in hex.
@@ -57,20 +70,30 @@ struct VerifiedToken {
 /// The keys of one version of a JWKS file, and the rules that a token must meet. Immutable.
 class KeySet {
  public:
-  /// Parses the text of the file `path`. Skips the keys that are meant for other algorithms or for encryption. Fails if
-  /// a key is private, weak or invalid, or if all keys are skipped. An error never quotes the text.
+  /// Parses the text of the file or URL `path`. Skips the keys that are private, weak, invalid or meant for another
+  /// purpose, and fails if all keys are skipped. An error never quotes the text. `previous` is the set that the result
+  /// replaces, or null. It lets verify() tell a removed key from an unknown one.
   [[nodiscard]] static Result<std::shared_ptr<const KeySet>> parse(std::string_view text, const std::string& path,
-                                                                   const TokenRules& rules);
+                                                                   const TokenRules& rules,
+                                                                   const KeySet* previous = nullptr);
   virtual ~KeySet() = default;
 
   [[nodiscard]] virtual std::size_t size() const = 0;
-  [[nodiscard]] virtual std::size_t skipped() const = 0;
+  /// Returns the reason for each skipped key, such as "key 2 is not a valid public key".
+  [[nodiscard]] virtual const std::vector<std::string>& skipped() const = 0;
   [[nodiscard]] virtual bool contains(std::string_view fingerprint) const = 0;
   /// Checks `token` at the Unix time `now_ns`, which can take milliseconds. `hash_secret` is Genesis::hash_secret. It
   /// keys the hash of the subject, so that nobody can search for a subject that has another user's principal.
   [[nodiscard]] virtual VerifiedToken verify(std::string_view token, std::int64_t now_ns,
                                              const HashSecret& hash_secret) const = 0;
+  /// Returns the principal that verify() gives a user. `subject` is the value of TokenRules::principal_claim, or else
+  /// of `sub`. Fails with no_principal or no_hash_secret.
+  [[nodiscard]] virtual std::expected<Principal, Authentication> principal_of(std::string_view subject,
+                                                                              const HashSecret& hash_secret) const = 0;
 };
+
+/// Returns the unverified `iss` claim, which selects the KeySet. Returns nullopt if the token is malformed.
+[[nodiscard]] std::optional<std::string> claimed_issuer(std::string_view token);
 
 /// Fails if this build has no libjose. The other functions then fail in the same way.
 [[nodiscard]] Result<void> require_signed_tokens();

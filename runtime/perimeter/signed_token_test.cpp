@@ -60,7 +60,7 @@ TokenIssuer rsa_issuer(const char* algorithm) {
 
 TEST_CASE("each listed algorithm is accepted, but not with other claims or another key") {
   if (!require_signed_tokens()) return report_skip("the build has no libjose");
-  std::vector issuers{TokenIssuer("ES256"), TokenIssuer("ES384")};
+  std::vector issuers{TokenIssuer("ES256"), TokenIssuer("ES384"), TokenIssuer("ES512")};
   for (const char* name : {"RS256", "RS384", "RS512", "PS256", "PS384", "PS512"}) issuers.push_back(rsa_issuer(name));
   for (const TokenIssuer& issuer : issuers) {
     CAPTURE(json_text(issuer.header));
@@ -124,6 +124,10 @@ TEST_CASE("the issuer, the audience and the times must be right") {
       {R"({"aud": ["shop", "banks"]})", wrong_audience},
       {R"({"aud": "shop"})", wrong_audience},
       {R"({"aud": null})", wrong_audience},
+      {R"({"aud": null, "client_id": "bank"})", accepted},
+      {R"({"aud": null, "azp": "bank"})", accepted},
+      {R"({"aud": null, "client_id": "shop", "azp": "bank"})", wrong_audience},
+      {R"({"aud": "shop", "client_id": "bank", "azp": "bank"})", wrong_audience},
       {R"({"exp": 1800000000})", expired},
       {R"({"exp": 1800000000.5})", accepted},
       {R"({"exp": -1e300})", expired},
@@ -193,27 +197,68 @@ TEST_CASE("a hashed principal is stable, and depends on the subject and the hash
   CHECK(verify_subject("alice", unknown_hash_secret).outcome == no_hash_secret);
 }
 
-TEST_CASE("a JWKS file must have only strong public keys, and keys for other purposes are skipped") {
+TEST_CASE("only the strong public signing keys of a JWKS file are used, and the others are skipped") {
   if (!require_signed_tokens()) return report_skip("the build has no libjose");
   const TokenIssuer ec;
   const TokenIssuer rsa = rsa_issuer("RS256");
-  const auto check_rejected = [&](const json& jwk, const char* text) {
-    check_error(parse_keys({ec.jwk, jwk}), ErrorCode::usage, text);
+  const auto check_skipped = [&](const json& jwk, const char* text) {
+    const auto keys = must(parse_keys({ec.jwk, jwk}));
+    CHECK(keys->size() == 1);
+    CHECK(keys->skipped().at(0).contains(text));
+    check_error(parse_keys({jwk}), ErrorCode::usage, "none of its keys");
   };
-  check_rejected(with(rsa.jwk, {{"n", base64url(std::string(128, '\xff'))}}), "key 2 must have 2,048");
-  check_rejected(with(rsa.jwk, {{"n", base64url('\x7f' + std::string(255, '\xff'))}}), "key 2 must have 2,048");
-  check_rejected(with(rsa.jwk, {{"e", "AQ"}}), "exponent");
-  check_rejected(with(ec.jwk, {{"y", ec.jwk["x"]}}), "not a valid public key");
-  check_rejected(parse_json(ec.key.private_jwk), "private");
-  check_rejected({{"kty", "oct"}, {"k", "AAAA"}}, "symmetric");
+  check_skipped(with(rsa.jwk, {{"n", base64url(std::string(128, '\xff'))}}), "key 2 must have 2,048");
+  check_skipped(with(rsa.jwk, {{"n", base64url('\x7f' + std::string(255, '\xff'))}}), "key 2 must have 2,048");
+  check_skipped(with(rsa.jwk, {{"e", "AQ"}}), "exponent");
+  check_skipped(with(ec.jwk, {{"y", ec.jwk["x"]}}), "not a valid public key");
+  check_skipped(7, "not for signatures");
+  check_skipped(parse_json(ec.key.private_jwk), "private");
+  check_skipped({{"kty", "oct"}, {"k", "AAAA"}}, "symmetric");
   for (const char* purpose : {R"({"use": "enc"})", R"({"key_ops": ["encrypt"]})", R"({"alg": "RSA-OAEP"})"}) {
     const json other = with(rsa.jwk, parse_json(purpose));
-    CHECK(must(parse_keys({other, ec.jwk}))->skipped() == 1);
+    CHECK(must(parse_keys({other, ec.jwk}))->skipped().size() == 1);
     CHECK(verify({other, ec.jwk}, rsa.sign(valid_claims())).outcome == wrong_algorithm);
     check_error(parse_keys({other}), ErrorCode::usage, "none of its keys");
   }
   check_error(KeySet::parse("{", "keys", TokenIssuer::rules()), ErrorCode::usage, "must be a JSON object");
   CHECK(verify({}, ec.sign(valid_claims())).outcome == unknown_key);
+}
+
+TEST_CASE("a token needs one of several audiences, in the claim that the rules name") {
+  if (!require_signed_tokens()) return report_skip("the build has no libjose");
+  const TokenIssuer issuer;
+  const TokenRules rules{.issuer = issuer.rules().issuer, .audience = "web, ios bank,", .audience_claim = "azp"};
+  const auto keys = must(KeySet::parse(issuer.jwks(), "keys", rules));
+  const auto outcome = [&](const json& client) {
+    return keys->verify(issuer.sign(with(valid_claims(), {{"azp", client}})), 0, test_hash_secret).outcome;
+  };
+  for (const char* client : {"web", "ios", "bank", "web, ios bank,"}) CHECK(outcome(client) == accepted);
+  for (const char* client : {"", "we", "web,"}) CHECK(outcome(client) == wrong_audience);
+  CHECK(outcome(nullptr) == wrong_audience);
+}
+
+TEST_CASE("a key is unknown only while the same token may still become valid") {
+  if (!require_signed_tokens()) return report_skip("the build has no libjose");
+  TokenIssuer issuer;
+  const TokenIssuer other("ES256", "two");
+  std::shared_ptr<const KeySet> keys;
+  const auto outcome_with = [&](const std::vector<json>& jwks) {
+    keys = must(KeySet::parse(json_text({{"keys", jwks}}), "keys", issuer.rules(), keys.get()));
+    return keys->verify(issuer.sign(valid_claims()), 0, test_hash_secret).outcome;
+  };
+  CHECK(outcome_with({other.jwk}) == unknown_key);
+  CHECK(verify({other.jwk}, issuer.sign(issuer.claims("alice", now_s))).outcome == expired);
+  const auto aged = [&](int age_s) { return issuer.sign(with(valid_claims(), {{"iat", now_s - age_s}})); };
+  CHECK(verify({other.jwk}, aged(60)).outcome == unknown_key);
+  CHECK(verify({other.jwk}, aged(61)).outcome == removed_key);
+  CHECK(verify({}, aged(61)).outcome == unknown_key);
+  CHECK(outcome_with({other.jwk, with(issuer.jwk, {{"use", "enc"}})}) == wrong_algorithm);
+  CHECK(outcome_with({other.jwk, issuer.jwk}) == accepted);
+  CHECK(outcome_with({other.jwk}) == removed_key);
+  CHECK(outcome_with({}) == removed_key);
+  CHECK(outcome_with({issuer.jwk}) == accepted);
+  issuer.header.erase("kid");
+  CHECK(outcome_with({other.jwk}) == unknown_key);
 }
 
 }  // namespace lockstep::signed_token_test

@@ -10,8 +10,13 @@ Result<void> require_signed_tokens() {
               "again");
 }
 
-Result<std::shared_ptr<const KeySet>> KeySet::parse(std::string_view, const std::string&, const TokenRules&) {
+Result<std::shared_ptr<const KeySet>> KeySet::parse(std::string_view, const std::string&, const TokenRules&,
+                                                    const KeySet*) {
   return std::unexpected(require_signed_tokens().error());
+}
+
+std::optional<std::string> claimed_issuer(std::string_view) {
+  return std::nullopt;
 }
 
 Result<SigningKey> generate_signing_key(const char*) {

@@ -36,8 +36,7 @@ void TokenVerifier::verify_next(TokenChannel& channel, std::int64_t time_ns) {
   const std::span<const std::byte> token = frame.subspan(sizeof(std::uint64_t));
   TokenChannel::Result result;
   std::memcpy(&result.serial, frame.data(), sizeof result.serial);
-  result.token =
-      access_.table()->keys->verify({reinterpret_cast<const char*>(token.data()), token.size()}, time_ns, hash_secret_);
+  result.token = access_.verify({reinterpret_cast<const char*>(token.data()), token.size()}, time_ns, hash_secret_);
   outcomes_[std::to_underlying(result.token.outcome)].add();
   channel.tokens.release();
   channel.tokens.flush();

@@ -28,7 +28,7 @@ struct SigningNode {
   std::shared_ptr<ClientAccess> open_access() const {
     REQUIRE(write_text_file(credentials, "7 " + token_id("seven"), 0600));
     REQUIRE(write_text_file(jwks, issuer.jwks(), 0600));
-    return must(ClientAccess::open({.credentials = credentials, .jwks = jwks, .token_rules = issuer.rules("sub")}));
+    return must(ClientAccess::open({.credentials = credentials, .issuers = {{jwks, issuer.rules("sub")}}}));
   }
   PerimeterFixture::Options options() {
     PerimeterFixture::Options made;
@@ -136,7 +136,7 @@ TEST_CASE("a token is rejected if it expires, or its key is removed, while the r
   it.poll_verifier();
   REQUIRE(write_text_file(it.jwks, TokenIssuer().jwks(), 0600));
   REQUIRE(it.access->reload_credentials());
-  CHECK(it.finish(revoked).at(0).error().code == WireError::unauthenticated);
+  CHECK(it.finish(revoked).at(0).error().code == WireError::token_expired);
   CHECK(it.verifier.outcomes(Authentication::accepted) == 2);
 }
 

@@ -88,6 +88,7 @@ Error error_of_reply(const AdminCall& call, const Result<HttpResponse>& reply) {
     return {ErrorCode::usage, "the node rejected the token; use the token in the node's [backup] token_file"};
   if (reply->status == 401)
     return {ErrorCode::usage, "the node rejected the admin token; use the token in the node's [admin] token_file"};
+  if (reply->status == 422) return {ErrorCode::usage, reply->body.substr(0, reply->body.find('\n'))};
   if (reply->status == 426)
     return {ErrorCode::usage, fmt::format("remote access needs TLS; use https://{}", call.at.endpoint.text())};
   if (reply->status == 404 && call.path.starts_with("/cluster"))

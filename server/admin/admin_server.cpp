@@ -7,6 +7,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "runtime/io/sockets.hpp"
@@ -42,6 +43,18 @@ HttpResponse get_actor_hashes(const AdminHandlers& handlers, const HttpRequest& 
   return json_response(handlers.actor_hashes(*after, *last));
 }
 
+HttpResponse get_principal(const AdminHandlers& handlers, const HttpRequest& request) {
+  if (!handlers.principal) return {503, "the node is repairing its journal\n"};
+  std::map<std::string, std::string> parameters(request.query.begin(), request.query.end());
+  if (!parameters.contains("subject") || request.query.size() != 1 + parameters.count("issuer"))
+    return {400, "/principal requires the query parameter 'subject', and allows only 'issuer' besides\n"};
+  const Result<Principal> principal = handlers.principal(parameters["issuer"], parameters["subject"]);
+  if (!principal) return {principal.error().code == ErrorCode::usage ? 422U : 503U, principal.error().message + "\n"};
+  // JavaScript and jq round a number of this size, so the page also has it as a string.
+  return json_response(json_text(
+      {{"schema", "lockstep.principal/1"}, {"principal", *principal}, {"principal_text", std::to_string(*principal)}}));
+}
+
 HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& request) {
   if (std::ranges::count(http_methods, request.method) == 0) return {400};
   const std::string& path = request.path;
@@ -50,6 +63,7 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
   if (is_post && path.starts_with(cluster_prefix)) return change_membership(handlers.cluster, request);
   if (request.method == "GET" && path == "/hash/actors" && handlers.actor_hashes)
     return get_actor_hashes(handlers, request);
+  if (request.method == "GET" && path == "/principal") return get_principal(handlers, request);
   if (is_post && path == "/upgrade" && handlers.upgrade)
     return json_response(handlers.upgrade({request.query.begin(), request.query.end()}));
   // Reject unsupported parameters so that callers do not assume they took effect.

@@ -49,6 +49,8 @@ struct AdminHandlers {
   std::function<std::string(std::map<std::string, std::string>)> upgrade = {};  ///< Serves POST /upgrade.
   HttpServer::Handler backup = {};  ///< Serves GET /backup and the paths below it.
   std::function<std::string()> traffic = {};
+  /// Serves /principal?issuer=ISSUER&subject=SUBJECT.
+  std::function<Result<Principal>(const std::string& issuer, const std::string& subject)> principal = {};
 };
 
 /// Answers a request for /metrics, /livez or /readyz. Returns status 404 for anything else.

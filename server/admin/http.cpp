@@ -8,6 +8,7 @@
 #include <fmt/format.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <openssl/ssl.h>
 #include <poll.h>
 #include <pthread.h>
 #include <sys/eventfd.h>
@@ -28,6 +29,7 @@
 #include "base/host_limits.hpp"
 #include "clients/cpp/socket.hpp"
 #include "runtime/io/sockets.hpp"
+#include "server/config/config.hpp"
 
 namespace lockstep {
 namespace {
@@ -106,6 +108,8 @@ class HttpStream {
     parser_.header_limit(max_header_bytes);
     parser_.body_limit(max_body_bytes);
   }
+
+  void limit_body(std::size_t bytes) { parser_.body_limit(bytes); }
 
   /// From now on, allows `timeout` for each step_bytes. A transfer of any size then fails only if it stalls.
   void extend_by_progress(std::chrono::milliseconds timeout) {
@@ -199,6 +203,21 @@ class HttpStream {
   std::size_t header_bytes_ = 0;
   beast::http::parser<reads_request, beast::http::string_body> parser_;
 };
+
+Result<client::ClientSocket> connect_unless_stopped(const io::Endpoint& to, client::Deadline deadline,
+                                                    const std::stop_token& stop) {
+  constexpr int stop_check_ms = 20;
+  HostResolver resolver(to.host);
+  client::Connector connector(resolver, to.port, SteadyClock::now(), deadline);
+  while (!stop.stop_requested()) {
+    auto outcome = connector.process(SteadyClock::now());
+    if (outcome && *outcome) return std::move(**outcome);
+    if (outcome) return fail(ErrorCode::incomplete, outcome->error());
+    pollfd polled{connector.descriptor(), POLLOUT, 0};
+    ::poll(&polled, 1, stop_check_ms);
+  }
+  return fail(ErrorCode::incomplete, "the node is stopping");
+}
 
 HttpRequest decode_request(const beast::http::request<beast::http::string_body>& message) {
   using beast::http::field;
@@ -469,6 +488,40 @@ Result<HttpResponse> send_http_call(const HttpCall& call) {
   return fail(ErrorCode::incomplete,
               fmt::format("no reply to {} within {} ms ({}); check that this is an admin address", call.target,
                           call.timeout_ms, exchanged.error().reason));
+}
+
+Result<std::string> download_https(const std::string& url, const std::stop_token& stop) try {
+  const auto reject = [](std::string why) { return fail(ErrorCode::incomplete, std::move(why)); };
+  const std::optional<HttpsUrl> parts = parse_https_url(url);
+  if (!parts) return reject("the URL is invalid");
+  const auto context = client::TlsContext::create({.tls = true});
+  if (!context) return reject(context.error());
+  SSL_CTX_set_min_proto_version(context->openssl.get(), TLS1_2_VERSION);
+  const client::Deadline deadline = SteadyClock::now() + std::chrono::seconds(10);
+  auto socket = connect_unless_stopped(parts->endpoint, deadline, stop);
+  if (!socket) return std::unexpected(socket.error());
+  const std::stop_callback cancel(stop, [descriptor = socket->descriptor()] { ::shutdown(descriptor, SHUT_RDWR); });
+  socket->start_tls(*context, parts->endpoint.host);
+  HttpStream<false> stream(*socket, deadline);
+  stream.limit_body(1U << 20U);
+  HttpOutcome exchanged =
+      stream.write(fmt::format("GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: lockstep\r\nAccept: */*\r\nAccept-Encoding: "
+                               "identity\r\nConnection: close\r\n\r\n",
+                               parts->target, parts->authority));
+  if (exchanged) exchanged = stream.read();
+  if (stop.stop_requested()) return reject("the node is stopping");
+  if (exchanged && stream.message().result_int() == 200) return std::move(stream.message().body());
+  if (exchanged)
+    return reject(fmt::format("HTTP status {}; check the URL, which must not redirect", stream.message().result_int()));
+  if (socket->has_untrusted_peer())
+    return reject(
+        "cannot verify the server's certificate; check the host name, and install ca-certificates or set "
+        "SSL_CERT_FILE");
+  if (exchanged.error().status == 413) return reject("the response is larger than 1 MiB");
+  if (exchanged.error().status != 0 || SteadyClock::now() >= deadline) return reject(exchanged.error().reason);
+  return reject("the connection ended early; check that the server supports TLS 1.2 or later");
+} catch (const std::bad_alloc&) {
+  return fail(ErrorCode::io, "out of memory");
 }
 
 std::string url_encode(std::string_view text, std::string_view kept) {

@@ -9,6 +9,7 @@
 #include <memory>
 #include <mutex>
 #include <set>
+#include <stop_token>
 #include <string>
 #include <string_view>
 #include <thread>
@@ -101,6 +102,10 @@ struct HttpCall {
 /// Returns the status and the body of the response, which may have up to 256 MiB. Fails with ErrorCode::usage unless
 /// the server's certificate is valid for `call.to`. Any other failure is ErrorCode::incomplete. Thread-safe.
 [[nodiscard]] Result<HttpResponse> send_http_call(const HttpCall& call);
+
+/// Returns the body at an HTTPS URL, such as an identity provider's keys. Requires TLS 1.2 or later, a certificate that
+/// the system's CAs verify, and status 200. Fails after 10 s or 1 MiB, and soon after `stop` is requested. Thread-safe.
+[[nodiscard]] Result<std::string> download_https(const std::string& url, const std::stop_token& stop);
 
 /// Percent-encodes all bytes except ASCII letters, digits and those in `kept` (RFC 3986, section 2.1).
 [[nodiscard]] std::string url_encode(std::string_view text, std::string_view kept);

@@ -15,17 +15,34 @@
 namespace lockstep {
 namespace {
 
+/// Returns what is wrong with an issuer's settings, or "".
+std::string_view defect_of_issuer(const TrustedIssuer& issuer) {
+  if (issuer.jwks.empty()) return "the settings for signed tokens need jwks (--jwks); set it, or remove them";
+  if (issuer.rules.issuer.empty() || issuer.rules.audience.find_first_not_of(" ,") == std::string::npos)
+    return "jwks (--jwks) needs token_issuer (--token-issuer) and token_audience (--token-audience), so that the node "
+           "rejects tokens for other services";
+  if (issuer.jwks.contains("://") && !parse_https_url(issuer.jwks))
+    return "jwks (--jwks) must be a file, or one URL of the form https://HOST[:PORT]/PATH";
+  if (issuer.rules.issuer.contains(",https://") || issuer.rules.issuer.contains(" https://"))
+    return "token_issuer (--token-issuer) must be one issuer; give each other one a [[clients.issuers]] table";
+  return "";
+}
+
 Result<void> validate_token_settings(const NodeConfig& config) {
-  if (config.jwks.empty()) {
-    if (config.token_issuer.empty() && config.token_audience.empty() && config.token_principal_claim.empty()) return {};
-    return fail(ErrorCode::usage,
-                "[clients] the settings for signed tokens need jwks (--jwks); set it, or remove them");
+  constexpr std::size_t max_issuers = 16;
+  std::set<std::string> names;
+  for (const TrustedIssuer& issuer : issuers_of(config)) {
+    LOCKSTEP_TRY(require_signed_tokens());
+    const std::string& name = issuer.rules.issuer;
+    if (const std::string_view defect = defect_of_issuer(issuer); !defect.empty())
+      return fail(ErrorCode::usage, fmt::format("[clients] {}{}", name.empty() ? "" : "issuer " + name + ": ", defect));
+    if (!names.insert(name).second)
+      return fail(
+          ErrorCode::usage,
+          fmt::format("[clients] issuer {} appears twice; list all of its audiences in one token_audience", name));
   }
-  LOCKSTEP_TRY(require_signed_tokens());
-  if (config.token_issuer.empty() || config.token_audience.empty())
-    return fail(ErrorCode::usage,
-                "[clients] jwks (--jwks) needs token_issuer (--token-issuer) and token_audience (--token-audience), so "
-                "that the node rejects tokens for other services");
+  if (names.size() > max_issuers)
+    return fail(ErrorCode::usage, fmt::format("[clients] has {} issuers; list at most {}", names.size(), max_issuers));
   return {};
 }
 
@@ -55,7 +72,7 @@ std::shared_ptr<RateTable> make_rate_table(const NodeConfig& config) {
 Result<void> validate_client_ports(const NodeConfig& config) {
   LOCKSTEP_TRY(exempt_principals(config));
   LOCKSTEP_TRY(validate_token_settings(config));
-  const bool has_credentials = !config.client_credentials.empty() || !config.jwks.empty();
+  const bool has_credentials = !config.client_credentials.empty() || !issuers_of(config).empty();
   if (config.tls_certificate.empty() != config.tls_certificate_key.empty())
     return fail(ErrorCode::usage,
                 "[clients] TLS needs certificate (--tls-cert) and certificate_key (--tls-key): set both, or neither");
@@ -83,17 +100,17 @@ Result<void> validate_client_ports(const NodeConfig& config) {
   return {};
 }
 
-Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config) {
+Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config, const Download& download) {
   if (config.client_access != nullptr) return config.client_access;
-  return ClientAccess::open(
-      {.tls = {.certificate = config.tls_certificate,
-               .key = config.tls_certificate_key,
-               .authority = config.cluster_authority,
-               .serves_clients = true},
-       .credentials = config.client_credentials,
-       .allows_anonymous = config.allow_anonymous,
-       .jwks = config.jwks,
-       .token_rules = {config.token_issuer, config.token_audience, config.token_principal_claim}});
+  return ClientAccess::open({.tls = {.certificate = config.tls_certificate,
+                                     .key = config.tls_certificate_key,
+                                     .authority = config.cluster_authority,
+                                     .serves_clients = true},
+                             .credentials = config.client_credentials,
+                             .allows_anonymous = config.allow_anonymous,
+                             .issuers = issuers_of(config),
+                             .directory = config.data,
+                             .download = download});
 }
 
 http::BrowserPolicy browser_policy(const NodeConfig& config, std::string_view peer_address) {
@@ -124,11 +141,15 @@ std::vector<Sample> client_access_samples(const ClientAccess& access, const Toke
         "Expiry of the client ports' certificate, as Unix time.", access.tls()->expiry_s());
   if (const auto table = access.table()) {
     add("lockstep_credentials", "Tokens and client certificates that the node accepts.", table->principals.size());
-    add("lockstep_credentials_stale", "1 if the last reload of the credentials file or the JWKS file failed.",
+    add("lockstep_credentials_stale",
+        "1 if the last reload of the credentials file or a JWKS file failed, or a JWKS URL keeps failing.",
         access.is_stale());
   }
   if (tokens == nullptr) return all;
-  add("lockstep_token_keys", "Public keys with which the node verifies signed tokens.", access.table()->keys->size());
+  const auto table = access.table();
+  std::size_t keys = 0;
+  for (const auto& set : table->keys) keys += set->size();
+  add("lockstep_token_keys", "Public keys with which the node verifies signed tokens.", keys);
   for (std::size_t i = std::to_underlying(Authentication::accepted); i != authentication_count; ++i)
     all.push_back({Sample::Kind::counter,
                    "lockstep_token_verifications_total",

@@ -11,6 +11,7 @@
 #include "protocols/http/browser_policy.hpp"
 #include "protocols/http/http_codec.hpp"
 #include "runtime/core/leadership.hpp"
+#include "runtime/perimeter/authenticator.hpp"
 #include "server/config/config.hpp"
 
 namespace lockstep {
@@ -19,7 +20,8 @@ namespace lockstep {
 [[nodiscard]] Result<void> validate_client_ports(const NodeConfig& config);
 
 /// Returns config.client_access if it is set. Otherwise loads the certificate, credentials and keys.
-[[nodiscard]] Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config);
+[[nodiscard]] Result<std::shared_ptr<ClientAccess>> open_client_access(const NodeConfig& config,
+                                                                       const Download& download = {});
 
 /// Returns null if the valid `config` has no rate limit.
 [[nodiscard]] std::shared_ptr<RateTable> make_rate_table(const NodeConfig& config);

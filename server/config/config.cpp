@@ -12,6 +12,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <limits>
+#include <map>
 #include <memory>
 #include <optional>
 #include <sstream>
@@ -55,6 +56,12 @@ Key integer(const char* section, const char* name, Integer NodeConfig::* field, 
           [=](const NodeConfig& config) { return std::to_string(config.*field); }};
 }
 
+std::string toml_string(const std::string& value) {
+  std::ostringstream quoted;
+  quoted << toml::value<std::string>(value);
+  return std::move(quoted).str();
+}
+
 Key text(const char* section, const char* name, std::string NodeConfig::* field, const char* help) {
   return {section, name, help,
           [=](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
@@ -63,11 +70,7 @@ Key text(const char* section, const char* name, std::string NodeConfig::* field,
             config.*field = *value;
             return std::nullopt;
           },
-          [=](const NodeConfig& config) {
-            std::ostringstream quoted;
-            quoted << toml::value<std::string>(config.*field);
-            return std::move(quoted).str();
-          }};
+          [=](const NodeConfig& config) { return toml_string(config.*field); }};
 }
 
 template <class Enum>
@@ -117,6 +120,50 @@ Key limit_key(const LimitField& field) {
             return std::nullopt;
           },
           [&field](const NodeConfig& config) { return fmt::format("{}", field.get(config.genesis)); }};
+}
+
+std::map<std::string_view, std::string*> issuer_fields(TrustedIssuer& issuer) {
+  return {{"jwks", &issuer.jwks},
+          {"token_issuer", &issuer.rules.issuer},
+          {"token_audience", &issuer.rules.audience},
+          {"token_audience_claim", &issuer.rules.audience_claim}};
+}
+
+/// Reads an array of tables, or a string with such an array, which is what an environment variable provides.
+std::optional<std::string> read_issuers(NodeConfig& config, const toml::node& node) {
+  const std::string wanted =
+      "an array of tables with the strings jwks, token_issuer, token_audience and optionally token_audience_claim";
+  toml::table parsed;
+  try {
+    if (const auto source = node.value_exact<std::string>()) parsed = toml::parse("issuers = " + *source);
+  } catch (const toml::parse_error&) {
+    return wanted;
+  }
+  const toml::array* const tables = node.is_string() ? parsed["issuers"].as_array() : node.as_array();
+  if (tables == nullptr) return wanted;
+  config.issuers.clear();
+  for (const toml::node& table : *tables) {
+    if (!table.is_table()) return wanted;
+    const auto fields = issuer_fields(config.issuers.emplace_back());
+    for (const auto& [name, value] : *table.as_table()) {
+      if (name.str() == "token_principal_claim")
+        return "without token_principal_claim; only the issuer in [clients] may have it, so that the users of two "
+               "issuers cannot share a principal";
+      if (!fields.contains(name.str()) || !value.is_string()) return wanted;
+      *fields.at(name.str()) = value.as_string()->get();
+    }
+  }
+  return std::nullopt;
+}
+
+std::string print_issuers(const NodeConfig& config) {
+  const auto print_field = [](const auto& field) {
+    return fmt::format("{} = {}", field.first, toml_string(*field.second));
+  };
+  const auto print_table = [&](TrustedIssuer issuer) {
+    return fmt::format("{{{}}}", join(issuer_fields(issuer), ", ", print_field));
+  };
+  return fmt::format("[{}]", join(config.issuers, ", ", print_table));
 }
 
 std::vector<Key> make_config_keys() {
@@ -218,12 +265,17 @@ std::vector<Key> make_config_keys() {
            "File that maps tokens and client certificates to principals. Without it or jwks, all clients are "
            "anonymous."),
       text("clients", "jwks", &NodeConfig::jwks,
-           "JWKS file with the public keys that verify signed tokens (JWTs). Empty rejects such tokens."),
+           "HTTPS URL or file with the public keys (JWKS) that verify the signed tokens (JWTs) of token_issuer."),
       text("clients", "token_issuer", &NodeConfig::token_issuer, "The iss claim that a signed token must have."),
       text("clients", "token_audience", &NodeConfig::token_audience,
-           "A value that the aud claim of a signed token must have."),
+           "Audiences of which a signed token must name one, separated by spaces or commas."),
+      text("clients", "token_audience_claim", &NodeConfig::token_audience_claim,
+           "Claim that names the audience. Empty uses the first of aud, client_id and azp that the token has."),
       text("clients", "token_principal_claim", &NodeConfig::token_principal_claim,
            "Numeric claim whose value plus 10^12 is the principal. Empty uses a keyed hash of the iss and sub claims."),
+      Key{"clients", "issuers",
+          "More issuers: tables with jwks, token_issuer, token_audience and optionally token_audience_claim.",
+          read_issuers, print_issuers},
       text("clients", "certificate", &NodeConfig::tls_certificate,
            "PEM certificate file of the client ports. Empty disables TLS."),
       text("clients", "certificate_key", &NodeConfig::tls_certificate_key,
@@ -375,6 +427,28 @@ Result<AdminAddress> parse_admin_address(const std::string& text) {
     if (address.ends_with('/')) address.pop_back();
   }
   return AdminAddress(LOCKSTEP_TRY(parse_endpoint(address)), uses_tls);
+}
+
+std::optional<HttpsUrl> parse_https_url(std::string_view text) {
+  constexpr std::string_view scheme = "https://";
+  const auto is_allowed = [](char c) { return c > ' ' && c <= '~' && c != '#'; };
+  if (!text.starts_with(scheme) || !std::ranges::all_of(text, is_allowed)) return std::nullopt;
+  text.remove_prefix(scheme.size());
+  const std::string authority(text.substr(0, text.find('/')));
+  text.remove_prefix(authority.size());
+  const bool has_port = authority.contains(':') && !authority.ends_with(']');
+  const auto endpoint = parse_member_address(has_port ? authority : authority + ":443");
+  if (authority.empty() || authority.starts_with(':') || !endpoint) return std::nullopt;
+  return HttpsUrl{*endpoint, authority, std::string(text.empty() ? "/" : text)};
+}
+
+std::vector<TrustedIssuer> issuers_of(const NodeConfig& config) {
+  std::vector<TrustedIssuer> all;
+  const TokenRules rules{config.token_issuer, config.token_audience, config.token_principal_claim,
+                         config.token_audience_claim};
+  if (!config.jwks.empty() || rules != TokenRules{}) all.push_back({config.jwks, rules});
+  all.insert(all.end(), config.issuers.begin(), config.issuers.end());
+  return all;
 }
 
 std::vector<std::string> admin_members_of(const NodeConfig& config) {

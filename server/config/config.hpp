@@ -26,6 +26,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/sockets.hpp"
+#include "runtime/perimeter/signed_token.hpp"
 
 namespace lockstep {
 
@@ -111,12 +112,15 @@ struct NodeConfig {
   /// Measures the node's memory. Not configurable from a file; the simulator replaces it. Thread-safe.
   std::function<MemoryUse()> read_memory = read_memory_use;
 
-  std::string client_credentials;  ///< Path of the credentials file. Without it or `jwks`, all clients are anonymous.
-  std::string jwks;                ///< Path of the public keys that verify signed tokens; empty rejects such tokens.
+  std::string
+      client_credentials;  ///< Path of the credentials file. Without it or an issuer, all clients are anonymous.
+  std::string jwks;        ///< Path or HTTPS URL of the public keys of `token_issuer`, or empty.
   std::string token_issuer;
   std::string token_audience;
-  std::string token_principal_claim;  ///< If empty, the principal is a hash of the issuer and the subject.
-  std::string tls_certificate;        ///< Path of the client ports' TLS certificate; empty disables TLS.
+  std::string token_audience_claim;
+  std::string token_principal_claim;   ///< If empty, the principal is a hash of the issuer and the subject.
+  std::vector<TrustedIssuer> issuers;  ///< In addition to `token_issuer`. None has a principal claim.
+  std::string tls_certificate;         ///< Path of the client ports' TLS certificate; empty disables TLS.
   std::string tls_certificate_key;
   std::uint32_t rate_limit = 0;   ///< Messages per second of one principal; 0 for no limit.
   std::string rate_limit_exempt;  ///< Principals, separated by spaces or commas.
@@ -180,6 +184,18 @@ struct AdminAddress {
 
 /// Parses "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT". A URL may end with a slash.
 [[nodiscard]] Result<AdminAddress> parse_admin_address(const std::string& text);
+
+struct HttpsUrl {
+  io::Endpoint endpoint;
+  std::string authority;  ///< For the Host header.
+  std::string target;     ///< The path and the query.
+};
+
+/// Parses "https://HOST[:PORT][/PATH[?QUERY]]", in printable ASCII.
+[[nodiscard]] std::optional<HttpsUrl> parse_https_url(std::string_view text);
+
+/// Returns `config.token_issuer` with its settings, if any of them is set, followed by `config.issuers`.
+[[nodiscard]] std::vector<TrustedIssuer> issuers_of(const NodeConfig& config);
 
 /// Splits `config.admin_members` into addresses.
 [[nodiscard]] std::vector<std::string> admin_members_of(const NodeConfig& config);

@@ -16,12 +16,27 @@ TEST_CASE("a dumped configuration round-trips") {
   config.executors = 3;
   config.pin = true;
   config.seed = 77;
+  config.issuers = {{"https://a.test/keys", {"a", "web ios", "", "azp"}}, {"b's keys", {"b", "web"}}};
   NodeConfig read;
   const auto parsed = parse_config(dump_config(config), "dump", read);
   REQUIRE_MESSAGE(parsed.has_value(), parsed.error().message);
   CHECK(dump_config(read) == dump_config(config));
   CHECK(read.data == config.data);
   CHECK(read.seed == 77);
+  CHECK(read.issuers.at(0).rules == config.issuers[0].rules);
+}
+
+TEST_CASE("an HTTPS URL has a host, and nothing that could alter a request") {
+  const auto parts = [](std::string_view text) {
+    const auto url = parse_https_url(text);
+    return url ? url->endpoint.host + " " + std::to_string(url->endpoint.port) + " " + url->target : "";
+  };
+  CHECK(parts("https://a.test") == "a.test 443 /");
+  CHECK(parts("https://a.test:8443/jwk/a@b?p=1") == "a.test 8443 /jwk/a@b?p=1");
+  CHECK(parts("https://[::1]/keys") == "::1 443 /keys");
+  for (const char* text :
+       {"http://a.test/", "https:///keys", "https://:1/", "https://me@a.test/", "https://a.test/\r\n"})
+    CHECK(parts(text).empty());
 }
 
 TEST_CASE("a dump has all keys, but those of Redis only if the program has Redis commands") {

@@ -41,7 +41,10 @@ ThreadLayout::ThreadLayout(const NodeConfig& config, HostLimits host) {
   executors_ = config.executors != 0 ? config.executors : automatic_executors(perimeters, host);
   // With so few cores, a wakeup for each batch costs more than running in parallel gains.
   is_shared_ = config.threads == "auto" ? host.cores <= 2 && executors_ == 1 : config.threads == "shared";
-  idle_threads_ = background_threads + (config.jwks.empty() ? 0 : 1);
+  const std::vector<TrustedIssuer> issuers = issuers_of(config);
+  idle_threads_ = background_threads + (issuers.empty() ? 0 : 1);
+  // A download has one thread, and another for its name lookup.
+  idle_threads_ += 2 * static_cast<std::uint32_t>(std::ranges::count_if(issuers, &TrustedIssuer::has_url));
   busy_threads_ = perimeters + (is_shared_ ? 0 : executors_);
   takeover_ns_ = std::int64_t{config.heartbeat_ms()} * 1'000'000;
   spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (!is_shared_ && busy_threads_ < host.cores ? 20'000 : 0);

@@ -210,6 +210,7 @@ class ServingNode final : public Node {
 Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   poll_memory();
   access_ = LOCKSTEP_TRY(open_client_access(config_));
+  access_->keep_copies();
   if (access_->has_jwks()) LOCKSTEP_TRY(make_token_verifier());
   upgrades_ = std::make_unique<UpgradeAgent>(env_, *state_, *log_, handover.frozen_at_ns);
   // After an upgrade, members that were followers delay their elections, so that the previous leader wins again.
@@ -242,6 +243,9 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
 AdminHandlers ServingNode::admin_handlers() const {
   AdminHandlers all =
       make_admin_handlers({env_, *state_, *log_, health_, *upgrades_, backup_, perimeters_, endpoints_});
+  all.principal = [this](const std::string& issuer, const std::string& subject) {
+    return access_->principal_of(issuer, subject, state_->genesis().hash_secret);
+  };
   all.metrics = [this, others = all.metrics] {
     const std::int64_t expiry_s = admin_expiry_s_.load(std::memory_order_relaxed);
     const Sample expiry{Sample::Kind::gauge,

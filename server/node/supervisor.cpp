@@ -41,6 +41,7 @@
 #include "runtime/crash/crash_handler.hpp"
 #include "runtime/io/sockets.hpp"
 #include "server/admin/admin_server.hpp"
+#include "server/admin/http.hpp"
 #include "server/config/client_ports.hpp"
 #include "server/config/config.hpp"
 #include "server/host/resources.hpp"
@@ -455,7 +456,7 @@ Result<void> prepare_to_serve(NodeConfig& config) {
   LOCKSTEP_TRY(start_log(config.log_level, config.log_format, config.log_file));
   warn_of_unknown_variables();
   LOCKSTEP_TRY(validate(config));
-  config.client_access = LOCKSTEP_TRY(open_client_access(config));
+  config.client_access = LOCKSTEP_TRY(open_client_access(config, download_https));
   if (!config.releases.empty())
     config.next_release = [directory = config.releases] { return std::make_shared<ReleaseProcess>(directory); };
   return fit_to_host(config, host_limits());

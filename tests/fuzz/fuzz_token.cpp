@@ -24,7 +24,9 @@ std::string edited(std::string text, std::string_view edits) {
 
 bool accepts(const KeySet& keys, std::string_view token) {
   const VerifiedToken verified = keys.verify(token, now_s * 1'000'000'000, test_hash_secret);
+  const std::optional<std::string> issuer = claimed_issuer(token);
   if (verified.outcome != Authentication::accepted) return false;
+  LOCKSTEP_ASSERT(issuer == TokenIssuer::rules().issuer, "a token must select the keys that accept it");
   LOCKSTEP_ASSERT(verified.principal >= first_token_principal, "a token must not get a listed principal");
   LOCKSTEP_ASSERT(verified.expiry_ns > now_s * 1'000'000'000, "an accepted token must not have expired");
   return true;

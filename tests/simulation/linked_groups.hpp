@@ -347,9 +347,8 @@ class LinkedGroups {
                             0600));
     ClientAccess::Options access{.credentials = scratch_ + "/credentials", .allows_anonymous = true};
     if (setup_.has_signed_tokens) {
-      access.jwks = scratch_ + "/jwks";
-      access.token_rules = TokenIssuer::rules();
-      REQUIRE(write_text_file(access.jwks, token_issuer().jwks(), 0600));
+      access.issuers = {{scratch_ + "/jwks", TokenIssuer::rules()}};
+      REQUIRE(write_text_file(access.issuers[0].jwks, token_issuer().jwks(), 0600));
     }
     access_ = must(ClientAccess::open(access));
     const std::uint32_t max_rounds = below(3) == 0 ? 1 : 64;

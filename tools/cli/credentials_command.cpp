@@ -16,9 +16,12 @@
 #include <sstream>
 
 #include "base/descriptor.hpp"
+#include "base/json_text.hpp"
 #include "base/openssl_support.hpp"
 #include "base/text.hpp"
 #include "runtime/perimeter/credentials_file.hpp"
+#include "server/admin/admin_client.hpp"
+#include "server/admin/http.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -164,6 +167,47 @@ Result<void> revoke_credentials(const CredentialsOptions& options) {
   return {};
 }
 
+struct PrincipalQuery {
+  std::vector<std::string> admins;
+  std::string issuer;
+  std::string subject;
+  bool json = false;
+};
+
+Result<void> print_principal_from(const std::string& admin, const PrincipalQuery& query) {
+  const AdminAddress address = LOCKSTEP_TRY(parse_admin_address(admin));
+  const std::string path =
+      fmt::format("/principal?issuer={}&subject={}", url_encode(query.issuer, ""), url_encode(query.subject, ""));
+  const std::string body = LOCKSTEP_TRY(admin_get(address, path, default_timeout_ms(5000)));
+  const nlohmann::json page = parse_json(body);
+  if (!page.contains("principal") || !page["principal"].is_number_unsigned())
+    return fail(ErrorCode::incomplete, admin + " is not the admin address of a lockstep node");
+  query.json ? print_json_line(page) : fmt::print("{}\n", page["principal"].get<Principal>());
+  return {};
+}
+
+/// Asks the members in order, until one answers.
+Result<void> print_principal(const PrincipalQuery& query) {
+  Result<void> printed = fail(ErrorCode::usage, "--admin needs an address");
+  for (const std::string& admin : query.admins) {
+    printed = print_principal_from(admin, query);
+    if (printed || printed.error().code == ErrorCode::usage) break;
+  }
+  return printed;
+}
+
+void add_principal_command(cli::Command group) {
+  auto query = std::make_shared<PrincipalQuery>();
+  cli::Command command = group.add("principal", "Print the principal of a user who has signed tokens",
+                                   [query] { return conclude(print_principal(*query)); });
+  command.text("--issuer", &query->issuer, "The iss claim of the user's tokens; optional if the node has one issuer");
+  command.text("--subject", &query->subject, "Their sub claim, or the claim that --token-principal-claim names")
+      .required();
+  add_admin_list(command, &query->admins, "Admin addresses (HOST:PORT) of one or more members").required();
+  add_admin_options(command);
+  command.json_flag(&query->json);
+}
+
 }  // namespace
 
 void add_credentials(cli::Command parent) {
@@ -180,6 +224,7 @@ void add_credentials(cli::Command parent) {
   add.text("--certificate", &options->certificate, "Add this PEM certificate instead of a token");
   add.text("--label", &options->label, "A note that `credentials list` shows");
   verb("list", "List the credentials", list_credentials);
+  add_principal_command(group);
   cli::Command revoke = verb("revoke", "Remove credentials, which closes their connections", revoke_credentials);
   revoke.text("ID", &options->id, "The ID that `credentials list` prints");
   revoke.integer("--principal", &options->principal, "Revoke all credentials of this principal", 1);

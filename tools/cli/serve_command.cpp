@@ -122,9 +122,14 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--admin", "node.admin", "HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
   setting("--monitoring", "node.monitoring", "HOST:PORT that serves only /metrics, /livez and /readyz");
   setting("--credentials", "clients.credentials", "Require a token or client certificate that this file lists");
-  setting("--jwks", "clients.jwks", "Accept signed tokens (JWTs) that a public key in this JWKS file verifies");
-  setting("--token-issuer", "clients.token_issuer", "The iss claim that a signed token must have");
-  setting("--token-audience", "clients.token_audience", "A value that the aud claim of a signed token must have");
+  setting("--jwks", "clients.jwks",
+          "Accept signed tokens (JWTs) that the public keys at this HTTPS URL or in this file verify");
+  setting("--token-issuer", "clients.token_issuer",
+          "The iss claim of those tokens; [[clients.issuers]] in --config adds more issuers");
+  setting("--token-audience", "clients.token_audience",
+          "Audiences of which a signed token must name one, separated by commas");
+  setting("--token-audience-claim", "clients.token_audience_claim",
+          "Claim that names the audience (default: the first of aud, client_id and azp that a token has)");
   setting("--token-principal-claim", "clients.token_principal_claim",
           "Numeric claim whose value plus 10^12 is the principal (default: a keyed hash of iss and sub)");
   setting("--tls-cert", "clients.certificate", "PEM certificate that enables TLS on all client ports");

@@ -33,11 +33,11 @@ NEEDS = {
     "mypy": "typed_python",
     "nginx-light python3-websockets": "websocket",
     "node-redis redis-server": "redis",
-    "nodejs": "redis signed_tokens",
-    "oidc": "signed_tokens",
+    "nodejs": "identity_providers redis",
+    "oidc": "identity_providers",
     "openssl": (
         "admin_access authentication c_client certificates client_limits client_scenario deploy fair_shares groups ipc "
-        "signed_tokens typescript_client websocket"
+        "identity_providers signed_tokens typescript_client websocket"
     ),
     "python3-confluent-kafka": "kafka kafka_campaign",
     "python3-pip python3-setuptools python3-wheel": "client_packages",
@@ -48,7 +48,8 @@ NEEDS = {
     "sql": "history_campaign",
     "strace": "backup quiet_executor",
     "typescript": (
-        "client_packages client_scenario exchange_demo http_clients samples session_clients typescript_client websocket"
+        "client_packages client_scenario exchange_demo http_clients identity_providers "
+        "samples session_clients typescript_client websocket"
     ),
     "vm": "vm_kernel vm_large_host vm_memory vm_systemd",
 }

@@ -14,6 +14,7 @@ end_to_end = {
   'clients/hostile_clients': [kv],
   'clients/http_clients': [bank, typescript],
   'clients/http_gateway': [bank, canvas, ledgers[0], ledgers[1]],
+  'clients/identity_providers': [bank, kv, typescript],
   'clients/ipc': [bank, bank_client],
   'clients/native_protocol': [bank],
   'clients/python_client': [bank],

@@ -64,9 +64,10 @@ class Issuer:
         self._publish()
 
     def token(self, subject, expires_in=3600, **claims):
-        """Returns a token that expires in `expires_in` seconds, which may be a fraction or negative."""
+        """Returns a token that expires in `expires_in` seconds, which may be a fraction or negative. None omits a claim."""
         header = {"alg": "RS256", "kid": str(self._key_id)}
         claims = {"iss": self.name, "aud": self.audience, "sub": str(subject), "exp": time.time() + expires_in} | claims
+        claims = {name: value for name, value in claims.items() if value is not None}
         signed = ".".join(base64url(json.dumps(part).encode()) for part in (header, claims))
         return signed + "." + base64url(openssl("dgst", "-sha256", "-sign", self._key_file(), data=signed.encode()))
 

@@ -1,27 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Every client protocol accepts signed tokens until they expire or their key is removed."""
 
-import base64
-import http.client
 import json
 import os
-import shutil
-import socket
-import struct
 import time
-import urllib.parse
-import urllib.request
-from pathlib import Path
 
 import pytest
 
-from hostile import hello
-from node import Node, Process, Redis, run, timeout_s
-from programs import bank, kv, ledgers, root
+from node import Node, Redis, run
+from programs import bank, kv, ledgers
 from support import Dev, contents, fails, reload, run_json, serve, with_resp
+from token_connections import Native, connect_http, get, no_session, token_expired, unauthenticated, verifications
 from tokens import Issuer, base64url, first_token_principal, require_signed_tokens
 
-no_session, unauthenticated, token_expired = 13, 19, 26
 with_http = ("--http", "127.0.0.1:0")
 
 
@@ -29,45 +20,6 @@ with_http = ("--http", "127.0.0.1:0")
 def issuer(work):
     require_signed_tokens(bank)
     return Issuer("issuer")
-
-
-class Native:
-    """Sends a hello. Sets `session` and `principal` if the node accepts it, and otherwise `error`."""
-
-    def __init__(self, port, token, session=(0, 0)):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout_s)
-        self.file = self.socket.makefile("rb")
-        self.socket.sendall(hello(*session, token.encode()))
-        self.session = self.principal = self.error = None
-        self.read()
-
-    def read(self):
-        length, kind, request = struct.unpack("<IB3xQ16x", self.file.read(32))
-        payload = self.file.read(length)
-        assert request == 0
-        if kind == 2:
-            *self.session, self.principal = struct.unpack_from("<QQ24xQ", payload, 16)
-        else:
-            self.error, self.text = payload[0], payload[8:].decode()
-
-    def wait_closed(self):
-        """Returns the error with which the node ends the connection."""
-        self.read()
-        assert self.file.read() == b""
-        return self.error
-
-
-def get(connection, token, path="/v1"):
-    connection.request("GET", path, headers={"Authorization": "Bearer " + token})
-    return connection.getresponse()
-
-
-def connect_http(node):
-    return http.client.HTTPConnection(node.addresses["http"], timeout=timeout_s)
-
-
-def verifications(node, outcome):
-    return node.metrics()[f'lockstep_token_verifications_total{{outcome="{outcome}"}}']
 
 
 def with_short_token(issuer, use, seconds=1.0):
@@ -224,32 +176,3 @@ def test_dev_issues_tokens(work, monkeypatch):
         issued = run_json(bank, "dev", "token", "alice", "--data", dev.ready["data"])
         assert Native(port, issued["token"]).principal == issued["principal"] < 2**53
         dev.stop()
-
-
-def test_tokens_of_oidc_provider(work):
-    packages = root / "build/oidc/node_modules"
-    if not packages.is_dir():
-        pytest.skip("the npm packages are missing; ./dev test --end-to-end installs them")
-    os.symlink(packages, "node_modules")
-    with Process("node", shutil.copy(root / "tests/end_to_end/clients/oidc/provider.mjs", work)) as provider:
-        provider.wait(
-            "the provider listens", lambda: provider.output().endswith("\n") and "http://" in provider.output()
-        )
-        url = next(line for line in provider.output().splitlines() if line.startswith("http://"))
-        fetch = urllib.request.build_opener(urllib.request.ProxyHandler({})).open
-        discovered = json.load(fetch(url + "/.well-known/openid-configuration"))
-        Path("jwks.json").write_bytes(fetch(discovered["jwks_uri"]).read())
-
-        def token(algorithm, audience="urn:bank"):
-            form = urllib.parse.urlencode({"grant_type": "client_credentials", "resource": audience}).encode()
-            headers = {"Authorization": b"Basic " + base64.b64encode(f"{algorithm}:{algorithm}".encode())}
-            return json.load(fetch(urllib.request.Request(discovered["token_endpoint"], form, headers)))["access_token"]
-
-        flags = ("--jwks", "jwks.json", "--token-issuer", url, "--token-audience", "urn:bank")
-        with serve(bank, "data", *flags, *with_http) as node:
-            port = node.port("listen")
-            principals = {Native(port, token(algorithm)).principal for algorithm in ("RS256", "PS256", "ES256")}
-            assert len(principals) == 3 and None not in principals
-            assert get(connect_http(node), token("RS256")).status == 200
-            assert "audience" in Native(port, token("RS256", "urn:shop")).text
-            assert "algorithm" in Native(port, token("EdDSA")).text

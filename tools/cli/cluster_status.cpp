@@ -171,10 +171,10 @@ void assess_health(ClusterReport& summary) {
   if (summary.roots.kind == HashVerdict::Kind::incompatible)
     return set_verdict(ExitCode::incompatible, summary.roots.reason);
   // A fenced member stops executing and hashing. The hash comparison above therefore does not cover it.
-  const bool has_leader =
-      std::ranges::any_of(summary.rows, [](const ClusterRow& row) { return row.role == "leader" && !row.fenced_at; });
-  const char* const advice =
-      has_leader ? "first fix the cause, with `upgrade` if it is in the program, and then run" : "to serve again, run";
+  const bool has_unfenced =
+      std::ranges::any_of(summary.rows, [](const ClusterRow& row) { return !row.error && !row.fenced_at; });
+  const char* const advice = has_unfenced ? "first fix the cause, with `upgrade` if it is in the program, and then run"
+                                          : "to serve again, run";
   std::vector<std::string> admins;
   for (const ClusterRow& row : summary.rows)
     if (!row.admin.empty()) admins.push_back(row.admin);

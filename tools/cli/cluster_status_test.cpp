@@ -173,6 +173,14 @@ TEST_CASE("cluster status reports a member's fatal error and full disk") {
   CHECK(row.notes[0] == "FAILED: the disk is gone");
 }
 
+TEST_CASE("the advice is to fix the cause first while a reachable member is not fenced, even without a leader") {
+  ClusterRow fenced = row_of({.node = 2, .leader = 0});
+  fenced.fenced_at = 64;
+  const ClusterRow candidate = row_of({.node = 1, .role = "candidate", .leader = 0});
+  CHECK(make_cluster_report({candidate, fenced}, {}).reason.contains("first fix the cause"));
+  CHECK(make_cluster_report({unreachable_row("127.0.0.1:9001"), fenced}, {}).reason.contains("to serve again"));
+}
+
 TEST_CASE("a member whose state differs is shown with the command that fixes it and the peer that noticed") {
   const auto note_of = [](const ClusterRow& row, std::string_view part) {
     return std::ranges::any_of(row.notes, [&](const std::string& note) { return note.contains(part); });

@@ -2,6 +2,7 @@
 subdir('new')
 tools_sources = files(
   'cli/backup_command.cpp',
+  'cli/block_commands.cpp',
   'cli/client_commands.cpp',
   'cli/cluster_command.cpp',
   'cli/cluster_status.cpp',

@@ -44,6 +44,8 @@ enum class RecordKind : std::uint8_t {
   ban = 14,      ///< The handlers that do not run in this batch (payload: HandlerBans). Always the first record.
   unban = 15,    ///< An operator ends the bans that an invocation has started (payload: InvocationId).
   history_break = 16,  ///< An operator has confirmed that earlier results may have changed (payload: HistoryBreak).
+  block = 17,  ///< An operator blocks a principal. See runtime/core/blocked_principals.hpp for this kind and the next.
+  unblock = 18,  ///< An operator admits a principal again.
 };
 
 /// Set if the body starts with a RecordPrefix. The record's `length` then includes the prefix.

@@ -280,6 +280,8 @@ std::string_view text_of(Interruption why) {
       return disk_full_text;
     case Interruption::credential_revoked:
       return "the credential was revoked";
+    case Interruption::principal_blocked:
+      return "an operator has blocked this principal";
     case Interruption::token_expired:
       return "the token has expired";
     case Interruption::shutdown:
@@ -492,7 +494,8 @@ Checked<Authentication> HttpCodec::authenticate(Connection& connection) {
   if (const Authentication outcome = authenticator_.authenticate(connection, token);
       outcome != Authentication::accepted) {
     if (outcome == Authentication::pending) return outcome;
-    if (!token.empty()) return deny(report_of(outcome).text, report_of(outcome).error);
+    if (!token.empty() || outcome == Authentication::blocked)
+      return deny(report_of(outcome).text, report_of(outcome).error);
     return deny(
         "the request has no valid credentials; send 'Authorization: Bearer TOKEN', also after "
         "a redirect (curl --location-trusted)");

@@ -17,6 +17,7 @@
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "replay/core/position.hpp"
+#include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/upgrade_record.hpp"
 
@@ -83,6 +84,10 @@ std::string kind_name(RecordKind kind) {
       return "unban";
     case RecordKind::history_break:
       return "break";
+    case RecordKind::block:
+      return "block";
+    case RecordKind::unblock:
+      return "unblock";
   }
   return {};
 }
@@ -148,6 +153,7 @@ nlohmann::json control_fields(const RecordView& record) {
     return {{"handlers", handlers}};
   }
   if (const auto found = break_in(record)) return *found;
+  if (const auto order = BlockOrder::of(record)) return {{"principal", order->principal}};
   if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
   if (kind == RecordKind::checkpoint || kind == RecordKind::lookup) return nlohmann::json::object();
   if (std::uint64_t term = 0; kind == RecordKind::no_op && payload.size() == sizeof term) {
@@ -246,7 +252,8 @@ Result<void> RecordPrinter::check_filter() const {
   for (const RecordKind kind :
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::no_op,
         RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
-        RecordKind::lookup, RecordKind::resolve, RecordKind::ban, RecordKind::unban, RecordKind::history_break})
+        RecordKind::lookup, RecordKind::resolve, RecordKind::ban, RecordKind::unban, RecordKind::history_break,
+        RecordKind::block, RecordKind::unblock})
     types[kind_name(kind)] = "";
   std::vector<std::string> names, reasons;
   for (const auto& [name, reason] : types) {

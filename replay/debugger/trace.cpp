@@ -180,6 +180,10 @@ const char* why_no_handler(RecordKind kind) {
       return "lists the handlers that are banned in its batch";
     case RecordKind::unban:
       return "is an operator's decision to end a ban";
+    case RecordKind::block:
+      return "is an operator's decision to block a principal";
+    case RecordKind::unblock:
+      return "is an operator's decision to unblock a principal";
     case RecordKind::history_break:
       return "is an operator's decision that earlier results may have changed";
     case RecordKind::lookup:

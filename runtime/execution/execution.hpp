@@ -136,6 +136,9 @@ class Execution {
 
   [[nodiscard]] BatchPool& pool() { return pool_; }
   [[nodiscard]] RequestBans& request_bans() { return request_bans_; }
+  [[nodiscard]] const BlockedPrincipals& blocked() const {
+    return executors_[executor_of(0, options_.executors)]->blocked();
+  }
   [[nodiscard]] CheckpointCollector& collector() { return collector_; }
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }

@@ -17,12 +17,14 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <span>
 #include <vector>
 
 #include "journal/format/batch.hpp"
 #include "lockstep/application.hpp"
+#include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/core/next_due.hpp"
@@ -111,6 +113,8 @@ class Executor {
   [[nodiscard]] Prefetcher& prefetcher() { return prefetcher_; }
   [[nodiscard]] SessionTable& sessions() { return sessions_; }
   [[nodiscard]] Scrubber& scrubber() { return scrubber_; }
+  /// Returns the blocked principals. The set is empty unless this executor owns shard 0.
+  [[nodiscard]] BlockedPrincipals& blocked() { return *blocked_; }
   /// Returns the principals with the most bytes of stored replies in this executor's shards. Thread-safe.
   [[nodiscard]] const LargestHolders& reply_holders() const { return sessions_.largest_holders(); }
 
@@ -231,6 +235,7 @@ class Executor {
   std::uint64_t handlers_run_ = 0;
   std::uint64_t progress_ = 0;
   HistoryBreak last_break_;
+  std::unique_ptr<BlockedPrincipals> blocked_ = std::make_unique<BlockedPrincipals>();
 };
 
 }  // namespace lockstep

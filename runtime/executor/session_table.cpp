@@ -9,6 +9,7 @@
 #include "base/audit.hpp"
 #include "base/eviction.hpp"
 #include "base/log.hpp"
+#include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/placement.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/shard.hpp"
@@ -708,7 +709,7 @@ void SessionTable::save_reply(const StoredReply& stored, SavedTables& tables) {
 }
 
 std::uint64_t digest_of_tables(const TablesView& tables) {
-  std::uint64_t digest = digest_of_deferred(tables.deferred.rest);
+  std::uint64_t digest = digest_of_blocked(tables.blocked) + digest_of_deferred(tables.deferred.rest);
   for (const SavedSession& session : tables.sessions) digest += hash_of_session(session);
   for (const SavedReply& saved : tables.replies) {
     if (saved.requester.is_key()) digest += hash_of_key(saved.request, saved.key);

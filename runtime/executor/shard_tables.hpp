@@ -4,11 +4,11 @@
 /// A shard's *tables* are its replicated state outside the actors. They are never rolled back, so they are kept in
 /// plain memory. A snapshot stores them as one image per shard, in a form that does not depend on the executors:
 ///
-///     | TablesHeader | deferred Envelopes | SavedSessions | SavedReply, payload | SavedReply, payload | ...
+///     | TablesHeader | blocked principals | deferred Envelopes | SavedSessions | SavedReply, payload | ...
 ///
-/// Shard 0 stores all sessions, in ascending order. The replies of sessions follow, by session and request. The replies
-/// of idempotency keys come last, in the order in which they expire. Each part is a multiple of 16 bytes. Integers are
-/// little-endian.
+/// Shard 0 stores the blocked principals and all sessions, each in ascending order. The replies of sessions follow, by
+/// session and request. The replies of idempotency keys come last, in the order in which they expire. Each part is a
+/// multiple of 16 bytes. Integers are little-endian.
 
 #include <cstddef>
 #include <cstdint>
@@ -18,19 +18,26 @@
 #include <vector>
 
 #include "journal/format/record.hpp"
+#include "lockstep/address.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "runtime/executor/actor_messages.hpp"
 
 namespace lockstep {
 
 struct TablesHeader {
-  static constexpr std::uint32_t current_version = 2;
+  static constexpr std::uint16_t current_version = 2;
 
-  std::uint32_t version = current_version;
+  std::uint16_t version = current_version;
+  std::uint16_t blocked = 0;  ///< The number of blocked principals. Version 1 wrote 0.
   std::uint32_t sessions = 0;
   std::uint64_t deferred_bytes = 0;
 };
-static_assert(sizeof(TablesHeader) == 16);
+static_assert(sizeof(TablesHeader) == 16 && offsetof(TablesHeader, blocked) == 2);
+
+/// Returns the size of `count` blocked principals in an image, including zero padding.
+[[nodiscard]] constexpr std::size_t saved_blocked_bytes(std::size_t count) {
+  return (count + count % 2) * sizeof(Principal);
+}
 
 struct SavedSession {
   std::uint64_t number = 0;
@@ -92,12 +99,17 @@ struct TablesView {
     if (image.size() < sizeof(TablesHeader)) return std::nullopt;
     const auto& header = *reinterpret_cast<const TablesHeader*>(image.data());
     image = image.subspan(sizeof header);
+    if (saved_blocked_bytes(header.blocked) > image.size()) return std::nullopt;
+    const std::span principals(reinterpret_cast<const Principal*>(image.data()), header.blocked);
+    if (!are_ascending(principals)) return std::nullopt;
+    image = image.subspan(saved_blocked_bytes(header.blocked));
     const std::size_t stride = header.version == 1 ? offsetof(SavedSession, principal) : sizeof(SavedSession);
     const std::size_t session_bytes = header.sessions * stride;
     if (header.version == 0 || header.version > TablesHeader::current_version || header.deferred_bytes > image.size() ||
         session_bytes > image.size() - header.deferred_bytes)
       return std::nullopt;
-    TablesView view{{image.first(header.deferred_bytes)},
+    TablesView view{principals,
+                    {image.first(header.deferred_bytes)},
                     read_sessions(image.subspan(header.deferred_bytes, session_bytes), stride),
                     {image.subspan(header.deferred_bytes + session_bytes)}};
     if (!are_whole(view.deferred) || !are_whole(view.replies)) return std::nullopt;
@@ -107,11 +119,20 @@ struct TablesView {
     return view;
   }
 
+  std::span<const Principal> blocked;
   PackedItems<Envelope> deferred;
   std::vector<SavedSession> sessions;
   PackedItems<SavedReply> replies;
 
  private:
+  [[nodiscard]] static bool are_ascending(std::span<const Principal> principals) {
+    Principal previous = anonymous;
+    for (const Principal principal : principals) {
+      if (principal <= previous) return false;
+      previous = principal;
+    }
+    return true;
+  }
   [[nodiscard]] static std::vector<SavedSession> read_sessions(std::span<const std::byte> bytes, std::size_t stride) {
     std::vector<SavedSession> all(bytes.size() / stride);
     for (std::size_t i = 0; i != all.size(); ++i) std::memcpy(static_cast<void*>(&all[i]), &bytes[i * stride], stride);

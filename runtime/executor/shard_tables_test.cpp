@@ -66,6 +66,24 @@ TEST_CASE("the tables of a shard match their golden file") {
   CHECK(states == std::vector{replied, lost, running, replied});
 }
 
+TEST_CASE("blocked principals follow the header in ascending order, and are hashed") {
+  const std::vector<std::byte> plain = example();
+  const auto with_blocked = [&](std::uint16_t count, const std::vector<Principal>& padded) {
+    std::vector<std::byte> image = plain;
+    const auto bytes = std::as_bytes(std::span(padded));
+    image.insert(image.begin() + sizeof(TablesHeader), bytes.begin(), bytes.end());
+    reinterpret_cast<TablesHeader*>(image.data())->blocked = count;
+    return image;
+  };
+  for (const auto& image : {with_blocked(1, {7, 0}), with_blocked(2, {7, UINT64_MAX})}) {
+    CHECK(restored(image) == image);
+    CHECK(digest_of_tables(TablesView::of(image).value()) != digest_of_tables(TablesView::of(plain).value()));
+  }
+  for (const auto& image :
+       {with_blocked(2, {8, 7}), with_blocked(2, {7, 7}), with_blocked(2, {0, 7}), with_blocked(UINT16_MAX, {7, 8})})
+    CHECK(restored(image).empty());
+}
+
 TEST_CASE("truncated tables are rejected unless they end after a whole reply") {
   const std::vector<std::byte> image = example();
   int accepted = 0;

@@ -14,12 +14,17 @@ std::vector<SavedTables> save_tables(Executor& executor) {
   std::vector<SavedTables> tables(executor.options().genesis.shards);
   for (const std::uint32_t number : executor.host().owned()) {
     const Shard& shard = executor.host().shard(number);
-    const TablesHeader header{.deferred_bytes = shard.deferred.size()};
+    const std::vector<Principal> blocked = number == 0 ? executor.blocked().list() : std::vector<Principal>();
+    const TablesHeader header{.blocked = static_cast<std::uint16_t>(blocked.size()),
+                              .deferred_bytes = shard.deferred.size()};
     std::vector<std::byte>& image = tables[number].image;
-    image.reserve(sizeof header + shard.deferred.size() + executor.sessions().saved_bytes(number));
+    const std::size_t deferred_offset = sizeof header + saved_blocked_bytes(blocked.size());
+    image.reserve(deferred_offset + shard.deferred.size() + executor.sessions().saved_bytes(number));
     image.insert(image.end(), object_bytes(header).begin(), object_bytes(header).end());
+    image.resize(deferred_offset);
+    std::ranges::copy(std::as_bytes(std::span(blocked)), image.data() + sizeof header);
     image.insert(image.end(), shard.deferred.begin(), shard.deferred.end());
-    tables[number].digest = digest_of_deferred(shard.deferred);
+    tables[number].digest = digest_of_blocked(blocked) + digest_of_deferred(shard.deferred);
   }
   executor.sessions().save(tables);
   return tables;

@@ -46,6 +46,9 @@ Result<void> load_tables(SnapshotReader& snapshot, std::uint32_t shard, const Sn
 Result<void> restore_tables(Executor& executor, std::uint32_t shard, const TablesView& tables, const Digest& effects) {
   LOCKSTEP_TRY(executor.sessions().restore_sessions(tables.sessions));
   if (!executor.host().owns(shard)) return {};
+  if (shard != 0 && !tables.blocked.empty())
+    return fail(ErrorCode::corrupt, fmt::format("shard {} lists blocked principals, which belong to shard 0", shard));
+  if (shard == 0) executor.blocked().restore(tables.blocked);
   executor.host().shard(shard).effects = effects;
   for (const Envelope& message : tables.deferred) {
     if (message.shard != shard || message.origin >= executor.options().genesis.shards)

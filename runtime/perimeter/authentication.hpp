@@ -16,6 +16,7 @@ namespace lockstep {
 enum class Authentication : std::uint8_t {
   pending,  ///< Another thread is verifying the token. The codec must return Consumed::Then::wait_token.
   unknown_credential,
+  blocked,  ///< The credential is valid, but an operator has blocked its principal.
   // The verification of a signed token has one of the following outcomes.
   accepted,
   malformed_token,
@@ -44,6 +45,7 @@ inline constexpr AuthenticationReport authentication_reports[] = {
     {"unknown_credential",
      "authentication failed; present a token or client certificate that is in the node's credentials file, or a signed "
      "token if the node has a JWKS file"},
+    {"blocked", "an operator has blocked this principal; ask the operator to unblock it"},
     {"accepted", ""},
     {"malformed", "authentication failed: the token is not a signed JWT of at most 16 KiB without a `crit` header"},
     {"algorithm", "authentication failed: the token's algorithm or key is not supported, or they do not match"},

@@ -236,13 +236,15 @@ void ClientAccess::watch(File& file) {
     log(LogLevel::error, "node", "reload failed, so the previous credentials stay in use: {}", loaded.error().message);
 }
 
-Authenticator::Authenticator(io::Network& sockets, const ClientAccess* access, TokenChannel* tokens)
+Authenticator::Authenticator(io::Network& sockets, const ClientAccess* access, TokenChannel* tokens,
+                             const BlockedPrincipals* blocked)
     : sockets_(sockets), access_(access) {
   if (access == nullptr) return;
   LOCKSTEP_ASSERT(access->has_jwks() == (tokens != nullptr), "a node with a JWKS file must have a token verifier");
   if (access->tls()) tls_.emplace(sockets, *access->tls());
   if (tokens != nullptr) tokens_.emplace(*tokens);
   follow_credentials();
+  if (has_credentials()) blocks_ = blocked;
 }
 
 void Authenticator::admit(Connection& connection, bool is_local) const {
@@ -265,21 +267,22 @@ Authentication Authenticator::authenticate(Connection& connection, std::string_v
   // A native-protocol connection may not change its credential after the handshake. Otherwise its subscriptions would
   // survive the revocation of the credential that opened them.
   if (connection.handshake_done) return Authentication::unknown_credential;
-  const bool is_listed = identify(connection, token.empty() ? connection.certificate : token_id(token));
-  const Authentication outcome = is_listed ? Authentication::accepted : verify(connection, token);
+  Authentication outcome = identify(connection, token.empty() ? connection.certificate : token_id(token));
+  if (outcome == Authentication::unknown_credential) outcome = verify(connection, token);
   if (outcome == Authentication::accepted) connection.token = token;
   return outcome;
 }
 
 /// Accepts a credential of the credentials file (Credential::id), or "" for none.
-bool Authenticator::identify(Connection& connection, const std::string& credential) {
+Authentication Authenticator::identify(Connection& connection, const std::string& credential) {
   const std::optional<Principal> principal = find(credential);
-  if (!principal) return false;
+  if (!principal) return Authentication::unknown_credential;
+  if (is_blocked(*principal)) return Authentication::blocked;
   connection.authenticated = true;
   connection.principal = *principal;
   connection.credential = credential;
   set_expiry(connection, 0);
-  return true;
+  return Authentication::accepted;
 }
 
 Authentication Authenticator::verify(Connection& connection, std::string_view token) {
@@ -297,6 +300,7 @@ Authentication Authenticator::accept_signed(Connection& connection, std::string_
                                             std::int64_t expiry_ns) {
   if (!tokens_ || !table_->has_key(key)) return Authentication::removed_key;
   if (expiry_ns <= token_time_ns_) return Authentication::expired;
+  if (is_blocked(principal)) return Authentication::blocked;
   connection.authenticated = true;
   connection.principal = principal;
   connection.credential = key;
@@ -307,7 +311,7 @@ Authentication Authenticator::accept_signed(Connection& connection, std::string_
 bool Authenticator::restore(Connection& connection, const KeptConnection& kept) {
   if (kept.token_expiry_ns != 0)
     return accept_signed(connection, kept.credential, kept.principal, kept.token_expiry_ns) == Authentication::accepted;
-  return kept.credential.empty() || identify(connection, kept.credential);
+  return kept.credential.empty() || identify(connection, kept.credential) == Authentication::accepted;
 }
 
 void Authenticator::sign_out(Connection& connection) {
@@ -359,6 +363,15 @@ bool Authenticator::follow_credentials() {
   // client with a revoked certificate would not be asked for it, and could be admitted as anonymous.
   if (tls_ && table_->has_certificates) tls_->request_certificates();
   return true;
+}
+
+void Authenticator::follow_blocks() {
+  blocked_version_ = blocks_->version();
+  blocked_ = blocks_->list();
+}
+
+bool Authenticator::is_blocked(Principal principal) const {
+  return std::ranges::binary_search(blocked_, principal);
 }
 
 std::uint64_t session_verifier(Principal principal, std::uint64_t secret) {

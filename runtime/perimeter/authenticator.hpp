@@ -24,6 +24,7 @@
 
 #include "base/error.hpp"
 #include "lockstep/address.hpp"
+#include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/periodic_thread.hpp"
 #include "runtime/io/tls/tls_credentials.hpp"
 #include "runtime/io/tls/tls_network.hpp"
@@ -129,8 +130,9 @@ class ClientAccess {
 class Authenticator {
  public:
   /// If `access` is null, all clients are anonymous and use plaintext. `tokens` is required if `access` has a JWKS
-  /// file. All arguments must outlive this object.
-  Authenticator(io::Network& sockets, const ClientAccess* access, TokenChannel* tokens);
+  /// file. `blocked` may be null. All arguments must outlive this object.
+  Authenticator(io::Network& sockets, const ClientAccess* access, TokenChannel* tokens,
+                const BlockedPrincipals* blocked);
 
   /// Returns the network to use for client I/O: the TLS layer if TLS is enabled, otherwise the plain sockets.
   [[nodiscard]] io::Network& network() { return tls_ ? *tls_ : sockets_; }
@@ -174,7 +176,8 @@ class Authenticator {
   /// Returns true if the credentials have changed, a token has expired, or tokens or TLS handshakes wait for a poll.
   [[nodiscard]] bool has_work(const Now& now) const {
     if (access_ == nullptr) return false;
-    return !access_->is_current(table_.get()) || has_queued_handshakes() || (tokens_ && token_wait_ns(now) == 0);
+    return !access_->is_current(table_.get()) || have_blocks_changed() || has_queued_handshakes() ||
+           (tokens_ && token_wait_ns(now) == 0);
   }
   /// Returns the monotonic time by which an idle thread must poll again.
   [[nodiscard]] std::int64_t deadline_ns(const Now& now) const {
@@ -182,11 +185,19 @@ class Authenticator {
   }
   [[nodiscard]] bool is_revoked(const Connection& connection) const;
 
+  [[nodiscard]] bool have_blocks_changed() const {
+    return blocks_ != nullptr && blocks_->version() != blocked_version_;
+  }
+  /// Switches to the latest set of blocked principals. Requires have_blocks_changed(). The caller must then close
+  /// their connections.
+  void follow_blocks();
+  [[nodiscard]] bool is_blocked(Principal principal) const;
+
  private:
   static constexpr std::int64_t check_interval_ns = std::chrono::nanoseconds(ClientAccess::check_interval).count();
 
   [[nodiscard]] std::optional<Principal> find(const std::string& credential) const;
-  bool identify(Connection& connection, const std::string& credential);
+  Authentication identify(Connection& connection, const std::string& credential);
   [[nodiscard]] Authentication verify(Connection& connection, std::string_view token);
   [[nodiscard]] Authentication accept_signed(Connection& connection, std::string_view key, Principal principal,
                                              std::int64_t expiry_ns);
@@ -202,6 +213,9 @@ class Authenticator {
   /// The connections with a signed token, by Connection::token_expiry_ns and ConnectionUsage::serial.
   std::map<std::pair<std::int64_t, std::uint64_t>, Connection*> expiries_;
   std::int64_t token_time_ns_ = 0;
+  const BlockedPrincipals* blocks_ = nullptr;  // Null if all clients are anonymous.
+  std::vector<Principal> blocked_;             // The sorted copy against which all open connections were last checked.
+  std::uint64_t blocked_version_ = 0;
 };
 
 /// Returns the value that the journal stores instead of a session's secret. The value is a one-way hash, so a reader of

@@ -107,6 +107,7 @@ enum class Interruption : std::uint8_t {
   leadership_lost,  ///< Requests in flight may or may not commit.
   disk_full,        ///< Requests in flight wait for a journal write, and may still execute.
   credential_revoked,
+  principal_blocked,
   token_expired,
   shutdown,
 };

@@ -552,6 +552,9 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
       write_error(connection, 0, WireError::unauthenticated, 0,
                   "the token, its key or the client certificate has been revoked");
       break;
+    case Interruption::principal_blocked:
+      write_error(connection, 0, WireError::unauthenticated, 0, report_of(Authentication::blocked).text);
+      break;
     case Interruption::token_expired:  // The client resumes its session, and resends what is unanswered.
       write_error(connection, 0, WireError::token_expired, 0);
       break;

@@ -26,7 +26,7 @@ constexpr std::uint32_t closing_slots = 128;
 Perimeter::Perimeter(io::Network& network, const Application& application, Intake::Destinations destinations,
                      const Options& options)
     : ipc_(options.serves_ipc ? std::make_unique<io::IpcNetwork>(network) : nullptr),
-      authenticator_(ipc_ != nullptr ? *ipc_ : network, options.access, options.tokens),
+      authenticator_(ipc_ != nullptr ? *ipc_ : network, options.access, options.tokens, options.blocked),
       network_(authenticator_.network()),
       options_(options),
       connections_(options.max_connections + closing_slots,
@@ -114,6 +114,10 @@ inline void Perimeter::begin_poll() {
 
 /// Delivers replies, follows the node's state, and retries the input that had to wait.
 int Perimeter::work_off_backlog() {
+  if (authenticator_.have_blocks_changed()) [[unlikely]] {
+    authenticator_.follow_blocks();
+    interrupt_all(Interruption::principal_blocked);
+  }
   if (subscriptions_.has_fallen_behind()) [[unlikely]]
     for (Connection* const connection : subscriptions_.end_all()) close_after_flush(*connection);
   int done = authenticator_.takes_signed_tokens() ? follow_tokens() : 0;
@@ -617,12 +621,14 @@ void Perimeter::expire(Connection& connection) {
 /// Lets the codec of each affected connection tell its client.
 [[gnu::cold]] void Perimeter::interrupt_all(Interruption why) {
   const bool is_revocation = why == Interruption::credential_revoked;
+  const bool is_block = why == Interruption::principal_blocked;
   for (Connection& connection : connections_.all()) {
     if (connection.is_free() || connection.is_closing()) continue;
     if (why == Interruption::disk_full && connection.in_flight == 0) continue;
     if (is_revocation && !authenticator_.is_revoked(connection)) continue;
+    if (is_block && !authenticator_.is_blocked(connection.principal)) continue;
     const Codec::Answered answered = connection.codec->interrupt(connection, why);
-    count_replies(connection, {answered.requests, answered.closes || is_revocation});
+    count_replies(connection, {answered.requests, answered.closes || is_revocation || is_block});
     limit_memory(connection);
   }
 }
@@ -716,6 +722,8 @@ void Perimeter::adopt_inherited() {
     LOCKSTEP_ASSERT(connections_.find(connection.route) == &connection, "a reply must find its connection");
     LOCKSTEP_ASSERT(connection.stage == ConnectionStage::open || connection.hold == Hold::ignored,
                     "only an open connection may have its input processed");
+    LOCKSTEP_ASSERT(connection.is_closing() || !authenticator_.is_blocked(connection.principal),
+                    "a blocked principal must have no open connection");
     paused += connection.hold == Hold::capacity ? 1 : 0;
     const std::size_t framing_bytes = connection.framing != nullptr ? options_.max_output_bytes / 1024 : 0;
     LOCKSTEP_ASSERT(connection.is_closing() || connection.unsent_bytes() <= options_.max_output_bytes + framing_bytes,

@@ -55,12 +55,13 @@ class Perimeter final : public Agent {
     std::int64_t max_poll_gap_ns = INT64_MAX;
     CodecLimits codec;
     ClientShares::Limits shares;
-    const ClientAccess* access = nullptr;   ///< TLS and credentials. If null, clients are anonymous and use plaintext.
-    TokenChannel* tokens = nullptr;         ///< Required if `access` has a JWKS file.
-    std::shared_ptr<RateTable> rates = {};  ///< If null, no client's rate is limited.
-    std::uint64_t node = 1;                 ///< The node id, embedded in RouteIds.
-    std::uint64_t route_seed = 0;           ///< Random for each start; see base_route().
-    std::uint8_t index = 0;                 ///< Index of this client I/O thread, embedded in RouteIds.
+    const ClientAccess* access = nullptr;  ///< TLS and credentials. If null, clients are anonymous and use plaintext.
+    TokenChannel* tokens = nullptr;        ///< Required if `access` has a JWKS file.
+    const BlockedPrincipals* blocked = nullptr;  ///< If null, no principal is blocked.
+    std::shared_ptr<RateTable> rates = {};       ///< If null, no client's rate is limited.
+    std::uint64_t node = 1;                      ///< The node id, embedded in RouteIds.
+    std::uint64_t route_seed = 0;                ///< Random for each start; see base_route().
+    std::uint8_t index = 0;                      ///< Index of this client I/O thread, embedded in RouteIds.
     std::uint64_t schema_id = 0;
     NativeCodec::DrawSecret draw_secret = nullptr;  ///< Generates session secrets. If null, getrandom(2) is used.
   };

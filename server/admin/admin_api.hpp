@@ -12,6 +12,7 @@
 ///     POST /cluster/resolve?call=ID&resolution=retry|abandon|discard|fail
 ///     POST /cluster/unban?invocation=BATCH.SHARD.ORDINAL
 ///     POST /cluster/unfence?step=STEP (unfence_api.hpp)
+///     POST /cluster/block?principal=N (block_api.hpp)
 ///
 /// If a membership change returns the outcome `waiting`, poll GET /cluster for the result.
 

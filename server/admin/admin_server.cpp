@@ -75,6 +75,7 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
   if (path == "/traffic" && handlers.traffic) return json_response(handlers.traffic());
   if (path == "/hash") return json_response(handlers.hash());
   if (path == "/snapshot") return json_response(handlers.snapshot(false));
+  if (path == "/cluster/blocked" && handlers.cluster) return json_response(handlers.cluster("blocked", {}));
   if (path == "/cluster" && handlers.cluster) return json_response(handlers.cluster("", {}));
   return {404};
 }

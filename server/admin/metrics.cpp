@@ -82,6 +82,11 @@ void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
                  static_cast<double>(execution.stuck_calls()),
                  {}});
   all.push_back({Sample::Kind::gauge,
+                 "lockstep_principals_blocked",
+                 "Principals that an operator has blocked.",
+                 static_cast<double>(execution.blocked().size()),
+                 {}});
+  all.push_back({Sample::Kind::gauge,
                  "lockstep_state_corrupt_pages",
                  "Pages of actor state changed by an untracked write or a memory fault.",
                  static_cast<double>(execution.corrupt_pages()),

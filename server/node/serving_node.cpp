@@ -309,6 +309,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     destinations.halted = state_->is_log_only();
   Perimeter::Options options;
   options.access = access_.get();
+  options.blocked = &state_->execution().blocked();
   options.rates = rates_;
   if (tokens_ != nullptr) options.tokens = &tokens_->add_channel(env_.clock.steady_ns());
   options.serves_ipc = index == 0 && !config_.ipc.empty();

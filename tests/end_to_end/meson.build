@@ -6,6 +6,7 @@ test('readme', python, args: [pytest, files('docs' / 'readme_test.py')], env: py
 # Each other FOLDER/NAME_test.py, with the programs that it runs. The test is named NAME.
 end_to_end = {
   'clients/authentication': [bank, kv],
+  'clients/blocking': [bank, kv, ledgers[0], ledgers[1]],
   'clients/c_client': [bank, matching_engine, sdk],
   'clients/client_packages': [bank, kv, matching_engine, outbox, canvas, typescript],
   'clients/client_scenario': [bank, bank_second, bank_client, scenario_client, typescript],

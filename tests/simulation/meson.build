@@ -7,7 +7,7 @@ sim_dep = declare_dependency(link_with: sim_lib, dependencies: sim_deps)
 sanitized = get_option('b_sanitize') != 'none'
 
 # Each NAME_test.cpp is a separate Meson test, so that they run in parallel.
-simulations = ['kv_simulation', 'session_simulation']
+simulations = ['blocking_simulation', 'kv_simulation', 'session_simulation']
 simulation_sources = sim_tests + files('crash_campaign.cpp')
 wraps = []
 simulations += ['backup_simulation', 'cluster_repair', 'cluster_simulation', 'cluster_snapshots', 'combined_simulation',

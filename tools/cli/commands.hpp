@@ -38,6 +38,8 @@ void add_backup(cli::Command parent, const Application* application);
 void add_restore(cli::Command parent, const Application& application);
 void add_link(cli::Command parent);
 void add_credentials(cli::Command parent);
+/// Adds `block`, `unblock` and `blocked`.
+void add_block_commands(cli::Command credentials);
 void add_clock(cli::Command parent);
 void add_skip(cli::Command parent);
 void add_resolve(cli::Command parent);

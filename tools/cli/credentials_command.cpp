@@ -228,6 +228,7 @@ void add_credentials(cli::Command parent) {
   cli::Command revoke = verb("revoke", "Remove credentials, which closes their connections", revoke_credentials);
   revoke.text("ID", &options->id, "The ID that `credentials list` prints");
   revoke.integer("--principal", &options->principal, "Revoke all credentials of this principal", 1);
+  add_block_commands(group);
 }
 
 }  // namespace lockstep

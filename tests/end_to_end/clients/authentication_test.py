@@ -102,6 +102,11 @@ def check_protocol(node, port, admits):
     reload(node)
     by_token, by_certificate = opened(old["token"]), opened(certificate="client")
     assert by_token and by_certificate and not opened() and not opened(certificate=issue("unlisted"))
+    run(bank, "credentials", "block", "8", "--admin", node.addresses["admin"])
+    wait_closed(by_certificate)
+    assert not opened(certificate="client")
+    run(bank, "credentials", "unblock", "8", "--admin", node.addresses["admin"])
+    by_certificate = opened(certificate="client")
     for wrong in (old["token"][:-1], old["id"], old["id"][6:]):
         assert not opened(wrong)
     run(bank, "credentials", "revoke", "credentials", old["id"][:18])

@@ -177,6 +177,15 @@ async def test_json_requests_errors_and_live_queries(url):
 
 
 @in_event_loop
+async def test_a_block_ends_the_session(start):
+    node = start()
+    async with json_session("ws://" + node.addresses["http"]) as (websocket, frames):
+        run(bank, "credentials", "block", "7", "--admin", node.addresses["admin"])
+        assert b"blocked" in (await frames.expect(ERROR))[2]
+        await websocket.wait_closed()
+
+
+@in_event_loop
 async def test_message_boundaries_mean_nothing(url):
     async with json_session(url) as (websocket, frames):
 

@@ -45,6 +45,10 @@ def invalid_parameters_are_rejected(node):
         ("skip?invocation=1.0.1&confirm=yes", "no crash is recorded for invocation 1.0.1"),
         ("unban?invocation=1.2", "invalid invocation"),
         ("unban?invocation=1.0.1&force=yes", "invalid invocation"),
+        ("block", "block takes principal="),
+        ("block?principal=0", "block takes principal="),
+        ("block?principal=7&attempt=x", "block takes principal="),
+        ("unblock?principal=7&force=yes", "unblock takes principal="),
         ("resolve?call=faulty/1&resolution=retry", "invalid call 'faulty/1'"),
         ("resolve?call=nobody/1%231&resolution=retry", "invalid call 'nobody/1#1'"),
         ("resolve?call=faulty/1%231&resolution=forget", "resolve takes call="),
@@ -63,7 +67,16 @@ def test_local_requests(work):
         port, monitoring, token = node.port("admin"), node.port("monitoring"), Path(work, "data/admin.token")
         bearer = "Bearer " + token.read_text()
         assert token.stat().st_mode & 0o077 == 0
-        for request in ("POST /snapshot", "POST /cluster/remove?node=1", "GET /hash/actors?after=0&last=1", "GET /new"):
+        for request in (
+            "POST /snapshot",
+            "POST /cluster/remove?node=1",
+            "POST /cluster/unfence?step=report",
+            "POST /cluster/block?principal=7",
+            "POST /cluster/unblock?principal=7",
+            "GET /cluster/blocked",
+            "GET /hash/actors?after=0&last=1",
+            "GET /new",
+        ):
             for wrong in ("", "Bearer ", bearer[:-1], bearer[:20] + "x" + bearer[21:]):
                 assert status(port, request, Authorization=wrong) == 401, (request, wrong)
         for page in (

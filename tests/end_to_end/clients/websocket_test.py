@@ -177,8 +177,8 @@ async def test_json_requests_errors_and_live_queries(url):
 
 
 @in_event_loop
-async def test_a_block_ends_the_session(start):
-    node = start()
+async def test_a_block_ends_the_session(credentials):
+    node = serve(bank, "data", "--http", "127.0.0.1:0", "--credentials", credentials)
     async with json_session("ws://" + node.addresses["http"]) as (websocket, frames):
         run(bank, "credentials", "block", "7", "--admin", node.addresses["admin"])
         assert b"blocked" in (await frames.expect(ERROR))[2]

@@ -30,6 +30,7 @@
 
 #include "base/clock.hpp"
 #include "runtime/core/agent.hpp"
+#include "runtime/core/poll_meter.hpp"
 #include "runtime/io/reactor.hpp"
 
 namespace lockstep {
@@ -86,6 +87,8 @@ class Runner {
 
   /// Returns the number of times the runner has slept.
   [[nodiscard]] std::uint64_t sleeps() const { return sleeps_.load(std::memory_order_relaxed); }
+  /// Returns the CPU time of the polls. Only a started runner with a reactor measures it. Thread-safe.
+  [[nodiscard]] const PollMeter& polls() const { return polls_; }
   [[nodiscard]] const std::string& name() const { return options_.name; }
 
  private:
@@ -97,6 +100,7 @@ class Runner {
   [[nodiscard]] std::optional<std::int64_t> poll_before_sleep(Role role);
   [[nodiscard]] bool continues(Role role) const;
   int iterate(Role role, bool may_sleep);
+  void measure_polls(std::int64_t now_ns);
   int execute(Now& now);
   void take_back();
   void stand_by();
@@ -116,6 +120,8 @@ class Runner {
   std::thread thread_;
   std::thread standby_;
   std::uint64_t calls_ = 0;
+  PollMeter polls_;
+  std::int64_t measure_at_ns_ = INT64_MAX;
   // The runner releases the agents by storing a call's number. The standby acquires them by exchanging that number for
   // `taken_over`, and releases them again by setting is_returned_.
   std::atomic<std::uint64_t> turn_{polling};

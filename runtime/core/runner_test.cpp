@@ -49,6 +49,18 @@ class Alarm final : public Agent {
   std::int64_t due_ns_;
 };
 
+TEST_CASE("a long poll is counted once, and is reported for one to two windows") {
+  PollMeter meter;
+  meter.add(0, 5);
+  meter.add(PollMeter::window_ns - 1, PollMeter::long_poll_ns + 1);
+  meter.add(PollMeter::window_ns, PollMeter::long_poll_ns);
+  meter.add(2 * PollMeter::window_ns - 1, 5);
+  CHECK(meter.longest_ns() == PollMeter::long_poll_ns + 1);
+  meter.add(2 * PollMeter::window_ns, 5);
+  CHECK(meter.longest_ns() == PollMeter::long_poll_ns);
+  CHECK(meter.long_polls() == 1);
+}
+
 TEST_CASE("no wakeup is lost between two runners") {
   constexpr std::uint64_t passes = 20'000;
   SystemClock clock;

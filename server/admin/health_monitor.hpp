@@ -35,6 +35,8 @@ class HealthMonitor final : public Agent {
   [[nodiscard]] std::int64_t deadline_ns() const override { return next_sample_ns_; }
 
   [[nodiscard]] const TrafficHistory& traffic() const { return traffic_; }
+  /// Returns the CPU time of the polls of the thread that runs Raft.
+  [[nodiscard]] const PollMeter& raft_polls() const { return runners_.front()->polls(); }
   void note_stopping();
   [[nodiscard]] Health health();
   /// Returns true if the disk, the executors or a client I/O thread has stalled. A full disk does not count.

@@ -340,6 +340,14 @@ std::vector<Sample> node_samples(const NodeView& node) {
         node.log.sealed_index());
   gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.", node.executed_batch());
   gauge("lockstep_ready", "1 if the node is making progress and can serve clients.", node.health.health().is_ready());
+  const PollMeter& polls = node.health.raft_polls();
+  gauge("lockstep_longest_poll_cpu_seconds", "CPU time of the Raft thread's longest poll in the last second or two.",
+        static_cast<double>(polls.longest_ns()) / 1e9);
+  all.push_back({Sample::Kind::counter,
+                 "lockstep_long_polls_total",
+                 "Polls of the Raft thread that took over 10 ms of CPU time.",
+                 static_cast<double>(polls.long_polls()),
+                 {}});
   gauge("lockstep_release", "Release number of the application that this node runs.", node.state.genesis().release);
   gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
         node.state.halted_before() ? 1.0 : 0.0);

@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Keeps the CPU time of a thread's longest recent poll. Unlike elapsed time, it does not depend on other processes.
+///
+/// Reading a thread's CPU clock is a system call, so the runner reads it at most once in `interval_ns`, between two
+/// polls. Each sample therefore exceeds its longest poll by up to that interval. One writer, and any number of readers.
+
+#include <algorithm>
+#include <cstdint>
+
+#include "base/metrics.hpp"
+
+namespace lockstep {
+
+class PollMeter {
+ public:
+  static constexpr std::int64_t interval_ns = 1'000'000;
+  static constexpr std::int64_t long_poll_ns = 10'000'000;
+  static constexpr std::int64_t window_ns = 1'000'000'000;
+
+  /// Records that the thread has used `cpu_ns` since its previous sample.
+  void add(std::int64_t steady_ns, std::int64_t cpu_ns) {
+    if (steady_ns >= window_end_ns_) {
+      previous_ns_ = current_ns_;
+      current_ns_ = 0;
+      window_end_ns_ = steady_ns + window_ns;
+    }
+    current_ns_ = std::max(current_ns_, cpu_ns);
+    longest_ns_.set(static_cast<std::uint64_t>(std::max(previous_ns_, current_ns_)));
+    if (cpu_ns > long_poll_ns) long_polls_.add();
+  }
+
+  /// Returns the largest sample of the current window and the previous one.
+  [[nodiscard]] std::uint64_t longest_ns() const { return longest_ns_.value(); }
+  /// Returns the number of samples above `long_poll_ns`.
+  [[nodiscard]] std::uint64_t long_polls() const { return long_polls_.value(); }
+
+ private:
+  std::int64_t window_end_ns_ = 0;
+  std::int64_t current_ns_ = 0;
+  std::int64_t previous_ns_ = 0;
+  Counter longest_ns_;
+  Counter long_polls_;
+};
+
+}  // namespace lockstep

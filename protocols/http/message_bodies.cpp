@@ -66,7 +66,8 @@ fbs::JsonResult<void> MessageBodies::parse(const Request& request, const Resourc
   for (fbs::JsonDocument::Member& parameter : resource.parameters) {
     if (!is_utf8(parameter.text)) return error(parameter.name, "is not valid UTF-8");
     const auto field = std::ranges::find(type.fields, parameter.name, &fbs::Field::name);
-    parameter.is_json = field != type.fields.end() && is_json_parameter(*field);
+    parameter.is_json =
+        field != type.fields.end() && is_json_parameter(*field) && !fbs::names_non_finite(parameter.text);
   }
   return document_.parse(resource.parameters);
 }

@@ -127,8 +127,10 @@ JsonResult<JsonEncoder::SortKey> JsonEncoder::sort_key(const Field& key, const J
   const JsonValue* const value = element.find(key.name);
   if (key.type.kind == Kind::string && !is_absent(value)) return SortKey(0, LOCKSTEP_TRY(parse_string(*value, bytes_)));
   if (key.type.kind > Kind::real || key.array_length != 0) return SortKey();
-  if (key.type.kind == Kind::real)
-    return SortKey(is_absent(value) ? key.default_real : LOCKSTEP_TRY(parse_real(key.type, *value, style_)), "");
+  if (key.type.kind == Kind::real) {
+    const double number = is_absent(value) ? key.default_real : LOCKSTEP_TRY(parse_real(key.type, *value));
+    return std::isnan(number) ? SortKey(HUGE_VALL, "nan") : SortKey(number, "");  // NaN has no order, so it goes last.
+  }
   const std::uint64_t bits =
       is_absent(value) ? key.default_bits : LOCKSTEP_TRY(parse_integer(key.type, *value, style_));
   return key.type.kind == Kind::signed_integer ? SortKey(static_cast<std::int64_t>(bits), "") : SortKey(bits, "");
@@ -139,7 +141,7 @@ JsonResult<void> JsonEncoder::append_inline(const Type& type, const JsonValue& i
   if (type.kind == Kind::structure) return append_struct(*type.object, in);
   std::uint64_t bits = 0;
   if (type.kind == Kind::real) {
-    const double number = LOCKSTEP_TRY(parse_real(type, in, style_));
+    const double number = LOCKSTEP_TRY(parse_real(type, in));
     bits = type.bytes == sizeof(float) ? std::bit_cast<std::uint32_t>(static_cast<float>(number))
                                        : std::bit_cast<std::uint64_t>(number);
   } else {
@@ -251,7 +253,7 @@ JsonResult<Position> JsonEncoder::write_child(const Object& object, std::size_t 
   const JsonValue* const tag = field.type.kind == Kind::union_value ? slots_[first + id - 1].value : nullptr;
   // JSON null normally means that the field is absent. A FlexBuffer field stores null as a value instead.
   if (field.type.kind == Kind::flexbuffer ? in == nullptr : is_absent(in)) {
-    const bool has_tag = style_ == JsonStyle::web && !is_absent(tag) &&
+    const bool has_tag = style_ == JsonStyle::web && in == nullptr && !is_absent(tag) &&
                          (field.is_vector || LOCKSTEP_TRY(union_member(field.type, *tag)) != nullptr);
     if (field.required || has_tag) return parent.error(field.name, "is required");
     return 0U;
@@ -324,12 +326,6 @@ std::optional<std::uint64_t> bits_of_names(const Enum& enumeration, std::string_
   return count == 1 || enumeration.bit_flags ? std::optional(bits) : std::nullopt;
 }
 
-bool declares(const Enum& enumeration, std::uint64_t bits) {
-  if (!enumeration.bit_flags) return enumeration.find(bits) != nullptr;
-  for (const Enum::Value& flag : enumeration.values) bits &= ~flag.bits;
-  return bits == 0;
-}
-
 /// Rejects a JSON number with a fraction, because the sender or the parser may have rounded it.
 JsonResult<std::uint64_t> parse_decimal_field(std::uint32_t decimals, const JsonValue& in) {
   const std::string whole = in.kind == JsonKind::natural    ? std::to_string(in.bits)
@@ -370,26 +366,26 @@ JsonResult<std::uint64_t> parse_integer(const Type& type, const JsonValue& in, J
     if (in.kind == JsonValue::Kind::boolean) return in.bits;
     return in.error("must be true or false");
   }
+  if (number) return *number;  // An enum can hold a value that its schema does not declare.
   if (type.enumeration != nullptr) {
-    const auto bits = number || in.kind != JsonValue::Kind::string ? number : bits_of_names(*type.enumeration, in.text);
-    if (bits && declares(*type.enumeration, *bits)) return *bits;
+    const auto bits = in.kind == JsonValue::Kind::string ? bits_of_names(*type.enumeration, in.text) : std::nullopt;
+    if (bits) return *bits;
     return in.error("must be one of " + join(type.enumeration->values, ", ", &Enum::Value::name));
   }
-  if (number) return *number;
   return in.error(fmt::format("must be an integer from {} to {}", range.min, range.max));
 }
 
-JsonResult<double> parse_real(const Type& type, const JsonValue& in, JsonStyle style) {
+bool names_non_finite(std::string_view text) {
+  return text == "nan" || text == "-nan" || text == "inf" || text == "-inf";
+}
+
+JsonResult<double> parse_real(const Type& type, const JsonValue& in) {
   if (in.kind == JsonValue::Kind::natural) return static_cast<double>(in.bits);
   if (in.kind == JsonValue::Kind::negative) return static_cast<double>(static_cast<std::int64_t>(in.bits));
   const auto number = std::bit_cast<double>(in.bits);
   if (in.kind == JsonValue::Kind::real && (type.bytes == sizeof(double) || std::isfinite(static_cast<float>(number))))
     return number;
-  for (const char* name : {"nan", "-nan", "inf", "-inf"}) {
-    if (in.text != name) continue;
-    if (style == JsonStyle::web) return in.error("must be a finite number");
-    return std::strtod(name, nullptr);
-  }
+  if (names_non_finite(in.text)) return std::strtod(std::string(in.text).c_str(), nullptr);
   return in.error(fmt::format("must be a {}-bit floating-point number", 8 * type.bytes));
 }
 

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <span>
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -66,8 +67,10 @@ struct IntegerRange {
 
 /// Parses a JSON value as an integer, bool or enum of `type`. A negative result is sign-extended to 64 bits.
 [[nodiscard]] JsonResult<std::uint64_t> parse_integer(const Type& type, const JsonValue& in, JsonStyle style);
+/// Returns true if `text` is one of the strings that stand for NaN or an infinity.
+[[nodiscard]] bool names_non_finite(std::string_view text);
 /// Returns a number that fits the floating-point `type`.
-[[nodiscard]] JsonResult<double> parse_real(const Type& type, const JsonValue& in, JsonStyle style);
+[[nodiscard]] JsonResult<double> parse_real(const Type& type, const JsonValue& in);
 /// Decodes into `buffer` and returns a view of the result.
 [[nodiscard]] JsonResult<std::string_view> parse_base64(const JsonValue& in, std::string& buffer);
 /// Accepts a string or {"base64": "..."}. The result may refer to `buffer`.

@@ -7,6 +7,7 @@
 #include <charconv>
 #include <cmath>
 #include <limits>
+#include <set>
 
 #include "base/json_writer.hpp"
 #include "base/text.hpp"
@@ -35,6 +36,15 @@ std::string enum_names(const Enum& enumeration, std::uint64_t bits) {
     bits &= ~flag.bits;
   }
   return bits == 0 ? names : "";
+}
+
+bool has_ascending_text_keys(const flexbuffers::Map& map) {
+  const flexbuffers::TypedVector keys = map.Keys();
+  for (std::size_t i = 0; i < map.size(); ++i) {
+    const std::string_view name = keys[i].AsKey();
+    if (!is_utf8(name) || (i != 0 && name <= keys[i - 1].AsKey())) return false;
+  }
+  return true;
 }
 
 class JsonPrinter {
@@ -208,6 +218,9 @@ class JsonPrinter {
       } else if (field.has_default) {
         json_.key(field.name);
         print_default(field);
+      } else if (field.type.kind == Kind::union_value && view.field(id - 1) != nullptr) {
+        // Input with a union's type must mention its value.
+        if (field.is_vector || view.tag(id) != 0) json_.key(field.name).verbatim("null");
       }
     }
     json_.end_object();
@@ -253,14 +266,19 @@ class JsonPrinter {
 
   void flex_map(const flexbuffers::Map& map) {
     json_.begin_object();
-    std::string_view previous;
+    std::set<std::string> printed;  // Used only if keys may repeat, which is an error in input.
+    const bool may_repeat = !has_ascending_text_keys(map);
+    needs_raw_ |= may_repeat;
     for (std::size_t i = 0; i < map.size() && !is_full(); ++i) {
       const std::string_view name = map.Keys()[i].AsKey();
-      needs_raw_ |= i != 0 && name <= previous;
-      previous = name;
-      const bool is_text = is_utf8(name);
-      needs_raw_ |= !is_text;
-      json_.key(is_text ? name : to_base64(name.data(), name.size()));
+      if (may_repeat) {
+        const auto [key, is_new] =
+            printed.insert(is_utf8(name) ? std::string(name) : to_base64(name.data(), name.size()));
+        if (!is_new && is_web_) continue;
+        json_.key(*key);
+      } else {
+        json_.key(name);
+      }
       flex(map.Values()[i]);
     }
     json_.end_object();

@@ -18,7 +18,7 @@ namespace lockstep::fbs {
 
 enum class JsonStyle : std::uint8_t {
   exact,  ///< For the journal tools: shows all the data of a message, and reads it back unchanged.
-  web,    ///< For HTTP: prints 64-bit integers as strings, and accepts only values that the schema declares.
+  web,    ///< For HTTP: prints 64-bit integers as strings, and omits the fields that the schema does not declare.
 };
 
 /// Returns true for a plain unsigned byte. JsonStyle::web prints a vector of such elements as a base64 string.

@@ -234,6 +234,13 @@ TEST_CASE("the web style prints 64-bit integers as strings and fills in defaults
   CHECK(through_web(R"({"envelope":{"extra":[7,9007199254740993]}})").contains(R"([7,"9007199254740993"])"));
 }
 
+TEST_CASE("the web style accepts the unusual values that it prints") {
+  for (const char* json : {R"({"numbers":{"floats":["nan","-nan","inf"],"precise":"-inf","large":"0","style":4}})",
+                           R"({"options":{"color":7}})",
+                           R"({"figure":{"shape_type":"Circle","shape":null,"parts_type":[99],"parts":[null]}})"})
+    CHECK(through_web(json) == json);
+}
+
 TEST_CASE("the web style rejects what the schema does not declare, and names the field") {
   using namespace std::string_literals;
   for (const auto& [json, error] : std::initializer_list<std::pair<std::string, const char*>>{
@@ -244,11 +251,11 @@ TEST_CASE("the web style rejects what the schema does not declare, and names the
            {R"({"options":{"limit":""}})", "options.limit must be an integer"},
            {R"({"numbers":{"large":18446744073709551616}})", "numbers.large must be an integer"},
            {R"({"numbers":{"large":"-1"}})", "numbers.large must be an integer"},
-           {R"({"numbers":{"precise":"nan"}})", "numbers.precise must be a finite number"},
+           {R"({"numbers":{"precise":"NaN"}})", "numbers.precise must be a 64-bit"},
            {R"({"numbers":{"precise":1e999}})", "numbers.precise is not valid JSON"},
            {R"({"numbers":{"floats":[1,NaN]}})", "numbers.floats[1] is not valid JSON"},
-           {R"({"numbers":{"style":4}})", "numbers.style must be one of"},
-           {R"({"options":{"color":7}})", "options.color must be one of"},
+           {R"({"numbers":{"style":"Bold Thin"}})", "numbers.style must be one of"},
+           {R"({"options":{"color":128}})", "options.color must be one of"},
            {R"({"lists":{"flags":[1]}})", "lists.flags[0] must be true or false"},
            {R"({"lists":{"points":[{"x":1,"y":2},{"x":1}]}})", "lists.points[1].y is required"},
            {"{\"lists\":{\"names\":[\"\xff\"]}}", "lists.names[0] is not valid JSON"},

@@ -60,6 +60,10 @@ inline bool check_round_trip(const std::vector<std::byte>& payload) {
   const auto parsed = fbs::message_from_json(type, json);
   LOCKSTEP_ASSERT(parsed.has_value(), "a printed message must parse");
   LOCKSTEP_ASSERT(fbs::message_to_json(type, *parsed) == json, "parsing must preserve a message");
+  if (std::string web; fbs::append_json(web, type, payload, fbs::JsonStyle::web, fbs::max_json_bytes(0))) {
+    for (const fbs::JsonStyle style : {fbs::JsonStyle::web, fbs::JsonStyle::exact})
+      LOCKSTEP_ASSERT(fbs::message_from_json(type, web, style).has_value(), "the JSON of a reply must be valid input");
+  }
 
   static MessageBuilder builder(4U << 20U);
   const auto copy = builder.encode<Drawing>(decode<Drawing>(payload.data()));

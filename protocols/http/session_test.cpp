@@ -76,22 +76,34 @@ TEST_CASE("a WebSocket ends with a close frame that gives the reason") {
   if (lacks_websocket()) return;
   std::string pings;
   for (int i = 0; i != 100; ++i) pings += websocket_frame(Opcode::ping, "");
+  const std::string invalid_native_frame = websocket_frame(Opcode::binary, std::string(32, 'x'));
   const std::pair<std::string, int> cases[] = {
       {websocket_frame(Opcode::close, "\x03\xe9"), 1001},
       {websocket_frame(Opcode::text, json_hello()), 1003},
       {websocket_frame(Opcode::continuation, json_hello()), 1002},
       {std::string("\x82\x01x"), 1002},  // It is not masked.
       {pings, 1008},
-      {websocket_frame(Opcode::binary, std::string(32, 'x')), 1000},  // The native protocol reports this error.
+      {websocket_frame(Opcode::ping, std::string(126, 'x')), 1002},
+      {websocket_frame(Opcode::ping, "", /*is_final=*/false), 1002},
+      {websocket_frame(Opcode::close, "x"), 1002},
+      {invalid_native_frame, 1002},
   };
   for (const auto& [input, status] : cases) {
     CAPTURE(status);
     Connected node;
-    CHECK(node.talk(input).size() == (status == 1000 ? 1 : 0));
+    CHECK(node.talk(input).size() == (input == invalid_native_frame ? 1 : 0));
     CHECK(node.socket.close_status == status);
     CHECK(node.network.open_count() == 0);
     CHECK(node.sequencer.last_seq() == 0);
   }
+}
+
+TEST_CASE("a framing error closes a WebSocket whose earlier input has to wait") {
+  if (lacks_websocket()) return;
+  Connected node;
+  node.talk(node.socket.wrap(json_hello() + rank_frame(1)) + websocket_frame(Opcode::continuation, ""));
+  CHECK(node.socket.close_status == 1002);
+  CHECK(node.network.open_count() == 0);
 }
 
 TEST_CASE("a goodbye that arrives together with the close frame ends the session") {
@@ -115,6 +127,7 @@ TEST_CASE("a WebSocket without a hello is closed at the frame timeout, whatever 
     node.talk(websocket_frame(Opcode::ping, ""));
   }
   CHECK(node.socket.pongs.size() >= 29);
+  CHECK(node.socket.close_status == 1008);
   CHECK(node.network.open_count() == 0);
 }
 

@@ -8,6 +8,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <utility>
 
 #include "lockstep/detail/assert.hpp"
 
@@ -50,7 +51,7 @@ class WebSockets::WebSocket final : public Framing {
                             void* self) { return of(self).shared_.write(data, bytes); },
         .genmask_callback = nullptr,
         .on_frame_recv_start_callback = [](wslay_event_context_ptr, const wslay_event_on_frame_recv_start_arg* frame,
-                                           void* self) { of(self).begin_frame(frame->opcode); },
+                                           void* self) { of(self).begin_frame(*frame); },
         .on_frame_recv_chunk_callback = [](wslay_event_context_ptr, const wslay_event_on_frame_recv_chunk_arg* chunk,
                                            void* self) { of(self).take_chunk(*chunk); },
         .on_frame_recv_end_callback = nullptr,
@@ -67,7 +68,8 @@ class WebSockets::WebSocket final : public Framing {
     shared_.input = bytes;
     shared_.decoded.clear();
     pings_ = 0;
-    const bool is_last = wslay_event_recv(context_) != 0 || wslay_event_get_read_enabled(context_) == 0;
+    if (wslay_event_recv(context_) != 0) fail(CloseCode::protocol_error, "invalid frame header");
+    const bool is_last = has_ended();
     return {std::as_bytes(std::span(shared_.decoded)), is_last, !is_last && wslay_event_want_write(context_) != 0};
   }
 
@@ -76,10 +78,20 @@ class WebSockets::WebSocket final : public Framing {
     send_control_frames(output);
   }
 
+  [[nodiscard]] bool has_ended() const override { return wslay_event_get_read_enabled(context_) == 0; }
+
+  void set_close_code(CloseCode code) override { explain_close(code, ""); }
+
   void close(std::string& output) override {
     frame(output);
-    wslay_event_queue_close(context_, WSLAY_CODE_NORMAL_CLOSURE, nullptr, 0);  // Keeps an earlier status code.
-    send_control_frames(output);
+    if (close_payload_.empty()) {
+      wslay_event_queue_close(context_, WSLAY_CODE_NORMAL_CLOSURE, nullptr, 0);  // Keeps an earlier status code.
+      send_control_frames(output);
+    } else {
+      // After an invalid header, wslay has queued a close frame without a code, which cannot be replaced.
+      write_frame(WSLAY_CONNECTION_CLOSE, close_payload_);
+      framed_bytes_ = output.size();
+    }
     is_closed_ = true;
   }
 
@@ -109,12 +121,15 @@ class WebSockets::WebSocket final : public Framing {
     return static_cast<ssize_t>(bytes);
   }
 
-  void begin_frame(std::uint8_t opcode) {
+  void begin_frame(const wslay_event_on_frame_recv_start_arg& header) {
+    const std::uint8_t opcode = header.opcode;
     is_in_data_frame_ = opcode == WSLAY_BINARY_FRAME || opcode == WSLAY_CONTINUATION_FRAME;
-    if (opcode == WSLAY_TEXT_FRAME) fail(WSLAY_CODE_UNSUPPORTED_DATA, "send binary messages");
+    if (opcode == WSLAY_TEXT_FRAME) fail(CloseCode::unsupported_data, "send binary messages");
+    if (opcode == WSLAY_CONNECTION_CLOSE && header.payload_length == 1)
+      fail(CloseCode::protocol_error, "a close code has two bytes");
     if (opcode != WSLAY_PING) return;
     ++pings_;
-    if (pings_ > max_pings_per_read) fail(WSLAY_CODE_POLICY_VIOLATION, "too many pings");
+    if (pings_ > max_pings_per_read) fail(CloseCode::policy_violation, "too many pings");
   }
 
   void take_chunk(const wslay_event_on_frame_recv_chunk_arg& chunk) {
@@ -122,8 +137,16 @@ class WebSockets::WebSocket final : public Framing {
       shared_.decoded.append(reinterpret_cast<const char*>(chunk.data), chunk.data_length);
   }
 
-  void fail(std::uint16_t status, std::string_view reason) {
-    wslay_event_queue_close(context_, status, reinterpret_cast<const std::uint8_t*>(reason.data()), reason.size());
+  void explain_close(CloseCode code, std::string_view reason) {
+    if (!close_payload_.empty()) return;
+    const unsigned number = std::to_underlying(code);
+    close_payload_.push_back(static_cast<char>(number >> 8U));
+    close_payload_.push_back(static_cast<char>(number));
+    close_payload_.append(reason);
+  }
+
+  void fail(CloseCode code, std::string_view reason) {
+    explain_close(code, reason);
     wslay_event_shutdown_read(context_);
   }
 
@@ -134,19 +157,23 @@ class WebSockets::WebSocket final : public Framing {
     shared_.output = &output;
     for (std::string_view rest = shared_.unframed; !rest.empty();) {
       const std::string_view piece = rest.substr(0, max_message_bytes);
-      wslay_frame_iocb message{.fin = 1,
-                               .rsv = 0,
-                               .opcode = WSLAY_BINARY_FRAME,
-                               .payload_length = piece.size(),
-                               .mask = 0,
-                               .data = reinterpret_cast<const std::uint8_t*>(piece.data()),
-                               .data_length = piece.size()};
-      const ssize_t written = wslay_frame_send(shared_.writer, &message);
-      LOCKSTEP_ASSERT(written == std::ssize(piece), "wslay must write a whole frame to memory");
+      write_frame(WSLAY_BINARY_FRAME, piece);
       rest.remove_prefix(piece.size());
     }
     shared_.unframed.clear();
     framed_bytes_ = output.size();
+  }
+
+  void write_frame(std::uint8_t opcode, std::string_view payload) const {
+    wslay_frame_iocb message{.fin = 1,
+                             .rsv = 0,
+                             .opcode = opcode,
+                             .payload_length = payload.size(),
+                             .mask = 0,
+                             .data = reinterpret_cast<const std::uint8_t*>(payload.data()),
+                             .data_length = payload.size()};
+    const ssize_t written = wslay_frame_send(shared_.writer, &message);
+    LOCKSTEP_ASSERT(written == std::ssize(payload), "wslay must write a whole frame to memory");
   }
 
   void send_control_frames(std::string& output) {
@@ -161,6 +188,7 @@ class WebSockets::WebSocket final : public Framing {
   std::uint32_t pings_ = 0;
   bool is_in_data_frame_ = false;
   bool is_closed_ = false;
+  std::string close_payload_;  // A code and a reason. If it is empty, wslay chooses them.
 };
 
 WebSockets::WebSockets() : shared_(std::make_unique<Shared>()) {}

@@ -83,6 +83,16 @@ class CodecState {
   [[nodiscard]] virtual bool is_unfinished() const { return false; }
 };
 
+/// Why the node closes a connection. The values are the close codes of WebSocket (RFC 6455, section 7.4).
+enum class CloseCode : std::uint16_t {
+  going_away = 1001,
+  protocol_error = 1002,
+  unsupported_data = 1003,
+  policy_violation = 1008,
+  too_large = 1009,
+  try_again = 1013,
+};
+
 /// A layer between a connection's socket and its codec, such as WebSocket. The codec appends to Connection::output as
 /// usual. The functions that take `output` frame those bytes in place.
 class Framing : public CodecState {
@@ -95,6 +105,10 @@ class Framing : public CodecState {
   [[nodiscard]] virtual Decoded decode(std::span<const std::byte> bytes) = 0;
   /// Appends the responses to the client's control frames.
   virtual void answer(std::string& output) = 0;
+  /// Returns true once decode() has reported `is_last`.
+  [[nodiscard]] virtual bool has_ended() const = 0;
+  /// Sets the code of the last frame, unless it has one.
+  virtual void set_close_code(CloseCode code) = 0;
   /// Appends the last frame. Later output is discarded.
   virtual void close(std::string& output) = 0;
   /// Makes `output` ready to send. The caller must then empty it.
@@ -213,6 +227,10 @@ struct Connection {
     LOCKSTEP_ASSERT(may_advance, "a connection must not return to an earlier stage, or linger unless it is open");
     LOCKSTEP_ASSERT(hold == Hold::ignored, "only an open connection may have its input processed");
     stage = next;
+  }
+  /// Sets the reason that the client gets when the connection closes, if its framing can carry one.
+  void set_close_code(CloseCode code) const {
+    if (framing != nullptr) framing->set_close_code(code);
   }
   /// Returns true if the connection waits for no more replies: it is flushing, lingering or closed.
   [[nodiscard]] bool is_closing() const { return stage >= ConnectionStage::flushing; }

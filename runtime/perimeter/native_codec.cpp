@@ -56,6 +56,14 @@ void append(std::string& output, std::span<const std::byte> bytes) {
   return Address::of(header.actor_type, StringKey::of(key));
 }
 
+CloseCode close_code_of(WireError error) {
+  using enum WireError;
+  if (error == malformed || error == version) return CloseCode::protocol_error;
+  if (error == too_large) return CloseCode::too_large;
+  const bool is_temporary = error == not_leader || error == behind || error == overload || error == rate_limited;
+  return is_temporary ? CloseCode::try_again : CloseCode::policy_violation;
+}
+
 }  // namespace
 
 // Requests.
@@ -532,8 +540,10 @@ std::size_t NativeCodec::append_item(Connection& connection, std::uint64_t id, c
 
 bool NativeCodec::write_end(Connection& connection, std::uint64_t id, const wire::ErrorBody& error) {
   write_error(connection, id, error.code, error.detail);
-  return error.code == WireError::not_leader || error.code == WireError::behind || error.code == WireError::malformed ||
-         error.code == WireError::too_large;
+  const bool closes = error.code == WireError::not_leader || error.code == WireError::behind ||
+                      error.code == WireError::malformed || error.code == WireError::too_large;
+  if (closes) connection.set_close_code(close_code_of(error.code));
+  return closes;
 }
 
 // Errors.
@@ -559,6 +569,7 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
       write_error(connection, 0, WireError::token_expired, 0);
       break;
     case Interruption::shutdown:
+      connection.set_close_code(CloseCode::going_away);
       if (!connection.is_closing()) append(outbox_.open(connection), FrameHeader{.kind = FrameKind::goodbye});
       break;
   }
@@ -599,7 +610,9 @@ Consumed::Then NativeCodec::reject(Connection& connection, std::uint64_t request
 Consumed::Then NativeCodec::close_with_error(Connection& connection, std::uint64_t request, WireError error,
                                              std::uint32_t detail, std::string_view text) {
   write_error(connection, request, error, detail, text);
-  return Then::close_after_flush;
+  connection.set_close_code(close_code_of(error));
+  // A browser that is still sending the frame would report a TCP reset instead of the close code.
+  return error == WireError::too_large && connection.framing != nullptr ? Then::linger : Then::close_after_flush;
 }
 
 [[gnu::noinline]] void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error,
@@ -616,6 +629,7 @@ void NativeCodec::append_error(Connection& connection, std::uint64_t request, co
   append(output, FrameHeader{.length = length, .kind = FrameKind::error, .request = request, .key = seq});
   append(output, error);
   output.append(text);
+  if (request == 0) connection.set_close_code(close_code_of(error.code));
   metrics_.errors_total[static_cast<std::size_t>(error.code)].add();
 }
 

@@ -293,6 +293,7 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
     case Consumed::Then::wait_output:
     case Consumed::Then::more:
       hold(connection, Hold::none);
+      if (connection.framing != nullptr && connection.framing->has_ended()) close_after_flush(connection);
       break;
     case Consumed::Then::wait_capacity:
       hold(connection, Hold::capacity);
@@ -408,6 +409,7 @@ void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   const bool has_timed_out = was_overdue && (awaits_token || connection.paused_ns < options_.frame_timeout_ns / 2);
   if (has_timed_out) {
     metrics_.overdue_total.add();
+    connection.set_close_code(CloseCode::policy_violation);
     return close_after_flush(connection);
   }
   connection.paused_ns = 0;

@@ -36,6 +36,14 @@ namespace lockstep {
 using Principal = std::uint64_t;
 /// The principal of a client that presented no token or certificate, and of a timer.
 inline constexpr Principal anonymous = 0;
+/// The lowest principal of a signed token. Those of the credentials file are below it.
+inline constexpr Principal first_user = 1'000'000'000'000;
+
+/// Returns true for an end user, who has a signed token. Returns false for a client of the credentials file, an
+/// anonymous client and a timer.
+[[nodiscard]] constexpr bool is_user(Principal principal) {
+  return principal >= first_user;
+}
 
 /// The length of the longest string key, in bytes of UTF-8.
 inline constexpr std::size_t max_key_bytes = 64;

@@ -97,13 +97,20 @@ struct Ledger {
   }
 
   void on(const GetOffset& m, lockstep::Query& q) const {
+    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotWorker);
     const TopicPartition partition{m.topic()->string_view(), m.partition()};
     q.reply<Offset>(next_offsets.get(partition, 0), fingerprints.get(partition, 0));
   }
 
-  void on(const GetRange&, lockstep::Query& q) const { q.reply<Range>(events.oldest(), events.end()); }
+  void on(const GetRange&, lockstep::Query& q) const {
+    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotWorker);
+    q.reply<Range>(events.oldest(), events.end());
+  }
 
-  void on(const GetBalance& m, lockstep::Query& q) const { q.reply<Balance>(balances.get(m.account(), Money{})); }
+  void on(const GetBalance& m, lockstep::Query& q) const {
+    if (lockstep::is_user(q.principal())) return q.refuse<Refused>(Reason::NotWorker);
+    q.reply<Balance>(balances.get(m.account(), Money{}));
+  }
 
   bool may_read(std::string_view, const lockstep::Query& q) const { return is_worker(q.principal()); }
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /// A bank with one actor for each wallet. A payment is one transaction, so money is never in flight and needs no
-/// refund. The example has no access control. A real bank would check tx.principal() in each request.
+/// refund. A user with a signed token can use only the wallet whose key is the user's principal, and cannot deposit.
 
 #include <lockstep/actor.hpp>
 #include <lockstep/load_command.hpp>
@@ -16,6 +16,10 @@ namespace wallets {
 
 inline constexpr std::uint64_t largest_balance = 10'000'000'000;
 
+bool may_use(const auto& context) {
+  return !lockstep::is_user(context.principal()) || context.self().key == context.principal();
+}
+
 struct Wallet {
   static constexpr auto name = "wallets.Wallet";
   using Accepts = lockstep::Accepts<Deposit, Pay, GetBalance>;
@@ -25,6 +29,7 @@ struct Wallet {
   std::uint64_t cents = 0;
 
   void on(const Deposit& m, lockstep::Context& cx) {
+    if (lockstep::is_user(cx.principal()) && cx.sender().type == 0) return cx.refuse<Refused>(Reason::NotAllowed);
     cents += m.cents();
     if (cents > largest_balance) return cx.refuse<Refused>(Reason::TooRich);
     cx.reply<Balance>(cents);
@@ -32,12 +37,20 @@ struct Wallet {
 
   /// If the payee refuses, the debit is undone too, and the client gets the payee's refusal.
   void on(const Pay& m, lockstep::Transaction& tx) {
+    if (!may_use(tx)) return tx.refuse<Refused>(Reason::NotAllowed);
+    // A user's payment must not create a wallet.
+    if (lockstep::is_user(tx.principal()) &&
+        !tx.read(lockstep::ref<Wallet>(m.to()), [](const Wallet&) { return true; }))
+      return tx.refuse<Refused>(Reason::NotAllowed);
     if (cents < m.cents()) return tx.refuse<Refused>(Reason::Overdrawn);
     cents -= m.cents();
     if (tx.invoke<Deposit>(lockstep::ref<Wallet>(m.to()), m.cents())) tx.reply<Balance>(cents);
   }
 
-  void on(const GetBalance&, lockstep::Query& q) const { q.reply<Balance>(cents); }
+  void on(const GetBalance&, lockstep::Query& q) const {
+    if (!may_use(q)) return q.refuse<Refused>(Reason::NotAllowed);
+    q.reply<Balance>(cents);
+  }
 };
 
 /// Generates a workload over 100,000 wallets: 50% deposits and 50% payments. Each payer has just had a deposit.

@@ -101,6 +101,13 @@ void Account::on(const PlaceOrder& m, Transaction& tx) {
   if (!book.is_valid()) return tx.refuse<Rejected>(Reason::BadSymbol);
   if (m.kind() == OrderKind::Market) return tx.refuse<Rejected>(Reason::BadKind);  // Its cost has no bound.
   if (price <= Price()) return tx.refuse<Rejected>(Reason::BadPrice);
+  if (!is_operator(tx.principal())) {
+    // The book would report an empty order instead of refusing it, and this account would then be created.
+    if (m.quantity() == 0) return tx.refuse<Rejected>(Reason::BadQuantity);
+    if (reservations.size() >= max_listed_orders) return tx.refuse<Rejected>(Reason::BookFull);
+    const bool is_listed = shares.contains(book.key) || tx.read(book, &OrderBook::quote).has_value();
+    if (!is_listed) return tx.refuse<Rejected>(Reason::BadSymbol);
+  }
   Reservation reservation{
       .order = m.order(), .symbol = book.key.view(), .side = m.side(), .price = price, .remaining = m.quantity()};
   if (m.cancel_on_disconnect()) {

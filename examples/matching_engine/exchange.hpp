@@ -29,7 +29,7 @@ struct Reservation {
 struct Account {
   static constexpr auto name = "matching.Account";
   static constexpr bool queries_initial_state = true;
-  static constexpr std::uint32_t max_listed_orders = 200;
+  static constexpr std::uint32_t max_listed_orders = 200;  ///< A user cannot have more open orders.
   using Accepts = lockstep::Accepts<DepositCash, DepositShares, PlaceOrder, CancelOrder, GetHoldings, ListOrders>;
   using Receives = lockstep::Receives<Settle>;
   using Replies = lockstep::Replies<lockstep::ReplyTo<DepositCash, Holdings, lockstep::Refusal<Rejected>>,

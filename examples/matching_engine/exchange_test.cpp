@@ -10,6 +10,7 @@
 
 namespace matching::exchange_test {
 
+using lockstep::first_user;
 using lockstep::ref;
 
 struct Kit : lockstep::TestKit<OrderBook, Account, Exchange> {
@@ -190,6 +191,24 @@ TEST_CASE("a user can only trade, and only through the user's own account") {
   kit.act_as(alice);
   CHECK(kit.holdings(alice) == "1050.0000+0.0000 70+25");
   CHECK(kit.expect_no_traps());
+}
+
+TEST_CASE("a user can neither invent a symbol nor fill a book") {
+  Kit kit;
+  kit.fund(first_user, "AAPL");
+  kit.act_as(first_user);
+  kit.place(first_user, 0, Side::Buy, "1", 0);
+  kit.expect_reason(Reason::BadQuantity);
+  kit.place(first_user, 0, Side::Buy, "1", 1, "NEW");
+  kit.expect_reason(Reason::BadSymbol);
+  kit.query<ListTickers>(ref<Exchange>(0), {.limit = 2});
+  kit.expect<Tickers>([](const Tickers& m) { CHECK(m.tickers()->size() == 0); });
+  for (std::uint64_t order = 1; order <= Account::max_listed_orders; ++order) {
+    kit.place(first_user, order, Side::Buy, "1", 1);
+    kit.expect<Reports>();
+  }
+  kit.place(first_user, 0, Side::Buy, "1", 1);
+  kit.expect_reason(Reason::BookFull);
 }
 
 TEST_CASE("the ticker list is in the order of the symbols, in pages") {

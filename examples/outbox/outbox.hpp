@@ -35,6 +35,7 @@ struct Payments {
 
   /// Stores the order and its charge in one atomic step.
   void on(const Pay& m, lockstep::Context& cx) {
+    if (lockstep::is_user(cx.principal())) return cx.refuse<Rejected>(Reason::NotAllowed);
     if (m.amount() <= 0) return cx.refuse<Rejected>(Reason::BadAmount);
     if (status(m.order()) != Status::Unknown) return cx.refuse<Rejected>(Reason::OrderExists);
     if (!charges.has_room(sizeof(Charge))) return cx.refuse<Rejected>(Reason::Busy);
@@ -51,9 +52,15 @@ struct Payments {
     cx.reply<Payment>(m.order(), status(m.order()));
   }
 
-  void on(const GetPayment& m, lockstep::Query& q) const { q.reply<Payment>(m.order(), status(m.order())); }
+  void on(const GetPayment& m, lockstep::Query& q) const {
+    if (lockstep::is_user(q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
+    q.reply<Payment>(m.order(), status(m.order()));
+  }
 
-  void on(const GetRange&, lockstep::Query& q) const { q.reply<Range>(charges.oldest(), charges.end()); }
+  void on(const GetRange&, lockstep::Query& q) const {
+    if (lockstep::is_user(q.principal())) return q.refuse<Rejected>(Reason::NotAllowed);
+    q.reply<Range>(charges.oldest(), charges.end());
+  }
 
   bool may_read(std::string_view, const lockstep::Query& q) const { return is_worker(q.principal()); }
 

@@ -44,6 +44,7 @@ runtime_sources = files(
   'perimeter/codec.cpp',
   'perimeter/connection.cpp',
   'perimeter/intake.cpp',
+  'perimeter/keyed_requests.cpp',
   'perimeter/native_codec.cpp',
   'perimeter/outbox.cpp',
   'perimeter/perimeter.cpp',

@@ -28,7 +28,7 @@ struct Limits {
   std::uint32_t session_reply_bytes = 0;     ///< Total size of the replies that a shard caches for one session.
   std::uint32_t session_expiry_ms = 60'000;  ///< Idle time after which a session expires.
 
-  std::uint32_t idempotency_window_ms = 300'000;  ///< Time for which an HTTP Idempotency-Key is remembered.
+  std::uint32_t idempotency_window_ms = 300'000;  ///< Time for which an idempotency key is remembered.
   /// Memory for the stored replies of all sessions and idempotency keys together.
   std::uint64_t reply_bytes = 384U << 20U;
 

@@ -57,6 +57,9 @@ static_assert(offsetof(FrameHeader, key) == 24);
 inline constexpr std::uint8_t flag_stale = 1U << 0;
 /// Flag of a request, query, subscription or watch: the frame's last `key` bytes are the actor's string or UUID key.
 inline constexpr std::uint8_t flag_string_key = 1U << 1;
+/// Request flag: the payload starts with one byte for the length of an idempotency key, and that key. The request
+/// belongs to no session, and its `ack_distance` is 0. Needs capability_idempotency_keys.
+inline constexpr std::uint8_t flag_idempotency_key = 1U << 2;
 /// Reply flag: the actor refused the request with this message, and nothing changed.
 inline constexpr std::uint8_t flag_refused = 1U << 0;
 
@@ -80,6 +83,8 @@ enum Capability : std::uint32_t {
   capability_rate_limits = 1U << 6,
   /// The node serves `watch` frames.
   capability_watches = 1U << 7,
+  /// Requests may have flag_idempotency_key.
+  capability_idempotency_keys = 1U << 8,
 };
 
 /// The client's first frame. To resume a session, pass the id and secret from its HelloOk. To open a new session, set
@@ -125,8 +130,12 @@ struct HelloOk {
   /// Identifies the cluster, and changes with a restore. It is 0 while a new member does not know it. A node of
   /// lockstep 0.3 omits this field.
   std::uint64_t cluster_tag = 0;
+  /// How long the cluster remembers an idempotency key. A node of lockstep 0.4 omits this field and the next.
+  std::uint32_t idempotency_window_ms = 0;
+  std::uint32_t zero = 0;
 };
-static_assert(sizeof(HelloOk) == 72 && offsetof(HelloOk, cluster_tag) == 64 && offsetof(HelloOk, principal) == 56);
+static_assert(sizeof(HelloOk) == 80 && offsetof(HelloOk, idempotency_window_ms) == 72);
+static_assert(offsetof(HelloOk, cluster_tag) == 64 && offsetof(HelloOk, principal) == 56);
 static_assert(offsetof(HelloOk, version) == 8 && offsetof(HelloOk, capabilities) == 12);
 static_assert(offsetof(HelloOk, session) == 16 && offsetof(HelloOk, schema_id) == 32);
 static_assert(offsetof(HelloOk, max_payload_bytes) == 40 && offsetof(HelloOk, max_in_flight) == 44);

@@ -4,7 +4,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <bit>
 #include <charconv>
 #include <cstddef>
 #include <cstdint>
@@ -19,7 +18,7 @@
 #include "protocols/http/openapi.hpp"
 #include "protocols/http/request_parser.hpp"
 #include "runtime/perimeter/connection.hpp"
-#include "runtime/perimeter/credentials_file.hpp"
+#include "runtime/perimeter/keyed_requests.hpp"
 
 namespace lockstep::http {
 
@@ -188,19 +187,6 @@ bool EventStream::write_end(Connection& connection, std::uint64_t, const wire::E
   else
     outbox_.open(connection) += fmt::format("event: error\ndata: {}\n\n", problem_of(error).json());
   return true;
-}
-
-void identify_by_key(std::string_view key, InboundMessage& message) {
-  struct {
-    std::uint64_t principal, actor_type, actor_key, key_bytes;
-    char key[max_idempotency_key_bytes + max_key_bytes];  // Followed by the string key of the actor.
-  } scope{message.principal, message.actor_type, message.key, key.size(), {}};
-  std::size_t bytes = key.copy(scope.key, max_idempotency_key_bytes);
-  if (message.string_key != nullptr) bytes += message.string_key->view().copy(scope.key + bytes, max_key_bytes);
-  const std::string_view used(reinterpret_cast<const char*>(&scope), offsetof(decltype(scope), key) + bytes);
-  const auto hash = std::bit_cast<std::array<std::uint64_t, 4>>(sha256(used));
-  message.requester = Requester::of_key(hash[0]);
-  message.request = hash[1];
 }
 
 namespace {
@@ -438,7 +424,7 @@ static bool follows_encoding(const Problem& problem) {
 bool HttpCodec::may_have_run(const Request& request, const Problem& problem, std::int64_t arrival_ns) const {
   if (request.method != Method::post || !request.has(Header::idempotency_key) || !router_.actor()) return false;
   if (follows_encoding(problem)) return true;
-  return problem.kind.status.starts_with('4') && arrival_ns < options_.old_retries_until_ns;
+  return problem.kind.status.starts_with('4') && arrival_ns < limits_.old_retries_until_ns;
 }
 
 Checked<void> HttpCodec::look_up(Connection& connection, std::int64_t arrival_ns) {
@@ -527,7 +513,7 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
   message.address_to(resource.actor);
   if (!is_query && request.has(Header::idempotency_key)) {
     LOCKSTEP_TRY(apply_idempotency_key(request[Header::idempotency_key], message));
-    if (connection.waiting_since_ns != 0 && arrival_ns - connection.waiting_since_ns > options_.max_key_wait_ns) {
+    if (limits_.has_key_waited_too_long(connection, arrival_ns)) {
       request.keeps_alive = false;  // Any pipelined requests have waited too.
       return std::unexpected(waited_too_long());
     }
@@ -567,7 +553,7 @@ std::string HttpCodec::describe_node() const {
   if (limits_.cluster_tag != 0) cluster = fmt::format("{:016x}", limits_.cluster_tag);
   return json_object_text({{"release", intake_.release()},
                            {"cluster", cluster},
-                           {"idempotency_window_ms", options_.idempotency_window_ms},
+                           {"idempotency_window_ms", limits_.idempotency_window_ms},
                            {"leader", leader.empty() ? nlohmann::json() : nlohmann::json(leader)},
                            {"members", members}});
 }

@@ -27,13 +27,6 @@
 
 namespace lockstep::http {
 
-inline constexpr std::size_t max_idempotency_key_bytes = 255;
-
-/// Derives the message's session id and request number from a hash of its principal, its actor and an idempotency key.
-/// A retry thus gets the same ids and is recognized as a duplicate. The hash is cryptographic, so that no client can
-/// choose a key that collides with another client's. Pure.
-void identify_by_key(std::string_view key, InboundMessage& message);
-
 /// EventStream serves subscriptions as server-sent events (https://html.spec.whatwg.org/#server-sent-events). Each
 /// event's `id` field is its position in the stream. The response lasts until the connection closes. Client I/O thread
 /// only.
@@ -63,11 +56,6 @@ class HttpCodec final : public Codec {
   struct Options {
     BrowserPolicy browsers;
     std::uint64_t member = 0;  ///< This node's id, or 0 if it is standalone.
-    std::uint32_t idempotency_window_ms = 0;
-    std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
-    /// Until this cluster time, a request that this release rejects may be the retry of one that an earlier release
-    /// ran.
-    std::int64_t old_retries_until_ns = 0;
   };
 
   HttpCodec(const CodecContext& context, Options options);

@@ -8,8 +8,9 @@
 namespace lockstep::http {
 namespace {
 
-std::unexpected<PayloadConverter::Failure> failure_of(const Problem& problem) {
-  return std::unexpected(PayloadConverter::Failure{problem.kind.counted_as, problem.json(/*has_status=*/true)});
+std::unexpected<PayloadConverter::Failure> failure_of(const Problem& problem,
+                                                      const std::optional<Address>& actor = {}) {
+  return std::unexpected(PayloadConverter::Failure{problem.kind.counted_as, problem.json(/*has_status=*/true), actor});
 }
 
 /// Differs from problem_of() for the errors that mean something else in a session than for an idempotency key.
@@ -31,15 +32,15 @@ JsonPayloads::JsonPayloads(const CodecContext& context)
       bodies_(context.application.message_types(), intake_.max_payload_bytes()) {}
 
 PayloadConverter::Converted<PayloadConverter::Target> JsonPayloads::read(wire::FrameKind kind, std::string_view text) {
+  if (text.substr(0, text.find('\n')).size() > RequestParser::max_header_bytes)
+    return failure_of({problems::not_found, "the payload must start with a path and a newline"});
   const Checked<Target> target = find_target(kind, text);
-  if (!target) return failure_of(target.error());
+  if (!target) return failure_of(target.error(), router_.actor());
   return *target;
 }
 
 Checked<PayloadConverter::Target> JsonPayloads::find_target(wire::FrameKind kind, std::string_view text) {
   const std::string_view path = text.substr(0, text.find('\n'));
-  if (path.size() > RequestParser::max_header_bytes)
-    return reject(problems::not_found, "the payload must start with a path and a newline");
   const Resource resource = LOCKSTEP_TRY(router_.locate(path));
   if (kind == wire::FrameKind::subscribe) {
     if (resource.kind != Resource::Kind::stream)
@@ -73,6 +74,10 @@ std::string JsonPayloads::print_error(const wire::ErrorBody& error, std::string_
   if (!text.empty()) problem.message = text;
   if (error.code == wire::WireError::not_leader) problem.leader = leader_url(intake_);
   return problem.json(/*has_status=*/true);
+}
+
+std::string JsonPayloads::print_key_error(wire::WireError error) const {
+  return problem_of({error}).json(/*has_status=*/true);
 }
 
 }  // namespace lockstep::http

@@ -25,6 +25,7 @@ class JsonPayloads final : public PayloadConverter {
   [[nodiscard]] Converted<std::string_view> print(std::uint32_t message_type,
                                                   std::span<const std::byte> message) override;
   [[nodiscard]] std::string print_error(const wire::ErrorBody& error, std::string_view text) const override;
+  [[nodiscard]] std::string print_key_error(wire::WireError error) const override;
 
  private:
   [[nodiscard]] Checked<Target> find_target(wire::FrameKind kind, std::string_view text);

@@ -5,6 +5,7 @@
 
 #include "base/json_text.hpp"
 #include "runtime/perimeter/codec.hpp"
+#include "runtime/perimeter/keyed_requests.hpp"
 
 namespace lockstep::http {
 
@@ -74,11 +75,9 @@ Problem problem_of(const wire::ErrorBody& error) {
     case WireError::not_leader:
       return {problems::not_leader, text};
     case WireError::stale:
-      return {problems::key_mismatch, "this Idempotency-Key was already used for a different message; use a new key"};
+      return {problems::key_mismatch, std::string(key_mismatch_text)};
     case WireError::window:
-      return {problems::keys_full,
-              "the actor's shard has no capacity for more Idempotency-Keys from this client; retry later, or raise "
-              "[genesis] reply_bytes"};
+      return {problems::keys_full, std::string(keys_full_text)};
     default:
       return {{problems::unavailable.status, problems::unavailable.code, error.code}, text};
   }

@@ -263,6 +263,66 @@ TEST_CASE("a limited HTTP request is not journaled, and says nothing about an ea
   CHECK(post("Rank").starts_with("HTTP/1.1 200"));
 }
 
+/// A node with one connection that may send idempotency keys, and has no session.
+struct Keyed : HttpFixture {
+  explicit Keyed(Leadership* leadership = nullptr) : HttpFixture(leadership) {
+    exchange(client, hello_frame({.capabilities = wire::capability_json | wire::capability_idempotency_keys}));
+  }
+  static std::string rank(std::uint64_t number, const std::string& key, int score) {
+    return keyed_frame(number, key, "/v1/Canvas/1/Rank\n{\"score\":" + std::to_string(score) + "}");
+  }
+
+  io::ConnectionId client = network.connect();
+};
+
+TEST_CASE_FIXTURE(Keyed, "requests with a key are pipelined, but another message with the same key waits") {
+  send_and_poll(client, rank(1, "a", 5) + rank(2, "b", 6) + rank(3, "a", 5) + rank(4, "a", 7), 10);
+  CHECK(sequencer.last_seq() == 3);
+  std::string answered;
+  for (const ReadFrame& reply : frames_of(exchange(client, "")))
+    answered += fmt::format("{}:{} ", reply.header.request, json_text(parse_json(reply.payload)["body"]["score"]));
+  CHECK(answered == "1:5 2:6 3:5 4:7 ");
+}
+
+TEST_CASE_FIXTURE(Keyed, "a key that is empty, exceeds its frame or lacks the capability is malformed") {
+  const wire::FrameHeader header{.kind = FrameKind::request, .flags = wire::flag_idempotency_key, .request = 1};
+  std::string input = rank(1, "a", 5);
+  SUBCASE("no payload") {
+    input = frame(header, "");
+  }
+  SUBCASE("empty") {
+    input = rank(1, "", 5);
+  }
+  SUBCASE("too long") {
+    input = frame(header, "\3ab");
+  }
+  SUBCASE("no capability") {
+    client = network.connect();
+    exchange(client, hello_frame({.capabilities = wire::capability_json}));
+  }
+  CHECK(frames_of(exchange(client, input)).at(0).error().code == WireError::malformed);
+  CHECK(sequencer.last_seq() == 0);
+}
+
+TEST_CASE_FIXTURE(Keyed, "a native request does not run if its key may have expired while it waited") {
+  send_and_poll(client, rank(1, "a", 5) + rank(2, "a", 6), 10);
+  steady_ns += 2'000'000'000;
+  const ReadFrame last = frames_of(exchange(client, "")).at(1);
+  CHECK(last.header.request == 0);
+  CHECK(last.error().code == WireError::overload);
+  CHECK(sequencer.last_seq() == 1);
+}
+
+TEST_CASE("a follower names the request with a key that it rejects, and reads no further") {
+  Leadership leadership{.leader = 2};
+  Keyed node(&leadership);
+  const auto frames = frames_of(node.exchange(node.client, Keyed::rank(4, "a", 5) + Keyed::rank(5, "b", 5)));
+  REQUIRE(frames.size() == 1);
+  CHECK(frames[0].header.request == 4);
+  CHECK(frames[0].error().code == WireError::not_leader);
+  CHECK_FALSE(node.network.is_open(node.client));
+}
+
 TEST_CASE("randomly edited WebSocket input gets well-formed frames") {
   if (lacks_websocket()) return;
   HttpFixture node;

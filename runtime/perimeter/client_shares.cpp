@@ -50,6 +50,7 @@ std::vector<Connection*> ClientShares::memory_victims(const std::function<std::i
   for (Connection& connection : connections_.all()) {
     if (connection.usage.serial == 0) continue;
     if (connection.state != nullptr) connection.state->shrink();
+    connection.keyed.shrink();
     measure(connection);
     holders.push_back({std::to_underlying(connection.route), connection.usage.memory_bytes, stalled_ns(connection)});
     totals[connection.principal] += connection.usage.memory_bytes;

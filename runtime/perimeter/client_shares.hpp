@@ -55,6 +55,7 @@ class ClientShares {
     if (connection.state != nullptr) bytes += connection.state->memory_bytes();
     if (connection.tls != TlsState::off)
       bytes += io::TlsNetwork::memory_bytes(connection.tls == TlsState::handshaking, connection.unsent_bytes());
+    bytes += connection.keyed.memory_bytes();
     memory_bytes_ += bytes - std::exchange(connection.usage.memory_bytes, bytes);
   }
   [[nodiscard]] std::size_t memory_bytes() const { return memory_bytes_; }

@@ -58,6 +58,15 @@ struct CodecLimits {
   std::uint32_t reply_window = 1024;   ///< Number of recent requests that a client may retry.
   std::uint32_t session_expiry_ms = 60'000;
   std::uint64_t cluster_tag = 0;  ///< See wire::HelloOk.
+  std::uint32_t idempotency_window_ms = 0;
+  std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
+  /// Until this cluster time, a request that this release rejects may be the retry of one that an earlier release ran.
+  std::int64_t old_retries_until_ns = 0;
+
+  /// Returns true if the connection's next request must not run, because its idempotency key may have expired.
+  [[nodiscard]] bool has_key_waited_too_long(const Connection& connection, std::int64_t now_ns) const {
+    return connection.waiting_since_ns != 0 && now_ns - connection.waiting_since_ns > max_key_wait_ns;
+  }
 
   /// Returns the limit on in-flight requests per native-protocol connection. It never exceeds the number of replies
   /// cached per session (`reply_window`), so every in-flight request can be retried.

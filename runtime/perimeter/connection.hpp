@@ -23,6 +23,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/postponed_queries.hpp"
 #include "runtime/io/network.hpp"
+#include "runtime/perimeter/keyed_requests.hpp"
 
 namespace lockstep {
 
@@ -184,6 +185,7 @@ struct Connection {
   std::uint32_t allowance = 0;      ///< The current limit on `in_flight`.
   std::uint32_t subscriptions = 0;  ///< Subscriptions and live queries, which `in_flight` does not count.
   PostponedQueries postponed;       ///< They count as in flight.
+  KeyedRequests keyed;              ///< They count as in flight.
   ConnectionUsage usage;
   std::shared_ptr<RateUsage> rate;  ///< Maintained by RateLimiter.
   RequestTimer timer;

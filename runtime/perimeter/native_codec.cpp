@@ -7,6 +7,7 @@
 
 #include "base/error.hpp"
 #include "control_generated.h"
+#include "lockstep/detail/digest.hpp"
 #include "runtime/perimeter/client_shares.hpp"
 
 namespace lockstep {
@@ -21,10 +22,19 @@ constexpr std::uint32_t max_hello_bytes = 16U << 10U;
 /// No further JSON is parsed in a poll after this much, so that its clients cannot delay Raft.
 constexpr std::size_t max_polled_json_bytes = 256U << 10U;
 /// The capabilities that change the form of a reply.
-constexpr std::uint32_t reply_capabilities = wire::capability_json | wire::capability_seq;
+constexpr std::uint32_t reply_capabilities =
+    wire::capability_json | wire::capability_seq | wire::capability_idempotency_keys;
+
+constexpr std::string_view late_key_text =
+    "a request waited in the node for so long that its idempotency key may have expired; this attempt did not run, but "
+    "an earlier one may have";
 
 bool uses_json(const Connection& connection) {
   return (connection.capabilities & wire::capability_json) != 0;
+}
+
+bool has_idempotency_key(const FrameHeader& header) {
+  return (header.flags & wire::flag_idempotency_key) != 0;
 }
 
 InboundMessage message_of(const Connection& connection, const FrameHeader& header, std::span<const std::byte> payload) {
@@ -99,7 +109,7 @@ bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& head
       return may_send_hello && header.flags == 0 && is_unnumbered();
     }
     case FrameKind::request:
-      return has_only(wire::flag_string_key) && header.ack_distance < header.request;
+      return has_only(wire::flag_string_key | wire::flag_idempotency_key) && header.ack_distance < header.request;
     case FrameKind::query:
       return has_only(wire::flag_stale | wire::flag_string_key) && has_number_only();
     case FrameKind::goodbye:
@@ -143,16 +153,19 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
                                          std::span<const std::byte> payload, std::int64_t arrival_ns) {
   const bool is_query = header.kind == FrameKind::query;
   // A halted node opens no sessions. Its clients must learn of the halt instead.
-  const bool lacks_session = !is_query && connection.session == 0 && !intake_.is_halted();
+  const bool lacks_session =
+      !is_query && connection.session == 0 && !intake_.is_halted() && !has_idempotency_key(header);
   if (lacks_session) return reject(connection, header.request, WireError::no_session);
   if (header.ack_distance >= limits_.reply_window)
     return reject(connection, header.request, WireError::window, limits_.reply_window);
   if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0) [[unlikely]]
     return reject_for_rate(connection, header.request, wait_ms);
   if (uses_json(connection)) [[unlikely]]
-    return take_json_message(connection, header, payload, arrival_ns);
+    return has_idempotency_key(header) ? take_keyed(connection, header, payload, arrival_ns)
+                                       : take_json_message(connection, header, payload, arrival_ns);
   InboundMessage message = message_of(connection, header, payload);
-  if ((header.flags & wire::flag_string_key) != 0) [[unlikely]] {
+  if ((header.flags & (wire::flag_string_key | wire::flag_idempotency_key)) != 0) [[unlikely]] {
+    if (has_idempotency_key(header)) return take_keyed(connection, header, payload, arrival_ns);
     target_ = take_string_key(header, message.payload);
     message.key = target_.key;
     message.string_key = &target_.string_key;
@@ -229,7 +242,8 @@ Consumed::Then NativeCodec::handle_unadmitted(Connection& connection, std::uint6
 Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply,
                                         std::span<const std::byte> payload) {
   if ((connection.capabilities & reply_capabilities) != 0) [[unlikely]]
-    return send_converted_reply(connection, reply, payload);
+    return connection.keyed.empty() ? send_converted_reply(connection, reply, payload)
+                                    : send_keyed_reply(connection, reply, payload);
   return write_reply(connection, reply, payload, 0);
 }
 
@@ -284,6 +298,135 @@ PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(con
   std::string& output = outbox_.open(connection);
   append(output, header);
   append(output, payload);
+  return {reply.replies};
+}
+
+// Idempotency keys.
+
+[[gnu::noinline]] Consumed::Then NativeCodec::take_keyed(Connection& connection, const FrameHeader& header,
+                                                         std::span<const std::byte> payload, std::int64_t arrival_ns) {
+  if ((connection.capabilities & wire::capability_idempotency_keys) == 0)
+    return close_with_error(connection, 0, WireError::malformed, 0,
+                            "an idempotency key needs capability 256 in the hello");
+  const std::size_t key_bytes = payload.empty() ? 0 : std::to_integer<std::size_t>(payload.front());
+  if (key_bytes == 0 || key_bytes >= payload.size() || header.ack_distance != 0)
+    return close_with_error(connection, 0, WireError::malformed);
+  const std::string_view text(reinterpret_cast<const char*>(payload.data()), payload.size());
+  const std::string_view key = text.substr(1, key_bytes);
+  if (uses_json(connection)) return take_keyed_json(connection, header, key, text.substr(1 + key_bytes), arrival_ns);
+  InboundMessage message = message_of(connection, header, payload.subspan(1 + key_bytes));
+  if ((header.flags & wire::flag_string_key) != 0) {
+    target_ = take_string_key(header, message.payload);
+    if (target_.string_key.empty()) return reject(connection, header.request, WireError::invalid_key);
+    message.address_to(target_);
+  }
+  return submit_keyed(connection, key, message, {}, arrival_ns);
+}
+
+Consumed::Then NativeCodec::take_keyed_json(Connection& connection, const FrameHeader& header, std::string_view key,
+                                            std::string_view text, std::int64_t arrival_ns) {
+  InboundMessage message = message_of(connection, header, {});
+  const std::pair frame(connection.route, header.request);
+  if (std::exchange(waiting_json_, std::nullopt) != frame) {
+    const auto target = json_->read(header.kind, text);
+    if (!target) {
+      const auto& [code, json, actor] = target.error();
+      if (!actor || arrival_ns >= limits_.old_retries_until_ns) {
+        append_error(connection, header.request, {code}, json);
+        return Then::more;
+      }
+      message.message_type = 0;
+      message.address_to(*actor);
+      return submit_keyed(connection, key, message, {.error = code, .error_json = json}, arrival_ns);
+    }
+    json_target_ = *target;
+  }
+  message.payload = json_target_.message;
+  message.message_type = json_target_.id;
+  message.address_to(json_target_.actor);
+  const Then then = json_target_.is_query ? submit(connection, header, message, /*is_query=*/true, arrival_ns)
+                                          : submit_keyed(connection, key, message, {}, arrival_ns);
+  if (then == Then::wait_capacity || then == Then::wait_replies) waiting_json_ = frame;
+  return then;
+}
+
+/// Submits a request, or a lookup of its earlier attempt if it cannot run.
+Consumed::Then NativeCodec::submit_keyed(Connection& connection, std::string_view key, InboundMessage message,
+                                         KeyedRequests::Request request, std::int64_t arrival_ns) {
+  request.number = message.request;
+  identify_by_key(key, message);
+  request.key_hash = message.request;
+  request.message_hash = xxh3_64(message.payload, message.message_type);
+  if (!connection.keyed.can_add(request)) {
+    rates_.refund_message(connection);
+    return Then::wait_replies;
+  }
+  if (request.error == WireError{}) {
+    if (limits_.has_key_waited_too_long(connection, arrival_ns)) {
+      // The requests behind this one have waited too. The client resends them while their keys are certain to exist.
+      return close_with_error(connection, 0, WireError::overload, 0, late_key_text);
+    }
+    const Admission admission = intake_.submit(message, arrival_ns);
+    if (admission == Admission::accepted) {
+      metrics_.requests_total.add();
+    } else {
+      if (!may_have_run(message, admission, arrival_ns))
+        return handle_unadmitted_key(connection, request.number, admission);
+      request.error = rejection(admission);
+      // A lookup without a message matches any earlier attempt. Only a verified message may enter the journal.
+      const bool is_verified = admission == Admission::banned && uses_json(connection);
+      if (!is_verified) message.payload = {};
+    }
+  }
+  if (request.error != WireError{}) {
+    const Admission admission = intake_.look_up(message, arrival_ns);
+    if (admission != Admission::accepted) return handle_unadmitted_key(connection, request.number, admission);
+  }
+  connection.keyed.add(std::move(request));
+  ++connection.in_flight;
+  return Then::more;
+}
+
+/// Returns true if `admission` could reject the retry of a request whose first attempt was accepted.
+bool NativeCodec::may_have_run(const InboundMessage& message, Admission admission, std::int64_t arrival_ns) const {
+  if (admission == Admission::banned) return true;
+  if (admission != Admission::unknown_type && admission != Admission::verification_failed) return false;
+  const ActorType* const actor = application_.actor(message.actor_type);
+  return arrival_ns < limits_.old_retries_until_ns && actor != nullptr && actor->keys.contains(message.target());
+}
+
+/// Unlike handle_unadmitted(), always names the request. The client then knows that this attempt has not run.
+Consumed::Then NativeCodec::handle_unadmitted_key(Connection& connection, std::uint64_t request, Admission admission) {
+  if (admission == Admission::disk_full) return reject(connection, request, WireError::overload, 0, disk_full_text);
+  if (admission == Admission::memory_full) return reject(connection, request, WireError::overload, 0, memory_full_text);
+  if (admission != Admission::not_leader) return handle_unadmitted(connection, request, admission);
+  send_members(connection);
+  return close_with_error(connection, request, WireError::not_leader, static_cast<std::uint32_t>(intake_.leader()));
+}
+
+/// Sends any reply to a connection that has unanswered requests with a key.
+[[gnu::noinline]] Codec::Answered NativeCodec::send_keyed_reply(Connection& connection, ReplyFrame reply,
+                                                                std::span<const std::byte> payload) {
+  const auto request = connection.keyed.take(reply.request);
+  if (!request) return send_converted_reply(connection, reply, payload);
+  reply.request = request->number;
+  const WireError error = error_of(reply).code;
+  if (error == WireError::stale || error == WireError::window) {
+    const std::string_view text = error == WireError::stale ? key_mismatch_text : keys_full_text;
+    append_error(connection, reply.request, {error},
+                 uses_json(connection) ? json_->print_key_error(error) : std::string(text), take_seq(reply, payload));
+    return {reply.replies};
+  }
+  if (error != WireError::quarantined) return send_converted_reply(connection, reply, payload);
+  // A lookup has found no earlier attempt. The sequencer also makes a lookup of a request that has waited too long.
+  if (request->error == WireError{}) {
+    write_error(connection, 0, WireError::overload, 0, late_key_text);
+    return {reply.replies, /*closes=*/true};
+  }
+  if (request->error_json.empty())
+    write_error(connection, reply.request, request->error, 0);
+  else
+    append_error(connection, reply.request, {request->error}, request->error_json);
   return {reply.replies};
 }
 
@@ -361,6 +504,7 @@ std::uint32_t NativeCodec::supported_capabilities() const {
       wire::capability_members | wire::capability_heartbeats | wire::capability_seq | wire::capability_rate_limits;
   // A member that serves no queries answers a watch with not_leader, so that the client tries another.
   all |= wire::capability_watches;
+  all |= wire::capability_idempotency_keys;
   if (intake_.takes_queries()) all |= wire::capability_queries;
   if (json_ != nullptr) all |= wire::capability_json;
   return all;
@@ -403,6 +547,7 @@ void NativeCodec::send_handshake(Connection& connection) {
   ok.cluster_tag = limits_.cluster_tag;
   ok.max_payload_bytes = static_cast<std::uint32_t>(intake_.max_payload_bytes());
   ok.max_in_flight = limits_.native_in_flight();
+  ok.idempotency_window_ms = limits_.idempotency_window_ms;
   ok.reply_window = limits_.reply_window;
   ok.session_expiry_ms = connection.session_expiry_ms != 0 ? connection.session_expiry_ms : limits_.session_expiry_ms;
   std::string& output = outbox_.open(connection);
@@ -555,7 +700,8 @@ Codec::Answered NativeCodec::interrupt(Connection& connection, Interruption why)
       redirect(connection);
       break;
     case Interruption::disk_full:
-      if (connection.session == 0 && !connection.opening) return {};  // Only queries are in flight.
+      // Queries need no journal.
+      if (connection.session == 0 && !connection.opening && connection.keyed.empty()) return {};
       report_full_disk(connection);
       break;
     case Interruption::credential_revoked:

@@ -21,6 +21,7 @@
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
+#include "runtime/perimeter/keyed_requests.hpp"
 #include "runtime/perimeter/outbox.hpp"
 #include "runtime/perimeter/rate_limiter.hpp"
 #include "runtime/perimeter/subscriptions.hpp"
@@ -39,7 +40,8 @@ class PayloadConverter {
   };
   struct Failure {
     wire::WireError code{};
-    std::string text;  ///< As from print_error().
+    std::string text;                   ///< As from print_error().
+    std::optional<Address> actor = {};  ///< From read(), if the path names a valid actor.
   };
   template <class T>
   using Converted = std::expected<T, Failure>;
@@ -54,6 +56,8 @@ class PayloadConverter {
                                                           std::span<const std::byte> message) = 0;
   /// Returns the text of an error frame. `text` replaces the usual explanation unless it is empty.
   [[nodiscard]] virtual std::string print_error(const wire::ErrorBody& error, std::string_view text) const = 0;
+  /// Like print_error(), for a request with an idempotency key.
+  [[nodiscard]] virtual std::string print_key_error(wire::WireError error) const = 0;
 };
 
 class NativeCodec final : public Codec, private StreamSink {
@@ -63,6 +67,7 @@ class NativeCodec final : public Codec, private StreamSink {
 
   NativeCodec(const CodecContext& context, std::uint64_t schema_id, DrawSecret draw_secret)
       : Codec({.name = "native", .max_in_flight = context.limits.native_in_flight(), .has_sessions = true}),
+        application_(context.application),
         authenticator_(context.authenticator),
         intake_(context.intake),
         outbox_(context.outbox),
@@ -104,6 +109,15 @@ class NativeCodec final : public Codec, private StreamSink {
                                                                                 std::span<const std::byte> message);
   [[nodiscard]] Answered write_reply(Connection& connection, const ReplyFrame& reply,
                                      std::span<const std::byte> payload, std::uint64_t seq);
+  [[nodiscard]] Then take_keyed(Connection& connection, const wire::FrameHeader& header,
+                                std::span<const std::byte> payload, std::int64_t arrival_ns);
+  [[nodiscard]] Then take_keyed_json(Connection& connection, const wire::FrameHeader& header, std::string_view key,
+                                     std::string_view text, std::int64_t arrival_ns);
+  [[nodiscard]] Then submit_keyed(Connection& connection, std::string_view key, InboundMessage message,
+                                  KeyedRequests::Request request, std::int64_t arrival_ns);
+  [[nodiscard]] bool may_have_run(const InboundMessage& message, Admission admission, std::int64_t arrival_ns) const;
+  [[nodiscard]] Then handle_unadmitted_key(Connection& connection, std::uint64_t request, Admission admission);
+  [[nodiscard]] Answered send_keyed_reply(Connection& connection, ReplyFrame reply, std::span<const std::byte> payload);
   [[nodiscard]] Then take_hello(Connection& connection, std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] std::uint32_t supported_capabilities() const;
   [[nodiscard]] bool take_event(Connection& connection, const ReplyFrame& reply);
@@ -133,6 +147,7 @@ class NativeCodec final : public Codec, private StreamSink {
   void append_error(Connection& connection, std::uint64_t request, const wire::ErrorBody& error, std::string_view text,
                     std::uint64_t seq = 0);
 
+  const Application& application_;
   Authenticator& authenticator_;
   Intake& intake_;
   Outbox& outbox_;

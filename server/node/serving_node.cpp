@@ -324,6 +324,11 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.max_payload_bytes = config_.max_frame_bytes;
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
+  options.codec.idempotency_window_ms = state_->genesis().idempotency_window_ms;
+  options.codec.max_key_wait_ns = max_key_wait_ns(state_->genesis());
+  if (state_->genesis().release > 1)  // The latest upgrade was no later than this start.
+    options.codec.old_retries_until_ns =
+        log_->clock().real_ns() + std::int64_t{options.codec.idempotency_window_ms} * 1'000'000;
   // The secret tells two clusters with one name apart. The ID tells a restored cluster from its original.
   if (const HashSecret& secret = state_->genesis().hash_secret; secret != unknown_hash_secret)
     options.codec.cluster_tag = siphash13(secret, object_bytes(state_->identity().cluster_id));
@@ -339,14 +344,8 @@ void ServingNode::make_perimeter(std::uint32_t index) {
 }
 
 Result<void> ServingNode::listen_on_ports(Perimeter& perimeter, const ClientSockets& inherited) {
-  const Genesis& genesis = state_->genesis();
-  // The latest upgrade was no later than this start.
-  const std::int64_t window_end_ns = log_->clock().real_ns() + std::int64_t{genesis.idempotency_window_ms} * 1'000'000;
   const http::HttpCodec::Options web{.browsers = browser_policy(config_, member_.peer_address()),
-                                     .member = config_.cluster_node,
-                                     .idempotency_window_ms = genesis.idempotency_window_ms,
-                                     .max_key_wait_ns = max_key_wait_ns(genesis),
-                                     .old_retries_until_ns = genesis.release > 1 ? window_end_ns : 0};
+                                     .member = config_.cluster_node};
   for (std::size_t port = 0; port != endpoints_.size(); ++port) {
     const std::string& address = config_.*client_ports[port].address;
     if (address.empty()) continue;

@@ -20,7 +20,6 @@
 #include "journal/repair/repair.hpp"
 #include "journal/repair/slice.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "protocols/http/http_codec.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/journal_range.hpp"
 #include "replay/core/record_printer.hpp"
@@ -28,6 +27,8 @@
 #include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
 #include "runtime/crash/crash_handler.hpp"
+#include "runtime/perimeter/intake.hpp"
+#include "runtime/perimeter/keyed_requests.hpp"
 #include "server/host/signals.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
@@ -201,7 +202,7 @@ Result<RecordFilter> filter_of(Disk& disk, const JournalDumpOptions& options) {
     const Address actor = record_target(*record.header);
     InboundMessage message{.payload = {}, .principal = record.prefix().principal};
     message.address_to(actor);
-    http::identify_by_key(key, message);
+    identify_by_key(key, message);
     return message.requester == record.header->requester && message.request == record.header->request;
   };
   return filter;

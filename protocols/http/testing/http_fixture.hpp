@@ -33,15 +33,18 @@ inline std::string json_frame(wire::FrameKind kind, std::uint64_t number, std::s
   return frame({.kind = kind, .request = number}, text);
 }
 
+inline std::string keyed_frame(std::uint64_t number, const std::string& key, const std::string& text) {
+  return frame({.kind = wire::FrameKind::request, .flags = wire::flag_idempotency_key, .request = number},
+               static_cast<char>(key.size()) + key + text);
+}
+
 struct HttpFixture : PerimeterFixture {
   explicit HttpFixture(Leadership* leadership = nullptr, std::uint64_t cluster_tag = 0,
                        std::shared_ptr<RateTable> rates = {})
       : PerimeterFixture(http_options(leadership, cluster_tag, std::move(rates))) {
     perimeter.serve_json(std::make_unique<http::JsonPayloads>(perimeter.codec_context()));
     auto codec = std::make_unique<http::HttpCodec>(
-        perimeter.codec_context(),
-        http::HttpCodec::Options{
-            .browsers = {"https://shop.example", "db1"}, .member = 1, .max_key_wait_ns = 1'000'000'000});
+        perimeter.codec_context(), http::HttpCodec::Options{.browsers = {"https://shop.example", "db1"}, .member = 1});
     LOCKSTEP_ASSERT(perimeter.listen({}, std::move(codec)).has_value(), "listen must succeed on a fake network");
   }
 
@@ -89,7 +92,7 @@ struct HttpFixture : PerimeterFixture {
     WebSocketClient socket;
     network.set_chunk_bytes(SIZE_MAX);
     std::string stream = socket.unwrap(exchange(client, socket.wrap("")));
-    stream += socket.unwrap(exchange(client, socket.wrap(json_hello())));
+    stream += socket.unwrap(exchange(client, socket.wrap(json_hello(wire::capability_idempotency_keys))));
     network.set_chunk_bytes(control < 128 ? SIZE_MAX : control / 4U - 31U);
     stream += socket.unwrap(exchange(client, hostile_websocket(control % 4U, std::string(input.substr(1)))));
     for (const ReadFrame& received : frames_of(stream)) {
@@ -112,6 +115,7 @@ struct HttpFixture : PerimeterFixture {
     made.perimeter.max_payload_bytes = 2048;
     made.perimeter.max_connections = 64;
     made.perimeter.codec.cluster_tag = cluster_tag;
+    made.perimeter.codec.max_key_wait_ns = 1'000'000'000;
     made.perimeter.rates = std::move(rates);
     return made;
   }
@@ -148,6 +152,7 @@ struct HttpFixture : PerimeterFixture {
     if (use == 1) return websocket_frame(Opcode::binary, json_frame(request, 1, data));
     std::string valid = json_frame(request, 1, "/v1/Canvas/1/Rank\n{\"score\":1}") +
                         json_frame(request, 5, std::string("/v1/Canvas/1/Drawing\n") + drawing::web_drawing) +
+                        keyed_frame(6, "a", "/v1/Canvas/1/Rank\n{\"score\":2}") +
                         json_frame(query, 2, "/v1/test.Canvas/%31/Search\n{\"text\":\"a\"}") +
                         json_frame(subscribe, 3, std::string(32, '\0') + "/v1/Canvas/1/streams/drawings") +
                         json_frame(watch, 4, std::string(32, '\1') + "/v1/Canvas/1/Search\n{}");

@@ -7,6 +7,7 @@ client_core_sources = files(
   'cpp/session.cpp',
   'cpp/socket.cpp',
   'cpp/subscriber.cpp',
+  'cpp/token_cache.cpp',
   'cpp/transport.cpp',
 )
 clients_sources = client_core_sources + files('cpp/async_client.cpp', 'cpp/client.cpp', 'cpp/relay.cpp')
@@ -33,5 +34,5 @@ endif
 
 subdir('typescript')
 
-clients_tests = files('cpp/core_test.cpp', 'cpp/relay_test.cpp', 'cpp/session_test.cpp')
+clients_tests = files('cpp/core_test.cpp', 'cpp/relay_test.cpp', 'cpp/session_test.cpp', 'cpp/token_cache_test.cpp')
 threads_tests += files('cpp/async_client_test.cpp', 'cpp/client_test.cpp')

@@ -306,6 +306,10 @@ class CClient {
       return misuse(fmt::format("set the option {} before lockstep_start()", name));
     if (token.empty() || token.size() > max_token_bytes)
       return misuse(fmt::format("a token must have from 1 to {} bytes", max_token_bytes));
+    if (security.token != token) {
+      core_->requests().channel().invalidate_token();
+      core_->subscriber().channel().invalidate_token();
+    }
     security.token = token;
     shared.lacks_token = has_reported_token_ = false;
     return 0;

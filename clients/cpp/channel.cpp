@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <random>
 #include <string>
 #include <system_error>
 
@@ -44,12 +45,20 @@ void NodeList::add(const NodeAddress& address) {
   if (!is_local(address.host)) nodes_.back().resolver.refresh();
 }
 
+/// Leaves a request time for several attempts.
+static std::chrono::milliseconds longest_pause_of(const ClientOptions& options) {
+  using namespace std::chrono_literals;
+  return std::clamp(options.request_timeout / 4, 1'000ms, 2'500ms);
+}
+
 Channel::Channel(Shared& shared, OnResponse on_response)
     : shared_(shared),
       on_response_(std::move(on_response)),
-      session_({shared.nodes.size(), shared.options.connect_timeout, shared.options.silence_timeout},
-               shared.options.min_release) {
-  session_.set_token(shared.options.security.token);
+      session_({shared.nodes.size(), shared.options.connect_timeout, shared.options.silence_timeout,
+                longest_pause_of(shared.options), std::random_device()()},
+               shared.options.min_release),
+      tokens_(shared.options.security, std::random_device()()),
+      backoff_(std::random_device()()) {
   session_.add_capabilities(wire::capability_rate_limits);
   if (shared.uses_json) session_.add_capabilities(wire::capability_json);
   session_.set_expiry_ms(
@@ -60,7 +69,7 @@ Channel::Channel(Shared& shared, OnResponse on_response)
 bool Channel::process(Instant now, bool is_needed) {
   if (shared_.cluster_tag != 0) session_.expect_cluster(shared_.cluster_tag);
   deliver_responses();
-  if (!socket_ && !attempt_ && is_needed && now >= retry_at_) plan_attempt(now);
+  if (!socket_ && !attempt_ && is_needed && now >= next_attempt_at()) plan_attempt(now);
   if (!socket_ && attempt_ && now >= attempt_->start_at) dial(now);
   if (!socket_) return false;
   const bool has_read = transfer(now);
@@ -69,6 +78,7 @@ bool Channel::process(Instant now, bool is_needed) {
   } else if (attempt_ && session_.is_connected()) {
     attempt_.reset();
     ++handshakes_;
+    tokens_.on_accepted();
     foreign_nodes_.clear();
   }
   if (session_.is_connected())
@@ -86,7 +96,7 @@ Instant Channel::deadline(bool is_needed) const {
   }
   if (connector_) return connector_->deadline();
   if (attempt_) return attempt_->start_at;
-  return is_needed && !has_failed() ? retry_at_ : Instant::max();
+  return is_needed && !has_failed() ? next_attempt_at() : Instant::max();
 }
 
 void Channel::close(Instant now) {
@@ -99,11 +109,8 @@ void Channel::close(Instant now) {
 
 ClientError Channel::error() const {
   if (has_failed()) return session_.error();
-  if (session_.needs_token()) {
-    const bool is_revoked = session_.error().code == wire::WireError::unauthenticated;
-    return {.code = is_revoked ? wire::WireError::unauthenticated : wire::WireError::token_expired,
-            .message = session_.error().message + no_newer_token};
-  }
+  if (const auto& rejection = tokens_.rejection())
+    return {.code = rejection->code, .message = rejection->message + no_newer_token};
   if (errors_.empty()) return make_error(ClientError::Kind::closed, "timed out waiting for a reply from the node");
   ClientError error =
       make_error(ClientError::Kind::closed, join(errors_, "; ", [](const auto& entry) { return entry.second; }));
@@ -111,16 +118,33 @@ ClientError Channel::error() const {
   return error;
 }
 
+Instant Channel::next_attempt_at() const {
+  return std::max(retry_at_, tokens_.ready_at());
+}
+
+/// Gives the session the token for its next attempt. Returns false if the attempt must wait for another token.
+bool Channel::prepare_token(Instant now) {
+  constexpr int first_round_retries = 5;
+  const bool has_function = static_cast<bool>(shared_.options.security.current_token);
+  const auto unix_time = std::chrono::floor<std::chrono::seconds>(std::chrono::system_clock::now().time_since_epoch());
+  const bool is_fresh = tokens_.refresh(now, unix_time);
+  const bool is_worth_trying = tokens_.is_worth_trying(now);
+  if (session_.needs_token() && is_worth_trying) session_.retry_token();
+  session_.set_token(tokens_.token(), /*is_cached=*/has_function && !is_fresh);
+  // The next handshake decides about a cached token that was unknown to a node.
+  const bool is_undecided = is_worth_trying && error().code == wire::WireError::unauthenticated;
+  const bool needs_another = has_function && lacks_token(now) && !is_undecided;
+  shared_.lacks_token |= needs_another;
+  has_tried_all_ |= needs_another || tokens_.retries() > first_round_retries;
+  return is_worth_trying || !has_function;  // The session fails if its constant token has expired.
+}
+
 void Channel::plan_attempt(Instant now) {
-  const auto& current_token = shared_.options.security.current_token;
-  if (current_token && !has_failed()) {
-    if (const std::string token = current_token(); !token.empty()) session_.set_token(token);
-  }
-  if (current_token && session_.needs_token())
-    shared_.lacks_token = true;
-  else
-    attempt_ = session_.next_attempt(now, Instant::max());
-  if (!attempt_) retry_at_ = now + std::chrono::milliseconds(100);
+  if (has_failed() || !prepare_token(now)) return;
+  attempt_ = session_.next_attempt(now, Instant::max());
+  if (attempt_) return;
+  has_tried_all_ = true;
+  retry_at_ = now + backoff_.next(std::chrono::milliseconds(100), longest_pause_of(shared_.options));
 }
 
 void Channel::dial(Instant now) {
@@ -165,6 +189,7 @@ void Channel::deliver_responses() {
 }
 
 void Channel::drop_socket() {
+  if (session_.needs_token()) tokens_.on_rejected(session_.error(), /*is_handshake=*/attempt_.has_value());
   if (session_.error().code == wire::WireError::wrong_cluster && node_ <= shared_.options.others.size())
     foreign_nodes_.insert(node_);
   const auto& [host, port] = shared_.nodes[node_].address;

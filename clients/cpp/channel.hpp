@@ -19,6 +19,7 @@
 #include "base/host_resolver.hpp"
 #include "clients/cpp/session.hpp"
 #include "clients/cpp/socket.hpp"
+#include "clients/cpp/token_cache.hpp"
 #include "clients/cpp/transport.hpp"
 #include "lockstep/client_types.hpp"
 
@@ -102,18 +103,25 @@ class Channel {
   /// Asks the node to close the session, and disconnects.
   void close(Instant now);
 
+  /// Makes the next connection use the token that the token function returns then.
+  void invalidate_token() { tokens_.invalidate(); }
+  /// Returns true if only a new token can help.
+  [[nodiscard]] bool lacks_token(Instant now) const { return tokens_.rejection() && !tokens_.awaits_key(now); }
+
   [[nodiscard]] Session& session() { return session_; }
   [[nodiscard]] const Session& session() const { return session_; }
   [[nodiscard]] bool is_ready() const { return session_.state() == Session::State::ready; }
   [[nodiscard]] bool has_failed() const { return session_.state() == Session::State::failed; }
   /// Returns true until a handshake has succeeded or every node has been tried once.
-  [[nodiscard]] bool is_in_first_round() const { return handshakes_ == 0 && retry_at_ == Instant{} && !has_failed(); }
+  [[nodiscard]] bool is_in_first_round() const { return handshakes_ == 0 && !has_tried_all_ && !has_failed(); }
   /// Returns the number of connections that have completed their handshake.
   [[nodiscard]] std::uint64_t handshakes() const { return handshakes_; }
   /// Returns the final error if the channel has failed, or else the latest error of each node.
   [[nodiscard]] ClientError error() const;
 
  private:
+  [[nodiscard]] Instant next_attempt_at() const;
+  [[nodiscard]] bool prepare_token(Instant now);
   void plan_attempt(Instant now);
   void dial(Instant now);
   bool transfer(Instant now);
@@ -125,11 +133,14 @@ class Channel {
   Shared& shared_;
   OnResponse on_response_;
   Session session_;
+  TokenCache tokens_;
+  Backoff backoff_;                        ///< For retry_at_.
   std::optional<ConnectAttempt> attempt_;  ///< Set until the handshake succeeds or the attempt fails.
   std::optional<Connector> connector_;
   std::optional<ClientSocket> socket_;
   std::size_t node_ = 0;  ///< Index of the node of the latest attempt.
-  Instant retry_at_;      ///< When to try all nodes again. Set if no node was ever reached, or the token has expired.
+  Instant retry_at_;      ///< When to try all nodes again. Set if no node was ever reached.
+  bool has_tried_all_ = false;
   std::uint64_t handshakes_ = 0;
   std::map<std::size_t, std::string> errors_;  ///< The latest error of each node since the last reply.
   std::set<std::size_t>

@@ -55,13 +55,16 @@ class ScriptedNode {
   }
   /// Accepts a connection, which the other functions then use, and answers its hello.
   Received accept(std::uint32_t capabilities = wire::capability_watches) {
+    Received hello = await_hello();
+    accept_hello(hello, capabilities);
+    return hello;
+  }
+  Received await_hello() {
     run_until_readable(listener_);
     connections_.emplace_back(::accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
     const int on = 1;
     ::setsockopt(connections_.back().get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    Received hello = receive();
-    accept_hello(hello, capabilities);
-    return hello;
+    return receive();
   }
   void accept_hello(const Received& hello, std::uint32_t capabilities = 0) {
     REQUIRE(hello.header.kind == FrameKind::hello);
@@ -287,6 +290,33 @@ TEST_CASE_FIXTURE(ScriptedNode, "a subscription ends if no new token arrives") {
   advance(1s);
   CHECK(items() == "failed ");
   CHECK(error.code == WireError::token_expired);
+}
+
+TEST_CASE_FIXTURE(ScriptedNode, "a watch waits for the node to learn the key of a valid token") {
+  options.security.current_token = [] { return "e30.eyJleHAiOjQwMDAwMDAwMDB9.x"; };  // {"exp":4000000000}
+  start_watch();
+  send_error(0, WireError::stopping);
+  for (int i = 0; i != 8; ++i) {
+    await_hello();
+    send_error(0, WireError::token_expired);
+    if (i != 0) CHECK(core->deadline() >= now + 50ms);
+    advance(4s);
+  }
+  accept();
+  CHECK(receive().header.kind == FrameKind::watch);
+}
+
+TEST_CASE_FIXTURE(ScriptedNode, "a cached token that was revoked during an outage is replaced") {
+  std::string token = "old";
+  options.security.current_token = [&] { return token; };
+  start_watch();
+  token = "new";
+  send_error(0, WireError::stopping);
+  CHECK(await_hello().payload.ends_with("old"));
+  send_error(0, WireError::unauthenticated);
+  CHECK(await_hello().payload.ends_with("new"));
+  send_error(0, WireError::unauthenticated);
+  CHECK(items() == "failed ");
 }
 
 TEST_CASE("a token from a function is not sent to another host without TLS") {

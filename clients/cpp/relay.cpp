@@ -11,8 +11,9 @@ namespace {
 
 using LinkFault = DirectionStatus::Fault;
 
-/// The time between two checks of an idle direction, and the pause after a failure.
+/// The time between two checks of an idle direction, and the first pause after a failure.
 constexpr std::chrono::milliseconds relay_interval{250};
+constexpr std::chrono::seconds longest_failure_pause{2};
 /// The pause after a Deliver of which the destination could accept nothing.
 constexpr std::chrono::milliseconds full_link_pause{50};
 constexpr int tolerated_limited_attempts = 10;
@@ -41,6 +42,7 @@ void Relay::Direction::continue_with(Step next, client::Instant at) {
 }
 
 void Relay::Direction::succeed() {
+  backoff.reset();
   is_receipt_fresh = false;
   suspects_divergence = false;
   status.has_worked = true;
@@ -50,7 +52,7 @@ void Relay::Direction::succeed() {
 }
 
 void Relay::Direction::restart(LinkFault fault, std::string problem, client::Instant now) {
-  continue_with(Step::read_receipt, now + relay_interval);
+  continue_with(Step::read_receipt, now + backoff.next(relay_interval, longest_failure_pause));
   suspects_divergence = false;
   // Only a success shows that the groups agree again.
   if (status.fault == LinkFault::diverged) return;
@@ -58,10 +60,10 @@ void Relay::Direction::restart(LinkFault fault, std::string problem, client::Ins
   status.problem = std::move(problem);
 }
 
-Relay::Relay(std::vector<Group> groups, client::Instant now) : groups_(std::move(groups)) {
+Relay::Relay(std::vector<Group> groups, client::Instant now, std::uint32_t jitter_seed) : groups_(std::move(groups)) {
   for (std::size_t from = 0; from != groups_.size(); ++from)
     for (std::size_t to = 0; to != groups_.size(); ++to)
-      directions_.push_back({from, to, {groups_[from].name, groups_[to].name, now}});
+      directions_.push_back({from, to, {groups_[from].name, groups_[to].name, now}, client::Backoff(jitter_seed)});
 }
 
 Relay::Direction& Relay::reverse_of(const Direction& direction) {

@@ -25,6 +25,7 @@
 #include <vector>
 
 #include "base/error.hpp"
+#include "clients/cpp/backoff.hpp"
 #include "clients/cpp/session.hpp"
 #include "lockstep/async_client.hpp"
 #include "lockstep/group_link.hpp"
@@ -73,7 +74,8 @@ class Relay {
     RelayClient* client;  ///< Must outlive the relay.
   };
 
-  Relay(std::vector<Group> groups, client::Instant now);
+  /// See client::Backoff for `jitter_seed`.
+  Relay(std::vector<Group> groups, client::Instant now, std::uint32_t jitter_seed = 0);
 
   /// Handles the completed requests, and sends those that are due.
   void poll(client::Instant now);
@@ -89,6 +91,7 @@ class Relay {
     std::size_t from;  ///< This and the next field are indexes in groups_.
     std::size_t to;
     DirectionStatus status;
+    client::Backoff backoff;
     Step step = Step::read_receipt;
     std::optional<std::uint64_t> request = {};  ///< The step's request, once it has been sent.
     client::Instant sent_at = {};

@@ -37,6 +37,7 @@ class RequestChannel {
   [[nodiscard]] bool is_flushed() const {
     return session().output().empty() && (channel_.is_ready() || session().pending().empty());
   }
+  [[nodiscard]] Channel& channel() { return channel_; }
   [[nodiscard]] const Channel& channel() const { return channel_; }
   [[nodiscard]] const Session& session() const { return channel_.session(); }
 

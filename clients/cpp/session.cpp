@@ -205,6 +205,7 @@ std::optional<ConnectAttempt> Session::next_attempt(Instant now, Instant deadlin
   // A new leader waits one idle time for this client, which must not spend it on a frozen node.
   const Instant::duration heartbeat = std::chrono::milliseconds(node_.session_expiry_ms / 3);
   search_.limit_attempts(needs_heartbeats() ? std::max(heartbeat, 2 * fastest_handshake_) : Instant::duration::max());
+  search_.keep_session(id_ != 0 ? 3 * heartbeat : Instant::duration::max());
   const auto attempt = search_.next(now, deadline);
   if (attempt) attempt_at_ = attempt->start_at;
   return attempt;
@@ -286,6 +287,7 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
   hellos_.erase(hellos_.begin());
   if (state_ == State::ready) {  // The reply to a heartbeat.
     confirmed_until_ = sent_at + std::chrono::milliseconds(node_.session_expiry_ms);
+    if (pending_.empty()) search_.on_reply();
     awaiting_reply_ = awaiting_reply_ && !pending_.empty();
     return;
   }
@@ -340,7 +342,8 @@ void Session::on_connection_error(ClientError cause) {
       break;
     case WireError::unauthenticated:
       // A token that the node accepted at first has been revoked. Like an expired token, it may have a successor.
-      if (state_ == State::handshaking || token_.empty()) return end_connection(State::failed, std::move(cause));
+      if ((state_ == State::handshaking && !is_token_cached_) || token_.empty())
+        return end_connection(State::failed, std::move(cause));
       [[fallthrough]];
     case WireError::token_expired:
       has_token_expired_ = true;

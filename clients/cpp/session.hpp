@@ -29,6 +29,7 @@
 #include <utility>
 #include <vector>
 
+#include "clients/cpp/backoff.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/client_types.hpp"
 #include "lockstep/wire.hpp"
@@ -47,6 +48,8 @@ struct SearchOptions {
   std::size_t nodes = 1;
   std::chrono::milliseconds connect_timeout{2'000};
   std::chrono::milliseconds silence_timeout{2'000};
+  std::chrono::milliseconds longest_pause{5'000};
+  std::uint32_t jitter_seed = 0;  ///< See Backoff.
 };
 
 struct ConnectAttempt {
@@ -57,11 +60,10 @@ struct ConnectAttempt {
 };
 
 /// Decides which node a Session connects to, and when. After trying every node once, the search pauses and starts over.
-/// The pause is 1/8 of the outage so far, which keeps failover fast and limits retries during long outages. Not
-/// thread-safe.
+/// The pause is 1/8 of the outage so far, up to 250 ms, until Backoff lengthens it. Not thread-safe.
 class LeaderSearch {
  public:
-  explicit LeaderSearch(const SearchOptions& options) : options_(options) {}
+  explicit LeaderSearch(const SearchOptions& options) : options_(options), backoff_(options.jitter_seed) {}
 
   /// Chooses the node and time of the next connection attempt. After every node has been tried, the search pauses and
   /// starts over. It gives up instead, and returns nothing, if the client has never connected or if the pause would
@@ -70,18 +72,18 @@ class LeaderSearch {
     if (now < limited_until_ && deadline <= limited_until_) return std::nullopt;
     if (!searching_) {
       searching_ = true;
-      if (redirects_ == 0) outage_since_ = now;
+      if (redirects_ == 0) begin_outage(now);
       // Once every node has replied not_leader, pause before trying them again.
       tried_ = redirects_ != 0 && redirects_ % options_.nodes == 0 ? options_.nodes : 0;
     }
     Instant start = std::max(now, limited_until_);
     if (tried_ == options_.nodes) {
-      start += std::clamp<Instant::duration>((now - outage_since_) / 8, shortest_pause,
-                                             std::min<Instant::duration>(longest_pause, attempt_limit_ / 2));
+      start += pause(now);
       tried_ = 0;
       searching_ = has_connected_ && start < deadline;
       if (!searching_) return std::nullopt;
     }
+    last_start_ = start;
     if (tried_ == 0) round_end_ = std::min(deadline, start + options_.connect_timeout);
     // Split the remaining time equally among the untried nodes. The handshake of a reconnect may take longer than its
     // share, because the node must commit a journal record to resume the session.
@@ -98,6 +100,10 @@ class LeaderSearch {
   void limit_attempts(Instant::duration limit) {
     attempt_limit_ = std::max<Instant::duration>(limit, 2 * shortest_pause);
   }
+  /// Keeps the pauses so short that a session with this idle time survives the return of its cluster.
+  void keep_session(Instant::duration expiry) { session_expiry_ = expiry; }
+  /// Gives the next attempts the time of a whole round.
+  void start_over() { searching_ = false; }
   void skip_node() { node_ = (node_ + 1) % options_.nodes; }
   void on_handshake() {
     searching_ = false;
@@ -105,12 +111,12 @@ class LeaderSearch {
   }
   /// Moves to the next node when the current one accepted the handshake but later replied not_leader.
   void on_redirect(Instant now) {
-    if (redirects_++ == 0) outage_since_ = now;
+    if (redirects_++ == 0) begin_outage(now);
     skip_node();
   }
   /// Makes the next attempt wait, when the current node accepted the handshake but then had no room for a request.
   void on_overload(Instant now) {
-    if (redirects_ == 0) outage_since_ = now;
+    if (redirects_ == 0) begin_outage(now);
     redirects_ = options_.nodes;
   }
   /// Makes the next attempt go to the same node, at `until`.
@@ -127,9 +133,23 @@ class LeaderSearch {
 
  private:
   static constexpr std::chrono::milliseconds shortest_pause{5};
-  static constexpr std::chrono::milliseconds longest_pause{250};
+  static constexpr std::chrono::milliseconds longest_failover_pause{250};
+
+  void begin_outage(Instant now) {
+    outage_since_ = now;
+    backoff_.reset();
+  }
+  [[nodiscard]] Instant::duration pause(Instant now) {
+    using Duration = Instant::duration;
+    const Duration limit = std::min<Duration>(longest_failover_pause, attempt_limit_ / 2);
+    const Duration shortest = std::clamp<Duration>((now - outage_since_) / 8, shortest_pause, limit);
+    // A client that has been idle since its last attempt has already waited.
+    return backoff_.next(shortest,
+                         std::min<Duration>(options_.longest_pause, session_expiry_ / 6) - (now - last_start_));
+  }
 
   SearchOptions options_;
+  Backoff backoff_;
   std::size_t node_ = 0;
   std::size_t tried_ = 0;      ///< Number of nodes tried since the search last started over.
   std::size_t redirects_ = 0;  ///< Nodes that turned a request away since the last reply. An overload counts for all.
@@ -137,6 +157,8 @@ class LeaderSearch {
   bool has_connected_ = false;
   Instant outage_since_;
   Instant round_end_;
+  Instant last_start_;
+  Instant::duration session_expiry_ = Instant::duration::max();
   Instant limited_until_;
   Instant::duration attempt_limit_ = Instant::duration::max();
 };
@@ -344,11 +366,20 @@ class Session {
   explicit Session(const SearchOptions& options = {}, std::uint16_t min_release = 0)
       : search_(options), min_release_(min_release) {}
 
-  /// Sets the token of later connections. The current connection keeps its token.
-  void set_token(const std::string& token) { next_token_ = token; }
+  /// Sets the token of later connections. The current connection keeps its token. `is_cached` means that a newer token
+  /// may exist, so that no rejection of this one is final.
+  void set_token(const std::string& token, bool is_cached = false) {
+    next_token_ = token;
+    is_token_cached_ = is_cached;
+  }
   /// Returns true if a node has reported that the token has expired, and set_token() has not replaced it. The next call
   /// of next_attempt() then leads to `failed`.
   [[nodiscard]] bool needs_token() const { return has_token_expired_ && next_token_ == token_; }
+  /// Continues after needs_token(), even if the token is the same. A node may since have learnt its signing key.
+  void retry_token() {
+    has_token_expired_ = false;
+    search_.start_over();
+  }
 
   /// Asks for more wire::Capability bits. Call before the first connection.
   void add_capabilities(std::uint32_t capabilities) { capabilities_ |= capabilities; }
@@ -468,6 +499,7 @@ class Session {
   std::uint16_t min_release_;
   std::uint32_t capabilities_ = wire::capability_queries;
   std::string next_token_;
+  bool is_token_cached_ = false;
   std::uint32_t expiry_ms_ = 0;
   PendingRequests pending_;
   std::uint64_t first_unsent_ = 1;

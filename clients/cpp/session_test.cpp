@@ -4,6 +4,7 @@
 #include <doctest/doctest.h>
 
 #include <cstring>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -201,6 +202,30 @@ TEST_CASE_FIXTURE(Fixture, "the reconnect backoff grows with the length of the o
   CHECK(pause_at(800ms) == 100);
   CHECK(pause_at(60s) == 250);
   CHECK_FALSE(session.next_attempt(now, now + 250ms).has_value());
+}
+
+TEST_CASE("pauses stay short during a failover, and then grow to seconds unless a session would expire") {
+  for (const auto& [expiry, longest] : {std::pair(60s, 5s), std::pair(6s, 1s)}) {
+    std::set<Instant> ends;
+    for (std::uint32_t seed = 1; seed <= 8; ++seed) {
+      CAPTURE(seed);
+      LeaderSearch search({.jitter_seed = seed});
+      search.keep_session(expiry);
+      Instant now;
+      for (int outage = 0; outage != 2; ++outage) {
+        search.on_handshake();
+        for (const Instant since = now; now < since + 60s;) {
+          const Instant next = search.next(now, Instant::max()).value().start_at;
+          CHECK(next <= now + (now < since + 10s ? 250ms : longest));
+          if (now > since + 20s) CHECK(next >= now + std::chrono::milliseconds(longest) / 2);
+          now = next;
+        }
+      }
+      ends.insert(now);
+      CHECK(search.next(now + 5s, Instant::max()).value().start_at <= now + 5s + 250ms);
+    }
+    CHECK(ends.size() == 8);
+  }
 }
 
 TEST_CASE("a rejection by a node that knows no leader says what to check") {

@@ -110,7 +110,7 @@ void Subscriber::process(Instant now) {
   }
   if (now >= resend_deadline()) resend_limited();
 
-  if (empty() || !channel_.session().needs_token())
+  if (empty() || !channel_.lacks_token(now))
     token_deadline_ = Instant::max();
   else if (token_deadline_ == Instant::max())
     token_deadline_ = now + token_allowance;

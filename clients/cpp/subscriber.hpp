@@ -42,6 +42,7 @@ class Subscriber {
 
   [[nodiscard]] bool empty() const { return subscriptions_.empty(); }
   [[nodiscard]] bool has_item() const { return !items_.empty(); }
+  [[nodiscard]] Channel& channel() { return channel_; }
   [[nodiscard]] const Channel& channel() const { return channel_; }
 
  private:

@@ -10,6 +10,7 @@
 #include <fstream>
 #include <map>
 #include <memory>
+#include <random>
 #include <set>
 #include <sstream>
 #include <thread>
@@ -198,7 +199,7 @@ class LinkCommand {
     const StopSignals signals;
     const BlockedSignals hangup{SIGHUP};
     client::Instant reload_at;
-    Relay relay(LOCKSTEP_TRY(connect()), std::chrono::steady_clock::now());
+    Relay relay(LOCKSTEP_TRY(connect()), std::chrono::steady_clock::now(), std::random_device()());
     LOCKSTEP_TRY(report_status(relay));
     if (!options_.monitoring.empty()) LOCKSTEP_TRY(monitoring_.listen(options_.monitoring, "link"));
     for (client::Instant check_at;;) {

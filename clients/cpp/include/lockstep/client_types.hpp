@@ -33,11 +33,11 @@ struct ClientSecurity {
   std::string key = {};          ///< Path of its unencrypted private key. If empty, `certificate` must contain the key.
   std::string server_name = {};  ///< The name that a node's certificate must have. If empty, the node's host is used.
   bool allow_plaintext_token = false;  ///< Allows sending `token` to a non-loopback address without TLS.
-  /// Returns the token for a new connection, or "" to keep the previous one. The client calls it on its own thread
-  /// before each attempt to connect, so it must not block or use the client. When a token expires, the client resumes
-  /// its session with the next one, which must have the same principal. Until there is one, the client asks every 100
-  /// ms. Requests wait for it until their timeout, and subscriptions for 10 s. Without this function, the expiry of
-  /// `token` ends the client.
+  /// Returns the current token, or "" to keep the previous one. The client calls it on its own thread, so it must not
+  /// block or use the client. The client keeps the result until a node rejects it or it is about to expire. It then
+  /// resumes its session with the next token, which must have the same principal. Until there is one, the client asks
+  /// at intervals that grow to 3.2 s. Requests wait until their timeout, and subscriptions for 10 s. Without this
+  /// function, the expiry of `token` ends the client.
   std::function<std::string()> current_token = {};
 };
 

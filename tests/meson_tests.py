@@ -48,7 +48,7 @@ NEEDS = {
     "sql": "history_campaign",
     "strace": "backup quiet_executor",
     "typescript": (
-        "client_packages client_scenario exchange_demo http_clients identity_providers "
+        "client_packages client_scenario exchange_demo identity_providers keyed_clients "
         "samples session_clients typescript_client websocket"
     ),
     "vm": "vm_kernel vm_large_host vm_memory vm_systemd",

@@ -3,8 +3,8 @@
 """Measures the rate of one Python process and one Node.js process, each at its best concurrency. They send deposits to one
 bank node with durability fsync, and share this host's CPUs with it.
 
-The yardstick is the same client with an idempotency key on each request. That is one HTTP exchange for each request, as
-in version 0.3.0. With --earlier, it is the clients of another version instead."""
+The yardstick is the same client with an idempotency key on each request.
+With --earlier, it is the clients of another version instead."""
 
 import collections
 import json
@@ -58,24 +58,24 @@ def best_rates(run, work, name, load, cases):
     return [max(rates[label, each] for each in case[2]) for label, case in cases.items()]
 
 
-def yardstick(run, package, earlier_package):
+def yardstick(run, package, concurrency, earlier_package):
     """Returns the label and the case to compare with."""
     if run.options.earlier:
         return "earlier version", (earlier_package(), "plain", http_concurrency)
-    return "idempotency keys", (package, "keyed", http_concurrency)
+    return "idempotency keys", (package, "keyed", concurrency)
 
 
 def python(run, work):
     """One Python process."""
     package = f"{root}/clients/python"
-    label, reference = yardstick(run, package, lambda: f"{run.options.earlier}/python")
+    label, reference = yardstick(run, package, thread_concurrency, lambda: f"{run.options.earlier}/python")
     cases = {
         "asyncio": (package, "asyncio", session_concurrency),
         "threads": (package, "plain", thread_concurrency),
         label: reference,
     }
     with_tasks, _, theirs = best_rates(run, work, "python", python_load, cases)
-    run.compare("Python", "/s", with_tasks, label, theirs, at_least=5)
+    run.compare("Python", "/s", with_tasks, label, theirs, at_least=5 if run.options.earlier else 1)
 
 
 def typescript(run, work):
@@ -90,10 +90,10 @@ def typescript(run, work):
         node.run(f"{copy}/node_modules/.bin/tsc", "--project", str(copy))
         return copy / "dist/index.js"
 
-    label, reference = yardstick(run, compiled / "dist/index.js", compile_earlier)
+    label, reference = yardstick(run, compiled / "dist/index.js", session_concurrency, compile_earlier)
     cases = {"session": (compiled / "dist/index.js", "plain", session_concurrency), label: reference}
     ours, theirs = best_rates(run, work, "typescript", node_load, cases)
-    run.compare("Node.js", "/s", ours, label, theirs, at_least=5)
+    run.compare("Node.js", "/s", ours, label, theirs, at_least=5 if run.options.earlier else 1)
 
 
 def one_principal(run, work):

@@ -83,22 +83,14 @@ class AsyncClient(BaseClient):
     async def close(self) -> None:
         """Waits for the calls in progress, and ends the session. Subscriptions and watches stay open."""
         self._bind()
-        self._http.close()
         if closing := self._detach_requester().close():
             await asyncio.wait([closing])
 
     async def request(
         self, actor: str, key: Key, message: str, fields: Fields = None, *, idempotency_key: str | None = None
     ) -> Reply:
-        """See Client.request(). A request with an idempotency key occupies a thread of the loop's default executor."""
-        if idempotency_key is None:
-            return await self._send(encode_call(actor, key, message, fields), is_request=True)
-        self._members.loop = asyncio.get_running_loop()
-        request = self._keyed(actor, key, message, fields, idempotency_key)
-        try:
-            return await asyncio.to_thread(request.run, self._timeouts.call, self._timeouts.silence)
-        finally:
-            request.cancel()
+        """See Client.request()."""
+        return await self._send(encode_call(actor, key, message, fields), is_request=True, key=idempotency_key)
 
     async def query(self, actor: str, key: Key, message: str, fields: Fields = None, *, stale: bool = False) -> Reply:
         """See Client.query()."""
@@ -118,9 +110,11 @@ class AsyncClient(BaseClient):
         feed = WatchFeed(encode_call(actor, key, message, fields), interval)
         return await AsyncWatch(feed, self._subscriber)._start()
 
-    def _send(self, payload: bytes, *, is_request: bool, stale: bool = False) -> asyncio.Future[Reply]:
+    def _send(
+        self, payload: bytes, *, is_request: bool, stale: bool = False, key: str | None = None
+    ) -> asyncio.Future[Reply]:
         reply: asyncio.Future[Reply] = self._bind().create_future()
-        self._requester.send(Call(reply, payload, is_request=is_request, stale=stale))
+        self._requester.send(Call(reply, payload, is_request=is_request, stale=stale, key=key))
         return reply
 
     def _bind(self) -> asyncio.AbstractEventLoop:

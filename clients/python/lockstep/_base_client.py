@@ -4,12 +4,11 @@
 import ssl
 from collections.abc import Iterable
 
-from ._keyed import HttpPool, KeyedRequest
 from ._channel import Timeouts
-from ._members import Members, Token
-from ._messages import Fields, Key, encode_fields, path_of
+from ._members import Members
 from ._requester import Requester
 from ._subscriber import Subscriber
+from ._tokens import TokenSource
 
 
 class BaseClient:
@@ -17,7 +16,7 @@ class BaseClient:
         self,
         urls: str | Iterable[str],
         *,
-        token: Token = None,
+        token: TokenSource = None,
         tls: ssl.SSLContext | None = None,
         timeout: float = 30,
         silence_timeout: float = 5,
@@ -29,8 +28,9 @@ class BaseClient:
         new client after a restore. Times are in seconds.
 
         urls             The URL of the --http port of one or more members, as a list or separated by commas.
-        token            A bearer token, or a function that returns the current token. The client calls the function
-                         for each connection, on any thread. An `async` function runs on the client's event loop.
+        token            A bearer token, or a function that returns the current token. The client keeps the result
+                         until a member rejects it or it is about to expire. A plain function runs on any thread.
+                         An `async` function runs on the client's event loop.
                          Sending a token to a non-loopback address requires https:// or allow_plaintext_token.
         tls              An SSLContext with a private CA or a client certificate, for https:// URLs.
         timeout          The time limit of a call, including retries.
@@ -43,7 +43,6 @@ class BaseClient:
             raise ValueError("session_timeout must be positive, or None")
         self._members = Members(urls, token, tls, discover, allow_plaintext_token)
         self._timeouts = Timeouts(timeout, silence_timeout, session_timeout)
-        self._http = HttpPool(self._members)
         self._create_channels()
 
     @property
@@ -58,6 +57,7 @@ class BaseClient:
         return self._members.principal
 
     def _create_channels(self) -> None:
+        self._members.tokens.change_loop()
         self._requester = Requester(self._members, self._timeouts)
         self._subscriber = Subscriber(self._members, self._timeouts)
 
@@ -65,6 +65,3 @@ class BaseClient:
         """Returns the requester to close. Later calls use a new one."""
         requester, self._requester = self._requester, Requester(self._members, self._timeouts)
         return requester
-
-    def _keyed(self, actor: str, key: Key, message: str, fields: Fields, idempotency_key: str) -> KeyedRequest:
-        return KeyedRequest(self._http, path_of(actor, key, message), encode_fields(fields), idempotency_key)

@@ -9,9 +9,11 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from . import _wire as wire
+from ._backoff import Backoff
 from ._connection import Connection, Ending
 from ._errors import RequestFailed, Unavailable, is_wrong_cluster, request_failed
-from ._members import Members, is_transient, retry_pause
+from ._members import Members, is_transient
+from ._tokens import Token, remaining_life
 from ._wire import Capability, Code, Kind
 
 _CAPABILITIES = (
@@ -21,6 +23,7 @@ _CAPABILITIES = (
     | Capability.JSON
     | Capability.RATE_LIMITS
     | Capability.WATCHES
+    | Capability.IDEMPOTENCY_KEYS
 )
 # The errors after which the same frame can succeed on another member, or later.
 MEMBER_ERRORS = (Code.NOT_LEADER, Code.OVERLOAD, Code.STOPPING, Code.HALTED, Code.BEHIND)
@@ -47,10 +50,12 @@ class Channel(abc.ABC):
         # These describe the time since a member last sent a result. `_outage_since` is None if nothing has failed.
         self._outage_since: float | None = None
         self._errors: dict[str, Exception] = {}
+        self._backoff = Backoff()
         self._patience = 1.0  # Multiplies the silence timeout, so that a slow handler can eventually finish.
         # These describe the current connection.
         self._connection: Connection | None = None
-        self._token = b""
+        self._token = Token()
+        self._lacks_token = False  # Even the newest token has expired.
         self._reported_members: list[str] = []
         self._is_greeted = False
         self._last_turn_at = 0.0
@@ -100,6 +105,7 @@ class Channel(abc.ABC):
 
     async def _run(self) -> None:
         self._errors.clear()
+        self._backoff = Backoff()
         self._outage_since = time.monotonic()
         while self._is_needed():
             url = self._members.current
@@ -111,6 +117,7 @@ class Channel(abc.ABC):
         """Connects, and returns when the connection has ended."""
         connection = Connection(url, self._on_open, self._on_frame)
         self._connection, self._reported_members, self._is_greeted = connection, [], False
+        self._lacks_token = False
         self._last_turn_at = 0.0
         try:
             if failure := await self._fetch_token():
@@ -129,11 +136,9 @@ class Channel(abc.ABC):
 
     async def _fetch_token(self) -> Exception | None:
         """Sets the token of the next connection. Returns the error if the token function may succeed later."""
-        token = self._members.token
-        self._members.loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(self._patient_timeout()):
-                self._token = (await asyncio.to_thread(token) if self._members.can_renew_token else token()).encode()
+                self._token = await self._members.tokens.get()
         except TimeoutError:
             return TimeoutError("the token function timed out")
         except Exception as error:
@@ -160,7 +165,15 @@ class Channel(abc.ABC):
             self._members.fail_over(url, error)
         if self._outage_since is None:
             self._outage_since = time.monotonic()
-        return max(ending.wait, min(retry_pause(self._outage()), self._silence_timeout() / 2))
+        shortest = min(max(self._outage() / 8, 0.005), 0.25, self._silence_timeout() / 2)
+        # A member that responds earns the round another attempt, which may follow its advice.
+        attempts = self._members.count() + isinstance(error, RequestFailed)
+        limit = min(max(self._timeouts.call / 4, 1), 5)  # It leaves a call time for several attempts.
+        pause = self._backoff.next_pause(shortest, attempts, min(limit, self._longest_pause()))
+        return max(ending.wait, pause, self._members.tokens.wait(limit))
+
+    def _longest_pause(self) -> float:
+        return math.inf
 
     def _check_response(self, url: str, error: Exception) -> None:
         """Raises an error if no retry can help after this HTTP response to the upgrade."""
@@ -189,6 +202,7 @@ class Channel(abc.ABC):
     def _end_outage(self) -> None:
         if self._outage_since is not None:
             self._outage_since, self._patience = None, 1.0
+            self._backoff = Backoff()
             self._errors.clear()
 
     def _timeout_reason(self) -> str:
@@ -209,8 +223,8 @@ class Channel(abc.ABC):
             self._connection.end(ending)
 
     def _write_hello(self, capabilities: int = 0, session: int = 0, secret: int = 0, expiry_ms: int = 0) -> None:
-        cluster = self._members.cluster
-        self._write(wire.hello(_CAPABILITIES | capabilities, session, secret, expiry_ms, cluster, self._token))
+        cluster, token = self._members.cluster, self._token.text.encode()
+        self._write(wire.hello(_CAPABILITIES | capabilities, session, secret, expiry_ms, cluster, token))
 
     def _on_frame(self, kind: int, flags: int, number: int, key: int, payload: bytes) -> None:
         if number != 0:
@@ -233,20 +247,20 @@ class Channel(abc.ABC):
         except (ConnectionError, RequestFailed) as error:
             return self._end(Ending(error, "next member"))
         self._members.principal = node.principal
-        # Only the leader grants a session. Another member may have an outdated list.
+        # Only the leader grants a session. A member without a leader may have an outdated list.
         self._members.learn(self._reported_members, is_current=node.session != 0 and bool(self._reported_members))
         is_first, self._is_greeted = not self._is_greeted, True
         self._has_connected = True
+        if is_first:
+            self._members.tokens.on_accepted()
         self._on_hello_ok(node, is_first)
 
     def _on_connection_error(self, rejection: wire.Rejection) -> None:
         code, wait, error = rejection
         if code == Code.NOT_LEADER:
-            self._members.learn(self._reported_members, is_current=False)
-        # A token that the member accepted at first has been revoked, and the function may know its successor.
-        needs_token = code == Code.TOKEN_EXPIRED or (code == Code.UNAUTHENTICATED and self._is_greeted)
-        if needs_token and self._members.can_renew_token:
-            self._end(Ending(error, "same member"))
+            self._members.learn(self._reported_members, is_current=bool(error.leader and self._reported_members))
+        if code in (Code.TOKEN_EXPIRED, Code.UNAUTHENTICATED):
+            self._end(self._reject_token(code, error))
         # The session has moved if the member has handled the hello of an abandoned connection late.
         elif code in (Code.NO_SESSION, Code.SESSION_MOVED, Code.RATE_LIMITED):
             self._end(Ending(error, "same member", wait))
@@ -254,6 +268,17 @@ class Channel(abc.ABC):
             self._end(Ending(error, "next member"))
         else:
             self._end(Ending(error, "fail"))
+
+    def _reject_token(self, code: int, error: Exception) -> Ending:
+        tokens, token = self._members.tokens, self._token
+        tokens.on_rejected(token, was_accepted=self._is_greeted)
+        if self._is_greeted:
+            return Ending(error, "same member" if tokens.can_renew else "fail")
+        if code == Code.UNAUTHENTICATED:
+            return Ending(error, "fail" if token.is_latest else "same member")
+        # A member also asks for a new token until it has learnt the signing key of a valid one.
+        self._lacks_token = token.is_latest and remaining_life(token.text) <= 0
+        return Ending(error, "fail" if self._lacks_token and not tokens.can_renew else "next member")
 
     # Time.
 
@@ -276,11 +301,11 @@ class Channel(abc.ABC):
             self._connection.heard_at = time.monotonic()
             self._wake_at(self._connection.heard_at + self._silence_timeout())
 
-    def _resend_in_turn(self, wait: float, resend: Callable[[], None]) -> None:
+    def _resend_in_turn(self, wait: float, resend: Callable[[], None], least: float = 0) -> None:
         """Calls `resend` later. Rejected frames take turns, because one wait makes room for only one of them."""
         now = time.monotonic()
         self._last_turn_at = max(self._last_turn_at, now) + wait
-        asyncio.get_running_loop().call_later(self._last_turn_at - now, resend)
+        asyncio.get_running_loop().call_later(max(self._last_turn_at - now, least), resend)
 
     def _wake_at(self, at: float) -> None:
         """Makes the timer fire no later than `at`."""

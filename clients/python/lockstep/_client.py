@@ -128,7 +128,6 @@ class Client(BaseClient):
 
     def close(self) -> None:
         """Waits for the calls in progress, and ends the session. Subscriptions and watches stay open."""
-        self._http.close()
         if self._is_used:
             asyncio.run_coroutine_threadsafe(self._close(), background.get()).result()
 
@@ -138,12 +137,8 @@ class Client(BaseClient):
         """Executes a request at most once, across retries and failovers.
 
         With an idempotency key, that also holds for several calls within the cluster's idempotency window. Such a
-        request uses HTTP, and has no session. Raises RequestFailed, Unavailable or OutcomeUnknown."""
-        if idempotency_key is None:
-            return self._send(encode_call(actor, key, message, fields), is_request=True)
-        _clients.add(self)
-        request = self._keyed(actor, key, message, fields, idempotency_key)
-        return request.run(self._timeouts.call, self._timeouts.silence)
+        request has no session. Raises RequestFailed, Unavailable or OutcomeUnknown."""
+        return self._send(encode_call(actor, key, message, fields), is_request=True, key=idempotency_key)
 
     def query(self, actor: str, key: Key, message: str, fields: Fields = None, *, stale: bool = False) -> Reply:
         """Reads linearizably, or from any member's state if `stale` is set. Raises RequestFailed or Unavailable."""
@@ -168,9 +163,11 @@ class Client(BaseClient):
             self._is_used = True
         return background.get()
 
-    def _send(self, payload: bytes, *, is_request: bool, stale: bool = False) -> Reply:
+    def _send(self, payload: bytes, *, is_request: bool, stale: bool = False, key: str | None = None) -> Reply:
         waiter = _Waiter()
-        self._loop().call_soon_threadsafe(self._submit, Call(waiter, payload, is_request=is_request, stale=stale))
+        self._loop().call_soon_threadsafe(
+            self._submit, Call(waiter, payload, is_request=is_request, stale=stale, key=key)
+        )
         return waiter.wait()
 
     def _submit(self, call: Call) -> None:
@@ -179,11 +176,6 @@ class Client(BaseClient):
     async def _close(self) -> None:
         if task := _start_closing(self._detach_requester()):
             await asyncio.wait([task])
-
-    def _after_fork(self) -> None:
-        self._members.after_fork()
-        self._http.after_fork()
-        self._create_channels()
 
 
 _clients: weakref.WeakSet[Client] = weakref.WeakSet()  # Those that may have connections.
@@ -214,7 +206,7 @@ def _after_fork() -> None:
     background.after_fork()
     _closing.clear()
     for client in list(_clients):
-        client._after_fork()
+        client._create_channels()
 
 
 if hasattr(os, "register_at_fork"):

@@ -2,7 +2,6 @@
 """The exceptions of this package."""
 
 import copy
-import http.client
 import json
 from typing import Any
 
@@ -66,10 +65,6 @@ class RequestFailed(Error):
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}" + ("" if self.seq is None else f" (seq {self.seq})")
-
-
-# The errors with which one attempt can fail. A ValueError means that a response is not valid JSON.
-ATTEMPT_ERRORS = (RequestFailed, OSError, http.client.HTTPException, ValueError)
 
 
 def request_failed(status: int, code: str, message: str, **details: object) -> RequestFailed:

@@ -1,25 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tracks the members of a cluster, and decides which one to try next."""
 
-import asyncio
-import random
 import re
 import ssl
-import threading
-from collections.abc import Callable, Collection, Coroutine, Iterable
-from typing import Any
+from collections.abc import Collection, Iterable
 from urllib.parse import urlsplit
 
 from ._errors import RequestFailed, is_wrong_cluster
-
-Token = str | Callable[[], str | Coroutine[Any, Any, str]] | None
+from ._tokens import Tokens, TokenSource
 
 _MAX_URLS = 256
-
-
-def retry_pause(outage: float) -> float:
-    """Returns the seconds to wait before the next attempt. The pause grows with the seconds of `outage`."""
-    return min(max(outage / 8, 0.005), 0.25) * random.uniform(0.5, 1)
 
 
 def is_transient(error: BaseException) -> bool:
@@ -28,7 +18,8 @@ def is_transient(error: BaseException) -> bool:
 
 
 class Members:
-    """The known cluster members and the credentials for them. All connections of a client share it. Thread-safe.
+    """The known cluster members and the credentials for them. All connections of a client share it.
+    Only the thread of the client's event loop changes it.
 
     `current` is the URL of the member to try next. `cluster` is the tag of the cluster that the client first reached,
     or 0."""
@@ -36,7 +27,7 @@ class Members:
     def __init__(
         self,
         urls: str | Iterable[str],
-        token: Token,
+        token: TokenSource,
         tls: ssl.SSLContext | None,
         discover: bool,
         allow_plaintext_token: bool,
@@ -51,72 +42,54 @@ class Members:
         self._requires_loopback = token and not self.tls and not allow_plaintext_token
         if not all(map(self._is_safe, self._seeds)):
             raise ValueError("the token would cross the network in plaintext; use https:// or allow_plaintext_token")
-        self._token, self._discover = token, discover
-        self._lock = threading.Lock()
+        self._discover = discover
         self._urls = self._seeds
         self._foreign: set[str] = set()  # The URLs at which another cluster has responded since the own one did.
-        self.can_renew_token = callable(token)
-        self.loop: asyncio.AbstractEventLoop | None = None  # Where a coroutine of the token function runs.
+        self.tokens = Tokens(token)
         self.principal: int | None = None
         self.cluster = 0
         self.current = self._seeds[0]
 
-    def after_fork(self) -> None:
-        self._lock = threading.Lock()  # Another thread of the parent may have held it.
-        self.loop = None
-
-    def token(self) -> str:
-        """Returns the current token, or an empty string. Can block if `can_renew_token` is set."""
-        token = self._token() if callable(self._token) else self._token
-        if not isinstance(token, Coroutine):
-            return (token or "").strip()
-        if self.loop is None:
-            return asyncio.run(token).strip()
-        return asyncio.run_coroutine_threadsafe(token, self.loop).result().strip()
+    def count(self) -> int:
+        return len(self._urls)
 
     def join(self, cluster: int) -> bool:
         """Adopts the tag of a member that has responded. Returns false if the client has another cluster already."""
         if cluster == 0:
             raise ConnectionError("the node has not joined a cluster yet")
-        with self._lock:
-            self.cluster = self.cluster or cluster
-            return self.cluster == cluster
+        self.cluster = self.cluster or cluster
+        return self.cluster == cluster
 
     def learn(self, members: Collection[str], is_current: bool) -> None:
         """Adds the URLs that a member of the own cluster has reported. If the list is current, removes the other
         discovered URLs."""
-        with self._lock:
-            self._foreign.clear()
-            kept = [url for url in self._urls if url in self._seeds or url in members or not is_current]
-            new = [url for url in members if url not in kept and self._may_use(url)]
-            self._urls = kept + new[: max(_MAX_URLS - len(kept), 0)]
+        self._foreign.clear()
+        kept = [url for url in self._urls if url in self._seeds or url in members or not is_current]
+        new = [url for url in members if url not in kept and self._may_use(url)]
+        self._urls = kept + new[: max(_MAX_URLS - len(kept), 0)]
 
     def are_all(self, urls: Collection[str]) -> bool:
         """Returns true if `urls` has every known URL."""
-        with self._lock:
-            return all(url in urls for url in self._urls)
+        return all(url in urls for url in self._urls)
 
     def is_last_of_cluster(self, url: str) -> bool:
         """Returns true if another cluster has responded at every other known URL."""
-        with self._lock:
-            return all(each == url or each in self._foreign for each in self._urls)
+        return all(each == url or each in self._foreign for each in self._urls)
 
     def timeout_advice(self) -> str:
         """Returns the end of a timeout's message, which names the URLs of other clusters."""
-        with self._lock:
-            urls = ", ".join(sorted(self._foreign))
+        urls = ", ".join(sorted(self._foreign))
         return f"; another cluster responds at {urls}; create a new client if the cluster was restored" if urls else ""
 
     def fail_over(self, url: str, error: BaseException) -> None:
         """Switches from `url` to the leader named in `error`, or else to the least recently tried member."""
-        with self._lock:
-            if is_wrong_cluster(error):
-                self._foreign.add(url)
-            if url != self.current:  # Another connection has already switched to a different member.
-                return
-            self._urls = sorted(self._urls, key=lambda each: each == url)
-            leader = getattr(error, "leader", None)
-            self.current = leader if leader and leader != url and self._may_use(leader) else self._urls[0]
+        if is_wrong_cluster(error):
+            self._foreign.add(url)
+        if url != self.current:  # Another connection has already switched to a different member.
+            return
+        self._urls = sorted(self._urls, key=lambda each: each == url)
+        leader = getattr(error, "leader", None)
+        self.current = leader if leader and leader != url and self._may_use(leader) else self._urls[0]
 
     def _may_use(self, url: str) -> bool:
         return url in self._seeds or (self._discover and self._is_safe(url))

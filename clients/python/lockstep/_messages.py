@@ -66,13 +66,9 @@ def _encode_value(value: object) -> str:
 _encoder = json.JSONEncoder(default=_encode_value, separators=(",", ":"))
 
 
-def encode_fields(fields: Fields) -> str:
-    return _encoder.encode(fields or {})
-
-
 def encode_call(actor: str, key: Key, message: str, fields: Fields) -> bytes:
     """Returns the payload of a request or a query."""
-    return f"{path_of(actor, key, message)}\n{encode_fields(fields)}".encode()
+    return f"{path_of(actor, key, message)}\n{_encoder.encode(fields or {})}".encode()
 
 
 def decode_reply(text: bytes) -> Reply:

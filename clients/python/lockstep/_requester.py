@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sends requests and queries in a session, so that each request executes at most once.
+"""Sends requests and queries. A session or an idempotency key makes each request execute at most once.
 
-The rules are in "Requests and retries" of docs/reference/native-protocol.md."""
+The rules are in "Requests and retries" and "Idempotency keys" of docs/reference/native-protocol.md."""
 
 import asyncio
 import collections
 import itertools
 import math
+import re
 import time
 from typing import Protocol
 
 from . import _wire as wire
+from ._backoff import jitter
 from ._connection import Ending
 from ._errors import OutcomeUnknown, Unavailable, copy_of, request_failed
 from ._channel import Channel, Timeouts
@@ -21,6 +23,7 @@ from ._wire import Capability, Code, Kind
 GOODBYE_TIMEOUT_S = 1.0
 _CLOSE_POLL_INTERVAL_S = 0.01
 _OVERLOAD_PAUSE_S = 0.01
+_LONGEST_OVERLOAD_PAUSE_S = 2
 
 
 class Waiter(Protocol):
@@ -31,13 +34,46 @@ class Waiter(Protocol):
     def set_exception(self, error: BaseException, /) -> None: ...
 
 
+class _IdempotencyKey:
+    """The key of a request, and what decides whether the request may be sent again."""
+
+    def __init__(self, text: str):
+        if not re.fullmatch("[!-~]{1,255}", text):
+            raise ValueError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces")
+        self.text, self.encoded = text, bytes([len(text)]) + text.encode()
+        self.turn = 0  # The place of the latest attempt among all that were sent.
+        self.restart_age()
+
+    def restart_age(self) -> None:
+        self._monotonic, self._wall = time.monotonic(), time.time()
+
+    def age(self) -> float:
+        """Uses two clocks. The monotonic clock stops during a suspend, and the wall clock can be set back."""
+        return max(time.monotonic() - self._monotonic, time.time() - self._wall)
+
+
 class Call:
     """A request or a query that has no result yet."""
 
-    __slots__ = ("deadline", "flags", "is_request", "is_resent", "number", "payload", "sent_to", "waiter")
+    __slots__ = (
+        "deadline",
+        "flags",
+        "is_request",
+        "is_resent",
+        "key",
+        "needs_session",
+        "number",
+        "payload",
+        "sent_to",
+        "waiter",
+    )
 
-    def __init__(self, waiter: Waiter, payload: bytes, *, is_request: bool, stale: bool = False):
+    def __init__(
+        self, waiter: Waiter, payload: bytes, *, is_request: bool, stale: bool = False, key: str | None = None
+    ):
         self.waiter, self.payload, self.is_request = waiter, payload, is_request
+        self.key = None if key is None else _IdempotencyKey(key)
+        self.needs_session = is_request and key is None
         self.flags = wire.STALE if stale else 0
         self.number = 0
         self.deadline = math.inf
@@ -47,9 +83,14 @@ class Call:
     def may_have_run(self) -> bool:
         return self.is_request and self.sent_to is not None
 
+    def withdraw_attempt(self) -> None:
+        """Notes that the latest attempt has not run."""
+        if not self.is_resent:
+            self.sent_to = None
+
 
 class Requester(Channel):
-    """Writes the calls of one iteration of the event loop together. Opens a session for the first request."""
+    """Writes the calls of one iteration of the event loop together. Opens a session when a request needs one."""
 
     def __init__(self, members: Members, timeouts: Timeouts):
         super().__init__(members, timeouts)
@@ -58,6 +99,7 @@ class Requester(Channel):
         self._node = wire.HelloOk()
         self._calls: dict[int, Call] = {}  # In the order of their numbers, which is that of their deadlines.
         self._next_number = 1
+        self._turns = itertools.count(1)
         self._last_request_at = 0.0
         self._fastest_handshake = math.inf
         self._is_flush_scheduled = False
@@ -74,7 +116,7 @@ class Requester(Channel):
     def send(self, call: Call) -> None:
         """Completes the call's waiter with a Reply or an error."""
         now = time.monotonic()
-        if call.is_request:
+        if call.needs_session:
             if now - self._last_request_at >= self._node.session_expiry_ms / 2000:
                 self._close_idle_session()
             self._last_request_at = now
@@ -116,11 +158,18 @@ class Requester(Channel):
             call = self._unsent[0]
             if call.number not in self._calls or call.waiter.done():
                 self._calls.pop(call.number, None)
-            elif len(call.payload) > 2 * self._node.max_payload_bytes + 4096:
+            elif (
+                len(call.payload) + (len(call.key.encoded) if call.key else 0) > 2 * self._node.max_payload_bytes + 4096
+            ):
                 self._give_up(call, request_failed(413, "too_large", "the message exceeds the node's payload limit"))
+            elif call.key:
+                if obstacle := self._obstacle_to_key(call, call.key):
+                    self._give_up(call, obstacle)
+                else:
+                    frames.append(self._encode(call, Kind.REQUEST, 0))
             elif call.is_request:
                 if oldest not in self._calls:
-                    oldest = next(each.number for each in self._calls.values() if each.is_request)
+                    oldest = next(each.number for each in self._calls.values() if each.needs_session)
                 if not self._has_asked_for_session or self._is_opening or call.number - oldest >= window:
                     break
                 frames.append(self._encode(call, Kind.REQUEST, call.number - oldest))
@@ -134,12 +183,27 @@ class Requester(Channel):
         if self._unsent and not self._has_asked_for_session:
             self._send_hello(asks_for_session=True)
 
+    def _obstacle_to_key(self, call: Call, key: _IdempotencyKey) -> Exception | None:
+        """Returns the reason why a request with a key must not be sent, if there is one."""
+        if not self._node.capabilities & Capability.IDEMPOTENCY_KEYS:
+            message = "an idempotency key needs a node later than lockstep 0.4; upgrade the nodes first"
+            return request_failed(501, "unsupported", message)
+        # The second half of the window allows for network delay, and for clock differences between leaders.
+        if call.may_have_run() and key.age() >= self._node.idempotency_window_ms / 2000:
+            return Unavailable("a retry could arrive after the idempotency window and execute twice")
+        return None
+
     def _encode(self, call: Call, kind: int, ack_distance: int) -> bytes:
         call.is_resent = call.sent_to is not None
         call.sent_to = call.sent_to or self._node
+        if key := call.key:
+            key.turn = next(self._turns)
+            if not call.is_resent:
+                key.restart_age()
+            return wire.frame(kind, call.number, key.encoded + call.payload, wire.IDEMPOTENCY_KEY)
         return wire.frame(kind, call.number, call.payload, call.flags, ack_distance)
 
-    def _resend_later(self, call: Call, wait: float) -> None:
+    def _resend_later(self, call: Call, wait: float, least: float = 0) -> None:
         connection = self._connection
 
         def resend() -> None:
@@ -147,7 +211,7 @@ class Requester(Channel):
                 self._unsent.appendleft(call)
                 self._schedule_flush()
 
-        self._resend_in_turn(wait, resend)
+        self._resend_in_turn(wait, resend, least)
 
     # Results.
 
@@ -169,15 +233,22 @@ class Requester(Channel):
 
     def _on_rejection(self, call: Call, rejection: wire.Rejection) -> None:
         code, wait, error = rejection
+        if call.key and code in (Code.NOT_LEADER, Code.HALTED):
+            # A member that is not the leader reads no later frame.
+            for each in self._calls.values() if code == Code.NOT_LEADER else [call]:
+                if each.key and each.key.turn >= call.key.turn:
+                    each.withdraw_attempt()
+            return self._on_connection_error(rejection)
         if code in (Code.NO_SESSION, Code.HALTED):
             return self._on_connection_error(rejection)
-        if code == Code.OVERLOAD:
-            if not call.is_resent:
-                call.sent_to = None
+        if code == Code.OVERLOAD or (call.key and code == Code.KEYS_FULL):
+            call.withdraw_attempt()
             self._record_failure(self._members.current, error)
-            return self._resend_later(call, _OVERLOAD_PAUSE_S)
+            age = time.monotonic() - call.deadline + self._timeouts.call
+            return self._resend_later(call, _OVERLOAD_PAUSE_S, jitter(min(age / 8, _LONGEST_OVERLOAD_PAUSE_S)))
         self._end_outage()
-        if code == Code.RATE_LIMITED and call.is_request and call.is_resent:
+        # The rate limit says nothing about earlier attempts, which another process may have made with the same key.
+        if code == Code.RATE_LIMITED and call.is_request and (call.is_resent or call.key):
             return self._resend_later(call, wait)
         if code == Code.RATE_LIMITED:
             limited = request_failed(429, "rate_limited", error.message, retry_after_ms=round(wait * 1000))
@@ -187,7 +258,7 @@ class Requester(Channel):
         # The next release may reject a message that the previous one has executed.
         first = call.sent_to or self._node
         spans_upgrade = (first.release, first.schema_id) != (self._node.release, self._node.schema_id)
-        if code == Code.PENDING or error.executed != "no" or spans_upgrade:
+        if code == Code.PENDING or error.executed != "no" or spans_upgrade or (call.key and call.is_resent):
             return self._give_up(call, error)
         self._complete(call, error)
 
@@ -196,7 +267,7 @@ class Requester(Channel):
         if not call.may_have_run():
             return self._complete(call, copy_of(error))
         path = call.payload.partition(b"\n")[0].decode()
-        unknown = OutcomeUnknown(f"{path}: {error}")
+        unknown = OutcomeUnknown(f"{path}: {error}", call.key.text if call.key else None)
         unknown.seq, unknown.__cause__ = getattr(error, "seq", None), error
         self._complete(call, unknown)
 
@@ -220,7 +291,7 @@ class Requester(Channel):
     # The session.
 
     def _has_requests(self) -> bool:
-        return any(call.is_request for call in self._calls.values())
+        return any(call.needs_session for call in self._calls.values())
 
     def _needs_heartbeats(self) -> bool:
         return self.session != 0 and self._node.capabilities & Capability.HEARTBEATS != 0
@@ -271,7 +342,7 @@ class Requester(Channel):
         super()._on_connection_error(rejection)
         if rejection.code == Code.NO_SESSION:
             self.session = 0
-            for call in [each for each in self._calls.values() if each.may_have_run()]:
+            for call in [each for each in self._calls.values() if each.needs_session and each.may_have_run()]:
                 self._give_up(call, Unavailable("the session ended before the reply arrived"))
 
     def _say_goodbye(self) -> bool:
@@ -298,6 +369,10 @@ class Requester(Channel):
 
     def _heartbeat_interval(self) -> float:
         return self._node.session_expiry_ms / 3000
+
+    def _longest_pause(self) -> float:
+        """A cluster that returns waits one session timeout for this client."""
+        return self._heartbeat_interval() if self.session != 0 else math.inf
 
     def _heartbeat_deadline(self) -> float:
         if not self._needs_heartbeats() or not self._is_ready():

@@ -236,7 +236,7 @@ class Subscriber(Channel):
 
     def _is_final(self, url: str, error: Exception) -> bool:
         """A running feed has no deadline, but it must not wait for ever for a restored cluster or for a valid token."""
-        needs_attention = not self._is_greeted and getattr(error, "code", "") in ("wrong_cluster", "token_expired")
+        needs_attention = self._lacks_token or getattr(error, "code", "") == "wrong_cluster"
         return super()._is_final(url, error) or (needs_attention and self._outage() >= self._timeouts.call)
 
     def _on_open(self) -> None:

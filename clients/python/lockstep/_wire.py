@@ -16,6 +16,7 @@ _ERROR = struct.Struct("<II")
 _MAGIC, _VERSION = b"LOCKSTEP", 2
 
 STALE = REFUSED = 1  # The flag of a query, and that of a reply.
+IDEMPOTENCY_KEY = 4  # The flag of a request.
 Position = tuple[int, int, int]
 
 
@@ -44,6 +45,7 @@ class Capability:
     JSON = 32
     RATE_LIMITS = 64
     WATCHES = 128
+    IDEMPOTENCY_KEYS = 256
 
 
 class Start:
@@ -66,6 +68,7 @@ class Code:
     TRAPPED = 8
     STOPPING = 9
     HALTED = 10
+    KEYS_FULL = 11  # For a request with an idempotency key.
     NO_SESSION = 13
     SESSION_MOVED = 15
     NOT_LEADER = 16
@@ -97,12 +100,14 @@ class HelloOk(NamedTuple):
     session_expiry_ms: int = 0
     principal: int = 0
     cluster_tag: int = 0
+    idempotency_window_ms: int = 0
 
     @classmethod
     def decode(cls, payload: bytes) -> Self:
         magic, *fields = _HELLO_OK.unpack_from(payload)
         if magic != _MAGIC:
             raise ValueError("the server is not a lockstep node")
+        fields.append(int.from_bytes(payload[_HELLO_OK.size :][:4], "little"))  # A node of version 0.4 omits it.
         return cls(*fields)
 
 

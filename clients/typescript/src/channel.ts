@@ -2,7 +2,8 @@
 import { Connection } from "./connection.js";
 import { RequestFailed, hasCode, rejection } from "./errors.js";
 import type { Members } from "./members.js";
-import { type Timer, holdProcess, retryPauseMs } from "./time.js";
+import { Outage, type Timer, holdProcess } from "./time.js";
+import { remainingLifeMs } from "./tokens.js";
 import {
   type Failure,
   type Frame,
@@ -50,17 +51,19 @@ export abstract class Channel {
   protected isGreeting = false;
   /** Describes the latest failure, for the message of a timeout. */
   protected lastError = "none";
+  /** True if the latest attempt has failed because even the newest token has expired. */
+  protected lacksToken = false;
   protected fastestHandshakeMs = Infinity;
   private silenceTimeoutMs: number;
   private reportedUrls: string[] = [];
-  private readonly urlsWithoutWebSocket = new Set<string>();
+  private readonly unsupportedUrls = new Set<string>();
   private isWaiting = false;
   /** The time of the last data, or the start of the wait if that is later. */
   private quietSince = 0;
   private helloSentAt = 0;
   private acceptedAt = 0;
   private lastTurnAt = 0;
-  private outageSince?: number;
+  private outage?: Outage;
   private retryAt = 0;
   private timer?: Timer;
   private timerAt = Infinity;
@@ -97,6 +100,11 @@ export abstract class Channel {
     return Infinity;
   }
 
+  /** Returns the limit of a pause in a long outage. */
+  protected longestPauseMs(): number {
+    return this.members.longestPauseMs;
+  }
+
   /** Closes a connection that has long been idle. */
   protected release(): void {
     this.detach()?.close();
@@ -106,7 +114,7 @@ export abstract class Channel {
   protected update(deadline = Infinity): void {
     if (!this.needsConnection()) {
       if (this.connection && !this.node) return this.disconnect(new Error("timed out"));
-      this.outageSince = undefined;
+      this.outage = undefined;
     } else if (!this.connection && performance.now() >= this.retryAt) {
       this.connect();
     }
@@ -139,7 +147,7 @@ export abstract class Channel {
    * Calls `resend` after the wait that `error` asks for, unless the connection has ended by then. Rejected frames take
    * turns, because one wait makes room for only one of them.
    */
-  protected resendLater(error: RequestFailed, resend: () => void): void {
+  protected resendLater(error: RequestFailed, resend: () => void, leastMs = 0): void {
     const connection = this.connection!;
     this.lastError = `${connection.url}: ${error.message}`;
     const resume = () => {
@@ -149,11 +157,11 @@ export abstract class Channel {
     };
     const now = performance.now();
     this.lastTurnAt = Math.max(this.lastTurnAt, now) + (error.retryAfterMs ?? defaultTurnMs);
-    holdProcess(setTimeout(resume, Math.max(this.lastTurnAt - now, shortestResendPauseMs)), false);
+    holdProcess(setTimeout(resume, Math.max(this.lastTurnAt - now, shortestResendPauseMs, leastMs)), false);
   }
 
   protected outageMs(): number {
-    return this.outageSince === undefined ? 0 : performance.now() - this.outageSince;
+    return this.outage?.elapsedMs ?? 0;
   }
 
   /** Returns the connection, which the caller must close. */
@@ -170,27 +178,49 @@ export abstract class Channel {
   protected disconnect(error: Error, code?: number): void {
     const { url } = this.connection!;
     const now = performance.now();
-    if (this.node && now - this.acceptedAt >= stableAfterMs) this.outageSince = now;
-    this.outageSince ??= now;
-    if (hasCode(error, "unsupported")) this.urlsWithoutWebSocket.add(url);
+    const wasAccepted = !!this.node;
+    if (!this.outage || (wasAccepted && now - this.acceptedAt >= stableAfterMs)) this.outage = new Outage();
+    if (hasCode(error, "unsupported")) this.unsupportedUrls.add(url);
     if (hasCode(error, "not_leader")) this.learnUrls(!!error.leader);
-    const isFinal = error instanceof RequestFailed && this.isFinal(url, error, code);
+    const isTokenError = code === WireError.tokenExpired || code === WireError.unauthenticated;
+    this.lacksToken = false;
+    const isFinal = isTokenError
+      ? this.rejectToken(code)
+      : error instanceof RequestFailed && this.isFinal(url, error, code);
+    if (isFinal) this.members.tokens.resetPause();
     this.lastError = `${url}: ${error.message}`;
     this.detach()!.close();
-    if (!isSessionError(code)) this.members.failOver(url, error);
+    // If a member rejects the token in the handshake, another one may know its signing key.
+    if (!isSessionError(code) && !(isTokenError && wasAccepted)) this.members.failOver(url, error);
     const askedMs = hasCode(error, "rate_limited") ? (error.retryAfterMs ?? 0) : 0;
-    this.retryAt = now + askedMs + retryPauseMs(this.outageMs());
-    if (isFinal) this.urlsWithoutWebSocket.clear();
+    // A member that responds earns the round another attempt, which may follow its advice.
+    const attempts = this.members.urls.length + (code === undefined ? 0 : 1);
+    const pauseMs = this.outage.nextPauseMs(attempts, this.longestPauseMs());
+    this.retryAt = now + askedMs + Math.max(pauseMs, this.members.tokens.waitMs());
+    if (isFinal) this.unsupportedUrls.clear();
     this.onDisconnected(error, isFinal, code);
     this.renewTimer();
     this.update();
   }
 
+  /** Discards the connection's token. Returns true if no retry can help. */
+  private rejectToken(code: number): boolean {
+    const { tokens } = this.members;
+    const token = this.connection!.token!;
+    tokens.onRejected(token);
+    if (this.node) {
+      tokens.resetPause();
+      return !tokens.canRenew;
+    }
+    if (code === WireError.unauthenticated) return token.isLatest;
+    // A member also asks for a new token until it has learnt the signing key of a valid one.
+    this.lacksToken = token.isLatest && remainingLifeMs(token.text) <= 0;
+    return this.lacksToken && !tokens.canRenew;
+  }
+
   private isFinal(url: string, error: RequestFailed, code?: number): boolean {
     if (isSessionError(code) || (code !== undefined && isMemberError(code))) return false;
-    if (error.code === "unsupported") return this.members.urls.every((each) => this.urlsWithoutWebSocket.has(each));
-    // The connection's token was revoked, but the application may have rotated it since.
-    if (error.code === "unauthenticated" && this.node && this.members.renewsToken) return false;
+    if (error.code === "unsupported") return this.members.urls.every((each) => this.unsupportedUrls.has(each));
     return this.members.isFinal(url, error);
   }
 
@@ -242,8 +272,9 @@ export abstract class Channel {
       throw rejection(421, "wrong_cluster", "this node is not in the cluster that the client first reached");
     this.members.principal = node.principal.toString();
     this.learnUrls(node.session !== 0n);
-    this.urlsWithoutWebSocket.clear();
+    this.unsupportedUrls.clear();
     if (!this.node) {
+      this.members.tokens.onAccepted();
       this.acceptedAt = performance.now();
       this.fastestHandshakeMs = Math.min(this.fastestHandshakeMs, this.acceptedAt - this.quietSince);
     }

@@ -1,5 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
-import { Call } from "./call.js";
 import { RequestFailed, Unavailable } from "./errors.js";
 import { Members } from "./members.js";
 import type { ClientOptions } from "./options.js";
@@ -13,7 +12,7 @@ type Key = number | bigint | string;
 
 /**
  * A client of one node or cluster. It connects on first use, and calls may overlap.
- * Requests and queries share one WebSocket. Subscriptions and watches share a second one.
+ * Requests and queries share one connection. Subscriptions and watches share a second one.
  * It stays with the cluster that it first reaches, so create a new client after a restore.
  * `Paths` is the `paths` type that openapi-typescript generates from the application's OpenAPI document.
  */
@@ -44,7 +43,7 @@ export class Client<Paths = any> {
 
   /**
    * Executes a request at most once, across retries and failovers.
-   * With an `idempotencyKey`, the request uses HTTP and no session, and a later call with that key does not execute again.
+   * With an `idempotencyKey`, the request has no session, and a later call with that key does not execute again.
    * The reply's `seq` is the request's sequence number, for `replay trace`.
    * Throws RequestFailed, Unavailable or OutcomeUnknown.
    */
@@ -55,12 +54,11 @@ export class Client<Paths = any> {
     fields: Fields<Paths, Actor, Name>,
     { idempotencyKey }: { idempotencyKey?: string } = {},
   ): Promise<Reply<Paths, Actor, Name> & { seq?: number }> {
-    const [path, body] = [pathOf(actor, key, message), encode(fields)];
-    return this.run(actor, message, () =>
-      idempotencyKey === undefined
-        ? this.requester.call("request", `${path}\n${body}`)
-        : new Call(this.members, path, body, idempotencyKey).run(),
-    );
+    if (idempotencyKey !== undefined && !/^[!-~]{1,255}$/.test(idempotencyKey))
+      throw new TypeError("an idempotency key must have 1 to 255 printable ASCII characters, without spaces");
+    const text = `${pathOf(actor, key, message)}\n${encode(fields)}`;
+    const kind = idempotencyKey === undefined ? "request" : "keyed request";
+    return this.run(actor, message, () => this.requester.call(kind, text, idempotencyKey?.toString()));
   }
 
   /** Reads linearizably, or from any member's state if `stale` is set. Throws RequestFailed or Unavailable. */
@@ -119,7 +117,7 @@ export class Client<Paths = any> {
   }
 
   /**
-   * Ends the session, the subscriptions and the watches. Unanswered calls of the session fail, and so do later calls.
+   * Ends the session, the subscriptions and the watches. Unanswered calls fail, and so do later calls.
    * Resolves once the member has closed the connection, or after the silence timeout.
    */
   close(): Promise<void> {

@@ -2,6 +2,7 @@
 import { causeOf } from "./errors.js";
 import type { Members } from "./members.js";
 import { type Socket, openSocket } from "./platform.js";
+import type { Token } from "./tokens.js";
 import {
   type Frame,
   FrameReader,
@@ -16,21 +17,21 @@ import {
 export interface ConnectionListener {
   onOpen(): void;
   onFrame(frame: Frame): void;
-  /** Follows the frames of each WebSocket message. */
+  /** Follows the frames of each read. */
   onRead(): void;
   onClose(error: Error): void;
 }
 
 const maxBatchBytes = 32 * 1024;
 
-/** One WebSocket to one member. The frames that are sent within a microtask share a message. */
+/** One connection to one member. The frames that are sent within a microtask share a write. */
 export class Connection {
   readonly url: string;
   private readonly input = new FrameReader();
   private readonly output = new FrameWriter();
   private socket?: Socket;
   private listener?: ConnectionListener;
-  #token = "";
+  #token?: Token;
 
   constructor(
     private members: Members,
@@ -41,6 +42,11 @@ export class Connection {
     this.open().catch((error) => this.listener?.onClose(causeOf(error)));
   }
 
+  /** It is undefined until the token function has returned. */
+  get token(): Token | undefined {
+    return this.#token;
+  }
+
   /** Queues a frame. Call this only after onOpen(). */
   send(frame: OutgoingFrame): void {
     if (this.output.size === 0) queueMicrotask(() => this.flush());
@@ -49,7 +55,7 @@ export class Connection {
   }
 
   sendHello(session?: SessionRequest): void {
-    this.send(encodeHello(this.#token, this.members.cluster, session));
+    this.send(encodeHello(this.#token!.text, this.members.cluster, session));
   }
 
   close(): void {
@@ -74,7 +80,7 @@ export class Connection {
   }
 
   private async open(): Promise<void> {
-    this.#token = await this.members.token();
+    this.#token = await this.members.tokens.get();
     if (!this.listener) return;
     // Once the client has reached its cluster, a failure is an outage, and a diagnosis would only delay the failover.
     const options = { tls: this.members.tls, diagnoses: !this.members.cluster };

@@ -43,7 +43,7 @@ export interface Problem {
   refusal?: { type: string; body: any };
 }
 
-/** The call was rejected, or its handler failed. `status` is the HTTP status of the error, on either transport. */
+/** The call was rejected, or its handler failed. `status` is the HTTP status of the error. */
 export class RequestFailed extends LockstepError {
   name = "RequestFailed";
   /** A stable name, such as "invalid_field". */

@@ -10,20 +10,10 @@ export interface TlsOptions {
   [option: string]: unknown;
 }
 
-/** The part of fetch() that the client uses. */
-export interface Fetch {
-  (
-    url: string,
-    init: { method: string; headers: Record<string, string>; body?: string; signal: AbortSignal },
-  ): Promise<Response>;
-  /** The default of ClientOptions.tls. */
-  tls?: TlsOptions;
-}
-
 export interface ClientOptions {
   /**
-   * A bearer token, or a function that returns the current token. The client calls the function for each connection.
-   * When the token expires, the client reconnects with a new one and resumes its session and subscriptions.
+   * A bearer token, or a function that returns the current token. The client keeps the result until a member rejects it
+   * or it is about to expire. It then resumes its session and subscriptions with the next token, of the same user.
    */
   token?: string | (() => string | Promise<string>);
   /** Allows sending the token to a non-loopback address without TLS. */
@@ -46,6 +36,4 @@ export interface ClientOptions {
   onSessionEnd?: (sessionId: string) => void;
   /** Also use the URLs of other members, which the cluster reports. Turn this off behind a proxy. Default: true. */
   discover?: boolean;
-  /** Replaces the global fetch() for requests that have an idempotency key. */
-  fetch?: Fetch;
 }

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The code that differs between browsers and Node.js.
-import type { Agent } from "node:https";
 import { RequestFailed, rejection } from "./errors.js";
-import type { Fetch, TlsOptions } from "./options.js";
+import type { TlsOptions } from "./options.js";
 
 export interface Socket {
   send(bytes: Uint8Array): void;
@@ -19,13 +18,13 @@ export interface SocketListener {
 const isNode = !!globalThis.process?.versions?.node && !("document" in globalThis);
 const maxErrorBytes = 64 * 1024;
 
-/** Imports a module of Node.js. The name is a variable, so that bundlers leave the module out of a browser build. */
-function load(name: string): Promise<any> {
-  return import(/* webpackIgnore: true */ /* @vite-ignore */ name);
+/** Imports a built-in module of Node.js. The name is a variable, so that no bundler tries to resolve it. */
+async function load(name: string): Promise<any> {
+  return (process as any).getBuiltinModule?.(name) ?? import(/* webpackIgnore: true */ /* @vite-ignore */ name);
 }
 
 /**
- * Opens a WebSocket at an http:// or https:// URL. The open socket does not keep a Node.js process alive.
+ * Opens a stream of bytes to an http:// or https:// URL. The open socket does not keep a Node.js process alive.
  * With `diagnoses`, a browser makes further requests to find out why the upgrade failed.
  */
 export async function openSocket(
@@ -36,20 +35,27 @@ export async function openSocket(
   return isNode ? openInNode(url, tls, listener) : openInBrowser(url, diagnoses, listener);
 }
 
+/** Uses `Upgrade: lockstep`, which needs no package. The usual WebSocket package does not work in an ESM bundle. */
 async function openInNode(url: string, tls: TlsOptions | undefined, listener: SocketListener): Promise<Socket> {
-  const { WebSocket }: typeof import("ws") = await load("ws");
-  const socket = new WebSocket(url.replace("http", "ws"), { ...(tls as object), perMessageDeflate: false });
-  socket.on("upgrade", (response) => response.socket.unref());
-  socket.on("open", () => listener.onOpen());
-  socket.on("message", (bytes: Buffer) => listener.onBytes(bytes));
-  socket.on("error", (error) => listener.onClose(error));
-  socket.on("close", () => listener.onClose(new Error("the member closed the connection")));
-  socket.on("unexpected-response", (_, response) => {
+  const http: typeof import("node:http") = await load(url.startsWith("https:") ? "node:https" : "node:http");
+  const headers = { Connection: "Upgrade", Upgrade: "lockstep" };
+  const request = http.get(url, { agent: false, ...(tls as object), headers });
+  let upgraded: import("node:net").Socket | undefined;
+  request.on("error", (error) => listener.onClose(error));
+  request.on("upgrade", (_, socket, head) => {
+    upgraded = socket.setNoDelay().unref();
+    socket.unshift(head);
+    socket.on("data", (bytes) => listener.onBytes(bytes));
+    socket.on("error", (error) => listener.onClose(error));
+    socket.on("close", () => listener.onClose(new Error("the member closed the connection")));
+    listener.onOpen();
+  });
+  request.on("response", (response) => {
     let body = "";
     response.on("data", (chunk) => (body = (body + chunk).slice(0, maxErrorBytes)));
     response.on("close", () => listener.onClose(upgradeError(response.statusCode!, body)));
   });
-  return { send: (bytes) => socket.send(bytes), close: () => socket.terminate() };
+  return { send: (bytes) => upgraded?.write(bytes), close: () => (upgraded ?? request).destroy() };
 }
 
 function openInBrowser(url: string, diagnoses: boolean, listener: SocketListener): Socket {
@@ -90,29 +96,7 @@ function upgradeError(status: number, body: string): RequestFailed {
     return rejection(
       404,
       "unsupported",
-      "the node has no WebSocket, which needs lockstep 0.4; upgrade the nodes first",
+      "the node does not serve /v1/session, which needs lockstep 0.4; upgrade the nodes first",
     );
   return error;
-}
-
-/** Returns a fetch() for Node.js that uses `tls`. The global fetch() has no such option. */
-export function httpsFetch(tls: TlsOptions): Fetch {
-  let agent: Agent | undefined;
-  return async (url, { body, ...init }) => {
-    const https: typeof import("node:https") = await load("node:https");
-    agent ??= new https.Agent({ keepAlive: true, ...(tls as object) });
-    return new Promise((resolve, reject) => {
-      const outgoing = https.request(url, { agent, ...init }, async (incoming) => {
-        try {
-          const headers = Object.entries(incoming.headers).map(([name, value]): [string, string] => [name, `${value}`]);
-          let text = "";
-          for await (const chunk of incoming.setEncoding("utf8")) text += chunk;
-          resolve(new Response(text, { status: incoming.statusCode, headers }));
-        } catch (error) {
-          reject(error);
-        }
-      });
-      outgoing.on("error", reject).end(body);
-    });
-  };
 }

@@ -3,7 +3,7 @@ import { OutcomeUnknown, Unavailable, refused, rejection } from "./errors.js";
 import { Channel } from "./channel.js";
 import type { Members } from "./members.js";
 import type { ClientOptions } from "./options.js";
-import { type Timer, holdProcess, stopwatch } from "./time.js";
+import { type Timer, holdProcess, jitter, stopwatch } from "./time.js";
 import {
   type Failure,
   Flag,
@@ -13,21 +13,29 @@ import {
   type SessionRequest,
   WireError,
   decodeText,
+  encodeKey,
   exceeds,
 } from "./wire.js";
 
-type CallKind = "request" | "query" | "stale query";
+const longestOverloadPauseMs = 2000;
+
+/** A "request" belongs to the session. A "keyed request" has an idempotency key instead. */
+type CallKind = "request" | "keyed request" | "query" | "stale query";
 
 interface PendingCall {
   number: number;
   kind: CallKind;
   /** The path, a newline and the JSON of the fields. */
   text: string;
+  key?: string;
   deadline: number;
-  /** The number of times that the call has been sent, not counting first attempts that met an overload. */
+  /** The number of times that the call has been sent, not counting first attempts that the node had to turn away. */
   attempts: number;
   /** The node's program at the first attempt. */
   program: string;
+  /** For a keyed request, the time since the first attempt, and the place of the latest one among all that were sent. */
+  sinceFirstAttemptMs?: () => number;
+  turn?: number;
   resolve(reply: unknown): void;
   reject(error: Error): void;
 }
@@ -35,13 +43,15 @@ interface PendingCall {
 /**
  * Sends requests and queries over one connection, and resends the unanswered ones after a reconnect. The cluster
  * recognises a resent request by its session and number, so a request is never resent in another session.
+ * A keyed request is recognised by its key, and is resent only while the cluster is certain to remember that key.
  */
 export class Requester extends Channel {
   /** The unanswered calls, in the order of their numbers and deadlines. */
   private readonly calls = new Map<number, PendingCall>();
   private nextNumber = 1;
   private nextToSend = 1;
-  /** The number of the oldest unanswered request, or nextNumber if there is none. Queries do not count. */
+  private nextTurn = 1;
+  /** The number of the oldest unanswered request, or nextNumber if there is none. Other kinds of calls do not count. */
   private oldestRequest = 1;
   private sinceRequestMs = stopwatch();
   private hasAskedForSession = false;
@@ -62,7 +72,7 @@ export class Requester extends Channel {
     return this.#session?.session.toString();
   }
 
-  call(kind: CallKind, text: string): Promise<unknown> {
+  call(kind: CallKind, text: string, key?: string): Promise<unknown> {
     if (kind === "request") {
       if (this.isSessionIdle()) this.release();
       this.sinceRequestMs = stopwatch();
@@ -70,7 +80,7 @@ export class Requester extends Channel {
     return new Promise((resolve, reject) => {
       const number = this.nextNumber++;
       const deadline = performance.now() + this.members.timeoutMs;
-      this.calls.set(number, { number, kind, text, deadline, attempts: 0, program: "", resolve, reject });
+      this.calls.set(number, { number, kind, text, key, deadline, attempts: 0, program: "", resolve, reject });
       this.advanceOldestRequest();
       this.transmit();
       this.update(deadline);
@@ -139,6 +149,11 @@ export class Requester extends Channel {
     return Math.max(this.#session!.sessionExpiryMs / 3, 2 * this.fastestHandshakeMs);
   }
 
+  /** A cluster that returns waits one session timeout for this client. */
+  protected longestPauseMs(): number {
+    return Math.min(super.longestPauseMs(), (this.#session?.sessionExpiryMs ?? Infinity) / 3);
+  }
+
   /** Ends the session and closes the connection. */
   protected async release(): Promise<void> {
     const hasSession = this.hasAskedForSession;
@@ -150,7 +165,8 @@ export class Requester extends Channel {
   }
 
   private forgetSession(reason: string): void {
-    for (const call of this.calls.values()) if (isInDoubt(call)) this.fail(call, new Error(reason));
+    for (const call of this.calls.values())
+      if (call.kind === "request" && isInDoubt(call)) this.fail(call, new Error(reason));
     const id = this.sessionId;
     if (id === undefined) return;
     this.#session = undefined;
@@ -200,18 +216,26 @@ export class Requester extends Channel {
     }
   }
 
-  private send(call: PendingCall, { maxJsonBytes, program }: HelloOk): void {
-    const { number: request, text } = call;
+  private send(call: PendingCall, { maxJsonBytes, program, idempotencyWindowMs }: HelloOk): void {
+    const { number: request, text, key } = call;
+    const bytes = key === undefined ? undefined : encodeKey(key);
     // The node would close the connection, which other calls share.
-    if (exceeds(text, maxJsonBytes))
+    if (exceeds(text, maxJsonBytes - (bytes?.length ?? 0)))
       return this.fail(call, rejection(413, "too_large", `the JSON exceeds the node's limit of ${maxJsonBytes} bytes`));
+    if (key !== undefined) {
+      const obstacle = obstacleToKey(call, idempotencyWindowMs);
+      if (obstacle) return this.fail(call, obstacle);
+      if (call.attempts === 0) call.sinceFirstAttemptMs = stopwatch();
+      call.turn = this.nextTurn++;
+    }
     if (call.attempts === 0) call.program = program;
     call.attempts += 1;
-    this.connection!.send(
-      call.kind === "request"
-        ? { kind: Kind.request, ackDistance: request - this.oldestRequest, request, text }
-        : { kind: Kind.query, flags: call.kind === "query" ? 0 : Flag.stale, request, text },
-    );
+    const connection = this.connection!;
+    if (call.kind === "request")
+      connection.send({ kind: Kind.request, ackDistance: request - this.oldestRequest, request, text });
+    else if (call.kind === "keyed request")
+      connection.send({ kind: Kind.request, flags: Flag.idempotencyKey, request, bytes, text });
+    else connection.send({ kind: Kind.query, flags: call.kind === "query" ? 0 : Flag.stale, request, text });
     this.expectData();
   }
 
@@ -232,20 +256,32 @@ export class Requester extends Channel {
   protected onFailure(request: number, { code, error }: Failure): void {
     const call = this.calls.get(request);
     if (!call) return;
-    if (code === WireError.overload && call.attempts === 1) call.attempts = 0;
-    // The rate limit says nothing about earlier attempts, so only the reply to a later one can settle a resent request.
-    const isLimitedRetry = code === WireError.rateLimited && call.kind === "request" && call.attempts > 1;
-    if (isLimitedRetry || code === WireError.overload)
-      return this.resendLater(error, () => {
-        if (this.calls.has(request)) this.send(call, this.node!);
-      });
+    const hasKey = call.kind === "keyed request";
+    const resend = () => {
+      if (this.calls.has(request)) this.send(call, this.node!);
+    };
+    if (code === WireError.overload || (hasKey && code === WireError.keysFull)) {
+      withdrawAttempt(call);
+      const ageMs = performance.now() - call.deadline + this.members.timeoutMs;
+      return this.resendLater(error, resend, jitter(Math.min(ageMs / 8, longestOverloadPauseMs)));
+    }
+    // The rate limit says nothing about earlier attempts, which another process may have made with the same key.
+    if (code === WireError.rateLimited && (hasKey || (call.kind === "request" && call.attempts > 1)))
+      return this.resendLater(error, resend);
+    if (hasKey && (code === WireError.notLeader || code === WireError.halted)) {
+      // A member that is not the leader reads no later frame.
+      const rejected = code === WireError.notLeader ? this.calls.values() : [call];
+      for (const each of rejected) if ((each.turn ?? 0) >= call.turn!) withdrawAttempt(each);
+      return this.disconnect(error, code);
+    }
     if (code === WireError.noSession || code === WireError.halted) return this.disconnect(error, code);
     // The release before an upgrade may have executed a request that this release rejects.
     const isOutcome = code === WireError.trapped || error.executed === "yes";
     const spansUpgrade = call.program !== this.node!.program;
-    const isUnknown = error.executed === "unknown" || (spansUpgrade && !isOutcome);
+    const mayHaveRun = spansUpgrade || (hasKey && call.attempts > 1);
+    const isUnknown = error.executed === "unknown" || (mayHaveRun && !isOutcome);
     this.remove(call);
-    call.reject(call.kind === "request" && isUnknown ? unknownOutcome(call, error, error.seq) : error);
+    call.reject(isInDoubt(call) && isUnknown ? unknownOutcome(call, error, error.seq) : error);
     this.transmit();
   }
 
@@ -277,7 +313,26 @@ export class Requester extends Channel {
 }
 
 function isInDoubt(call: PendingCall): boolean {
-  return call.kind === "request" && call.attempts !== 0;
+  return (call.kind === "request" || call.kind === "keyed request") && call.attempts !== 0;
+}
+
+/** Notes that the latest attempt has not run. */
+function withdrawAttempt(call: PendingCall): void {
+  if (call.attempts === 1) call.attempts = 0;
+}
+
+/** Returns the reason why a keyed request must not be sent to a node with this idempotency window, if there is one. */
+function obstacleToKey(call: PendingCall, windowMs?: number): Error | undefined {
+  if (windowMs === undefined)
+    return rejection(
+      501,
+      "unsupported",
+      "an idempotency key needs a node later than lockstep 0.4; upgrade the nodes first",
+    );
+  // The second half of the window allows for network delay, and for clock differences between leaders.
+  if (isInDoubt(call) && call.sinceFirstAttemptMs!() >= windowMs / 2)
+    return new Error("a retry could arrive after the idempotency window and execute twice");
+  return undefined;
 }
 
 function pathOf(call: PendingCall): string {
@@ -285,5 +340,5 @@ function pathOf(call: PendingCall): string {
 }
 
 function unknownOutcome(call: PendingCall, cause: Error, seq?: number): OutcomeUnknown {
-  return new OutcomeUnknown(`${pathOf(call)}: ${cause.message}`, undefined, seq);
+  return new OutcomeUnknown(`${pathOf(call)}: ${cause.message}`, call.key, seq);
 }

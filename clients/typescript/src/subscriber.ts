@@ -92,7 +92,7 @@ export class Subscriber extends Channel {
 
   protected onDisconnected(error: Error, isFinal: boolean): void {
     // A running feed outlasts any outage, but these errors need the application's attention if they persist.
-    const persists = hasCode(error, "wrong_cluster", "token_expired") && this.outageMs() >= this.members.timeoutMs;
+    const persists = (hasCode(error, "wrong_cluster") || this.lacksToken) && this.outageMs() >= this.members.timeoutMs;
     for (const entry of this.entries.values()) {
       entry.creditBytes = undefined;
       if (isFinal || (persists && !entry.opening)) this.end(entry, error);

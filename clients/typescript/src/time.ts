@@ -9,10 +9,36 @@ export function stopwatch(): () => number {
   return () => Math.max(performance.now() - monotonic, Date.now() - wall);
 }
 
-/** Returns the time to wait before the next attempt. It grows with the length of the outage. */
-export function retryPauseMs(outageMs: number): number {
-  const longestMs = Math.min(Math.max(outageMs / 8, 5), 250);
-  return (longestMs * (1 + Math.random())) / 2;
+/** Returns a time between half of `pauseMs` and all of it, so that the clients of a cluster do not retry together. */
+export function jitter(pauseMs: number): number {
+  return (pauseMs * (1 + Math.random())) / 2;
+}
+
+/** The pauses of an outage stay short until they add up to this, so that they do not delay a failover. */
+const failoverMs = 10_000;
+
+/** Chooses the pauses between the attempts of one outage. */
+export class Outage {
+  private readonly since = performance.now();
+  private pausedMs = 0;
+  private attemptsOfRound = 0;
+
+  get elapsedMs(): number {
+    return performance.now() - this.since;
+  }
+
+  /** Returns the pause after a failed attempt. Only the last pause of each round can exceed 250 ms, up to `limitMs`. */
+  nextPauseMs(attemptsPerRound: number, limitMs: number): number {
+    let longestMs = Math.min(Math.max(this.elapsedMs / 8, 5), 250);
+    this.attemptsOfRound += 1;
+    if (this.attemptsOfRound >= attemptsPerRound) {
+      this.attemptsOfRound = 0;
+      longestMs = Math.max(longestMs, Math.min((this.pausedMs - failoverMs) / 2, limitMs));
+    }
+    const pauseMs = jitter(longestMs);
+    this.pausedMs += pauseMs;
+    return pauseMs;
+  }
 }
 
 export type Timer = ReturnType<typeof setTimeout>;
@@ -22,16 +48,4 @@ export function holdProcess(timer: Timer, holds: boolean): Timer {
   if (holds) timer.ref?.();
   else timer.unref?.();
   return timer;
-}
-
-/** Waits for `work`, and aborts `controller` if that takes longer than `timeoutMs`. */
-export async function within<T>(timeoutMs: number, controller: AbortController, work: Promise<T>): Promise<T> {
-  let timer: Timer | undefined;
-  const timeout = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => {
-      reject(new Error("timed out"));
-      controller.abort();
-    }, timeoutMs);
-  });
-  return Promise.race([work, timeout]).finally(() => clearTimeout(timer));
 }

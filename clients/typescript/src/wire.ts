@@ -17,7 +17,7 @@ export const Kind = {
   members: 12,
   watch: 13,
 } as const;
-export const Flag = { stale: 1, refused: 1 } as const;
+export const Flag = { stale: 1, refused: 1, idempotencyKey: 4 } as const;
 export const ItemKind = { event: 1, heartbeat: 2, gap: 3, reset: 4 } as const;
 export const Start = { position: 0, oldest: 1, end: 2 } as const;
 export const WireError = {
@@ -25,10 +25,14 @@ export const WireError = {
   trapped: 8,
   stopping: 9,
   halted: 10,
+  /** For a request with an idempotency key. */
+  keysFull: 11,
   noSession: 13,
   sessionMoved: 15,
   notLeader: 16,
+  unauthenticated: 19,
   behind: 24,
+  tokenExpired: 26,
   rateLimited: 27,
 } as const;
 const Capability = {
@@ -40,6 +44,7 @@ const Capability = {
   json: 32,
   rateLimits: 64,
   watches: 128,
+  idempotencyKeys: 256,
 } as const;
 
 const headerBytes = 32;
@@ -90,7 +95,7 @@ class ByteBuffer {
   }
 }
 
-/** Collects frames for one WebSocket message. */
+/** Collects frames for one write. */
 export class FrameWriter extends ByteBuffer {
   add({ kind, flags = 0, ackDistance = 0, request = 0, bytes, text = "" }: OutgoingFrame): void {
     const start = this.size;
@@ -114,7 +119,7 @@ export class FrameWriter extends ByteBuffer {
   }
 }
 
-/** Splits WebSocket messages into frames, whose boundaries need not match. */
+/** Splits the received bytes into frames. */
 export class FrameReader extends ByteBuffer {
   private offset = 0;
 
@@ -149,6 +154,11 @@ export function exceeds(text: string, limitBytes: number): boolean {
   return 3 * text.length > limitBytes && encoder.encode(text).length > limitBytes;
 }
 
+/** Returns the start of the payload of a request that has this idempotency key. */
+export function encodeKey(key: string): Uint8Array {
+  return Uint8Array.of(key.length, ...encoder.encode(key));
+}
+
 export function decodeText(payload: Uint8Array): string {
   return decoder.decode(payload);
 }
@@ -161,8 +171,8 @@ export interface SessionRequest {
 }
 
 export function encodeHello(token: string, cluster = "0", session?: SessionRequest): OutgoingFrame {
-  const { queries, members, seq, json, rateLimits, watches } = Capability;
-  let capabilities = queries | members | seq | json | rateLimits | watches;
+  const { queries, members, seq, json, rateLimits, watches, idempotencyKeys } = Capability;
+  let capabilities = queries | members | seq | json | rateLimits | watches | idempotencyKeys;
   if (session) capabilities |= Capability.session;
   if (session?.timeoutMs) capabilities |= Capability.heartbeats;
   const bytes = new Uint8Array(56);
@@ -185,6 +195,7 @@ export function decodeHelloOk(payload: Uint8Array) {
   const view = viewOf(payload);
   if (payload.length < 72 || view.getBigUint64(0, true) !== magic) throw new Error("the server is not a lockstep node");
   const cluster = view.getBigUint64(64, true);
+  const takesKeys = (view.getUint32(12, true) & Capability.idempotencyKeys) !== 0;
   return {
     session: view.getBigUint64(16, true),
     secret: view.getBigUint64(24, true),
@@ -193,6 +204,8 @@ export function decodeHelloOk(payload: Uint8Array) {
     maxJsonBytes: 2 * view.getUint32(40, true) + 4096,
     replyWindow: Math.min(Math.max(view.getUint32(48, true), 1), 2 ** 16),
     sessionExpiryMs: view.getUint32(52, true),
+    /** It is undefined if the node takes no idempotency keys. */
+    idempotencyWindowMs: takesKeys ? view.getUint32(72, true) : undefined,
     principal: view.getBigUint64(56, true),
     cluster: cluster === 0n ? undefined : cluster.toString(16).padStart(16, "0"),
   };

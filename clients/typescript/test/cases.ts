@@ -139,11 +139,16 @@ export async function eachCall(url: string, options: ClientOptions) {
   return [...new Set(outcomes)];
 }
 
-export async function bothTransports(url: string, options: ClientOptions) {
+export async function withAndWithoutKey(url: string, options: ClientOptions) {
   const client = new Client(url, options);
   await deposit(client);
   await deposit(client, 0, `key-${client.sessionId}`);
   return client.principal;
+}
+
+export async function keyedTogether(url: string) {
+  const client = new Client(url);
+  return Promise.all(["a", "b", "c"].map((key) => outcomeOf(deposit(client, 0, key))));
 }
 
 export async function openOrder(url: string, sessionTimeoutMs: number) {

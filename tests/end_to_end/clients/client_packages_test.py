@@ -27,8 +27,7 @@ def test_python_package_installs(work):
 
 
 def test_typescript_package_installs(work, typescript):
-    dependency = f"{typescript.path}/node_modules/ws"
-    run("npm", "install", "--offline", "--install-links", "--prefix", f"{work}/app", typescript.path, dependency)
+    run("npm", "install", "--offline", "--install-links", "--prefix", f"{work}/app", typescript.path)
     run(
         "env",
         "-C",
@@ -36,7 +35,7 @@ def test_typescript_package_installs(work, typescript):
         "node",
         "--input-type=module",
         "--eval",
-        'import { Client } from "lockstep-client"; import { tlsFetch } from "lockstep-client/node";',
+        'import { Client } from "lockstep-client";',
     )
     assert '"resolved"' not in (root / "clients/typescript/package-lock.json").read_text(), "the lock file has URLs"
 

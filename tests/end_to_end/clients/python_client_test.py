@@ -14,13 +14,14 @@ import lockstep
 import pytest
 
 from client_packages import python_env
+from lockstep._backoff import Backoff
 from lockstep._connection import Ending
 from lockstep._channel import Timeouts
 from lockstep._members import Members
 from lockstep._subscriber import Subscriber
 from node import Process, free_ports, run, timeout_s, wait_until
 from programs import bank, root
-from scripted_member import Member, disconnect, error, event, goodbye, hang, hello_of, item, ok, reply, welcome
+from scripted_member import Member, disconnect, error, event, fatal, goodbye, hang, hello_of, item, ok, reply, welcome
 from support import serve
 
 patient = {"timeout": timeout_s, "silence_timeout": timeout_s}
@@ -140,6 +141,26 @@ def test_the_silence_timeout_stops_growing_at_the_call_timeout():
     assert 30 <= channel._silence_timeout() < 45
 
 
+def test_pauses_are_short_during_a_failover_and_then_take_seconds():
+    backoff = Backoff()
+    pauses = [backoff.next_pause(0.25, attempts_per_round=3, limit=5) for _ in range(180)]
+    assert max(pauses[:40]) <= 0.25
+    late = sorted(set(pauses[-30:]))
+    assert len(late) == 30 and late[19] <= 0.25 and 2.5 <= late[20] and late[29] <= 5
+
+
+def test_a_redirect_clears_only_the_keys_that_the_member_has_not_read():
+    follower = Member(hang, error("not_leader", leader=Member(ok, key_window_ms=0).url), hang)
+
+    async def main():
+        async with lockstep.AsyncClient(follower.url, **patient) as client:
+            calls = [client.request("A", 1, "M", idempotency_key=key) for key in "abc"]
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+    unknown, *replies = run_async(main())
+    assert unknown.idempotency_key == "a" and [each.body for each in replies] == ["done", "done"]
+
+
 def token_function(*steps):
     """Returns a function that calls one of `steps` each time, and returns a token after the last one."""
     left = list(steps)
@@ -175,7 +196,7 @@ def test_a_token_function_that_hangs_is_called_again():
 
 def test_a_client_that_has_connected_outlasts_an_error_of_the_token_function():
     token = token_function(lambda: "token", lambda: 1 / 0)
-    with lockstep.Client(Member(disconnect, ok).url, token=token, **patient) as client:
+    with lockstep.Client(Member(fatal("token_expired"), ok).url, token=token, **patient) as client:
         assert client.request("A", 1, "M").body == "done"
 
 

@@ -22,6 +22,7 @@ errors = {
     "overload": (6, 503, "unavailable", "no"),
     "trapped": (8, 500, "trapped", "no"),
     "halted": (10, 503, "unavailable", "no"),
+    "idempotency_full": (11, 429, "idempotency_full", "no"),
     "no_session": (13, 410, "no_session", "no"),
     "reply_lost": (14, 410, "reply_lost", "yes"),
     "session_moved": (15, 410, "no_session", "no"),
@@ -35,7 +36,7 @@ errors = {
     "rate_limited": (27, 429, "rate_limited", "no"),
 }
 
-Frame = collections.namedtuple("Frame", "kind number ack_distance payload session connection")
+Frame = collections.namedtuple("Frame", "kind number ack_distance payload session connection flags")
 Hello = collections.namedtuple("Hello", "capabilities session secret expiry_ms cluster token")
 
 
@@ -101,6 +102,10 @@ def half_a_reply(connection, frame):
     connection.write(header.pack(100, kinds.index("reply"), 0, 0, frame.number, 0) + b"{")
 
 
+def list_members(connection, _):
+    connection.send("members", 0, "".join(url + "\n" for url in connection.server.members).encode())
+
+
 def welcome(connection, frame):
     member, hello = connection.server, hello_of(frame)
     opens_session = hello.capabilities & 2 and not member.is_halted
@@ -108,13 +113,14 @@ def welcome(connection, frame):
         member.last_session += 1
     connection.session = hello.session or (member.last_session if opens_session else 0)
     if member.members and hello.capabilities & 4:
-        connection.send("members", 0, "".join(url + "\n" for url in member.members).encode())
+        list_members(connection, frame)
     expiry_ms = hello.expiry_ms if hello.capabilities & 8 else member.expiry_ms
     session = (connection.session, connection.session * 7, member.schema)
     limits = (1024, 64, member.window, expiry_ms, 0, member.cluster)
-    connection.send(
-        "hello_ok", 0, struct.pack("<8sHHI3Q4I2Q", b"LOCKSTEP", 2, 1, hello.capabilities, *session, *limits)
-    )
+    takes_keys = member.key_window_ms is not None
+    capabilities = hello.capabilities if takes_keys else hello.capabilities & 255
+    fields = struct.pack("<8sHHI3Q4I2Q", b"LOCKSTEP", 2, 1, capabilities, *session, *limits)
+    connection.send("hello_ok", 0, fields + (struct.pack("<I4x", member.key_window_ms) if takes_keys else b""))
 
 
 ok, hang = reply(), []
@@ -134,6 +140,8 @@ class Member(socketserver.ThreadingTCPServer):
         self.script, self.hellos = list(script), list(hellos)
         self.cluster, self.schema, self.members, self.window, self.expiry_ms = 0xA, 1, [], 64, 600_000
         self.refusal, self.expired_tokens, self.last_session = None, [], 0
+        self.revoked_tokens = []
+        self.key_window_ms = 300_000  # None for a node of version 0.4.
         self.is_halted = False  # A halted member accepts a hello, but opens no new session.
         vars(self).update(attributes)
         threading.Thread(target=self.serve_forever, args=(60,), daemon=True).start()
@@ -143,6 +151,13 @@ class Member(socketserver.ThreadingTCPServer):
 
     def calls(self):
         return self.received("request", "query", "subscribe", "watch")
+
+    def keys(self):
+        return [frame.payload[1 : 1 + frame.payload[0]].decode() for frame in self.calls() if frame.flags & 4]
+
+    def tokens(self):
+        """Returns the token of each connection."""
+        return list({frame.connection: hello_of(frame).token for frame in self.received("hello")}.values())
 
     def starts(self):
         """Returns the middle number of the position of each subscription and watch."""
@@ -161,6 +176,8 @@ class Member(socketserver.ThreadingTCPServer):
             return error("wrong_cluster")
         if hello.token in self.expired_tokens:
             return error("token_expired")
+        if hello.token in self.revoked_tokens:
+            return error("unauthenticated")
         return take(self.hellos) if hello.capabilities & 2 else welcome
 
 
@@ -173,8 +190,8 @@ class Connection(socketserver.StreamRequestHandler):
         with contextlib.suppress(OSError, EOFError):  # The client may abandon the connection at any time.
             self.is_over = not self.upgrade()
             while not self.is_over:
-                length, kind, _, ack_distance, number, _ = header.unpack(self.read(header.size))
-                frame = Frame(kinds[kind], number, ack_distance, self.read(length), self.session, self)
+                length, kind, flags, ack_distance, number, _ = header.unpack(self.read(header.size))
+                frame = Frame(kinds[kind], number, ack_distance, self.read(length), self.session, self, flags)
                 self.server.frames.append(frame)
                 response = self.server.response_to(frame)
                 for step in response if isinstance(response, list) else [response]:

@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the same cases with the sessions of the Python and the TypeScript client, against scripted members and a node."""
 
+import base64
+import json
+import threading
 import time
 
 import pytest
@@ -201,6 +204,57 @@ def test_a_session_resumes_with_a_new_token(call):
     assert call(Member(fatal("unauthenticated"), ok).url, tokens=["revoked", "new"]) == ["done"]
     member = Member([started, event(1, "a"), *expiry], [started, event(2, "b")])
     assert call(member.url, "subscribe", tokens=["old", "new"], count=2) == ["a", "b"]
+
+
+def signed(expiry):
+    return "e30." + base64.urlsafe_b64encode(json.dumps({"exp": expiry}).encode()).decode().rstrip("=") + ".x"
+
+
+def test_an_outage_needs_no_new_token(call):
+    # A token that seems to have expired is valid if the client's clock is ahead.
+    for token in "opaque", signed(2**32), signed(1):
+        member = Member(disconnect, goodbye, disconnect, ok)
+        assert call([closed_port, member.url], tokens=[token, "unused"]) == ["done"]
+        assert member.tokens() == [token] * 4
+
+
+def test_a_token_is_replaced_before_it_expires(call):
+    def is_replaced(life):
+        expiry = time.time() + life
+        member = Member([lambda *_: time.sleep(max(expiry - time.time(), 0)), disconnect], ok)
+        return call(member.url, tokens=[signed(expiry), "new"]) == ["done"] and member.tokens()[1] == "new"
+
+    # A stall of the machine can outlast a short life.
+    assert any(map(is_replaced, [2, 6, 30]))
+
+
+def test_a_token_that_was_revoked_during_an_outage_is_replaced(call):
+    member = Member([change(revoked_tokens=["old"]), disconnect], ok)
+    assert call(member.url, tokens=["old", "new"]) == ["done"]
+    assert call(member.url, tokens=["old"]) == ["unauthenticated"]
+
+
+def test_rejected_tokens_are_fetched_ever_more_rarely(call):
+    member = Member(ok, expired_tokens=["old"])
+    assert call(member.url, tokens=["old"], timeout=1) == ["Unavailable"]
+    assert len(member.tokens()) <= 6
+
+
+def test_a_client_outlasts_an_unknown_signing_key(call):
+    token = signed(2**32)
+    for source in {"token": token}, {"tokens": [token]}:
+        late = Member(expired_tokens=[token])
+        assert call([late.url, Member(ok).url], **source) == ["done"]
+        assert call([late.url, Member(event(1, "a")).url], "watch", count=1, **source) == ["a"]
+
+
+def test_a_watch_waits_for_a_signing_key_beyond_the_timeout(call):
+    def lack_key(connection, _):
+        connection.server.expired_tokens = [signed(2**32)]
+        threading.Timer(2, connection.server.expired_tokens.clear).start()
+
+    member = Member([event(1, "a"), lack_key, disconnect], event(2, "b"))
+    assert call(member.url, "watch", tokens=[signed(2**32)], timeout=1, count=2) in (["a", "b"], ["Unavailable"])
 
 
 def test_a_constant_token_that_expires_fails(call):

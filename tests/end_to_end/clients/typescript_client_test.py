@@ -11,7 +11,7 @@ from browser import Browser
 from client_packages import PageServer, TypeScriptPackage
 from node import run, timeout_s
 from programs import bank, matching_engine
-from scripted_member import Member, error, item
+from scripted_member import Member, error, hang, item, ok
 from support import run_json, serve
 from tokens import Issuer, require_signed_tokens
 
@@ -162,13 +162,41 @@ def test_a_rejected_origin_is_reported(work, in_chromium):
         assert in_chromium("eachCall", "http://" + node.addresses["http"], {}) == ["403 forbidden, executed no"]
 
 
+@pytest.mark.parametrize("platform, suffix", [("node", "cjs"), ("node", "mjs"), ("browser", "mjs")])
+def test_a_bundle_needs_no_other_file(work, package, platform, suffix):
+    source, bundle = Path(package.path, "test/bundled.js"), f"{work}/bundle.{suffix}"
+    source.write_text("""import { Client } from "lockstep-client";
+        new Client(process.argv[2]).request("A", 1, "M", {}).then((reply) => console.log(reply.body));""")
+    flags = f"--platform={platform}", "--format=" + ("cjs" if suffix == "cjs" else "esm"), f"--outfile={bundle}"
+    package.tool("esbuild", str(source), "--bundle", "--minify", *flags)
+    assert run("node", bundle, Member(ok).url).strip() == "done"
+
+
+def test_pauses_are_short_during_a_failover_and_then_take_seconds(package):
+    script = """import { Outage } from "../dist/time.js";
+        let now = 0;
+        performance.now = () => now;
+        const [outage, pauses] = [new Outage(), []];
+        for (; now < 90_000; now += pauses.at(-1)[1]) pauses.push([now, outage.nextPauseMs(3, 5000)]);
+        console.log(JSON.stringify(pauses));"""
+    pauses = node_script(package, script)
+    assert max(pause for at, pause in pauses if at < 10_000) <= 250
+    late = sorted(set([pause for at, pause in pauses if at > 20_000][:30]))
+    assert len(late) == 30 and late[19] <= 250 and 2500 <= late[20] and late[29] <= 5000
+
+
+def test_a_redirect_clears_only_the_keys_that_the_member_has_not_read(in_node):
+    follower = Member(hang, error("not_leader", leader=Member(ok, key_window_ms=0).url), hang)
+    assert in_node("keyedTogether", follower.url) == ["OutcomeUnknown, executed unknown", "done", "done"]
+
+
 def test_tls_options_require_https(package):
     script = """import { Client } from "lockstep-client";
         try { new Client("http://127.0.0.1:1", { tls: {} }); } catch (error) { console.log(`"${error}"`); }"""
     assert node_script(package, script) == "TypeError: the option tls requires URLs that start with https://"
 
 
-def test_one_option_sets_up_tls_for_both_transports(work, start, package, in_node):
+def test_one_option_sets_up_tls(work, start, in_node):
     request = "openssl req -x509 -newkey ed25519 -nodes -addext subjectAltName=IP:127.0.0.1".split()
     for name in "node", "client":
         run(*request, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.pem")
@@ -177,8 +205,5 @@ def test_one_option_sets_up_tls_for_both_transports(work, start, package, in_nod
     url = node.url.replace("http", "https")
     files = {"ca": "node.pem", "cert": "client.pem", "key": "client.key"}
     tls = {option: Path(name).read_text() for option, name in files.items()}
-    assert in_node("bothTransports", url, {"tls": tls}) == "8"
-    script = f"""import {{ tlsFetch }} from "lockstep-client/node";
-        console.log(await cases.bothTransports("{url}", {{ fetch: tlsFetch({json.dumps(tls)}) }}));"""
-    assert node_script(package, script) == 8
+    assert in_node("withAndWithoutKey", url, {"tls": tls}) == "8"
     assert in_node("eachCall", url, {"timeoutMs": 200}) == ["Unavailable, executed no"]

@@ -40,11 +40,9 @@ foreach name, options : headers
       build_by_default: false)
     ready = custom_target(output: name + '_ready.h', depends: library, command: ['touch', '@OUTPUT@'])
     args += ['-include', 'base/pch/lib@0@.a.p/@1@'.format(name, header)]
-    # g++ leaves the contents of a precompiled header out of an object's dependencies. Meson 1.0 rebuilds the object if
-    # `ready` changes, but later versions do so only if the object includes that file.
-    if meson.version().version_compare('>=1.1')
-      args += ['-include', 'base/pch/@0@_ready.h'.format(name)]
-    endif
+    # g++ leaves the contents of a precompiled header out of an object's dependencies. The object therefore also
+    # includes `ready`, which changes with that header.
+    args += ['-include', 'base/pch/@0@_ready.h'.format(name)]
   endif
   set_variable(name + '_dep', declare_dependency(sources: ready, compile_args: args))
 endforeach

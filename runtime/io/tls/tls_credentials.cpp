@@ -135,6 +135,15 @@ int check_client_certificate(X509_STORE_CTX* check, void*) {
   return finish_check(check, is_member ? X509_V_ERR_INVALID_PURPOSE : X509_V_OK);
 }
 
+/// The other side chooses the group of a handshake. OpenSSL's default includes ffdhe8192, with which a stranger can
+/// occupy the thread for many milliseconds (CVE-2002-20001).
+void limit_key_exchange(SSL_CTX* context) {
+  // The first list needs OpenSSL 3.5, and the last is for its FIPS mode.
+  for (const char* groups : {"X25519MLKEM768:X25519:P-256:P-384", "X25519:P-256:P-384", "P-256:P-384"})
+    if (SSL_CTX_set1_groups_list(context, std::string(groups).data()) == 1) break;
+  ERR_clear_error();
+}
+
 void configure_for_members(SSL_CTX* context) {
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
   SSL_CTX_set_cert_verify_callback(context, check_member_certificate, nullptr);
@@ -174,6 +183,7 @@ Result<void> TlsCredentials::reload() {
   LOCKSTEP_ASSERT(context != nullptr && SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) == 1,
                   "OpenSSL must support TLS 1.3");
   files.serves_clients ? configure_for_clients(context) : configure_for_members(context);
+  limit_key_exchange(context);
   SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
   SSL_CTX_set_num_tickets(context, 0);
   // Let SSL_write() accept part of the data, and let a retry pass the data at a different address.

@@ -80,6 +80,8 @@ class Network {
   virtual void resume(ConnectionId connection) = 0;
   /// Closes a connection. Its only further event is `closed`, delivered once all its operations have finished.
   virtual void close(ConnectionId connection) = 0;
+  /// Lets a connection receive before the others when the shared receive buffers have run out.
+  virtual void prioritize(ConnectionId) {}
   /// Returns a connection's addresses, or default values if they are unknown. Makes system calls.
   [[nodiscard]] virtual Endpoints endpoints(ConnectionId) { return {}; }
   /// Returns a connection's socket, or -1. The socket may be closed by the next call of this object or its reactor.

@@ -14,7 +14,7 @@ Result<Endpoint> NetworkSplit::Side::listen(const Endpoint& at) {
 
 Result<ConnectionId> NetworkSplit::Side::connect(const Endpoint& to) {
   auto connection = split_.network_.connect(to);
-  if (connection && index_ == 1) split_.second_connections_.push_back(*connection);
+  if (connection && index_ == 1) split_.add_to_second(*connection);
   return connection;
 }
 
@@ -35,11 +35,16 @@ std::optional<Descriptor> NetworkSplit::Side::release_listener(std::uint32_t ind
   return split_.network_.release_listener(static_cast<std::uint32_t>(found - split_.listeners_.begin()));
 }
 
+[[gnu::noinline]] void NetworkSplit::add_to_second(ConnectionId id) {
+  second_connections_.push_back(id);
+  network_.prioritize(id);
+}
+
 [[gnu::noinline, gnu::flatten]] void NetworkSplit::distribute(std::span<const NetworkEvent> events) {
   for (const NetworkEvent& event : events) {
     if (event.kind == NetworkEventKind::accepted) {
       const Listener& listener = listeners_[event.listener];
-      if (listener.side == 1) second_connections_.push_back(event.connection);
+      if (listener.side == 1) add_to_second(event.connection);
       side(listener.side).events_.push_back(event);
       side(listener.side).events_.back().listener = listener.index;
       continue;

@@ -3,7 +3,8 @@
 
 /// Splits one Network into two sides, for client and peer connections on the same thread. Each side sees only its own
 /// connections. Only first().poll() polls the underlying network, so call it before second().poll() in each iteration.
-/// The events of both sides are valid until the next first().poll(). Not thread-safe.
+/// The events of both sides are valid until the next first().poll(). The connections of second() have priority for
+/// receive buffers. Not thread-safe.
 
 #include <vector>
 
@@ -59,6 +60,7 @@ class NetworkSplit {
   };
 
   void distribute(std::span<const NetworkEvent> events);
+  void add_to_second(ConnectionId id);
   [[nodiscard]] Side& side(std::size_t index) { return index == 0 ? first_ : second_; }
 
   Network& network_;

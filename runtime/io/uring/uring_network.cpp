@@ -204,7 +204,11 @@ void UringNetwork::starve(std::uint32_t slot) {
   if (connection.starved) return;
   connection.starved = true;
   counts_.buffer_shortages.add();
-  starved_.push_back(connections_.id_of(slot));
+  starved_.insert(connection.has_priority ? starved_.begin() : starved_.end(), connections_.id_of(slot));
+}
+
+void UringNetwork::prioritize(ConnectionId id) {
+  if (Connection* const connection = find_open(id)) connection->has_priority = true;
 }
 
 void UringNetwork::prepare() {

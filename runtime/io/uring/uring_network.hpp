@@ -76,6 +76,7 @@ class UringNetwork final : public Network {
   void pause(ConnectionId id) override;
   void resume(ConnectionId id) override;
   void close(ConnectionId id) override;
+  void prioritize(ConnectionId id) override;
   std::optional<Descriptor> release_listener(std::uint32_t index) override;
   std::optional<Descriptor> release(ConnectionId id, std::string& input) override;
   ConnectionId adopt(Descriptor socket) override;
@@ -101,6 +102,7 @@ class UringNetwork final : public Network {
     bool receiving = false;         ///< A multishot receive is in flight.
     bool receives_on_loan = false;  ///< See set_on_loan().
     bool starved = false;           ///< Waiting for a receive buffer.
+    bool has_priority = false;
     bool peer_ended = false;        ///< EOF or an error arrived while paused. resume() reports it.
     int error = 0;                  ///< The errno to report in the `closed` event, or 0.
     std::uint32_t outstanding = 0;  ///< Operations in flight for this connection.

@@ -62,10 +62,11 @@ def print_model(cost_ns):
     print(
         "\nMODEL, not measured: ceilings in million requests per second. It assumes evenly loaded shards and\n"
         "connections, no extra cost for more executors, and a disk and a network that keep up.\n\n"
-        "cores  perimeters  executors  sequencer's thread  all executors  ceiling"
+        "cores  perimeters  executors  busiest I/O thread  all executors  ceiling"
     )
     for cores, perimeters, executors in HOSTS:
-        serial = 1000 / (cost_ns["sequencer"] + cost_ns["journal and replicator"] + cost_ns["perimeter"] / perimeters)
+        raft_ns = cost_ns["sequencer"] + cost_ns["journal and replicator"]
+        serial = 1000 / max(raft_ns, cost_ns["perimeter"] / (perimeters - 1))
         parallel = 1000 * executors / cost_ns["executor"]
         print(f"{cores:5}{perimeters:12}{executors:11}{serial:20.1f}{parallel:15.1f}{min(serial, parallel):9.1f}")
 

@@ -194,8 +194,6 @@ namespace {
 using Stage = Exchange::Stage;
 using Then = Consumed::Then;
 
-constexpr std::size_t max_polled_bytes = 512U << 10U;
-
 Checked<void> apply_idempotency_key(std::string_view key, InboundMessage& message) {
   if (key.empty() || key.size() > max_idempotency_key_bytes)
     return reject(problems::invalid_header, "Idempotency-Key must have 1 to 255 characters", "Idempotency-Key");
@@ -338,12 +336,9 @@ Consumed HttpCodec::take_request(Connection& connection, std::string_view input,
     }
     return {};
   }
-  if (polled_bytes_ > max_polled_bytes) return {0, Then::wait_capacity};
-  const std::size_t output_before = connection.output.size();
-  if (exchange.stage == Stage::reading) polled_bytes_ += *bytes;
   if (const Checked<void> served = serve(connection, arrival_ns); !served) report(connection, served.error());
-  polled_bytes_ += connection.output.size() - output_before;
   if (std::exchange(exchange.awaits_token, false)) return {0, Then::wait_token};
+  if (connection.awaits_conversion()) return {0, Then::wait_conversion};
   return exchange.stage == Stage::encoded ? Consumed{0, Then::wait_capacity} : Consumed{*bytes};
 }
 
@@ -501,8 +496,13 @@ Checked<void> HttpCodec::submit(Connection& connection, const Resource& resource
   const bool is_query = resource.handler->is_query();
   const bool is_stale = LOCKSTEP_TRY(read_staleness(request, is_query));
   LOCKSTEP_TRY(read_switch(request, Header::redirect, "no"));
-  if (std::exchange(exchange.stage, Stage::encoded) == Stage::reading) {
-    const std::span<const std::byte> payload = LOCKSTEP_TRY(bodies_.read(request, resource));
+  if (exchange.stage == Stage::reading) {
+    const std::span<const std::byte> payload = LOCKSTEP_TRY(bodies_.read(connection, request, resource));
+    if (connection.awaits_conversion()) {
+      rates_.refund_message(connection);
+      return {};
+    }
+    exchange.stage = Stage::encoded;
     request.body.assign(reinterpret_cast<const char*>(payload.data()), payload.size());
   }
   InboundMessage message{.message_type = exchange.message_type = resource.handler->message_type,
@@ -598,7 +598,7 @@ Codec::Answered HttpCodec::interrupt(Connection& connection, Interruption why) {
 }
 
 void HttpCodec::report(Connection& connection, const Problem& problem) {
-  metrics_.errors_total[static_cast<std::size_t>(problem.kind.counted_as)].add();
+  metrics_.count_error(connection, problem.kind.counted_as);
   exchange_of(connection).respond(outbox_.open(connection), problem);
 }
 

@@ -60,8 +60,11 @@ class HttpCodec final : public Codec {
 
   HttpCodec(const CodecContext& context, Options options);
 
-  void begin_poll() override { polled_bytes_ = 0; }
   Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) override;
+  std::shared_ptr<Conversion> prepare(const Connection&, std::uint32_t message_type,
+                                      std::span<const std::byte> message) override {
+    return bodies_.prepare(message_type, message);
+  }
   Answered send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) override;
   Answered interrupt(Connection& connection, Interruption why) override;
 
@@ -94,9 +97,6 @@ class HttpCodec final : public Codec {
   EventStream events_;
   WebSockets websockets_;
   std::string openapi_;
-  /// Bytes of requests and immediate responses handled in this poll iteration. Limited, so that HTTP clients cannot
-  /// occupy the thread indefinitely.
-  std::size_t polled_bytes_ = 0;
 };
 
 }  // namespace lockstep::http

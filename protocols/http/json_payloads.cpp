@@ -31,15 +31,17 @@ JsonPayloads::JsonPayloads(const CodecContext& context)
       router_(context.application),
       bodies_(context.application.message_types(), intake_.max_payload_bytes()) {}
 
-PayloadConverter::Converted<PayloadConverter::Target> JsonPayloads::read(wire::FrameKind kind, std::string_view text) {
+PayloadConverter::Converted<PayloadConverter::Target> JsonPayloads::read(Connection& connection, wire::FrameKind kind,
+                                                                         std::string_view text) {
   if (text.substr(0, text.find('\n')).size() > RequestParser::max_header_bytes)
     return failure_of({problems::not_found, "the payload must start with a path and a newline"});
-  const Checked<Target> target = find_target(kind, text);
+  const Checked<Target> target = find_target(connection, kind, text);
   if (!target) return failure_of(target.error(), router_.actor());
   return *target;
 }
 
-Checked<PayloadConverter::Target> JsonPayloads::find_target(wire::FrameKind kind, std::string_view text) {
+Checked<PayloadConverter::Target> JsonPayloads::find_target(Connection& connection, wire::FrameKind kind,
+                                                            std::string_view text) {
   const std::string_view path = text.substr(0, text.find('\n'));
   const Resource resource = LOCKSTEP_TRY(router_.locate(path));
   if (kind == wire::FrameKind::subscribe) {
@@ -52,7 +54,7 @@ Checked<PayloadConverter::Target> JsonPayloads::find_target(wire::FrameKind kind
   if (kind != wire::FrameKind::request && !resource.handler->is_query())
     return reject(problems::invalid_header, "this message is not a query; send it as a request");
   const std::string_view body = text.substr(std::min(text.size(), path.size() + 1));
-  const std::span<const std::byte> message = LOCKSTEP_TRY(bodies_.read(body, *resource.handler));
+  const std::span<const std::byte> message = LOCKSTEP_TRY(bodies_.read(connection, body, *resource.handler));
   return Target{resource.actor, resource.handler->message_type, resource.handler->is_query(), message};
 }
 

@@ -21,14 +21,18 @@ class JsonPayloads final : public PayloadConverter {
   explicit JsonPayloads(const CodecContext& context);
 
   [[nodiscard]] std::size_t max_bytes() const override { return bodies_.max_body_bytes(); }
-  [[nodiscard]] Converted<Target> read(wire::FrameKind kind, std::string_view text) override;
+  [[nodiscard]] Converted<Target> read(Connection& connection, wire::FrameKind kind, std::string_view text) override;
+  [[nodiscard]] std::shared_ptr<Conversion> prepare(std::uint32_t message_type,
+                                                    std::span<const std::byte> message) override {
+    return bodies_.prepare(message_type, message);
+  }
   [[nodiscard]] Converted<std::string_view> print(std::uint32_t message_type,
                                                   std::span<const std::byte> message) override;
   [[nodiscard]] std::string print_error(const wire::ErrorBody& error, std::string_view text) const override;
   [[nodiscard]] std::string print_key_error(wire::WireError error) const override;
 
  private:
-  [[nodiscard]] Checked<Target> find_target(wire::FrameKind kind, std::string_view text);
+  [[nodiscard]] Checked<Target> find_target(Connection& connection, wire::FrameKind kind, std::string_view text);
 
   const Intake& intake_;
   Router router_;

@@ -237,6 +237,46 @@ TEST_CASE("a connection to the HTTP port learns the URLs of the members and of t
   CHECK(error_json(frames[1])["error"]["leader"] == "http://db2:80");
 }
 
+TEST_CASE("large JSON is converted outside the turns, and each request keeps its own message") {
+  PerimeterFixture::Options options;
+  options.application = &application<drawing::Canvas>();
+  SUBCASE("in the polls") {}
+  SUBCASE("on threads") {
+    options.perimeter.converts_on_threads = true;
+  }
+  options.perimeter.rates = std::make_shared<RateTable>(7, std::set<Principal>());  // A request must count once.
+  PerimeterFixture node(options);
+  node.perimeter.serve_json(std::make_unique<http::JsonPayloads>(node.perimeter.codec_context()));
+  const http::HttpCodec::Options web{.browsers = {"", "db1"}};
+  REQUIRE(node.perimeter.listen({}, std::make_unique<http::HttpCodec>(node.perimeter.codec_context(), web)));
+  const auto entry = [](char letter) { return fmt::format(R"({{"name":"{}"}})", std::string(40'000, letter)); };
+  const io::ConnectionId leaving = node.network.connect(1);
+  const io::ConnectionId clients[] = {node.network.connect(0), node.network.connect(1)};
+  node.send_and_poll(leaving, http_request("POST /v1/Canvas/1/Entry", entry('z')));
+  CHECK(node.stamped() == 0);
+  CHECK(node.network.is_paused(leaving));
+  node.network.client_closes(leaving);
+  node.network.client_sends(clients[0], json_hello());
+  std::uint64_t number = 0;
+  for (const char letter : {'a', '"', 'b'}) {
+    ++number;
+    node.network.client_sends(clients[0],
+                              json_frame(FrameKind::request, number, "/v1/Canvas/1/Entry\n" + entry(letter)));
+    node.network.client_sends(clients[1], http_request("POST /v1/Canvas/1/Entry", entry(letter)));
+  }
+  for (const io::ConnectionId client : clients) {
+    std::string output;
+    while (!output.contains(entry('b'))) {
+      REQUIRE_FALSE(output.contains("rate limit"));
+      node.steady_ns += 1000;
+      node.execute_and_poll(1);
+      output += node.network.client_reads(client);
+    }
+    CHECK(output.find(entry('a')) < output.find(entry('b')));
+    CHECK(output.contains("is not valid JSON"));
+  }
+}
+
 TEST_CASE("a later hello cannot change the form of the replies") {
   HttpFixture node;
   const io::ConnectionId client = node.network.connect();

@@ -69,7 +69,7 @@ class WebSockets::WebSocket final : public Framing {
     shared_.decoded.clear();
     pings_ = 0;
     if (wslay_event_recv(context_) != 0) fail(CloseCode::protocol_error, "invalid frame header");
-    const bool is_last = has_ended();
+    const bool is_last = wslay_event_get_read_enabled(context_) == 0;
     return {std::as_bytes(std::span(shared_.decoded)), is_last, !is_last && wslay_event_want_write(context_) != 0};
   }
 
@@ -77,8 +77,6 @@ class WebSockets::WebSocket final : public Framing {
     frame(output);
     send_control_frames(output);
   }
-
-  [[nodiscard]] bool has_ended() const override { return wslay_event_get_read_enabled(context_) == 0; }
 
   void set_close_code(CloseCode code) override { explain_close(code, ""); }
 

@@ -37,7 +37,6 @@ class RespCodec final : public Codec {
  public:
   RespCodec(const resp::Application& application, const CodecContext& context, const io::Endpoint* advertised);
 
-  void begin_poll() override { local_commands_ = 0; }
   Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) override;
   /// Writes a reply, or buffers it until earlier commands complete.
   Answered send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) override;
@@ -76,18 +75,13 @@ class RespCodec final : public Codec {
   resp::Application application_;
   RespParser parser_;
   MessageBuilder builder_;
-  std::string name_;                  ///< Upper-case name of the current command.
-  std::string reply_;                 ///< Reply to the current command, if it is answered without an actor.
-  std::uint32_t local_commands_ = 0;  ///< Commands handled without an actor in this poll iteration.
-  bool awaits_token_ = false;         ///< The current command must run again once its token has been verified.
+  std::string name_;           ///< Upper-case name of the current command.
+  std::string reply_;          ///< Reply to the current command, if it is answered without an actor.
+  bool awaits_token_ = false;  ///< The current command must run again once its token has been verified.
   std::int64_t started_ns_ = -1;
 };
 
 namespace {
-
-/// Limits the commands per poll that are answered without an actor, such as PING. Backpressure does not apply to them,
-/// so they could otherwise occupy the thread indefinitely.
-constexpr std::uint32_t local_commands_per_poll = 4096;
 
 constexpr std::string_view oversized_transaction =
     "-ERR the transaction is larger than [genesis] message_bytes; split it, or pipeline without MULTI\r\n";
@@ -163,7 +157,6 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
       consumed.then = Then::wait_replies;
       return consumed;
     }
-    if (local_commands_ >= local_commands_per_poll) return {consumed.bytes, Then::wait_capacity};
     const RespParsed parsed = parser_.parse(text.substr(consumed.bytes), session.scan);
     if (parsed.status == RespParsed::Status::incomplete) return consumed;
     if (parsed.status == RespParsed::Status::broken) {
@@ -172,10 +165,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
       consumed.then = Then::close_after_replies;
       return consumed;
     }
-    if (parser_.arguments().empty())
-      ++local_commands_;
-    else
-      consumed.then = run(connection, now);
+    if (!parser_.arguments().empty()) consumed.then = run(connection, now);
     if (consumed.must_retry()) return consumed;
     if (session.transaction != nullptr && !session.transaction->is_aborted())
       session.transcript.append(text.substr(consumed.bytes, parsed.bytes));
@@ -206,13 +196,8 @@ bool RespCodec::restore(Connection& connection, std::string_view saved, const No
   session->protocol = version == 3 ? resp::Protocol::resp3 : resp::Protocol::resp2;
   connection.state = std::move(session);
   connection.allowance = 1;
-  auto rest = std::as_bytes(std::span(saved).subspan(line_bytes + 1));
-  for (std::size_t bytes = 1; bytes != 0; rest = rest.subspan(bytes)) {
-    begin_poll();
-    bytes = consume(connection, rest, now).bytes;
-  }
-  // The loop above rebuilt the open MULTI transaction by parsing its commands again. Discard their replies, which the
-  // client already has.
+  // Parsing the commands again rebuilds the open MULTI transaction. The client already has their replies.
+  static_cast<void>(consume(connection, std::as_bytes(std::span(saved).subspan(line_bytes + 1)), now));
   connection.output.clear();
   return true;
 }
@@ -249,6 +234,7 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
     if (command.is_forwarded()) return ask(connection, command, now);
     if (!command.has_reply()) (void)run_built_in(connection, command, now);
   }
+  connection.has_fault |= reply_.starts_with('-');
   reply_now(connection, reply_);
   return name_ == "QUIT" ? Then::close_after_replies : Then::more;
 }
@@ -358,7 +344,7 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
   session.awaits_replies = connection.in_flight != 0 && session.runs_queries != command.is_query();
   if (session.awaits_replies) return Then::wait_replies;
   if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0) [[unlikely]] {
-    metrics_.errors_total[static_cast<std::size_t>(wire::WireError::rate_limited)].add();
+    metrics_.count_error(connection, wire::WireError::rate_limited);
     session.transaction.reset();
     reply_now(connection, "-RATELIMITED " + rate_limit_text(wait_ms) + "\r\n");
     return Then::more;
@@ -387,7 +373,6 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
 /// Queues a reply that needs no actor, such as PONG or an error, after the replies to all earlier commands.
 void RespCodec::reply_now(Connection& connection, std::string_view text) {
   RespSession& session = session_of(connection);
-  ++local_commands_;
   if (session.count == 0) {
     outbox_.open(connection).append(text);
     return;

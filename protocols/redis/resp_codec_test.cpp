@@ -345,7 +345,12 @@ TEST_CASE("a transaction is bounded in targets, size and time") {
   CHECK_FALSE(fixture.network.is_open(client));
 }
 
-TEST_CASE_FIXTURE(Connected, "a flood of commands that need no actor takes turns with other clients") {
+TEST_CASE("a flood of commands that need no actor takes turns with other clients") {
+  SlowHostClock clock;
+  PerimeterFixture::Options options;
+  options.perimeter.budget.clock = &clock;
+  RespFixture fixture(options);
+  const auto client = fixture.client();
   const auto other = fixture.client();
   fixture.send_and_poll(client, std::string(100'000, '\n') + "PING\r\n", 2);
   CHECK(fixture.talk(other, "PING\r\n") == "+PONG\r\n");

@@ -64,6 +64,17 @@ bool is_loopback(const io::Endpoint& at) {
   return inet_pton(AF_INET, at.host.c_str(), &address) == 1 && (ntohl(address.s_addr) >> 24U) == 127;
 }
 
+std::string address_group(const std::string& host) {
+  in6_addr address{};
+  if (inet_pton(AF_INET6, host.substr(0, host.find('%')).c_str(), &address) != 1) return host;
+  constexpr unsigned char nat64_prefix[12] = {0x00, 0x64, 0xff, 0x9b};
+  char text[INET6_ADDRSTRLEN];
+  if (IN6_IS_ADDR_V4MAPPED(&address) || std::memcmp(&address, nat64_prefix, sizeof nat64_prefix) == 0)
+    return inet_ntop(AF_INET, &address.s6_addr[sizeof nat64_prefix], text, sizeof text);
+  std::memset(&address.s6_addr[8], 0, 8);
+  return fmt::format("{}/64", inet_ntop(AF_INET6, &address, text, sizeof text));
+}
+
 }  // namespace lockstep
 
 namespace lockstep::io {

@@ -22,6 +22,10 @@ namespace lockstep {
 /// Returns true for 127.0.0.0/8, ::1 and localhost.
 [[nodiscard]] bool is_loopback(const io::Endpoint& at);
 
+/// Returns the same text for all numeric addresses that count as one client. For IPv6, that is a /64 network, because
+/// one host can use all of it (RFC 8981). An address that embeds an IPv4 address (RFC 4291, RFC 6052) counts as that.
+[[nodiscard]] std::string address_group(const std::string& host);
+
 }  // namespace lockstep
 
 namespace lockstep::io {

@@ -139,7 +139,8 @@ class Authenticator {
   [[nodiscard]] bool uses_tls() const { return tls_.has_value(); }
   [[nodiscard]] bool has_credentials() const { return table_ != nullptr; }
   [[nodiscard]] bool allows_anonymous() const { return access_ == nullptr || access_->allows_anonymous(); }
-  [[nodiscard]] bool has_queued_handshakes() const { return tls_ && tls_->has_queued_handshakes(); }
+  /// Requires uses_tls().
+  [[nodiscard]] io::TlsNetwork& tls() { return *tls_; }
 
   /// Initializes a new connection. It starts as authenticated only if TLS is off and anonymous clients are allowed.
   /// A local connection never uses TLS.
@@ -173,11 +174,10 @@ class Authenticator {
   /// Switches to the latest credentials and keys, and returns true if they have changed. The caller must then
   /// close each connection for which is_revoked() is true.
   bool follow_credentials();
-  /// Returns true if the credentials have changed, a token has expired, or tokens or TLS handshakes wait for a poll.
+  /// Returns true if the credentials have changed, a token has expired, or tokens wait for a poll.
   [[nodiscard]] bool has_work(const Now& now) const {
     if (access_ == nullptr) return false;
-    return !access_->is_current(table_.get()) || have_blocks_changed() || has_queued_handshakes() ||
-           (tokens_ && token_wait_ns(now) == 0);
+    return !access_->is_current(table_.get()) || have_blocks_changed() || (tokens_ && token_wait_ns(now) == 0);
   }
   /// Returns the monotonic time by which an idle thread must poll again.
   [[nodiscard]] std::int64_t deadline_ns(const Now& now) const {

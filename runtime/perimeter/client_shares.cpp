@@ -4,13 +4,15 @@
 #include <map>
 
 #include "base/eviction.hpp"
+#include "runtime/io/sockets.hpp"
 
 namespace lockstep {
 
 void ClientShares::add(Connection& connection, const std::string& remote_host, std::int64_t now_ns) {
   limits_.node_count->fetch_add(1, std::memory_order_relaxed);
+  const std::string address = address_group(remote_host);
   connection.usage = {.serial = ++last_serial_,
-                      .source = siphash13(limits_.hash_secret, std::as_bytes(std::span(remote_host))),
+                      .source = siphash13(limits_.hash_secret, std::as_bytes(std::span(address))),
                       .last_use_ns = now_ns,
                       .window = min_window,
                       .burst = replies_that_fit(limits_.max_reply_bytes)};
@@ -28,10 +30,14 @@ std::vector<Connection*> ClientShares::slot_victims() {
   for (const Connection& connection : connections_.all()) {
     const ConnectionUsage& usage = connection.usage;
     if (usage.serial == 0) continue;
-    const std::uint64_t source = connection.principal != anonymous ? connection.principal : usage.source;
-    holders.push_back({usage.serial, source, usage.uses, usage.last_use_ns});
+    const auto [principal, address] = connection.client();
+    const std::uint64_t source = principal != anonymous ? principal : address;
+    holders.push_back({usage.serial, source, usage.uses, usage.last_use_ns, connection.is_reserved()});
     if (!connection.authenticated) unauthenticated.push_back(holders.back());
   }
+  // The other threads may have most of the node's connections, so the reserve does not depend on this thread's total.
+  if (std::ranges::count(holders, true, &SlotHolder::is_reserved) <= limits_.reserved_connections)
+    std::erase_if(holders, [](const SlotHolder& holder) { return holder.is_reserved; });
   if (holders.empty()) return {};
   // If more than 1/16 of the connections are unauthenticated, evict only from those. A smaller number is normal,
   // because new clients need time to authenticate.
@@ -44,26 +50,51 @@ std::vector<Connection*> ClientShares::slot_victims() {
   return victims;
 }
 
+[[gnu::noinline]] HolderRanking ClientShares::rank_holders() const {
+  std::vector<Principal> principals;
+  for (const Connection& connection : connections_.all())
+    if (connection.usage.serial != 0) principals.push_back(connection.client().first);
+  std::ranges::sort(principals);
+  HolderRanking ranking;
+  for (auto first = principals.begin(); first != principals.end();) {
+    const auto end = std::upper_bound(first, principals.end(), *first);
+    ranking.add({*first, static_cast<std::uint64_t>(end - first)});
+    first = end;
+  }
+  return ranking;
+}
+
+std::uint64_t ClientShares::client_hash(const Connection& connection) const {
+  const auto [principal, address] = connection.client();
+  return principal == anonymous ? address : siphash13(limits_.hash_secret, std::as_bytes(std::span(&principal, 1)));
+}
+
 std::vector<Connection*> ClientShares::memory_victims(const std::function<std::int64_t(Connection&)>& stalled_ns) {
   std::vector<MemoryHolder> holders;
-  std::map<Principal, std::size_t> totals;
+  std::size_t reserved_bytes = 0;
   for (Connection& connection : connections_.all()) {
     if (connection.usage.serial == 0) continue;
     if (connection.state != nullptr) connection.state->shrink();
     connection.keyed.shrink();
     measure(connection);
     holders.push_back({std::to_underlying(connection.route), connection.usage.memory_bytes, stalled_ns(connection)});
-    totals[connection.principal] += connection.usage.memory_bytes;
+    if (connection.is_reserved()) reserved_bytes += connection.usage.memory_bytes;
   }
-  // Never evict an authenticated client (principal) whose connections together use at most an equal share of the memory
-  // limit. The share is per principal, so opening more connections does not increase it.
   std::size_t limit_bytes = limits_.memory_bytes;
-  std::erase_if(holders, [&](const MemoryHolder& holder) {
-    const Principal principal = connections_.find(RouteId{holder.id})->principal;
-    const bool is_spared = principal != anonymous && totals[principal] <= limits_.memory_bytes / totals.size();
-    if (is_spared) limit_bytes -= holder.bytes;
-    return is_spared;
-  });
+  const auto spare = [&](const auto& is_spared) {
+    std::erase_if(holders, [&](const MemoryHolder& holder) {
+      if (!is_spared(*connections_.find(RouteId{holder.id}))) return false;
+      limit_bytes -= holder.bytes;
+      return true;
+    });
+  };
+  if (reserved_bytes <= limit_bytes / 2) spare([](const Connection& each) { return each.is_reserved(); });
+  // Never evict a principal whose connections together use at most an equal share of the remaining memory. Opening more
+  // connections therefore does not increase a share.
+  std::map<Principal, std::size_t> totals;
+  for (const MemoryHolder& holder : holders) totals[connections_.find(RouteId{holder.id})->principal] += holder.bytes;
+  const std::size_t share_bytes = limit_bytes / std::max<std::size_t>(totals.size(), 1);
+  spare([&](const Connection& each) { return each.principal != anonymous && totals[each.principal] <= share_bytes; });
   std::vector<Connection*> victims;
   for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), limit_bytes))
     victims.push_back(connections_.find(RouteId{victim.id}));

@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "lockstep/detail/siphash.hpp"
+#include "runtime/core/largest_holders.hpp"
 #include "runtime/io/tls/tls_network.hpp"
 #include "runtime/perimeter/connection.hpp"
 
@@ -27,6 +28,8 @@ class ClientShares {
  public:
   struct Limits {
     std::size_t memory_bytes = 256U << 20;  ///< Total size of the buffers of all connections.
+    /// The principals of the credentials file are not evicted while they have at most this many connections here.
+    std::uint32_t reserved_connections = 0;
     /// Once this many requests are in flight in total, the node counts as busy. Each connection may then have only its
     /// guaranteed number of requests in flight (ConnectionUsage::window).
     std::uint32_t shared_in_flight = 1024;
@@ -45,14 +48,19 @@ class ClientShares {
   void remove(Connection& connection, std::int64_t now_ns);
   /// Returns the number of connections, on all threads, that are not closing.
   [[nodiscard]] std::uint32_t node_count() const { return limits_.node_count->load(std::memory_order_relaxed); }
-  /// Returns the connections to close so that a new one fits. The result is empty if this thread has no connections.
+  /// Returns the connections to close so that a new one fits. The result may be empty.
   [[nodiscard]] std::vector<Connection*> slot_victims();
+  /// Returns the principals with the most connections.
+  [[nodiscard]] HolderRanking rank_holders() const;
+  /// Returns a hash of Connection::client().
+  [[nodiscard]] std::uint64_t client_hash(const Connection& connection) const;
 
   /// Updates the memory total after the connection's buffers have changed.
   void measure(Connection& connection) {
     std::size_t bytes = connection.input.capacity() + connection.output.capacity() + connection.outgoing.capacity() +
-                        connection.postponed.bytes();
+                        connection.postponed.bytes() + connection.unread.memory_bytes();
     if (connection.state != nullptr) bytes += connection.state->memory_bytes();
+    if (connection.conversion != nullptr) bytes += connection.conversion->memory_bytes;
     if (connection.tls != TlsState::off)
       bytes += io::TlsNetwork::memory_bytes(connection.tls == TlsState::handshaking, connection.unsent_bytes());
     bytes += connection.keyed.memory_bytes();

@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include "runtime/io/sockets.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::client_shares_test {
@@ -26,6 +27,22 @@ TEST_CASE("a flood of connections stays within max_connections and locks no clie
   CHECK(round_trip(fixture, established, 1) == 1);
   CHECK(fixture.network.open_count() == 8);
   CHECK(fixture.perimeter.metrics().connections_rejected_total.value() == 94);
+}
+
+TEST_CASE("an IPv6 /64 is one address, and an embedded IPv4 address is its own") {
+  CHECK(address_group("2001:db8:0:1:a:b:c:d") == "2001:db8:0:1::/64");
+  CHECK(address_group("fe80::1%eth0") == "fe80::/64");
+  for (const char* host : {"192.0.2.7", "::ffff:192.0.2.7", "64:ff9b::c000:207"})
+    CHECK(address_group(host) == "192.0.2.7");
+  ConnectionTable table(1, RouteId::none);
+  ClientShares shares(table, {});
+  const auto client_at = [&](const char* host) {
+    Connection connection;
+    shares.add(connection, host, 0);
+    return connection.client();
+  };
+  CHECK(client_at("2001:db8::1") == client_at("2001:db8::ffff:2"));
+  CHECK(client_at("2001:db8::1") != client_at("2001:db8:0:1::1"));
 }
 
 TEST_CASE("unread replies and partial frames share one memory limit, and time out") {

@@ -6,6 +6,14 @@
 
 namespace lockstep {
 
+void PerimeterMetrics::count_error(Connection& connection, wire::WireError error) {
+  using enum wire::WireError;
+  errors_total[static_cast<std::size_t>(error)].add();
+  const bool is_state_of_node = error == overload || error == not_leader || error == halted || error == behind ||
+                                error == stopping || error == quarantined;
+  connection.has_fault |= !is_state_of_node;
+}
+
 wire::WireError rejection(Admission admission) {
   switch (admission) {
     case Admission::unknown_type:

@@ -2,11 +2,13 @@
 #pragma once
 
 /// The interface between the perimeter and a client protocol. A codec decodes requests and encodes replies, but
-/// performs no I/O. Each client I/O thread has one codec per protocol, and calls it once per socket read or reply.
+/// performs no I/O. Each client I/O thread has one codec per protocol, and calls it once per turn or reply. A turn
+/// offers at most 8 KiB of new input (poll_budget.hpp), so a codec needs no limit of its own on its work.
 
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -17,6 +19,7 @@
 #include "lockstep/wire.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/core/largest_holders.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/intake.hpp"
 
@@ -34,6 +37,7 @@ struct Consumed {
     wait_capacity,        ///< Retry the remaining bytes when the sequencer or executor has capacity.
     wait_replies,         ///< Retry the remaining bytes after in-flight requests complete.
     wait_token,           ///< Retry the remaining bytes once the token in them has been verified.
+    wait_conversion,      ///< Retry the remaining bytes once Connection::conversion is done.
     wait_output,          ///< Retry the remaining bytes after the client has read some replies.
     close_after_replies,  ///< Complete in-flight requests, then close.
     close_after_flush,    ///< Flush the output, then close.
@@ -46,7 +50,8 @@ struct Consumed {
 
   /// Returns true if the codec has left a complete request in the input.
   [[nodiscard]] bool must_retry() const {
-    return then == Then::wait_capacity || then == Then::wait_replies || then == Then::wait_token;
+    return then == Then::wait_capacity || then == Then::wait_replies || then == Then::wait_token ||
+           then == Then::wait_conversion;
   }
 };
 
@@ -81,6 +86,8 @@ struct PerimeterMetrics {
   Counter memory_bytes;                ///< Size of the buffers of all connections.
   Counter cut_off_total;               ///< Clients disconnected for not reading replies or holding too much memory.
   Counter overdue_total;               ///< Clients disconnected by the frame or handshake timeout.
+  Counter useless_total;               ///< Clients disconnected for sending only useless input.
+  Counter spent_budgets_total;         ///< Polls that used their whole PollBudget.
   Counter received_bytes_total;
   Counter sent_bytes_total;
   Counter requests_total;
@@ -88,6 +95,7 @@ struct PerimeterMetrics {
   Counter session_records_total;  ///< Session open, resume and close records submitted.
   Counter replies_total;
   Counter subscriptions;
+  Counter subscriptions_rejected_total;  ///< Because the client had its share.
   Counter stream_events_total;
   Counter stream_gaps_total;
   Counter outstanding_total;                     ///< Requests still in flight at the shutdown deadline.
@@ -95,6 +103,11 @@ struct PerimeterMetrics {
   Counter holds_total;                           ///< Times a connection was paused by backpressure.
   Counter errors_total[wire::wire_error_count];  ///< Error counts, indexed by WireError.
   LatencyHistogram request_latency;
+  LargestHolders connection_holders;
+  LargestHolders subscription_holders;
+
+  /// Counts an error that a codec sends, and notes in the connection if it is the client's fault.
+  void count_error(Connection& connection, wire::WireError error);
 };
 
 /// The parts of one client I/O thread that a codec uses. They outlive the codec.
@@ -144,10 +157,13 @@ class Codec {
   Codec& operator=(const Codec&) = delete;
   virtual ~Codec() = default;
 
-  /// Starts a poll iteration. A codec limits its work per iteration, so that it cannot delay Raft on the same thread.
-  virtual void begin_poll() {}
   /// Consumes complete requests from the start of `bytes`, and adds those that it submits to Connection::in_flight.
   [[nodiscard]] virtual Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) = 0;
+  /// Returns the conversion that must be done before a large reply or event can be encoded, or null if there is none.
+  [[nodiscard]] virtual std::shared_ptr<Conversion> prepare(const Connection&, std::uint32_t /*message_type*/,
+                                                            std::span<const std::byte> /*message*/) {
+    return nullptr;
+  }
   /// Encodes a reply. Ignores a reply that the connection does not wait for.
   [[nodiscard]] virtual Answered send_reply(Connection& connection, const ReplyFrame& reply,
                                             std::span<const std::byte> payload) = 0;

@@ -5,8 +5,40 @@
 
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/perimeter/outbox.hpp"
 
 namespace lockstep {
+
+[[gnu::noinline]] void UnreadBytes::append(std::span<const std::byte> bytes, Outbox& pool) {
+  constexpr std::size_t max_growth_bytes = 64U << 10U;
+  if (buffers_.empty() || buffers_.back().capacity() - buffers_.back().size() < bytes.size()) {
+    std::string& buffer = buffers_.emplace_back(pool.take_buffer());
+    buffer.reserve(std::max(bytes.size(), std::min(size_, max_growth_bytes)));
+    memory_bytes_ += buffer.capacity();
+  }
+  buffers_.back().append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+  size_ += bytes.size();
+}
+
+std::span<const std::byte> UnreadBytes::take(std::size_t max_bytes) {
+  const std::string_view bytes = std::string_view(buffers_.front()).substr(taken_bytes_, max_bytes);
+  taken_bytes_ += bytes.size();
+  size_ -= bytes.size();
+  return std::as_bytes(std::span(bytes));
+}
+
+[[gnu::noinline]] void UnreadBytes::release_taken(Outbox& pool) {
+  if (buffers_.empty() || taken_bytes_ != buffers_.front().size()) return;
+  memory_bytes_ -= buffers_.front().capacity();
+  pool.release_buffer(buffers_.front());
+  buffers_.erase(buffers_.begin());
+  taken_bytes_ = 0;
+}
+
+[[gnu::noinline]] void UnreadBytes::clear(Outbox& pool) {
+  for (std::string& buffer : buffers_) pool.release_buffer(buffer);
+  *this = {};
+}
 
 ConnectionTable::ConnectionTable(std::uint32_t max_connections, RouteId base)
     : max_connections_(max_connections),
@@ -53,7 +85,8 @@ Connection* ConnectionTable::find(RouteId route) {
 }
 
 void ConnectionTable::release(Connection& connection) {
-  by_network_slot_[network_slot(connection.id)] = nullptr;
+  // The network may have given the slot of a disconnected client to a new one.
+  if (Connection*& slot = by_network_slot_[network_slot(connection.id)]; slot == &connection) slot = nullptr;
   by_counter_[counter_of(connection.route) & (by_counter_.size() - 1)] = nullptr;
   connection = Connection{};
   free_.push_back(&connection);

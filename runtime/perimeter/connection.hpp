@@ -15,6 +15,7 @@
 #include <memory>
 #include <span>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/descriptor.hpp"
@@ -22,7 +23,9 @@
 #include "lockstep/address.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/postponed_queries.hpp"
+#include "runtime/core/principals.hpp"
 #include "runtime/io/network.hpp"
+#include "runtime/perimeter/conversion.hpp"
 #include "runtime/perimeter/keyed_requests.hpp"
 
 namespace lockstep {
@@ -69,6 +72,7 @@ class RequestTimer {
 };
 
 class Codec;
+class Outbox;
 struct Connection;
 struct RateUsage;
 
@@ -106,8 +110,6 @@ class Framing : public CodecState {
   [[nodiscard]] virtual Decoded decode(std::span<const std::byte> bytes) = 0;
   /// Appends the responses to the client's control frames.
   virtual void answer(std::string& output) = 0;
-  /// Returns true once decode() has reported `is_last`.
-  [[nodiscard]] virtual bool has_ended() const = 0;
   /// Sets the code of the last frame, unless it has one.
   virtual void set_close_code(CloseCode code) = 0;
   /// Appends the last frame. Later output is discarded.
@@ -119,11 +121,14 @@ class Framing : public CodecState {
 /// Why a connection's input is not being read.
 enum class Hold : std::uint8_t {
   none,
-  capacity,  ///< The node's request or query queue is full.
-  replies,   ///< The connection has reached its limit of in-flight requests.
-  token,     ///< Another thread verifies the client's signed token.
-  handover,  ///< The node is upgrading, and the new executable will process the input.
-  ignored,   ///< The connection is going to close, and its input is never read again.
+  turn,        ///< Other connections have their turns first.
+  rate,        ///< The client keeps exceeding its rate limit.
+  capacity,    ///< The node's request or query queue is full.
+  replies,     ///< The connection has reached its limit of in-flight requests.
+  token,       ///< Another thread verifies the client's signed token.
+  conversion,  ///< Another thread converts the client's next request.
+  handover,    ///< The node is upgrading, and the new executable will process the input.
+  ignored,     ///< The connection is going to close, and its input is never read again.
 };
 
 /// The life cycle of a connection. Connection::advance_to() makes every transition.
@@ -147,10 +152,41 @@ struct DeadlineLink {
   Connection* next = nullptr;
 };
 
+/// An entry's place in a circular list. Both pointers are null while it is in none.
+template <class Entry>
+struct RingLink {
+  Entry* previous = nullptr;
+  Entry* next = nullptr;
+};
+
+/// Bytes from a socket that wait for the connection's turn. Each is copied once, however many arrive.
+class UnreadBytes {
+ public:
+  /// Draws its buffers from `pool`, and returns them there.
+  void append(std::span<const std::byte> bytes, Outbox& pool);
+  /// Removes and returns up to `max_bytes`, and at least one. They are valid until the next call of any other function.
+  [[nodiscard]] std::span<const std::byte> take(std::size_t max_bytes);
+  /// Call after each take(), once its bytes have been used.
+  void release_taken(Outbox& pool);
+  void clear(Outbox& pool);
+
+  [[nodiscard]] std::size_t size() const { return size_; }
+  [[nodiscard]] std::size_t memory_bytes() const { return memory_bytes_; }
+
+ private:
+  std::vector<std::string> buffers_;
+  std::size_t taken_bytes_ = 0;  ///< Of the first buffer.
+  std::size_t size_ = 0;
+  std::size_t memory_bytes_ = 0;
+};
+
+/// Identifies those connections that count as one client: a principal, or else an anonymous client's address.
+using ClientKey = std::pair<Principal, std::uint64_t>;
+
 /// What a connection uses of the resources that all clients share. Maintained by ClientShares.
 struct ConnectionUsage {
   std::uint64_t serial = 0;  ///< Higher for a newer connection.
-  std::uint64_t source = 0;  ///< Hash of the client's IP address.
+  std::uint64_t source = 0;  ///< Hash of the address_group() of the client's IP address.
   std::uint64_t uses = 0;    ///< Number of socket reads that completed at least one frame.
   std::int64_t last_use_ns = 0;
   std::size_t memory_bytes = 0;
@@ -170,6 +206,7 @@ struct Connection {
   std::int64_t close_deadline_ns = 0;  ///< Monotonic time at which a closing connection stops waiting to flush.
   ConnectionStage stage = ConnectionStage::open;
   Hold hold = Hold::none;
+  bool is_disconnected = false;  ///< The socket has closed, and the client's last input waits for its turn.
 
   // The native protocol's handshake and session.
   bool is_on_http_port = false;         ///< The connection has switched from HTTP to the native protocol.
@@ -198,12 +235,25 @@ struct Connection {
   bool sending = false;        ///< A send is in flight; `outgoing` must not change.
   bool dirty = false;          ///< Queued for the next Outbox::flush().
 
-  // Input and its pauses, maintained by Perimeter. `input` is empty if the codec has consumed all received bytes.
-  bool awaits_output = false;     ///< `input` holds commands that wait until the client reads its replies.
-  bool is_overdue = false;        ///< The frame timeout has expired.
-  std::string input;              ///< A partial frame, or input buffered while paused.
-  std::size_t decoded_bytes = 0;  ///< Bytes at the start of `input` that the codec has consumed.
-  DeadlineLink frame_deadline;    ///< Deadline for receiving the rest of a frame or handshake.
+  // Input and its pauses, maintained by Perimeter. Bytes pass from `unread` through TLS and the framing to `input`.
+  // Both are empty if the codec has consumed all received bytes.
+  bool is_paused = false;          ///< The network does not read the socket.
+  bool must_retry = false;         ///< The codec has left a complete request in `input`.
+  bool has_last_input = false;     ///< The framing has reported Decoded::is_last.
+  bool has_fault = false;          ///< A codec has rejected input for a fault of the client.
+  bool awaits_output = false;      ///< `input` holds commands that wait until the client reads its replies.
+  bool is_overdue = false;         ///< The frame timeout has expired.
+  std::string input;               ///< A partial frame, or input buffered while paused.
+  std::size_t decoded_bytes = 0;   ///< Bytes at the start of `input` that the codec has consumed.
+  std::size_t withheld_bytes = 0;  ///< Bytes at the end of `input` that the codec gets in later turns.
+  UnreadBytes unread;
+  std::shared_ptr<Conversion> conversion;  ///< Of a large request in `input`. Created by the codec.
+  RingLink<Connection> turn;               ///< Maintained by TurnQueue, like the next field.
+  std::uint32_t turn_queue = 0;
+  std::int64_t limited_until_ns = 0;  ///< If not 0, RateLimiter wants a pause until this monotonic time.
+  std::int64_t useless_bytes = 0;     ///< Input without a result, since the next field's monotonic time.
+  std::int64_t useless_since_ns = 0;
+  DeadlineLink frame_deadline;  ///< Deadline for receiving the rest of a frame or handshake.
   /// If nonzero, the next request may have been waiting in the node or its kernel since this cluster time.
   std::int64_t waiting_since_ns = 0;
   std::int64_t paused_at_ns = 0;   ///< Monotonic time at which the latest pause began.
@@ -239,6 +289,15 @@ struct Connection {
   [[nodiscard]] bool is_closed() const { return stage == ConnectionStage::closed; }
   [[nodiscard]] bool is_free() const { return id == io::ConnectionId::none; }
 
+  [[nodiscard]] ClientKey client() const {
+    return authenticated && principal != anonymous ? ClientKey(principal, 0) : ClientKey(anonymous, usage.source);
+  }
+  /// Returns true for a principal of the credentials file, which may use the reserve of each shared resource.
+  [[nodiscard]] bool is_reserved() const { return authenticated && has_reserve(principal); }
+
+  /// Returns the number of received bytes that the codec has not seen.
+  [[nodiscard]] std::size_t backlog_bytes() const { return withheld_bytes + unread.size(); }
+  [[nodiscard]] bool awaits_conversion() const { return conversion != nullptr && !conversion->is_done; }
   [[nodiscard]] bool has_unfinished_request() const { return state != nullptr && state->is_unfinished(); }
   [[nodiscard]] bool has_partial_input() const { return !input.empty() || has_unfinished_request(); }
   [[nodiscard]] std::span<const std::byte> pending_input() const {
@@ -258,7 +317,7 @@ struct Connection {
   /// replies. The node keeps receiving meanwhile, because many clients send a whole pipeline before they read. Once the
   /// postponed commands are larger than the unsent replies, postponing no longer saves memory, so the commands run.
   [[nodiscard]] bool should_await_output(std::size_t input_bytes) const {
-    return unsent_bytes() > min_output_bytes && unsent_bytes() > input_bytes;
+    return unsent_bytes() > min_output_bytes && unsent_bytes() > input_bytes + backlog_bytes();
   }
 };
 

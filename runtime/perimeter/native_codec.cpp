@@ -19,8 +19,6 @@ using wire::WireError;
 
 /// Size limit for a hello frame. It leaves room for a signed token, and for later versions to add fields.
 constexpr std::uint32_t max_hello_bytes = 16U << 10U;
-/// No further JSON is parsed in a poll after this much, so that its clients cannot delay Raft.
-constexpr std::size_t max_polled_json_bytes = 256U << 10U;
 /// The capabilities that change the form of a reply.
 constexpr std::uint32_t reply_capabilities =
     wire::capability_json | wire::capability_seq | wire::capability_idempotency_keys;
@@ -176,12 +174,10 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
 [[gnu::noinline]] Consumed::Then NativeCodec::take_json_message(Connection& connection, const FrameHeader& header,
                                                                 std::span<const std::byte> payload,
                                                                 std::int64_t arrival_ns) {
-  if (polled_json_bytes_ > max_polled_json_bytes) {
-    rates_.refund_message(connection);
-    return Then::wait_capacity;
-  }
   const std::pair frame(connection.route, header.request);
-  if (waiting_json_ != frame && !read_json(connection, header, payload)) return Then::more;
+  if (waiting_json_ != frame) {
+    if (const auto then = read_json(connection, header, payload)) return *then;
+  }
   InboundMessage message = message_of(connection, header, json_target_.message);
   message.message_type = json_target_.id;
   message.address_to(json_target_.actor);
@@ -190,19 +186,22 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
   return then;
 }
 
-/// Converts a payload into json_target_. Returns false after it has sent an error instead.
-bool NativeCodec::read_json(Connection& connection, const FrameHeader& header, std::span<const std::byte> payload) {
-  constexpr std::size_t overhead_bytes = 128;  // A frame takes time even if it is empty.
-  polled_json_bytes_ += payload.size() + overhead_bytes;
+/// Converts a payload into json_target_. Returns a value instead if it has sent an error, or if the frame must wait.
+std::optional<Consumed::Then> NativeCodec::read_json(Connection& connection, const FrameHeader& header,
+                                                     std::span<const std::byte> payload) {
   waiting_json_.reset();
-  const auto target = json_->read(header.kind, {reinterpret_cast<const char*>(payload.data()), payload.size()});
+  const auto target =
+      json_->read(connection, header.kind, {reinterpret_cast<const char*>(payload.data()), payload.size()});
   if (!target) {
-    polled_json_bytes_ += target.error().text.size();
     append_error(connection, header.request, {target.error().code}, target.error().text);
-    return false;
+    return Then::more;
+  }
+  if (connection.awaits_conversion()) {
+    rates_.refund_message(connection);
+    return Then::wait_conversion;
   }
   json_target_ = *target;
-  return true;
+  return std::nullopt;
 }
 
 [[gnu::always_inline]] inline Consumed::Then NativeCodec::submit(Connection& connection, const FrameHeader& header,
@@ -238,6 +237,11 @@ Consumed::Then NativeCodec::handle_unadmitted(Connection& connection, std::uint6
 }
 
 // Replies.
+
+std::shared_ptr<Conversion> NativeCodec::prepare(const Connection& connection, std::uint32_t message_type,
+                                                 std::span<const std::byte> message) {
+  return uses_json(connection) ? json_->prepare(message_type, message) : nullptr;
+}
 
 Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply,
                                         std::span<const std::byte> payload) {
@@ -328,7 +332,7 @@ Consumed::Then NativeCodec::take_keyed_json(Connection& connection, const FrameH
   InboundMessage message = message_of(connection, header, {});
   const std::pair frame(connection.route, header.request);
   if (std::exchange(waiting_json_, std::nullopt) != frame) {
-    const auto target = json_->read(header.kind, text);
+    const auto target = json_->read(connection, header.kind, text);
     if (!target) {
       const auto& [code, json, actor] = target.error();
       if (!actor || arrival_ns >= limits_.old_retries_until_ns) {
@@ -338,6 +342,10 @@ Consumed::Then NativeCodec::take_keyed_json(Connection& connection, const FrameH
       message.message_type = 0;
       message.address_to(*actor);
       return submit_keyed(connection, key, message, {.error = code, .error_json = json}, arrival_ns);
+    }
+    if (connection.awaits_conversion()) {
+      rates_.refund_message(connection);
+      return Then::wait_conversion;
     }
     json_target_ = *target;
   }
@@ -609,7 +617,6 @@ std::optional<std::string> NativeCodec::save(const Connection& connection) const
 /// Takes a `subscribe` or `watch` frame.
 Consumed::Then NativeCodec::take_subscription(Connection& connection, const FrameHeader& header,
                                               std::span<const std::byte> payload) {
-  if (uses_json(connection) && polled_json_bytes_ > max_polled_json_bytes) return Then::wait_capacity;
   if (const std::uint32_t wait_ms = rates_.count_message(connection); wait_ms != 0)
     return reject_for_rate(connection, header.request, wait_ms);
   const bool has_string_key = (header.flags & wire::flag_string_key) != 0;
@@ -624,7 +631,7 @@ Consumed::Then NativeCodec::take_subscription(Connection& connection, const Fram
   if (payload.size() < sizeof(wire::Subscribe)) return close_with_error(connection, 0, WireError::malformed);
   std::span<const std::byte> message = payload.subspan(sizeof(wire::Subscribe));
   if (uses_json(connection)) {
-    if (!read_json(connection, header, message)) return Then::more;
+    if (const auto then = read_json(connection, header, message)) return *then;
     request.actor = json_target_.actor;
     request.stream = json_target_.id;
     message = json_target_.message;
@@ -776,7 +783,7 @@ void NativeCodec::append_error(Connection& connection, std::uint64_t request, co
   append(output, error);
   output.append(text);
   if (request == 0) connection.set_close_code(close_code_of(error.code));
-  metrics_.errors_total[static_cast<std::size_t>(error.code)].add();
+  metrics_.count_error(connection, error.code);
 }
 
 }  // namespace lockstep

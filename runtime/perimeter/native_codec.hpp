@@ -49,8 +49,12 @@ class PayloadConverter {
   virtual ~PayloadConverter() = default;
   /// Returns the size limit of a client's payload.
   [[nodiscard]] virtual std::size_t max_bytes() const = 0;
-  /// Reads the path and the message of a request, query, subscription or watch.
-  [[nodiscard]] virtual Converted<Target> read(wire::FrameKind kind, std::string_view text) = 0;
+  /// Reads the path and the message of a request, query, subscription or watch. The message is missing if the
+  /// connection then awaits_conversion().
+  [[nodiscard]] virtual Converted<Target> read(Connection& connection, wire::FrameKind kind, std::string_view text) = 0;
+  /// See Codec::prepare().
+  [[nodiscard]] virtual std::shared_ptr<Conversion> prepare(std::uint32_t message_type,
+                                                            std::span<const std::byte> message) = 0;
   /// Converts a reply or an event. `message` must be 16-byte aligned.
   [[nodiscard]] virtual Converted<std::string_view> print(std::uint32_t message_type,
                                                           std::span<const std::byte> message) = 0;
@@ -80,8 +84,9 @@ class NativeCodec final : public Codec, private StreamSink {
 
   void serve_json(std::unique_ptr<PayloadConverter> converter) { json_ = std::move(converter); }
 
-  void begin_poll() override { polled_json_bytes_ = 0; }
   Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) override;
+  std::shared_ptr<Conversion> prepare(const Connection& connection, std::uint32_t message_type,
+                                      std::span<const std::byte> message) override;
   Answered send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) override;
   Answered interrupt(Connection& connection, Interruption why) override;
   [[nodiscard]] std::optional<std::string> save(const Connection& connection) const override;
@@ -97,8 +102,8 @@ class NativeCodec final : public Codec, private StreamSink {
                                   std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] Then take_json_message(Connection& connection, const wire::FrameHeader& header,
                                        std::span<const std::byte> payload, std::int64_t arrival_ns);
-  [[nodiscard]] bool read_json(Connection& connection, const wire::FrameHeader& header,
-                               std::span<const std::byte> payload);
+  [[nodiscard]] std::optional<Then> read_json(Connection& connection, const wire::FrameHeader& header,
+                                              std::span<const std::byte> payload);
   [[nodiscard]] Then submit(Connection& connection, const wire::FrameHeader& header, const InboundMessage& message,
                             bool is_query, std::int64_t arrival_ns);
   [[nodiscard]] Then handle_unadmitted(Connection& connection, std::uint64_t request, Admission admission);
@@ -163,7 +168,6 @@ class NativeCodec final : public Codec, private StreamSink {
   PayloadConverter::Target json_target_;  // The result of read_json().
   // The connection and the number of the frame in json_target_, if that frame waits for capacity.
   std::optional<std::pair<RouteId, std::uint64_t>> waiting_json_;
-  std::size_t polled_json_bytes_ = 0;
 };
 
 }  // namespace lockstep

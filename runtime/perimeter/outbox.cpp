@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/outbox.hpp"
 
+#include <algorithm>
+#include <span>
 #include <utility>
 
 namespace lockstep {
@@ -10,6 +12,7 @@ constexpr std::size_t max_spare_bytes = 16U << 20;
 /// Larger buffers are freed instead of pooled.
 constexpr std::size_t largest_kept_bytes = 256 * 1024;
 constexpr std::size_t first_bytes = 4096;
+constexpr std::ptrdiff_t max_flushed_connections = 128;
 
 }  // namespace
 
@@ -20,10 +23,12 @@ constexpr std::size_t first_bytes = 4096;
 }
 
 [[gnu::flatten]] void Outbox::flush(std::int64_t now_ns) {
-  for (Connection* const connection : dirty_) {
+  const auto end =
+      std::ssize(dirty_) > max_flushed_connections ? dirty_.begin() + max_flushed_connections : dirty_.end();
+  for (Connection* const connection : std::span(dirty_.begin(), end)) {
     connection->dirty = false;
     if (connection->output.empty()) release_buffer(connection->output);
-    if (connection->is_closed() || connection->sending) continue;
+    if (connection->is_closed() || connection->sending || connection->is_disconnected) continue;
     if (connection->outgoing.empty()) {
       if (connection->framing != nullptr) [[unlikely]]
         connection->framing->finish(connection->output);
@@ -31,7 +36,7 @@ constexpr std::size_t first_bytes = 4096;
     }
     if (!connection->outgoing.empty()) send_piece(*connection, now_ns);
   }
-  dirty_.clear();
+  dirty_.erase(dirty_.begin(), end);
 }
 
 void Outbox::send_piece(Connection& connection, std::int64_t now_ns) {
@@ -57,6 +62,8 @@ void Outbox::discard(Connection& connection) {
   deadlines_.stop(connection);
   release_buffer(connection.input);
   connection.decoded_bytes = 0;
+  connection.withheld_bytes = 0;
+  connection.unread.clear(*this);
   release_buffer(connection.output);
 }
 

@@ -35,7 +35,7 @@ class Outbox {
     return connection.output;
   }
 
-  /// Sends buffered output.
+  /// Sends the buffered output of up to 128 connections, which bounds the kernel's work in one poll.
   void flush(std::int64_t now_ns);
   /// Returns true if flush() has something to send.
   [[nodiscard]] bool has_output() const { return !dirty_.empty(); }

@@ -16,6 +16,21 @@ namespace {
 /// entry until the network reports it closed.
 constexpr std::uint32_t closing_slots = 128;
 
+/// The new input of one turn. TLS gets less, because each 27 bytes can make it derive new keys (RFC 8446, 4.6.3).
+constexpr std::size_t turn_bytes = 8U << 10U;
+constexpr std::size_t tls_turn_bytes = 2U << 10U;
+/// A socket is read while its connection waits for a turn, until this much is unread. That saves two system calls.
+constexpr std::size_t max_unread_bytes = 32U << 10U;
+/// A connection is closed if it sends this much useless input within the period, and nothing else.
+constexpr std::int64_t max_useless_bytes = 256 << 10;
+constexpr std::int64_t useless_period_ns = 10'000'000'000;
+/// Closing a socket frees resources, so it does not wait for the budget.
+constexpr int max_closes_per_poll = 64;
+
+std::size_t turn_bytes_of(const Connection& connection) {
+  return connection.tls == TlsState::off ? turn_bytes : tls_turn_bytes;
+}
+
 [[gnu::noinline]] void log_tls_failure(std::span<const std::byte> reason) {
   log(LogLevel::debug, "tls", "closed a client connection: {}",
       std::string_view(reinterpret_cast<const char*>(reason.data()), reason.size()));
@@ -29,12 +44,13 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       authenticator_(ipc_ != nullptr ? *ipc_ : network, options.access, options.tokens, options.blocked),
       network_(authenticator_.network()),
       options_(options),
+      budget_(options.budget),
       connections_(options.max_connections + closing_slots,
                    base_route(options.node, options.index, options.route_seed)),
       shares_(connections_, options.shares),
       intake_(application, std::move(destinations), options.max_payload_bytes),
       outbox_(network_, options.max_output_bytes, options.frame_timeout_ns),
-      subscriptions_(application, intake_, metrics_),
+      subscriptions_(application, intake_, metrics_, budget_, options.max_subscriptions),
       rates_(options.rates, now_),
       context_{application,    network_, authenticator_, intake_, outbox_,
                subscriptions_, metrics_, options_.codec, rates_,  native_},
@@ -88,6 +104,7 @@ inline bool Perimeter::has_replies() const {
 [[gnu::noinline, gnu::flatten]] int Perimeter::serve_events(std::span<const io::NetworkEvent> events) {
   begin_poll();
   int done = take_events(events);
+  if (!turns_.empty()) done += serve_turns();
   if (subscriptions_.has_unsent_reads()) done += subscriptions_.send_reads();
   intake_.flush();
   // A spinning thread polls again at once, so a lone request need not wait for the rest.
@@ -100,14 +117,14 @@ inline bool Perimeter::has_replies() const {
   begin_poll();
   int done = work_off_backlog();
   done += take_events(network_.poll());
+  if (!turns_.empty()) done += serve_turns();
   done += subscriptions_.send_reads();
   intake_.flush();
   return done + finish_poll();
 }
 
 inline void Perimeter::begin_poll() {
-  for (const auto& codec : codecs_) codec->begin_poll();
-  native_.begin_poll();
+  budget_.start(now_.steady_ns);
   subscriptions_.begin_poll(now_.steady_ns);
   is_steady_ = false;
 }
@@ -118,17 +135,29 @@ int Perimeter::work_off_backlog() {
     authenticator_.follow_blocks();
     interrupt_all(Interruption::principal_blocked);
   }
+  // A backlog must shrink even while the kernel takes the whole budget of each poll.
+  const bool has_waiting_input = !turns_.empty() || !held_.empty();
+  if (has_waiting_input) budget_.restart_clock();
   if (subscriptions_.has_fallen_behind()) [[unlikely]]
     for (Connection* const connection : subscriptions_.end_all()) close_after_flush(*connection);
   int done = authenticator_.takes_signed_tokens() ? follow_tokens() : 0;
-  if (has_replies()) done += drain_replies</*sends=*/false>();
+  if (conversions_due_ns_ != INT64_MAX) done += follow_conversions();
+  if (std::exchange(is_input_first_, false) && has_waiting_input) {
+    ++done;  // The next poll delivers the replies.
+  } else if (has_replies() && !budget_.is_spent()) {
+    done += drain_replies</*sends=*/false>();
+    is_input_first_ = budget_.is_spent();
+  }
   follow_leadership();
   intake_.follow_pause();
   if (intake_.follow_shortage()) interrupt_all(Interruption::disk_full);
   if (authenticator_.follow_credentials()) interrupt_all(Interruption::credential_revoked);
   if (!inherited_.empty()) adopt_inherited();
   done += intake_.release_queries();
-  return held_.empty() ? done : done + retry_held();
+  if (authenticator_.has_credentials() && now_.steady_ns >= publish_holders_at_ns_) publish_holders();
+  while (!limited_.empty() && limited_.begin()->first <= now_.steady_ns) hold(*limited_.begin()->second, Hold::turn);
+  if (!held_.empty()) done += retry_held();
+  return turns_.empty() ? done : done + serve_turns();
 }
 
 /// Returns 1 if the thread must poll again before it sleeps, and otherwise 0.
@@ -136,23 +165,28 @@ int Perimeter::work_off_backlog() {
   close_timed_out();
   step_stop();
   if (outbox_.has_output()) outbox_.flush(now_.steady_ns);
-  finish_closing();
+  if (!closing_.empty()) finish_closing();
   update_deadline();
   metrics_.connections.set(connections_.count());
   metrics_.memory_bytes.set(shares_.memory_bytes());
   metrics_.sent_bytes_total.set(outbox_.bytes_sent());
-  const bool is_blocked = !held_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads();
+  const bool is_blocked =
+      !held_.empty() || !turns_.empty() || intake_.is_blocked() || subscriptions_.has_unsent_reads();
   is_blocked_.store(is_blocked, std::memory_order_relaxed);
-  is_steady_ = closing_.empty() && !outbox_.has_output() && leader_by_ns_ == INT64_MAX;
+  if (budget_.is_spent()) metrics_.spent_budgets_total.add();
+  const bool has_backlog = budget_.is_spent() || outbox_.has_output();
+  is_steady_ = closing_.empty() && !has_backlog && leader_by_ns_ == INT64_MAX;
   if (audits_.is_due()) audit();
-  return ipc_ != nullptr && ipc_->wants_poll() ? 1 : 0;
+  return has_backlog || (ipc_ != nullptr && ipc_->wants_poll()) ? 1 : 0;
 }
 
 /// Sets the time by which this thread must poll again, even without input.
 [[gnu::always_inline]] inline void Perimeter::update_deadline() {
   deadline_ns_ = stop_ != Stop::closing ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min({deadline_ns_, leader_by_ns_, frames_.next_ns(), outbox_.deadlines().next_ns()});
-  deadline_ns_ = std::min({deadline_ns_, authenticator_.deadline_ns(now_), subscriptions_.deadline_ns()});
+  deadline_ns_ =
+      std::min({deadline_ns_, authenticator_.deadline_ns(now_), subscriptions_.deadline_ns(), conversions_due_ns_});
+  if (!limited_.empty()) deadline_ns_ = std::min(deadline_ns_, limited_.begin()->first);
   if (options_.max_poll_gap_ns != INT64_MAX)
     deadline_ns_ = std::min(deadline_ns_, now_.steady_ns + options_.max_poll_gap_ns / 2);
   for (const Connection* const connection : closing_)
@@ -180,31 +214,28 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
         if (!connection->has_work_after_send()) --done;
         if (connection->subscriptions != 0) subscriptions_.resume(*connection);
         if (connection->postponed.count() != 0) resume_postponed(*connection);
-        if (connection->awaits_output && connection->hold == Hold::none) hold(*connection, Hold::capacity);
+        if (connection->awaits_output && connection->hold == Hold::none) hold(*connection, Hold::turn);
         limit_memory(*connection);
         break;
       case io::NetworkEventKind::closed:
-        if (!event.data.empty()) log_tls_failure(event.data);
-        on_closed(*connection);
+        on_closed(*connection, event.data);
         break;
       case io::NetworkEventKind::connected:
-        authenticator_.finish_handshake(*connection);
-        update_frame_deadline(*connection, false);
-        limit_memory(*connection);
-        break;
       case io::NetworkEventKind::accepted:
         break;
     }
   }
-  return done + (authenticator_.has_queued_handshakes() ? 1 : 0);
+  return done;
 }
 
 /// Registers a new connection. If the node is stopping or has no capacity for it, closes it and returns null.
 [[gnu::noinline]] Connection* Perimeter::admit(io::ConnectionId id, Codec& codec) {
+  budget_.spend(PollBudget::step_bytes);
   Connection* const connection = stop_ == Stop::no ? connections_.open(id, codec.traits.wants_seq) : nullptr;
   if (connection == nullptr) {
     metrics_.connections_rejected_total.add();
     network_.close(id);
+    if (authenticator_.uses_tls()) authenticator_.tls().forget(id);
     return nullptr;
   }
   if (shares_.node_count() >= options_.max_connections) {
@@ -226,31 +257,93 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   metrics_.received_bytes_total.add(bytes.size());
   connection.timer.receive(now_.steady_ns);
   if (connection.hold == Hold::ignored) return;
-  if (connection.framing != nullptr) [[unlikely]]
-    return take_framed(connection, bytes);
-  take_input(connection, bytes);
+  if (connection.waiting_since_ns != 0 || now_.steady_ns < caught_up_at_ns_) [[unlikely]]
+    estimate_wait(connection);
+  const bool is_plain = connection.tls == TlsState::off && connection.framing == nullptr;
+  if (is_plain && is_next_in_line(connection)) [[likely]]
+    return take_input(connection, bytes);
+  take_in_turns(connection, bytes);
 }
 
-[[gnu::noinline]] void Perimeter::take_framed(Connection& connection, std::span<const std::byte> bytes) {
-  const Framing::Decoded decoded = connection.framing->decode(bytes);
-  if (decoded.needs_answer) connection.framing->answer(outbox_.open(connection));
-  if (!decoded.bytes.empty()) take_input(connection, decoded.bytes);
-  // Input that has to wait may end with a goodbye, which then closes the connection.
-  const bool input_waits = connection.hold != Hold::none && connection.hold != Hold::ignored;
-  if (decoded.is_last && !input_waits) close_after_flush(connection);
+/// Decodes new bytes for as long as no other connection waits, and keeps the rest for later turns.
+[[gnu::noinline]] void Perimeter::take_in_turns(Connection& connection, std::span<const std::byte> bytes) {
+  while (!bytes.empty() && is_next_in_line(connection)) {
+    const std::size_t size = std::min(bytes.size(), turn_bytes_of(connection));
+    unwrap(connection, bytes.first(size));
+    bytes = bytes.subspan(size);
+  }
+  if (bytes.empty() || connection.hold == Hold::ignored) return;
+  connection.unread.append(bytes, outbox_);
+  if (connection.hold == Hold::none) hold(connection, Hold::turn);
+  update_pause(connection);
   limit_memory(connection);
+}
+
+/// Gives the rest of the budget to the next client, and to those after it if that one needs less.
+[[gnu::noinline]] int Perimeter::serve_turns() {
+  if (may_take_turn()) turns_.change_client();
+  int done = 0;
+  for (; !turns_.empty() && may_take_turn(); ++done) take_turn(turns_.next());
+  return done;
+}
+
+[[gnu::noinline]] void Perimeter::take_turn(Connection& connection) {
+  if (std::exchange(connection.must_retry, false)) {
+    feed(connection, connection.pending_input());
+    if (connection.conversion != nullptr && !connection.must_retry) {
+      connection.conversion.reset();
+      limit_memory(connection);
+    }
+  } else if (connection.withheld_bytes != 0) {
+    connection.withheld_bytes -= std::min(connection.withheld_bytes, turn_bytes);
+    feed(connection, connection.pending_input());
+  } else if (connection.unread.size() != 0) {
+    unwrap(connection, connection.unread.take(turn_bytes_of(connection)));
+    connection.unread.release_taken(outbox_);
+    limit_memory(connection);
+  } else {
+    await_input(connection);
+    update_frame_deadline(connection, false);
+  }
+  if (connection.is_disconnected && connection.hold != Hold::turn) close(connection);
+}
+
+/// Passes the bytes of one turn through TLS and the framing to the codec.
+[[gnu::noinline]] void Perimeter::unwrap(Connection& connection, std::span<const std::byte> bytes) {
+  const std::size_t wrapped_bytes = bytes.size();
+  if (connection.tls != TlsState::off) bytes = decrypt(connection, bytes);
+  if (connection.framing != nullptr && !bytes.empty()) {
+    const Framing::Decoded decoded = connection.framing->decode(bytes);
+    if (decoded.needs_answer) connection.framing->answer(outbox_.open(connection));
+    connection.has_last_input |= decoded.is_last;
+    bytes = decoded.bytes;
+  }
+  // The difference is negative when a TLS record ends that earlier turns have begun.
+  count_useless(connection, static_cast<std::int64_t>(wrapped_bytes) - std::ssize(bytes));
+  if (connection.hold == Hold::ignored) return;
+  if (!bytes.empty()) take_input(connection, bytes);
+  if (bytes.empty() || (connection.has_last_input && connection.hold == Hold::none)) {
+    await_input(connection);
+    update_frame_deadline(connection, false);
+  }
+  budget_.spend(wrapped_bytes - std::min(wrapped_bytes, bytes.size()));
+  budget_.check();
+  limit_memory(connection);
+}
+
+std::span<const std::byte> Perimeter::decrypt(Connection& connection, std::span<const std::byte> bytes) {
+  const io::TlsNetwork::Decrypted decrypted = authenticator_.tls().decrypt(connection.id, bytes);
+  if (decrypted.ends_handshake) {
+    authenticator_.finish_handshake(connection);
+    update_frame_deadline(connection, false);
+  }
+  return decrypted.bytes;
 }
 
 inline void Perimeter::take_input(Connection& connection, std::span<const std::byte> bytes) {
-  if (connection.waiting_since_ns != 0 || now_.steady_ns < caught_up_at_ns_) [[unlikely]]
-    estimate_wait(connection);
-  const bool is_next_in_line = connection.hold == Hold::none && connection.input.empty() && !has_queue();
-  if (is_next_in_line) return feed(connection, bytes);
-  if (connection.input.empty()) connection.input = outbox_.take_buffer();
+  if (bytes.size() > turn_bytes) connection.withheld_bytes = bytes.size() - turn_bytes;
+  if (connection.input.empty()) return feed(connection, bytes);
   connection.input.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
-  limit_memory(connection);
-  if (connection.hold != Hold::none) return;
-  if (has_queue()) return hold(connection, Hold::capacity);  // Queue after the connections that are already paused.
   feed(connection, connection.pending_input());
 }
 
@@ -271,17 +364,19 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
 [[gnu::noinline, gnu::flatten]] void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   if (leader_by_ns_ != INT64_MAX && !connection.codec->traits.has_sessions) [[unlikely]] {
     keep_rest(connection, bytes);
-    return hold(connection, Hold::capacity);
+    return await(connection, Consumed::Then::wait_capacity);
   }
   const std::uint32_t in_flight_before = connection.in_flight;
   const bool had_no_input = connection.input.empty() && !connection.state;
   connection.allowance =
       std::min(connection.codec->traits.max_in_flight, shares_.allowance(connection, in_flight_, now_.steady_ns));
   if (connection.postponed.count() != 0) connection.allowance = 0;  // No request may overtake a postponed query.
-  const Consumed consumed = connection.codec->consume(connection, bytes, now_);
+  const Consumed consumed = connection.withheld_bytes == 0 ? connection.codec->consume(connection, bytes, now_)
+                                                           : consume_in_turns(connection, bytes);
+  budget_.spend(PollBudget::step_bytes + consumed.bytes);
   // The next request is still in the kernel, where it has waited only since the current pause began.
-  const bool has_cleared_backlog =
-      connection.waiting_since_ns != 0 && consumed.bytes != 0 && consumed.bytes == bytes.size();
+  const bool has_cleared_backlog = connection.waiting_since_ns != 0 && consumed.bytes != 0 &&
+                                   consumed.bytes == bytes.size() && connection.unread.size() == 0;
   if (has_cleared_backlog) [[unlikely]]
     connection.waiting_since_ns =
         connection.hold == Hold::none ? 0 : now_.real_ns - (now_.steady_ns - connection.paused_at_ns);
@@ -289,32 +384,14 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
   connection.timer.start(connection.in_flight - in_flight_before);
   keep_rest(connection, bytes.subspan(consumed.bytes));
   connection.awaits_output = consumed.then == Consumed::Then::wait_output;
-  switch (consumed.then) {
-    case Consumed::Then::wait_output:
-    case Consumed::Then::more:
-      hold(connection, Hold::none);
-      if (connection.framing != nullptr && connection.framing->has_ended()) close_after_flush(connection);
-      break;
-    case Consumed::Then::wait_capacity:
-      hold(connection, Hold::capacity);
-      break;
-    case Consumed::Then::wait_replies:
-      hold(connection, Hold::replies);
-      break;
-    case Consumed::Then::wait_token:
-      hold(connection, Hold::token);
-      break;
-    case Consumed::Then::close_after_replies:
-      close_after_replies(connection);
-      break;
-    case Consumed::Then::linger:
-      close_after_flush(connection, ConnectionStage::lingering);
-      network_.resume(connection.id);
-      break;
-    case Consumed::Then::close_after_flush:
-      close_after_flush(connection);
-      break;
-  }
+  if (consumed.then != Consumed::Then::more)
+    await(connection, consumed.then);
+  else if (connection.hold != Hold::none || connection.withheld_bytes != 0 || connection.limited_until_ns != 0)
+    await_input(connection);
+  if (connection.in_flight != in_flight_before)
+    connection.useless_bytes = 0;
+  else if (consumed.bytes != 0)
+    judge_input(connection, consumed.bytes);
   // Only a finished request restarts the timeout. The commands of a transaction count as one frame, so that a client
   // cannot hold their memory for ever by adding one now and then.
   const bool has_finished_frame =
@@ -326,6 +403,75 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
   }
   const bool has_used_no_buffer = had_no_input && connection.input.empty() && !connection.dirty && !connection.state;
   if (!has_used_no_buffer) limit_memory(connection);
+}
+
+/// Offers the codec all but the withheld bytes. Offers it those too, turn by turn, while no other connection waits.
+[[gnu::noinline]] Consumed Perimeter::consume_in_turns(Connection& connection, std::span<const std::byte> bytes) {
+  for (std::size_t used = 0;; connection.withheld_bytes -= std::min(connection.withheld_bytes, turn_bytes)) {
+    const auto offered = bytes.first(bytes.size() - connection.withheld_bytes).subspan(used);
+    const Consumed consumed = connection.codec->consume(connection, offered, now_);
+    used += consumed.bytes;
+    const bool wants_more = consumed.then == Consumed::Then::more && connection.limited_until_ns == 0;
+    if (!wants_more || connection.withheld_bytes == 0 || !turns_.empty() || !budget_.check())
+      return {used, consumed.then};
+  }
+}
+
+/// Pauses or closes the connection as its codec has asked.
+[[gnu::noinline]] void Perimeter::await(Connection& connection, Consumed::Then then) {
+  using Then = Consumed::Then;
+  connection.must_retry = then != Then::more;
+  switch (then) {
+    case Then::more:
+      return await_input(connection);
+    case Then::wait_output:
+      return hold(connection, Hold::none);
+    case Then::wait_capacity:
+      return hold(connection, Hold::capacity);
+    case Then::wait_replies:
+      return hold(connection, Hold::replies);
+    case Then::wait_token:
+      return hold(connection, Hold::token);
+    case Then::wait_conversion:
+      conversions_due_ns_ = now_.steady_ns;
+      return hold(connection, Hold::conversion);
+    case Then::close_after_replies:
+      return close_after_replies(connection);
+    case Then::linger:
+      return close_after_flush(connection, ConnectionStage::lingering);
+    case Then::close_after_flush:
+      return close_after_flush(connection);
+  }
+}
+
+/// Arranges for more input, after the codec has seen all that it was offered.
+[[gnu::noinline]] void Perimeter::await_input(Connection& connection) {
+  if (connection.limited_until_ns > now_.steady_ns) return hold(connection, Hold::rate);
+  connection.limited_until_ns = 0;
+  if (connection.backlog_bytes() != 0) return hold(connection, Hold::turn);
+  if (connection.has_last_input) return close_after_flush(connection);
+  hold(connection, Hold::none);
+}
+
+/// Decides whether input that has submitted nothing was of any use. A large frame counts as one turn.
+[[gnu::noinline]] void Perimeter::judge_input(Connection& connection, std::size_t consumed_bytes) {
+  const bool has_fault = std::exchange(connection.has_fault, false);
+  if (has_fault || !connection.authenticated)
+    count_useless(connection, static_cast<std::int64_t>(std::min(consumed_bytes, turn_bytes)));
+  else
+    connection.useless_bytes = 0;
+}
+
+void Perimeter::count_useless(Connection& connection, std::int64_t bytes) {
+  if (connection.useless_bytes <= 0 || now_.steady_ns - connection.useless_since_ns > useless_period_ns) {
+    connection.useless_bytes = 0;
+    connection.useless_since_ns = now_.steady_ns;
+  }
+  connection.useless_bytes += bytes;
+  if (connection.useless_bytes <= max_useless_bytes || connection.hold == Hold::ignored) return;
+  metrics_.useless_total.add();
+  connection.set_close_code(CloseCode::policy_violation);
+  close_after_replies(connection);
 }
 
 void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> rest) {
@@ -344,7 +490,7 @@ void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> res
   }
 }
 
-/// Sets the connection's pause state and updates the network and the retry queue to match.
+/// Sets the connection's pause state and updates the network and the queues to match.
 void Perimeter::hold(Connection& connection, Hold hold) {
   if (connection.hold != hold) change_hold(connection, hold);
 }
@@ -353,42 +499,76 @@ void Perimeter::hold(Connection& connection, Hold hold) {
   const Hold before = std::exchange(connection.hold, hold);
   LOCKSTEP_ASSERT(before != Hold::ignored, "input that was ignored must not be resumed");
   if (before == Hold::none) {
-    network_.pause(connection.id);
-    if (hold != Hold::ignored) metrics_.holds_total.add();
     connection.paused_at_ns = now_.steady_ns;
     if (connection.waiting_since_ns == 0) connection.waiting_since_ns = now_.real_ns;
   }
   if (hold == Hold::none) {
-    network_.resume(connection.id);
     connection.paused_ns += now_.steady_ns - connection.paused_at_ns;
     connection.resumed_at_ns = now_.steady_ns;
   }
   if (hold == Hold::ignored) frames_.stop(connection);
+  if (before == Hold::turn) turns_.remove(connection);
+  if (before == Hold::conversion) conversions_.remove(connection);
+  if (before == Hold::capacity) std::erase(held_, &connection);
+  if (before == Hold::rate) limited_.erase({connection.limited_until_ns, &connection});
+  if (hold == Hold::turn) turns_.push(connection, shares_.client_hash(connection));
+  if (hold == Hold::conversion) conversions_.push(connection, shares_.client_hash(connection));
   if (hold == Hold::capacity) held_.push_back(&connection);
+  if (hold == Hold::rate) limited_.emplace(connection.limited_until_ns, &connection);
+  update_pause(connection);
 }
 
-/// Retries the paused connections in order, until one is blocked again.
-int Perimeter::retry_held() {
-  std::size_t tried = 0;
-  while (tried != held_.size()) {
-    Connection& connection = *held_[tried];
+/// Stops or resumes reading the connection's socket.
+void Perimeter::update_pause(Connection& connection) {
+  const bool is_short_wait = connection.hold == Hold::turn && !connection.is_paused && !has_queue() &&
+                             connection.unread.size() <= max_unread_bytes;
+  const bool reads = connection.hold == Hold::none || is_short_wait || connection.stage == ConnectionStage::lingering;
+  if (connection.is_paused != reads || connection.is_disconnected) return;
+  connection.is_paused = !reads;
+  if (!reads && connection.hold != Hold::ignored) metrics_.holds_total.add();
+  reads ? network_.resume(connection.id) : network_.pause(connection.id);
+}
+
+/// Retries the connections that wait for capacity, in order, until one makes no progress.
+[[gnu::noinline]] int Perimeter::retry_held() {
+  int done = 0;
+  for (; !held_.empty() && !budget_.is_spent(); ++done) {
+    Connection& connection = *held_.front();
     const std::size_t bytes_before = connection.pending_input().size();
-    if (connection.hold == Hold::capacity) feed(connection, connection.pending_input());
-    if (connection.hold == Hold::capacity && connection.pending_input().size() == bytes_before) break;
-    ++tried;
+    take_turn(connection);
     if (connection.hold != Hold::capacity) continue;
-    held_.push_back(&connection);  // It made progress but is blocked again, so move it to the back.
-    break;
+    if (connection.pending_input().size() == bytes_before) break;
+    hold(connection, Hold::turn);  // It has had its share of the capacity.
   }
-  held_.erase(held_.begin(), held_.begin() + static_cast<std::ptrdiff_t>(tried));
-  return static_cast<int>(tried);
+  return done;
+}
+
+/// Collects the finished conversions, and starts that of the next client's request.
+[[gnu::noinline]] int Perimeter::follow_conversions() {
+  constexpr std::int64_t poll_interval_ns = 200'000;
+  if (!request_runner_.is_busy() && !conversions_.empty()) {
+    conversions_.change_client();
+    const Connection& next = conversions_.next();
+    converting_for_ = next.route;
+    request_runner_.start(next.conversion);
+  }
+  int done = reply_runner_.poll() ? 1 : 0;
+  if (request_runner_.poll()) {
+    Connection* const connection = connections_.find(converting_for_);
+    if (connection != nullptr && connection->hold == Hold::conversion) hold(*connection, Hold::turn);
+    ++done;
+  }
+  const bool is_busy = request_runner_.is_busy() || reply_runner_.is_busy();
+  conversions_due_ns_ = is_busy ? now_.steady_ns + poll_interval_ns : INT64_MAX;
+  if (!request_runner_.is_busy() && !conversions_.empty()) conversions_due_ns_ = now_.steady_ns;
+  return done;
 }
 
 /// Starts, stops or enforces the timeout for receiving a complete frame. `restart` is true if a new frame has begun.
 ///
 /// The rest of a paused connection's frame may be unread in the socket buffer, so the timeout is enforced only after
 /// the pause. A client can cause a short pause at will. It gets a new timeout only if pauses took half of the last one.
-/// Any stranger can cause the wait for a token's verification, so the timeout is enforced during that pause.
+/// No pause excuses a client that has not authenticated, or whose token is being verified.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   // A client owes the node its handshake, and the rest of any request that it has begun. Commands that await output are
   // exempt, because the node postpones them, and the send timeout applies meanwhile.
@@ -401,12 +581,12 @@ void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
     frames_.stop(connection);
     connection.is_overdue = false;
   }
-  if (!must_send) return;
-  const bool awaits_token = connection.hold == Hold::token;
-  const bool is_excused = connection.hold != Hold::none && !awaits_token;
+  if (!must_send || connection.hold == Hold::ignored) return;
+  const bool is_stranger = !connection.authenticated || connection.hold == Hold::token;
+  const bool is_excused = connection.hold != Hold::none && !is_stranger;
   if (is_excused || connection.frame_deadline.at_ns != 0) return;
   const bool was_overdue = std::exchange(connection.is_overdue, false);
-  const bool has_timed_out = was_overdue && (awaits_token || connection.paused_ns < options_.frame_timeout_ns / 2);
+  const bool has_timed_out = was_overdue && (is_stranger || connection.paused_ns < options_.frame_timeout_ns / 2);
   if (has_timed_out) {
     metrics_.overdue_total.add();
     connection.set_close_code(CloseCode::policy_violation);
@@ -419,33 +599,61 @@ void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
 // Replies.
 
 void Perimeter::send_output(std::int64_t steady_ns) {
+  if (budget_.is_spent()) return;
   now_.steady_ns = steady_ns;
+  budget_.start(steady_ns);
   if (drain_replies</*sends=*/true>() != 0) is_steady_ = false;
 }
 
-/// Delivers the replies that the executors have queued. Reads a limited number of bytes from each queue, so that large
-/// replies cannot delay journal writes and Raft traffic on this thread. A codec may expand those bytes many times.
+/// Delivers the replies that the executors have queued, until the budget is spent. The executors take turns.
 template <bool sends>
 [[gnu::noinline, gnu::flatten]] int Perimeter::drain_replies() {
-  constexpr std::size_t max_bytes = 128U << 10U;
   int done = 0;
   Connection* unmeasured = nullptr;  // Consecutive replies to one connection share a check of its memory.
-  for (ByteRing* const ring : replies_) {
-    for (std::size_t bytes = 0; bytes < max_bytes;) {
+  for (std::size_t left = replies_.size(); left != 0 && !budget_.is_spent() && !reply_runner_.is_busy(); --left) {
+    ByteRing* const ring = replies_[next_ring_];
+    for (bool has_budget = true; has_budget;) {
       const std::span<const std::byte> frame = ring->peek();
       if (frame.empty()) break;
-      bytes += frame.size();
+      ++done;
+      if (frame.size() > Conversion::max_inline_bytes && !is_prepared(frame)) [[unlikely]]
+        break;
       Connection* const connection = deliver(frame);
       if (connection != unmeasured && unmeasured != nullptr) limit_memory(*unmeasured);
       unmeasured = connection;
       ring->release();
-      ++done;
+      has_budget = budget_.spend(frame.size());
     }
+    if (!reply_runner_.is_busy()) next_ring_ = next_ring_ + 1 == replies_.size() ? 0 : next_ring_ + 1;
   }
   if (sends) outbox_.flush(now_.steady_ns);
   for (ByteRing* const ring : replies_) ring->flush();
   if (unmeasured != nullptr) limit_memory(*unmeasured);
   return done;
+}
+
+/// Returns false after it has started the conversion of a large reply, or of the first event of a page. The later
+/// events of a page have at most 256 KiB together.
+[[gnu::noinline]] bool Perimeter::is_prepared(std::span<const std::byte> frame) {
+  const auto& reply = frame_at<ReplyFrame>(frame);
+  const Connection* const connection = connections_.find(reply.route);
+  if (connection == nullptr || connection->is_closed() || reply.outcome == Outcome::postponed) return true;
+  std::uint32_t message_type = reply.message_type;
+  std::span<const std::byte> message = frame.subspan(sizeof reply);
+  if (reply.outcome == Outcome::stream_page) {
+    const auto& event = frame_at<PageEvent>(message.subspan(sizeof(StreamPage)));
+    message_type = event.message_type;
+    message = event.message();
+  } else {
+    message = message.first(reply.length);
+    static_cast<void>(take_seq(reply, message));
+  }
+  if (message.size() <= Conversion::max_inline_bytes) return true;
+  std::shared_ptr<Conversion> conversion = connection->codec->prepare(*connection, message_type, message);
+  if (conversion == nullptr) return true;
+  reply_runner_.start(std::move(conversion));
+  conversions_due_ns_ = now_.steady_ns;
+  return false;
 }
 
 /// Returns the connection of the reply, or null if it no longer exists.
@@ -486,9 +694,9 @@ inline void Perimeter::count_replies(Connection& connection, Codec::Answered ans
   connection.in_flight -= requests;
   in_flight_ -= requests;
   connection.timer.finish(requests, now_.steady_ns, metrics_.request_latency);
-  // Resuming at half the allowance lets the next read submit many requests. retry_held() resumes it in its turn.
+  // Resuming at half the allowance lets the next read submit many requests.
   if (connection.hold == Hold::replies && connection.in_flight <= connection.allowance / 2)
-    hold(connection, Hold::capacity);
+    hold(connection, Hold::turn);
   if (connection.postponed.count() != 0) [[unlikely]]
     resume_postponed(connection);
   const bool was_last_reply = connection.stage == ConnectionStage::awaiting_replies && connection.in_flight == 0;
@@ -516,34 +724,48 @@ void Perimeter::close_after_replies(Connection& connection) {
   hold(connection, Hold::ignored);
   if (connection.is_closing()) return;
   connection.advance_to(stage);
+  update_pause(connection);
   if (connection.framing != nullptr) connection.framing->close(outbox_.open(connection));
-  const bool is_routine =
-      connection.codec->traits.closes_routinely && stage == ConnectionStage::flushing && stop_ == Stop::no;
+  const bool is_routine = connection.codec->traits.closes_routinely && connection.authenticated &&
+                          stage == ConnectionStage::flushing && stop_ == Stop::no;
   connection.close_deadline_ns = now_.steady_ns + (is_routine ? options_.frame_timeout_ns : options_.linger_ns);
   closing_.push_back(&connection);
 }
 
 /// Closes the connections whose output has been sent, or whose deadline for that has passed.
-void Perimeter::finish_closing() {
-  for (Connection* const connection : closing_) {
+[[gnu::noinline]] void Perimeter::finish_closing() {
+  int closes = 0;
+  std::erase_if(closing_, [&](Connection* connection) {
+    if (connection->is_disconnected) {
+      release(*connection);
+      return true;
+    }
     const bool is_flushed = connection->stage == ConnectionStage::flushing && connection->unsent_bytes() == 0;
-    if (is_flushed || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
-  }
-  std::erase_if(closing_, [](const Connection* connection) { return connection->is_closed(); });
+    if (is_flushed) connection->close_deadline_ns = std::min(connection->close_deadline_ns, now_.steady_ns);
+    if (connection->close_deadline_ns <= now_.steady_ns && closes != max_closes_per_poll) {
+      close(*connection);
+      ++closes;
+    }
+    return connection->is_closed();
+  });
 }
 
 [[gnu::noinline]] void Perimeter::close(Connection& connection) {
   if (connection.is_closed()) return;
+  // The network will not report a disconnected client again, so finish_closing() must release it.
+  if (connection.is_disconnected && !connection.is_closing()) closing_.push_back(&connection);
   free_resources(connection);
-  network_.close(connection.id);
+  if (!connection.is_disconnected) network_.close(connection.id);
 }
 
 /// Releases the connection's resources, except its entry in the connection table and the buffer of a send in flight.
 void Perimeter::free_resources(Connection& connection) {
-  connection.hold = Hold::ignored;
+  connection.is_paused = true;  // The socket is about to close, so it needs no pause.
+  hold(connection, Hold::ignored);
   connection.advance_to(ConnectionStage::closed);
   connection.framing = nullptr;
   connection.state.reset();
+  connection.conversion.reset();
   frames_.stop(connection);
   outbox_.discard(connection);
   subscriptions_.close_all(connection);
@@ -552,10 +774,18 @@ void Perimeter::free_resources(Connection& connection) {
   in_flight_ -= std::exchange(connection.in_flight, 0U);
 }
 
-[[gnu::noinline]] void Perimeter::on_closed(Connection& connection) {
+/// A client may close its socket directly after its last requests, or after its goodbye. Those still get their turn.
+[[gnu::noinline]] void Perimeter::on_closed(Connection& connection, std::span<const std::byte> tls_error) {
+  if (!tls_error.empty()) log_tls_failure(tls_error);
+  connection.is_disconnected = true;
+  if (connection.hold == Hold::turn && tls_error.empty() && !has_queue()) return;
+  if (connection.is_closing()) std::erase(closing_, &connection);
+  release(connection);
+}
+
+void Perimeter::release(Connection& connection) {
   if (!connection.is_closed()) free_resources(connection);
-  std::erase(held_, &connection);
-  if (connection.close_deadline_ns != 0) std::erase(closing_, &connection);
+  if (connection.tls != TlsState::off) authenticator_.tls().forget(connection.id);
   outbox_.forget(connection);
   LOCKSTEP_ASSERT(connection.frame_deadline.at_ns == 0 && connection.send_deadline.at_ns == 0,
                   "a connection must leave the deadline lists before it is released");
@@ -603,9 +833,14 @@ void Perimeter::follow_leadership() {
 /// Handles the tokens that have expired or been verified, and passes new ones to the verifier.
 [[gnu::noinline]] int Perimeter::follow_tokens() {
   int done = 0;
-  for (; Connection* const connection = authenticator_.next_expired(now_); ++done) expire(*connection);
+  // If the budget does not cover all expiries, it covers no input either, so no expired token is used.
+  while (Connection* const connection = authenticator_.next_expired(now_)) {
+    expire(*connection);
+    ++done;
+    if (!budget_.spend(PollBudget::step_bytes)) break;
+  }
   for (; Connection* const connection = authenticator_.next_verified(); ++done)
-    if (connection->hold == Hold::token) hold(*connection, Hold::capacity);
+    if (connection->hold == Hold::token) hold(*connection, Hold::turn);
   return done + authenticator_.submit_tokens();
 }
 
@@ -681,7 +916,10 @@ bool Perimeter::release_sockets() {
     if (connection.is_free() || connection.hold == Hold::ignored) continue;
     if (connection.handshake_done || connection.subscriptions != 0) continue;  // Its client reconnects and resumes.
     hold(connection, Hold::handover);
-    if (connection.in_flight == 0 && connection.unsent_bytes() == 0) release_socket(connection);
+    if (connection.is_disconnected)
+      close(connection);
+    else if (connection.in_flight == 0 && connection.unsent_bytes() == 0)
+      release_socket(connection);
     is_done = is_done && connection.is_closed();
   }
   return is_done;
@@ -691,6 +929,11 @@ void Perimeter::release_socket(Connection& connection) {
   std::optional<std::string> state = connection.codec->save(connection);
   if (!state) return close(connection);
   connection.drop_decoded_input();
+  while (connection.unread.size() != 0) {
+    const std::span<const std::byte> bytes = connection.unread.take(SIZE_MAX);
+    connection.input.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+    connection.unread.release_taken(outbox_);
+  }
   auto socket = network_.release(connection.id, connection.input);
   if (!socket) return;
   if (socket->is_open())
@@ -715,8 +958,14 @@ void Perimeter::adopt_inherited() {
   }
 }
 
+[[gnu::noinline]] void Perimeter::publish_holders() {
+  publish_holders_at_ns_ = now_.steady_ns + 1'000'000'000;
+  metrics_.connection_holders.publish(shares_.rank_holders());
+  metrics_.subscription_holders.publish(subscriptions_.rank_holders());
+}
+
 [[gnu::noinline]] void Perimeter::audit() {
-  std::ptrdiff_t paused = 0;
+  std::size_t paused = 0;
   std::uint64_t in_flight = 0;
   std::size_t closing = 0;
   for (const Connection& connection : connections_.all()) {
@@ -726,15 +975,19 @@ void Perimeter::adopt_inherited() {
                     "only an open connection may have its input processed");
     LOCKSTEP_ASSERT(connection.is_closing() || !authenticator_.is_blocked(connection.principal),
                     "a blocked principal must have no open connection");
-    paused += connection.hold == Hold::capacity ? 1 : 0;
+    paused += connection.hold == Hold::capacity || connection.hold == Hold::rate ? 1U : 0U;
+    LOCKSTEP_ASSERT(
+        (connection.hold == Hold::turn || connection.hold == Hold::conversion) == (connection.turn.next != nullptr),
+        "a connection must be in a TurnQueue exactly while it waits for its turn");
+    LOCKSTEP_ASSERT(connection.backlog_bytes() == 0 || connection.hold != Hold::none || connection.awaits_output,
+                    "input that the codec has not seen must wait for an event");
     const std::size_t framing_bytes = connection.framing != nullptr ? options_.max_output_bytes / 1024 : 0;
     LOCKSTEP_ASSERT(connection.is_closing() || connection.unsent_bytes() <= options_.max_output_bytes + framing_bytes,
                     "the unsent output of a connection must be bounded");
     in_flight += connection.in_flight;
     closing += connection.is_closing() && !connection.is_closed() ? 1U : 0U;
   }
-  LOCKSTEP_ASSERT(paused <= std::ranges::count(held_, Hold::capacity, &Connection::hold),
-                  "a paused connection must wait for its turn");
+  LOCKSTEP_ASSERT(paused == held_.size() + limited_.size(), "a paused connection must be in the queue of its pause");
   LOCKSTEP_ASSERT(in_flight == in_flight_, "each request in flight must belong to a connection");
   LOCKSTEP_ASSERT(closing == closing_.size(), "each closing connection must have a deadline for its close");
   audits_.note_audited(connections_.all().size());

@@ -4,8 +4,10 @@
 /// The component that serves client connections. It decodes and validates requests, submits them to the sequencer and
 /// routes replies back to their connections.
 ///
-///     requests:  Network ──▶ codec ──▶ Intake ──▶ sequencer
+///     requests:  Network ──▶ turns ──▶ TLS ──▶ framing ──▶ codec ──▶ Intake ──▶ sequencer
 ///     replies:   executors ──▶ codec ──▶ Outbox ──▶ Network
+///
+/// Input and replies share one PollBudget. Input that does not fit waits, still undecoded, for its connection's turn.
 ///
 /// When the sequencer or an executor is full, connections are paused and later resumed in turn. Backpressure
 /// never drops a sequenced request. Reply rings are always drained, so executors never wait for clients.
@@ -23,6 +25,8 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <set>
+#include <utility>
 #include <vector>
 
 #include "base/audit.hpp"
@@ -36,6 +40,7 @@
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
+#include "runtime/perimeter/poll_budget.hpp"
 #include "runtime/perimeter/rate_limiter.hpp"
 #include "runtime/perimeter/subscriptions.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -53,6 +58,9 @@ class Perimeter final : public Agent {
     std::int64_t frame_timeout_ns = 30'000'000'000;  ///< Time allowed to complete a frame, handshake or send.
     /// A longer time between two polls means that the process was suspended, and that input may have waited as long.
     std::int64_t max_poll_gap_ns = INT64_MAX;
+    std::size_t max_subscriptions = 65'536;  ///< The size of each pool of Subscriptions.
+    PollBudget::Limits budget = {};
+    bool converts_on_threads = false;  ///< See ConversionRunner.
     CodecLimits codec;
     ClientShares::Limits shares;
     const ClientAccess* access = nullptr;  ///< TLS and credentials. If null, clients are anonymous and use plaintext.
@@ -114,18 +122,30 @@ class Perimeter final : public Agent {
   int take_events(std::span<const io::NetworkEvent> events);
   Connection* admit(io::ConnectionId id, Codec& codec);
   void on_received(Connection& connection, std::span<const std::byte> bytes);
-  void take_framed(Connection& connection, std::span<const std::byte> bytes);
+  void take_in_turns(Connection& connection, std::span<const std::byte> bytes);
+  int serve_turns();
+  void take_turn(Connection& connection);
+  void unwrap(Connection& connection, std::span<const std::byte> bytes);
+  [[nodiscard]] std::span<const std::byte> decrypt(Connection& connection, std::span<const std::byte> bytes);
   void take_input(Connection& connection, std::span<const std::byte> bytes);
   void estimate_wait(Connection& connection);
   void feed(Connection& connection, std::span<const std::byte> bytes);
+  [[nodiscard]] Consumed consume_in_turns(Connection& connection, std::span<const std::byte> bytes);
+  void await(Connection& connection, Consumed::Then then);
+  void await_input(Connection& connection);
+  void judge_input(Connection& connection, std::size_t consumed_bytes);
+  void count_useless(Connection& connection, std::int64_t bytes);
   void keep_rest(Connection& connection, std::span<const std::byte> rest);
   void hold(Connection& connection, Hold hold);
   void change_hold(Connection& connection, Hold hold);
+  void update_pause(Connection& connection);
   int retry_held();
+  int follow_conversions();
   void update_frame_deadline(Connection& connection, bool restart);
   template <bool sends>
   int drain_replies();
   [[nodiscard]] Connection* deliver(std::span<const std::byte> frame);
+  [[nodiscard]] bool is_prepared(std::span<const std::byte> frame);
   void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   void count_replies(Connection& connection, Codec::Answered answered);
   void resume_postponed(Connection& connection);
@@ -134,7 +154,8 @@ class Perimeter final : public Agent {
   void finish_closing();
   void close(Connection& connection);
   void free_resources(Connection& connection);
-  void on_closed(Connection& connection);
+  void on_closed(Connection& connection, std::span<const std::byte> tls_error);
+  void release(Connection& connection);
   void close_timed_out();
   void limit_memory(Connection& connection);
   void reclaim_memory();
@@ -147,14 +168,20 @@ class Perimeter final : public Agent {
   [[nodiscard]] bool release_sockets();
   void release_socket(Connection& connection);
   void adopt_inherited();
+  void publish_holders();
   void audit();
   [[nodiscard]] bool has_queue() const { return !held_.empty() && !intake_.is_paused(); }
+  [[nodiscard]] bool may_take_turn() const { return !budget_.is_spent() && !has_queue(); }
+  [[nodiscard]] bool is_next_in_line(const Connection& connection) const {
+    return connection.hold == Hold::none && !connection.must_retry && turns_.empty() && may_take_turn();
+  }
 
   std::unique_ptr<io::IpcNetwork> ipc_;
   Authenticator authenticator_;
   io::Network& network_;
   Options options_;
   Now now_;  ///< Time of the current poll iteration.
+  PollBudget budget_;
   PerimeterMetrics metrics_;
   ConnectionTable connections_;
   ClientShares shares_;
@@ -167,12 +194,25 @@ class Perimeter final : public Agent {
   std::vector<std::unique_ptr<Codec>> codecs_;  ///< The protocols other than the native one.
   std::vector<Codec*> listeners_;
   std::vector<ByteRing*> replies_;
+  std::size_t next_ring_ = 0;    ///< The entry of replies_ to read first.
+  bool is_input_first_ = false;  ///< Replies have used the whole budget of the last poll.
 
-  std::vector<Connection*> held_;     ///< Connections paused by backpressure, oldest first; some may be closing.
+  // The connections with Hold::turn, Hold::capacity (oldest first) and Hold::rate (by Connection::limited_until_ns).
+  TurnQueue turns_;
+  std::vector<Connection*> held_;
+  std::set<std::pair<std::int64_t, Connection*>> limited_;
+
+  TurnQueue conversions_;  ///< The connections with Hold::conversion.
+  ConversionRunner request_runner_{options_.converts_on_threads};
+  RouteId converting_for_ = RouteId::none;  ///< The connection whose request is in request_runner_.
+  ConversionRunner reply_runner_{options_.converts_on_threads};  ///< All replies wait while it is busy.
+  std::int64_t conversions_due_ns_ = INT64_MAX;                  ///< Monotonic time at which to poll the runners.
+
   std::vector<Connection*> closing_;  ///< Connections that are flushing or lingering.
   DeadlineList<&Connection::frame_deadline> frames_;
   std::uint64_t in_flight_ = 0;  ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
+  std::int64_t publish_holders_at_ns_ = 0;
   bool is_steady_ = false;            ///< The last poll has left nothing for the next one to do.
   std::int64_t suspended_at_ns_ = 0;  ///< Cluster time of the last poll before the latest suspension.
   std::int64_t caught_up_at_ns_ = 0;  ///< Monotonic time by which the input of that period has been received.

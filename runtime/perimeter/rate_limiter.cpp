@@ -55,9 +55,24 @@ void RateTable::forget_idle(std::int64_t now_ns) {
     const std::int64_t after_ns = std::max(before_ns, now_.steady_ns) + cost_ns(per_second);
     // Another thread may have read the clock later than this one, so the excess needs an upper bound.
     const std::int64_t excess_ns = std::min(after_ns - now_.steady_ns - rate_burst_ns, rate_burst_ns);
-    if (excess_ns > 0) return static_cast<std::uint32_t>((excess_ns + 999'999) / 1'000'000);
+    if (excess_ns > 0) {
+      count_error(connection);
+      return static_cast<std::uint32_t>((excess_ns + 999'999) / 1'000'000);
+    }
     if (refilled_ns.compare_exchange_weak(before_ns, after_ns, std::memory_order_relaxed)) return 0;
   }
+}
+
+/// Two threads can count one error between them, which only shortens a pause.
+void RateLimiter::count_error(Connection& connection) const {
+  constexpr std::int64_t error_ns = 1'000'000;
+  constexpr std::int64_t burst_ns = 100 * error_ns;
+  constexpr std::int64_t max_pause_ns = 1'000'000'000;
+  std::atomic<std::int64_t>& refilled_ns = connection.rate->errors_ns;
+  const std::int64_t owed_ns = std::max<std::int64_t>(refilled_ns.load(std::memory_order_relaxed) - now_.steady_ns, 0);
+  const std::int64_t pause_ns = std::min(owed_ns + error_ns - burst_ns, max_pause_ns);
+  refilled_ns.store(now_.steady_ns + burst_ns + pause_ns, std::memory_order_relaxed);
+  if (pause_ns > 0) connection.limited_until_ns = now_.steady_ns + pause_ns;
 }
 
 std::uint32_t RateLimiter::hellos_per_second() const {

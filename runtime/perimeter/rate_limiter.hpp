@@ -4,6 +4,9 @@
 /// Limits the rate of each principal on one node, over all its connections and protocols. Each address of an anonymous
 /// client counts as one principal. A principal that has been idle may send one second's worth at once. This is the
 /// generic cell rate algorithm (ITU-T I.371), whose whole state is one time.
+///
+/// An error costs the node more than it costs the client. Beyond 100 errors at once, each therefore pauses the
+/// principal's offending connections for one more millisecond, up to a second.
 
 #include <atomic>
 #include <cstddef>
@@ -29,6 +32,7 @@ struct RateUsage {
   std::uint32_t max_subscriptions = 0;
   std::atomic<std::int64_t> messages_ns{0};
   std::atomic<std::int64_t> hellos_ns{0};
+  std::atomic<std::int64_t> errors_ns{0};
   std::atomic<std::uint32_t> subscriptions{0};  ///< Maintained by Subscriptions.
 };
 
@@ -69,7 +73,7 @@ class RateLimiter {
   RateLimiter(std::shared_ptr<RateTable> table, const Now& now) : table_(std::move(table)), now_(now) {}
 
   /// Counts a request, query or subscription, and returns 0. If the principal is at its limit, counts nothing and
-  /// returns the time to wait in milliseconds, which is at most 1,000.
+  /// returns the time to wait in milliseconds, which is at most 1,000. It may then set Connection::limited_until_ns.
   [[nodiscard]] std::uint32_t count_message(Connection& connection) {
     if (table_ == nullptr) [[likely]]
       return 0;
@@ -84,6 +88,7 @@ class RateLimiter {
  private:
   using Field = std::atomic<std::int64_t> RateUsage::*;
   [[nodiscard]] std::uint32_t count(Connection& connection, Field field, std::uint32_t per_second);
+  void count_error(Connection& connection) const;
   [[nodiscard]] std::uint32_t hellos_per_second() const;
 
   std::shared_ptr<RateTable> table_;

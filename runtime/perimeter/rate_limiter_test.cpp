@@ -121,6 +121,21 @@ TEST_CASE("a client without the capability gets its other replies, and then an e
   CHECK_FALSE(node.network.is_open(client));
 }
 
+TEST_CASE("a connection that keeps exceeding the limit is paused for a millisecond per error, and loses nothing") {
+  LimitedNode node(2);
+  const auto client = node.network.connect();
+  node.talk(client, hello_frame({.capabilities = new_client}));
+  std::size_t answered = node.talk(client, deposit_frames(1000)).size();
+  CHECK(answered < 300);
+  while (answered != 1000) {
+    REQUIRE(node.network.is_paused(client));
+    node.steady_ns = node.perimeter.deadline_ns();
+    REQUIRE(node.steady_ns < 1000 * ms);
+    answered += node.talk(client, "").size();
+  }
+  CHECK(node.steady_ns > 700 * ms);
+}
+
 TEST_CASE("a request that waits for capacity counts once") {
   LimitedNode node(600, {.buffers = 4, .max_batch_bytes = 4096, .executors = 1, .last_index = 0});
   const auto client = node.connect_client();

@@ -13,6 +13,8 @@ constexpr std::size_t subscriber_pause_bytes = 16U << 10U;
 /// If a connection has this much unsent output, events already read for its subscriptions are discarded, to bound its
 /// memory. None is lost: the subscription keeps its position and reads them again later.
 constexpr std::size_t subscriber_discard_bytes = 1U << 20U;
+/// The intervals of any number of live queries can end at the same time.
+constexpr int max_reads_per_poll = 1024;
 
 }  // namespace
 
@@ -22,23 +24,61 @@ std::optional<wire::ErrorBody> Subscriptions::open(Connection& connection, const
                             .sink = &sink,
                             .actor = request.actor,
                             .read = {request.position, request.principal, request.stream, request.start},
-                            .credit_bytes = request.credit_bytes};
+                            .credit_bytes = request.credit_bytes,
+                            .rate = connection.rate,
+                            .client = connection.client(),
+                            .is_reserved = connection.is_reserved()};
   if (const auto error = request.query ? copy_query(request, subscription) : check_stream(request)) return error;
   if (!application_.actor(request.actor.type)->keys.contains(request.actor)) return wire::ErrorBody{invalid_key};
   if (const auto error = unavailability()) return error;
-  if (connection.subscriptions >= (all_.size() < max_total ? max_per_connection : min_per_connection))
-    return wire::ErrorBody{overload};
-  const std::shared_ptr<RateUsage>& rate = connection.rate;
-  if (rate != nullptr && rate->subscriptions.load(std::memory_order_relaxed) >= rate->max_subscriptions)
-    return wire::ErrorBody{rate_limited, 1000};
-  subscription.rate = rate;
+  if (const auto error = check_share(connection)) {
+    metrics_.subscriptions_rejected_total.add();
+    return error;
+  }
   const auto [entry, is_new] = all_.try_emplace({connection.route, request.id}, std::move(subscription));
   if (!is_new) return wire::ErrorBody{malformed};
   ++connection.subscriptions;
-  if (rate != nullptr) rate->subscriptions.fetch_add(1, std::memory_order_relaxed);
+  count(entry->second, 1);
   metrics_.subscriptions.set(all_.size());
   start_read(entry);
   return std::nullopt;
+}
+
+/// Returns the reason why the connection may not hold another subscription, if there is one.
+std::optional<wire::ErrorBody> Subscriptions::check_share(const Connection& connection) const {
+  const std::size_t used = connection.is_reserved() ? reserved_ : all_.size() - reserved_;
+  const std::size_t unused = pool_size_ - std::min(used, pool_size_);
+  const auto held = held_.find(connection.client());
+  const bool has_its_share = held != held_.end() && held->second >= std::max<std::size_t>(4 * unused, min_per_client);
+  if (has_its_share || connection.subscriptions >= max_per_connection)
+    return wire::ErrorBody{wire::WireError::overload};
+  const std::shared_ptr<RateUsage>& rate = connection.rate;
+  if (rate != nullptr && rate->subscriptions.load(std::memory_order_relaxed) >= rate->max_subscriptions)
+    return wire::ErrorBody{wire::WireError::rate_limited, 1000};
+  return std::nullopt;
+}
+
+/// Adds `change`, which is 1 or -1, to what the subscription's client holds.
+[[gnu::noinline]] void Subscriptions::count(const Subscription& subscription, int change) {
+  if (subscription.rate != nullptr)
+    subscription.rate->subscriptions.fetch_add(static_cast<std::uint32_t>(change), std::memory_order_relaxed);
+  if (subscription.is_reserved) reserved_ += static_cast<std::size_t>(change);
+  std::size_t& held = held_[subscription.client];
+  held += static_cast<std::size_t>(change);
+  if (held == 0) held_.erase(subscription.client);
+}
+
+[[gnu::noinline]] HolderRanking Subscriptions::rank_holders() const {
+  HolderRanking ranking;
+  Holding unnamed;
+  for (const auto& [client, held] : held_) {
+    if (client.first == anonymous)
+      unnamed.amount += held;
+    else
+      ranking.add({client.first, held});
+  }
+  ranking.add(unnamed);
+  return ranking;
 }
 
 std::optional<wire::ErrorBody> Subscriptions::check_stream(const Request& request) const {
@@ -101,7 +141,7 @@ void Subscriptions::remove(Entry entry) {
   subscription.sink = nullptr;
   blocked_.erase(blocked_key(entry));
   if (subscription.is_reading) return;
-  if (subscription.rate != nullptr) subscription.rate->subscriptions.fetch_sub(1, std::memory_order_relaxed);
+  count(subscription, -1);
   Connection* const connection = subscription.connection;
   const bool owes_output = subscription.discarded_bytes != 0;
   all_.erase(entry);
@@ -161,14 +201,14 @@ bool Subscriptions::has_fallen_behind() {
 }
 
 [[gnu::noinline]] int Subscriptions::send_reads() {
-  while (deadline_ns() <= now_ns_) {
+  for (int due = 0; deadline_ns() <= now_ns_ && due != max_reads_per_poll; ++due) {
     const Entry entry = paced_.top().entry;
     paced_.pop();
     entry->second.is_reading = false;
     entry->second.sink != nullptr ? schedule(entry) : remove(entry);
   }
   int sent = 0;
-  for (; !ready_.empty(); ready_.pop_front(), ++sent) {
+  for (; !ready_.empty() && sent != max_reads_per_poll; ready_.pop_front(), ++sent) {
     auto& [key, subscription] = *ready_.front();
     subscription.read.max_bytes = page_limit(subscription);
     if (!intake_.read_stream(key.first, key.second, subscription.actor, subscription.read, subscription.query)) break;
@@ -260,11 +300,11 @@ void Subscriptions::write_notice(Entry entry, const StreamPage& page, std::span<
 void Subscriptions::write_events(Entry entry, const StreamPage& page, std::span<const std::byte> events) {
   Subscription& subscription = entry->second;
   Connection& connection = *subscription.connection;
-  // A sink may expand the events many times. Those that do not fit are read again later.
+  // A sink may expand the events many times. Those that do not fit the output or the budget are read again later.
   const std::size_t max_unsent_bytes = connection.unsent_bytes() + subscriber_discard_bytes;
   StreamPosition written = page.start;
   for_each_page_event(events, [&](const PageEvent& event) {
-    if (connection.unsent_bytes() >= max_unsent_bytes) {
+    if (connection.unsent_bytes() >= max_unsent_bytes || budget_.is_spent()) {
       subscription.read.position = written;
       return;
     }
@@ -273,6 +313,7 @@ void Subscriptions::write_events(Entry entry, const StreamPage& page, std::span<
                                                                    event.message_type, event.message());
     subscription.credit_bytes -= static_cast<std::int64_t>(credit_bytes);
     metrics_.stream_events_total.add();
+    budget_.spend(event.bytes());
   });
 }
 

@@ -9,6 +9,9 @@
 /// A live query is a subscription whose events are the results of a query. After each run of the query, its next read
 /// also waits for the client's interval.
 ///
+/// The principals of the credentials file have one pool of subscriptions, and all other clients have another. A client
+/// may hold four times as many as its pool has free (a dynamic threshold, as in reply_store.hpp).
+///
 /// Client I/O thread only.
 
 #include <cstdint>
@@ -26,6 +29,7 @@
 #include "runtime/core/frames.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
+#include "runtime/perimeter/poll_budget.hpp"
 
 namespace lockstep {
 
@@ -52,9 +56,8 @@ class StreamSink {
 class Subscriptions {
  public:
   static constexpr std::uint32_t max_per_connection = 4096;
-  /// Once the thread has this many subscriptions, the limit per connection drops to `min_per_connection`.
-  static constexpr std::size_t max_total = 65'536;
-  static constexpr std::uint32_t min_per_connection = 4;
+  /// A client may hold this many even if its pool is full.
+  static constexpr std::uint32_t min_per_client = 4;
   /// Subscriptions end once this node has not known a leader for this long, so that subscribers move to another node.
   static constexpr std::int64_t leaderless_limit_ns = 3'000'000'000;
   /// Disables a subscription's own flow control, for protocols that rely on TCP's. Normally, the credit is the number
@@ -76,8 +79,9 @@ class Subscriptions {
     std::optional<LiveQuery> query = {};
   };
 
-  Subscriptions(const Application& application, Intake& intake, PerimeterMetrics& metrics)
-      : application_(application), intake_(intake), metrics_(metrics) {}
+  Subscriptions(const Application& application, Intake& intake, PerimeterMetrics& metrics, PollBudget& budget,
+                std::size_t pool_size)
+      : application_(application), intake_(intake), metrics_(metrics), budget_(budget), pool_size_(pool_size) {}
 
   /// Call at the start of each poll, with the monotonic time.
   void begin_poll(std::int64_t now_ns);
@@ -93,6 +97,8 @@ class Subscriptions {
   void add_credit(const Connection& connection, std::uint64_t id, std::uint32_t bytes);
   void close(const Connection& connection, std::uint64_t id);
   void close_all(const Connection& connection);
+  /// Returns the principals with the most subscriptions.
+  [[nodiscard]] HolderRanking rank_holders() const;
 
   /// Continues the connection's subscriptions after a send has completed.
   void resume(const Connection& connection);
@@ -120,6 +126,8 @@ class Subscriptions {
     std::int64_t interval_ns = 0;
     std::size_t discarded_bytes = 0;       // The size of the last page, if the connection had no room for it.
     std::shared_ptr<RateUsage> rate = {};  // Counts this subscription. Null without a rate limit.
+    ClientKey client = {};
+    bool is_reserved = false;
   };
   using Entry = std::map<Key, Subscription>::iterator;
   /// Sort key that puts a connection's least recently served subscription first, so that subscriptions take turns on a
@@ -143,6 +151,8 @@ class Subscriptions {
   [[nodiscard]] std::optional<wire::ErrorBody> unavailability() const;
   [[nodiscard]] std::optional<wire::ErrorBody> check_stream(const Request& request) const;
   [[nodiscard]] std::optional<wire::ErrorBody> copy_query(const Request& request, Subscription& subscription) const;
+  [[nodiscard]] std::optional<wire::ErrorBody> check_share(const Connection& connection) const;
+  void count(const Subscription& subscription, int change);
   [[nodiscard]] std::uint32_t page_limit(const Subscription& subscription) const;
   void schedule(Entry entry);
   void start_read(Entry entry);
@@ -154,7 +164,11 @@ class Subscriptions {
   const Application& application_;
   Intake& intake_;
   PerimeterMetrics& metrics_;
+  PollBudget& budget_;
+  std::size_t pool_size_;
   std::map<Key, Subscription> all_;
+  std::size_t reserved_ = 0;  // The number of subscriptions in the pool of the credentials file.
+  std::map<ClientKey, std::size_t> held_;
   std::deque<Entry> ready_;
   std::priority_queue<Paced> paced_;
   std::set<BlockedKey> blocked_;  // Subscriptions that wait for a send to complete.

@@ -104,6 +104,19 @@ inline std::vector<ReadFrame> frames_of(std::string_view bytes) {
   return frames;
 }
 
+/// Makes a PollBudget spent whenever it reads the clock, as on a very slow host.
+class SlowHostClock final : public Clock {
+ public:
+  std::int64_t real_ns() override { return 0; }
+  std::int64_t steady_ns() override {
+    now_ns_ += 1'000'000'000;
+    return now_ns_;
+  }
+
+ private:
+  std::int64_t now_ns_ = 0;
+};
+
 struct NodeFixture {
   struct Options {
     Perimeter::Options perimeter{};

@@ -55,7 +55,7 @@ unsigned http_connection_limit() {
 std::string remote_host_of(int socket) {
   const auto [local, remote] = io::endpoints_of(socket);
   if (remote.port == 0) return "unknown";  // The connection was reset. Its request must not count as local.
-  return is_loopback(remote) || remote.host == local.host ? "" : remote.host;
+  return is_loopback(remote) || remote.host == local.host ? "" : address_group(remote.host);
 }
 
 /// Removes and returns the text up to the first `separator`, which is dropped.

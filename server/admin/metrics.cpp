@@ -34,10 +34,16 @@ void add_perimeter_samples(Perimeters perimeters, std::vector<Sample>& all) {
       &M::overdue_total);
   add(Kind::counter, "lockstep_slow_clients_closed_total",
       "Clients disconnected for not reading replies or holding too much memory.", &M::cut_off_total);
+  add(Kind::counter, "lockstep_connections_useless_total", "Clients disconnected for sending only useless input.",
+      &M::useless_total);
+  add(Kind::counter, "lockstep_poll_budgets_spent_total", "Polls in which clients used their whole budget.",
+      &M::spent_budgets_total);
   add(Kind::gauge, "lockstep_client_memory_bytes", "Size of the buffers of all clients.", &M::memory_bytes);
   add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
   add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
   add(Kind::gauge, "lockstep_subscriptions", "Open subscriptions and live queries.", &M::subscriptions);
+  add(Kind::counter, "lockstep_subscriptions_rejected_total",
+      "Subscriptions and live queries rejected because their client had its share.", &M::subscriptions_rejected_total);
   add(Kind::counter, "lockstep_stream_events_sent_total", "Events and results of live queries sent to subscribers.",
       &M::stream_events_total);
   add(Kind::counter, "lockstep_stream_gaps_total", "Times that a subscriber missed events.", &M::stream_gaps_total);

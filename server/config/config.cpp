@@ -196,7 +196,8 @@ std::vector<Key> make_config_keys() {
       integer("threads", "executors", &NodeConfig::executors, 0, 64,
               "Number of executors, which run actors. 0 chooses automatically."),
       integer("threads", "perimeters", &NodeConfig::perimeters, 0, 64,
-              "Number of client I/O threads. The first also runs the sequencer. 0 chooses automatically."),
+              "Number of client I/O threads. The first runs Raft. In a cluster, it has clients only if it is alone. 0 "
+              "chooses automatically."),
       text("threads", "layout", &NodeConfig::threads,
            "Where executors run: auto, shared (on the first I/O thread) or dedicated (a thread each)."),
       integer("threads", "spin_us", &NodeConfig::spin_us, -1, 1'000'000,

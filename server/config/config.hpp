@@ -107,6 +107,8 @@ struct NodeConfig {
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
   /// Seeds the connection IDs. If unset, each start draws a seed. Not configurable from a file; the simulator sets it.
   std::optional<std::uint64_t> route_seed;
+  /// See Perimeter::Options. Not configurable from a file; the simulator lowers it.
+  std::uint32_t max_subscriptions = 65'536;
   /// Creates the object that runs the migrations of one online upgrade. Not configurable from a file; `serve` sets it.
   std::function<std::shared_ptr<NextRelease>()> next_release;
   /// Measures the node's memory. Not configurable from a file; the simulator replaces it. Thread-safe.

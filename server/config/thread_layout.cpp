@@ -29,10 +29,11 @@ std::uint32_t automatic_executors(std::uint32_t perimeters, const HostLimits& ho
 
 std::uint32_t perimeter_count(const NodeConfig& config, const HostLimits& host) {
   if (config.perimeters != 0) return config.perimeters;
-  if (config.threads == "shared") return 1;
+  const std::uint32_t fewest = config.cluster_node != 0 && host.cores >= 8 ? 2 : 1;
+  if (config.threads == "shared") return fewest;
   const auto affordable =
       std::min<std::uint64_t>({host.cores / 4, host.memory_bytes >> 30, host.open_files / 1024, host.threads / 64});
-  return static_cast<std::uint32_t>(std::clamp<std::uint64_t>(affordable, 1, 8));
+  return static_cast<std::uint32_t>(std::clamp<std::uint64_t>(affordable, fewest, 8));
 }
 
 ThreadLayout::ThreadLayout(const NodeConfig& config, HostLimits host) {

@@ -23,7 +23,8 @@ struct NodeAgents {
   Agent* tokens = nullptr;     ///< Verifies signed tokens; null if the node accepts none.
 };
 
-/// Returns the configured number of client I/O threads, or else one per four cores and at most eight.
+/// Returns the configured number of client I/O threads, or else one per four cores and at most eight. With eight
+/// cores, a member gets at least two, so that the thread that runs Raft has no clients.
 [[nodiscard]] std::uint32_t perimeter_count(const NodeConfig& config, const HostLimits& host);
 
 class ThreadLayout {

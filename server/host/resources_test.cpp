@@ -60,6 +60,12 @@ TEST_CASE("the automatic number of threads fits the cores, the memory and the th
   CHECK(perimeter_count({}, {.cpus = {}, .cores = 7}) == 1);
   CHECK(perimeter_count({}, {.cpus = {}, .cores = 16}) == 4);
   CHECK(perimeter_count({}, {.cpus = {}, .cores = 64}) == 8);
+  NodeConfig member;
+  member.cluster_node = 1;
+  HostLimits few_files{.cpus = {}, .cores = 8};
+  few_files.open_files = 1024;
+  CHECK(perimeter_count({}, few_files) == 1);
+  CHECK(perimeter_count(member, few_files) == 2);
   CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64, .memory_bytes = 512 << 20}).executors() == 6);
   CHECK(ThreadLayout({}, {.cpus = {}, .cores = 64, .threads = 64}).max_threads() == 32);
 }

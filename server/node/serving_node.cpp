@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <atomic>
 #include <chrono>
+#include <iterator>
 #include <memory>
 #include <optional>
 #include <thread>
@@ -166,6 +167,9 @@ class ServingNode final : public Node {
 
   const NodeEnvironment& env_;
   const NodeConfig& config_;
+  // A member with several I/O threads keeps its clients off the first, which runs Raft. The simulator does not, so that
+  // each run covers both paths to the sequencer.
+  const std::uint32_t first_with_clients_ = env_.is_member() && config_.perimeters > 1 && !config_.is_simulated ? 1 : 0;
   ClientEndpoints endpoints_;
   std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
   bool started_ = false;
@@ -224,12 +228,16 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
     make_perimeter(i);
     ClientSockets inherited = std::move(handover.clients[i]);
+    if (i < first_with_clients_) {  // An earlier version may have had clients here.
+      std::ranges::move(inherited.connections, std::back_inserter(handover.clients[i + 1].connections));
+      continue;
+    }
     perimeters_.back()->inherit(std::move(inherited.connections), has_led ? elected_by_ns : 0);
     LOCKSTEP_TRY(listen_on_ports(*perimeters_.back(), inherited));
-    if (i != 0 || config_.ipc.empty()) continue;
+    if (i != first_with_clients_ || config_.ipc.empty()) continue;
     const io::Endpoint local{
-        .host = config_.ipc, .inherited = next_listener(*perimeters_[0], inherited), .is_local = true};
-    LOCKSTEP_TRY(perimeters_[0]->listen(local));
+        .host = config_.ipc, .inherited = next_listener(*perimeters_[i], inherited), .is_local = true};
+    LOCKSTEP_TRY(perimeters_[i]->listen(local));
   }
   member_.leadership().members.set(
       client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native], endpoints_[ClientPort::http]));
@@ -312,13 +320,18 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.blocked = &state_->execution().blocked();
   options.rates = rates_;
   if (tokens_ != nullptr) options.tokens = &tokens_->add_channel(env_.clock.steady_ns());
-  options.serves_ipc = index == 0 && !config_.ipc.empty();
+  options.serves_ipc = index == first_with_clients_ && !config_.ipc.empty();
   options.max_connections = config_.max_connections;
+  options.max_subscriptions = config_.max_subscriptions;
+  options.budget.clock = &env_.clock;
+  options.converts_on_threads = !config_.is_simulated;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_poll_gap_ns = max_key_wait_ns(state_->genesis());
   options.max_output_bytes = config_.output_limit_bytes;
   options.shares.node_count = connection_count_;
-  options.shares.memory_bytes = config_.client_memory_bytes / config_.perimeters;
+  const std::uint32_t client_threads = config_.perimeters - first_with_clients_;
+  options.shares.memory_bytes = config_.client_memory_bytes / client_threads;
+  options.shares.reserved_connections = config_.max_connections / 2 / client_threads;
   options.shares.max_reply_bytes = state_->genesis().message_bytes;
   options.shares.hash_secret = state_->genesis().hash_secret;
   options.max_payload_bytes = config_.max_frame_bytes;

@@ -244,7 +244,7 @@ void PeerMesh::dial(Peer& peer) {
          "too many unauthenticated connections");
   }
   unauthenticated_.push_back(make_connection(id, PeerSide::acceptor, 0));
-  const std::string host = network_.endpoints(id).remote.host;
+  const std::string host = address_group(network_.endpoints(id).remote.host);
   unauthenticated_.back()->usage = {++accepted_, siphash13(options_.hash_secret, std::as_bytes(std::span(host)))};
 }
 

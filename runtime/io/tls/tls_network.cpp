@@ -16,10 +16,6 @@ namespace lockstep::io {
 
 namespace {
 
-/// Client handshakes are processed in turn, and their input is buffered meanwhile. A connection that exceeds this many
-/// buffered bytes is processed at once. It is not closed, because a client may legitimately send many requests right
-/// after its last handshake message.
-constexpr std::size_t max_queued_bytes = 32U << 10U;
 /// After a send completes, a client connection frees its send buffer if the buffer is larger than this.
 constexpr std::size_t idle_buffer_bytes = 4096;
 constexpr std::size_t record_bytes = SSL3_RT_MAX_PLAIN_LENGTH;
@@ -65,7 +61,6 @@ struct TlsNetwork::Session {
 
   std::unique_ptr<SSL, Free> ssl;
   std::span<const std::byte> input;  ///< Ciphertext that OpenSSL has yet to read. Set only during decrypt().
-  std::vector<std::byte> queued;     ///< Handshake bytes received, which step_handshake() has yet to process.
   bool in_client_handshake = false;
   bool received_any = false;    ///< At least one byte has arrived.
   bool hello_sent = false;      ///< This side opened the connection and has sent its ClientHello.
@@ -124,14 +119,12 @@ std::span<const NetworkEvent> TlsNetwork::poll() {
   const std::span<const NetworkEvent> arrived = network_.poll();
   // Size the plaintext buffer now, because events will point into it. Allow one extra TLS record per event, because new
   // data may complete a partially received record.
-  const std::size_t extra_bytes = record_bytes + (handshakes_.empty() ? 0 : max_queued_bytes);
-  std::size_t max_bytes = record_bytes + max_queued_bytes;  // For step_handshake().
+  std::size_t max_bytes = 0;
   for (const NetworkEvent& event : arrived)
-    if (event.kind == NetworkEventKind::received) max_bytes += event.data.size() + extra_bytes;
+    if (event.kind == NetworkEventKind::received && !serves_clients_) max_bytes += event.data.size() + record_bytes;
   if (received_.size() < max_bytes) received_.resize(max_bytes);
   received_bytes_ = 0;
   for (const NetworkEvent& event : arrived) take(event);
-  step_handshake();
   return events_;
 }
 
@@ -143,26 +136,27 @@ void TlsNetwork::take(const NetworkEvent& event) {
   Session* const session = find(event.connection);
   if (session == nullptr) return;  // The connection was closed after this event was queued.
   if (event.kind == NetworkEventKind::sent) return finish_send(event.connection, *session);
-  if (event.kind == NetworkEventKind::received) return receive(event.connection, *session, event.data);
+  if (event.kind == NetworkEventKind::received) {
+    const auto data = serves_clients_ ? event.data : decrypt(event.connection, *session, event.data).bytes;
+    if (!data.empty()) events_.push_back({.kind = event.kind, .connection = event.connection, .data = data});
+    return;
+  }
   events_.push_back(event);
   session->hello_sent = true;
   SSL_do_handshake(session->ssl.get());
   push(event.connection, *session);
 }
 
-void TlsNetwork::receive(ConnectionId id, Session& session, std::span<const std::byte> bytes) {
-  if (!session.in_client_handshake) return decrypt(id, session, bytes);
-  if (session.queued.empty()) handshakes_.push(network_.endpoints(id).remote.host, id);
-  session.queued.insert(session.queued.end(), bytes.begin(), bytes.end());
-  if (session.queued.size() > max_queued_bytes) decrypt(id, session, std::exchange(session.queued, {}));
+TlsNetwork::Decrypted TlsNetwork::decrypt(ConnectionId id, std::span<const std::byte> bytes) {
+  Session* const session = find(id);
+  if (session == nullptr) return {};
+  received_.resize(std::max(received_.size(), bytes.size() + record_bytes));
+  received_bytes_ = 0;
+  return decrypt(id, *session, bytes);
 }
 
-void TlsNetwork::step_handshake() {
-  while (!handshakes_.empty()) {
-    const ConnectionId id = handshakes_.pop();
-    if (Session* const session = find(id); session != nullptr && !session->queued.empty())
-      return decrypt(id, *session, std::exchange(session->queued, {}));
-  }
+void TlsNetwork::forget(ConnectionId id) {
+  if (auto session = sessions_.extract(id)) ended_.push_back(std::move(session.mapped()));
 }
 
 std::string TlsNetwork::peer_certificate(ConnectionId id) {
@@ -175,14 +169,15 @@ std::string TlsNetwork::peer_certificate(ConnectionId id) {
   return der;
 }
 
-void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes) {
-  if (!session.fault.empty()) return;
+TlsNetwork::Decrypted TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes) {
+  if (!session.fault.empty()) return {};
   SSL* const ssl = session.ssl.get();
   const bool is_first = !std::exchange(session.received_any, true);
   if (is_first && !begins_tls(bytes.front())) {
     session.write_raw(std::as_bytes(std::span(not_tls_alert)));
-    if (serves_clients_) return fail(id, session, "the client does not use TLS");
-    return fail(id, session, fmt::format("peer does not use TLS; {}", tls_mismatch_hint));
+    fail(id, session,
+         serves_clients_ ? "the client does not use TLS" : fmt::format("peer does not use TLS; {}", tls_mismatch_hint));
+    return {};
   }
   session.input = bytes;
   ERR_clear_error();
@@ -194,18 +189,18 @@ void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std:
     got += static_cast<std::size_t>(result);
   const int state = SSL_get_error(ssl, result);
   session.input = {};
-  if (session.in_client_handshake && (got != 0 || SSL_is_init_finished(ssl) != 0)) {
-    session.in_client_handshake = false;
-    events_.push_back({.kind = NetworkEventKind::connected, .connection = id});
-  }
-  if (got != 0) events_.push_back({.kind = NetworkEventKind::received, .connection = id, .data = {into, got}});
+  const bool ends_handshake = session.in_client_handshake && (got != 0 || SSL_is_init_finished(ssl) != 0);
+  if (ends_handshake) session.in_client_handshake = false;
   received_bytes_ += got;
-  // Bound the output buffer: close the connection if the other side keeps triggering TLS responses without reading
-  // them.
-  if (session.output.size() > part_bytes) return close(id);
-  if (state == SSL_ERROR_WANT_READ) return push(id, session);
-  if (state == SSL_ERROR_ZERO_RETURN) return network_.close(id);
-  fail(id, session, reason(ssl));
+  if (session.output.size() > part_bytes)
+    close(id);  // The other side keeps causing TLS responses without reading them.
+  else if (state == SSL_ERROR_WANT_READ)
+    push(id, session);
+  else if (state == SSL_ERROR_ZERO_RETURN)
+    network_.close(id);
+  else
+    fail(id, session, reason(ssl));
+  return {{into, got}, ends_handshake};
 }
 
 void TlsNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
@@ -272,8 +267,7 @@ void TlsNetwork::fail(ConnectionId id, Session& session, std::string why) {
 }
 
 void TlsNetwork::end(const NetworkEvent& event) {
-  const auto found = sessions_.find(event.connection);
-  Session& session = *found->second;
+  Session& session = *sessions_.at(event.connection);
   if (session.fault.empty() && !session.closed_locally && session.hello_sent && !session.received_any)
     session.fault =
         fmt::format("peer closed the connection during the TLS handshake and might not use TLS; {}", tls_mismatch_hint);
@@ -282,8 +276,7 @@ void TlsNetwork::end(const NetworkEvent& event) {
     closed_event.error = EPROTO;
     closed_event.data = std::as_bytes(std::span(session.fault));
   }
-  ended_.push_back(std::move(found->second));
-  sessions_.erase(found);
+  if (!serves_clients_) forget(event.connection);
 }
 
 }  // namespace lockstep::io

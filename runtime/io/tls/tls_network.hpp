@@ -11,16 +11,13 @@
 /// * Sends are encrypted one chunk at a time to bound memory use.
 /// * Pausing a connection during the handshake also blocks its sends.
 ///
-/// On client ports, handshake input is queued and each poll() processes the input of one connection, so that a flood of
-/// handshakes cannot stall the thread. On those ports, an accepted connection also reports `connected` when its
-/// handshake is complete.
+/// On client ports, the caller decides when a connection's input is processed. There, a `received` event holds
+/// ciphertext, which the caller passes to decrypt(), and the caller must forget() each connection after it has closed.
 ///
 /// Use only on the thread that owns the underlying network.
 
 #include <algorithm>
 #include <cstddef>
-#include <deque>
-#include <map>
 #include <memory>
 #include <string>
 #include <unordered_map>
@@ -30,29 +27,6 @@
 #include "runtime/io/tls/tls_credentials.hpp"
 
 namespace lockstep::io {
-
-/// Connections whose TLS handshake input waits to be processed. Remote hosts are served round-robin, so a host that
-/// opens many connections delays mainly its own handshakes. Not thread-safe.
-class HandshakeQueue {
- public:
-  void push(const std::string& host, ConnectionId id) { by_host_[host].push_back(id); }
-  [[nodiscard]] bool empty() const { return by_host_.empty(); }
-
-  /// Removes and returns the oldest connection of one host, taking the hosts in turn. The queue must not be empty.
-  ConnectionId pop() {
-    auto next = by_host_.upper_bound(last_host_);
-    if (next == by_host_.end()) next = by_host_.begin();
-    last_host_ = next->first;
-    const ConnectionId id = next->second.front();
-    next->second.pop_front();
-    if (next->second.empty()) by_host_.erase(next);
-    return id;
-  }
-
- private:
-  std::map<std::string, std::deque<ConnectionId>> by_host_;
-  std::string last_host_;
-};
 
 class TlsNetwork final : public Network {
  public:
@@ -77,8 +51,15 @@ class TlsNetwork final : public Network {
   void request_certificates() { requests_certificates_ = true; }
   /// Returns the other side's certificate in DER format, or "" if it presented none.
   [[nodiscard]] std::string peer_certificate(ConnectionId id);
-  /// Returns true if the caller must poll again without waiting for I/O.
-  [[nodiscard]] bool has_queued_handshakes() const { return !handshakes_.empty(); }
+
+  struct Decrypted {
+    std::span<const std::byte> bytes = {};  ///< Valid until the next decrypt() or poll().
+    bool ends_handshake = false;
+  };
+  /// Processes the next `bytes` of a client, which must not be empty. Closes the connection after a TLS error.
+  [[nodiscard]] Decrypted decrypt(ConnectionId id, std::span<const std::byte> bytes);
+  void forget(ConnectionId id);
+
   /// Estimates the memory that TLS uses for one client connection while it sends `sending_bytes`.
   [[nodiscard]] static std::size_t memory_bytes(bool in_handshake, std::size_t sending_bytes) {
     return in_handshake ? 128U << 10U : (40U << 10U) + std::min(sending_bytes, part_bytes);
@@ -93,10 +74,8 @@ class TlsNetwork final : public Network {
   /// Returns null if the connection is unknown or close() was called.
   [[nodiscard]] Session* find(ConnectionId id);
   void take(const NetworkEvent& event);
-  void receive(ConnectionId id, Session& session, std::span<const std::byte> bytes);
-  void step_handshake();
-  /// Decrypts `bytes`, queues a `received` event and sends any handshake response.
-  void decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes);
+  /// Appends the plaintext to received_, which must have room, and sends any handshake response.
+  [[nodiscard]] Decrypted decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes);
   /// Encrypts and sends the next chunk, unless a send is in flight.
   void push(ConnectionId id, Session& session);
   void finish_send(ConnectionId id, Session& session);
@@ -109,7 +88,6 @@ class TlsNetwork final : public Network {
   bool requests_certificates_ = false;
   std::uint32_t listeners_ = 0;
   std::uint32_t local_listener_ = UINT32_MAX;
-  HandshakeQueue handshakes_;
   std::unordered_map<ConnectionId, std::unique_ptr<Session>> sessions_;
   /// Closed TLS sessions. Kept until the next poll(), because their `closed` events point to their error text.
   std::vector<std::unique_ptr<Session>> ended_;

@@ -3,6 +3,7 @@
 
 import select
 import socket
+from pathlib import Path
 
 from node import ExactlyOnceClient, run
 from programs import bank, bank_client
@@ -30,6 +31,13 @@ def all_threads_serve_requests_and_queries(cluster):
     load(cluster.nodes[cluster.leader()], 2000, "--connections", "16")
     totals = {run(*query) for _ in range(12)}
     assert len(totals) == 1 and before not in totals, (before, totals)
+
+
+def the_raft_thread_has_no_clients(cluster):
+    """Each thread with clients has a listening socket of its own. Member `i` has `i + 2` threads."""
+    sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    listening = [int(each[1].split(":")[1], 16) for each in sockets if each[3] == "0A"]
+    assert [listening.count(cluster.port(i)) for i in range(3)] == [1, 2, 3]
 
 
 def connection_limit_covers_the_node(cluster):
@@ -60,6 +68,7 @@ def test_members_with_different_thread_counts(new_cluster):
     cluster.start(0, 1, 2)
     sessions_survive_leader_changes(cluster)
     all_threads_serve_requests_and_queries(cluster)
+    the_raft_thread_has_no_clients(cluster)
     connection_limit_covers_the_node(cluster)
     another_node_cannot_share_the_port(cluster)
     cluster.wait_converged()

@@ -78,6 +78,10 @@ groups:
           lockstep_certificate_expiry_timestamp_seconds - time() < 14 * 86400
           or lockstep_admin_certificate_expiry_timestamp_seconds - time() < 14 * 86400
           or lockstep_client_port_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+      - alert: LockstepConnectionsFull
+        expr: increase(lockstep_connections_rejected_total[5m]) > 0
+      - alert: LockstepSubscriptionsFull
+        expr: increase(lockstep_subscriptions_rejected_total[5m]) > 0
       - alert: LockstepLinkLagging
         expr: min by (from, to) (lockstep_link_lag_seconds) > 30
       - alert: LockstepLinkDiverged

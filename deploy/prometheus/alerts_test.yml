@@ -57,6 +57,20 @@ tests:
           - {labels: '{alertname="LockstepNoLeader"}', value: 1}
           - {labels: '{alertname="LockstepNotReady"}', value: 1}
           - {labels: '{alertname="LockstepPeerDisconnected"}', value: 1}
+  - name: a client that loses a connection or is denied a subscription raises an alert
+    interval: 10s
+    input_series:
+      - {series: 'lockstep_connections_rejected_total', values: '0 1x60'}
+      - {series: 'lockstep_subscriptions_rejected_total', values: '0 1x60'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="LockstepConnectionsFull"}', value: 1}
+          - {labels: '{alertname="LockstepSubscriptionsFull"}', value: 1}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: []
   - name: a peer reports a divergence
     interval: 10s
     input_series:

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <chrono>
 #include <functional>
+#include <map>
 #include <nlohmann/json.hpp>
 #include <sstream>
 #include <string_view>
@@ -380,6 +381,31 @@ std::string handle_decision(const NodeView& node, const std::string& verb, Param
   return json_text(page);
 }
 
+/// Adds up what the threads have published. Omits a resource that only anonymous clients hold.
+NodeStatus::Holders largest_holders(const NodeView& node) {
+  std::map<std::string, std::map<Principal, std::uint64_t>> totals;
+  const auto add = [&](const char* resource, const LargestHolders& holders) {
+    const HolderRanking ranking = holders.read();
+    for (const Holding& each : ranking.largest()) totals[resource][each.principal] += each.amount;
+  };
+  for (const auto& perimeter : node.perimeters) {
+    add("connections", perimeter->metrics().connection_holders);
+    add("subscriptions", perimeter->metrics().subscription_holders);
+  }
+  add("sessions", node.log.sequencer().session_holders());
+  for (std::uint32_t i = 0; i < node.env.layout.executors(); ++i)
+    add("reply_bytes", node.state.execution().executor(i).reply_holders());
+  NodeStatus::Holders holders;
+  for (const auto& [resource, amounts] : totals) {
+    if (amounts.size() == amounts.count(anonymous)) continue;
+    HolderRanking ranking;
+    for (const auto& [principal, amount] : amounts) ranking.add({principal, amount});
+    for (const Holding& each : ranking.largest())
+      holders[resource].push_back({std::to_string(each.principal), each.amount});
+  }
+  return holders;
+}
+
 std::string status_page(const NodeView& node, bool has_token) {
   const NodeConfig& config = node.env.config;
   const ClockStatus clock = node.log.clock().status();
@@ -427,6 +453,9 @@ std::string status_page(const NodeView& node, bool has_token) {
   // The reason may quote an exception or the output of the migration process.
   std::string& reason = status.upgrade->reason;
   status.redacted = !has_token && (status.halted || !status.alerts.empty() || !reason.empty());
+  status.holders = largest_holders(node);
+  status.redacted |= !has_token && !status.holders.empty();
+  if (!has_token) status.holders.clear();
   if (!has_token && !reason.empty()) reason = "the reason is in the leader's log, and in /status with the admin token";
   return encode_status(status);
 }

@@ -5,6 +5,7 @@
 /// All functions are pure.
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -106,6 +107,12 @@ struct NodeStatus {
     std::uint64_t count = 0;
     std::vector<StuckCall> first = {};  ///< At most 100.
   };
+  struct Holder {
+    std::string principal = {};  ///< Decimal, because many readers of JSON would round the number.
+    std::uint64_t amount = 0;
+  };
+  /// The largest holders, in descending order, of "connections", "subscriptions", "sessions" and "reply_bytes".
+  using Holders = std::map<std::string, std::vector<Holder>>;
   /// The recovery of a node that does not serve yet. Both numbers are 0 while it reads its journal and its snapshot.
   struct Replay {
     std::uint64_t seq = 0;
@@ -146,7 +153,8 @@ struct NodeStatus {
   std::vector<std::string> stopped_links = {};  ///< The names of the other groups.
   std::optional<Replay> replaying = {};
   std::vector<std::string> alerts = {};  ///< Problems of the application that need an operator, each with a remedy.
-  /// Actor keys and the output of child processes were left out, because the request had no token.
+  Holders holders = {};                  ///< Empty while all clients are anonymous.
+  /// Principals, actor keys and the output of child processes were left out, because the request had no token.
   bool redacted = false;
 };
 

@@ -7,6 +7,7 @@
 #include <chrono>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <span>
 #include <string>
 #include <string_view>
 #include <thread>
@@ -236,6 +237,21 @@ Line line_of(const ClusterRow& row) {
           or_dash(row.build)};
 }
 
+void print_holders(const ClusterRow& row) {
+  constexpr std::size_t max_shown = 3;
+  for (const auto& [resource, holders] : row.holders) {
+    const bool is_memory = resource == "reply_bytes";
+    const bool is_replicated = is_memory || resource == "sessions";
+    if (is_replicated && row.node != row.leader) continue;
+    const auto describe = [&](const NodeStatus::Holder& holder) {
+      return fmt::format("{} ({})", holder.principal == "0" ? "anonymous clients" : "principal " + holder.principal,
+                         is_memory ? bytes_text(holder.amount) : with_separators(holder.amount));
+    };
+    const auto shown = std::span(holders).first(std::min(holders.size(), max_shown));
+    fmt::print("      most {}: {}\n", is_memory ? "stored replies" : resource, join(shown, ", ", describe));
+  }
+}
+
 void print_text(const ClusterReport& summary) {
   std::vector<Line> lines{{"node", "address", "role", "term", "leader", "committed", "applied", "durable", "lag",
                            "checkpoint", "root", "build"}};
@@ -254,6 +270,7 @@ void print_text(const ClusterReport& summary) {
     const ClusterRow& row = summary.rows[at - 1];
     if (row.error) fmt::print("      {}\n", row.error->message);
     for (const std::string& note : row.notes) fmt::print("      {}\n", note);
+    print_holders(row);
   }
   fmt::print("{} of {} voters reachable; ", summary.reachable, summary.voters);
   if (!summary.durability.empty()) fmt::print("durability {}; ", summary.durability);
@@ -286,6 +303,9 @@ nlohmann::json json_of(const ClusterRow& row, const ClusterStatusOptions& option
               {"applied_batch", row.applied_batch},
               {"durable_batch", row.durable_batch},
               {"notes", row.notes}});
+  for (const auto& [resource, holders] : row.holders)
+    for (const NodeStatus::Holder& each : holders)
+      out["holders"][resource].push_back({{"principal", each.principal}, {"amount", each.amount}});
   if (row.lag) out["lag"] = *row.lag;
   if (row.fenced_at) out["fenced_at"] = *row.fenced_at;
   if (const auto admin = parse_admin_address(row.admin); admin && options.metrics) {

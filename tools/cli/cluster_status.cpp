@@ -245,6 +245,7 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.applied_batch = cluster.applied_batch;
   row.members = cluster.members;
   row.alerts = status.alerts;
+  row.holders = status.holders;
   row.stopped_links = status.stopped_links.size();
   row.resumed_after_batch = cluster.resumed_after_batch;
   if (status.stuck_calls) row.stuck_calls = status.stuck_calls->count;

@@ -42,6 +42,7 @@ struct ClusterRow {
   std::vector<std::string> notes;           ///< Remarks printed below the member's row in the status table.
   std::vector<NodeStatus::Member> members;  ///< The cluster membership as this member reports it.
   std::vector<std::string> alerts;          ///< See NodeStatus::alerts.
+  NodeStatus::Holders holders;
   std::uint64_t stuck_calls = 0;
   std::uint64_t resumed_after_batch = 0;
   std::uint64_t stopped_links = 0;

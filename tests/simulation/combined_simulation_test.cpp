@@ -6,6 +6,7 @@
 #include "base/testing/skip.hpp"
 #include "protocols/http/websocket.hpp"
 #include "tests/simulation/divergence_incidents.hpp"
+#include "tests/simulation/greedy_user.hpp"
 #include "tests/simulation/linked_groups.hpp"
 #include "tests/simulation/token_client.hpp"
 #include "tests/simulation/watcher.hpp"
@@ -41,13 +42,14 @@ enum Feature : std::size_t {
   live_queries,
   signed_tokens,
   nondeterminism,
+  greedy_user,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
-    "transactions", "calls",        "timers",          "hostile_sessions", "streams",       "links",
-    "snapshots",    "late_syncs",   "standalone",      "sleeping",         "kills",         "network_faults",
-    "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",   "crashing_handler",
-    "websockets",   "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism"};
+    "transactions", "calls",        "timers",          "hostile_sessions", "streams",        "links",
+    "snapshots",    "late_syncs",   "standalone",      "sleeping",         "kills",          "network_faults",
+    "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",    "crashing_handler",
+    "websockets",   "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism", "greedy_user"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -166,6 +168,7 @@ Setup setup_of(const Features& has, std::uint64_t seed) {
   }
   setup.has_websockets = has[websockets];
   setup.has_signed_tokens = has[signed_tokens];
+  setup.has_few_resources = has[greedy_user];
   if (has[rate_limits]) setup.rate_limit = 200;
   if (has[standalone]) setup.groups[1].size = 0;
   if (seed % 2 == 0) setup.groups[1].durability = has[standalone] ? Durability::none : Durability::fsync;
@@ -319,7 +322,12 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
   LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup);
   Site sites[] = {{linked, 0, has}, {linked, 1, has}};
   linked.run_until([&] { return std::min(linked.replies[0], linked.replies[1]) > 50; });
-  linked.before_step = [&] { std::ranges::for_each(sites, &Site::step); };
+  std::optional<GreedyUser> greedy;
+  if (has[greedy_user]) greedy.emplace(linked, has[signed_tokens]);
+  linked.before_step = [&] {
+    std::ranges::for_each(sites, &Site::step);
+    if (greedy) greedy->step();
+  };
   before_credit = [&](const regions::Credit& credit, const Context& cx) {
     if (credit.cents() != poison_cents) return;
     for (Site& site : sites) site.on_poison(cx);
@@ -347,6 +355,8 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
     totals["held_events"] += std::ssize(linked.results[group].held);
     totals["lost_batches"] += static_cast<std::int64_t>(linked.groups[group].oracle().lost_entries());
   }
+  if (greedy && linked.violation().empty()) greedy->check(totals);
+  greedy.reset();
   // This comes last, because it turns off the oracle that compares the members' hashes.
   if (has[nondeterminism] && linked.violation().empty()) {
     const FaultKinds faults{has[kills], has[network_faults], false, false, has[volume_failures]};
@@ -382,8 +392,9 @@ TEST_CASE("the guarantees hold when features meet") {
   if (seeds < 40) return;
   CHECK(std::ranges::min(meetings) >= seeds / 20);
   CHECK(totals["answers"] > 100 * seeds);
-  for (const char* count : {"full_links", "skips", "held_events", "limited", "watched_results", "fetch_steps",
-                            "lossless_resumptions", "breaks"})
+  for (const char* count :
+       {"full_links", "skips", "held_events", "limited", "watched_results", "fetch_steps", "lossless_resumptions",
+        "breaks", "denied_requests", "denied_watches", "evicted_connections", "evicted_sessions"})
     CHECK(totals[count] > 0);
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
 }
@@ -408,7 +419,7 @@ TEST_CASE("an erased member does not send an old reply to a new connection") {
     return report_skip("lockstep was built without wslay or libjose, which this seed uses");
   constexpr std::uint64_t seed = 116;
   Totals totals;
-  const Features has(xxh3_64_of(seed, 0));
+  const Features has(xxh3_64_of(seed, 0) % (1U << greedy_user));
   CHECK(run_seed(seed, has, totals) == "");
   // The seed still reaches the scenario if repeated IDs give a client a wrong reply.
   CHECK(run_seed(seed, has, totals, /*repeats_connection_ids=*/true).contains(invariant::results_are_final));

@@ -37,6 +37,8 @@ using Fault = DirectionStatus::Fault;
 
 constexpr Principal relay_principal = 9;
 constexpr const char* relay_token = "the relay's token";
+constexpr const char* greedy_token = "the token of a greedy service";
+constexpr const char* modest_token = "the token of a modest service";
 constexpr const char* group_names[] = {"us", "eu"};
 constexpr std::uint64_t offices = 3;
 
@@ -327,6 +329,7 @@ struct Setup {
   std::uint32_t rate_limit = 0;
   bool repeats_connection_ids = false;           ///< Plants a bug: the IDs depend only on the data directory.
   bool has_signed_tokens = false;                ///< The nodes accept those of token_issuer().
+  bool has_few_resources = false;                ///< One client can reach each limit of group 0 in a short time.
   std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
 };
 
@@ -343,8 +346,9 @@ class LinkedGroups {
   /// The clock of `eu` is `skew` ahead of that of `us`.
   LinkedGroups(std::uint64_t seed, std::chrono::nanoseconds skew, std::size_t relay_count = 1, Setup setup = Setup())
       : relays(relay_count), setup_(std::move(setup)), random_(seed), skew_(skew) {
-    REQUIRE(write_text_file(scratch_ + "/credentials", fmt::format("{} {}\n", relay_principal, token_id(relay_token)),
-                            0600));
+    const std::string credentials = fmt::format("{} {}\n10 {}\n11 {}\n", relay_principal, token_id(relay_token),
+                                                token_id(greedy_token), token_id(modest_token));
+    REQUIRE(write_text_file(scratch_ + "/credentials", credentials, 0600));
     ClientAccess::Options access{.credentials = scratch_ + "/credentials", .allows_anonymous = true};
     if (setup_.has_signed_tokens) {
       access.issuers = {{scratch_ + "/jwks", TokenIssuer::rules()}};
@@ -369,6 +373,12 @@ class LinkedGroups {
         config.evidence_bytes = 1U << 20U;
         config.genesis.message_bytes = config.genesis.handler_write_bytes = 512U << 10U;
         config.genesis.reply_bytes = 16U << 20U;
+        if (setup_.has_few_resources && group == 0) {
+          config.max_connections = 64;
+          config.max_subscriptions = 100;
+          config.genesis.max_sessions = 128;
+          config.genesis.reply_bytes = 1U << 20U;
+        }
         if (restored_ids_[group].empty()) return;
         config.cluster_name = restored_ids_[group];
         config.cluster_bootstrap = false;

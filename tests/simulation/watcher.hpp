@@ -16,9 +16,12 @@ class RawConnection {
   [[nodiscard]] bool is_open() const {
     return members_.is_up(member_) && members_.starts(member_) == start_ && socket_.is_open();
   }
-  void open(std::uint32_t member, std::uint64_t perimeter, bool uses_websocket = false) {
+  void close() {
     if (is_open()) socket_.close();
     start_ = 0;
+  }
+  void open(std::uint32_t member, std::uint64_t perimeter, bool uses_websocket = false) {
+    close();
     if (!members_.is_up(member) || !members_.status(member)) return;
     member_ = member;
     start_ = members_.starts(member);

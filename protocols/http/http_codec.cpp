@@ -368,8 +368,11 @@ Checked<void> HttpCodec::serve(Connection& connection, std::int64_t arrival_ns) 
 Checked<void> HttpCodec::accept_upgrade(Connection& connection) {
   Exchange& exchange = exchange_of(connection);
   const Request& request = exchange.request;
-  if (!authenticator_.has_credentials() && !authenticator_.uses_tls())
-    LOCKSTEP_TRY(options_.browsers.check_host(request));
+  if (!authenticator_.uses_tls()) {
+    Checked<void> host = options_.browsers.check_host(request);
+    if (!host && !authenticator_.has_credentials()) return host;
+    connection.has_unknown_host = !host;
+  }
   const bool is_direct = equals_ignoring_case(request[Header::upgrade], "lockstep");
   if (!is_direct && !WebSockets::is_available())
     return reject(

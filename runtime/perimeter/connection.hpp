@@ -210,6 +210,7 @@ struct Connection {
 
   // The native protocol's handshake and session.
   bool is_on_http_port = false;         ///< The connection has switched from HTTP to the native protocol.
+  bool has_unknown_host = false;        ///< The Host of that request is not allowed for an anonymous client.
   bool handshake_done = false;          ///< The client has sent its hello frame.
   bool opening = false;                 ///< Waiting for the record that opens or resumes the session to execute.
   std::uint32_t capabilities = 0;       ///< Feature flags agreed in the handshake.

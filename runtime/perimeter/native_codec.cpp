@@ -470,6 +470,9 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   if (outcome == Authentication::pending) return Then::wait_token;
   if (outcome != Authentication::accepted)
     return close_with_error(connection, 0, report_of(outcome).error, 0, report_of(outcome).text);
+  if (connection.has_unknown_host && connection.principal == anonymous)
+    return close_with_error(connection, 0, WireError::unauthenticated, 0,
+                            "this node does not serve anonymous clients under this name; add it to [http] hosts");
   connection.session_expiry_ms = 0;
   if ((hello.capabilities & wire::capability_heartbeats) != 0)
     connection.session_expiry_ms =

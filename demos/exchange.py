@@ -235,6 +235,7 @@ def main():
         os.environ.update(
             LOCKSTEP_HTTP_ORIGINS=server.origin,
             LOCKSTEP_CLIENTS_CREDENTIALS=f"{directory}/credentials",
+            LOCKSTEP_LIMITS_MAX_FRAME_BYTES="16384",
             LOCKSTEP_CLIENTS_RATE_LIMIT="50",
             LOCKSTEP_CLIENTS_RATE_LIMIT_EXEMPT=str(operator_principal),
         )

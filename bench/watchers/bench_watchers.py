@@ -11,34 +11,23 @@ import struct
 import time
 
 import node
+import raw_session as raw
 from goals import Run
 from servers import fatal, native_load
 
 node.timeout_s = 600
-frame_header = struct.Struct("<IBBHQIIQ")
-hello, watch = 1, 13
-capability_json = 32
 SO_TIMESTAMPNS = 35
-handshake = (
-    b"GET /v1/session HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
-    b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
-)
-
-
-def frame(kind, number, payload):
-    return frame_header.pack(len(payload), kind, 0, 0, number, 0, 0, 0) + payload
 
 
 def connect_watcher(port, interval_ms):
     """A WebSocket library would take more time than the node. One message with a mask of zeros needs none."""
     connection = socket.create_connection(("127.0.0.1", port))
     connection.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
-    connection.sendall(handshake)
+    connection.sendall(raw.upgrade_request("websocket"))
     if not (response := connection.recv(4096)).startswith(b"HTTP/1.1 101"):
         fatal(f"the node did not open a WebSocket: {response.decode()}")
-    message = frame(hello, 0, struct.pack("<8sHHI32x", b"LOCKSTEP", 2, 2, capability_json))
-    message += frame(watch, 1, struct.pack("<24xII", interval_ms, 1 << 30) + b"/v1/Branch/0/GetTotal\n{}")
-    connection.sendall(struct.pack(">BBH4x", 0x82, 0x80 | 126, len(message)) + message)
+    message = raw.hello_frame("") + raw.watch_frame("/v1/Branch/0/GetTotal", 1, interval_ms)
+    connection.sendall(raw.websocket_frame(raw.binary, message))
     return connection
 
 

@@ -1,15 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Misbehaving clients of the key-value store. They use only database 15."""
+"""Misbehaving clients. An Attacker holds the memory and connections of the key-value store, and uses only database 15.
+A Flood takes the CPU time of a bank node through its HTTPS port."""
 
 import collections
 import contextlib
+import ctypes
+import functools
+import itertools
 import random
 import resource
+import select
 import socket
+import ssl
 import struct
 import threading
+import time
 
-from node import Redis
+import raw_session as raw
+from node import Redis, timeout_s
+from tokens import base64url
 
 select_database = Redis.encode("SELECT", 15)
 
@@ -186,3 +195,202 @@ class Hostile:
                     if self._stop.wait(rng.uniform(0.5, 3)):
                         return
             self.rounds[kind] += 1
+
+
+@functools.cache
+def libssl():
+    """Returns OpenSSL and a client context. Python's own binding cannot send a KeyUpdate."""
+
+    class Pointer(ctypes.c_void_p):
+        """ctypes does not convert a subclass to an int, which it would truncate in the next call."""
+
+    library = ctypes.CDLL("libssl.so.3")
+    for name in "TLS_client_method", "SSL_CTX_new", "SSL_new", "BIO_new", "BIO_s_mem":
+        getattr(library, name).restype = Pointer
+    return library, library.SSL_CTX_new(library.TLS_client_method())
+
+
+class TlsRecords:
+    """A TLS client that can encrypt records long before it sends them."""
+
+    def __init__(self, connection):
+        self.socket = connection
+        self._ssl, context = libssl()
+        self._tls = self._ssl.SSL_new(context)
+        self._input, self._output = (self._ssl.BIO_new(self._ssl.BIO_s_mem()) for _ in range(2))
+        self._buffer = ctypes.create_string_buffer(1 << 16)
+        self._ssl.SSL_set_bio(self._tls, self._input, self._output)
+        while self._ssl.SSL_connect(self._tls) != 1:
+            self._exchange()
+
+    def __del__(self):
+        self._ssl.SSL_free(self._tls)
+
+    def _take_output(self):
+        output = b""
+        while (size := self._ssl.BIO_read(self._output, self._buffer, len(self._buffer))) > 0:
+            output += self._buffer[:size]
+        return output
+
+    def _exchange(self):
+        self.socket.sendall(self._take_output())
+        if not (data := self.socket.recv(1 << 16)):
+            raise ConnectionError("the node closed the connection")
+        self._ssl.BIO_write(self._input, data, len(data))
+
+    def encrypt(self, *pieces):
+        """Each piece starts a new record."""
+        for piece in pieces:
+            self._ssl.SSL_write(self._tls, piece, len(piece))
+        return self._take_output()
+
+    def key_updates(self, count):
+        for _ in range(count):
+            self._ssl.SSL_key_update(self._tls, 0)
+            self._ssl.SSL_do_handshake(self._tls)
+        return self._take_output()
+
+    def sendall(self, data):
+        self.socket.sendall(self.encrypt(data))
+
+    def recv(self, _size):
+        while (size := self._ssl.SSL_read(self._tls, self._buffer, len(self._buffer))) <= 0:
+            self._exchange()
+        return self._buffer[:size]
+
+
+class Flood:
+    """Sends one kind of input on several connections at once, with a token unless that is empty. Discards the responses.
+    The method of each kind takes a new socket, and yields the bursts to send on it."""
+
+    kinds = (
+        "key_updates",
+        "tiny_records",
+        "handshakes",
+        "control_frames",
+        "rejected_frames",
+        "bad_http",
+        "costly_json",
+        "live_queries",
+    )
+
+    def __init__(self, port, kind, token="", connections=16):
+        self._port, self._attack, self._token = port, getattr(self, kind), token
+        self._count = connections * (8 if kind == "handshakes" else 1)
+        self._bursts, self._unsent = {}, {}
+        self.sent_bytes = self.ended_connections = 0
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        for connection in self._bursts:
+            connection.close()
+
+    def step(self):
+        """Replaces the connections that have ended, prepares the next burst of each, and then sends them together."""
+        while len(self._bursts) < self._count:
+            connection = socket.create_connection(("127.0.0.1", self._port), timeout_s)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 128 << 10)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self._bursts[connection], self._unsent[connection] = self._attack(connection), b""
+        for connection, bursts in list(self._bursts.items()):
+            with self._end_on_error(connection):
+                self._unsent[connection] = self._unsent[connection] or next(bursts)
+        senders = [connection for connection, unsent in self._unsent.items() if unsent]
+        readable, writable, _ = select.select(self._bursts, senders, [], 0.05)
+        for connection in {*readable, *writable}:
+            with self._end_on_error(connection):
+                if connection in readable and not connection.recv(1 << 18):
+                    raise ConnectionError
+                if connection in writable:
+                    size = connection.send(self._unsent[connection])
+                    self._unsent[connection] = self._unsent[connection][size:]
+                    self.sent_bytes += size
+
+    @contextlib.contextmanager
+    def _end_on_error(self, connection):
+        try:
+            yield
+        except (ConnectionError, StopIteration):
+            del self._bursts[connection], self._unsent[connection]
+            connection.close()
+            self.ended_connections += 1
+
+    def _websocket(self, connection, session=None):
+        tls = TlsRecords(connection)
+        websocket = raw.RawSession(tls, "websocket")
+        if self._token and (failure := websocket.sign_in(self._token, session)):
+            assert failure["status"] != 401, failure
+            raise ConnectionError
+        return tls
+
+    @staticmethod
+    def _repeat(tls, data):
+        burst = data * ((64 << 10) // len(data))
+        while True:
+            yield tls.encrypt(burst)
+
+    @functools.cached_property
+    def _client_hello(self):
+        output = ssl.MemoryBIO()
+        with contextlib.suppress(ssl.SSLWantReadError):
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), output, False, "localhost").do_handshake()
+        return output.read()
+
+    def key_updates(self, connection):
+        """TLS KeyUpdate messages (RFC 8446, section 4.6.3)."""
+        tls = self._websocket(connection)
+        while True:
+            yield tls.key_updates(1000)
+
+    def tiny_records(self, connection):
+        """TLS records of one byte."""
+        tls = self._websocket(connection)
+        pieces = [bytes([each]) for each in raw.websocket_frame(raw.pong, bytes(125))] * 20
+        while True:
+            yield tls.encrypt(*pieces)
+
+    def handshakes(self, connection):
+        """Connections that are reset at once, after a ClientHello, or after opening a session."""
+        turn = connection.fileno() % 8
+        if turn == 0:
+            self._websocket(connection, session=(0, 0))
+        elif turn > 2:
+            yield self._client_hello
+            connection.recv(1)
+
+    def control_frames(self, connection):
+        """WebSocket pings, pongs and empty fragments."""
+        fragments = raw.websocket_frame(raw.binary, is_final=False) + raw.websocket_frame(raw.continuation)
+        frames = raw.websocket_frame(raw.ping) + (raw.websocket_frame(raw.pong) + fragments) * 100
+        yield from self._repeat(self._websocket(connection), frames)
+
+    def rejected_frames(self, connection):
+        """Empty queries above the rate limit, and requests without a session."""
+        frames = raw.frame(raw.query if connection.fileno() % 2 else raw.request, number=1) * 100
+        yield from self._repeat(self._websocket(connection), raw.websocket_frame(raw.binary, frames))
+
+    def bad_http(self, connection):
+        """Pipelined HTTP requests that fail or that the rate limit does not count."""
+        line = ("GET /none", "GET /v1", "OPTIONS /v1", "GET /openapi.json")[connection.fileno() % 4]
+        yield from self._repeat(TlsRecords(connection), raw.http_request(line, self._token))
+
+    def costly_json(self, connection):
+        """Thousands of JSON numbers in each body, and in a stranger's forged token."""
+        numbers = b"[" + b"1e-9," * 1000 + b"0]"
+        token = self._token or base64url(b'{"alg":"RS256","kid":"1","a":%s}' % numbers) + ".e30." + "A" * 342
+        body = b'{"account":%s,"amount":%s}' % (numbers, numbers)
+        yield from self._repeat(TlsRecords(connection), raw.http_request("POST /v1/Branch/0/Deposit", token, body))
+
+    def live_queries(self, connection):
+        """As many live queries as the node allows, at the shortest interval."""
+        tls = self._websocket(connection)
+        for number in itertools.count(1):
+            yield tls.encrypt(
+                raw.websocket_frame(raw.binary, raw.watch_frame(f"/v1/Branch/{number % 16}/GetTotal", number))
+            )
+            due = time.monotonic() + self._count / 45  # Stays below a rate limit of 50.
+            while time.monotonic() < due:
+                yield b""

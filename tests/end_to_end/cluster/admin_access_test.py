@@ -75,6 +75,8 @@ def test_local_requests(work):
             "POST /cluster/unblock?principal=7",
             "GET /cluster/blocked",
             "GET /hash/actors?after=0&last=1",
+            "GET /bundle",
+            "GET /backup",
             "GET /new",
         ):
             for wrong in ("", "Bearer ", bearer[:-1], bearer[:20] + "x" + bearer[21:]):

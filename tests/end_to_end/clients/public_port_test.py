@@ -38,7 +38,7 @@ def issuer(module_work):
 def start(issuer, module_work):
     """A function that starts a node that serves `path`, and admits only clients with a credential."""
     files = f"{module_work}/node"
-    write_certificate(files, "node", *for_loopback)
+    write_certificate(files, "node", *for_loopback, "-days", "365")
 
     def start(path, *flags, tls=False, settings=None, data="data", program=canvas):
         flags += (*issuer.flags, "--http", "127.0.0.1:0", "--http-origins", origin)
@@ -153,7 +153,7 @@ def test_a_stranger_gets_no_data_and_leaves_no_trace(start, issuer, token, path,
     assert node.status()["batch_sealed"] == batch
     reload(node)
     lines = node.log_text().split("reloaded the credentials")[1].split("\n")[1:-1]
-    assert [line for line in lines if "reloaded" not in line] == []
+    assert lines == []
 
 
 def test_a_stranger_cannot_tell_which_paths_exist(shared_node):
@@ -462,7 +462,7 @@ def test_a_flood_above_the_rate_limit_waits_while_others_are_served(start, issue
         client.socket.sendall((b"GET a\r\n" if path == "redis" else http_request("GET /", flooder)) * count)
 
     def limited():
-        return sum(value for name, value in node.metrics().items() if "rate_limited" in name)
+        return sum(value for name, value in node.metrics().items() if "rate limit" in name)
 
     node.wait("the flood is limited", limited)
     assert [other.use() for _ in range(20)] == [""] * 20

@@ -75,6 +75,7 @@ def test_a_block_ends_live_queries_and_streams(issuer):
         stream = get(connect_http(node), alice, "/v1/bank.Branch/3/streams/postings")
         assert stream.status == 200
         with lockstep.Client("http://" + node.addresses["http"], token=lambda: alice, timeout=timeout_s) as client:
+            client.request("bank.Branch", 3, "bank.Deposit", {"account": 19, "amount": 5})
             results = iter(client.watch("bank.Branch", 3, "bank.GetTotal", {}))
             next(results)
             change("block", session.principal, node.addresses["admin"])

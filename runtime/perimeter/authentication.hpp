@@ -23,6 +23,7 @@ enum class Authentication : std::uint8_t {
   wrong_algorithm,
   unknown_key,  ///< The same token may be valid later, or at another member.
   removed_key,  ///< The client needs a new token.
+  ambiguous_key,
   bad_signature,
   wrong_issuer,
   wrong_audience,
@@ -55,6 +56,7 @@ inline constexpr AuthenticationReport authentication_reports[] = {
     {"removed_key",
      "the token's key ID (`kid`) does not identify a current key of its issuer; connect again with a new token",
      wire::WireError::token_expired},
+    {"ambiguous_key", "authentication failed: more than four keys fit the token; the issuer must name one in `kid`"},
     {"signature", "authentication failed: the token's signature is invalid"},
     {"issuer", "authentication failed: the token's issuer (`iss`) is not one that the node accepts (--token-issuer)"},
     {"audience", "authentication failed: the token's audience is not one that the node accepts (--token-audience)"},

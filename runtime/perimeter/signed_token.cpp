@@ -301,19 +301,17 @@ class JoseKeySet final : public KeySet {
     if (std::ranges::count(algorithms, algorithm, &Algorithm::name) == 0)
       return std::unexpected(Authentication::wrong_algorithm);
     const std::string_view id = string_at(header, "kid");
-    bool is_known = false;
     std::vector<const PublicKey*> candidates;
     for (const PublicKey& key : keys_) {
       if (!id.empty() && !key.id.empty() && id != key.id) continue;
-      is_known = true;
       if (std::ranges::count(key.algorithms, algorithm) != 0) candidates.push_back(&key);
     }
-    if (!is_known) return std::unexpected(outcome_of_missing_key(id));
-    if (candidates.size() > max_keys_tried) return std::unexpected(Authentication::unknown_key);
+    if (candidates.size() > max_keys_tried) return std::unexpected(Authentication::ambiguous_key);
     for (const PublicKey* const key : candidates)
       if (is_signed_by(token, *key)) return key;
     // Without a key ID, the token of a new key looks like a forged one.
-    if (id.empty()) return std::unexpected(Authentication::unknown_key);
+    if (id.empty() || std::ranges::count(keys_, id, &PublicKey::id) == 0)
+      return std::unexpected(outcome_of_missing_key(id));
     return std::unexpected(candidates.empty() ? Authentication::wrong_algorithm : Authentication::bad_signature);
   }
 
@@ -385,7 +383,8 @@ Result<std::shared_ptr<const KeySet>> KeySet::parse(std::string_view text, const
   const std::size_t count = json_array_size(list);
   if (count > max_keys) return reject(fmt::format("it has more than {} keys", max_keys));
   auto keys = std::make_shared<const JoseKeySet>(list, rules, static_cast<const JoseKeySet*>(previous));
-  if (keys->size() == 0 && count != 0)
+  const bool withdraws_keys = previous != nullptr && previous->size() != 0;
+  if (keys->size() == 0 && count != 0 && !withdraws_keys)
     return reject(fmt::format("none of its keys is usable: {}; list a public key for one of {}",
                               keys->skipped().front(), join(algorithms, ", ", &Algorithm::name)));
   return keys;

@@ -71,8 +71,9 @@ struct VerifiedToken {
 class KeySet {
  public:
   /// Parses the text of the file or URL `path`. Skips the keys that are private, weak, invalid or meant for another
-  /// purpose, and fails if all keys are skipped. An error never quotes the text. `previous` is the set that the result
-  /// replaces, or null. It lets verify() tell a removed key from an unknown one.
+  /// purpose. `previous` is the set that the result replaces, or null. It lets verify() tell a removed key from an
+  /// unknown one. Fails if all keys are skipped, unless that would keep the keys of `previous` in use. An error never
+  /// quotes the text.
   [[nodiscard]] static Result<std::shared_ptr<const KeySet>> parse(std::string_view text, const std::string& path,
                                                                    const TokenRules& rules,
                                                                    const KeySet* previous = nullptr);

@@ -108,7 +108,7 @@ TEST_CASE("a token's header selects only among the keys of the file") {
   keys.push_back(trusted.jwk);
   CHECK(verify(keys, issuer.sign(valid_claims())).outcome == accepted);
   keys.push_back(stranger.jwk);
-  CHECK(verify(keys, issuer.sign(valid_claims())).outcome == unknown_key);
+  CHECK(verify(keys, issuer.sign(valid_claims())).outcome == ambiguous_key);
   issuer.header["crit"] = json::array({"b64"});
   CHECK(verify({trusted.jwk}, issuer.sign(valid_claims())).outcome == malformed_token);
 }
@@ -248,6 +248,7 @@ TEST_CASE("a key is unknown only while the same token may still become valid") {
   };
   CHECK(outcome_with({other.jwk}) == unknown_key);
   CHECK(verify({other.jwk}, issuer.sign(issuer.claims("alice", now_s))).outcome == expired);
+  CHECK(outcome_with({with(other.jwk, {{"kid", nullptr}})}) == unknown_key);
   const auto aged = [&](int age_s) { return issuer.sign(with(valid_claims(), {{"iat", now_s - age_s}})); };
   CHECK(verify({other.jwk}, aged(60)).outcome == unknown_key);
   CHECK(verify({other.jwk}, aged(61)).outcome == removed_key);
@@ -257,6 +258,7 @@ TEST_CASE("a key is unknown only while the same token may still become valid") {
   CHECK(outcome_with({other.jwk}) == removed_key);
   CHECK(outcome_with({}) == removed_key);
   CHECK(outcome_with({issuer.jwk}) == accepted);
+  CHECK(outcome_with({parse_json(issuer.key.private_jwk)}) == removed_key);
   issuer.header.erase("kid");
   CHECK(outcome_with({other.jwk}) == unknown_key);
 }

@@ -40,7 +40,8 @@ Result<std::string> prepare_dev_issuer(const std::string& directory) {
   std::error_code ignored;
   if (!std::filesystem::exists(directory + dev_key_file, ignored) || !std::filesystem::exists(jwks, ignored)) {
     const SigningKey key = LOCKSTEP_TRY(generate_signing_key("ES256"));
-    const nlohmann::json keys = nlohmann::json::array({parse_json(key.public_jwk)});
+    nlohmann::json keys = nlohmann::json::array({parse_json(key.public_jwk)});
+    keys[0]["kid"] = "dev";
     LOCKSTEP_TRY(write_text_file(jwks, json_text({{"keys", keys}}) + "\n", 0644));
     LOCKSTEP_TRY(write_text_file(directory + dev_key_file, key.private_jwk + "\n", 0600));
   }

@@ -130,9 +130,9 @@ bool Channel::prepare_token(Instant now) {
   const bool is_fresh = tokens_.refresh(now, unix_time);
   const bool is_worth_trying = tokens_.is_worth_trying(now);
   if (session_.needs_token() && is_worth_trying) session_.retry_token();
-  session_.set_token(tokens_.token(), /*is_cached=*/has_function && !is_fresh);
+  session_.set_token(tokens_.token(), /*is_cached=*/has_function && (!is_fresh || tokens_.was_accepted()));
   // The next handshake decides about a cached token that was unknown to a node.
-  const bool is_undecided = is_worth_trying && error().code == wire::WireError::unauthenticated;
+  const bool is_undecided = !tokens_.was_accepted() && error().code == wire::WireError::unauthenticated;
   const bool needs_another = has_function && lacks_token(now) && !is_undecided;
   shared_.lacks_token |= needs_another;
   has_tried_all_ |= needs_another || tokens_.retries() > first_round_retries;
@@ -143,7 +143,7 @@ void Channel::plan_attempt(Instant now) {
   if (has_failed() || !prepare_token(now)) return;
   attempt_ = session_.next_attempt(now, Instant::max());
   if (attempt_) return;
-  has_tried_all_ = true;
+  if (!may_await_key_) has_tried_all_ = true;
   retry_at_ = now + backoff_.next(std::chrono::milliseconds(100), longest_pause_of(shared_.options));
 }
 
@@ -189,6 +189,7 @@ void Channel::deliver_responses() {
 }
 
 void Channel::drop_socket() {
+  may_await_key_ |= session_.error().code == wire::WireError::overload && tokens_.token().contains('.');
   if (session_.needs_token()) tokens_.on_rejected(session_.error(), /*is_handshake=*/attempt_.has_value());
   if (session_.error().code == wire::WireError::wrong_cluster && node_ <= shared_.options.others.size())
     foreign_nodes_.insert(node_);

@@ -141,6 +141,7 @@ class Channel {
   std::size_t node_ = 0;  ///< Index of the node of the latest attempt.
   Instant retry_at_;      ///< When to try all nodes again. Set if no node was ever reached.
   bool has_tried_all_ = false;
+  bool may_await_key_ = false;  // A node has answered a signed token with overload, as it does until it has the key.
   std::uint64_t handshakes_ = 0;
   std::map<std::size_t, std::string> errors_;  ///< The latest error of each node since the last reply.
   std::set<std::size_t>

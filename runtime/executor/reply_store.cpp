@@ -35,22 +35,22 @@ ReplyStore::ReplyStore(const Limits& limits, SharedReplyStore& shared, std::uint
   }
 }
 
-void ReplyStore::end_batch(std::uint64_t running) {
+void ReplyStore::end_batch(std::uint64_t running, const std::array<std::uint64_t, 2>& service_bytes) {
   // Return the chunks first. Otherwise an executor that borrows the freed memory could allocate new chunks for it.
   while (free_count_ > max_kept_chunks) return_list();
   ++batches_;
-  history_.usages[batches_ & (history_.usages.size() - 1)] = measure(running);
+  history_.usages[batches_ & (history_.usages.size() - 1)] = measure(running, service_bytes);
   history_.count.publish(batches_ + 1);
   offer_.reset();
 }
 
-[[gnu::noinline]] void ReplyStore::resume(std::uint64_t running) {
+[[gnu::noinline]] void ReplyStore::resume(std::uint64_t running, const std::array<std::uint64_t, 2>& service_bytes) {
   may_have_borrowed_ = true;
-  history_.usages[batches_ & (history_.usages.size() - 1)] = measure(running);
+  history_.usages[batches_ & (history_.usages.size() - 1)] = measure(running, service_bytes);
 }
 
-SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
-  SharedReplyStore::Usage usage{.running = running};
+SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running, const std::array<std::uint64_t, 2>& service_bytes) {
+  SharedReplyStore::Usage usage{.service_bytes = service_bytes, .running = running};
   if (!may_have_borrowed_) return usage;
   for (Share& share : shares_) {
     for (const Pool pool : {small, large}) {
@@ -62,9 +62,8 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
   return usage;
 }
 
-[[gnu::noinline]] ReplyStore::Room ReplyStore::room(Pool pool, std::uint32_t shard, const Claim& claim,
-                                                    std::uint64_t freed_bytes) {
-  const std::uint64_t wanted_bytes = used_bytes(pool, shard) - freed_bytes + claim.bytes;
+[[gnu::noinline]] ReplyStore::Room ReplyStore::room(Pool pool, std::uint32_t shard, const Claim& claim) {
+  const std::uint64_t wanted_bytes = used_bytes(pool, shard) + claim.bytes;
   if (wanted_bytes + claim.assured_bytes <= own_bytes_[pool]) return Room::yes;
   if (!offer_) offer_ = compute_offer();
   if (!offer_) return Room::unknown;
@@ -80,18 +79,20 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
            claim.held_bytes + claim.bytes <= 4 * free_bytes / shares_.size();
   };
   // While the reserve is in use, memory that becomes free in the batch must refill it.
-  const std::uint64_t reserve = std::min(offer_->free_bytes[pool], reserve_bytes_[pool]);
-  if (reserve == reserve_bytes_[pool] && is_granted_from(offer_->free_bytes[pool] - reserve)) return Room::yes;
+  const std::uint64_t reserve = std::min(offer_->free_bytes[pool], offer_->reserve_bytes[pool]);
+  if (reserve == offer_->reserve_bytes[pool] && is_granted_from(offer_->free_bytes[pool] - reserve)) return Room::yes;
   return has_reserve(claim.principal) && is_granted_from(reserve) ? Room::yes : Room::no;
 }
 
 [[gnu::noinline]] std::optional<ReplyStore::Offer> ReplyStore::compute_offer() {
   std::array<std::uint64_t, 2> free_bytes = lendable_bytes_;
+  std::array<std::uint64_t, 2> service_bytes = {};
   std::uint64_t active = 0;
   for (const SharedReplyStore::History& history : shared_.histories_) {
     if (history.count.read() <= batches_) return std::nullopt;
     const SharedReplyStore::Usage& usage = history.usages[batches_ & (history.usages.size() - 1)];
     for (const Pool pool : {small, large}) free_bytes[pool] -= std::min(free_bytes[pool], usage.borrowed_bytes[pool]);
+    for (const Pool pool : {small, large}) service_bytes[pool] += usage.service_bytes[pool];
     active += usage.running;
   }
   is_active_.assign(shares_.size(), false);
@@ -104,7 +105,11 @@ SharedReplyStore::Usage ReplyStore::measure(std::uint64_t running) {
     is_active_[shard] = true;
   }
   active = std::clamp<std::uint64_t>(active, 1, shares_.size());
-  return Offer{active, free_bytes};
+  const auto reserve_of = [&](Pool pool) {
+    const std::uint64_t whole = reserve_bytes_[pool];
+    return whole - (std::clamp(service_bytes[pool], whole / 2, whole + whole / 4) - whole / 2);
+  };
+  return Offer{active, free_bytes, {reserve_of(small), reserve_of(large)}};
 }
 
 [[gnu::noinline]] void ReplyStore::take_list() {

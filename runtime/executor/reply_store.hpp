@@ -13,13 +13,15 @@
 /// * Shards borrow the rest. In one batch, each shard that is active in the batch may borrow an equal share of what was
 ///   free after the previous batch. An executor that wants to borrow waits until all have finished that batch.
 /// * A sixteenth of a pool is lent only to the principals of the credentials file. To other clients it is never free.
+///   What those principals hold beyond half of this reserve is deducted from it, down to a quarter. A busy service thus
+///   uses its reserve, and does not take all that remains for the users.
 /// * The last quarter of the other borrowed memory, and that reserve, are only for principals that hold little in the
 ///   shard: at most four times the free memory per shard. This is a "dynamic threshold" (Choudhury and Hahne, IEEE/ACM
 ///   Transactions on Networking, 1998).
 ///
 /// With a sixteenth of the pool free, the threshold equals a shard's own part. A principal that is alone must hold more
 /// than that part to borrow. It therefore leaves about a sixteenth free besides the reserve, in whatever order it fills
-/// the shards. For the same reason, the reserve does not let a service take what remains for the users.
+/// the shards.
 
 #include <array>
 #include <cstddef>
@@ -59,6 +61,7 @@ class SharedReplyStore {
   /// What an executor's shards held after one batch.
   struct Usage {
     std::array<std::uint64_t, 2> borrowed_bytes = {};  ///< By pool.
+    std::array<std::uint64_t, 2> service_bytes = {};   ///< By pool, what the principals with a reserve held.
     std::uint64_t running = 0;                         ///< Requests that can get their reply in any later batch.
   };
   struct History {
@@ -101,16 +104,18 @@ class ReplyStore {
   /// `batch` must stay readable until end_batch().
   void begin_batch(const BatchView& batch) { batch_ = batch; }
   /// `running` is the number of this executor's requests that have no reply yet.
-  void end_batch(std::uint64_t running);
+  /// `service_bytes` is what the principals with a reserve hold in each pool.
+  void end_batch(std::uint64_t running, const std::array<std::uint64_t, 2>& service_bytes);
   /// Call once, after charging for the contents of a snapshot and before the first batch of any executor.
-  void resume(std::uint64_t running);
+  void resume(std::uint64_t running, const std::array<std::uint64_t, 2>& service_bytes);
 
   /// Returns true if `bytes` more fit in the shard's own part, so that room() would agree for any client.
   [[nodiscard]] bool has_own_room(Pool pool, std::uint32_t shard, std::uint64_t bytes) const {
     return used_bytes(pool, shard) + bytes <= own_bytes_[pool];
   }
-  /// Tells whether `shard` may grant a claim, supposing that it first frees `freed_bytes`.
-  [[nodiscard]] Room room(Pool pool, std::uint32_t shard, const Claim& claim, std::uint64_t freed_bytes = 0);
+  /// Tells whether `shard` may grant a claim.
+  [[nodiscard]] Room room(Pool pool, std::uint32_t shard, const Claim& claim);
+  [[nodiscard]] std::uint64_t own_bytes(Pool pool) const { return own_bytes_[pool]; }
   [[nodiscard]] const SharedReplyStore& shared() const { return shared_; }
   [[nodiscard]] std::uint64_t used_bytes(Pool pool, std::uint32_t shard) const {
     return shares_[shard].used_bytes[pool];
@@ -141,10 +146,12 @@ class ReplyStore {
   struct Offer {
     std::uint64_t active_shards = 0;
     std::array<std::uint64_t, 2> free_bytes = {};  ///< What was not borrowed, including the reserve.
+    std::array<std::uint64_t, 2> reserve_bytes = {};
   };
 
   [[nodiscard]] std::optional<Offer> compute_offer();
-  [[nodiscard]] SharedReplyStore::Usage measure(std::uint64_t running);
+  [[nodiscard]] SharedReplyStore::Usage measure(std::uint64_t running,
+                                                const std::array<std::uint64_t, 2>& service_bytes);
   void take_list();
   void return_list();
 

@@ -274,7 +274,7 @@ class Contest {
 
   [[nodiscard]] std::uint64_t pool_bytes() const { return ReplyStore::pool_bytes(limits, pool_); }
   [[nodiscard]] std::uint64_t total_bytes() const { return total_bytes_; }
-  void next_batch(std::uint32_t active_shards) { store_.end_batch(active_shards); }
+  void next_batch(std::uint32_t active_shards) { store_.end_batch(active_shards, {service_bytes_, service_bytes_}); }
   bool has_room(Principal principal, std::uint32_t shard, std::uint64_t bytes) {
     return store_.room(pool_, shard, {principal, held_[{principal, shard}], bytes}) == ReplyStore::Room::yes;
   }
@@ -285,6 +285,7 @@ class Contest {
         store_.charge(pool_, shard, bytes);
         held_[{principal, shard}] += bytes;
         total_bytes_ += bytes;
+        if (has_reserve(principal)) service_bytes_ += bytes;
       }
     }
   }
@@ -292,6 +293,7 @@ class Contest {
     const std::uint64_t bytes = std::exchange(held_[{principal, shard}], 0);
     store_.refund(pool_, shard, bytes);
     total_bytes_ -= bytes;
+    if (has_reserve(principal)) service_bytes_ -= bytes;
   }
   /// Runs batches with random sets of active shards, and calls act(shard) for each of those.
   void run(std::mt19937_64& random, const auto& act) {
@@ -311,6 +313,7 @@ class Contest {
   BatchHeader batch_;
   std::map<std::pair<Principal, std::uint32_t>, std::uint64_t> held_;
   std::uint64_t total_bytes_ = 0;
+  std::uint64_t service_bytes_ = 0;
 };
 
 TEST_CASE("one principal can use most of a pool, and leaves room in every shard and batch however it fills them") {
@@ -353,6 +356,17 @@ TEST_CASE("no number of users takes the reserve, even as a service returns parts
   }
 }
 
+TEST_CASE("a greedy user and then a greedy service leave room for other users") {
+  for (std::uint64_t seed = 0; seed != 4; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    Contest contest(ReplyStore::small);
+    for (const Principal greedy : {user, service})
+      contest.run(random, [&](std::uint32_t shard) { contest.take_all(greedy, shard, 1U << 20U); });
+    contest.run(random, [&](std::uint32_t shard) { REQUIRE(contest.has_room(user + 1, shard, 8192)); });
+  }
+}
+
 /// Sends the first request of a new session, or a request with a new key. Returns the verdict for its retry.
 Verdict submit(SessionTableFixture& fixture, Principal principal, std::uint64_t number, std::size_t reply_bytes) {
   const bool has_key = number % 2 == 0;
@@ -388,6 +402,29 @@ TEST_CASE("the sessions, keys and running requests of a principal count together
       CHECK(ranking.largest()[0].principal == user);
       CHECK(ranking.largest()[1].amount == SessionTable::request_bytes + 12'800);
     }
+  }
+}
+
+TEST_CASE("a large reply evicts those of a larger holder, unless that is a service") {
+  for (const Principal hoarder : {user, service}) {
+    SessionTableFixture fixture(small_limits);
+    for (const std::uint64_t session : {1U, 3U, 5U})
+      REQUIRE(submit(fixture, hoarder, session, 15'000) == Verdict::replied);
+    const Verdict expected = hoarder == user ? Verdict::replied : Verdict::lost;
+    CHECK(submit(fixture, user + 1, 7, 15'000) == expected);
+    for (std::uint64_t session = 9; session != 29; session += 2) submit(fixture, hoarder, session, 15'000);
+    CHECK(submit(fixture, user + 1, 7, 0) == expected);
+  }
+}
+
+TEST_CASE("an expired key whose request still runs asks for one batch a second") {
+  SessionTableFixture fixture({.idempotency_window_ms = 1000});
+  REQUIRE(submit(fixture, user, 2, 0) == Verdict::attached);
+  for (std::uint64_t session = 1; session != 21; session += 2) submit(fixture, user, session, 1'000'000);
+  for (std::int64_t due_ns = 2 * window_ns; due_ns != 5 * window_ns; due_ns += window_ns) {
+    REQUIRE(fixture.table().cleanup_due_ns() == due_ns);
+    fixture.set_time(due_ns);
+    fixture.next_batch();
   }
 }
 

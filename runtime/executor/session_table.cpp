@@ -11,6 +11,7 @@
 #include "base/log.hpp"
 #include "runtime/core/blocked_principals.hpp"
 #include "runtime/core/placement.hpp"
+#include "runtime/core/principals.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/shard.hpp"
 
@@ -119,7 +120,7 @@ void SessionTable::begin_batch(const BatchView& batch) {
 }
 
 void SessionTable::end_batch() {
-  store_.end_batch(running_);
+  store_.end_batch(running_, holdings_.service_bytes());
   has_evicted_.clear();
   if (queue_capacity_ > max_queue_capacity_) trim_queues();
 }
@@ -431,6 +432,7 @@ void SessionTable::add_key(StoredReply& stored, const KeyUse& use, std::uint64_t
 void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
   const std::int64_t window_ns = std::int64_t{genesis_.idempotency_window_ms} * 1'000'000;
   next_expiry_ns_ = INT64_MAX;
+  futile_expiry_ns_ = now_ns;
   for (std::uint32_t shard = executor_; shard < genesis_.shards; shard += executors_) {
     Keys& queue = keys_[shard];
     for (std::uint64_t left = std::min<std::uint64_t>(limit, queue.size()); left != 0; --left) {
@@ -448,6 +450,7 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
       holdings_.subtract(stored.keyed.use.principal, ReplyStore::small, shard, request_bytes);
       digests_[shard] -= hash_of_key(stored.request, stored.keyed.use);
       destroy(stored);
+      futile_expiry_ns_ = 0;
     }
     if (!queue.empty()) next_expiry_ns_ = std::min(next_expiry_ns_, queue.front()->keyed.use.time_ns + window_ns);
   }
@@ -524,7 +527,7 @@ Room SessionTable::room_for_reply(const StoredReply& stored, std::uint32_t lengt
   const Session& session = *find(stored.requester.session());
   // `chunked_bytes` covers all shards of this executor, so it serves only to skip the exact count.
   if (session.chunked_bytes + length > genesis_.session_reply_bytes &&
-      chunked_bytes_in(session, stored.shard, StoredReply::inline_bytes) + length > genesis_.session_reply_bytes)
+      chunked_bytes_in(session, stored.shard) + length > genesis_.session_reply_bytes)
     return Room::no;
   if (store_.has_own_room(pool, stored.shard, bytes)) return Room::yes;
   // Eviction divides the large pool among the anonymous sessions.
@@ -532,47 +535,52 @@ Room SessionTable::room_for_reply(const StoredReply& stored, std::uint32_t lengt
   const ReplyStore::Claim claim = claim_of(session, pool, stored.shard, bytes, window);
   const Room room = store_.room(pool, stored.shard, claim);
   if (room != Room::no || pool == ReplyStore::small) return room;
-  evict_large_replies(session, stored.shard, claim);
-  return store_.room(pool, stored.shard, claim_of(session, pool, stored.shard, bytes, window));
+  return evict_large_replies(session, stored.shard, claim) ? Room::yes : Room::no;
 }
 
-/// Returns the total size of a session's replies in one shard that are larger than `above_bytes`.
-std::uint64_t SessionTable::chunked_bytes_in(const Session& session, std::uint32_t shard, std::uint32_t above_bytes) {
+/// Returns the total size of a session's replies in one shard that are not inline.
+std::uint64_t SessionTable::chunked_bytes_in(const Session& session, std::uint32_t shard) {
   std::uint64_t bytes = 0;
   if (session.chunked_bytes == 0) return bytes;
   for (const StoredReply* const stored : unacknowledged(session))
-    if (stored->shard == shard && stored->length > above_bytes) bytes += stored->length;
+    if (stored->shard == shard && stored->has_chunks()) bytes += stored->length;
   return bytes;
 }
 
-/// Makes room for a claim by discarding large replies of the same principal's sessions in one shard. Their requests
-/// stay recorded, so a retry is not executed a second time. This reads every session, so a shard does it once per
-/// batch.
-void SessionTable::evict_large_replies(const Session& wanting, std::uint32_t shard, const ReplyStore::Claim& claim) {
-  if (wanting.principal != anonymous && claim.held_bytes == 0) return;
-  has_evicted_.resize(genesis_.shards);
-  if (has_evicted_[shard]) return;
-  has_evicted_[shard] = true;
-  const std::int64_t now_ns = wanting.last_activity_ns;
+/// Frees at least the bytes of a claim by discarding large replies of sessions in one shard, or returns false. Their
+/// requests stay recorded, so a retry is not executed a second time. Another principal loses replies only if it has no
+/// reserve, and holds more than both the claimant would and the shard's own part.
+bool SessionTable::evict_large_replies(const Session& wanting, std::uint32_t shard, const ReplyStore::Claim& claim) {
+  // This reads every session. In a batch, a shard does it once for the large holders, and once for all others.
+  const std::uint64_t own_bytes = store_.own_bytes(ReplyStore::large);
+  const std::size_t turn = 2 * std::size_t{shard} + (claim.held_bytes > own_bytes ? 1 : 0);
+  has_evicted_.resize(2 * std::size_t{genesis_.shards});
+  if (has_evicted_[turn]) return false;
+  has_evicted_[turn] = true;
+  const auto is_exposed = [&](Principal principal, std::uint64_t session_bytes) {
+    if (principal == wanting.principal) return true;
+    const std::uint64_t held =
+        principal == anonymous ? session_bytes : holdings_.held(principal, ReplyStore::large, shard);
+    return !has_reserve(principal) && held > std::max(own_bytes, claim.held_bytes + claim.bytes);
+  };
   std::vector<MemoryHolder> holders;
   std::uint64_t evictable_bytes = 0;
   for (const auto& [number, session] : sessions_) {
-    if (session.principal != wanting.principal) continue;
-    const std::uint64_t held = chunked_bytes_in(session, shard, ReplyStore::max_small_reply_bytes);
-    if (held != 0) holders.push_back({number, held, now_ns - session.last_activity_ns});
+    if (session.chunked_bytes == 0) continue;
+    std::uint64_t held = 0;
+    for (const StoredReply* const stored : unacknowledged(session))
+      if (stored->shard == shard && pool_of(stored->length) == ReplyStore::large)
+        held += chunk_bytes_for(stored->length);
+    if (held == 0 || !is_exposed(session.principal, held)) continue;
+    holders.push_back({number, held, wanting.last_activity_ns - session.last_activity_ns});
     evictable_bytes += held;
   }
-  const auto is_enough = [&](std::uint64_t freed_bytes) {
-    const std::uint64_t held = claim.held_bytes - std::min(claim.held_bytes, freed_bytes);
-    return store_.room(ReplyStore::large, shard, {claim.principal, held, claim.bytes}, freed_bytes) == Room::yes;
-  };
-  if (!is_enough(evictable_bytes)) return;
-  std::uint64_t excess_bytes = std::min(claim.bytes, evictable_bytes);
-  while (!is_enough(excess_bytes)) excess_bytes = std::min(2 * excess_bytes, evictable_bytes);
-  for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), evictable_bytes - excess_bytes)) {
+  if (evictable_bytes < claim.bytes) return false;
+  for (const MemoryHolder& victim : choose_memory_victims(std::move(holders), evictable_bytes - claim.bytes)) {
     for (StoredReply* const stored : unacknowledged(*find(victim.id)))
       if (stored->shard == shard && pool_of(stored->length) == ReplyStore::large) mark_lost(*stored);
   }
+  return true;
 }
 
 inline void SessionTable::complete(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash) {

@@ -11,7 +11,7 @@
 /// request runs. It is never evicted earlier.
 ///
 /// A new request is rejected if the ReplyStore has no room for it. A reply that does not fit is marked as lost. A large
-/// reply to a session first evicts those of the same principal's largest idle sessions in the shard. A key's reply of
+/// reply to a session first evicts those of idle sessions of its principal, or of a larger holder. A key's reply of
 /// at most 4 KiB is always stored.
 ///
 /// The store is shared among principals, whose sessions and keys count together. Each anonymous session counts as a
@@ -22,6 +22,7 @@
 /// activity, and a key's sequence number, are copied from the journal and are not hashed. Executor thread only, between
 /// handlers.
 
+#include <algorithm>
 #include <array>
 #include <cstddef>
 #include <cstdint>
@@ -196,9 +197,8 @@ class SessionTable {
   [[nodiscard]] std::int64_t cleanup_due_ns() const {
     constexpr std::uint64_t negligible_bytes = 8U << 20U;
     constexpr std::int64_t delay_ns = 1'000'000'000;
-    const bool is_needed =
-        next_expiry_ns_ != INT64_MAX && running_ == 0 && store_.shared().taken_bytes() > negligible_bytes;
-    return is_needed ? next_expiry_ns_ + delay_ns : INT64_MAX;
+    const bool is_needed = next_expiry_ns_ != INT64_MAX && store_.shared().taken_bytes() > negligible_bytes;
+    return is_needed ? std::max(next_expiry_ns_, futile_expiry_ns_) + delay_ns : INT64_MAX;
   }
 
   /// Updates the results of the next two functions, if that is due at the monotonic time `now_ns`. Returns true if it
@@ -217,7 +217,7 @@ class SessionTable {
   /// To load a snapshot into a new table, call restore_sessions(), restore_replies() for each shard, and end_restore().
   [[nodiscard]] Result<void> restore_sessions(std::span<const SavedSession> sessions);
   [[nodiscard]] Result<void> restore_replies(std::uint32_t shard, PackedItems<SavedReply> replies);
-  void end_restore() { store_.resume(running_); }
+  void end_restore() { store_.resume(running_, holdings_.service_bytes()); }
 
   /// Returns the number of stored replies that did not match their checksums. Thread-safe.
   [[nodiscard]] std::uint64_t corrupt_replies() const { return corrupt_replies_.value(); }
@@ -261,11 +261,10 @@ class SessionTable {
   [[nodiscard]] StoredReply& create(Requester requester, std::uint64_t request, RouteId route, std::uint32_t shard);
   [[nodiscard]] bool store_other(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
   [[nodiscard]] ReplyStore::Room room_for_reply(const StoredReply& stored, std::uint32_t length);
-  [[nodiscard]] static std::uint64_t chunked_bytes_in(const Session& session, std::uint32_t shard,
-                                                      std::uint32_t above_bytes);
+  [[nodiscard]] static std::uint64_t chunked_bytes_in(const Session& session, std::uint32_t shard);
   [[nodiscard]] ReplyStore::Claim claim_of(const Session& session, ReplyStore::Pool pool, std::uint32_t shard,
                                            std::uint64_t bytes, std::uint64_t window) const;
-  void evict_large_replies(const Session& wanting, std::uint32_t shard, const ReplyStore::Claim& claim);
+  [[nodiscard]] bool evict_large_replies(const Session& wanting, std::uint32_t shard, const ReplyStore::Claim& claim);
   void complete(StoredReply& stored, const EffectHeader& reply, std::uint64_t hash);
   void count_payload(const StoredReply& stored, int sign);
   void keep_payload(StoredReply& stored, const EffectHeader& reply);
@@ -289,12 +288,13 @@ class SessionTable {
   Session* last_ = &no_session_;    // The session that find() returned last.
   std::size_t queue_capacity_ = 0;  // Total capacity of the Session::replies, or more.
   std::size_t max_queue_capacity_;
-  std::vector<bool> has_evicted_;  // The shards that have evicted in this batch. Empty if none has.
+  std::vector<bool> has_evicted_;  // Two flags per shard; see evict_large_replies(). Empty if none is set.
 
   std::vector<Keys> keys_;  // Indexed by shard. Empty until the first key.
   GrowingArray<StoredReply*> buckets_;
   std::uint64_t bucket_mask_ = 0;
   std::int64_t next_expiry_ns_ = INT64_MAX;  // No key expires before this time.
+  std::int64_t futile_expiry_ns_ = 0;        // When expire_keys() last found only keys whose requests still run.
   // The first connection of the key that store() was last called for. The reply has overwritten Keyed::route.
   RouteId first_key_waiter_ = RouteId::none;
   // Further connections that wait for a key's reply. They are not replicated, because they do not survive a restart.

@@ -89,7 +89,7 @@ class Sequencer final : public Agent {
   /// Registers a recovered session. Call before do_work().
   void add_session(std::uint64_t session, std::int64_t last_activity_ns, std::uint32_t expiry_ms = 0,
                    const SessionDirectory::Owner& owner = {}) {
-    sessions_.touch(session, last_activity_ns, expiry_ms);
+    sessions_.touch(session, last_activity_ns, expiry_ms, owner.principal);
     sessions_.set_owner(session, owner);
   }
   /// These four functions are thread-safe.
@@ -101,6 +101,8 @@ class Sequencer final : public Agent {
   /// If the record `next` would open a session beyond the session limit, closes idle sessions first. Call before
   /// claiming space for a session record. Returns false if the batch pool is full; retry on a later poll.
   [[nodiscard]] bool make_room_for(const RecordHeader& next, Principal sender);
+  /// Closes up to 1024 of the oldest sessions of `principal`, if records can be appended now. Returns their number.
+  int evict_sessions_of(Principal principal);
 
   /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if the pool is full or sequencing is
   /// disabled; retry on a later poll. Calling it again before commit() discards the reservation. Requires payload_bytes

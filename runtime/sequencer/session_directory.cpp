@@ -39,7 +39,8 @@ bool SessionDirectory::select(std::uint64_t session) {
   return true;
 }
 
-void SessionDirectory::touch(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms) {
+void SessionDirectory::touch(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms,
+                             Principal principal) {
   if (expiry_ns_ == 0) return;
   std::size_t at = find(session);
   if (slots_[at].session == 0) {
@@ -48,7 +49,8 @@ void SessionDirectory::touch(std::uint64_t session, std::int64_t stamp_ns, std::
       at = find(session);
     }
     slots_[at] = {.session = session, .last_activity_ns = stamp_ns, .expiry_ms = expiry_ms};
-    shares_.add(anonymous, session);
+    slots_[at].owner.principal = principal;
+    shares_.add(principal, session);
     push({due_ns(slots_[at]), session});
   }
   slots_[at].last_activity_ns = stamp_ns;
@@ -115,6 +117,12 @@ std::vector<SessionDirectory::Expired> SessionDirectory::choose_victims(Principa
   for (const SlotHolder& holder : choose_slot_victims(std::move(holders)))
     victims.push_back({holder.id, holder.last_use_ns});
   return victims;
+}
+
+std::optional<SessionDirectory::Expired> SessionDirectory::oldest_of(Principal principal) const {
+  const std::uint64_t session = shares_.oldest_of(principal);
+  if (session == 0) return std::nullopt;
+  return Expired{session, slots_[find(session)].last_activity_ns};
 }
 
 void SessionDirectory::push(const Due& due) {

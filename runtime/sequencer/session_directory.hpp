@@ -31,7 +31,8 @@ class SessionDirectory {
   };
 
   /// Records activity, adding the session if it is new. A nonzero `expiry_ms` shortens a new session's idle time.
-  void touch(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms = 0);
+  void touch(std::uint64_t session, std::int64_t stamp_ns, std::uint32_t expiry_ms = 0,
+             Principal principal = anonymous);
   /// Records activity, unless the session is unknown.
   void extend(std::uint64_t session, std::int64_t stamp_ns) {
     if (session != last_session_ && !select(session)) return;
@@ -42,7 +43,7 @@ class SessionDirectory {
   [[nodiscard]] const Owner* owner_of(std::uint64_t session) {
     return select(session) ? &slots_[last_slot_].owner : nullptr;
   }
-  /// Does nothing if the session is unknown. A new session is anonymous.
+  /// Does nothing if the session is unknown.
   void set_owner(std::uint64_t session, const Owner& owner);
   [[nodiscard]] bool contains(std::uint64_t session) const { return slots_[find(session)].session != 0; }
   [[nodiscard]] std::uint32_t expiry_ms_of(std::uint64_t session) const { return slots_[find(session)].expiry_ms; }
@@ -61,6 +62,8 @@ class SessionDirectory {
   [[nodiscard]] std::optional<Expired> find_expired(std::int64_t now_ns);
   /// Returns sessions to close early so that a new one of `opener` fits. Requires size() > 0.
   [[nodiscard]] std::vector<Expired> choose_victims(Principal opener);
+  /// Returns the oldest session of `principal`, if it has one.
+  [[nodiscard]] std::optional<Expired> oldest_of(Principal principal) const;
   /// Returns a time before which no session expires, or INT64_MAX if no expiry is scheduled. Takes O(1) time.
   [[nodiscard]] std::int64_t next_expiry_ns() const { return queue_.empty() ? INT64_MAX : queue_.front().due_ns; }
   [[nodiscard]] std::size_t size() const { return shares_.size(); }

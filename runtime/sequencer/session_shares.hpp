@@ -26,6 +26,11 @@ class SessionShares {
   /// They belong to a principal with the most sessions, not counting those within their reserve (base/eviction.hpp). In
   /// a tie, that is `opener` if possible, and otherwise a sample of the tied principals.
   [[nodiscard]] std::vector<std::uint64_t> candidates_for(Principal opener);
+  /// Returns 0 if the principal has no session.
+  [[nodiscard]] std::uint64_t oldest_of(Principal principal) const {
+    const auto own = sessions_.find(principal);
+    return own == sessions_.end() ? 0 : *own->second.begin();
+  }
 
   /// These two functions are thread-safe.
   [[nodiscard]] std::uint64_t size() const { return size_.value(); }

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "runtime/core/principals.hpp"
 #include "runtime/crash/crash_handler.hpp"
 
 namespace lockstep {
@@ -18,6 +19,7 @@ int HealthMonitor::do_work(const Now& now) {
   const std::lock_guard lock(mutex_);
   sample();
   watch_full_disk();
+  watch_full_memory();
   if (env_.is_member()) watch_lag();
   const std::string stall = find_stall();
   const bool is_stalled = !stall.empty();
@@ -28,6 +30,24 @@ int HealthMonitor::do_work(const Now& now) {
   else
     log(LogLevel::info, "node", "this node is making progress again");
   return 0;
+}
+
+/// Heartbeats keep a session and its replies while requests are rejected, so a user could keep the memory full.
+void HealthMonitor::watch_full_memory() {
+  constexpr std::uint64_t min_held_bytes = 4U << 20U;
+  if (!log_.member().leadership().memory_full.load(std::memory_order_relaxed) || state_.halted_before()) return;
+  Execution& execution = state_.execution();
+  for (const auto& executor : execution.all_executors()) {
+    const HolderRanking ranking = executor->reply_holders().read();
+    for (const auto& [principal, bytes] : ranking.largest()) {
+      if (principal == anonymous || has_reserve(principal) || bytes * execution.executors() < min_held_bytes) continue;
+      const int closed = log_.sequencer().evict_sessions_of(principal);
+      if (closed == 0) continue;
+      log(LogLevel::warning, "memory", "closed {} of the sessions of principal {} to free their stored replies", closed,
+          principal);
+      return runners_.front()->notify();
+    }
+  }
 }
 
 void HealthMonitor::watch_full_disk() {

@@ -24,7 +24,7 @@ namespace lockstep {
 class HealthMonitor final : public Agent {
  public:
   /// The first entries of `runners` must be the client I/O threads. All arguments must outlive the monitor.
-  HealthMonitor(const NodeEnvironment& env, StateMachine& state, const CommitLog& commit_log,
+  HealthMonitor(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log,
                 const std::vector<std::unique_ptr<Runner>>& runners,
                 const std::vector<std::unique_ptr<Perimeter>>& perimeters)
       : env_(env), state_(state), log_(commit_log), runners_(runners), perimeters_(perimeters) {}
@@ -50,6 +50,7 @@ class HealthMonitor final : public Agent {
   // These functions require mutex_.
   void sample();
   void watch_full_disk();
+  void watch_full_memory();
   void watch_lag();
   [[nodiscard]] std::string find_stuck_thread(std::uint64_t limit_ms) const;
   [[nodiscard]] std::string with_running_handler(const char* problem) const;
@@ -59,7 +60,7 @@ class HealthMonitor final : public Agent {
 
   const NodeEnvironment& env_;
   StateMachine& state_;
-  const CommitLog& log_;
+  CommitLog& log_;
   const std::vector<std::unique_ptr<Runner>>& runners_;
   const std::vector<std::unique_ptr<Perimeter>>& perimeters_;
   TrafficHistory traffic_;

@@ -284,7 +284,7 @@ void add_session_samples(const Sequencer& sequencer, std::vector<Sample>& all) {
   };
   add(gauge, "lockstep_sessions", "Open sessions.", sequencer.open_sessions());
   add(gauge, "lockstep_sessions_limit", "Open sessions at which a new one evicts others.", sequencer.session_limit());
-  add(counter, "lockstep_sessions_evicted_total", "Sessions closed at the session limit.",
+  add(counter, "lockstep_sessions_evicted_total", "Sessions closed at the session limit or the write limit.",
       sequencer.evicted_sessions());
 }
 

@@ -134,23 +134,27 @@ def test_sessions_keep_their_principals_in_a_snapshot_and_a_failover(access, new
 
 
 @pytest.mark.parametrize("settings", [{}, {"genesis.reply_bytes": 384 << 20}], ids=["default", "too_large"])
-def test_stored_replies_and_their_snapshot_fit_under_ulimit(settings):
+def test_stored_replies_and_their_snapshot_fit_under_ulimit(settings, access):
     launcher = "prlimit", f"--data={400 << 20}"
     if capture(*launcher, kv, "--version").returncode != 0:
         pytest.skip("a sanitizer needs more address space than the limit")
-    settings = settings | {"genesis.session_expiry_ms": 3_600_000}
+    settings, mallory = settings | access.settings, access.issuer.token("mallory")
     with serve(kv, "data", *with_resp, settings=settings, launcher=launcher) as node:
         redis = Redis(node.port("resp"))
+        redis.ask("AUTH", access.service)
         redis.ask("SELECT", 15)
         redis.ask("SET", "large", "x" * 500_000)
         redis.ask("SET", "small", "x" * 4000)
         for _ in range(40):  # The replies add up to 200 MB.
-            Session(node).send(4, b"large")
-            Session(node).send(750, b"small")
+            with contextlib.suppress(OSError, struct.error):  # A full node closes the connection.
+                Session(node, mallory).send(4, b"large")
+                Session(node, mallory).send(750, b"small")
         run(kv, "snapshot", "take", node.addresses["admin"])
         if "genesis.reply_bytes" in settings:
-            node.wait_log("memory is full")
+            node.wait_log("to free their stored replies")
+            node.wait_log("memory is available again")
         else:
             assert redis.ask("INCR", "count") == 1
+            assert "memory is full" not in node.log_text()
     with serve(kv, "data", *with_resp, settings=settings, launcher=launcher) as node:
         node.stop()

@@ -113,7 +113,7 @@ def test_keys_survive_a_snapshot_and_a_crash():
     for is_retry in (False, True):
         with serve(bank, "restarted", *with_http, settings=settings) as node:
             client = Client(node)
-            for balance in range(1, 195):
+            for balance in range(1, 178):
                 assert client.deposit(3, f"key {balance}") == balance
                 if balance == 100 and not is_retry:
                     run(bank, "snapshot", "take", node.addresses["admin"])

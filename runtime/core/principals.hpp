@@ -8,7 +8,7 @@
 namespace lockstep {
 
 /// A signed token gives this principal or a higher one.
-inline constexpr Principal first_token_principal = 1'000'000'000'000;
+inline constexpr Principal first_token_principal = first_user;
 
 /// Returns true for the principals that only the credentials file can give. They have a reserve of sessions and of
 /// stored replies.

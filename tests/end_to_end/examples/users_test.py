@@ -78,11 +78,12 @@ def test_a_user_creates_no_order_book():
 
 def test_a_user_cannot_fill_a_branch():
     example = Example(bank)
+    assert example.status(bob, "/v1/Branch/0/Deposit", account=alice, amount=1) == 200  # Alice owns it.
     operator = RawSession(socket.create_connection(("127.0.0.1", example.node.port("listen")), timeout_s))
     operator.sign_in("", (0, 0))
     deposit = b'/v1/Branch/0/Deposit\n{"account": %d, "amount": 1}'
     for first in range(1, 10_000, 500):
         operator.send(b"".join(frame(request, deposit % (16 * i), i) for i in range(first, first + 500)))
         assert all(b"Balance" in operator.receive()[1] for _ in range(500))
-    for user, account, status in (alice, 0, 409), (alice, 16, 200), (alice, alice, 200), (None, 0, 200):
+    for user, account, status in (alice, 0, 409), (alice, 16, 200), (alice, alice, 200), (bob, bob, 200), (None, 0, 200):
         assert example.status(user, "/v1/Branch/0/Deposit", account=account, amount=1) == status

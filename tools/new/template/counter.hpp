@@ -7,7 +7,8 @@
 namespace project_name {
 
 // Any client can send the messages in Accepts to any key. A user with a signed token may use only the actor whose key
-// is the user's principal. A refused request creates no actor.
+// is the user's principal. Every other client may use all actors, so a node with users must not admit anonymous
+// clients. A refused request creates no actor.
 bool may_use(const auto& context) {
   return !lockstep::is_user(context.principal()) || context.self().key == context.principal();
 }

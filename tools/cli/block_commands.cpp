@@ -6,6 +6,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <chrono>
 #include <memory>
 #include <nlohmann/json.hpp>
@@ -21,7 +22,7 @@
 namespace lockstep {
 namespace {
 
-constexpr std::chrono::milliseconds block_retry_interval{50};
+constexpr std::chrono::milliseconds block_retry_interval{100};
 
 struct BlockOptions {
   Principal principal = anonymous;
@@ -51,13 +52,15 @@ Result<std::uint64_t> commit_block_order(const std::vector<AdminAddress>& member
                                          const BlockOptions& options) {
   const std::string path = fmt::format("/cluster/{}?principal={}&attempt={}", verb, options.principal, secure_random());
   const auto deadline = options.new_deadline();
+  // A member answers after at most a second, and a frozen one must not delay the request to the leader.
+  const int post_timeout_ms = std::min(options.timeout_ms, 2000);
   std::vector<std::string> errors;
   // The last round starts after the deadline, because one silent member can use up all the time before it.
   for (bool is_last = false; !is_last; std::this_thread::sleep_for(block_retry_interval)) {
     is_last = std::chrono::steady_clock::now() >= deadline;
     errors.clear();
     for (const AdminAddress& at : members) {
-      const auto page = read_block_reply(at, admin_post(at, path, options.timeout_ms), "lockstep.cluster.block/1");
+      const auto page = read_block_reply(at, admin_post(at, path, post_timeout_ms), "lockstep.cluster.block/1");
       if (page) return page->at("batch").get<std::uint64_t>();
       if (page.error().code == ErrorCode::usage) return std::unexpected(page.error());
       errors.push_back(page.error().message);

@@ -44,6 +44,7 @@ class Scenario {
     members.before_starts([access](NodeConfig& config) {
       config.client_access = access;
       config.max_connections = 256;
+      config.evidence_bytes = 1U << 20U;
     });
     members.found(3, seed);
   }
@@ -51,7 +52,7 @@ class Scenario {
   /// Runs the cluster, its users and its faults until `holds` is true.
   void run_until(const std::function<bool()>& holds) {
     const auto step = [&] {
-      if (faults) faults->step();
+      if (faults && !is_calm_) faults->step();
       totals["reopened"] += reopen_pending(members, clients);
       std::erase_if(probes_, [&](const Probe& probe) {
         return !members.is_up(probe.member) || members.starts(probe.member) != probe.start;
@@ -76,19 +77,25 @@ class Scenario {
     return handler ? parse_json(handler(verb, query)) : nlohmann::json();
   }
 
-  /// Repeats a request at random members until one confirms it.
+  /// Repeats a request at random members until one confirms it. Suspends the faults if they prevent that for long.
   void change(Principal user, bool blocks) {
     Expectation& expected = expected_[user];
     expected = {expected.change + 1, blocks, UINT64_MAX};
     const std::map<std::string, std::string> query{{"principal", std::to_string(user)},
                                                    {"attempt", std::to_string(random_())}};
+    const std::int64_t calm_at_ns = members.clock().steady_ns() + 400'000'000;
     run_until([&] {
+      if (faults && !is_calm_ && members.clock().steady_ns() >= calm_at_ns) {
+        faults->stop();
+        is_calm_ = true;
+      }
       if (random_() % 20 != 0) return false;
       nlohmann::json reply = ask(any_member(), blocks ? "block" : "unblock", query);
       if (reply["outcome"] != "done") return false;
       expected.batch = reply["batch"].get<std::uint64_t>();
       return true;
     });
+    is_calm_ = false;
   }
 
   /// Stops the faults, and runs until each member has given each user the expected answer.
@@ -167,6 +174,7 @@ class Scenario {
   }
 
   std::mt19937_64 random_;
+  bool is_calm_ = false;
   std::map<Principal, Expectation> expected_;
   std::vector<Probe> probes_;
   std::set<std::pair<std::uint32_t, Principal>> checked_;

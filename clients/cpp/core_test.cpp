@@ -319,6 +319,18 @@ TEST_CASE_FIXTURE(ScriptedNode, "a cached token that was revoked during an outag
   CHECK(items() == "failed ");
 }
 
+TEST_CASE_FIXTURE(ScriptedNode, "a client whose principal is unblocked resumes with the same token") {
+  options.security.current_token = [] { return "same"; };
+  start();
+  send_request();
+  send_error(0, WireError::unauthenticated);
+  await_hello();
+  send_error(0, WireError::unauthenticated);
+  advance(100ms);
+  CHECK(accept().as<wire::Hello>().resume_session == 7);
+  CHECK(receive().payload == "a");
+}
+
 TEST_CASE("a token from a function is not sent to another host without TLS") {
   CHECK(TlsContext::create({.current_token = [] { return "secret"; }}).value().exposes_token("10.0.0.1"));
 }

@@ -50,6 +50,7 @@ bool TokenCache::refresh(Instant now, std::chrono::seconds unix_time) {
   std::string next = security_.current_token ? security_.current_token() : "";
   if (!next.empty() && next != token_) {
     token_ = std::move(next);
+    was_accepted_ = false;
     rejection_.reset();
   }
   const Instant::duration life = expiry_of_token(token_).value_or(unix_time) - unix_time;
@@ -61,6 +62,7 @@ bool TokenCache::refresh(Instant now, std::chrono::seconds unix_time) {
 }
 
 void TokenCache::on_accepted() {
+  was_accepted_ = true;
   rejection_.reset();
   retries_ = 0;
 }
@@ -78,7 +80,9 @@ bool TokenCache::awaits_key(Instant now) const {
 }
 
 bool TokenCache::is_worth_trying(Instant now) const {
-  return !rejection_ || awaits_key(now) || (security_.current_token && was_rejected_in_handshake_);
+  if (!rejection_ || awaits_key(now)) return true;
+  const bool has_expired = rejection_->code == wire::WireError::token_expired && !was_rejected_in_handshake_;
+  return security_.current_token && !has_expired;
 }
 
 }  // namespace lockstep::client

@@ -33,6 +33,8 @@ class TokenCache {
   [[nodiscard]] const std::string& token() const { return token_; }
 
   void on_accepted();
+  /// Returns true if a node has ever accepted the current token. An operator may undo a later rejection.
+  [[nodiscard]] bool was_accepted() const { return was_accepted_; }
   void on_rejected(const ClientError& error, bool is_handshake);
   /// Returns the error with which a node has rejected the current token, unless one has accepted it since.
   [[nodiscard]] const std::optional<ClientError>& rejection() const { return rejection_; }
@@ -52,6 +54,7 @@ class TokenCache {
   Instant renew_at_;
   Instant ready_at_;
   std::optional<ClientError> rejection_;
+  bool was_accepted_ = false;
   bool was_rejected_in_handshake_ = false;
   int retries_ = 0;
 };

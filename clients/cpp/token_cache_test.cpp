@@ -42,7 +42,7 @@ TEST_CASE_FIXTURE(Fixture, "a token without an expiry is kept until it is reject
   token = "not.a.token";
   run(200s);
   CHECK(calls == 1);
-  cache.on_rejected({.code = wire::WireError::unauthenticated}, /*is_handshake=*/false);
+  cache.on_rejected({.code = wire::WireError::token_expired}, /*is_handshake=*/false);
   CHECK_FALSE(cache.is_worth_trying(now));
   token = "new";
   run(10ms);

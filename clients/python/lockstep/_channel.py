@@ -27,6 +27,8 @@ _CAPABILITIES = (
 )
 # The errors after which the same frame can succeed on another member, or later.
 MEMBER_ERRORS = (Code.NOT_LEADER, Code.OVERLOAD, Code.STOPPING, Code.HALTED, Code.BEHIND)
+# An outage continues from one call to the next, unless the channel has rested for this long.
+_FORGET_OUTAGE_AFTER_S = 10
 
 
 class Timeouts(NamedTuple):
@@ -35,6 +37,11 @@ class Timeouts(NamedTuple):
     call: float
     silence: float
     session: float | None
+
+    @property
+    def longest_pause(self) -> float:
+        """The limit of a pause between attempts. It leaves a call time for several."""
+        return min(max(self.call / 4, 1), 5)
 
 
 class Channel(abc.ABC):
@@ -47,6 +54,7 @@ class Channel(abc.ABC):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._has_connected = False
+        self._failed_at = -math.inf
         # These describe the time since a member last sent a result. `_outage_since` is None if nothing has failed.
         self._outage_since: float | None = None
         self._errors: dict[str, Exception] = {}
@@ -105,8 +113,10 @@ class Channel(abc.ABC):
 
     async def _run(self) -> None:
         self._errors.clear()
-        self._backoff = Backoff()
-        self._outage_since = time.monotonic()
+        if self._outage_since is None or time.monotonic() - self._failed_at > _FORGET_OUTAGE_AFTER_S:
+            self._outage_since, self._backoff = time.monotonic(), Backoff()
+        if self._members.tokens.can_renew:
+            await asyncio.sleep(self._members.tokens.wait(self._timeouts.longest_pause))
         while self._is_needed():
             url = self._members.current
             pause = self._prepare_retry(url, await self._serve(url))
@@ -153,6 +163,7 @@ class Channel(abc.ABC):
     def _prepare_retry(self, url: str, ending: Ending) -> float:
         """Chooses the next member, and returns the seconds to wait. Raises the error if no retry can help."""
         error, then = ending.error, ending.then
+        self._failed_at = time.monotonic()
         self._errors[url] = error
         if then == "declined":
             self._check_response(url, error)
@@ -168,7 +179,7 @@ class Channel(abc.ABC):
         shortest = min(max(self._outage() / 8, 0.005), 0.25, self._silence_timeout() / 2)
         # A member that responds earns the round another attempt, which may follow its advice.
         attempts = self._members.count() + isinstance(error, RequestFailed)
-        limit = min(max(self._timeouts.call / 4, 1), 5)  # It leaves a call time for several attempts.
+        limit = self._timeouts.longest_pause
         pause = self._backoff.next_pause(shortest, attempts, min(limit, self._longest_pause()))
         return max(ending.wait, pause, self._members.tokens.wait(limit))
 
@@ -271,13 +282,14 @@ class Channel(abc.ABC):
 
     def _reject_token(self, code: int, error: Exception) -> Ending:
         tokens, token = self._members.tokens, self._token
-        tokens.on_rejected(token, was_accepted=self._is_greeted)
+        # A member may also ask for a new token until it has learnt the signing key of a valid one.
+        awaits_key = not self._is_greeted and code == Code.TOKEN_EXPIRED and remaining_life(token.text) > 0
+        tokens.on_rejected(token, was_accepted=self._is_greeted, may_serve=awaits_key)
         if self._is_greeted:
             return Ending(error, "same member" if tokens.can_renew else "fail")
         if code == Code.UNAUTHENTICATED:
             return Ending(error, "fail" if token.is_latest else "same member")
-        # A member also asks for a new token until it has learnt the signing key of a valid one.
-        self._lacks_token = token.is_latest and remaining_life(token.text) <= 0
+        self._lacks_token = token.is_latest and not awaits_key
         return Ending(error, "fail" if self._lacks_token and not tokens.can_renew else "next member")
 
     # Time.

@@ -59,14 +59,18 @@ class Tokens:
 
     def wait(self, limit: float) -> float:
         """Returns the seconds to wait before get(). They double while the function fails or its tokens are rejected."""
-        return self._asked_at + jitter(min(self._pause, limit)) - time.monotonic() if self._text is None else 0
+        must_ask = self._text is None or self._renew_at == 0
+        return self._asked_at + jitter(min(self._pause, limit)) - time.monotonic() if must_ask else 0
 
     def on_accepted(self) -> None:
         self._latest_until = -math.inf
 
-    def on_rejected(self, token: Token, was_accepted: bool) -> None:
+    def on_rejected(self, token: Token, was_accepted: bool, may_serve: bool) -> None:
+        """If `may_serve`, another member may accept the token, so it stays in use if the function fails."""
         if token.serial == self._serial:
-            self._text = None
+            self._renew_at = 0
+            if not may_serve:
+                self._text = None
         if was_accepted:
             self._pause = 0
 

@@ -18,6 +18,8 @@ import {
 
 /** A connection that lasts this long ends an outage. Until then, the pauses between attempts keep growing. */
 const stableAfterMs = 1000;
+/** An outage continues from one call to the next, unless the channel has rested for this long. */
+const forgetOutageAfterMs = 10_000;
 const longestSleepMs = 60_000;
 const shortestResendPauseMs = 20;
 /** The time between two resent frames, if their errors name no wait. */
@@ -57,6 +59,7 @@ export abstract class Channel {
   private silenceTimeoutMs: number;
   private reportedUrls: string[] = [];
   private readonly unsupportedUrls = new Set<string>();
+  private isResting = false;
   private isWaiting = false;
   /** The time of the last data, or the start of the wait if that is later. */
   private quietSince = 0;
@@ -114,11 +117,13 @@ export abstract class Channel {
   protected update(deadline = Infinity): void {
     if (!this.needsConnection()) {
       if (this.connection && !this.node) return this.disconnect(new Error("timed out"));
-      this.outage = undefined;
+      if (this.node) this.outage = undefined;
     } else if (!this.connection && performance.now() >= this.retryAt) {
+      if (this.isResting && performance.now() - this.retryAt > forgetOutageAfterMs) this.outage = undefined;
       this.connect();
     }
-    if (!this.connection && !this.needsConnection()) return this.stopTimer();
+    this.isResting = !this.connection && !this.needsConnection();
+    if (this.isResting) return this.stopTimer();
     const at = Math.min(deadline, this.nextDeadline());
     if (!this.timer || at < this.timerAt) this.startTimer(at);
     holdProcess(this.timer!, this.isBusy());
@@ -176,7 +181,7 @@ export abstract class Channel {
 
   /** Closes the connection after `error`, and chooses the member and time of the next attempt. `code` is a WireError. */
   protected disconnect(error: Error, code?: number): void {
-    const { url } = this.connection!;
+    const { url, token } = this.connection!;
     const now = performance.now();
     const wasAccepted = !!this.node;
     if (!this.outage || (wasAccepted && now - this.acceptedAt >= stableAfterMs)) this.outage = new Outage();
@@ -187,11 +192,11 @@ export abstract class Channel {
     const isFinal = isTokenError
       ? this.rejectToken(code)
       : error instanceof RequestFailed && this.isFinal(url, error, code);
-    if (isFinal) this.members.tokens.resetPause();
+    if (isFinal && !this.members.tokens.canRenew) this.members.tokens.resetPause();
     this.lastError = `${url}: ${error.message}`;
     this.detach()!.close();
     // If a member rejects the token in the handshake, another one may know its signing key.
-    if (!isSessionError(code) && !(isTokenError && wasAccepted)) this.members.failOver(url, error);
+    if (token && !isSessionError(code) && !(isTokenError && wasAccepted)) this.members.failOver(url, error);
     const askedMs = hasCode(error, "rate_limited") ? (error.retryAfterMs ?? 0) : 0;
     // A member that responds earns the round another attempt, which may follow its advice.
     const attempts = this.members.urls.length + (code === undefined ? 0 : 1);
@@ -207,14 +212,15 @@ export abstract class Channel {
   private rejectToken(code: number): boolean {
     const { tokens } = this.members;
     const token = this.connection!.token!;
-    tokens.onRejected(token);
+    // A member may also ask for a new token until it has learnt the signing key of a valid one.
+    const awaitsKey = !this.node && code === WireError.tokenExpired && remainingLifeMs(token.text) > 0;
+    tokens.onRejected(token, awaitsKey);
     if (this.node) {
       tokens.resetPause();
       return !tokens.canRenew;
     }
     if (code === WireError.unauthenticated) return token.isLatest;
-    // A member also asks for a new token until it has learnt the signing key of a valid one.
-    this.lacksToken = token.isLatest && remainingLifeMs(token.text) <= 0;
+    this.lacksToken = token.isLatest && !awaitsKey;
     return this.lacksToken && !tokens.canRenew;
   }
 

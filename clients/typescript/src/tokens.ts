@@ -62,15 +62,19 @@ export class Tokens {
 
   /** Returns the time to wait before get(). It doubles while the function fails or its tokens are rejected. */
   waitMs(): number {
-    return this.#text === undefined ? this.#askedAt + jitter(this.#pauseMs) - performance.now() : 0;
+    const mustAsk = this.#text === undefined || this.#renewAt === 0;
+    return mustAsk ? this.#askedAt + jitter(this.#pauseMs) - performance.now() : 0;
   }
 
   onAccepted(): void {
     this.#latestUntil = 0;
   }
 
-  onRejected(token: Token): void {
-    if (token.serial === this.#serial) this.#text = undefined;
+  /** If `mayServe`, another member may accept the token, so it stays in use if the function fails. */
+  onRejected(token: Token, mayServe: boolean): void {
+    if (token.serial !== this.#serial) return;
+    this.#renewAt = 0;
+    if (!mayServe) this.#text = undefined;
   }
 
   resetPause(): void {

@@ -9,7 +9,9 @@ const client = new Client(urls, {
   silenceTimeoutMs: settings.silence_timeout * 1000,
   sessionTimeoutMs: (settings.session_timeout ?? 0) * 1000,
   discover: settings.discover,
-  token: tokens ? () => (tokens.length > 1 ? tokens.shift() : tokens[0]) : settings.token,
+  token: tokens
+    ? () => (tokens.length > 1 ? tokens.shift() : tokens[0]) ?? Promise.reject(new Error("no token"))
+    : settings.token,
 });
 const outcome: unknown[] = [];
 

@@ -17,7 +17,7 @@ defaults = {
     "start": "end",
     "count": 0,  # Closes a subscription or a watch after this many items.
     "calls": 1,  # Repeats the call with the same client.
-    "tokens": None,  # A function returns these tokens in turn, and then repeats the last one.
+    "tokens": None,  # A function returns these tokens in turn, and then repeats the last one. It fails for None.
     "idempotency_key": None,
     "with_seq": False,
     "timeout": 100,
@@ -51,9 +51,14 @@ def python_driver(urls, method, name, fields, start, count, calls, tokens, idemp
         if with_seq:
             outcome.append(failure.seq if str(failure).endswith(f"(seq {failure.seq})") else None)
 
+    def next_token():
+        if (token := left.pop(0) if len(left) > 1 else left[0]) is None:
+            raise ConnectionError("no token")
+        return token
+
     if tokens:
         left = list(tokens)
-        options["token"] = lambda: left.pop(0) if len(left) > 1 else left[0]
+        options["token"] = next_token
     with lockstep.Client(urls, **options) as client:
         for _ in range(calls):
             try:

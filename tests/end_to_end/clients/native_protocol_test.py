@@ -17,7 +17,7 @@ def test_tables_match_the_header():
     header = (root / "actors/lockstep/wire.hpp").read_text()
     enums = "".join(re.findall(r"(?s)enum class (?:FrameKind|WireError) .*?};", header))
     declared = {(number, name) for name, number in re.findall(r"(\w+) = (\d+),", enums)}
-    documented = set(re.findall(r"(?m)^\| (\d+) \| `(\w+)`", page))
+    documented = set(re.findall(r"(?m)^\| (\d{1,3}) \| `(\w+)`", page))
     assert declared and declared == documented, declared ^ documented
 
 

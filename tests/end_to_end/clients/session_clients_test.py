@@ -240,9 +240,15 @@ def test_rejected_tokens_are_fetched_ever_more_rarely(call):
     assert len(member.tokens()) <= 6
 
 
+def test_a_loop_of_failing_calls_does_not_flood_the_token_function(call):
+    member, start = Member(revoked_tokens=["wrong"]), time.monotonic()
+    assert call(member.url, tokens=["wrong"], calls=5) == ["unauthenticated"] * 5
+    assert time.monotonic() - start >= 0.7  # The four pauses are at least half of 0.1, 0.2, 0.4 and 0.8 s.
+
+
 def test_a_client_outlasts_an_unknown_signing_key(call):
     token = signed(2**32)
-    for source in {"token": token}, {"tokens": [token]}:
+    for source in {"token": token}, {"tokens": [token]}, {"tokens": [token, None]}:
         late = Member(expired_tokens=[token])
         assert call([late.url, Member(ok).url], **source) == ["done"]
         assert call([late.url, Member(event(1, "a")).url], "watch", count=1, **source) == ["a"]

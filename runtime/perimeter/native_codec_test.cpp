@@ -58,6 +58,7 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
   ok.session_expiry_ms = 60'000;
   ok.principal = 7;
   ok.cluster_tag = 9;
+  ok.idempotency_window_ms = 300'000;
   CHECK(hex_of(ok) ==
         "4c4f434b53544550"
         "0200"
@@ -71,7 +72,9 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
         "00040000"
         "60ea0000"
         "0700000000000000"
-        "0900000000000000");
+        "0900000000000000"
+        "e0930400"
+        "00000000");
   CHECK(hex_of(wire::ErrorBody{wire::WireError::trapped, 7}) == "0800000007000000");
 }
 

@@ -335,8 +335,10 @@ class Flood:
     @functools.cached_property
     def _client_hello(self):
         output = ssl.MemoryBIO()
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.set_ecdh_curve("prime256v1")  # The costliest group that a node accepts.
         with contextlib.suppress(ssl.SSLWantReadError):
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), output, False, "localhost").do_handshake()
+            context.wrap_bio(ssl.MemoryBIO(), output, False, "localhost").do_handshake()
         return output.read()
 
     def key_updates(self, connection):

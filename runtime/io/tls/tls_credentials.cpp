@@ -135,11 +135,11 @@ int check_client_certificate(X509_STORE_CTX* check, void*) {
   return finish_check(check, is_member ? X509_V_ERR_INVALID_PURPOSE : X509_V_OK);
 }
 
-/// The other side chooses the group of a handshake. OpenSSL's default includes ffdhe8192, with which a stranger can
-/// occupy the thread for many milliseconds (CVE-2002-20001).
+/// The other side chooses the group of a handshake. With P-384 or ffdhe8192 (CVE-2002-20001), a stranger could
+/// occupy the thread for many milliseconds. Every implementation supports P-256 (RFC 8446, section 9.1).
 void limit_key_exchange(SSL_CTX* context) {
   // The first list needs OpenSSL 3.5, and the last is for its FIPS mode.
-  for (const char* groups : {"X25519MLKEM768:X25519:P-256:P-384", "X25519:P-256:P-384", "P-256:P-384"})
+  for (const char* groups : {"X25519MLKEM768:X25519:P-256", "X25519:P-256", "P-256"})
     if (SSL_CTX_set1_groups_list(context, std::string(groups).data()) == 1) break;
   ERR_clear_error();
 }

@@ -478,6 +478,7 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
     connection.session_expiry_ms =
         std::min(std::max(hello.session_expiry_ms, wire::min_session_expiry_ms), limits_.session_expiry_ms);
   if (hello.resume_session == 0 && (hello.capabilities & wire::capability_sessions) == 0) {
+    connection.has_fault |= connection.handshake_done;  // A repetition changes nothing, and has no rate limit.
     connection.handshake_done = true;
     send_handshake(connection);
     return Then::more;
@@ -562,8 +563,11 @@ void NativeCodec::send_handshake(Connection& connection) {
   ok.reply_window = limits_.reply_window;
   ok.session_expiry_ms = connection.session_expiry_ms != 0 ? connection.session_expiry_ms : limits_.session_expiry_ms;
   std::string& output = outbox_.open(connection);
-  append(output, FrameHeader{.length = sizeof ok, .kind = FrameKind::hello_ok});
-  append(output, ok);
+  // Some clients read a fixed number of bytes, so only a client that asks for idempotency keys gets their field.
+  const bool has_keys = (connection.capabilities & wire::capability_idempotency_keys) != 0;
+  const std::uint32_t length = has_keys ? sizeof ok : offsetof(wire::HelloOk, idempotency_window_ms);
+  append(output, FrameHeader{.length = length, .kind = FrameKind::hello_ok});
+  output.append(reinterpret_cast<const char*>(&ok), length);
 }
 
 void NativeCodec::send_members(Connection& connection) {

@@ -21,7 +21,7 @@ TEST_CASE("the handshake returns the session and the connection limits") {
   PerimeterFixture fixture(options);
   fixture.connect_client();
   REQUIRE(fixture.handshake.header.kind == FrameKind::hello_ok);
-  REQUIRE(fixture.handshake.payload.size() == sizeof(wire::HelloOk));
+  REQUIRE(fixture.handshake.payload.size() == offsetof(wire::HelloOk, idempotency_window_ms));
   const auto ok = fixture.handshake.as<wire::HelloOk>();
   CHECK(ok.session == 1);  // A session's id is the sequence number of the record that opened it.
   CHECK(ok.session_secret == 1234);

@@ -5,6 +5,7 @@
 /// demand, it commits the finished batches, opens sessions and echoes requests and queries. PerimeterFixture runs it on
 /// a FakeNetwork.
 
+#include <algorithm>
 #include <cstring>
 #include <map>
 #include <optional>
@@ -85,8 +86,8 @@ struct ReadFrame {
   [[nodiscard]] wire::ErrorBody error() const { return as<wire::ErrorBody>(); }
   template <class Body>
   [[nodiscard]] Body as() const {
-    Body body;
-    std::memcpy(&body, payload.data(), sizeof body);
+    Body body{};
+    std::memcpy(&body, payload.data(), std::min(payload.size(), sizeof body));
     return body;
   }
 };

@@ -86,7 +86,7 @@ class HostileClient {
     if (!leader) return;
     for (RawConnection& each : connections_)
       for (const ReadFrame& received : each.read())
-        if (received.header.kind == FrameKind::hello_ok) std::memcpy(&latest_, received.payload.data(), sizeof latest_);
+        if (received.header.kind == FrameKind::hello_ok) latest_ = received.as<wire::HelloOk>();
     RawConnection& connection = connections_[linked_.below(connections_.size())];
     const auto greet = [&](std::uint64_t session, std::uint64_t secret) {
       connection.open(*leader, linked_.below(3));

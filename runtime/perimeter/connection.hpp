@@ -241,6 +241,7 @@ struct Connection {
   bool is_paused = false;          ///< The network does not read the socket.
   bool must_retry = false;         ///< The codec has left a complete request in `input`.
   bool has_last_input = false;     ///< The framing has reported Decoded::is_last.
+  bool has_filled_turn = false;    ///< The latest turn had all the input that it could take, so more is likely.
   bool has_fault = false;          ///< A codec has rejected input for a fault of the client.
   bool awaits_output = false;      ///< `input` holds commands that wait until the client reads its replies.
   bool is_overdue = false;         ///< The frame timeout has expired.

@@ -2,6 +2,8 @@
 #include "runtime/perimeter/conversion.hpp"
 
 #include <pthread.h>
+#include <sched.h>
+#include <unistd.h>
 
 #include <chrono>
 #include <system_error>
@@ -19,6 +21,9 @@ void ConversionRunner::start(std::shared_ptr<Conversion> conversion) {
   try {
     thread_ = std::async(std::launch::async, [running = running_.get()] {
       pthread_setname_np(pthread_self(), "conversion");
+      // The client I/O thread may be pinned. The main thread never is.
+      if (cpu_set_t cpus; sched_getaffinity(getpid(), sizeof cpus, &cpus) == 0)
+        sched_setaffinity(0, sizeof cpus, &cpus);
       running->run();
     });
   } catch (const std::system_error& error) {

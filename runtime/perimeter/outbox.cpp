@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/outbox.hpp"
 
-#include <algorithm>
 #include <span>
 #include <utility>
 
@@ -12,7 +11,14 @@ constexpr std::size_t max_spare_bytes = 16U << 20;
 /// Larger buffers are freed instead of pooled.
 constexpr std::size_t largest_kept_bytes = 256 * 1024;
 constexpr std::size_t first_bytes = 4096;
-constexpr std::ptrdiff_t max_flushed_connections = 128;
+constexpr std::size_t max_flushed_bytes = 1U << 20;
+/// The kernel needs about as long for a send as for this many further bytes.
+constexpr std::size_t send_cost_bytes = 8192;
+
+/// TLS would encrypt the rest of a larger piece whenever a part completes, which no limit covers.
+std::size_t piece_bytes_of(const Connection& connection) {
+  return connection.tls == TlsState::off ? Outbox::piece_bytes : Outbox::piece_bytes / 4;
+}
 
 }  // namespace
 
@@ -23,9 +29,9 @@ constexpr std::ptrdiff_t max_flushed_connections = 128;
 }
 
 [[gnu::flatten]] void Outbox::flush(std::int64_t now_ns) {
-  const auto end =
-      std::ssize(dirty_) > max_flushed_connections ? dirty_.begin() + max_flushed_connections : dirty_.end();
-  for (Connection* const connection : std::span(dirty_.begin(), end)) {
+  auto end = dirty_.begin();
+  for (std::size_t flushed_bytes = 0; end != dirty_.end() && flushed_bytes < max_flushed_bytes; ++end) {
+    Connection* const connection = *end;
     connection->dirty = false;
     if (connection->output.empty()) release_buffer(connection->output);
     if (connection->is_closed() || connection->sending || connection->is_disconnected) continue;
@@ -34,23 +40,25 @@ constexpr std::ptrdiff_t max_flushed_connections = 128;
         connection->framing->finish(connection->output);
       connection->outgoing = std::exchange(connection->output, std::string());
     }
-    if (!connection->outgoing.empty()) send_piece(*connection, now_ns);
+    if (!connection->outgoing.empty()) flushed_bytes += send_cost_bytes + send_piece(*connection, now_ns);
   }
   dirty_.erase(dirty_.begin(), end);
 }
 
-void Outbox::send_piece(Connection& connection, std::int64_t now_ns) {
-  const auto piece = std::string_view(connection.outgoing).substr(connection.sent_bytes, piece_bytes);
+/// Returns the size of the piece.
+std::size_t Outbox::send_piece(Connection& connection, std::int64_t now_ns) {
+  const auto piece = std::string_view(connection.outgoing).substr(connection.sent_bytes, piece_bytes_of(connection));
   connection.sending = true;
   bytes_sent_ += piece.size();
   deadlines_.start(connection, now_ns);
   network_.send(connection.id, std::as_bytes(std::span(piece)));
+  return piece.size();
 }
 
 void Outbox::sent(Connection& connection) {
   connection.sending = false;
   deadlines_.stop(connection);
-  connection.sent_bytes += piece_bytes;
+  connection.sent_bytes += piece_bytes_of(connection);
   if (connection.sent_bytes >= connection.outgoing.size()) {
     connection.sent_bytes = 0;
     release_buffer(connection.outgoing);

@@ -35,7 +35,8 @@ class Outbox {
     return connection.output;
   }
 
-  /// Sends the buffered output of up to 128 connections, which bounds the kernel's work in one poll.
+  /// Sends the buffered output of up to 128 connections, and stops after 1 MiB. That bounds the work of TLS and of the
+  /// kernel in one poll.
   void flush(std::int64_t now_ns);
   /// Returns true if flush() has something to send.
   [[nodiscard]] bool has_output() const { return !dirty_.empty(); }
@@ -56,7 +57,7 @@ class Outbox {
 
  private:
   void mark(Connection& connection);
-  void send_piece(Connection& connection, std::int64_t now_ns);
+  [[nodiscard]] std::size_t send_piece(Connection& connection, std::int64_t now_ns);
 
   io::Network& network_;
   std::size_t max_output_bytes_;

@@ -311,6 +311,7 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
 /// Passes the bytes of one turn through TLS and the framing to the codec.
 [[gnu::noinline]] void Perimeter::unwrap(Connection& connection, std::span<const std::byte> bytes) {
   const std::size_t wrapped_bytes = bytes.size();
+  connection.has_filled_turn = wrapped_bytes == turn_bytes_of(connection);
   if (connection.tls != TlsState::off) bytes = decrypt(connection, bytes);
   if (connection.framing != nullptr && !bytes.empty()) {
     const Framing::Decoded decoded = connection.framing->decode(bytes);
@@ -632,8 +633,7 @@ template <bool sends>
   return done;
 }
 
-/// Returns false after it has started the conversion of a large reply, or of the first event of a page. The later
-/// events of a page have at most 256 KiB together.
+/// Returns false after it has started the conversion of a large reply, or of the first event of a page.
 [[gnu::noinline]] bool Perimeter::is_prepared(std::span<const std::byte> frame) {
   const auto& reply = frame_at<ReplyFrame>(frame);
   const Connection* const connection = connections_.find(reply.route);
@@ -641,6 +641,7 @@ template <bool sends>
   std::uint32_t message_type = reply.message_type;
   std::span<const std::byte> message = frame.subspan(sizeof reply);
   if (reply.outcome == Outcome::stream_page) {
+    if (!subscriptions_.wants_events(reply)) return true;
     const auto& event = frame_at<PageEvent>(message.subspan(sizeof(StreamPage)));
     message_type = event.message_type;
     message = event.message();
@@ -723,6 +724,9 @@ void Perimeter::close_after_replies(Connection& connection) {
 [[gnu::noinline]] void Perimeter::close_after_flush(Connection& connection, ConnectionStage stage) {
   hold(connection, Hold::ignored);
   if (connection.is_closing()) return;
+  // A browser that is still sending would report a TCP reset instead of the close code.
+  const bool may_be_sending = connection.has_filled_turn && connection.stage == ConnectionStage::open;
+  if (connection.framing != nullptr && may_be_sending && stop_ == Stop::no) stage = ConnectionStage::lingering;
   connection.advance_to(stage);
   update_pause(connection);
   if (connection.framing != nullptr) connection.framing->close(outbox_.open(connection));

@@ -64,34 +64,40 @@ class PollBudget {
 
 /// The connections whose input waits for the budget. Clients take turns, and so do the connections of each client, so
 /// more connections do not give a client more time. Clients are hashed to a fixed number of queues (McKenney,
-/// "Stochastic Fairness Queueing", INFOCOM 1990). Never allocates.
+/// "Stochastic Fairness Queueing", INFOCOM 1990). A stranger may have many addresses, so all connections that have not
+/// authenticated share every second turn. Never allocates.
 class TurnQueue {
  public:
-  [[nodiscard]] bool empty() const { return current_ == nullptr; }
+  [[nodiscard]] bool empty() const { return size_ == 0; }
 
   /// Adds a connection that is not in the queue. Clients must be unable to choose `client_hash`.
   void push(Connection& connection, std::uint64_t client_hash) {
-    connection.turn_queue = static_cast<std::uint32_t>(client_hash % clients_.size());
+    const std::uint32_t first = connection.authenticated ? 0 : clients_per_group;
+    connection.turn_queue = first + static_cast<std::uint32_t>(client_hash % clients_per_group);
     Client& client = clients_[connection.turn_queue];
-    if (client.current == nullptr) link_last(current_, client);
+    if (client.current == nullptr) link_last(group_of(connection), client);
     link_last(client.current, connection);
+    ++size_;
   }
   void remove(Connection& connection) {
     Client& client = clients_[connection.turn_queue];
     unlink(client.current, connection);
-    if (client.current == nullptr) unlink(current_, client);
+    if (client.current == nullptr) unlink(group_of(connection), client);
+    --size_;
   }
 
   /// Returns the next connection of the current client, and leaves it in the queue. The queue must not be empty.
   [[nodiscard]] Connection& next() {
-    served_ = current_;
-    Connection& connection = *current_->current;
-    current_->current = connection.turn.next;
+    if (groups_[group_] == nullptr) group_ ^= 1U;
+    served_ = groups_[group_];
+    Connection& connection = *served_->current;
+    served_->current = connection.turn.next;
     return connection;
   }
-  /// Moves the current client to the back, if it has had a turn.
+  /// Moves the current client to the back if it has had a turn, and goes on with the other group.
   void change_client() {
-    if (current_ != nullptr && current_ == served_) current_ = current_->turn.next;
+    if (served_ != nullptr && served_ == groups_[group_]) groups_[group_] = served_->turn.next;
+    group_ ^= 1U;
   }
 
  private:
@@ -99,6 +105,9 @@ class TurnQueue {
     RingLink<Client> turn;
     Connection* current = nullptr;
   };
+  static constexpr std::uint32_t clients_per_group = 1024;
+
+  Client*& group_of(const Connection& connection) { return groups_[connection.turn_queue / clients_per_group]; }
 
   template <class Entry>
   static void link_last(Entry*& first, Entry& entry) {
@@ -115,9 +124,11 @@ class TurnQueue {
     entry.turn = {};
   }
 
-  Client* current_ = nullptr;
-  const Client* served_ = nullptr;
-  std::array<Client, 1024> clients_ = {};
+  std::size_t size_ = 0;
+  std::array<Client*, 2> groups_ = {};  ///< The current one of the authenticated clients, and of the others.
+  std::size_t group_ = 0;
+  Client* served_ = nullptr;
+  std::array<Client, std::size_t{2} * clients_per_group> clients_ = {};
 };
 
 }  // namespace lockstep

@@ -39,11 +39,17 @@ struct SlowNode {
   PerimeterFixture node{options()};
 };
 
-TEST_CASE("clients take turns, however many connections they have") {
+TEST_CASE("clients take turns, however many connections they have and however many addresses strangers have") {
   TurnQueue queue;
   std::vector<Connection> many(100);
   Connection single;
-  for (Connection& each : many) queue.push(each, 1);
+  SUBCASE("one client") {
+    for (Connection& each : many) queue.push(each, 1);
+  }
+  SUBCASE("strangers") {
+    for (std::size_t i = 0; i != many.size(); ++i) queue.push(many[i], i);
+    single.authenticated = true;
+  }
   CHECK(&queue.next() == many.data());
   queue.push(single, 2);
   for (std::size_t i = 1; i != 150; ++i) {

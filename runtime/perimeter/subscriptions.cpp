@@ -115,15 +115,18 @@ std::optional<wire::ErrorBody> Subscriptions::unavailability() const {
   return std::nullopt;
 }
 
-void Subscriptions::add_credit(const Connection& connection, std::uint64_t id, std::uint32_t bytes) {
+void Subscriptions::add_credit(Connection& connection, std::uint64_t id, std::uint32_t bytes) {
   const Entry entry = all_.find({connection.route, id});
+  connection.has_fault |= entry == all_.end();
   if (entry == all_.end()) return;
   entry->second.credit_bytes = std::min(entry->second.credit_bytes + bytes, unlimited_credit);
   schedule(entry);
 }
 
-void Subscriptions::close(const Connection& connection, std::uint64_t id) {
-  if (const Entry entry = all_.find({connection.route, id}); entry != all_.end()) remove(entry);
+void Subscriptions::close(Connection& connection, std::uint64_t id) {
+  const Entry entry = all_.find({connection.route, id});
+  connection.has_fault |= entry == all_.end();
+  if (entry != all_.end()) remove(entry);
 }
 
 void Subscriptions::close_all(const Connection& connection) {
@@ -225,6 +228,13 @@ std::uint32_t Subscriptions::page_limit(const Subscription& subscription) const 
   return static_cast<std::uint32_t>(std::min(bytes, subscription.credit_bytes));
 }
 
+bool Subscriptions::wants_events(const ReplyFrame& reply) const {
+  const auto entry = all_.find({reply.route, reply.request});
+  if (entry == all_.end() || entry->second.sink == nullptr) return false;
+  const Connection& connection = *entry->second.connection;
+  return connection.hold != Hold::ignored && connection.unsent_bytes() < subscriber_discard_bytes;
+}
+
 bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> payload, std::int64_t now_ns) {
   now_ns_ = now_ns;
   const Entry entry = all_.find({reply.route, reply.request});
@@ -303,8 +313,16 @@ void Subscriptions::write_events(Entry entry, const StreamPage& page, std::span<
   // A sink may expand the events many times. Those that do not fit the output or the budget are read again later.
   const std::size_t max_unsent_bytes = connection.unsent_bytes() + subscriber_discard_bytes;
   StreamPosition written = page.start;
+  // Only the first event of a page can be converted on another thread.
+  const auto needs_conversion = [&](const PageEvent& event) {
+    return event.length > Conversion::max_inline_bytes &&
+           connection.codec->prepare(connection, event.message_type, event.message()) != nullptr;
+  };
+  bool has_stopped = false;
   for_each_page_event(events, [&](const PageEvent& event) {
-    if (connection.unsent_bytes() >= max_unsent_bytes || budget_.is_spent()) {
+    has_stopped =
+        has_stopped || connection.unsent_bytes() >= max_unsent_bytes || budget_.is_spent() || needs_conversion(event);
+    if (has_stopped) {
       subscription.read.position = written;
       return;
     }

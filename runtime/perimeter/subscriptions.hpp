@@ -94,14 +94,16 @@ class Subscriptions {
   /// failure it calls sink.write_end(). On success it calls sink.write_item() with the starting position, before it
   /// delivers any event.
   [[nodiscard]] std::optional<wire::ErrorBody> open(Connection& connection, const Request& request, StreamSink& sink);
-  void add_credit(const Connection& connection, std::uint64_t id, std::uint32_t bytes);
-  void close(const Connection& connection, std::uint64_t id);
+  void add_credit(Connection& connection, std::uint64_t id, std::uint32_t bytes);
+  void close(Connection& connection, std::uint64_t id);
   void close_all(const Connection& connection);
   /// Returns the principals with the most subscriptions.
   [[nodiscard]] HolderRanking rank_holders() const;
 
   /// Continues the connection's subscriptions after a send has completed.
   void resume(const Connection& connection);
+  /// Returns false if deliver() would discard the events of this reply.
+  [[nodiscard]] bool wants_events(const ReplyFrame& reply) const;
   /// Encodes the events that an executor returned for a subscription. Returns true if the connection must close.
   [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload, std::int64_t now_ns);
   /// Asks the executors for the next events of each subscription that is ready for more. Returns the number of reads

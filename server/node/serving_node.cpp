@@ -222,9 +222,12 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
   const bool has_led = handover.frozen_at_ns != 0;
   if (is_handover && !has_led) log_->replicator().defer_election(elected_by_ns);
-  // Drop the previous release's sockets if the number of client I/O threads has changed. With one thread, the listener
-  // was opened without SO_REUSEPORT, so additional threads could not share its port.
-  if (handover.clients.size() != config_.perimeters) handover.clients = std::vector<ClientSockets>(config_.perimeters);
+  // Drop the previous release's listeners if the number of client I/O threads has changed. With one thread, the
+  // listener was opened without SO_REUSEPORT, so additional threads could not share its port.
+  if (handover.clients.size() != config_.perimeters) {
+    for (ClientSockets& each : std::exchange(handover.clients, std::vector<ClientSockets>(config_.perimeters)))
+      std::ranges::move(each.connections, std::back_inserter(handover.clients[0].connections));
+  }
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
     make_perimeter(i);
     ClientSockets inherited = std::move(handover.clients[i]);

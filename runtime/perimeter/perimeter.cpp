@@ -407,7 +407,8 @@ inline void Perimeter::take_input(Connection& connection, std::span<const std::b
 }
 
 /// Offers the codec all but the withheld bytes. Offers it those too, turn by turn, while no other connection waits.
-[[gnu::noinline]] Consumed Perimeter::consume_in_turns(Connection& connection, std::span<const std::byte> bytes) {
+[[gnu::noinline, gnu::flatten]] Consumed Perimeter::consume_in_turns(Connection& connection,
+                                                                     std::span<const std::byte> bytes) {
   for (std::size_t used = 0;; connection.withheld_bytes -= std::min(connection.withheld_bytes, turn_bytes)) {
     const auto offered = bytes.first(bytes.size() - connection.withheld_bytes).subspan(used);
     const Consumed consumed = connection.codec->consume(connection, offered, now_);

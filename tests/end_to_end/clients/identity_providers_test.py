@@ -3,6 +3,7 @@
 
 import base64
 import contextlib
+import copy
 import http.client
 import json
 import os
@@ -242,8 +243,10 @@ def test_live_queries_leave_a_member_that_lacks_the_new_key(issuer, work, new_cl
         cluster.overrides[late]["clients.jwks"] = str(shutil.copy(issuer.jwks, work))
         cluster.start(late)
         nodes = cluster.nodes[late:] + cluster.nodes[:late]
-        watchers = Watchers(work, nodes, lambda: issuer.token("alice", 3))
-        issuer.add_key()
+        old = copy.copy(issuer)
+        issuer.add_key()  # This can take longer than the watchers would wait for their next token.
+        watchers = Watchers(work, nodes, lambda: old.token("alice", 3))
+        watchers.issue = lambda: issuer.token("alice", 3)
         watchers.outlive_their_tokens()
         watchers.see_a_deposit()
         assert verifications(nodes[0], "unknown_key") > 0

@@ -156,4 +156,4 @@ def test_a_retry_gets_its_reply_from_a_release_that_would_reject_it():
         run(ledgers[0], "upgrade", "2", "--max-pause", "100", "--admin", node.addresses["admin"])
         assert deposit({"old_name": 1}, idempotency_key="key") == first
         with pytest.raises(lockstep.RequestFailed, match="invalid_field.*old_name"):
-            deposit({"old_name": 1}, idempotency_key="new key")
+            deposit({"old_name": 1}, idempotency_key="another")

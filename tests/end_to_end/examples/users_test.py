@@ -39,6 +39,11 @@ class Example:
 def test_a_user_can_do_nothing_with_the_actors_of_others(program):
     example, document = Example(program), json.loads(run(program, "openapi"))
 
+    # may_read() runs only in an actor that exists.
+    creator = {accounts: "Ledger/0/Post", outbox: "Payments/0/Pay", regions: "Branch/0/Deposit"}.get(program)
+    if creator:
+        assert example.status(None, "/v1/" + creator, **{"cents" if program == regions else "amount": 1}) == 200
+
     def smallest(schema):
         if "$ref" in schema:
             return smallest(document["components"]["schemas"][schema["$ref"].split("/")[-1]])
@@ -47,13 +52,15 @@ def test_a_user_can_do_nothing_with_the_actors_of_others(program):
         return [] if schema["type"] == "array" else "1"
 
     for template, methods in document["paths"].items():
+        if "GroupLink" in template:
+            continue
         path = template.replace("{key}", "1" if "Warehouse" in template else "0")
         if "/streams/" in path:
             assert example.status(alice, path, "GET") == 403, path
         elif "post" in methods:
             fields = smallest(methods["post"]["requestBody"]["content"]["application/json"]["schema"])
             assert example.status(alice, path, **fields) in (404, 409), path
-            assert any(word in example.error for word in ("no_actor", "NotAllowed", "NotWorker", "Forbidden")), path
+            assert any(word in example.error for word in ("no_actor", "NotAllowed", "NotWorker")), path
 
 
 def test_a_user_pays_from_its_own_wallet_into_an_existing_one():

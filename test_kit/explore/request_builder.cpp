@@ -230,7 +230,7 @@ void RequestBuilder::make_key() {
 
 void RequestBuilder::make_principal() {
   Draw draw(*this, name_id(principal_field), Draw::Role::identifier);
-  offer_identifiers(draw, 1, std::max<std::uint64_t>(habits_.keys, 2));
+  offer_identifiers(draw, 1, std::max<std::uint64_t>(habits_.keys, 2), first_user);
   draw.offer("anonymous", 0.3, anonymous);
   if (request_.target.string_key.empty()) draw.offer("key", 2, request_.target.key);
   draw.offer_copies(principal_field, [&](const nlohmann::json& value) {
@@ -242,10 +242,10 @@ void RequestBuilder::make_principal() {
 }
 
 /// Most identifiers come from a small range, so that requests meet. An unusual one reveals what it is compared with.
-void RequestBuilder::offer_identifiers(Draw& draw, std::uint64_t first, std::uint64_t count) {
+void RequestBuilder::offer_identifiers(Draw& draw, std::uint64_t first, std::uint64_t count, std::uint64_t gap) {
   draw.offer("usual", 6, first + random_.below(count));
   draw.offer("serial", draw.habit("serial").percent(15) ? 6 : 0.5, first + context_.serial);
-  draw.offer("unusual", draw.is_free() ? 0.03 : 1, first + 1001 + random_.below(8));
+  draw.offer("unusual", draw.is_free() ? 0.03 : 1, first + gap + random_.below(8));
   draw.offer_bounds(draw.is_free() ? 0.05 : 1);
 }
 

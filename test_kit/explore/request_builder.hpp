@@ -97,7 +97,8 @@ class RequestBuilder {
   [[nodiscard]] nlohmann::json make_enum(const fbs::Type& type, const std::string& name);
   [[nodiscard]] nlohmann::json make_string(const std::string& name);
   [[nodiscard]] Int128 make_number(const fbs::Type& type, const std::string& name);
-  void offer_identifiers(Draw& draw, std::uint64_t first, std::uint64_t count);
+  /// The unusual identifiers start at `first + gap`.
+  void offer_identifiers(Draw& draw, std::uint64_t first, std::uint64_t count, std::uint64_t gap = 1001);
   void offer_amounts(Draw& draw, const fbs::Type& type, bool is_generous);
   [[nodiscard]] bool is_identifier(const std::string& name) const;
   [[nodiscard]] Int128 large_amount(std::uint32_t field, Int128 max, bool is_deposit);

@@ -63,12 +63,13 @@ def _encode_value(value: object) -> str:
     return base64.b64encode(value).decode()
 
 
-_encoder = json.JSONEncoder(default=_encode_value, separators=(",", ":"))
+_encoder = json.JSONEncoder(default=_encode_value, separators=(",", ":"), ensure_ascii=False)
 
 
 def encode_call(actor: str, key: Key, message: str, fields: Fields) -> bytes:
     """Returns the payload of a request or a query."""
-    return f"{path_of(actor, key, message)}\n{_encoder.encode(fields or {})}".encode()
+    # A lone surrogate becomes a JSON escape, which the node rejects with the name of its field.
+    return f"{path_of(actor, key, message)}\n{_encoder.encode(fields or {})}".encode(errors="backslashreplace")
 
 
 def decode_reply(text: bytes) -> Reply:

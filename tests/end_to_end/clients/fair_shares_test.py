@@ -1,18 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""No principal can take the stored replies or the sessions from the others, or exhaust a node's memory with them."""
+"""No principal can take a shared resource from the others, or exhaust a node's memory with it."""
 
 import contextlib
 import http.client
 import itertools
+import json
 import socket
 import struct
+import urllib.request
 
 import pytest
 
+import raw_session as raw
 from hostile import get_request, hello
 from node import Redis, capture, run, timeout_s
 from programs import bank, kv, lockstep
-from support import serve, with_resp
+from support import run_json, serve, with_resp
 from tokens import Issuer, require_signed_tokens
 
 hello_ok, reply = 2, 5
@@ -75,6 +78,39 @@ def test_one_user_cannot_fill_the_reply_store(access):
             assert node.metrics()[stored_bytes] < 1.1 * half
             run(kv, "snapshot", "take", node.addresses["admin"])
     run(kv, "replay", "verify", "--data", "data", "--executors", "3")
+
+
+def sign_in(node, token):
+    client = raw.RawSession(socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s))
+    assert client.sign_in(token, (0, 0)) is None
+    return client
+
+
+def test_visitors_of_a_full_node_do_not_evict_a_service(access):
+    with serve(bank, "data", settings=access.settings | {"limits.max_connections": 8}) as node:
+        services = [sign_in(node, access.service) for _ in range(3)]
+        visitors = [sign_in(node, access.issuer.token(user)) for user in range(12)]
+        assert node.metrics()["lockstep_connections_rejected_total"] == 7
+        for client in *services, visitors[-1]:
+            assert client.ask("/v1/Branch/0/Deposit", b'{"amount": 1}')  # An evicted client raises an error.
+
+
+def test_cluster_status_names_the_largest_holders(access):
+    with serve(bank, "data", settings=access.settings | {"clients.token_principal_claim": "sub"}) as node:
+        clients = [sign_in(node, token) for token in [access.service] + [access.issuer.token(42)] * 3]
+        for client in clients:
+            client.ask("/v1/Branch/0/Deposit", b'{"amount": 1}')
+            client.send(raw.watch_frame("/v1/Branch/0/GetTotal", 2))
+        status = bank, "cluster", "status", "--admin", node.addresses["admin"]
+        units = {"connections": 1, "subscriptions": 1, "sessions": 1, "reply_bytes": 144}
+        expected = {
+            resource: [{"principal": "1000000000042", "amount": 3 * unit}, {"principal": "1", "amount": unit}]
+            for resource, unit in units.items()
+        }
+        node.wait("the holders are listed", lambda: run_json(*status)["members"][0].get("holders") == expected)
+        assert "most sessions: principal 1000000000042 (3), principal 1 (1)" in run(*status)
+        with urllib.request.urlopen(f"http://{node.addresses['admin']}/status", timeout=timeout_s) as without_token:
+            assert not json.load(without_token)["holders"]
 
 
 def test_many_users_leave_the_reserve_of_keys(access):

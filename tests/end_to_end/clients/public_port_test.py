@@ -460,7 +460,9 @@ def test_a_flood_above_the_rate_limit_waits_while_others_are_served(start, issue
     if client.raw:
         client.raw.send(raw.frame(raw.query, number=2) * count)
     else:
-        client.socket.sendall((Redis.encode("GET", "a" * 20) if path == "redis" else http_request("GET /", flooder)) * count)
+        client.socket.sendall(
+            (Redis.encode("GET", "a" * 20) if path == "redis" else http_request("GET /", flooder)) * count
+        )
 
     def limited():
         return sum(value for name, value in node.metrics().items() if "rate limit" in name)

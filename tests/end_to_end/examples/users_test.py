@@ -92,5 +92,11 @@ def test_a_user_cannot_fill_a_branch():
     for first in range(1, 10_000, 500):
         operator.send(b"".join(frame(request, deposit % (16 * i), i) for i in range(first, first + 500)))
         assert all(b"Balance" in operator.receive()[1] for _ in range(500))
-    for user, account, status in (alice, 0, 409), (alice, 16, 200), (alice, alice, 200), (bob, bob, 200), (None, 0, 200):
+    for user, account, status in (
+        (alice, 0, 409),
+        (alice, 16, 200),
+        (alice, alice, 200),
+        (bob, bob, 200),
+        (None, 0, 200),
+    ):
         assert example.status(user, "/v1/Branch/0/Deposit", account=account, amount=1) == status

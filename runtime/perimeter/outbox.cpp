@@ -8,8 +8,8 @@ namespace lockstep {
 namespace {
 
 constexpr std::size_t max_spare_bytes = 16U << 20;
-/// Larger buffers are freed instead of pooled.
-constexpr std::size_t largest_kept_bytes = 256 * 1024;
+/// Larger buffers are freed instead of pooled. The replies of one poll fit in this size.
+constexpr std::size_t largest_kept_bytes = 512 * 1024;
 constexpr std::size_t first_bytes = 4096;
 constexpr std::size_t max_flushed_bytes = 1U << 20;
 /// The kernel needs about as long for a send as for this many further bytes.

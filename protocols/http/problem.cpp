@@ -3,7 +3,7 @@
 
 #include <fmt/format.h>
 
-#include "base/json_text.hpp"
+#include "base/json_writer.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/keyed_requests.hpp"
 
@@ -12,14 +12,19 @@ namespace lockstep::http {
 std::string Problem::json(bool has_status) const {
   const std::pair<std::string_view, std::string_view> details[] = {
       {"message", message}, {"executed", kind.executed}, {"field", field}, {"trap", trap}, {"leader", leader}};
-  std::vector<std::pair<std::string_view, nlohmann::json>> members{{"code", kind.code}};
+  std::string text;
+  JsonWriter writer(text);
+  writer.begin_object();
+  if (has_status) writer.key("status").verbatim(kind.status.substr(0, 3));
+  writer.key("error").begin_object();
+  writer.key("code").string(kind.code);
   for (const auto& [name, value] : details)
-    if (!value.empty()) members.emplace_back(name, value);
-  if (!refusal.empty()) members.emplace_back("refusal", verbatim_json(refusal));
-  if (retry_after_ms != 0) members.emplace_back("retry_after_ms", retry_after_ms);
-  const nlohmann::json error = verbatim_json(json_object_text(members));
-  if (!has_status) return json_object_text({{"error", error}});
-  return json_object_text({{"status", verbatim_json(std::string(kind.status.substr(0, 3)))}, {"error", error}});
+    if (!value.empty()) writer.key(name).string(value);
+  if (!refusal.empty()) writer.key("refusal").verbatim(refusal);
+  if (retry_after_ms != 0) writer.key("retry_after_ms").integer(retry_after_ms);
+  writer.end_object();
+  writer.end_object();
+  return text;
 }
 
 std::string leader_url(const Intake& intake) {

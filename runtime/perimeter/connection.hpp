@@ -164,7 +164,11 @@ class UnreadBytes {
  public:
   /// Draws its buffers from `pool`, and returns them there.
   void append(std::span<const std::byte> bytes, Outbox& pool);
-  /// Removes and returns up to `max_bytes`, and at least one. They are valid until the next call of any other function.
+  /// Returns the first bytes, and at least one.
+  [[nodiscard]] std::span<const std::byte> front() const {
+    return std::as_bytes(std::span(buffers_.front())).subspan(taken_bytes_);
+  }
+  /// Removes and returns up to `max_bytes` of front(). They are valid until the next call of any other function.
   [[nodiscard]] std::span<const std::byte> take(std::size_t max_bytes);
   /// Call after each take(), once its bytes have been used.
   void release_taken(Outbox& pool);

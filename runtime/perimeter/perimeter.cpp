@@ -16,9 +16,9 @@ namespace {
 /// entry until the network reports it closed.
 constexpr std::uint32_t closing_slots = 128;
 
-/// The new input of one turn. TLS gets less, because each 27 bytes can make it derive new keys (RFC 8446, 4.6.3).
+/// The new input of one turn. A TLS record of 27 bytes can make the node derive new keys (RFC 8446, 4.6.3).
 constexpr std::size_t turn_bytes = 8U << 10U;
-constexpr std::size_t tls_turn_bytes = 2U << 10U;
+constexpr int turn_records = 8;
 /// A socket is read while its connection waits for a turn, until this much is unread. That saves two system calls.
 constexpr std::size_t max_unread_bytes = 32U << 10U;
 /// A connection is closed if it sends this much useless input within the period, and nothing else.
@@ -26,10 +26,6 @@ constexpr std::int64_t max_useless_bytes = 256 << 10;
 constexpr std::int64_t useless_period_ns = 10'000'000'000;
 /// Closing a socket frees resources, so it does not wait for the budget.
 constexpr int max_closes_per_poll = 64;
-
-std::size_t turn_bytes_of(const Connection& connection) {
-  return connection.tls == TlsState::off ? turn_bytes : tls_turn_bytes;
-}
 
 [[gnu::noinline]] void log_tls_failure(std::span<const std::byte> reason) {
   log(LogLevel::debug, "tls", "closed a client connection: {}",
@@ -268,7 +264,7 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
 /// Decodes new bytes for as long as no other connection waits, and keeps the rest for later turns.
 [[gnu::noinline]] void Perimeter::take_in_turns(Connection& connection, std::span<const std::byte> bytes) {
   while (!bytes.empty() && is_next_in_line(connection)) {
-    const std::size_t size = std::min(bytes.size(), turn_bytes_of(connection));
+    const std::size_t size = begin_turn(connection, bytes);
     unwrap(connection, bytes.first(size));
     bytes = bytes.subspan(size);
   }
@@ -298,7 +294,8 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
     connection.withheld_bytes -= std::min(connection.withheld_bytes, turn_bytes);
     feed(connection, connection.pending_input());
   } else if (connection.unread.size() != 0) {
-    unwrap(connection, connection.unread.take(turn_bytes_of(connection)));
+    const std::size_t size = begin_turn(connection, connection.unread.front());
+    unwrap(connection, connection.unread.take(size));
     connection.unread.release_taken(outbox_);
     limit_memory(connection);
   } else {
@@ -308,10 +305,18 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   if (connection.is_disconnected && connection.hold != Hold::turn) close(connection);
 }
 
+/// Returns how many of the connection's next `bytes` make one turn. The caller must pass those to unwrap().
+std::size_t Perimeter::begin_turn(Connection& connection, std::span<const std::byte> bytes) {
+  std::size_t size = std::min(bytes.size(), turn_bytes);
+  if (connection.tls != TlsState::off)
+    size = authenticator_.tls().scan_records(connection.id, bytes.first(size), turn_records);
+  connection.has_filled_turn = size == turn_bytes || size < std::max(bytes.size(), connection.unread.size());
+  return size;
+}
+
 /// Passes the bytes of one turn through TLS and the framing to the codec.
 [[gnu::noinline]] void Perimeter::unwrap(Connection& connection, std::span<const std::byte> bytes) {
   const std::size_t wrapped_bytes = bytes.size();
-  connection.has_filled_turn = wrapped_bytes == turn_bytes_of(connection);
   if (connection.tls != TlsState::off) bytes = decrypt(connection, bytes);
   if (connection.framing != nullptr && !bytes.empty()) {
     const Framing::Decoded decoded = connection.framing->decode(bytes);

@@ -125,6 +125,7 @@ class Perimeter final : public Agent {
   void take_in_turns(Connection& connection, std::span<const std::byte> bytes);
   int serve_turns();
   void take_turn(Connection& connection);
+  [[nodiscard]] std::size_t begin_turn(Connection& connection, std::span<const std::byte> bytes);
   void unwrap(Connection& connection, std::span<const std::byte> bytes);
   [[nodiscard]] std::span<const std::byte> decrypt(Connection& connection, std::span<const std::byte> bytes);
   void take_input(Connection& connection, std::span<const std::byte> bytes);

@@ -67,6 +67,10 @@ struct TlsNetwork::Session {
   bool closed_locally = false;  ///< The caller has called close().
   std::string fault;            ///< Error message, or empty if the session has not failed.
 
+  // The position of scan_records() in the current record, whose header ends with its length (RFC 8446, 5.1).
+  std::size_t scanned_header_bytes = 0;
+  std::size_t unscanned_body_bytes = 0;
+
   std::span<const std::byte> unsent;  ///< Plaintext waiting to be encrypted.
   bool sent_event_pending = false;    ///< The caller is waiting for the `sent` event of its last send.
   std::uint32_t records = 0;          ///< Number of TLS records sent. Decides when to update the key.
@@ -145,6 +149,26 @@ void TlsNetwork::take(const NetworkEvent& event) {
   session->hello_sent = true;
   SSL_do_handshake(session->ssl.get());
   push(event.connection, *session);
+}
+
+std::size_t TlsNetwork::scan_records(ConnectionId id, std::span<const std::byte> bytes, int max_records) {
+  Session* const session = find(id);
+  if (session == nullptr) return bytes.size();
+  std::size_t& header_bytes = session->scanned_header_bytes;
+  std::size_t& body_bytes = session->unscanned_body_bytes;
+  std::size_t at = 0;
+  for (int records = 0; records != max_records; ++records) {
+    for (; header_bytes != SSL3_RT_HEADER_LENGTH; ++header_bytes, ++at) {
+      if (at == bytes.size()) return at;
+      body_bytes = (body_bytes << 8U | std::to_integer<std::size_t>(bytes[at])) & 0xFFFFU;
+    }
+    const std::size_t present_bytes = std::min(body_bytes, bytes.size() - at);
+    at += present_bytes;
+    body_bytes -= present_bytes;
+    if (body_bytes != 0) break;
+    header_bytes = 0;
+  }
+  return at;
 }
 
 TlsNetwork::Decrypted TlsNetwork::decrypt(ConnectionId id, std::span<const std::byte> bytes) {

@@ -52,6 +52,10 @@ class TlsNetwork final : public Network {
   /// Returns the other side's certificate in DER format, or "" if it presented none.
   [[nodiscard]] std::string peer_certificate(ConnectionId id);
 
+  /// Returns the size of the longest prefix of a client's next `bytes` that completes at most `max_records` TLS
+  /// records. The caller must pass exactly that prefix to decrypt().
+  [[nodiscard]] std::size_t scan_records(ConnectionId id, std::span<const std::byte> bytes, int max_records);
+
   struct Decrypted {
     std::span<const std::byte> bytes = {};  ///< Valid until the next decrypt() or poll().
     bool ends_handshake = false;

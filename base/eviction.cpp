@@ -13,8 +13,15 @@ namespace {
 /// Orders holders from the least to the most recently used.
 constexpr auto recency_of = [](const SlotHolder& holder) { return std::pair(holder.last_use_ns, holder.id); };
 
-/// Returns the source with the most holders. The source that has been idle for longest wins a tie.
-std::uint64_t largest_source(const std::vector<SlotHolder>& holders) {
+/// Keeps the `count` entries that have the lowest keys.
+template <class Entry, class Key>
+void keep_lowest(std::vector<Entry>& entries, std::size_t count, Key key_of) {
+  std::ranges::nth_element(entries, entries.begin() + static_cast<std::ptrdiff_t>(count), {}, key_of);
+  entries.resize(count);
+}
+
+/// Keeps the holders of the `count` largest sources. The source that has been idle for longest wins a tie.
+void keep_largest_sources(std::vector<SlotHolder>& holders, std::size_t count) {
   struct Source {
     std::uint32_t count = 0;
     std::uint32_t latest = 0;  // The index of its most recently used holder.
@@ -32,7 +39,13 @@ std::uint64_t largest_source(const std::vector<SlotHolder>& holders) {
   const auto rank_of = [&](const Source& source) {
     return std::pair(~source.count, recency_of(holders[source.latest]));
   };
-  return holders[std::ranges::min(sources, {}, rank_of).latest].source;
+  std::erase_if(sources, [](const Source& source) { return source.count == 0; });
+  if (sources.size() <= count) return;
+  keep_lowest(sources, count, rank_of);
+  std::vector<std::uint64_t> kept(count);
+  std::ranges::transform(sources, kept.begin(), [&](const Source& source) { return holders[source.latest].source; });
+  std::ranges::sort(kept);
+  std::erase_if(holders, [&](const SlotHolder& holder) { return !std::ranges::binary_search(kept, holder.source); });
 }
 
 /// Keeps the largest group of holders with a similar number of uses. The least used group wins a tie.
@@ -47,26 +60,32 @@ void keep_largest_group(std::vector<SlotHolder>& holders) {
   std::erase_if(holders, [&](const SlotHolder& holder) { return group_of(holder) != largest; });
 }
 
-/// Keeps the `count` holders that have the lowest keys.
-template <class Key>
-void keep_lowest(std::vector<SlotHolder>& holders, std::size_t count, Key key_of) {
-  std::ranges::nth_element(holders, holders.begin() + static_cast<std::ptrdiff_t>(count), {}, key_of);
-  holders.resize(count);
-}
-
-}  // namespace
-
-std::vector<SlotHolder> choose_slot_victims(std::vector<SlotHolder> holders) {
-  const auto is_reserved = [](const SlotHolder& holder) { return holder.is_reserved; };
-  const auto reserved = static_cast<std::uint64_t>(std::ranges::count_if(holders, is_reserved));
-  if (is_within_reserve(reserved, holders.size())) std::erase_if(holders, is_reserved);
-  const std::uint64_t source = largest_source(holders);
-  std::erase_if(holders, [&](const SlotHolder& holder) { return holder.source != source; });
+std::vector<SlotHolder> victims_of_largest_source(std::vector<SlotHolder> holders) {
+  keep_largest_sources(holders, 1);
   keep_largest_group(holders);
   keep_lowest(holders, holders.size() / 2 + 1, [](const SlotHolder& holder) { return ~holder.id; });
   keep_lowest(holders, holders.size() / 64 + 1, recency_of);
   std::ranges::sort(holders, {}, recency_of);
   return holders;
+}
+
+}  // namespace
+
+std::vector<SlotHolder> choose_slot_victims(std::vector<SlotHolder> holders, std::size_t min_victims) {
+  const auto is_reserved = [](const SlotHolder& holder) { return holder.is_reserved; };
+  const auto reserved = static_cast<std::uint64_t>(std::ranges::count_if(holders, is_reserved));
+  if (is_within_reserve(reserved, holders.size())) std::erase_if(holders, is_reserved);
+  if (min_victims > 1) keep_largest_sources(holders, min_victims);
+  std::vector<SlotHolder> victims;
+  while (!holders.empty()) {
+    const std::vector<SlotHolder> chosen = victims_of_largest_source(holders);
+    victims.insert(victims.end(), chosen.begin(), chosen.end());
+    if (victims.size() >= min_victims) break;
+    std::erase_if(holders, [&](const SlotHolder& holder) {
+      return std::ranges::binary_search(chosen, recency_of(holder), {}, recency_of);
+    });
+  }
+  return victims;
 }
 
 std::vector<MemoryHolder> choose_memory_victims(std::vector<MemoryHolder> holders, std::uint64_t limit_bytes) {

@@ -6,6 +6,7 @@
 /// functions are pure, and ignore the order of their input. They choose several victims at once, which amortises the
 /// cost of listing all clients.
 
+#include <cstddef>
 #include <cstdint>
 #include <vector>
 
@@ -25,13 +26,15 @@ struct SlotHolder {
   return 2 * reserved <= all;
 }
 
-/// Returns the holders to evict: at least one, and at most about 1% of `holders`, which must not be empty.
+/// Returns the holders to evict: at least `min_victims`, and at most about 1% of `holders` more. `holders` must not be
+/// empty.
 ///
 /// Reserved holders are spared while they have at most half of the slots. The candidates are then narrowed in four
 /// steps: to the `source` with the most holders (the idlest of several), to the largest group with a similar number of
 /// `uses`, to the newer half of that group, and to the least recently used. A flood of new connections or sessions
-/// therefore evicts its own members instead of established clients. Takes linear time on average.
-[[nodiscard]] std::vector<SlotHolder> choose_slot_victims(std::vector<SlotHolder> holders);
+/// therefore evicts its own members instead of established clients. The steps take linear time on average, and repeat
+/// until there are enough victims.
+[[nodiscard]] std::vector<SlotHolder> choose_slot_victims(std::vector<SlotHolder> holders, std::size_t min_victims = 1);
 
 struct MemoryHolder {
   std::uint64_t id = 0;  ///< Unique.

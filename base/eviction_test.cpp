@@ -28,6 +28,18 @@ TEST_CASE("a flood evicts only holders that resemble the flood") {
   CHECK(survives_flood({.id = 100, .source = 1, .uses = 1, .last_use_ns = 300}));
 }
 
+TEST_CASE("choosing many victims at once equals choosing them one after another") {
+  std::vector<SlotHolder> table;
+  for (std::uint64_t id = 1; id != 400; ++id)
+    table.push_back({id, id % 9 == 0 ? id % 4 : id, id % 3, static_cast<std::int64_t>(id * 37 % 101)});
+  const std::vector<SlotHolder> victims = choose_slot_victims(table, 60);
+  REQUIRE(victims.size() == 60);
+  for (const SlotHolder& victim : victims) {
+    REQUIRE(choose_slot_victims(table).at(0).id == victim.id);
+    std::erase_if(table, [&](const SlotHolder& holder) { return holder.id == victim.id; });
+  }
+}
+
 TEST_CASE("reserved holders are spared while they have at most half of the slots") {
   for (std::uint64_t reserved = 2; reserved <= 10; ++reserved) {
     std::vector<SlotHolder> table;

@@ -87,6 +87,24 @@ TEST_CASE("four small buffers are enough for several busy connections") {
   });
 }
 
+TEST_CASE("connections that end together are closed over several polls") {
+  if (!make_reactor(Backend::uring)) return report_skip("io_uring is unavailable");
+  constexpr std::size_t count = 300;
+  Server server(Backend::uring);
+  std::vector<Descriptor> sockets;
+  while (sockets.size() != count) {
+    sockets.push_back(connect_to(server.port()));
+    static_cast<void>(server.accept());
+  }
+  sockets.clear();
+  std::size_t closes_before = 0;
+  server.until([&] {
+    REQUIRE(server.closes - closes_before <= 64);
+    closes_before = server.closes;
+    return server.closes == count;
+  });
+}
+
 TEST_CASE("running out of receive buffers loses no data") {
   on_each_backend([](Backend backend) {
     Server server(backend, {.receive_buffers = 4, .receive_buffer_bytes = 256});

@@ -39,9 +39,10 @@ std::vector<Connection*> ClientShares::slot_victims() {
   if (std::ranges::count(holders, true, &SlotHolder::is_reserved) <= limits_.reserved_connections)
     std::erase_if(holders, [](const SlotHolder& holder) { return holder.is_reserved; });
   if (holders.empty()) return {};
+  const std::size_t min_victims = holders.size() / 256 + 1;  // Each accept would otherwise list all connections.
   // If more than 1/16 of the connections are unauthenticated, evict only from those. A smaller number is normal,
   // because new clients need time to authenticate.
-  holders = choose_slot_victims(unauthenticated.size() > holders.size() / 16 ? unauthenticated : holders);
+  holders = choose_slot_victims(unauthenticated.size() > holders.size() / 16 ? unauthenticated : holders, min_victims);
   std::ranges::sort(holders, {}, &SlotHolder::id);
   std::vector<Connection*> victims;
   for (Connection& connection : connections_.all())

@@ -176,6 +176,10 @@ void UringNetwork::on_accept(const RingCompletion& completion) {
 }
 
 void UringNetwork::add_connection(int fd, std::uint32_t listener) {
+  if (!unclosed_.empty()) {  // Accepts must not outpace closes, or ended connections would fill the table.
+    shut_down(unclosed_.front());
+    unclosed_.pop_front();
+  }
   if (listeners_[listener].stopping || connections_.full()) {
     if (!listeners_[listener].stopping) counts_.rejected_connections.add();
     ::close(fd);
@@ -234,6 +238,8 @@ void UringNetwork::prepare() {
 }
 
 std::span<const NetworkEvent> UringNetwork::poll() {
+  for (closes_left_ = closes_per_poll; closes_left_ > 0 && !unclosed_.empty(); unclosed_.pop_front())
+    shut_down(unclosed_.front());
   return events_.take([&](auto data) { buffer_ring_.recycle(buffers_.index_of(data)); });
 }
 
@@ -424,8 +430,15 @@ void UringNetwork::end(std::uint32_t slot, int error) {
   connection.ending = true;
   connection.error = error;
   while (!connection.held.empty()) buffer_ring_.recycle(buffers_.index_of(buffers_.pop_held(connection.held)));
-  ::shutdown(connection.fd, SHUT_RDWR);
   ++connection.outstanding;
+  if (closes_left_ > 0 || connection.has_priority) return shut_down(slot);
+  unclosed_.push_back(slot);
+}
+
+void UringNetwork::shut_down(std::uint32_t slot) {
+  const Connection& connection = connections_.at(slot);
+  --closes_left_;
+  ::shutdown(connection.fd, SHUT_RDWR);
   if (connection.outstanding > 1) {
     // Keep the socket open until the cancel completes. Otherwise the cancel could hit a reused descriptor.
     ring_.queue(tag_of(TagKind::cancel, slot),

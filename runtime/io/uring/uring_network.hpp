@@ -91,11 +91,16 @@ class UringNetwork final : public Network {
   /// that started it, so the end of that period restarts the receives of that thread.
   void set_on_loan(bool on_loan);
   [[nodiscard]] std::int64_t deadline_ns() const { return backoff_until_ns_; }
-  /// Returns true if the event loop must call poll() again before it sleeps: events are pending, or a connection is
-  /// waiting for the receive buffers that poll() will recycle.
-  [[nodiscard]] bool wants_poll() const { return !events_.empty() || (!starved_.empty() && events_.has_delivered()); }
+  /// Returns true if the event loop must call poll() again before it sleeps: events or closes are pending, or a
+  /// connection is waiting for the receive buffers that poll() will recycle.
+  [[nodiscard]] bool wants_poll() const {
+    return !events_.empty() || !unclosed_.empty() || (!starved_.empty() && events_.has_delivered());
+  }
 
  private:
+  /// A client can reset thousands of connections at once, and each close costs the kernel and TLS tens of microseconds.
+  static constexpr int closes_per_poll = 32;
+
   struct Connection : ConnectionBase {
     std::unique_ptr<DialingSocket> dialed;  ///< Keeps the address valid during connect.
     bool ending = false;
@@ -133,6 +138,7 @@ class UringNetwork final : public Network {
   void add_connection(int fd, std::uint32_t listener);
   void peer_ended(std::uint32_t slot, int error);
   void end(std::uint32_t slot, int error);
+  void shut_down(std::uint32_t slot);
   /// Call when one of the connection's io_uring operations has finished. Returns true if the connection is closing. A
   /// closing connection is removed from the table when its last operation finishes.
   bool settle(std::uint32_t slot);
@@ -147,6 +153,8 @@ class UringNetwork final : public Network {
   ReceiveBuffers buffers_;
   BufferRing buffer_ring_;
   std::deque<ConnectionId> starved_;
+  std::deque<std::uint32_t> unclosed_;  ///< The slots that are ending, and wait for shut_down().
+  int closes_left_ = closes_per_poll;
   EventQueue events_;
 };
 

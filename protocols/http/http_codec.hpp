@@ -61,8 +61,8 @@ class HttpCodec final : public Codec {
   HttpCodec(const CodecContext& context, Options options);
 
   Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) override;
-  std::shared_ptr<Conversion> prepare(const Connection&, std::uint32_t message_type,
-                                      std::span<const std::byte> message) override {
+  [[nodiscard]] bool converts_replies(const Connection&) const override { return true; }
+  std::shared_ptr<Conversion> prepare(std::uint32_t message_type, std::span<const std::byte> message) override {
     return bodies_.prepare(message_type, message);
   }
   Answered send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) override;

@@ -277,6 +277,44 @@ TEST_CASE("large JSON is converted outside the turns, and each request keeps its
   }
 }
 
+TEST_CASE("a large reply delays only the later replies of its own connection") {
+  PerimeterFixture::Options options;
+  options.application = &application<drawing::Canvas>();
+  PerimeterFixture node(options);
+  node.perimeter.serve_json(std::make_unique<http::JsonPayloads>(node.perimeter.codec_context()));
+  const io::ConnectionId greedy = node.network.connect();
+  const io::ConnectionId modest = node.network.connect();
+  for (const io::ConnectionId client : {greedy, modest}) {
+    node.send_and_poll(client, json_hello());
+    node.execute_and_poll(3);
+    REQUIRE(node.read(client).size() == 1);
+  }
+  for (std::uint64_t number = 1; number != 4; ++number) {
+    const std::string entry = fmt::format(R"({{"name":"{}{}"}})", number, std::string(40'000, 'a'));
+    node.network.client_sends(greedy, json_frame(FrameKind::request, number, "/v1/Canvas/1/Entry\n" + entry));
+  }
+  node.send_and_poll(greedy, rank_frame(4), 50);
+  node.send_and_poll(modest, rank_frame(1), 3);
+  node.execute();
+  node.poll();
+  node.poll();
+  CHECK(node.read(modest).size() == 1);
+  CHECK(node.read(greedy).empty());
+  CHECK(node.perimeter.metrics().memory_bytes.value() > 3 * 40'000);
+  SUBCASE("its replies keep their order") {
+    node.execute_and_poll(10);
+    const auto replies = node.read(greedy);
+    REQUIRE(replies.size() == 4);
+    for (std::size_t i = 0; i != replies.size(); ++i) CHECK(replies[i].header.request == i + 1);
+  }
+  SUBCASE("its replies end with the connection") {
+    node.network.client_closes(greedy);
+    node.execute_and_poll(10);
+    CHECK(node.perimeter.metrics().orphans_total.value() >= 3);
+  }
+  CHECK(node.perimeter.metrics().memory_bytes.value() < 1000);
+}
+
 TEST_CASE("a later hello cannot change the form of the replies") {
   HttpFixture node;
   const io::ConnectionId client = node.network.connect();

@@ -58,7 +58,7 @@ class ClientShares {
   /// Updates the memory total after the connection's buffers have changed.
   void measure(Connection& connection) {
     std::size_t bytes = connection.input.capacity() + connection.output.capacity() + connection.outgoing.capacity() +
-                        connection.postponed.bytes() + connection.unread.memory_bytes();
+                        connection.postponed.bytes() + connection.unread.memory_bytes() + connection.parked_bytes;
     if (connection.state != nullptr) bytes += connection.state->memory_bytes();
     if (connection.conversion != nullptr) bytes += connection.conversion->memory_bytes;
     if (connection.tls != TlsState::off)

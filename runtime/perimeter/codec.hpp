@@ -159,8 +159,11 @@ class Codec {
 
   /// Consumes complete requests from the start of `bytes`, and adds those that it submits to Connection::in_flight.
   [[nodiscard]] virtual Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) = 0;
-  /// Returns the conversion that must be done before a large reply or event can be encoded, or null if there is none.
-  [[nodiscard]] virtual std::shared_ptr<Conversion> prepare(const Connection&, std::uint32_t /*message_type*/,
+  /// Returns true if the connection's large replies and events need prepare().
+  [[nodiscard]] virtual bool converts_replies(const Connection&) const { return false; }
+  /// Returns the conversion that must be done before a large reply or event can be encoded, or null if it has been
+  /// done. The codec keeps only the latest conversion.
+  [[nodiscard]] virtual std::shared_ptr<Conversion> prepare(std::uint32_t /*message_type*/,
                                                             std::span<const std::byte> /*message*/) {
     return nullptr;
   }

@@ -12,6 +12,7 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <list>
 #include <memory>
 #include <span>
 #include <string>
@@ -231,6 +232,10 @@ struct Connection {
   ConnectionUsage usage;
   std::shared_ptr<RateUsage> rate;  ///< Maintained by RateLimiter.
   RequestTimer timer;
+
+  // Frames from the executors that wait for their conversion, or behind a reply that does. Maintained by Perimeter.
+  std::list<std::vector<std::byte>> parked_replies;
+  std::size_t parked_bytes = 0;
 
   // Output, maintained by Outbox. The bytes of `outgoing` precede those of `output`.
   std::string output;          ///< Bytes queued for the next send.

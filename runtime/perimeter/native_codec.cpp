@@ -238,9 +238,12 @@ Consumed::Then NativeCodec::handle_unadmitted(Connection& connection, std::uint6
 
 // Replies.
 
-std::shared_ptr<Conversion> NativeCodec::prepare(const Connection& connection, std::uint32_t message_type,
-                                                 std::span<const std::byte> message) {
-  return uses_json(connection) ? json_->prepare(message_type, message) : nullptr;
+bool NativeCodec::converts_replies(const Connection& connection) const {
+  return uses_json(connection);
+}
+
+std::shared_ptr<Conversion> NativeCodec::prepare(std::uint32_t message_type, std::span<const std::byte> message) {
+  return json_->prepare(message_type, message);
 }
 
 Codec::Answered NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply,

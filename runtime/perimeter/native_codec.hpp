@@ -85,8 +85,8 @@ class NativeCodec final : public Codec, private StreamSink {
   void serve_json(std::unique_ptr<PayloadConverter> converter) { json_ = std::move(converter); }
 
   Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) override;
-  std::shared_ptr<Conversion> prepare(const Connection& connection, std::uint32_t message_type,
-                                      std::span<const std::byte> message) override;
+  [[nodiscard]] bool converts_replies(const Connection& connection) const override;
+  std::shared_ptr<Conversion> prepare(std::uint32_t message_type, std::span<const std::byte> message) override;
   Answered send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) override;
   Answered interrupt(Connection& connection, Interruption why) override;
   [[nodiscard]] std::optional<std::string> save(const Connection& connection) const override;

@@ -550,7 +550,7 @@ void Perimeter::update_pause(Connection& connection) {
   return done;
 }
 
-/// Collects the finished conversions, and starts that of the next client's request.
+/// Collects the finished conversions, and starts those of the next clients.
 [[gnu::noinline]] int Perimeter::follow_conversions() {
   constexpr std::int64_t poll_interval_ns = 200'000;
   if (!request_runner_.is_busy() && !conversions_.empty()) {
@@ -560,6 +560,7 @@ void Perimeter::update_pause(Connection& connection) {
     request_runner_.start(next.conversion);
   }
   int done = reply_runner_.poll() ? 1 : 0;
+  done += serve_parked();
   if (request_runner_.poll()) {
     Connection* const connection = connections_.find(converting_for_);
     if (connection != nullptr && connection->hold == Hold::conversion) hold(*connection, Hold::turn);
@@ -568,6 +569,7 @@ void Perimeter::update_pause(Connection& connection) {
   const bool is_busy = request_runner_.is_busy() || reply_runner_.is_busy();
   conversions_due_ns_ = is_busy ? now_.steady_ns + poll_interval_ns : INT64_MAX;
   if (!request_runner_.is_busy() && !conversions_.empty()) conversions_due_ns_ = now_.steady_ns;
+  if (!reply_runner_.is_busy() && !parked_.empty()) conversions_due_ns_ = now_.steady_ns;
   return done;
 }
 
@@ -617,21 +619,21 @@ template <bool sends>
 [[gnu::noinline, gnu::flatten]] int Perimeter::drain_replies() {
   int done = 0;
   Connection* unmeasured = nullptr;  // Consecutive replies to one connection share a check of its memory.
-  for (std::size_t left = replies_.size(); left != 0 && !budget_.is_spent() && !reply_runner_.is_busy(); --left) {
+  for (std::size_t left = replies_.size(); left != 0 && !budget_.is_spent(); --left) {
     ByteRing* const ring = replies_[next_ring_];
     for (bool has_budget = true; has_budget;) {
       const std::span<const std::byte> frame = ring->peek();
       if (frame.empty()) break;
       ++done;
-      if (frame.size() > Conversion::max_inline_bytes && !is_prepared(frame)) [[unlikely]]
-        break;
-      Connection* const connection = deliver(frame);
-      if (connection != unmeasured && unmeasured != nullptr) limit_memory(*unmeasured);
-      unmeasured = connection;
+      if (frame.size() <= max_direct_bytes_ || !park(frame)) [[likely]] {
+        Connection* const connection = deliver(frame);
+        if (connection != unmeasured && unmeasured != nullptr) limit_memory(*unmeasured);
+        unmeasured = connection;
+      }
       ring->release();
       has_budget = budget_.spend(frame.size());
     }
-    if (!reply_runner_.is_busy()) next_ring_ = next_ring_ + 1 == replies_.size() ? 0 : next_ring_ + 1;
+    next_ring_ = next_ring_ + 1 == replies_.size() ? 0 : next_ring_ + 1;
   }
   if (sends) outbox_.flush(now_.steady_ns);
   for (ByteRing* const ring : replies_) ring->flush();
@@ -639,28 +641,86 @@ template <bool sends>
   return done;
 }
 
-/// Returns false after it has started the conversion of a large reply, or of the first event of a page.
-[[gnu::noinline]] bool Perimeter::is_prepared(std::span<const std::byte> frame) {
+/// Returns the reply, or the first event of the page, if another thread must convert it for this open connection.
+std::optional<Perimeter::Message> Perimeter::message_to_convert(const Connection& connection,
+                                                                std::span<const std::byte> frame) const {
   const auto& reply = frame_at<ReplyFrame>(frame);
-  const Connection* const connection = connections_.find(reply.route);
-  if (connection == nullptr || connection->is_closed() || reply.outcome == Outcome::postponed) return true;
-  std::uint32_t message_type = reply.message_type;
-  std::span<const std::byte> message = frame.subspan(sizeof reply);
+  const bool is_large = frame.size() > Conversion::max_inline_bytes;
+  if (!is_large || reply.outcome == Outcome::postponed || !connection.codec->converts_replies(connection))
+    return std::nullopt;
+  Message message{reply.message_type, frame.subspan(sizeof reply)};
   if (reply.outcome == Outcome::stream_page) {
-    if (!subscriptions_.wants_events(reply)) return true;
-    const auto& event = frame_at<PageEvent>(message.subspan(sizeof(StreamPage)));
-    message_type = event.message_type;
-    message = event.message();
+    if (!subscriptions_.wants_events(reply)) return std::nullopt;
+    const auto& event = frame_at<PageEvent>(message.bytes.subspan(sizeof(StreamPage)));
+    message = {event.message_type, event.message()};
   } else {
-    message = message.first(reply.length);
-    static_cast<void>(take_seq(reply, message));
+    message.bytes = message.bytes.first(reply.length);
+    static_cast<void>(take_seq(reply, message.bytes));
   }
-  if (message.size() <= Conversion::max_inline_bytes) return true;
-  std::shared_ptr<Conversion> conversion = connection->codec->prepare(*connection, message_type, message);
-  if (conversion == nullptr) return true;
-  reply_runner_.start(std::move(conversion));
+  if (message.bytes.size() <= Conversion::max_inline_bytes) return std::nullopt;
+  return message;
+}
+
+/// Takes a frame that must wait for a conversion, so that other connections do not. Returns false for any other frame.
+[[gnu::noinline]] bool Perimeter::park(std::span<const std::byte> frame) {
+  const auto& reply = frame_at<ReplyFrame>(frame);
+  Connection* const connection = connections_.find(reply.route);
+  if (connection == nullptr || connection->is_closed()) return false;
+  // Replies keep their order. A page needs none, because a subscription has only one read at a time.
+  const bool is_page = reply.outcome == Outcome::stream_page;
+  const bool follows_parked = !is_page && !connection->parked_replies.empty();
+  if (!follows_parked && !message_to_convert(*connection, frame)) return false;
+  if (is_page && subscriptions_.discard_excess(reply, frame.size())) return true;
+  if (connection->parked_replies.empty()) parked_.emplace(shares_.client_hash(*connection), connection->route);
+  connection->parked_replies.emplace_back(frame.begin(), frame.end());
+  connection->parked_bytes += frame.size();
+  max_direct_bytes_ = 0;
   conversions_due_ns_ = now_.steady_ns;
-  return false;
+  if (connection->parked_bytes > options_.max_output_bytes) cut_off(*connection);
+  limit_memory(*connection);
+  return true;
+}
+
+/// Delivers parked replies until one needs a conversion, and starts that. Clients take turns, and so do the connections
+/// of each client. A turn ends with a large reply.
+int Perimeter::serve_parked() {
+  int done = 0;
+  for (; !parked_.empty() && !reply_runner_.is_busy() && !budget_.is_spent(); ++done) {
+    auto turn = parked_.lower_bound(next_parked_client_);
+    if (turn == parked_.end()) turn = parked_.begin();
+    next_parked_client_ = turn->first;
+    Connection* const connection = connections_.find(turn->second);
+    if (connection == nullptr || connection->is_closed()) {
+      parked_.erase(turn);
+      ++next_parked_client_;
+      continue;
+    }
+    const std::optional<Message> message = message_to_convert(*connection, connection->parked_replies.front());
+    if (auto conversion = message ? connection->codec->prepare(message->type, message->bytes) : nullptr) {
+      reply_runner_.start(std::move(conversion));
+      break;
+    }
+    const bool ends_turn = connection->parked_replies.front().size() > Conversion::max_inline_bytes;
+    unpark(*connection);
+    if (connection->parked_replies.empty())
+      parked_.erase(turn);
+    else if (ends_turn)
+      parked_.insert(parked_.extract(turn));
+    if (ends_turn) ++next_parked_client_;
+    if (connection->unsent_bytes() == 0) subscriptions_.resume(*connection);  // No send will resume them.
+    limit_memory(*connection);
+  }
+  if (parked_.empty()) max_direct_bytes_ = Conversion::max_inline_bytes;
+  return done;
+}
+
+/// Delivers the connection's oldest parked reply.
+[[gnu::noinline]] void Perimeter::unpark(Connection& connection) {
+  const std::vector<std::byte> frame = std::move(connection.parked_replies.front());
+  connection.parked_replies.pop_front();
+  connection.parked_bytes -= frame.size();
+  static_cast<void>(deliver(frame));
+  budget_.spend(frame.size());
 }
 
 /// Returns the connection of the reply, or null if it no longer exists.
@@ -782,6 +842,7 @@ void Perimeter::free_resources(Connection& connection) {
   authenticator_.forget(connection);
   shares_.remove(connection, now_.steady_ns);
   in_flight_ -= std::exchange(connection.in_flight, 0U);
+  while (!connection.parked_replies.empty()) unpark(connection);
 }
 
 /// A client may close its socket directly after its last requests, or after its goodbye. Those still get their turn.
@@ -994,6 +1055,8 @@ void Perimeter::adopt_inherited() {
     const std::size_t framing_bytes = connection.framing != nullptr ? options_.max_output_bytes / 1024 : 0;
     LOCKSTEP_ASSERT(connection.is_closing() || connection.unsent_bytes() <= options_.max_output_bytes + framing_bytes,
                     "the unsent output of a connection must be bounded");
+    LOCKSTEP_ASSERT(connection.parked_replies.empty() || (max_direct_bytes_ == 0 && conversions_due_ns_ != INT64_MAX),
+                    "a parked reply must get its turn, and no reply may overtake it");
     in_flight += connection.in_flight;
     closing += connection.is_closing() && !connection.is_closed() ? 1U : 0U;
   }

@@ -24,7 +24,9 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <memory>
+#include <optional>
 #include <set>
 #include <utility>
 #include <vector>
@@ -111,6 +113,11 @@ class Perimeter final : public Agent {
   [[nodiscard]] bool may_have_work() const override;
 
  private:
+  struct Message {
+    std::uint32_t type;
+    std::span<const std::byte> bytes;
+  };
+
   [[nodiscard]] bool is_idle() const;
   [[nodiscard]] bool has_replies() const;
   int serve_events(std::span<const io::NetworkEvent> events);
@@ -146,7 +153,11 @@ class Perimeter final : public Agent {
   template <bool sends>
   int drain_replies();
   [[nodiscard]] Connection* deliver(std::span<const std::byte> frame);
-  [[nodiscard]] bool is_prepared(std::span<const std::byte> frame);
+  [[nodiscard]] std::optional<Message> message_to_convert(const Connection& connection,
+                                                          std::span<const std::byte> frame) const;
+  [[nodiscard]] bool park(std::span<const std::byte> frame);
+  int serve_parked();
+  void unpark(Connection& connection);
   void deliver_other(Connection* connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   void count_replies(Connection& connection, Codec::Answered answered);
   void resume_postponed(Connection& connection);
@@ -206,7 +217,10 @@ class Perimeter final : public Agent {
   TurnQueue conversions_;  ///< The connections with Hold::conversion.
   ConversionRunner request_runner_{options_.converts_on_threads};
   RouteId converting_for_ = RouteId::none;  ///< The connection whose request is in request_runner_.
-  ConversionRunner reply_runner_{options_.converts_on_threads};  ///< All replies wait while it is busy.
+  ConversionRunner reply_runner_{options_.converts_on_threads};
+  std::multimap<std::uint64_t, RouteId> parked_;  ///< The connections with parked replies, by the hash of their client.
+  std::uint64_t next_parked_client_ = 0;          ///< The first entry of parked_ from this hash on has its turn.
+  std::size_t max_direct_bytes_ = Conversion::max_inline_bytes;  ///< Only a larger reply may have to be parked.
   std::int64_t conversions_due_ns_ = INT64_MAX;                  ///< Monotonic time at which to poll the runners.
 
   std::vector<Connection*> closing_;  ///< Connections that are flushing or lingering.

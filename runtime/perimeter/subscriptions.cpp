@@ -163,7 +163,7 @@ void Subscriptions::schedule(Entry entry) {
 
 /// Repeats only as many discarded reads as the connection has room for. The send of their output resumes the others.
 [[gnu::noinline]] void Subscriptions::resume(const Connection& connection) {
-  std::size_t expected_bytes = 0;
+  std::size_t expected_bytes = connection.parked_bytes;
   auto key = blocked_.lower_bound({connection.route, 0, 0});
   while (key != blocked_.end() && key->route == connection.route && expected_bytes < subscriber_discard_bytes) {
     const Entry entry = all_.find({connection.route, key->id});
@@ -233,6 +233,16 @@ bool Subscriptions::wants_events(const ReplyFrame& reply) const {
   if (entry == all_.end() || entry->second.sink == nullptr) return false;
   const Connection& connection = *entry->second.connection;
   return connection.hold != Hold::ignored && connection.unsent_bytes() < subscriber_discard_bytes;
+}
+
+bool Subscriptions::discard_excess(const ReplyFrame& reply, std::size_t frame_bytes) {
+  const Entry entry = all_.find({reply.route, reply.request});
+  Subscription& subscription = entry->second;
+  if (subscription.connection->parked_bytes < subscriber_discard_bytes) return false;
+  subscription.is_reading = false;
+  subscription.discarded_bytes = frame_bytes;
+  blocked_.insert(blocked_key(entry));
+  return true;
 }
 
 bool Subscriptions::deliver(const ReplyFrame& reply, std::span<const std::byte> payload, std::int64_t now_ns) {
@@ -315,8 +325,8 @@ void Subscriptions::write_events(Entry entry, const StreamPage& page, std::span<
   StreamPosition written = page.start;
   // Only the first event of a page can be converted on another thread.
   const auto needs_conversion = [&](const PageEvent& event) {
-    return event.length > Conversion::max_inline_bytes &&
-           connection.codec->prepare(connection, event.message_type, event.message()) != nullptr;
+    return event.length > Conversion::max_inline_bytes && &event != &frame_at<PageEvent>(events) &&
+           connection.codec->converts_replies(connection);
   };
   bool has_stopped = false;
   for_each_page_event(events, [&](const PageEvent& event) {

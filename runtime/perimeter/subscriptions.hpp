@@ -104,6 +104,9 @@ class Subscriptions {
   void resume(const Connection& connection);
   /// Returns false if deliver() would discard the events of this reply.
   [[nodiscard]] bool wants_events(const ReplyFrame& reply) const;
+  /// Discards a page whose events are wanted, if its connection has too many parked replies. Returns true if it has.
+  /// resume() reads the events again.
+  [[nodiscard]] bool discard_excess(const ReplyFrame& reply, std::size_t frame_bytes);
   /// Encodes the events that an executor returned for a subscription. Returns true if the connection must close.
   [[nodiscard]] bool deliver(const ReplyFrame& reply, std::span<const std::byte> payload, std::int64_t now_ns);
   /// Asks the executors for the next events of each subscription that is ready for more. Returns the number of reads

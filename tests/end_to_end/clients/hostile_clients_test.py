@@ -7,6 +7,7 @@ import struct
 
 import pytest
 
+import raw_session as raw
 from hostile import Attacker, get_request, hello
 from node import Redis, timeout_s
 from programs import kv
@@ -98,6 +99,22 @@ def test_small_replies_do_not_earn_many_large_ones(work):
         assert all(other.ask("SET", "other", i) == "OK" for i in range(50))
         assert node.metrics()["lockstep_client_memory_bytes"] < 16 << 20
         assert [len(redis.read() or b"") for _ in range(100)] == [900_000, 0] * 50
+
+
+def test_many_large_json_results_on_one_connection_all_arrive(work):
+    count, size = 40, 300_000
+    with serve(kv, f"{work}/data", *with_resp, settings={"limits.output_limit_bytes": 4 << 20}) as node:
+        redis = Redis(node.port("resp"))
+        assert all(redis.ask("SET", key, f"{key:0{size}}") == "OK" for key in range(count))
+        session = raw.RawSession(socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s))
+        assert session.sign_in("") is None
+        session.send(b"".join(raw.watch_frame(f'/v1/Database/0/Get\n{{"key":"{n}"}}', n + 1) for n in range(count)))
+        results = set()
+        while len(results) != count:
+            kind, payload = session.receive()
+            assert kind != raw.error, payload
+            if len(payload) > size:
+                results.add(payload[-size:])
 
 
 def test_a_member_rejoins_while_all_ports_are_full(new_cluster):

@@ -267,6 +267,7 @@ class Flood:
         "key_updates",
         "tiny_records",
         "handshakes",
+        "mass_resets",
         "control_frames",
         "rejected_frames",
         "bad_http",
@@ -276,7 +277,7 @@ class Flood:
 
     def __init__(self, port, kind, token="", connections=16):
         self._port, self._attack, self._token = port, getattr(self, kind), token
-        self._count = connections * (8 if kind == "handshakes" else 1)
+        self._count = {"handshakes": 8 * connections, "mass_resets": 1}.get(kind, connections)
         self._bursts, self._unsent = {}, {}
         self.sent_bytes = self.ended_connections = 0
 
@@ -362,6 +363,20 @@ class Flood:
         elif turn > 2:
             yield self._client_hello
             connection.recv(1)
+
+    def mass_resets(self, _connection):
+        """5,000 connections from as many addresses, which are then reset together. Every tenth opens a WebSocket."""
+        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+        with contextlib.ExitStack() as sockets:
+            for number in range(5000):
+                source = f"127.1.{number // 250}.{1 + number % 250}", 0
+                each = sockets.enter_context(socket.create_connection(("127.0.0.1", self._port), timeout_s, source))
+                each.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                self.ended_connections += 1
+                if number % 10 == 0:
+                    with contextlib.suppress(ConnectionError):
+                        self._websocket(each)
+        yield b""
 
     def control_frames(self, connection):
         """WebSocket pings, pongs and empty fragments."""

@@ -221,6 +221,11 @@ TEST_CASE("a JSON frame that waits for capacity and is then limited does not run
     return each.header.request == number && each.error().code == WireError::rate_limited;
   }));
   node.steady_ns += 1'000'000'000;
+  SUBCASE("the next frame has a new number") {}
+  SUBCASE("the next frame is a query with the same number") {
+    const std::string query = json_frame(FrameKind::query, number, "/v1/Canvas/1/Search");
+    CHECK(frames_of(node.exchange(client, query)).at(0).payload.contains("drawing.Search"));
+  }
   CHECK(frames_of(node.exchange(client, entry_frame(number + 1))).at(0).payload.contains(entry(number + 1)));
 }
 

@@ -64,6 +64,13 @@ void append(std::string& output, std::span<const std::byte> bytes) {
   return Address::of(header.actor_type, StringKey::of(key));
 }
 
+/// Removes the key from the start of a payload. NativeCodec::take_keyed() must have checked its length.
+std::string_view take_idempotency_key(std::span<const std::byte>& payload) {
+  const std::span<const std::byte> key = payload.subspan(1, std::to_integer<std::size_t>(payload.front()));
+  payload = payload.subspan(1 + key.size());
+  return {reinterpret_cast<const char*>(key.data()), key.size()};
+}
+
 CloseCode close_code_of(WireError error) {
   using enum WireError;
   if (error == malformed || error == version) return CloseCode::protocol_error;
@@ -174,27 +181,41 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
 [[gnu::noinline]] Consumed::Then NativeCodec::take_json_message(Connection& connection, const FrameHeader& header,
                                                                 std::span<const std::byte> payload,
                                                                 std::int64_t arrival_ns) {
+  const std::string_view key = has_idempotency_key(header) ? take_idempotency_key(payload) : std::string_view();
   const std::pair frame(connection.route, header.request);
   if (waiting_json_ != frame) {
-    if (const auto then = read_json(connection, header, payload)) return *then;
+    if (const auto then = read_json(connection, header, payload, key, arrival_ns)) return *then;
   }
   InboundMessage message = message_of(connection, header, json_target_.message);
   message.message_type = json_target_.id;
   message.address_to(json_target_.actor);
-  const Then then = submit(connection, header, message, json_target_.is_query, arrival_ns);
-  waiting_json_ = then == Then::wait_capacity ? std::optional(frame) : std::nullopt;
+  const Then then = key.empty() || json_target_.is_query
+                        ? submit(connection, header, message, json_target_.is_query, arrival_ns)
+                        : submit_keyed(connection, key, message, {}, arrival_ns);
+  const bool waits = then == Then::wait_capacity || then == Then::wait_replies;
+  waiting_json_ = waits ? std::optional(frame) : std::nullopt;
   return then;
 }
 
-/// Converts a payload into json_target_. Returns a value instead if it has sent an error, or if the frame must wait.
+/// Converts a payload into json_target_. Returns a value instead if the payload is invalid, or if the frame must wait.
+/// `key` and `arrival_ns` are only for a request with an idempotency key.
 std::optional<Consumed::Then> NativeCodec::read_json(Connection& connection, const FrameHeader& header,
-                                                     std::span<const std::byte> payload) {
+                                                     std::span<const std::byte> payload, std::string_view key,
+                                                     std::int64_t arrival_ns) {
   waiting_json_.reset();
   const auto target =
       json_->read(connection, header.kind, {reinterpret_cast<const char*>(payload.data()), payload.size()});
   if (!target) {
-    append_error(connection, header.request, {target.error().code}, target.error().text);
-    return Then::more;
+    const auto& [code, json, actor] = target.error();
+    if (key.empty() || !actor || arrival_ns >= limits_.old_retries_until_ns) {
+      append_error(connection, header.request, {code}, json);
+      return Then::more;
+    }
+    // The release before an upgrade may have accepted an earlier attempt.
+    InboundMessage lookup = message_of(connection, header, {});
+    lookup.message_type = 0;
+    lookup.address_to(*actor);
+    return submit_keyed(connection, key, lookup, {.error = code, .error_json = json}, arrival_ns);
   }
   if (connection.awaits_conversion()) {
     rates_.refund_message(connection);
@@ -318,47 +339,15 @@ PayloadConverter::Converted<std::span<const std::byte>> NativeCodec::convert(con
   const std::size_t key_bytes = payload.empty() ? 0 : std::to_integer<std::size_t>(payload.front());
   if (key_bytes == 0 || key_bytes >= payload.size() || header.ack_distance != 0)
     return close_with_error(connection, 0, WireError::malformed);
-  const std::string_view text(reinterpret_cast<const char*>(payload.data()), payload.size());
-  const std::string_view key = text.substr(1, key_bytes);
-  if (uses_json(connection)) return take_keyed_json(connection, header, key, text.substr(1 + key_bytes), arrival_ns);
-  InboundMessage message = message_of(connection, header, payload.subspan(1 + key_bytes));
+  if (uses_json(connection)) return take_json_message(connection, header, payload, arrival_ns);
+  const std::string_view key = take_idempotency_key(payload);
+  InboundMessage message = message_of(connection, header, payload);
   if ((header.flags & wire::flag_string_key) != 0) {
     target_ = take_string_key(header, message.payload);
     if (target_.string_key.empty()) return reject(connection, header.request, WireError::invalid_key);
     message.address_to(target_);
   }
   return submit_keyed(connection, key, message, {}, arrival_ns);
-}
-
-Consumed::Then NativeCodec::take_keyed_json(Connection& connection, const FrameHeader& header, std::string_view key,
-                                            std::string_view text, std::int64_t arrival_ns) {
-  InboundMessage message = message_of(connection, header, {});
-  const std::pair frame(connection.route, header.request);
-  if (std::exchange(waiting_json_, std::nullopt) != frame) {
-    const auto target = json_->read(connection, header.kind, text);
-    if (!target) {
-      const auto& [code, json, actor] = target.error();
-      if (!actor || arrival_ns >= limits_.old_retries_until_ns) {
-        append_error(connection, header.request, {code}, json);
-        return Then::more;
-      }
-      message.message_type = 0;
-      message.address_to(*actor);
-      return submit_keyed(connection, key, message, {.error = code, .error_json = json}, arrival_ns);
-    }
-    if (connection.awaits_conversion()) {
-      rates_.refund_message(connection);
-      return Then::wait_conversion;
-    }
-    json_target_ = *target;
-  }
-  message.payload = json_target_.message;
-  message.message_type = json_target_.id;
-  message.address_to(json_target_.actor);
-  const Then then = json_target_.is_query ? submit(connection, header, message, /*is_query=*/true, arrival_ns)
-                                          : submit_keyed(connection, key, message, {}, arrival_ns);
-  if (then == Then::wait_capacity || then == Then::wait_replies) waiting_json_ = frame;
-  return then;
 }
 
 /// Submits a request, or a lookup of its earlier attempt if it cannot run.
@@ -792,6 +781,8 @@ void NativeCodec::append_error(Connection& connection, std::uint64_t request, co
   append(output, FrameHeader{.length = length, .kind = FrameKind::error, .request = request, .key = seq});
   append(output, error);
   output.append(text);
+  // The client may give this number to a frame with another kind and message.
+  if (waiting_json_ == std::pair(connection.route, request)) waiting_json_.reset();
   if (request == 0) connection.set_close_code(close_code_of(error.code));
   metrics_.count_error(connection, error.code);
 }

@@ -103,7 +103,8 @@ class NativeCodec final : public Codec, private StreamSink {
   [[nodiscard]] Then take_json_message(Connection& connection, const wire::FrameHeader& header,
                                        std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] std::optional<Then> read_json(Connection& connection, const wire::FrameHeader& header,
-                                              std::span<const std::byte> payload);
+                                              std::span<const std::byte> payload, std::string_view key = {},
+                                              std::int64_t arrival_ns = 0);
   [[nodiscard]] Then submit(Connection& connection, const wire::FrameHeader& header, const InboundMessage& message,
                             bool is_query, std::int64_t arrival_ns);
   [[nodiscard]] Then handle_unadmitted(Connection& connection, std::uint64_t request, Admission admission);
@@ -116,8 +117,6 @@ class NativeCodec final : public Codec, private StreamSink {
                                      std::span<const std::byte> payload, std::uint64_t seq);
   [[nodiscard]] Then take_keyed(Connection& connection, const wire::FrameHeader& header,
                                 std::span<const std::byte> payload, std::int64_t arrival_ns);
-  [[nodiscard]] Then take_keyed_json(Connection& connection, const wire::FrameHeader& header, std::string_view key,
-                                     std::string_view text, std::int64_t arrival_ns);
   [[nodiscard]] Then submit_keyed(Connection& connection, std::string_view key, InboundMessage message,
                                   KeyedRequests::Request request, std::int64_t arrival_ns);
   [[nodiscard]] bool may_have_run(const InboundMessage& message, Admission admission, std::int64_t arrival_ns) const;
@@ -166,7 +165,7 @@ class NativeCodec final : public Codec, private StreamSink {
 
   std::unique_ptr<PayloadConverter> json_;
   PayloadConverter::Target json_target_;  // The result of read_json().
-  // The connection and the number of the frame in json_target_, if that frame waits for capacity.
+  // The connection and the number of the frame in json_target_, if that frame waits for capacity or for replies.
   std::optional<std::pair<RouteId, std::uint64_t>> waiting_json_;
 };
 

@@ -200,6 +200,7 @@ runtime_tests = files(
   'perimeter/rate_limiter_test.cpp',
   'perimeter/signed_token_test.cpp',
   'perimeter/key_refresher_test.cpp',
+  'perimeter/keyed_requests_test.cpp',
   'perimeter/token_verifier_test.cpp',
   'sequencer/cluster_clock_test.cpp',
   'sequencer/sequencer_test.cpp',

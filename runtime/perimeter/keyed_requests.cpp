@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <array>
 #include <bit>
+#include <span>
 #include <utility>
 
 #include "runtime/perimeter/credentials_file.hpp"
@@ -25,8 +26,9 @@ void identify_by_key(std::string_view key, InboundMessage& message) {
 }
 
 bool KeyedRequests::can_add(const Request& request) const {
-  const auto earlier = std::ranges::find(requests_, request.key_hash, &Request::key_hash);
-  return earlier == requests_.end() || earlier->message_hash == request.message_hash;
+  const std::span unanswered = std::span(requests_).subspan(first_);
+  const auto earlier = std::ranges::find(unanswered, request.key_hash, &Request::key_hash);
+  return earlier == unanswered.end() || earlier->message_hash == request.message_hash;
 }
 
 void KeyedRequests::add(Request request) {
@@ -36,10 +38,17 @@ void KeyedRequests::add(Request request) {
 }
 
 std::optional<KeyedRequests::Request> KeyedRequests::take(std::uint64_t key_hash) {
-  const auto found = std::ranges::find(requests_, key_hash, &Request::key_hash);
+  const auto oldest = requests_.begin() + static_cast<std::ptrdiff_t>(first_);
+  const auto found = std::ranges::find(oldest, requests_.end(), key_hash, &Request::key_hash);
   if (found == requests_.end()) return std::nullopt;
   Request request = std::move(*found);
-  requests_.erase(found);
+  // Replies arrive nearly in order, so there are few older requests to move.
+  std::move_backward(oldest, found, found + 1);
+  ++first_;
+  if (2 * first_ >= requests_.size()) {
+    requests_.erase(requests_.begin(), oldest + 1);
+    first_ = 0;
+  }
   memory_bytes_ -= request.error_json.size();
   return request;
 }

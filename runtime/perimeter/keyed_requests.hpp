@@ -31,7 +31,7 @@ void identify_by_key(std::string_view key, InboundMessage& message);
 
 /// The unanswered requests of one native connection that have a key. A reply names only the key's hash, so this list
 /// restores the number of the client's frame. Requests with the same key have the same message, which makes their
-/// replies interchangeable. Client I/O thread only.
+/// replies interchangeable. The connection's limit of requests in flight bounds each search. Client I/O thread only.
 class KeyedRequests {
  public:
   struct Request {
@@ -56,6 +56,7 @@ class KeyedRequests {
 
  private:
   std::vector<Request> requests_;
+  std::size_t first_ = 0;  // The requests before this index have been taken. They are fewer than the others.
   std::size_t memory_bytes_ = 0;
 };
 

@@ -290,8 +290,8 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
                 fmt::format("invalid call '{}'; copy ACTOR/KEY#NUMBER from `lockstep cluster status`", id));
   if (resolution == std::end(control::EnumValuesResolution()) || parameters.size() != 2)
     return fail(ErrorCode::usage, "resolve takes call=ID and resolution=retry, abandon, discard or fail");
-  const auto not_leader = fail(ErrorCode::busy, "this node is not the leader");
-  if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed)) return not_leader;
+  const auto not_leader = [&] { return fail(ErrorCode::busy, node.not_leader_text()); };
+  if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed)) return not_leader();
   const Address& actor = path->actor;
   const StuckCalls& stuck = node.state.execution().host(node.state.execution().owner(actor)).derived().stuck_calls();
   const TimerId timer{*number};
@@ -316,7 +316,7 @@ Result<void> resolve_call(const NodeView& node, Parameters& parameters) {
   auto is_appended = node.log.replicator().append_record(header, std::move(body));
   // The HTTP server closes the connection after 2 s.
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(1500);
-  if (is_appended.wait_until(deadline) == std::future_status::ready && !is_appended.get()) return not_leader;
+  if (is_appended.wait_until(deadline) == std::future_status::ready && !is_appended.get()) return not_leader();
   log(LogLevel::info, "admin", "an operator resolves call {} with {}", id, parameters["resolution"]);
   for (; const auto call = stuck.find(actor, timer); std::this_thread::sleep_for(std::chrono::milliseconds(5))) {
     if (std::chrono::steady_clock::now() < deadline) continue;
@@ -353,7 +353,7 @@ Result<void> end_ban(const NodeView& node, Parameters& parameters) {
   if (!cause || parameters.size() != 1)
     return fail(ErrorCode::usage, "invalid invocation; copy BATCH.SHARD.ORDINAL from `lockstep cluster status`");
   if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed))
-    return fail(ErrorCode::busy, "this node is not the leader");
+    return fail(ErrorCode::busy, node.not_leader_text());
   const auto is_banned = [&] {
     return std::ranges::count(active_bans(node), *cause, &RequestBans::ActiveBan::cause) != 0;
   };
@@ -497,6 +497,16 @@ std::uint64_t NodeView::executed_batch() const {
 
 bool NodeView::is_status_stale() const {
   return log.replicator().health().is_stale(env.clock.steady_ns());
+}
+
+std::string NodeView::not_leader_text() const {
+  const consensus::NodeId self = log.member().self();
+  const consensus::NodeId leader = member_status().leader;
+  if (leader == 0) return fmt::format("node {} is not the leader, and no leader is known", self);
+  if (leader == self) return fmt::format("node {} is the leader, but does not accept requests now", self);
+  const std::string address = log.member().leadership().members.find(leader).native;
+  return fmt::format("node {} is not the leader; use the admin address of node {}{}", self, leader,
+                     address.empty() ? "" : " (client address " + address + ")");
 }
 
 consensus::Status NodeView::member_status() const {

@@ -49,6 +49,8 @@ struct NodeView {
   /// Returns the Raft status. If this member has stopped executing, its last executed batch is the applied index.
   [[nodiscard]] consensus::Status member_status() const;
   [[nodiscard]] bool is_status_stale() const;
+  /// Explains why this node cannot append a record, and names the leader if that is known.
+  [[nodiscard]] std::string not_leader_text() const;
 };
 
 /// The components of `node` must outlive the handlers.

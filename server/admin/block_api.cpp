@@ -46,7 +46,7 @@ std::string handle_block_request(const NodeView& node, const std::string& verb,
   const BlockedPrincipals& blocked = node.state.execution().blocked();
   if (!blocked.find_receipt(kind, order)) {
     if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed))
-      return reply("not_leader", "this node is not the leader, or has stopped executing");
+      return reply("not_leader", node.not_leader_text());
     log(LogLevel::info, "admin", "an operator {}s principal {}", verb, principal);
     append_and_await_order(node, kind, order);
   }

@@ -11,6 +11,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/json_writer.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "runtime/perimeter/credentials_file.hpp"
@@ -25,12 +26,24 @@ std::string file_version(const std::string& path) {
   return fmt::format("{} {} {}.{}", about.st_ino, about.st_size, about.st_ctim.tv_sec, about.st_ctim.tv_nsec);
 }
 
-Result<std::shared_ptr<const KeySet>> parse_keys_and_warn(std::string_view text, const std::string& source,
-                                                          const TokenRules& rules, const KeySet* previous) {
-  auto keys = LOCKSTEP_TRY(KeySet::parse(text, source, rules, previous));
+/// Returns text such as `2 signing keys: "a", "b"`. The issuer chooses the IDs, so they are shortened and escaped.
+std::string describe_signing_keys(const std::vector<std::string>& ids) {
+  constexpr std::size_t max_id_bytes = 80;
+  std::string text = pluralize(ids.size(), "signing key") + (ids.empty() ? "" : ": ");
+  JsonWriter list(text, spaced_json);
+  for (const std::string_view id : ids) list.string(id.substr(0, max_id_bytes));
+  return text;
+}
+
+Result<std::shared_ptr<const KeySet>> parse_keys_and_log(std::string_view text, const std::string& source,
+                                                         const TokenRules& rules, const KeySet& previous) {
+  auto keys = LOCKSTEP_TRY(KeySet::parse(text, source, rules, &previous));
   if (!keys->skipped().empty())
     log(LogLevel::warning, "node", "skipped {} in {}: {}", pluralize(keys->skipped().size(), "key"), source,
         join(keys->skipped(), "; "));
+  std::vector<std::string> removed = previous.ids();
+  for (const std::string& id : keys->ids()) std::erase(removed, id);
+  if (!removed.empty()) log(LogLevel::info, "node", "{} no longer lists {}", source, describe_signing_keys(removed));
   return keys;
 }
 
@@ -114,12 +127,12 @@ void ClientAccess::keep_copies() {
 /// Parses before it takes the lock, so that a large set cannot delay a revocation. Only one thread changes this set.
 Result<void> ClientAccess::install_keys(std::size_t issuer, const std::string& source, const std::string& text) {
   const std::shared_ptr<const KeySet> previous = table()->keys[issuer];
-  const auto keys = LOCKSTEP_TRY(parse_keys_and_warn(text, source, options_.issuers[issuer].rules, previous.get()));
+  const auto keys = LOCKSTEP_TRY(parse_keys_and_log(text, source, options_.issuers[issuer].rules, *previous));
   const std::lock_guard reloading(reload_mutex_);
   CredentialTable next = *table();
   next.keys[issuer] = keys;
   publish(std::move(next));
-  log(LogLevel::info, "node", "{} now lists {}", source, pluralize(keys->size(), "signing key"));
+  log(LogLevel::info, "node", "{} now lists {}", source, describe_signing_keys(keys->ids()));
   return {};
 }
 
@@ -194,8 +207,8 @@ Result<std::string> ClientAccess::read_credentials(CredentialTable& table) const
 Result<std::string> ClientAccess::read_keys(std::size_t issuer, CredentialTable& table) const {
   const TrustedIssuer& settings = options_.issuers[issuer];
   const std::string text = LOCKSTEP_TRY(read_jwks_file(settings.jwks));
-  table.keys[issuer] = LOCKSTEP_TRY(parse_keys_and_warn(text, settings.jwks, settings.rules, table.keys[issuer].get()));
-  return pluralize(table.keys[issuer]->size(), "signing key");
+  table.keys[issuer] = LOCKSTEP_TRY(parse_keys_and_log(text, settings.jwks, settings.rules, *table.keys[issuer]));
+  return describe_signing_keys(table.keys[issuer]->ids());
 }
 
 /// Loads one file, so that an error in another cannot delay a revocation.

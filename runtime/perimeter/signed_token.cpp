@@ -248,6 +248,11 @@ class JoseKeySet final : public KeySet {
   }
 
   std::size_t size() const override { return keys_.size(); }
+  std::vector<std::string> ids() const override {
+    std::vector<std::string> all(keys_.size());
+    std::ranges::transform(keys_, all.begin(), &PublicKey::id);
+    return all;
+  }
   const std::vector<std::string>& skipped() const override { return skipped_; }
   bool contains(std::string_view fingerprint) const override { return fingerprints_.contains(fingerprint); }
 

@@ -80,6 +80,8 @@ class KeySet {
   virtual ~KeySet() = default;
 
   [[nodiscard]] virtual std::size_t size() const = 0;
+  /// Returns the `kid` of each key, which is "" if the key has none.
+  [[nodiscard]] virtual std::vector<std::string> ids() const = 0;
   /// Returns the reason for each skipped key, such as "key 2 is not a valid public key".
   [[nodiscard]] virtual const std::vector<std::string>& skipped() const = 0;
   [[nodiscard]] virtual bool contains(std::string_view fingerprint) const = 0;

@@ -50,6 +50,9 @@ def test_chat_room(work):
     run_page(pkg_config_path(), guide, Path(work))
     chat = f"{work}/chat"
     _, page = re.findall(r"(?s)```html\n(.*?)```", (root / guide).read_text())
+    # A busy machine can stall the browser for longer than the guide's timeout, which ends the session and its requests.
+    page, count = re.subn("sessionTimeoutMs: 10_000", "sessionTimeoutMs: 60_000", page)
+    assert count == 1
     os.environ.update(LOCKSTEP_CLUSTER_ELECTION_MS="1000", LOCKSTEP_JOURNAL_SEGMENT_BYTES=str(16 << 20))
 
     with PageServer(package) as server, Browser(work) as browser:

@@ -6,6 +6,7 @@ import collections
 import contextlib
 import ctypes
 import functools
+import hmac
 import itertools
 import random
 import resource
@@ -197,6 +198,21 @@ class Hostile:
             self.rounds[kind] += 1
 
 
+traffic_secrets = {}  # By the address of the SSL object.
+
+
+@ctypes.CFUNCTYPE(None, ctypes.c_void_p, ctypes.c_char_p)
+def note_traffic_secret(address, line):
+    if line.startswith(b"CLIENT_TRAFFIC_SECRET_0 "):
+        traffic_secrets[address] = bytes.fromhex(line.split()[2].decode())
+
+
+def expand_label(secret, label, size):
+    """HKDF-Expand-Label with an empty context (RFC 8446, section 7.1)."""
+    info = struct.pack(">HB", size, 6 + len(label)) + b"tls13 " + label + b"\0"
+    return hmac.digest(secret, info + b"\1", f"sha{8 * len(secret)}")[:size]
+
+
 @functools.cache
 def libssl():
     """Returns OpenSSL and a client context. Python's own binding cannot send a KeyUpdate."""
@@ -205,9 +221,19 @@ def libssl():
         """ctypes does not convert a subclass to an int, which it would truncate in the next call."""
 
     library = ctypes.CDLL("libssl.so.3")
-    for name in "TLS_client_method", "SSL_CTX_new", "SSL_new", "BIO_new", "BIO_s_mem":
+    for name in (
+        "TLS_client_method",
+        "SSL_CTX_new",
+        "SSL_new",
+        "BIO_new",
+        "BIO_s_mem",
+        "EVP_CIPHER_CTX_new",
+        "EVP_get_cipherbyname",
+    ):
         getattr(library, name).restype = Pointer
-    return library, library.SSL_CTX_new(library.TLS_client_method())
+    context = library.SSL_CTX_new(library.TLS_client_method())
+    library.SSL_CTX_set_keylog_callback(context, note_traffic_secret)
+    return library, context
 
 
 class TlsRecords:
@@ -222,6 +248,7 @@ class TlsRecords:
         self._ssl.SSL_set_bio(self._tls, self._input, self._output)
         while self._ssl.SSL_connect(self._tls) != 1:
             self._exchange()
+        self._secret = traffic_secrets.pop(self._tls.value)
 
     def __del__(self):
         self._ssl.SSL_free(self._tls)
@@ -250,6 +277,32 @@ class TlsRecords:
             self._ssl.SSL_do_handshake(self._tls)
         return self._take_output()
 
+    def raw_records(self, pieces):
+        """Yields a KeyUpdate, and then one AES-GCM record for each piece (RFC 8446, section 5.2). Unlike in OpenSSL, a piece
+        may be empty. The connection must have had no KeyUpdate, and can send nothing else afterwards."""
+        yield self.key_updates(1)  # Restarts the sequence numbers.
+        secret = expand_label(self._secret, b"traffic upd", len(self._secret))
+        key, iv = expand_label(secret, b"key", 16 if len(secret) == 32 else 32), expand_label(secret, b"iv", 12)
+        cipher = self._ssl.EVP_get_cipherbyname(b"aes-%d-gcm" % (8 * len(key)))
+        context, size, tag = (
+            self._ssl.EVP_CIPHER_CTX_new(),
+            ctypes.pointer(ctypes.c_int()),
+            ctypes.create_string_buffer(16),
+        )
+        try:
+            for number, piece in enumerate(pieces):
+                nonce = (int.from_bytes(iv, "big") ^ number).to_bytes(12, "big")
+                content = piece + b"\x17"
+                header = struct.pack(">BHH", 0x17, 0x0303, len(content) + len(tag))
+                self._ssl.EVP_EncryptInit_ex(context, cipher, None, key, nonce)
+                self._ssl.EVP_EncryptUpdate(context, None, size, header, len(header))
+                self._ssl.EVP_EncryptUpdate(context, self._buffer, size, content, len(content))
+                self._ssl.EVP_EncryptFinal_ex(context, tag, size)
+                self._ssl.EVP_CIPHER_CTX_ctrl(context, 0x10, len(tag), tag)  # EVP_CTRL_AEAD_GET_TAG
+                yield header + self._buffer[: len(content)] + tag.raw
+        finally:
+            self._ssl.EVP_CIPHER_CTX_free(context)
+
     def sendall(self, data):
         self.socket.sendall(self.encrypt(data))
 
@@ -266,6 +319,7 @@ class Flood:
     kinds = (
         "key_updates",
         "tiny_records",
+        "empty_records",
         "handshakes",
         "mass_resets",
         "control_frames",
@@ -354,6 +408,12 @@ class Flood:
         pieces = [bytes([each]) for each in raw.websocket_frame(raw.pong, bytes(125))] * 20
         while True:
             yield tls.encrypt(*pieces)
+
+    def empty_records(self, connection):
+        """Empty TLS records. OpenSSL ends a connection after 32 in a row, so each 31st record has a pong."""
+        records = self._websocket(connection).raw_records(itertools.cycle([b""] * 30 + [raw.websocket_frame(raw.pong)]))
+        while True:
+            yield b"".join(itertools.islice(records, 2000))
 
     def handshakes(self, connection):
         """Connections that are reset at once, after a ClientHello, or after opening a session."""

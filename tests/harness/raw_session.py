@@ -4,19 +4,24 @@
 import json
 import struct
 
-hello, hello_ok, request, query, reply, error, goodbye, subscribe, watch = 1, 2, 3, 4, 5, 6, 7, 8, 13
+hello, hello_ok, request, query, reply, error, goodbye, subscribe, item, watch = 1, 2, 3, 4, 5, 6, 7, 8, 11, 13
 continuation, text, binary, close, ping, pong = 0, 1, 2, 8, 9, 10
 
 
-def frame(kind, payload=b"", number=0):
-    return struct.pack("<IB3xQ16x", len(payload), kind, number) + payload
+def frame(kind, payload=b"", number=0, flags=0):
+    return struct.pack("<IBB2xQ16x", len(payload), kind, flags, number) + payload
 
 
 def hello_frame(token, session=None):
     """`session` is None for no session, (0, 0) for a new one, or an ID and a secret."""
-    capabilities = 1 | 16 | 32 | 64 | 128 | (2 if session else 0)
+    capabilities = 1 | 16 | 32 | 64 | 128 | 256 | (2 if session else 0)
     fields = struct.pack("<8sHHIQQ8xI4x", b"LOCKSTEP", 2, 2, capabilities, *(session or (0, 0)), len(token))
     return frame(hello, fields + token.encode())
+
+
+def subscribe_frame(path, number):
+    """Starts at the oldest event."""
+    return frame(subscribe, struct.pack("<24xII", 1, 1 << 20) + path.encode(), number)
 
 
 def watch_frame(path, number, interval_ms=20):
@@ -102,9 +107,10 @@ class RawSession:
         self.session = struct.unpack_from("<QQ", payload, 16)
         return None
 
-    def ask(self, path, body=b"{}"):
-        """Returns the JSON of the reply or of the error. Needs a session."""
+    def ask(self, path, body=b"{}", key=""):
+        """Returns the JSON of the reply or of the error. Needs a session or an idempotency key."""
         self._number += 1
-        self.send(frame(request, path.encode() + b"\n" + body, self._number))
+        prefix, flags = (bytes([len(key)]) + key.encode(), 4) if key else (b"", 0)
+        self.send(frame(request, prefix + path.encode() + b"\n" + body, self._number, flags))
         kind, payload = self.receive()
         return json.loads(payload[8 if kind == error else 0 :])

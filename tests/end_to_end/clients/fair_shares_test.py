@@ -12,9 +12,9 @@ import urllib.request
 import pytest
 
 import raw_session as raw
-from hostile import get_request, hello
+from hostile import hello, name_id
 from node import Redis, capture, run, timeout_s
-from programs import bank, kv, lockstep
+from programs import bank, echo, lockstep
 from support import run_json, serve, with_resp
 from tokens import Issuer, require_signed_tokens
 
@@ -23,8 +23,15 @@ small_store = {"genesis.reply_bytes": 1 << 20}
 stored_bytes = 'lockstep_stored_reply_bytes{pool="small"}'
 
 
+def fill_request(number, reply_bytes):
+    """Returns a native request that acknowledges no earlier reply."""
+    payload = struct.pack("<I3H2xiI", 12, 6, 8, 4, 8, reply_bytes)
+    types = name_id("echo.Fill"), name_id("echo")
+    return struct.pack("<IBxHQII8x", len(payload), raw.request, number - 1, number, *types) + payload
+
+
 class Session:
-    """A client of the key-value store that never acknowledges a reply. `identity` is None if the hello fails."""
+    """A client of the program `echo` that never acknowledges a reply. `identity` is None if the hello fails."""
 
     def __init__(self, node, token="", identity=(0, 0)):
         self.socket = socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s)
@@ -37,17 +44,17 @@ class Session:
         length, kind = struct.unpack_from("<IB", self.file.read(32))
         return kind, self.file.read(length)
 
-    def send(self, count, key=b"key"):
+    def send(self, count, reply_bytes=0):
         """Returns how many of `count` requests have run."""
-        self.socket.sendall(b"".join(get_request(next(self.numbers), key) for _ in range(count)))
+        self.socket.sendall(b"".join(fill_request(next(self.numbers), reply_bytes) for _ in range(count)))
         return sum(self.read()[0] == reply for _ in range(count))
 
 
 class Access:
     def __init__(self, work):
-        require_signed_tokens(kv)
+        require_signed_tokens(echo)
         self.issuer = Issuer("issuer")
-        self.service = run(kv, "credentials", "add", f"{work}/credentials", "--principal", "1").strip()
+        self.service = run(echo, "credentials", "add", f"{work}/credentials", "--principal", "1").strip()
         self.settings = self.issuer.settings | {
             "clients.credentials": f"{work}/credentials",
             "genesis.session_expiry_ms": 3_600_000,
@@ -69,15 +76,15 @@ def fill(node, token):
 def test_one_user_cannot_fill_the_reply_store(access):
     mallory, alice = access.issuer.token("mallory"), access.issuer.token("alice")
     for _ in "new", "from the snapshot":
-        with serve(kv, "data", *with_resp, settings=access.settings | small_store) as node:
+        with serve(echo, "data", *with_resp, settings=access.settings | small_store) as node:
             fill(node, mallory)
             assert Session(node, alice).send(8) == 8
             assert Session(node, access.service).send(8) == 8
             half = node.metrics()['lockstep_stored_reply_limit_bytes{pool="small"}'] / 2
             node.wait("the metric shows the replies", lambda half=half: node.metrics()[stored_bytes] > half)
             assert node.metrics()[stored_bytes] < 1.1 * half
-            run(kv, "snapshot", "take", node.addresses["admin"])
-    run(kv, "replay", "verify", "--data", "data", "--executors", "3")
+            run(echo, "snapshot", "take", node.addresses["admin"])
+    run(echo, "replay", "verify", "--data", "data", "--executors", "3")
 
 
 def sign_in(node, token):
@@ -142,7 +149,7 @@ def test_many_users_leave_the_reserve_of_keys(access):
 def test_sessions_keep_their_principals_in_a_snapshot_and_a_failover(access, new_cluster):
     mallory = access.issuer.token("mallory")
     tokens = [access.service] * 7 + [access.issuer.token(user) for user in range(6)]
-    with new_cluster(kv, access.settings | {"genesis.max_sessions": 16}, tool=lockstep, resp=True) as cluster:
+    with new_cluster(echo, access.settings | {"genesis.max_sessions": 16}, tool=lockstep, resp=True) as cluster:
 
         def leader():
             return cluster.nodes[cluster.leader()]
@@ -172,25 +179,22 @@ def test_sessions_keep_their_principals_in_a_snapshot_and_a_failover(access, new
 @pytest.mark.parametrize("settings", [{}, {"genesis.reply_bytes": 384 << 20}], ids=["default", "too_large"])
 def test_stored_replies_and_their_snapshot_fit_under_ulimit(settings, access):
     launcher = "prlimit", f"--data={400 << 20}"
-    if capture(*launcher, kv, "--version").returncode != 0:
+    if capture(*launcher, echo, "--version").returncode != 0:
         pytest.skip("a sanitizer needs more address space than the limit")
     settings, mallory = settings | access.settings, access.issuer.token("mallory")
-    with serve(kv, "data", *with_resp, settings=settings, launcher=launcher) as node:
+    with serve(echo, "data", *with_resp, settings=settings, launcher=launcher) as node:
         redis = Redis(node.port("resp"))
         redis.ask("AUTH", access.service)
-        redis.ask("SELECT", 15)
-        redis.ask("SET", "large", "x" * 500_000)
-        redis.ask("SET", "small", "x" * 4000)
         for _ in range(40):  # The replies add up to 200 MB.
             with contextlib.suppress(OSError, struct.error):  # A full node closes the connection.
-                Session(node, mallory).send(4, b"large")
-                Session(node, mallory).send(750, b"small")
-        run(kv, "snapshot", "take", node.addresses["admin"])
+                Session(node, mallory).send(4, 500_000)
+                Session(node, mallory).send(750, 4000)
+        run(echo, "snapshot", "take", node.addresses["admin"])
         if "genesis.reply_bytes" in settings:
             node.wait_log("to free their stored replies")
             node.wait_log("memory is available again")
         else:
-            assert redis.ask("INCR", "count") == 1
+            assert redis.ask("RELAY", 0, "a") == b"a"
             assert "memory is full" not in node.log_text()
-    with serve(kv, "data", *with_resp, settings=settings, launcher=launcher) as node:
+    with serve(echo, "data", *with_resp, settings=settings, launcher=launcher) as node:
         node.stop()

@@ -15,7 +15,7 @@ import pytest
 import raw_session as raw
 from hostile import Flood
 from node import Redis, run, timeout_s
-from programs import bank, canvas, kv
+from programs import bank, canvas, echo
 from raw_session import RawSession, http_request, websocket_frame
 from support import contents, for_loopback, reload, run_json, serve, with_resp, write_certificate
 from tokens import Issuer, base64url, require_signed_tokens
@@ -40,12 +40,12 @@ def start(issuer, module_work):
     files = f"{module_work}/node"
     write_certificate(files, "node", *for_loopback, "-days", "365")
 
-    def start(path, *flags, tls=False, settings=None, data="data", program=canvas):
+    def start(path, *flags, tls=False, settings=None, data="data", program=canvas, issuer=issuer):
         flags += (*issuer.flags, "--http", "127.0.0.1:0", "--http-origins", origin)
         flags += ("--tls-cert", files + ".pem", "--tls-key", files + ".key") if tls else ()
         flags += with_resp if path == "redis" else ()
         settings = {"limits.max_frame_bytes": 4096} | (settings or {})
-        node = serve(kv if path == "redis" else program, data, *flags, settings=settings)
+        node = serve(echo if path == "redis" else program, data, *flags, settings=settings)
         node.tls = tls and ssl.create_default_context(cafile=files + ".pem")
         return node
 
@@ -100,24 +100,25 @@ class Client:
         self.raw = path in sessions and RawSession(self.socket, None if path == "native" else path)
         self.seq = None
 
-    def ask(self, target, fields):
+    def ask(self, target, fields, key=""):
         """Returns the JSON of a reply, or that of an error with its status."""
         body = fields if isinstance(fields, bytes) else json.dumps(fields).encode()
         if self.raw:
             failure = None if self.raw.session else self.raw.sign_in(self.token, (0, 0))
-            result = failure or self.raw.ask(target, body)
+            result = failure or self.raw.ask(target, body, key)
             self.seq = self.raw.seq
             return result
-        response = exchange(self.socket, http_request("POST " + target, self.token, body))
+        response = exchange(self.socket, http_request("POST " + target, self.token, body, {"Idempotency-Key": key}))
         self.seq = int(response.getheader("Lockstep-Seq", 0))
         return json.load(response) | {"status": response.status}
 
     def use(self):
         """Writes something, or opens a stream. Returns the error as text, or "" on success."""
         if self.path == "redis":
-            self.socket.sendall(Redis.encode("AUTH", self.token) + Redis.encode("SET", "a", 1))
+            self.socket.sendall(Redis.encode("AUTH", self.token) + Redis.encode("RELAY", 0, "a"))
             with self.socket.makefile() as lines:
-                return (lines.readline() + lines.readline()).replace("+OK\n", "")
+                replies = lines.readline() + lines.readline()
+                return "" if replies == "+OK\n$1\n" and lines.readline() == "a\n" else replies or "closed"
         if self.path == "events":
             response = exchange(self.socket, http_request(f"GET {actor}streams/drawings", self.token))
             return "" if response.status == 200 else response.read().decode()
@@ -282,15 +283,55 @@ def test_a_credential_is_not_stored_opens_no_admin_port_and_can_be_revoked(start
 
 
 @pytest.mark.parametrize("path", [*sessions, "http", "redis"])
-def test_revocation_closes_a_connection_that_its_rate_limit_has_paused(start, path):
+@pytest.mark.parametrize("is_block", [False, True], ids=["revoke", "block"])
+def test_revocation_closes_a_connection_that_its_rate_limit_has_paused(start, path, is_block):
     secret = run_json(bank, "credentials", "add", "credentials", "--principal", "7")["token"]
     node = start(path, "--credentials", "credentials", "--rate-limit", "1")
     client = Client(node, path, secret)
     run(bank, "credentials", "add", "next", "--principal", "8")
     node.wait("the client is limited", lambda: "rate limit" in client.use())
-    os.rename("next", "credentials")
+    if is_block:
+        run(bank, "credentials", "block", "7", "--admin", node.addresses["admin"])
+    else:
+        os.rename("next", "credentials")
+        reload(node)
+    read_to_end(client.socket)
+
+
+@every_path
+def test_the_removal_of_a_key_closes_the_connections_of_its_tokens(start, path):
+    own = Issuer("issuer")
+    node, token = start(path, issuer=own), own.token("alice")
+    client = Client(node, path, token)
+    assert client.use() == ""
+    own.jwks.write_text('{"keys": []}')
     reload(node)
     read_to_end(client.socket)
+    assert "key ID" in Client(node, path, token).use()
+
+
+@json_paths
+def test_an_idempotency_key_belongs_to_one_principal_and_actor_on_all_paths(shared_node, issuer, token, path):
+    first, retry = Client(shared_node, "http", token), Client(shared_node, path, token)
+    for message, fields in ("Index", {}), ("Entry", {"name": ""}):  # An Entry traps.
+        outcomes = [each.ask(actor + message, fields, path + message).get("error") for each in (first, retry)]
+        assert outcomes[0] == outcomes[1] and first.seq == retry.seq != 0
+    key = path + "Index"
+    failure = retry.ask(actor + "Drawing", {}, key)
+    assert (failure["status"], failure["error"]["code"]) == (422, "idempotency_mismatch")
+    assert "body" in retry.ask("/v1/Canvas/2/Drawing", {}, key)
+    assert "body" in Client(shared_node, path, issuer.token("bob")).ask(actor + "Drawing", {}, key)
+
+
+def test_may_read_guards_a_stream_on_each_path(start):
+    secret = run_json(bank, "credentials", "add", "credentials", "--principal", "13")["token"]
+    node = start("http", "--credentials", "credentials")
+    for path in sessions:
+        client = Client(node, path, secret)
+        client.ask(actor + "Drawing", {})
+        client.raw.send(raw.subscribe_frame(actor + "streams/drawings", 2))
+        assert json.loads(client.raw.receive()[1][8:])["error"]["code"] == "forbidden"
+    assert "forbidden" in Client(node, "events", secret).use()
 
 
 @pytest.mark.parametrize("path", sessions)
@@ -335,7 +376,7 @@ def test_streams_and_live_queries_run_with_the_principal(start, issuer, token, p
         assert b'"777"' not in item[1]
     assert b"NotOwner" in item[1]
     other.ask("/v1/Branch/3/Deposit", {"account": 19, "amount": 888})
-    other.raw.send(raw.frame(raw.subscribe, struct.pack("<24xII", 1, 1 << 20) + b"/v1/Branch/3/streams/postings", 101))
+    other.raw.send(raw.subscribe_frame("/v1/Branch/3/streams/postings", 101))
     while b'"888"' not in (event := other.raw.receive()[1]):
         assert b'"777"' not in event
 
@@ -376,6 +417,42 @@ def test_an_error_has_its_status_code_and_sequence_number(shared_node, token, pa
         failure = client.ask(target, body)
         assert (failure["status"], failure["error"]["code"], failure["error"]["executed"]) == (status, code, "no")
         assert (client.seq != 0) == (code == "trapped")
+
+
+def test_errors_that_only_http_has(shared_node, token):
+    for request, status, code in (
+        (http_request(f"GET {actor}Index", token), 405, "method_not_allowed"),
+        (http_request("GET /v1/session", token), 426, "upgrade_required"),
+        (http_request(f"POST {actor}Index", token, headers={"Idempotency-Key": "k" * 256}), 400, "invalid_header"),
+        (http_request("GET /v1", "wrong", headers={"Lockstep-Cluster": "1" * 16}), 421, "wrong_cluster"),
+    ):
+        response = exchange(dial(shared_node, "http"), request)
+        error = json.load(response)["error"]
+        assert (response.status, error["code"], error["executed"]) == (status, code, "no")
+
+
+@json_paths
+@pytest.mark.parametrize("code", ["invalid_reply", "too_large"])
+def test_a_reply_or_event_without_json_is_an_error_that_keeps_the_connection(start, token, path, code):
+    client = Client(start(path, program=echo), path, token)
+    target, fields = "/v1/Unprintable/1/", {"is_large": code == "too_large"}
+    for message, key in ("Make", ""), ("Make", "key"), ("Show", ""):
+        failure = client.ask(target + message, fields, key)
+        assert (failure["status"], failure["error"]["code"], failure["error"]["executed"]) == (500, code, "yes")
+        assert (client.seq != 0) == (message == "Make")
+    if not client.raw:
+        stream = exchange(client.socket, http_request(f"GET {target}streams/events?from=oldest", token))
+        assert b"event: error\n" in stream and next(stream).startswith(b"id: ") and code.encode() in next(stream)
+        assert any(b"echo.Ping" in line for line in stream)
+        return
+    client.raw.send(raw.watch_frame(f"{target}Show\n{json.dumps(fields)}", 10))
+    while (received := client.raw.receive())[0] == raw.item:
+        assert len(received[1]) == 32, "only a heartbeat may precede the error"
+    assert json.loads(received[1][8:])["error"]["code"] == code
+    client.raw.send(raw.subscribe_frame(target + "streams/events", 11))
+    heartbeat, gap = 2, 3
+    items = (payload for _, payload in iter(client.raw.receive, None) if payload[24] != heartbeat)
+    assert next(items)[24] == gap and b"echo.Ping" in next(items)
 
 
 def test_a_stream_escapes_control_characters_and_sends_heartbeats(shared_node, token):
@@ -435,7 +512,7 @@ def test_a_stopping_node_closes_its_websockets_with_1001(start, token):
 # Floods.
 
 
-@pytest.mark.parametrize("kind", ["key_updates", "tiny_records", "control_frames"])
+@pytest.mark.parametrize("kind", ["key_updates", "tiny_records", "empty_records", "control_frames"])
 @pytest.mark.parametrize("has_token", [False, True])
 def test_a_connection_that_sends_only_useless_input_is_closed(start, token, kind, has_token):
     node = start("websocket", tls=True, settings={"limits.frame_timeout_ms": 1000 * timeout_s})
@@ -461,7 +538,7 @@ def test_a_flood_above_the_rate_limit_waits_while_others_are_served(start, issue
         client.raw.send(raw.frame(raw.query, number=2) * count)
     else:
         client.socket.sendall(
-            (Redis.encode("GET", "a" * 20) if path == "redis" else http_request("GET /", flooder)) * count
+            (Redis.encode("RELAY", 0, "a" * 20) if path == "redis" else http_request("GET /", flooder)) * count
         )
 
     def limited():

@@ -8,10 +8,12 @@
 #include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
+#include <array>
 #include <stdexcept>
 #include <string>
 #include <string_view>
 
+#include "drawing_generated.h"
 #include "echo_bfbs_generated.h"
 #include "echo_generated.h"
 
@@ -22,7 +24,7 @@ using lockstep::ref;
 struct Echo {
   static constexpr auto name = "echo";
   static constexpr std::uint64_t arena_bytes = 256U << 20U;
-  using Accepts = lockstep::Accepts<Relay, Peek, FanOut>;
+  using Accepts = lockstep::Accepts<Relay, Peek, FanOut, Fill>;
   using Receives = lockstep::Receives<Store, Ping, Pong>;
   using Sends = lockstep::Sends<Relay, Ping, Pong>;
   using Schema = RelayBinarySchema;
@@ -37,6 +39,7 @@ struct Echo {
     if (m.hops() == 0) cx.reply<Echoed>(handled, m.data());
     if (m.hops() > 0) cx.send<Relay>(ref<Echo>(static_cast<std::uint64_t>(m.hops())), m.hops() - 1, m.data());
   }
+  void on(const Fill& m, lockstep::Context& cx) { cx.reply<Echoed>(handled, std::string(m.bytes(), 'x')); }
   void on(const Store& m, lockstep::Context&) { stored = m.data()->string_view(); }
   void on(const Peek& m, lockstep::Query& query) const {
     query.reply<Echoed>(handled, m.data()->size() == 0 ? std::string_view(stored) : m.data()->string_view());
@@ -47,6 +50,33 @@ struct Echo {
   void on(const Ping&, lockstep::Context& cx) { cx.send<Pong>(ref<Echo>(cx.sender().key)); }
   void on(const Pong&, lockstep::Context& cx) {
     if (--awaited == 0) cx.reply<Echoed>(handled, "done");
+  }
+};
+
+/// Produces replies and events that a node cannot convert to JSON.
+struct Unprintable {
+  static constexpr auto name = "echo.Unprintable";
+  using Accepts = lockstep::Accepts<Make, Show>;
+  using PublicStreams = lockstep::PublicStreams<"events">;
+  using Schema = RelayBinarySchema;
+  using Unlisted = lockstep::drawing::Index;  // No actor of this program has its Schema.
+  static constexpr std::array<Word, 2000> words = {};
+
+  lockstep::Stream<16 << 10, Verbose, Unlisted, Ping> events;
+
+  void on(const Make& m, lockstep::Context& cx) {
+    if (m.is_large()) {
+      cx.publish<Verbose>(events, words);
+      cx.reply<Verbose>(words);
+    } else {
+      cx.publish<Unlisted>(events, lockstep::Fields<Unlisted>{});
+      cx.reply<Unlisted>(lockstep::Fields<Unlisted>{});
+    }
+    cx.publish<Ping>(events);
+  }
+  void on(const Show& m, lockstep::Query& query) const {
+    if (m.is_large()) return query.reply<Verbose>(words);
+    query.reply<Unlisted>(lockstep::Fields<Unlisted>{});
   }
 };
 
@@ -92,5 +122,5 @@ int send_largest(std::uint16_t port, std::size_t bytes) {
 int main(int argc, char** argv) {
   if (argc == 4 && std::string_view(argv[1]) == "send")
     return echo::send_largest(static_cast<std::uint16_t>(std::stoi(argv[2])), std::stoul(argv[3]));
-  return lockstep::run<echo::Echo>(argc, argv, {.resp = &echo::resp_application});
+  return lockstep::run<echo::Echo, echo::Unprintable>(argc, argv, {.resp = &echo::resp_application});
 }

@@ -110,7 +110,8 @@ def test_redis_connections_end_unless_they_renew(issuer):
         commands = (["AUTH", issuer.token("alice", -1)], ["GET", "a"], ["HELLO", 2, "AUTH", "", token], ["SET", "a", 1])
         client.send(b"".join(Redis.encode(*words) for words in commands))
         replies = [str(client.read()) for _ in commands]
-        assert "expired" in replies[0] and "NOAUTH" in replies[1] and "lockstep" in replies[2] and replies[3] == "OK"
+        assert "expired" in replies[0] and "NOAUTH" in replies[1] and "lockstep" in replies[2]
+        assert "kv.NotAllowed" in replies[3], "the command must run as the user"
 
         def connect_two(short):
             renewed, expiring = redis_with(node, short), redis_with(node, short)
@@ -143,13 +144,14 @@ def test_keys_rotate(issuer):
         port, old_token = node.port("listen"), issuer.token("alice")
         old = Native(port, old_token)
         issuer.add_key()
-        node.wait_log("now lists 2 signing keys")
+        node.wait_log('now lists 2 signing keys: "1", "2"')
         new = Native(port, issuer.token("alice"))
         assert new.principal == old.principal and node.metrics()["lockstep_token_keys"] == 2
         issuer.jwks.write_text("{")
         reload(node, "previous credentials stay in use: cannot use the JWKS file")
         assert node.metrics()["lockstep_credentials_stale"] == 1 and Native(port, old_token).session
         issuer.remove_old_keys()
+        node.wait_log('no longer lists 1 signing key: "1"')
         assert old.wait_closed() == unauthenticated and "key ID" in Native(port, old_token).text
         assert node.metrics()["lockstep_credentials_stale"] == 0
         node.stop()

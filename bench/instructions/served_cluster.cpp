@@ -55,6 +55,7 @@ class Cluster {
     for (std::uint32_t i = 0; i < 3; ++i) {
       NodeConfig config;
       config.executors = config.perimeters = role == Role::sequencer ? 2 : 1;
+      config.has_clients_on_all_threads = true;
       config.journal_pack = false;  // Packing runs on another thread.
       config.cluster_node = i + 1;
       config.cluster_name = "counted";

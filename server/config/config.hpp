@@ -103,12 +103,20 @@ struct NodeConfig {
   std::uint64_t evidence_bytes = 64 << 20;
   int admin_listener = -1;    ///< A socket that already listens on `admin`, or -1. The node does not close it.
   bool is_simulated = false;  ///< The simulator polls the node, so its startup must not use other threads.
+  /// Not configurable from a file; the simulator sets it, so that one run covers both paths to the sequencer.
+  bool has_clients_on_all_threads = false;
+  /// A member with several client I/O threads keeps its clients off the first, which runs Raft.
+  [[nodiscard]] std::uint32_t first_thread_with_clients() const {
+    return cluster_node != 0 && perimeters > 1 && !has_clients_on_all_threads ? 1 : 0;
+  }
   /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
   /// Seeds the connection IDs. If unset, each start draws a seed. Not configurable from a file; the simulator sets it.
   std::optional<std::uint64_t> route_seed;
   /// See Perimeter::Options. Not configurable from a file; the simulator lowers it.
   std::uint32_t max_subscriptions = 65'536;
+  /// Replaces PollBudget::Limits::bytes, unless it is 0. Not configurable from a file; the simulator sets it.
+  std::uint32_t poll_budget_bytes = 0;
   /// Creates the object that runs the migrations of one online upgrade. Not configurable from a file; `serve` sets it.
   std::function<std::shared_ptr<NextRelease>()> next_release;
   /// Measures the node's memory. Not configurable from a file; the simulator replaces it. Thread-safe.

@@ -167,9 +167,7 @@ class ServingNode final : public Node {
 
   const NodeEnvironment& env_;
   const NodeConfig& config_;
-  // A member with several I/O threads keeps its clients off the first, which runs Raft. The simulator does not, so that
-  // each run covers both paths to the sequencer.
-  const std::uint32_t first_with_clients_ = env_.is_member() && config_.perimeters > 1 && !config_.is_simulated ? 1 : 0;
+  const std::uint32_t first_with_clients_ = config_.first_thread_with_clients();
   ClientEndpoints endpoints_;
   std::shared_ptr<std::atomic<std::uint32_t>> connection_count_ = std::make_shared<std::atomic<std::uint32_t>>(0);
   bool started_ = false;
@@ -327,6 +325,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.max_connections = config_.max_connections;
   options.max_subscriptions = config_.max_subscriptions;
   options.budget.clock = &env_.clock;
+  if (config_.poll_budget_bytes != 0) options.budget.bytes = config_.poll_budget_bytes;
   options.converts_on_threads = !config_.is_simulated;
   options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
   options.max_poll_gap_ns = max_key_wait_ns(state_->genesis());

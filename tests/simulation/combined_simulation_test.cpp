@@ -5,6 +5,7 @@
 
 #include "base/testing/skip.hpp"
 #include "protocols/http/websocket.hpp"
+#include "tests/simulation/blocked_users.hpp"
 #include "tests/simulation/divergence_incidents.hpp"
 #include "tests/simulation/greedy_user.hpp"
 #include "tests/simulation/linked_groups.hpp"
@@ -43,13 +44,17 @@ enum Feature : std::size_t {
   signed_tokens,
   nondeterminism,
   greedy_user,
+  blocked_users,
+  tight_budget,
+  raft_thread,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
-    "transactions", "calls",        "timers",          "hostile_sessions", "streams",        "links",
-    "snapshots",    "late_syncs",   "standalone",      "sleeping",         "kills",          "network_faults",
-    "disk_faults",  "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",    "crashing_handler",
-    "websockets",   "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism", "greedy_user"};
+    "transactions",  "calls",        "timers",          "hostile_sessions", "streams",        "links",
+    "snapshots",     "late_syncs",   "standalone",      "sleeping",         "kills",          "network_faults",
+    "disk_faults",   "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",    "crashing_handler",
+    "websockets",    "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism", "greedy_user",
+    "blocked_users", "tight_budget", "raft_thread"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -169,6 +174,8 @@ Setup setup_of(const Features& has, std::uint64_t seed) {
   setup.has_websockets = has[websockets];
   setup.has_signed_tokens = has[signed_tokens];
   setup.has_few_resources = has[greedy_user];
+  setup.has_tight_budget = has[tight_budget];
+  setup.has_raft_thread = has[raft_thread];
   if (has[rate_limits]) setup.rate_limit = 200;
   if (has[standalone]) setup.groups[1].size = 0;
   if (seed % 2 == 0) setup.groups[1].durability = has[standalone] ? Durability::none : Durability::fsync;
@@ -191,6 +198,7 @@ class Site {
         operator_(members_, linked.below(UINT64_MAX), [](std::uint32_t) {}) {
     members_.set_idling(has[sleeping] ? SimulatedMembers::Idling::sleep : SimulatedMembers::Idling::spin);
     if (has[signed_tokens]) token_client_.emplace(linked, group, has[websockets], !has[clock_faults]);
+    if (has[blocked_users]) users_.emplace(members_, linked.below(UINT64_MAX));
     if (is_standalone()) members_.oracle().disable_state_checks();  // The final replay compares its hashes.
   }
 
@@ -200,6 +208,14 @@ class Site {
     if (has_[live_queries]) watcher_.step();
     if (token_client_) token_client_->step();
     if (linked_.below(200) == 0) supervise();
+    step_blocks();
+  }
+
+  void step_blocks() {
+    if (!users_ || !linked_.has_load) return;
+    users_->step();
+    const Principal user = 1 + linked_.below(BlockedUsers::count);
+    if (linked_.below(500) == 0 && users_->is_confirmed(user)) users_->change(user, linked_.below(2) == 0);
   }
 
   void inject_faults() {
@@ -237,6 +253,23 @@ class Site {
     if (has_[live_queries]) watcher_.check_last_result();
     totals["watched_results"] += watcher_.results;
     totals["replaced_learners"] += replaced_learners_;
+    if (has_[tight_budget])
+      totals["spent_budgets"] += linked_.leader_metric(group_, "lockstep_poll_budgets_spent_total");
+    check_blocks(totals);
+  }
+
+  void check_blocks(Totals& totals) {
+    if (!users_) return;
+    if (linked_.may_have_undone(group_)) users_->repeat_changes();
+    users_->forget_answers();
+    const auto have_all_answered = [&] {
+      users_->step();
+      return users_->have_all_answered();
+    };
+    if (!linked_.run_until(have_all_answered, 5s))
+      members_.oracle().report_violation(invariant::blocks_hold, "a member has not answered a user");
+    if (!users_->failure().empty()) members_.oracle().report_violation(invariant::blocks_hold, users_->failure());
+    for (const auto& [name, count] : std::exchange(users_->totals, {})) totals[name] += count;
   }
 
   void check_outages() {
@@ -304,6 +337,7 @@ class Site {
   Subscriber subscriber_;
   Watcher watcher_;
   std::optional<TokenClient> token_client_;
+  std::optional<BlockedUsers> users_;
   FaultInjector injector_;
   SimulatedOperator operator_;
   bool has_faults_ = true;
@@ -323,7 +357,7 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
   Site sites[] = {{linked, 0, has}, {linked, 1, has}};
   linked.run_until([&] { return std::min(linked.replies[0], linked.replies[1]) > 50; });
   std::optional<GreedyUser> greedy;
-  if (has[greedy_user]) greedy.emplace(linked, has[signed_tokens]);
+  if (has[greedy_user]) greedy.emplace(linked, totals);
   linked.before_step = [&] {
     std::ranges::for_each(sites, &Site::step);
     if (greedy) greedy->step();
@@ -332,6 +366,7 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
     if (credit.cents() != poison_cents) return;
     for (Site& site : sites) site.on_poison(cx);
   };
+  if (greedy) greedy->take_everything();
   const std::uint64_t poison_step = has[crashing_handler] ? linked.below(steps) : steps;
   for (std::uint64_t step = 0; step != steps && linked.violation().empty(); ++step) {
     // Both groups need a leader for a call to cross, so each then gets half of the usual faults.
@@ -355,12 +390,15 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
     totals["held_events"] += std::ssize(linked.results[group].held);
     totals["lost_batches"] += static_cast<std::int64_t>(linked.groups[group].oracle().lost_entries());
   }
-  if (greedy && linked.violation().empty()) greedy->check(totals);
+  if (greedy && linked.violation().empty()) greedy->check(!has[clock_faults]);
   greedy.reset();
   // This comes last, because it turns off the oracle that compares the members' hashes.
   if (has[nondeterminism] && linked.violation().empty()) {
     const FaultKinds faults{has[kills], has[network_faults], false, false, has[volume_failures]};
-    DivergenceIncidents(linked, linked.below(2), faults, totals).run();
+    const std::size_t group = linked.below(2);
+    linked.before_step = [&] { sites[group].step_blocks(); };
+    DivergenceIncidents(linked, group, faults, totals).run();
+    sites[group].check_blocks(totals);
   }
   return linked.violation();
 }
@@ -392,10 +430,27 @@ TEST_CASE("the guarantees hold when features meet") {
   if (seeds < 40) return;
   CHECK(std::ranges::min(meetings) >= seeds / 20);
   CHECK(totals["answers"] > 100 * seeds);
-  for (const char* count :
-       {"full_links", "skips", "held_events", "limited", "watched_results", "fetch_steps", "lossless_resumptions",
-        "breaks", "denied_requests", "denied_watches", "evicted_connections", "evicted_sessions"})
-    CHECK(totals[count] > 0);
+  for (const char* count : {"full_links",
+                            "skips",
+                            "held_events",
+                            "limited",
+                            "watched_results",
+                            "fetch_steps",
+                            "lossless_resumptions",
+                            "breaks",
+                            "denied_requests",
+                            "denied_watches",
+                            "evicted_connections",
+                            "evicted_sessions",
+                            "denied_requests_under_faults",
+                            "denied_watches_under_faults",
+                            "evicted_connections_under_faults",
+                            "modest_replies",
+                            "admitted_users",
+                            "rejected_users",
+                            "disconnected_users",
+                            "spent_budgets"})
+    CHECK_MESSAGE(totals[count] > 0, std::string(count));
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);
 }
 

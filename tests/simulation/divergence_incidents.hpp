@@ -25,7 +25,10 @@ class DivergenceIncidents {
         totals_(totals) {
     members_.oracle().disable_state_checks();
     before_report = std::bind_front(&DivergenceIncidents::on_report, this);
-    linked.before_step = [this] { check_replies(); };
+    linked.before_step = [this, others = linked.before_step] {
+      check_replies();
+      others();
+    };
   }
   ~DivergenceIncidents() {
     before_report = nullptr;

@@ -26,6 +26,7 @@
 #include "runtime/perimeter/credentials_file.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 #include "runtime/testing/token_issuer.hpp"
+#include "tests/simulation/blocked_users.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulator/fault_injector.hpp"
 
@@ -330,6 +331,8 @@ struct Setup {
   bool repeats_connection_ids = false;           ///< Plants a bug: the IDs depend only on the data directory.
   bool has_signed_tokens = false;                ///< The nodes accept those of token_issuer().
   bool has_few_resources = false;                ///< One client can reach each limit of group 0 in a short time.
+  bool has_tight_budget = false;                 ///< A poll serves only a few connections, so that they take turns.
+  bool has_raft_thread = false;                  ///< Each member runs Raft on a thread without clients.
   std::vector<const char*> payments = {"link"};  ///< What the customers put in Transfer::region. "link" is any group.
 };
 
@@ -348,7 +351,7 @@ class LinkedGroups {
       : relays(relay_count), setup_(std::move(setup)), random_(seed), skew_(skew) {
     const std::string credentials = fmt::format("{} {}\n10 {}\n11 {}\n", relay_principal, token_id(relay_token),
                                                 token_id(greedy_token), token_id(modest_token));
-    REQUIRE(write_text_file(scratch_ + "/credentials", credentials, 0600));
+    REQUIRE(write_text_file(scratch_ + "/credentials", credentials + BlockedUsers::credentials(), 0600));
     ClientAccess::Options access{.credentials = scratch_ + "/credentials", .allows_anonymous = true};
     if (setup_.has_signed_tokens) {
       access.issuers = {{scratch_ + "/jwks", TokenIssuer::rules()}};
@@ -368,17 +371,7 @@ class LinkedGroups {
         if (setup_.repeats_connection_ids) config.route_seed = 0;
         if (group == 0) config.rate_limit_exempt = std::to_string(relay_principal);
         config.genesis.max_rounds = max_rounds;
-        // Most of a run would otherwise go into clearing the memory of starting nodes.
-        config.max_connections = 256;
-        config.evidence_bytes = 1U << 20U;
-        config.genesis.message_bytes = config.genesis.handler_write_bytes = 512U << 10U;
-        config.genesis.reply_bytes = 16U << 20U;
-        if (setup_.has_few_resources && group == 0) {
-          config.max_connections = 64;
-          config.max_subscriptions = 100;
-          config.genesis.max_sessions = 128;
-          config.genesis.reply_bytes = 1U << 20U;
-        }
+        set_resources(group, config);
         if (restored_ids_[group].empty()) return;
         config.cluster_name = restored_ids_[group];
         config.cluster_bootstrap = false;
@@ -511,9 +504,22 @@ class LinkedGroups {
     may_have_lost[group] = true;
     start_group(group);
   }
+  [[nodiscard]] const Setup& setup() const { return setup_; }
   [[nodiscard]] const Application& application() const { return program(setup_.has_transactions); }
   [[nodiscard]] MemoryDisk leader_disk(std::size_t group) {
     return groups[group].at(*groups[group].leader()).disk().copy();
+  }
+  /// Returns 0 if the group has no leader.
+  [[nodiscard]] std::int64_t leader_metric(std::size_t group, const std::string& name) {
+    const auto leader = groups[group].leader();
+    if (!leader) return 0;
+    const std::string text = groups[group].at(*leader).node().admin_handlers().metrics();
+    const std::size_t at = text.find("\n" + name + " ");
+    REQUIRE(at != std::string::npos);
+    return std::stoll(text.substr(at + name.size() + 2));
+  }
+  [[nodiscard]] bool may_have_undone(std::size_t group) {
+    return may_have_lost[group] || groups[group].oracle().loss_reports() != 0;
   }
 
   /// Replays one group alone, compares its hashes, and adds its offices to `totals`.
@@ -584,6 +590,25 @@ class LinkedGroups {
   std::function<void()> before_step;
 
  private:
+  void set_resources(std::size_t group, NodeConfig& config) const {
+    // Most of a run would otherwise go into clearing the memory of starting nodes.
+    config.max_connections = 256;
+    config.evidence_bytes = 1U << 20U;
+    config.genesis.message_bytes = config.genesis.handler_write_bytes = 512U << 10U;
+    config.genesis.reply_bytes = 16U << 20U;
+    if (setup_.has_few_resources && group == 0) {
+      config.max_connections = 64;
+      config.max_subscriptions = 100;
+      config.genesis.max_sessions = 128;
+      config.genesis.reply_bytes = 1U << 20U;
+    }
+    if (setup_.has_tight_budget) config.poll_budget_bytes = 1;
+    if (setup_.has_raft_thread) {
+      config.perimeters = std::max(config.perimeters, 2U);
+      config.has_clients_on_all_threads = false;
+    }
+  }
+
   void violate(std::string_view invariant, std::string text) {
     groups[0].oracle().report_violation(invariant, std::move(text));
   }
@@ -625,13 +650,12 @@ class LinkedGroups {
     for (std::size_t group = 0; group != 2; ++group) {
       const std::set<std::uint64_t> history = add_totals(leader_disk(group), totals, results[group].limited);
       ClusterOracle& oracle = groups[group].oracle();
-      const bool may_have_undone = may_have_lost[group] || oracle.loss_reports() != 0;
       if (totals["limited_but_run"] != 0) oracle.report_violation(invariant::limited_never_ran, text_of(totals));
-      if (results[group].has_gone_back && !may_have_undone)
+      if (results[group].has_gone_back && !may_have_undone(group))
         oracle.report_violation(invariant::live_queries_follow, "a result went back, and no node has reported a loss");
       if (!std::ranges::includes(history, results[group].held))
         oracle.report_violation(invariant::results_are_final, "an event of a held stream was undone");
-      if (!may_have_undone && !std::ranges::includes(history, results[group].acknowledged))
+      if (!may_have_undone(group) && !std::ranges::includes(history, results[group].acknowledged))
         oracle.report_violation(invariant::results_are_final,
                                 "a reply or an event was undone, and no node has reported a loss");
     }

@@ -31,8 +31,8 @@ class TokenClient {
   /// Call once the group is quiet.
   void check(Totals& totals) {
     totals["resumed_with_new_token"] += resumed_;
-    const bool may_have_lost = linked_.may_have_lost[group_] || members_.oracle().loss_reports() != 0;
-    if (has_changed_session_ && has_true_clocks_ && !may_have_lost) violate("a new token did not resume the session");
+    if (has_changed_session_ && has_true_clocks_ && !linked_.may_have_undone(group_))
+      violate("a new token did not resume the session");
   }
 
  private:

@@ -8,13 +8,21 @@
 
 namespace lockstep::linked_groups {
 
+inline bool is_error_or_goodbye(const ReadFrame& received) {
+  return received.header.kind == wire::FrameKind::error || received.header.kind == wire::FrameKind::goodbye;
+}
+
 /// A connection that speaks the native protocol without the client library.
 class RawConnection {
  public:
   explicit RawConnection(SimulatedMembers& members) : members_(members) {}
 
-  [[nodiscard]] bool is_open() const {
-    return members_.is_up(member_) && members_.starts(member_) == start_ && socket_.is_open();
+  [[nodiscard]] bool is_open() const { return is_same_process() && socket_.is_open(); }
+  /// Returns true if a running node has closed the connection, and has given no reason since the last read().
+  [[nodiscard]] bool was_dropped() {
+    if (!is_same_process() || socket_.is_open()) return false;
+    start_ = 0;
+    return std::ranges::none_of(frames_of(socket_.read()), is_error_or_goodbye);
   }
   void close() {
     if (is_open()) socket_.close();
@@ -36,6 +44,8 @@ class RawConnection {
   }
 
  private:
+  [[nodiscard]] bool is_same_process() const { return members_.is_up(member_) && members_.starts(member_) == start_; }
+
   SimulatedMembers& members_;
   std::uint32_t member_ = 0;
   std::uint64_t start_ = 0;

@@ -42,6 +42,7 @@ inline constexpr std::string_view live_queries_follow =
     "a live query's results are true, in order, and end with the last";
 inline constexpr std::string_view limited_never_ran = "a request that a client reports as limited has not run";
 inline constexpr std::string_view fair_shares = "one principal cannot take the service from another";
+inline constexpr std::string_view blocks_hold = "members admit exactly the principals that are not blocked";
 inline constexpr std::string_view few_outages = "one faulty handler causes few outages";
 inline constexpr std::string_view links_drain = "all calls between groups complete after faults stop";
 inline constexpr std::string_view tokens_expire = "an expired token ends its connection, but not its session";

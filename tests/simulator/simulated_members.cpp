@@ -438,6 +438,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   it.hash_log_read_bytes = sizeof(HashLogHeader);
   ++it.starts;
   config.route_seed = ++total_starts_;
+  config.has_clients_on_all_threads = true;
   it.may_fail = it.failed = it.is_watched = false;
   // Small sizes make a short run reach the limits.
   config.segment_bytes = 1 << 20;
@@ -518,7 +519,7 @@ void SimulatedMembers::poll_runner(std::uint32_t member, std::size_t index) {
   SimulatedNode& node = at(member);
   Runner& runner = *node.node().runners()[index];
   if (idling_ == Idling::sleep) {
-    const bool has_input = index < node.config().perimeters && node.network(index).may_have_events();
+    const bool has_input = index < node.config().perimeters && node.network_of_thread(index).may_have_events();
     runner.poll_unless_asleep(has_input || (index == 0 && node.disk().in_flight() != 0));
   } else if (idling_ == Idling::spin) {
     runner.poll_while_spinning();

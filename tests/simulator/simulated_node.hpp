@@ -38,7 +38,11 @@ class SimulatedNode {
   [[nodiscard]] const NodeConfig& config() const { return config_; }
   [[nodiscard]] lockstep::Node& node() { return *node_; }
   /// Returns the network of the client I/O thread that serves the client with this number.
-  [[nodiscard]] FakeNetwork& network(std::uint64_t client = 0) { return *networks_[client % networks_.size()]; }
+  [[nodiscard]] FakeNetwork& network(std::uint64_t client = 0) {
+    const std::uint32_t first = config_.first_thread_with_clients();
+    return network_of_thread(first + client % (networks_.size() - first));
+  }
+  [[nodiscard]] FakeNetwork& network_of_thread(std::size_t index) { return *networks_[index]; }
   [[nodiscard]] MemoryDisk& disk() { return disk_; }
 
  private:

@@ -8,6 +8,7 @@
 
 #include <array>
 #include <atomic>
+#include <deque>
 #include <filesystem>
 #include <string>
 #include <string_view>
@@ -16,6 +17,7 @@
 
 #include "bank.hpp"
 #include "base/testing/results.hpp"
+#include "base/text_file.hpp"
 #include "clients/cpp/socket.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
@@ -24,8 +26,11 @@
 #include "lockstep/client.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/replay.hpp"
+#include "runtime/io/sockets.hpp"
+#include "runtime/perimeter/connection.hpp"
 #include "server/admin/admin_client.hpp"
 #include "server/node/node.hpp"
+#include "server/startup/release_switch.hpp"
 
 namespace lockstep::node_threads_test {
 
@@ -170,6 +175,61 @@ TEST_CASE("a cancelled startup stops replaying and the next startup succeeds") {
   const auto opened = open(0);
   REQUIRE_MESSAGE(opened, opened.error().message);
   CHECK(asked > 2);
+}
+
+/// Opens the listeners of a release that has clients on all of its threads, and puts their ports into `config`.
+ReleaseHandover listen_on_all_threads(NodeConfig& config, std::size_t threads) {
+  ReleaseHandover handover;
+  handover.clients.resize(threads);
+  for (ClientSockets& thread : handover.clients) {
+    for (std::string* const address : {&config.listen, &config.resp}) {
+      io::Endpoint at = must(parse_endpoint(*address));
+      at.shared = threads > 1;
+      at.is_first = at.port == 0;
+      io::ListeningSocket listener = must(io::open_listener(at));
+      *address = listener.bound.text();
+      thread.listeners.push_back(std::move(listener.socket));
+    }
+  }
+  handover.clients[0].listeners.push_back(must(io::open_listener({.host = config.ipc, .is_local = true})).socket);
+  return handover;
+}
+
+bool answers_ping(client::ClientSocket& socket, std::chrono::steady_clock::time_point deadline) {
+  constexpr std::string_view ping = "PING\r\n";
+  std::array<std::byte, 1> first{};
+  return socket.write(std::as_bytes(std::span(ping))) && socket.wait(false, deadline) && socket.read(first) &&
+         first[0] == std::byte{'+'};
+}
+
+TEST_CASE("an upgrade that moves the clients off Raft's thread keeps the connections that await accept") {
+  for (const std::size_t previous_threads : {1U, 2U}) {
+    CAPTURE(previous_threads);
+    const ScratchDirectory directory;
+    NodeConfig config = threaded_config(directory.path() + "/data");
+    config.ipc = directory.path() + "/ipc";
+    config.cluster_node = 1;
+    config.cluster_name = "upgraded";
+    config.cluster_members = "1=127.0.0.1:7100";
+    config.cluster_listen = "127.0.0.1:0";
+    config.cluster_bootstrap = true;
+    config.cluster_key = directory.path() + "/key";
+    REQUIRE(write_text_file(config.cluster_key, std::string(32, 'k'), 0600));
+    ReleaseHandover handover = listen_on_all_threads(config, previous_threads);
+    std::filesystem::create_hard_link(config.ipc, config.ipc + ".old");
+    const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(120);
+    const std::uint16_t port = must(parse_endpoint(config.resp)).port;
+    std::deque<client::ClientSocket> waiting;
+    for (int i = 0; i != 32; ++i) waiting.push_back(client::ClientSocket::connect("127.0.0.1", port, deadline).value());
+
+    SystemClock clock;
+    const auto node =
+        must(Node::open(bank_and_store(), config, clock, std::bind_front(io::make_reactor, config.io), {}, &handover));
+    node->start();
+    CHECK(std::ranges::count_if(waiting, [&](auto& each) { return answers_ping(each, deadline); }) == 32);
+    CHECK(std::filesystem::hard_link_count(config.ipc) == 2);  // A new listener would have replaced the file.
+    CHECK(node->stop());
+  }
 }
 
 TEST_CASE("a configuration that exceeds host memory fails before allocating and leaves no data directory") {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <fmt/format.h>
+#include <sys/socket.h>
 
 #include <algorithm>
 #include <atomic>
@@ -44,6 +45,41 @@ std::uint32_t executor_of_actor(const void* execution, const ShortAddress& actor
 int next_listener(const Perimeter& perimeter, const ClientSockets& inherited) {
   const std::size_t index = perimeter.listener_count();
   return index < inherited.listeners.size() ? inherited.listeners[index].get() : -1;
+}
+
+/// Removes the listener of the shared-memory clients from the previous release's sockets.
+Descriptor take_local_listener(std::vector<ClientSockets>& inherited) {
+  for (ClientSockets& each : inherited) {
+    if (each.listeners.empty()) continue;
+    int domain = 0;
+    socklen_t size = sizeof domain;
+    ::getsockopt(each.listeners.back().get(), SOL_SOCKET, SO_DOMAIN, &domain, &size);
+    if (domain != AF_UNIX) continue;
+    Descriptor local = std::move(each.listeners.back());
+    each.listeners.pop_back();
+    return local;
+  }
+  return {};
+}
+
+/// Assigns the previous release's TCP sockets to the threads that have clients now. Closing a listener would reset the
+/// connections in its queue, so one thread may get the listeners of several.
+std::vector<ClientSockets> assign_to_threads(std::vector<ClientSockets> inherited, const NodeConfig& config) {
+  const std::size_t first = config.first_thread_with_clients();
+  const bool has_same_threads = inherited.size() == config.perimeters;
+  // The listener of a single thread was opened without SO_REUSEPORT, so additional threads could not share its port.
+  const bool keeps_listeners = has_same_threads || config.perimeters - first == 1;
+  const auto is_enabled = [&](const ClientPort& port) { return !(config.*port.address).empty(); };
+  const auto ports = std::ranges::count_if(client_ports, is_enabled);
+  std::vector<ClientSockets> assigned(config.perimeters);
+  for (std::size_t i = 0; i != inherited.size(); ++i) {
+    ClientSockets& heir = assigned[has_same_threads ? std::max(i, first) : first];
+    std::ranges::move(inherited[i].connections, std::back_inserter(heir.connections));
+    // A listener's position gives its port, and a handover that has timed out lacks the last ones.
+    if (keeps_listeners && std::ssize(heir.listeners) % ports == 0)
+      std::ranges::move(inherited[i].listeners, std::back_inserter(heir.listeners));
+  }
+  return assigned;
 }
 
 /// Writes two files on a separate thread: the hash log and the crash markers.
@@ -220,25 +256,19 @@ Result<void> ServingNode::prepare(ReleaseHandover& handover, bool is_handover) {
   const std::int64_t elected_by_ns = env_.clock.steady_ns() + std::int64_t{config_.election_ms} * 10 * 1'000'000;
   const bool has_led = handover.frozen_at_ns != 0;
   if (is_handover && !has_led) log_->replicator().defer_election(elected_by_ns);
-  // Drop the previous release's listeners if the number of client I/O threads has changed. With one thread, the
-  // listener was opened without SO_REUSEPORT, so additional threads could not share its port.
-  if (handover.clients.size() != config_.perimeters) {
-    for (ClientSockets& each : std::exchange(handover.clients, std::vector<ClientSockets>(config_.perimeters)))
-      std::ranges::move(each.connections, std::back_inserter(handover.clients[0].connections));
-  }
+  const Descriptor local_listener = take_local_listener(handover.clients);
+  std::vector<ClientSockets> inherited = assign_to_threads(std::exchange(handover.clients, {}), config_);
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
     make_perimeter(i);
-    ClientSockets inherited = std::move(handover.clients[i]);
-    if (i < first_with_clients_) {  // An earlier version may have had clients here.
-      std::ranges::move(inherited.connections, std::back_inserter(handover.clients[i + 1].connections));
-      continue;
-    }
-    perimeters_.back()->inherit(std::move(inherited.connections), has_led ? elected_by_ns : 0);
-    LOCKSTEP_TRY(listen_on_ports(*perimeters_.back(), inherited));
-    if (i != first_with_clients_ || config_.ipc.empty()) continue;
-    const io::Endpoint local{
-        .host = config_.ipc, .inherited = next_listener(*perimeters_[i], inherited), .is_local = true};
-    LOCKSTEP_TRY(perimeters_[i]->listen(local));
+    if (i < first_with_clients_) continue;
+    Perimeter& perimeter = *perimeters_.back();
+    perimeter.inherit(std::move(inherited[i].connections), has_led ? elected_by_ns : 0);
+    LOCKSTEP_TRY(listen_on_ports(perimeter, inherited[i]));
+    while (next_listener(perimeter, inherited[i]) >= 0) LOCKSTEP_TRY(listen_on_ports(perimeter, inherited[i]));
+  }
+  if (!config_.ipc.empty()) {
+    const io::Endpoint local{.host = config_.ipc, .inherited = local_listener.get(), .is_local = true};
+    LOCKSTEP_TRY(perimeters_[first_with_clients_]->listen(local));
   }
   member_.leadership().members.set(
       client_addresses(config_, member_.peer_address(), endpoints_[ClientPort::native], endpoints_[ClientPort::http]));

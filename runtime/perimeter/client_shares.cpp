@@ -39,7 +39,8 @@ std::vector<Connection*> ClientShares::slot_victims() {
   if (std::ranges::count(holders, true, &SlotHolder::is_reserved) <= limits_.reserved_connections)
     std::erase_if(holders, [](const SlotHolder& holder) { return holder.is_reserved; });
   if (holders.empty()) return {};
-  const std::size_t min_victims = holders.size() / 256 + 1;  // Each accept would otherwise list all connections.
+  // Listing all connections is slow, so a large table makes room for all accepts of a poll.
+  const std::size_t min_victims = std::min<std::size_t>(holders.size() / 256 + 1, io::accepts_per_poll);
   // If more than 1/16 of the connections are unauthenticated, evict only from those. A smaller number is normal,
   // because new clients need time to authenticate.
   holders = choose_slot_victims(unauthenticated.size() > holders.size() / 16 ? unauthenticated : holders, min_victims);

@@ -676,7 +676,7 @@ std::optional<Perimeter::Message> Perimeter::message_to_convert(const Connection
   connection->parked_bytes += frame.size();
   max_direct_bytes_ = 0;
   conversions_due_ns_ = now_.steady_ns;
-  if (connection->parked_bytes > options_.max_output_bytes) cut_off(*connection);
+  if (!is_page) ClientShares::fit_window(*connection, reply.length);
   limit_memory(*connection);
   return true;
 }
@@ -684,6 +684,10 @@ std::optional<Perimeter::Message> Perimeter::message_to_convert(const Connection
 /// Delivers parked replies until one needs a conversion, and starts that. Clients take turns, and so do the connections
 /// of each client. A turn ends with a large reply.
 int Perimeter::serve_parked() {
+  if (polls_without_parked_ != 0) {
+    --polls_without_parked_;
+    return 0;
+  }
   int done = 0;
   for (; !parked_.empty() && !reply_runner_.is_busy() && !budget_.is_spent(); ++done) {
     auto turn = parked_.lower_bound(next_parked_client_);
@@ -692,7 +696,7 @@ int Perimeter::serve_parked() {
     Connection* const connection = connections_.find(turn->second);
     if (connection == nullptr || connection->is_closed()) {
       parked_.erase(turn);
-      ++next_parked_client_;
+      if (done == 0) ++next_parked_client_;  // The latest conversion may have been for this connection.
       continue;
     }
     const std::optional<Message> message = message_to_convert(*connection, connection->parked_replies.front());
@@ -710,6 +714,7 @@ int Perimeter::serve_parked() {
     if (connection->unsent_bytes() == 0) subscriptions_.resume(*connection);  // No send will resume them.
     limit_memory(*connection);
   }
+  if (done != 0 && budget_.is_spent()) polls_without_parked_ = 2;  // One for other replies, and one for input.
   if (parked_.empty()) max_direct_bytes_ = Conversion::max_inline_bytes;
   return done;
 }

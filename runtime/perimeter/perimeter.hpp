@@ -220,6 +220,7 @@ class Perimeter final : public Agent {
   ConversionRunner reply_runner_{options_.converts_on_threads};
   std::multimap<std::uint64_t, RouteId> parked_;  ///< The connections with parked replies, by the hash of their client.
   std::uint64_t next_parked_client_ = 0;          ///< The first entry of parked_ from this hash on has its turn.
+  int polls_without_parked_ = 0;
   std::size_t max_direct_bytes_ = Conversion::max_inline_bytes;  ///< Only a larger reply may have to be parked.
   std::int64_t conversions_due_ns_ = INT64_MAX;                  ///< Monotonic time at which to poll the runners.
 

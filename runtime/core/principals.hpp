@@ -7,13 +7,10 @@
 
 namespace lockstep {
 
-/// A signed token gives this principal or a higher one.
-inline constexpr Principal first_token_principal = first_user;
-
 /// Returns true for the principals that only the credentials file can give. They have a reserve of sessions and of
 /// stored replies.
 [[nodiscard]] constexpr bool has_reserve(Principal principal) {
-  return principal != anonymous && principal < first_token_principal;
+  return principal != anonymous && principal < first_user;
 }
 
 }  // namespace lockstep

@@ -66,7 +66,7 @@ class RandomClients {
   };
 
   std::uint64_t below(std::uint64_t bound) { return random_() % bound; }
-  Principal any_principal() { return below(2) * first_token_principal + below(2); }
+  Principal any_principal() { return below(2) * first_user + below(2); }
   RouteId new_route() { return route_id(1, 0, ++connections_); }
 
   void step() {
@@ -263,7 +263,7 @@ TEST_CASE("a principal or a session that floods the shards leaves room for other
 }
 
 constexpr Principal service = 1;
-constexpr Principal user = first_token_principal;
+constexpr Principal user = first_user;
 
 /// Lets principals claim memory in a store of the default size. The oracle is the record of what each was granted.
 class Contest {

@@ -193,11 +193,11 @@ Result<std::string> ClientAccess::read_credentials(CredentialTable& table) const
   const auto credentials = LOCKSTEP_TRY(parse_credentials(text, options_.credentials));
   table = {.principals = {}, .keys = table.keys};
   for (const Credential& each : credentials) {
-    if (has_jwks() && each.principal >= first_token_principal)
+    if (has_jwks() && each.principal >= first_user)
       return fail(
           ErrorCode::usage,
           fmt::format("{}:{}: the principal must be below {}, because signed tokens (--jwks) use the higher ones",
-                      options_.credentials, each.line, first_token_principal));
+                      options_.credentials, each.line, first_user));
     table.principals.emplace(each.id, each.principal);
     table.has_certificates |= each.is_certificate();
   }

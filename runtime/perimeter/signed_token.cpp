@@ -220,7 +220,7 @@ bool has_expired(const Json& claims, std::int64_t now_ns) {
 /// "007" may be different users.
 Principal principal_of_number(std::string_view text) {
   const std::optional<std::uint64_t> number = parse_decimal<std::uint64_t>(text);
-  return number && *number <= max_principal_claim ? first_token_principal + *number : anonymous;
+  return number && *number <= max_principal_claim ? first_user + *number : anonymous;
 }
 
 /// Actors store the result, so this function must never change. Jansson rejects a string with a NUL character.

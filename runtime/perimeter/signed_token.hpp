@@ -29,14 +29,13 @@
 #include "base/error.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/siphash.hpp"
-#include "runtime/core/principals.hpp"
 #include "runtime/perimeter/authentication.hpp"
 
 namespace lockstep {
 
 inline constexpr std::uint64_t max_principal_claim = 9'000'000'000'000'000'000U;
 inline constexpr Principal first_hashed_principal = Principal{1} << 63U;
-static_assert(first_token_principal + max_principal_claim < first_hashed_principal);
+static_assert(first_user + max_principal_claim < first_hashed_principal);
 
 inline constexpr std::size_t max_signed_token_bytes = 16U << 10U;
 

@@ -81,7 +81,7 @@ TEST_CASE("a connection waits for the verifier with its input buffered, while ot
   CHECK(it.poll_verifier() == 1);
   CHECK(it.node.perimeter.may_have_work());
   const auto ok = it.finish(waiting).at(0).as<wire::HelloOk>();
-  CHECK(ok.principal == first_token_principal + 42);
+  CHECK(ok.principal == first_user + 42);
   CHECK(it.finish(waiting).at(0).header.kind == FrameKind::reply);
 }
 

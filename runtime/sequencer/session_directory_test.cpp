@@ -106,7 +106,7 @@ TEST_CASE("a new session evicts only those of the largest principal outside the 
     SessionDirectory directory(100);
     ShareModel model;
     for (std::uint64_t session = 1; session != 600; ++session) {
-      const Principal kinds[] = {first_token_principal + random() % (seed * seed), first_token_principal, random() % 4};
+      const Principal kinds[] = {first_user + random() % (seed * seed), first_user, random() % 4};
       const Principal opener = kinds[random() % (1 + seed % 3)];
       if (directory.size() == 80) {
         const std::uint64_t victim = directory.choose_victims(opener).at(0).session;
@@ -130,7 +130,7 @@ TEST_CASE("among many principals with one session each, idle ones are evicted fr
   SessionDirectory directory(100);
   for (std::uint64_t session = 1; session <= 1000; ++session) {
     directory.touch(session, session % 10 == 0 ? 1 : 2);
-    directory.set_owner(session, {.principal = first_token_principal + session});
+    directory.set_owner(session, {.principal = first_user + session});
   }
   for (int i = 0; i != 30; ++i) {
     const auto victims = directory.choose_victims(1);

@@ -312,11 +312,11 @@ std::vector<Result<void>> ServingNode::reload() {
 
 Result<void> ServingNode::make_token_verifier() {
   const ActorType* const link = env_.application.actor(detail::link_type);
-  if (link != nullptr && link->relay >= first_token_principal)
+  if (link != nullptr && link->relay >= first_user)
     return fail(ErrorCode::usage,
                 fmt::format("the relay's principal in GroupLink must be below {}, because signed tokens (--jwks) use "
                             "the higher ones",
-                            first_token_principal));
+                            first_user));
   tokens_ = std::make_unique<TokenVerifier>(*access_, state_->genesis().hash_secret,
                                             [this] { return log_->clock().real_or_wall_ns(); });
   return {};

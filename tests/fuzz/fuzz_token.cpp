@@ -27,7 +27,7 @@ bool accepts(const KeySet& keys, std::string_view token) {
   const std::optional<std::string> issuer = claimed_issuer(token);
   if (verified.outcome != Authentication::accepted) return false;
   LOCKSTEP_ASSERT(issuer == TokenIssuer::rules().issuer, "a token must select the keys that accept it");
-  LOCKSTEP_ASSERT(verified.principal >= first_token_principal, "a token must not get a listed principal");
+  LOCKSTEP_ASSERT(verified.principal >= first_user, "a token must not get a listed principal");
   LOCKSTEP_ASSERT(verified.expiry_ns > now_s * 1'000'000'000, "an accepted token must not have expired");
   return true;
 }

@@ -9,7 +9,7 @@ import unittest
 from pathlib import Path
 
 # With --token-principal-claim, a token's principal is this number plus the claim.
-first_token_principal = 10**12
+first_user = 10**12
 
 
 def base64url(data):

@@ -83,7 +83,7 @@ Result<DevToken> issue_dev_token(const std::string& directory, const std::string
                                         {"exp", now_s + 1 + expires_in_s}});  // now_s is rounded down.
   const std::string token =
       LOCKSTEP_TRY(sign_token(json_text(key), R"({"alg":"ES256","kid":"dev","typ":"JWT"})", claims));
-  return DevToken{token, first_token_principal + number};
+  return DevToken{token, first_user + number};
 }
 
 }  // namespace lockstep

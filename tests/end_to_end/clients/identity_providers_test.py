@@ -24,7 +24,7 @@ from node import Process, Redis, run, timeout_s, wait_until
 from programs import bank, kv, root
 from support import fails, run_json, serve, with_resp, write_certificate
 from token_connections import Native, connect_http, get, overload, token_expired, unauthenticated, verifications
-from tokens import Issuer, first_token_principal, require_signed_tokens
+from tokens import Issuer, first_user, require_signed_tokens
 
 with_http = ("--http", "127.0.0.1:0")
 trusting = {"SSL_CERT_FILE": "provider.pem"}
@@ -64,7 +64,7 @@ def test_issuers_share_no_key_and_no_principal(issuer, subject):
     command = bank, "credentials", "principal", "--subject", subject, "--admin"
     with serve(bank, "data", *flags) as node:
         first = Native(node.port("listen"), issuer.token(subject)).principal
-        assert (first == first_token_principal + 42) == (subject == "42")
+        assert (first == first_user + 42) == (subject == "42")
         assert run(*command, "127.0.0.1:1," + node.addresses["admin"]) == f"{first}\n"
     with serve(bank, "data", *flags, env=more_issuers({"second": other.jwks})) as node:
         port, admin = node.port("listen"), node.addresses["admin"]

@@ -11,7 +11,7 @@ from node import Node, Redis, run
 from programs import bank, kv, ledgers
 from support import Dev, contents, fails, reload, run_json, serve, with_resp
 from token_connections import Native, connect_http, get, no_session, token_expired, unauthenticated, verifications
-from tokens import Issuer, base64url, first_token_principal, require_signed_tokens
+from tokens import Issuer, base64url, first_user, require_signed_tokens
 
 with_http = ("--http", "127.0.0.1:0")
 
@@ -80,7 +80,7 @@ def test_http_requests_and_streams(issuer):
         assert json.load(get(connection, "", "/v1?access_token=" + token))["error"]["code"] == "unauthenticated"
         node.stop()
         assert_no_trace(node, "data", token)
-    assert f"principal {first_token_principal + 42}" in run(bank, "journal", "dump", "data")
+    assert f"principal {first_user + 42}" in run(bank, "journal", "dump", "data")
 
     with serve(bank, "streams", *issuer.flags, *with_http) as node:
 
@@ -174,7 +174,7 @@ def test_dev_issues_tokens(work, monkeypatch):
     with Dev(bank, "--free-ports", "--sign-in") as dev:
         port = int(dev.nodes[0]["native"].split(":")[1])
         assert dev.curl()["type"] and Native(port, "").error == unauthenticated
-        assert Native(port, run(bank, "dev", "token", "42").strip()).principal == first_token_principal + 42
+        assert Native(port, run(bank, "dev", "token", "42").strip()).principal == first_user + 42
         issued = run_json(bank, "dev", "token", "alice", "--data", dev.ready["data"])
         assert Native(port, issued["token"]).principal == issued["principal"] < 2**53
         dev.stop()

@@ -11,9 +11,9 @@ from node import run, timeout_s
 from programs import accounts, bank, kv, matching_engine, outbox, regions, tpcc, wallets
 from raw_session import RawSession, frame, request
 from support import serve
-from tokens import Issuer, first_token_principal, require_signed_tokens
+from tokens import Issuer, first_user, require_signed_tokens
 
-alice, bob = first_token_principal + 16, first_token_principal + 32
+alice, bob = first_user + 16, first_user + 32
 
 
 class Example:
@@ -22,7 +22,7 @@ class Example:
     def __init__(self, program):
         require_signed_tokens(program)
         issuer = Issuer("issuer")
-        self._tokens = {user: issuer.token(user - first_token_principal) for user in (alice, bob)}
+        self._tokens = {user: issuer.token(user - first_user) for user in (alice, bob)}
         flags = "--http", "127.0.0.1:0", "--token-principal-claim", "sub", "--allow-anonymous"
         self.node = serve(program, "data", *issuer.flags, *flags)
 

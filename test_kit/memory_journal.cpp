@@ -29,7 +29,8 @@ void MemoryJournal::add(const Message& message, std::span<const std::byte> paylo
   append({.message_type = message.message_type,
           .requester = message.requester,
           .request = message.request,
-          .ack_distance = message.ack_distance},
+          .ack_distance = message.ack_distance,
+          .user_reply_kib = message.user_reply_kib},
          message.prefix, message.target, payload, time_ns);
 }
 

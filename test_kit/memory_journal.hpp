@@ -32,6 +32,7 @@ class MemoryJournal {
     std::uint64_t request = 0;
     std::uint32_t ack_distance = 0;
     RecordPrefix prefix = {};
+    std::uint32_t user_reply_kib = 0;
   };
   /// Adds a record to the open batch. The timestamp is clamped so that it never decreases.
   void add(const Message& message, std::span<const std::byte> payload, std::int64_t time_ns);

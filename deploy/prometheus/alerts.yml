@@ -56,7 +56,9 @@ groups:
       - alert: LockstepShardNearlyFull
         expr: lockstep_shard_fullest_ratio >= 0.8
       - alert: LockstepStoredRepliesHigh
-        expr: lockstep_stored_reply_bytes / lockstep_stored_reply_limit_bytes >= 0.4
+        expr: >-
+          lockstep_stored_reply_bytes / lockstep_stored_reply_limit_bytes >= 0.4
+          or lockstep_user_reply_bytes / lockstep_user_reply_limit_bytes >= 0.4
         for: 1m
       - alert: LockstepSessionsNearlyFull
         expr: lockstep_sessions / lockstep_sessions_limit >= 0.8

@@ -8,7 +8,7 @@
 ///     +--------+------+-------+-----------+------+------------+--------------+-----+---------+---------+
 ///     | length | kind | flags | key units | zero | actor type | message type | key |requester| request |
 ///     +--------+------+-------+-----------+------+------------+--------------+-----+---------+---------+
-///     | ack distance | zero | seq | timestamp | RecordPrefix (optional) | string key (optional) | payload ...
+///     | ack distance |limit | seq | timestamp | RecordPrefix (optional) | string key (optional) | payload ...
 ///     +--------------+------+-----+-----------+-------------------------+-----------------------+
 ///      40             44     48    56          64
 ///
@@ -75,7 +75,8 @@ struct RecordHeader {
   Requester requester = {};        ///< None if the node generated the record.
   std::uint64_t request = 0;       ///< Request number within the session.
   std::uint32_t ack_distance = 0;  ///< The client no longer needs replies to requests below request - ack_distance.
-  std::uint32_t zero1 = 0;
+  /// In the first record of a batch, the limit on the stored replies of all users while the batch runs. 0 sets none.
+  std::uint32_t user_reply_kib = 0;
   std::uint64_t seq = 0;          ///< Sequence number. The journal's records are numbered consecutively from 1.
   std::int64_t timestamp_ns = 0;  ///< Unix time assigned by the sequencer; never decreases.
 };
@@ -83,7 +84,7 @@ static_assert(sizeof(RecordHeader) == 64 && alignof(RecordHeader) == 8);
 static_assert(offsetof(RecordHeader, kind) == 4 && offsetof(RecordHeader, actor_type) == 8);
 static_assert(offsetof(RecordHeader, message_type) == 12 && offsetof(RecordHeader, key) == 16);
 static_assert(offsetof(RecordHeader, requester) == 24 && offsetof(RecordHeader, request) == 32);
-static_assert(offsetof(RecordHeader, ack_distance) == 40 && offsetof(RecordHeader, zero1) == 44);
+static_assert(offsetof(RecordHeader, ack_distance) == 40 && offsetof(RecordHeader, user_reply_kib) == 44);
 static_assert(offsetof(RecordHeader, seq) == 48 && offsetof(RecordHeader, timestamp_ns) == 56);
 
 /// Returns the size of a record, including header and padding.

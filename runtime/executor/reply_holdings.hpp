@@ -7,7 +7,6 @@
 /// A count of 0 keeps its entry for the principal's next request. Each new entry reclaims a few such entries, so the
 /// memory is proportional to the highest number of counts that were in use. Executor thread only.
 
-#include <array>
 #include <cstdint>
 #include <optional>
 #include <vector>
@@ -37,7 +36,8 @@ class ReplyHoldings {
     entry.bytes += bytes;
     entries_[entry.total].bytes += bytes;
     counted_bytes_ += bytes;
-    if (has_reserve(principal)) service_bytes_[pool] += bytes;
+    if (has_reserve(principal)) totals_.service_bytes[pool] += bytes;
+    if (is_user(principal)) totals_.user_bytes[pool] += bytes;
   }
   void subtract(Principal principal, ReplyStore::Pool pool, std::uint32_t shard, std::uint64_t bytes) {
     add(principal, pool, shard, -bytes);
@@ -47,8 +47,7 @@ class ReplyHoldings {
   /// `used_bytes` that no principal holds counts as anonymous.
   [[nodiscard]] std::optional<HolderRanking> rank(std::uint64_t used_bytes);
   [[nodiscard]] std::uint64_t counted_bytes() const { return counted_bytes_; }
-  /// Returns what the principals with a reserve hold in each pool.
-  [[nodiscard]] const std::array<std::uint64_t, 2>& service_bytes() const { return service_bytes_; }
+  [[nodiscard]] const ReplyTotals& totals() const { return totals_; }
   /// Returns the number of entries, including free ones.
   [[nodiscard]] std::uint32_t capacity() const { return size_; }
 
@@ -90,7 +89,7 @@ class ReplyHoldings {
   std::uint64_t bucket_mask_ = 0;
   std::uint64_t max_buckets_;
   std::uint64_t counted_bytes_ = 0;
-  std::array<std::uint64_t, 2> service_bytes_ = {};
+  ReplyTotals totals_;
   std::uint32_t size_ = 1;
   std::uint32_t free_ = none;
   std::uint32_t last_checked_ = 0;  // By reclaim().

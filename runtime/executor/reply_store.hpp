@@ -18,10 +18,17 @@
 /// * The last quarter of the other borrowed memory, and that reserve, are only for principals that hold little in the
 ///   shard: at most four times the free memory per shard. This is a "dynamic threshold" (Choudhury and Hahne, IEEE/ACM
 ///   Transactions on Networking, 1998).
+/// * The threshold ignores another sixteenth of the small pool, which is thus left for minimum shares. A principal gets
+///   its minimum share of a shard while any memory is free. No record of a request may be discarded, so enough
+///   principals can fill any store. Minimum shares make that number linear in its size instead of logarithmic.
 ///
 /// With a sixteenth of the pool free, the threshold equals a shard's own part. A principal that is alone must hold more
-/// than that part to borrow. It therefore leaves about a sixteenth free besides the reserve, in whatever order it fills
-/// the shards.
+/// than that part to borrow. It therefore leaves about a sixteenth free besides both reserves, in whatever order it
+/// fills the shards.
+///
+/// A member may lack the memory for all this. The leader then writes a second limit into each batch, for all users
+/// together (RecordHeader::user_reply_kib). It has the same pools. In the second half of each, a user may hold only the
+/// free memory per shard. This limit can fall below what users already hold, so it does not apply to minimum shares.
 
 #include <array>
 #include <cstddef>
@@ -46,6 +53,12 @@ struct ReplyChunk {
 };
 static_assert(sizeof(ReplyChunk) == 128);
 
+/// What each class of principals holds, by pool.
+struct ReplyTotals {
+  std::array<std::uint64_t, 2> service_bytes = {};
+  std::array<std::uint64_t, 2> user_bytes = {};
+};
+
 /// The part of the store that a node's executors share. Thread-safe.
 class SharedReplyStore {
  public:
@@ -61,8 +74,8 @@ class SharedReplyStore {
   /// What an executor's shards held after one batch.
   struct Usage {
     std::array<std::uint64_t, 2> borrowed_bytes = {};  ///< By pool.
-    std::array<std::uint64_t, 2> service_bytes = {};   ///< By pool, what the principals with a reserve held.
-    std::uint64_t running = 0;                         ///< Requests that can get their reply in any later batch.
+    ReplyTotals totals = {};
+    std::uint64_t running = 0;  ///< Requests that can get their reply in any later batch.
   };
   struct History {
     SharedCursor count;         ///< Number of Usages published.
@@ -81,6 +94,8 @@ class ReplyStore {
  public:
   enum Pool : std::uint8_t { small, large };
   static constexpr std::uint32_t max_small_reply_bytes = 4096;
+  /// The memory that the record of one request counts for: its chunk, and its place in a queue and an index.
+  static constexpr std::uint64_t request_bytes = sizeof(ReplyChunk) + 16;
   enum class Room : std::uint8_t {
     yes,
     no,
@@ -95,23 +110,29 @@ class ReplyStore {
     std::uint64_t assured_bytes = 0;  ///< Must fit too, but is mostly returned at once. The threshold ignores it.
   };
 
-  [[nodiscard]] static constexpr std::uint64_t pool_bytes(const Limits& limits, Pool pool) {
-    return limits.reply_bytes / 4 * (pool == small ? 3 : 1);
+  [[nodiscard]] static constexpr std::uint64_t pool_bytes(std::uint64_t limit_bytes, Pool pool) {
+    return limit_bytes / 4 * (pool == small ? 3 : 1);
   }
 
   ReplyStore(const Limits& limits, SharedReplyStore& shared, std::uint32_t executor);
 
   /// `batch` must stay readable until end_batch().
-  void begin_batch(const BatchView& batch) { batch_ = batch; }
+  void begin_batch(const BatchView& batch) {
+    batch_ = batch;
+    const auto* const first = reinterpret_cast<const RecordHeader*>(batch.payload.data());
+    const std::uint32_t kib = batch.payload.size() >= sizeof(RecordHeader) ? first->user_reply_kib : 0;
+    if (kib != user_reply_kib_) [[unlikely]]
+      set_user_limit(kib);
+  }
   /// `running` is the number of this executor's requests that have no reply yet.
-  /// `service_bytes` is what the principals with a reserve hold in each pool.
-  void end_batch(std::uint64_t running, const std::array<std::uint64_t, 2>& service_bytes);
+  void end_batch(std::uint64_t running, const ReplyTotals& totals);
   /// Call once, after charging for the contents of a snapshot and before the first batch of any executor.
-  void resume(std::uint64_t running, const std::array<std::uint64_t, 2>& service_bytes);
+  void resume(std::uint64_t running, const ReplyTotals& totals);
 
-  /// Returns true if `bytes` more fit in the shard's own part, so that room() would agree for any client.
+  /// Returns true if `bytes` more fit in the shard's own part of both limits, so that room() would agree for any
+  /// client.
   [[nodiscard]] bool has_own_room(Pool pool, std::uint32_t shard, std::uint64_t bytes) const {
-    return used_bytes(pool, shard) + bytes <= own_bytes_[pool];
+    return used_bytes(pool, shard) + bytes <= unchecked_bytes_[pool];
   }
   /// Tells whether `shard` may grant a claim.
   [[nodiscard]] Room room(Pool pool, std::uint32_t shard, const Claim& claim);
@@ -147,11 +168,18 @@ class ReplyStore {
     std::uint64_t active_shards = 0;
     std::array<std::uint64_t, 2> free_bytes = {};  ///< What was not borrowed, including the reserve.
     std::array<std::uint64_t, 2> reserve_bytes = {};
+    std::array<std::uint64_t, 2> user_bytes = {};
+  };
+  /// What a shard held in a pool when it first checked the users' limit in a batch.
+  struct Baseline {
+    std::uint64_t batch = UINT64_MAX;
+    std::uint64_t used_bytes = 0;
   };
 
+  void set_user_limit(std::uint32_t kib);
+  [[nodiscard]] bool fits_user_limit(Pool pool, std::uint32_t shard, const Claim& claim, const Offer& offer);
   [[nodiscard]] std::optional<Offer> compute_offer();
-  [[nodiscard]] SharedReplyStore::Usage measure(std::uint64_t running,
-                                                const std::array<std::uint64_t, 2>& service_bytes);
+  [[nodiscard]] SharedReplyStore::Usage measure(std::uint64_t running, const ReplyTotals& totals);
   void take_list();
   void return_list();
 
@@ -161,6 +189,10 @@ class ReplyStore {
   std::array<std::uint64_t, 2> own_bytes_ = {};
   std::array<std::uint64_t, 2> lendable_bytes_ = {};  // Includes the reserve.
   std::array<std::uint64_t, 2> reserve_bytes_ = {};
+  std::array<std::uint64_t, 2> unchecked_bytes_ = {};  // See has_own_room().
+  std::uint64_t minimum_share_bytes_ = 0;              // Of the small pool, in each shard.
+  std::uint32_t user_reply_kib_ = 0;
+  std::vector<std::array<Baseline, 2>> baselines_;  // Indexed by shard and pool.
   SharedReplyStore& shared_;
   SharedReplyStore::History& history_;
   std::uint64_t batches_ = 0;  // Number of batches finished.

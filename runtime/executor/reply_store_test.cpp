@@ -49,6 +49,7 @@ class RandomClients {
   RandomClients(const Limits& limits, std::uint64_t seed) : load_(limits), random_(seed) {
     while (clients_.size() < max_sessions) clients_.push_back({load_.open_session_of(any_principal())});
     for (int batch = 0; batch < 60; ++batch) {
+      if (seed % 2 != 0) load_.set_user_reply_kib(static_cast<std::uint32_t>(batch % 4 * 24));
       if (batch % 10 == 0) actors_ = {below(32), 1 + below(2) * below(32)};
       for (std::uint64_t i = below(8) == 0 ? 0 : below(40); i != 0; --i) step();
       load_.seal();
@@ -272,9 +273,14 @@ class Contest {
 
   explicit Contest(ReplyStore::Pool pool) : pool_(pool) { store_.begin_batch({&batch_, {}}); }
 
-  [[nodiscard]] std::uint64_t pool_bytes() const { return ReplyStore::pool_bytes(limits, pool_); }
+  [[nodiscard]] std::uint64_t pool_bytes() const { return ReplyStore::pool_bytes(limits.reply_bytes, pool_); }
   [[nodiscard]] std::uint64_t total_bytes() const { return total_bytes_; }
-  void next_batch(std::uint32_t active_shards) { store_.end_batch(active_shards, {service_bytes_, service_bytes_}); }
+  void next_batch(std::uint32_t active_shards) {
+    store_.end_batch(active_shards, totals_);
+    store_.begin_batch({&batch_, object_bytes(record_)});
+  }
+  /// Applies from the next batch on.
+  void limit_users(std::uint64_t bytes) { record_.user_reply_kib = static_cast<std::uint32_t>(bytes >> 10U); }
   bool has_room(Principal principal, std::uint32_t shard, std::uint64_t bytes) {
     return store_.room(pool_, shard, {principal, held_[{principal, shard}], bytes}) == ReplyStore::Room::yes;
   }
@@ -285,7 +291,8 @@ class Contest {
         store_.charge(pool_, shard, bytes);
         held_[{principal, shard}] += bytes;
         total_bytes_ += bytes;
-        if (has_reserve(principal)) service_bytes_ += bytes;
+        if (has_reserve(principal)) totals_.service_bytes[pool_] += bytes;
+        if (is_user(principal)) totals_.user_bytes[pool_] += bytes;
       }
     }
   }
@@ -293,7 +300,8 @@ class Contest {
     const std::uint64_t bytes = std::exchange(held_[{principal, shard}], 0);
     store_.refund(pool_, shard, bytes);
     total_bytes_ -= bytes;
-    if (has_reserve(principal)) service_bytes_ -= bytes;
+    if (has_reserve(principal)) totals_.service_bytes[pool_] -= bytes;
+    if (is_user(principal)) totals_.user_bytes[pool_] -= bytes;
   }
   /// Runs batches with random sets of active shards, and calls act(shard) for each of those.
   void run(std::mt19937_64& random, const auto& act) {
@@ -313,7 +321,8 @@ class Contest {
   BatchHeader batch_;
   std::map<std::pair<Principal, std::uint32_t>, std::uint64_t> held_;
   std::uint64_t total_bytes_ = 0;
-  std::uint64_t service_bytes_ = 0;
+  ReplyTotals totals_;
+  RecordHeader record_;
 };
 
 TEST_CASE("one principal can use most of a pool, and leaves room in every shard and batch however it fills them") {
@@ -350,6 +359,7 @@ TEST_CASE("no number of users takes the reserve, even as a service returns parts
     contest.next_batch(Contest::limits.shards);
     for (std::uint32_t shard = 0; shard != Contest::limits.shards; ++shard) {
       for (int i = 0; i != 16; ++i) contest.take_all(++next_user, shard, 1U << 20U);
+      for (int i = 0; i != 256; ++i) contest.take_all(++next_user, shard, 1024);
       CHECK_FALSE(contest.has_room(++next_user, shard, 1024));
       CHECK(contest.has_room(service, shard, contest.pool_bytes() / 32 / Contest::limits.shards));
     }
@@ -365,6 +375,50 @@ TEST_CASE("a greedy user and then a greedy service leave room for other users") 
       contest.run(random, [&](std::uint32_t shard) { contest.take_all(greedy, shard, 1U << 20U); });
     contest.run(random, [&](std::uint32_t shard) { REQUIRE(contest.has_room(user + 1, shard, 8192)); });
   }
+}
+
+TEST_CASE("200 greedy users leave a minimum share in every shard") {
+  for (std::uint64_t seed = 0; seed != 2; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    Contest contest(ReplyStore::small);
+    contest.run(random, [&](std::uint32_t shard) {
+      for (Principal greedy = user + 1; greedy <= user + 200; ++greedy) contest.take_all(greedy, shard, 65'536);
+    });
+    contest.run(random,
+                [&](std::uint32_t shard) { REQUIRE(contest.has_room(user, shard, 8 * ReplyStore::request_bytes)); });
+    CHECK(contest.total_bytes() > contest.pool_bytes() / 8 * 7);
+  }
+}
+
+TEST_CASE("users stay near the limit of their batch, and one of them leaves room for the others") {
+  for (std::uint64_t seed = 0; seed != 8; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    Contest contest(seed % 2 == 0 ? ReplyStore::small : ReplyStore::large);
+    contest.limit_users(Contest::limits.reply_bytes / 8);
+    const std::uint64_t limit_bytes = contest.pool_bytes() / 8;
+    contest.run(random, [&](std::uint32_t shard) {
+      contest.take_all(user, shard, 65'536);
+      REQUIRE(contest.has_room(user + 1, shard, limit_bytes / 32 / Contest::limits.shards));
+    });
+    CHECK(contest.total_bytes() > limit_bytes / 5 * 2);
+    contest.run(random, [&](std::uint32_t shard) { contest.take_all(user + random() % 20, shard, 65'536); });
+    CHECK(contest.total_bytes() < limit_bytes / 4 * 5);
+  }
+}
+
+TEST_CASE("a limit below what users hold spares the minimum shares and the services, and ends with its batch") {
+  Contest contest(ReplyStore::small);
+  contest.take_all(user, 0, 65'536);
+  contest.limit_users(1U << 20U);
+  contest.next_batch(1);
+  CHECK(contest.has_room(user + 1, 0, 1024));
+  CHECK_FALSE(contest.has_room(user + 1, 0, 65'536));
+  CHECK(contest.has_room(service, 0, 65'536));
+  contest.limit_users(0);
+  contest.next_batch(1);
+  CHECK(contest.has_room(user + 1, 0, 65'536));
 }
 
 /// Sends the first request of a new session, or a request with a new key. Returns the verdict for its retry.
@@ -400,7 +454,7 @@ TEST_CASE("the sessions, keys and running requests of a principal count together
       const HolderRanking ranking = fixture->table().largest_holders().read();
       REQUIRE(ranking.largest().size() == 3);
       CHECK(ranking.largest()[0].principal == user);
-      CHECK(ranking.largest()[1].amount == SessionTable::request_bytes + 12'800);
+      CHECK(ranking.largest()[1].amount == ReplyStore::request_bytes + 12'800);
     }
   }
 }

@@ -120,7 +120,7 @@ void SessionTable::begin_batch(const BatchView& batch) {
 }
 
 void SessionTable::end_batch() {
-  store_.end_batch(running_, holdings_.service_bytes());
+  store_.end_batch(running_, holdings_.totals());
   has_evicted_.clear();
   if (queue_capacity_ > max_queue_capacity_) trim_queues();
 }
@@ -165,7 +165,7 @@ void SessionTable::audit() {
 void SessionTable::audit_holdings() const {
   std::uint64_t bytes = 0;
   const auto count = [&](const StoredReply* stored) {
-    bytes += request_bytes + (stored->has_chunks() ? chunk_bytes_for(stored->length) : 0);
+    bytes += ReplyStore::request_bytes + (stored->has_chunks() ? chunk_bytes_for(stored->length) : 0);
     if (stored->requester.is_key() && stored->state == RequestState::running) bytes += assured_bytes;
   };
   for (const auto& [number, session] : sessions_)
@@ -181,6 +181,7 @@ void SessionTable::audit_holdings() const {
     std::uint64_t bytes = 0;
     for (std::uint32_t shard = 0; shard != genesis_.shards; ++shard) bytes += store_.used_bytes(pool, shard);
     published_bytes_[pool].set(bytes);
+    published_user_bytes_[pool].set(holdings_.totals().user_bytes[pool]);
   }
   const auto ranking = holdings_.rank(published_bytes(ReplyStore::small) + published_bytes(ReplyStore::large));
   if (!ranking) return true;
@@ -244,7 +245,7 @@ void SessionTable::set_principal(Session& session, Principal principal) {
     if (principal != anonymous) holdings_.add(principal, pool, shard, bytes);
   };
   for (const StoredReply* const stored : unacknowledged(session)) {
-    move(ReplyStore::small, stored->shard, request_bytes);
+    move(ReplyStore::small, stored->shard, ReplyStore::request_bytes);
     if (stored->has_chunks()) move(pool_of(stored->length), stored->shard, chunk_bytes_for(stored->length));
   }
 }
@@ -253,7 +254,7 @@ void SessionTable::set_principal(Session& session, Principal principal) {
 [[gnu::noinline]] void SessionTable::release_acknowledged(const Session& session) {
   for (const StoredReply* const stored : unacknowledged(session)) {
     if (stored->request >= session.ack_below) return;
-    holdings_.subtract(session.principal, ReplyStore::small, stored->shard, request_bytes);
+    holdings_.subtract(session.principal, ReplyStore::small, stored->shard, ReplyStore::request_bytes);
   }
 }
 
@@ -292,7 +293,7 @@ RequestAdmission SessionTable::admit(Session& session, const RecordHeader& recor
 }
 
 inline RequestAdmission SessionTable::append(Session& session, const RecordHeader& record, std::uint32_t shard) {
-  if (!store_.has_own_room(ReplyStore::small, shard, request_bytes)) [[unlikely]] {
+  if (!store_.has_own_room(ReplyStore::small, shard, ReplyStore::request_bytes)) [[unlikely]] {
     const Room room = room_for_request(session, record, shard);
     if (room != Room::yes) return {room == Room::no ? Verdict::no_capacity : Verdict::undecided};
   }
@@ -311,7 +312,7 @@ inline RequestAdmission SessionTable::append(Session& session, const RecordHeade
 [[gnu::noinline]] Room SessionTable::room_for_request(const Session& session, const RecordHeader& record,
                                                       std::uint32_t shard) {
   return store_.room(ReplyStore::small, shard,
-                     claim_of(session, ReplyStore::small, shard, request_bytes, record.ack_distance));
+                     claim_of(session, ReplyStore::small, shard, ReplyStore::request_bytes, record.ack_distance));
 }
 
 /// An anonymous session is assumed to hold `bytes` for each of the `window` earlier requests. The number of requests
@@ -323,7 +324,7 @@ ReplyStore::Claim SessionTable::claim_of(const Session& session, ReplyStore::Poo
 }
 
 [[gnu::noinline]] void SessionTable::hold_request(Principal principal, std::uint32_t shard) {
-  holdings_.add(principal, ReplyStore::small, shard, request_bytes);
+  holdings_.add(principal, ReplyStore::small, shard, ReplyStore::request_bytes);
 }
 
 [[gnu::noinline]] void SessionTable::make_queue_room(Session& session) {
@@ -357,9 +358,10 @@ ReplyStore::Claim SessionTable::claim_of(const Session& session, ReplyStore::Poo
       key_waiters_.emplace(known, prefix.route);
     return duplicate_of(*known);
   }
-  if (!store_.has_own_room(ReplyStore::small, shard, request_bytes + assured_bytes)) {
+  if (!store_.has_own_room(ReplyStore::small, shard, ReplyStore::request_bytes + assured_bytes)) {
     const std::uint64_t held = holdings_.held(use.principal, ReplyStore::small, shard);
-    const Room room = store_.room(ReplyStore::small, shard, {use.principal, held, request_bytes, assured_bytes});
+    const Room room =
+        store_.room(ReplyStore::small, shard, {use.principal, held, ReplyStore::request_bytes, assured_bytes});
     if (room != Room::yes) return {room == Room::no ? Verdict::keys_full : Verdict::undecided};
   }
   StoredReply& stored = create(header.requester, header.request, prefix.route, shard);
@@ -395,7 +397,7 @@ StoredReply*& SessionTable::bucket_of(Requester requester, std::uint64_t request
     // The limit bounds the number of keys, so the index never needs to grow. Only its used pages take memory.
     constexpr std::uint64_t keys_per_bucket = 4;
     keys_.resize(genesis_.shards);
-    bucket_mask_ = std::bit_floor(genesis_.reply_bytes / request_bytes / keys_per_bucket) - 1;
+    bucket_mask_ = std::bit_floor(genesis_.reply_bytes / ReplyStore::request_bytes / keys_per_bucket) - 1;
     buckets_.reserve(bucket_mask_ + 1);
   }
   return buckets_[hash_(request, requester.bits()) & bucket_mask_];
@@ -423,7 +425,7 @@ void SessionTable::add_key(StoredReply& stored, const KeyUse& use, std::uint64_t
   stored.keyed.next_in_bucket = std::exchange(bucket_of(stored.requester, stored.request), &stored);
   keys_[stored.shard].push_back(&stored);
   store_.charge(ReplyStore::small, stored.shard, assured_bytes);
-  holdings_.add(use.principal, ReplyStore::small, stored.shard, request_bytes + assured_bytes);
+  holdings_.add(use.principal, ReplyStore::small, stored.shard, ReplyStore::request_bytes + assured_bytes);
   digests_[stored.shard] += hash_of_key(stored.request, use);
   next_expiry_ns_ = std::min(next_expiry_ns_, use.time_ns + std::int64_t{genesis_.idempotency_window_ms} * 1'000'000);
 }
@@ -447,7 +449,7 @@ void SessionTable::expire_keys(std::int64_t now_ns, std::uint64_t limit) {
       StoredReply** link = &bucket_of(stored.requester, stored.request);
       while (*link != &stored) link = &(*link)->keyed.next_in_bucket;
       *link = stored.keyed.next_in_bucket;
-      holdings_.subtract(stored.keyed.use.principal, ReplyStore::small, shard, request_bytes);
+      holdings_.subtract(stored.keyed.use.principal, ReplyStore::small, shard, ReplyStore::request_bytes);
       digests_[shard] -= hash_of_key(stored.request, stored.keyed.use);
       destroy(stored);
       futile_expiry_ns_ = 0;
@@ -465,7 +467,7 @@ void SessionTable::return_assured(const StoredReply& stored) {
 
 inline StoredReply& SessionTable::create(Requester requester, std::uint64_t request, RouteId route,
                                          std::uint32_t shard) {
-  store_.charge(ReplyStore::small, shard, request_bytes);
+  store_.charge(ReplyStore::small, shard, ReplyStore::request_bytes);
   ++running_;
   StoredReply& stored = *::new (static_cast<void*>(store_.allocate())) StoredReply;
   stored.requester = requester;
@@ -639,7 +641,7 @@ inline void SessionTable::destroy(StoredReply& stored) {
   if (stored.has_chunks()) free_payload(stored);
   if (stored.state == RequestState::running) --running_;
   digests_[stored.shard] -= stored.hash;
-  store_.refund(ReplyStore::small, stored.shard, request_bytes);
+  store_.refund(ReplyStore::small, stored.shard, ReplyStore::request_bytes);
   store_.free(&stored);
 }
 

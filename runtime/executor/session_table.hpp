@@ -127,9 +127,6 @@ class SessionTable {
     std::uint64_t chunked_bytes = 0;    ///< Total size of those replies that are not inline.
   };
 
-  /// The memory that the record of one request counts for: its chunk, and its place in a queue and an index.
-  static constexpr std::uint64_t request_bytes = sizeof(ReplyChunk) + 16;
-
   SessionTable(const Genesis& genesis, SharedReplyStore& shared, std::uint32_t executor, std::uint32_t executors);
   SessionTable(const SessionTable&) = delete;
   SessionTable& operator=(const SessionTable&) = delete;
@@ -201,12 +198,15 @@ class SessionTable {
     return is_needed ? std::max(next_expiry_ns_, futile_expiry_ns_) + delay_ns : INT64_MAX;
   }
 
-  /// Updates the results of the next two functions, if that is due at the monotonic time `now_ns`. Returns true if it
+  /// Updates the results of the next three functions, if that is due at the monotonic time `now_ns`. Returns true if it
   /// needs another call to finish.
   [[nodiscard]] bool publish_usage(std::int64_t now_ns);
-  /// These two functions are thread-safe, and cover this executor's shards.
+  /// These three functions are thread-safe, and cover this executor's shards.
   [[nodiscard]] const LargestHolders& largest_holders() const { return largest_holders_; }
   [[nodiscard]] std::uint64_t published_bytes(ReplyStore::Pool pool) const { return published_bytes_[pool].value(); }
+  [[nodiscard]] std::uint64_t published_user_bytes(ReplyStore::Pool pool) const {
+    return published_user_bytes_[pool].value();
+  }
 
   [[nodiscard]] std::uint64_t digest(std::uint32_t shard) const { return digests_[shard]; }
   /// Returns an upper bound on the size of a shard's replies and sessions in a snapshot.
@@ -217,7 +217,7 @@ class SessionTable {
   /// To load a snapshot into a new table, call restore_sessions(), restore_replies() for each shard, and end_restore().
   [[nodiscard]] Result<void> restore_sessions(std::span<const SavedSession> sessions);
   [[nodiscard]] Result<void> restore_replies(std::uint32_t shard, PackedItems<SavedReply> replies);
-  void end_restore() { store_.resume(running_, holdings_.service_bytes()); }
+  void end_restore() { store_.resume(running_, holdings_.totals()); }
 
   /// Returns the number of stored replies that did not match their checksums. Thread-safe.
   [[nodiscard]] std::uint64_t corrupt_replies() const { return corrupt_replies_.value(); }
@@ -303,6 +303,7 @@ class SessionTable {
   ReplyHoldings holdings_{genesis_};
   LargestHolders largest_holders_;
   std::array<Counter, 2> published_bytes_;  // By pool.
+  std::array<Counter, 2> published_user_bytes_;
   std::int64_t next_usage_ns_ = INT64_MIN;
 
   Counter corrupt_replies_;

@@ -101,6 +101,8 @@ class Sequencer final : public Agent {
   /// If the record `next` would open a session beyond the session limit, closes idle sessions first. Call before
   /// claiming space for a session record. Returns false if the batch pool is full; retry on a later poll.
   [[nodiscard]] bool make_room_for(const RecordHeader& next, Principal sender);
+  /// Sets the RecordHeader::user_reply_kib of each further batch.
+  void set_user_reply_kib(std::uint32_t kib) { user_reply_kib_ = kib; }
   /// Closes up to 1024 of the oldest sessions of `principal`, if records can be appended now. Returns their number.
   int evict_sessions_of(Principal principal);
 
@@ -205,6 +207,7 @@ class Sequencer final : public Agent {
   Options options_;
   bool sequencing_ = true;
   bool is_frozen_ = false;
+  std::uint32_t user_reply_kib_ = 0;
   JournalPosition end_;  // Position after the last complete batch.
 
   // Current end of the journal. The open batch is index_ + 1.

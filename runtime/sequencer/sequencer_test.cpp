@@ -236,6 +236,26 @@ TEST_CASE("undelivered actor messages trigger an empty batch at once, and its ti
   CHECK(fixture.header(4).first_time_ns == 1000);
 }
 
+TEST_CASE("requests and ticks carry the limit on the replies of users, and the records of Raft do not") {
+  Fixture fixture({.index = 3, .seq = 5, .time_ns = 1000, .chain = {}});
+  const auto limit_of = [&](std::uint64_t index) {
+    CHECK(batch_defect(fixture.pool.view(index)) == std::nullopt);
+    return RecordCursor(fixture.pool.view(index).payload).next().value().header->user_reply_kib;
+  };
+  NextDue due;
+  due.time_ns.store(NextDue::messages_deferred);
+  fixture.sequencer.add_due(due);
+  fixture.sequencer.set_user_reply_kib(7);
+  REQUIRE(fixture.work(200) == 1);
+  CHECK(limit_of(4) == 7);
+  REQUIRE(fixture.add("request", 2000));
+  fixture.sequencer.seal_open();
+  CHECK(limit_of(5) == 7);
+  fixture.sequencer.set_sequencing(false);
+  REQUIRE(fixture.sequencer.seal_control(RecordKind::no_op, {}));
+  CHECK(limit_of(6) == 0);
+}
+
 TEST_CASE("records from multiple client I/O threads are merged with monotonic timestamps") {
   Fixture fixture({}, 4);
   ByteRing left(4096);

@@ -85,9 +85,12 @@ class ReplierJournal {
                   .requester = each.requester,
                   .request = each.request,
                   .ack_distance = each.ack_distance,
-                  .prefix = {each.principal, each.requester.is_key() ? each.route : RouteId::none}},
+                  .prefix = {each.principal, each.requester.is_key() ? each.route : RouteId::none},
+                  .user_reply_kib = user_reply_kib_},
                  builder_.encode<Pass>(each.hops, each.reply_bytes, each.label), now_ns_);
   }
+  /// Applies to each further batch that begins with a request.
+  void set_user_reply_kib(std::uint32_t kib) { user_reply_kib_ = kib; }
   void advance(std::int64_t by_ns) { now_ns_ += by_ns; }
   void seal() { journal_.seal(now_ns_); }
 
@@ -95,6 +98,7 @@ class ReplierJournal {
   MemoryJournal journal_;
   MessageBuilder builder_{256};
   std::int64_t now_ns_ = 0;
+  std::uint32_t user_reply_kib_ = 0;
 };
 
 }  // namespace lockstep::testing

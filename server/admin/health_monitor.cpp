@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "runtime/core/principals.hpp"
 #include "runtime/crash/crash_handler.hpp"
 
 namespace lockstep {
@@ -40,7 +39,7 @@ void HealthMonitor::watch_full_memory() {
   for (const auto& executor : execution.all_executors()) {
     const HolderRanking ranking = executor->reply_holders().read();
     for (const auto& [principal, bytes] : ranking.largest()) {
-      if (principal == anonymous || has_reserve(principal) || bytes * execution.executors() < min_held_bytes) continue;
+      if (!is_user(principal) || bytes * execution.executors() < min_held_bytes) continue;
       const int closed = log_.sequencer().evict_sessions_of(principal);
       if (closed == 0) continue;
       log(LogLevel::warning, "memory", "closed {} of the sessions of principal {} to free their stored replies", closed,

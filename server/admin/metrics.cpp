@@ -301,7 +301,17 @@ void add_stored_reply_samples(StateMachine& state, std::vector<Sample>& all) {
     return bytes;
   });
   add("lockstep_stored_reply_limit_bytes", "The part of reply_bytes that a pool has.",
-      [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(state.genesis(), pool); });
+      [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(state.genesis().reply_bytes, pool); });
+  add("lockstep_user_reply_bytes", "The stored replies of users with signed tokens.", [&](ReplyStore::Pool pool) {
+    std::uint64_t bytes = 0;
+    for (const auto& executor : state.execution().all_executors())
+      bytes += executor->sessions().published_user_bytes(pool);
+    return bytes;
+  });
+  const std::uint64_t lowered_bytes = std::uint64_t{state.user_reply_kib()} << 10U;
+  const std::uint64_t limit_bytes = lowered_bytes != 0 ? lowered_bytes : state.genesis().reply_bytes;
+  add("lockstep_user_reply_limit_bytes", "The part of a pool that this node's memory allows for users.",
+      [&](ReplyStore::Pool pool) { return ReplyStore::pool_bytes(limit_bytes, pool); });
 }
 
 /// Appends one line: NAME{LABEL="TEXT",...} VALUE. `bound` is the upper bound of a histogram bucket, or empty.

@@ -62,6 +62,10 @@ std::uint64_t MemoryBudget::spare_bytes() const {
   return write_limit_bytes() - std::min(write_limit_bytes(), use.used_bytes);
 }
 
+std::uint64_t MemoryBudget::user_reply_limit_bytes() const {
+  return std::max<std::uint64_t>(spare_bytes() / 4 + user_reply_bytes / 2, 1U << 20U);
+}
+
 Result<void> MemoryBudget::require(std::uint64_t bytes, std::string_view purpose) const {
   if (bytes <= spare_bytes()) return {};
   return fail(
@@ -75,6 +79,7 @@ void MemoryMonitor::poll(std::int64_t now_ns) {
   if (now_ns < next_poll_ns_) return;
   const MemoryBudget now = budget();
   next_poll_ns_ = now_ns + std::chrono::nanoseconds(measuring_interval(now.spare_bytes())).count();
+  user_reply_limit_bytes_.store(now.user_reply_limit_bytes(), std::memory_order_relaxed);
   const std::uint64_t used_mib = now.use.used_bytes >> 20;
   const std::uint64_t limit_mib = now.use.limit_bytes >> 20;
   const auto has_reached = [&](std::uint64_t percent) {

@@ -125,7 +125,8 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
                                           .messages = [&state] { return state.activity().messages; },
                                           .local_work = [&state] { return state.activity().local_work; },
                                           .local_work_ms = std::uint64_t{config.query_timeout_ms} * 5 / 4,
-                                          .is_memory_full = [&state] { return state.memory().is_full(); }};
+                                          .is_memory_full = [&state] { return state.memory().is_full(); },
+                                          .user_reply_kib = [&state] { return state.user_reply_kib(); }};
   const cluster::DivergenceMonitor::Options divergence{
       .fence = state.fence(),
       .last_served = state.last_served(),

@@ -38,8 +38,9 @@ std::uint64_t fitting_reply_bytes() {
 void log_reply_limit(const NodeConfig& config, const Genesis& genesis) {
   if (replies_can_fill_memory(genesis)) {
     log(LogLevel::warning, "host",
-        "one client can fill this node's {} MiB of memory, because stored replies can need twice [genesis] reply_bytes "
-        "({} MiB); add memory, or set reply_bytes to {} in a new journal or with an upgrade",
+        "a client without a signed token can fill this node's {} MiB of memory, because "
+        "stored replies can need twice [genesis] reply_bytes ({} MiB); "
+        "add memory, or set reply_bytes to {} in a new journal or with an upgrade",
         host_limits().memory_bytes >> 20, genesis.reply_bytes >> 20, fitting_reply_bytes());
   } else if (genesis.reply_bytes != config.genesis.reply_bytes) {
     log(LogLevel::info, "host", "the journal has [genesis] reply_bytes = {}", genesis.reply_bytes);

@@ -248,7 +248,17 @@ MemoryBudget StateMachine::measure_memory() {
   }
   // state_bytes() is as old as the last checkpoint, and a few requests can store many large replies.
   table_bytes = std::max(table_bytes, execution_->reply_store().taken_bytes());
-  return {config_.read_memory(), table_bytes + doubling_bytes};
+  std::uint64_t user_bytes = 0;
+  for (const auto& executor : execution_->all_executors())
+    for (const ReplyStore::Pool pool : {ReplyStore::small, ReplyStore::large})
+      user_bytes += executor->sessions().published_user_bytes(pool);
+  return {config_.read_memory(), table_bytes + doubling_bytes, user_bytes};
+}
+
+std::uint32_t StateMachine::user_reply_kib() const {
+  const bool has_users = !config_.jwks.empty() || !config_.issuers.empty();
+  const std::uint64_t bytes = memory_.user_reply_limit_bytes();
+  return has_users && bytes < genesis().reply_bytes ? static_cast<std::uint32_t>(bytes >> 10U) : 0;
 }
 
 std::uint64_t StateMachine::executed_batch() const {

@@ -102,6 +102,8 @@ class StateMachine {
   /// Returns the size of the state at the last checkpoint. A snapshot is smaller if it leaves out pages of zeros.
   [[nodiscard]] std::uint64_t state_bytes();
   [[nodiscard]] MemoryMonitor& memory() { return memory_; }
+  /// Returns the limit on the stored replies of users that this node's memory requires, or 0 for none. Thread-safe.
+  [[nodiscard]] std::uint32_t user_reply_kib() const;
   [[nodiscard]] CrashMarkers& crash_markers() { return *crash_markers_; }
   [[nodiscard]] CrashFile& crash_file() { return *crash_file_; }
   [[nodiscard]] Execution& execution() { return *execution_; }

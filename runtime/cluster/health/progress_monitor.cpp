@@ -116,13 +116,17 @@ consensus::Index ProgressMonitor::synced_by_quorum() const {
 
 void ProgressMonitor::watch_memory() {
   consensus::NodeId full = 0;
+  std::uint32_t lowest_kib = own_.user_reply_kib;
   for (const consensus::Member& member : context_.engine.membership()) {
     // A report from an earlier term counts, so that a new leader does not begin by accepting requests.
     const auto report = reports_.find(member.id);
     if (report == reports_.end() || context_.state.now_ms() > report->second.expires_ms) continue;
-    if (member.role == consensus::MemberRole::voter && report->second.body.has(ProgressBody::is_memory_full))
-      full = member.id;
+    if (member.role != consensus::MemberRole::voter) continue;
+    if (report->second.body.has(ProgressBody::is_memory_full)) full = member.id;
+    const std::uint32_t kib = report->second.body.user_reply_kib;
+    if (kib != 0 && (lowest_kib == 0 || kib < lowest_kib)) lowest_kib = kib;
   }
+  context_.sequencer.set_user_reply_kib(lowest_kib);
   context_.leadership.memory_full.store(full != 0 || own_.has(ProgressBody::is_memory_full), std::memory_order_relaxed);
   if (context_.engine.status().role != consensus::Role::leader) full = 0;
   if (full != 0 && full != full_follower_)
@@ -137,7 +141,7 @@ void ProgressMonitor::watch_memory() {
 bool ProgressMonitor::update_verdict(bool is_clock_off) {
   const consensus::Status& status = context_.engine.status();
   problem_ = find_problem();
-  std::uint64_t flags = 0;
+  std::uint32_t flags = 0;
   if (!status.recovering && !context_.is_log_only && !is_clock_off) flags |= ProgressBody::can_lead;
   if (!status.recovering && context_.writer.hard_state().recovery_state == RecoveryState::normal)
     flags |= ProgressBody::can_vote;
@@ -146,6 +150,7 @@ bool ProgressMonitor::update_verdict(bool is_clock_off) {
   if (problem_.empty() && status.role == consensus::Role::leader) flags |= ProgressBody::is_confirmed_leader;
   if (losses_.has_lost_batches()) flags |= ProgressBody::has_lost_batches;
   if (options_.is_memory_full()) flags |= ProgressBody::is_memory_full;
+  own_.user_reply_kib = options_.user_reply_kib();
   own_.term = status.term;
   own_.leader = status.leader;
   return std::exchange(own_.flags, flags) != flags;

@@ -44,6 +44,8 @@ struct ProgressOptions {
   /// work explains the delay. The node sets this slightly above the time limit of a query.
   std::uint64_t local_work_ms = 0;
   std::function<bool()> is_memory_full = [] { return false; };
+  /// Returns this member's ProgressBody::user_reply_kib.
+  std::function<std::uint32_t()> user_reply_kib = [] { return std::uint32_t{0}; };
 };
 
 struct MemberHealth {

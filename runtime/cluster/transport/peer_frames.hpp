@@ -158,18 +158,19 @@ struct ClockBody {
 static_assert(sizeof(ClockBody) == 24 && offsetof(ClockBody, cluster_ns) == 16);
 
 struct ProgressBody {
-  static constexpr std::uint64_t can_lead = 1;
-  static constexpr std::uint64_t is_stalled = 2;
-  static constexpr std::uint64_t is_confirmed_leader = 4;
-  static constexpr std::uint64_t has_lost_batches = 8;
-  static constexpr std::uint64_t has_wrong_clock = 16;
-  static constexpr std::uint64_t receiver_is_behind = 32;  ///< Set only by a leader.
-  static constexpr std::uint64_t can_vote = 64;  ///< The sender is not recovering, and would not be after a crash.
-  static constexpr std::uint64_t is_memory_full = 128;  ///< More state could get the sender killed.
+  static constexpr std::uint32_t can_lead = 1;
+  static constexpr std::uint32_t is_stalled = 2;
+  static constexpr std::uint32_t is_confirmed_leader = 4;
+  static constexpr std::uint32_t has_lost_batches = 8;
+  static constexpr std::uint32_t has_wrong_clock = 16;
+  static constexpr std::uint32_t receiver_is_behind = 32;  ///< Set only by a leader.
+  static constexpr std::uint32_t can_vote = 64;  ///< The sender is not recovering, and would not be after a crash.
+  static constexpr std::uint32_t is_memory_full = 128;  ///< More state could get the sender killed.
 
   std::uint64_t term = 0;
   std::uint64_t leader = 0;
-  std::uint64_t flags = 0;
+  std::uint32_t flags = 0;
+  std::uint32_t user_reply_kib = 0;  ///< The RecordHeader::user_reply_kib that the sender's memory requires.
   /// The longer of the sender's current and previous disk stall. A stall is a period in which work is pending but none
   /// completes.
   std::uint64_t disk_ms = 0;
@@ -178,9 +179,10 @@ struct ProgressBody {
   std::uint64_t lost_index = 0;    ///< If not 0, the sender stops because the cluster has lost this committed batch.
   std::uint64_t synced_index = 0;  ///< See BatchPool::synced().
 
-  [[nodiscard]] bool has(std::uint64_t flag) const { return (flags & flag) != 0; }
+  [[nodiscard]] bool has(std::uint32_t flag) const { return (flags & flag) != 0; }
 };
 static_assert(sizeof(ProgressBody) == 568 && offsetof(ProgressBody, acknowledged) == 40);
+static_assert(offsetof(ProgressBody, user_reply_kib) == 20);
 
 struct RemovedBody {
   std::uint64_t index = 0;  ///< Index of the membership entry that excludes the receiver.

@@ -178,7 +178,7 @@ TEST_CASE("frames match the golden file") {
 
 TEST_CASE("a progress frame matches its golden file") {
   std::string frame;
-  write_frame(PeerFrameKind::progress, object_bytes(ProgressBody{5, 2, ProgressBody::can_lead, 3, 4, {0, 7, 8}}),
+  write_frame(PeerFrameKind::progress, object_bytes(ProgressBody{5, 2, ProgressBody::can_lead, 0, 3, 4, {0, 7, 8}}),
               frame);
   const auto bytes = std::as_bytes(std::span(frame));
   CHECK(dump(bytes) == golden("runtime/cluster/golden/progress_frame.txt", bytes));

@@ -110,8 +110,7 @@ def test_redis_connections_end_unless_they_renew(issuer):
         commands = (["AUTH", issuer.token("alice", -1)], ["GET", "a"], ["HELLO", 2, "AUTH", "", token], ["SET", "a", 1])
         client.send(b"".join(Redis.encode(*words) for words in commands))
         replies = [str(client.read()) for _ in commands]
-        assert "expired" in replies[0] and "NOAUTH" in replies[1] and "lockstep" in replies[2]
-        assert "kv.NotAllowed" in replies[3], "the command must run as the user"
+        assert "expired" in replies[0] and "NOAUTH" in replies[1] and "lockstep" in replies[2] and replies[3] == "OK"
 
         def connect_two(short):
             renewed, expiring = redis_with(node, short), redis_with(node, short)

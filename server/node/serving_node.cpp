@@ -75,6 +75,7 @@ std::vector<ClientSockets> assign_to_threads(std::vector<ClientSockets> inherite
   for (std::size_t i = 0; i != inherited.size(); ++i) {
     ClientSockets& heir = assigned[has_same_threads ? std::max(i, first) : first];
     std::ranges::move(inherited[i].connections, std::back_inserter(heir.connections));
+    while (std::ssize(inherited[i].listeners) > ports) inherited[i].listeners.pop_back();  // A port was removed.
     // A listener's position gives its port, and a handover that has timed out lacks the last ones.
     if (keeps_listeners && std::ssize(heir.listeners) % ports == 0)
       std::ranges::move(inherited[i].listeners, std::back_inserter(heir.listeners));

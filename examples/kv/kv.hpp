@@ -2,8 +2,7 @@
 #pragma once
 
 /// Key-value store for Redis clients. Expiry uses command timestamps, so a key expires at the same journal
-/// position on every replica and in every replay. All clients share all keys, so the store refuses users with signed
-/// tokens.
+/// position on every replica and in every replay.
 
 #include <lockstep/actor.hpp>
 #include <lockstep/resp.hpp>
@@ -64,21 +63,17 @@ struct Database {
   template <class M>
     requires(!ReadOnly<M>)
   void on(const M& m, Context& cx) {
-    if (lockstep::is_user(cx.principal())) return refuse_user(cx);
     run(m, time_ms(cx), cx);
     schedule_sweep(cx);
   }
 
   template <ReadOnly M>
   void on(const M& m, lockstep::Query& query) const {
-    if (lockstep::is_user(query.principal())) return refuse_user(query);
     run(m, time_ms(query), query);
   }
 
  private:
   static constexpr int sweep_keys = 256;  ///< Maximum keys expired per timer call, to avoid stalling requests.
-
-  [[gnu::cold, gnu::noinline]] static void refuse_user(auto& cx) { cx.template refuse<NotAllowed>(); }
 
   void run(const Transaction& m, std::int64_t now_ms, Context& cx) {
     run_steps(m, cx, [&](const auto& request, StepOutput& out) { this->run(request, now_ms, out); });

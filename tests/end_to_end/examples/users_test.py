@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from node import run, timeout_s
-from programs import accounts, bank, kv, matching_engine, outbox, regions, tpcc, wallets
+from programs import accounts, bank, matching_engine, outbox, regions, tpcc, wallets
 from raw_session import RawSession, frame, request
 from support import serve
 from tokens import Issuer, first_user, require_signed_tokens
@@ -35,9 +35,7 @@ class Example:
         return response.status
 
 
-@pytest.mark.parametrize(
-    "program", [accounts, kv, outbox, regions, tpcc, wallets], ids=lambda path: path.split("/")[-1]
-)
+@pytest.mark.parametrize("program", [accounts, outbox, regions, tpcc, wallets], ids=lambda path: path.split("/")[-1])
 def test_a_user_can_do_nothing_with_the_actors_of_others(program):
     example, document = Example(program), json.loads(run(program, "openapi"))
 

@@ -5,14 +5,16 @@ import contextlib
 import http.client
 import itertools
 import json
+import re
 import socket
 import struct
 import urllib.request
+from pathlib import Path
 
 import pytest
 
 import raw_session as raw
-from hostile import hello, name_id
+from hostile import get_request, hello
 from node import Redis, capture, run, timeout_s
 from programs import bank, echo, lockstep
 from support import run_json, serve, with_resp
@@ -23,15 +25,8 @@ small_store = {"genesis.reply_bytes": 1 << 20}
 stored_bytes = 'lockstep_stored_reply_bytes{pool="small"}'
 
 
-def fill_request(number, reply_bytes):
-    """Returns a native request that acknowledges no earlier reply."""
-    payload = struct.pack("<I3H2xiI", 12, 6, 8, 4, 8, reply_bytes)
-    types = name_id("echo.Fill"), name_id("echo")
-    return struct.pack("<IBxHQII8x", len(payload), raw.request, number - 1, number, *types) + payload
-
-
 class Session:
-    """A client of the program `echo` that never acknowledges a reply. `identity` is None if the hello fails."""
+    """A client of the key-value store that never acknowledges a reply. `identity` is None if the hello fails."""
 
     def __init__(self, node, token="", identity=(0, 0)):
         self.socket = socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s)
@@ -44,9 +39,9 @@ class Session:
         length, kind = struct.unpack_from("<IB", self.file.read(32))
         return kind, self.file.read(length)
 
-    def send(self, count, reply_bytes=0):
+    def send(self, count, key=b"key"):
         """Returns how many of `count` requests have run."""
-        self.socket.sendall(b"".join(fill_request(next(self.numbers), reply_bytes) for _ in range(count)))
+        self.socket.sendall(b"".join(get_request(next(self.numbers), key) for _ in range(count)))
         return sum(self.read()[0] == reply for _ in range(count))
 
 
@@ -85,6 +80,13 @@ def test_one_user_cannot_fill_the_reply_store(access):
             assert node.metrics()[stored_bytes] < 1.1 * half
             run(echo, "snapshot", "take", node.addresses["admin"])
     run(echo, "replay", "verify", "--data", "data", "--executors", "3")
+
+
+def test_many_greedy_users_leave_room_for_another(access):
+    with serve(echo, "data", *with_resp, settings=access.settings | small_store | {"genesis.shards": 2}) as node:
+        for user in range(30):
+            fill(node, access.issuer.token(user))
+        assert Session(node, access.issuer.token("alice")).send(1) == 1
 
 
 def sign_in(node, token):
@@ -176,25 +178,57 @@ def test_sessions_keep_their_principals_in_a_snapshot_and_a_failover(access, new
         assert [Session(node, access.service, each).identity for each in sessions[:7]] == sessions[:7]
 
 
-@pytest.mark.parametrize("settings", [{}, {"genesis.reply_bytes": 384 << 20}], ids=["default", "too_large"])
-def test_stored_replies_and_their_snapshot_fit_under_ulimit(settings, access):
-    launcher = "prlimit", f"--data={400 << 20}"
+def data_limit(mib):
+    launcher = "prlimit", f"--data={mib << 20}"
     if capture(*launcher, echo, "--version").returncode != 0:
         pytest.skip("a sanitizer needs more address space than the limit")
-    settings, mallory = settings | access.settings, access.issuer.token("mallory")
+    return launcher
+
+
+def hoard(node, access):
+    """Lets one user ask for 200 MB of replies. Checks that another user and a service can still write."""
+    redis, mallory = Redis(node.port("resp")), access.issuer.token("mallory")
+    redis.ask("AUTH", access.service)
+    for _ in range(40):
+        Session(node, mallory).send(4, 500_000)
+        Session(node, mallory).send(750, 4000)
+    assert Session(node, access.issuer.token("alice")).send(8, 4000) == 8
+    assert redis.ask("RELAY", 0, "a") == b"a"
+
+
+@pytest.mark.parametrize("settings", [{}, {"genesis.reply_bytes": 384 << 20}], ids=["default", "too_large"])
+def test_stored_replies_and_their_snapshot_fit_under_ulimit(settings, access):
+    settings, launcher = settings | access.settings, data_limit(400)
     with serve(echo, "data", *with_resp, settings=settings, launcher=launcher) as node:
-        redis = Redis(node.port("resp"))
-        redis.ask("AUTH", access.service)
-        for _ in range(40):  # The replies add up to 200 MB.
-            with contextlib.suppress(OSError, struct.error):  # A full node closes the connection.
-                Session(node, mallory).send(4, 500_000)
-                Session(node, mallory).send(750, 4000)
+        hoard(node, access)
         run(echo, "snapshot", "take", node.addresses["admin"])
-        if "genesis.reply_bytes" in settings:
-            node.wait_log("to free their stored replies")
-            node.wait_log("memory is available again")
-        else:
-            assert redis.ask("RELAY", 0, "a") == b"a"
-            assert "memory is full" not in node.log_text()
+        assert "memory is full" not in node.log_text()
     with serve(echo, "data", *with_resp, settings=settings, launcher=launcher) as node:
         node.stop()
+
+
+def test_a_user_cannot_fill_the_memory_of_a_small_follower(access, new_cluster):
+    settings = access.settings | {"cluster.election_ms": 2000}
+    with new_cluster(echo, settings, tool=lockstep, resp=True) as cluster:
+        small = (cluster.leader() + 1) % 3
+        cluster.launchers[small] = data_limit(400)
+        cluster.restart(small, {})
+        cluster.wait_healthy()
+        hoard(cluster.nodes[cluster.leader()], access)
+        cluster.wait_converged()
+        node = cluster.nodes[small]
+        assert "memory is full" not in node.log_text()
+        limit = node.metrics()['lockstep_user_reply_limit_bytes{pool="small"}']
+        assert limit < 100 << 20
+        node.wait("the metric rises", lambda: node.metrics()['lockstep_user_reply_bytes{pool="small"}'] > limit / 4)
+        cluster.stop_and_verify()
+
+
+@pytest.mark.usefixtures("idle_checkpoints")
+def test_a_node_that_loses_memory_takes_it_back_from_a_user(access):
+    with serve(echo, "data", *with_resp, settings=access.settings, launcher=data_limit(2048)) as node:
+        hoard(node, access)
+        mapped_kib = int(re.search(r"VmData:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1])
+        run("prlimit", f"--pid={node.process.pid}", f"--data={(mapped_kib << 10) + (128 << 20)}")
+        node.wait_log("to free their stored replies")
+        node.wait_log("memory is available again")

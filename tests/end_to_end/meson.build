@@ -63,7 +63,7 @@ end_to_end = {
   'examples/outbox': [outbox],
   'examples/stream_worker': [],
   'examples/tpcc': [tpcc, lockstep],
-  'examples/users': [accounts, bank, kv, matching_engine, outbox, regions, tpcc, wallets],
+  'examples/users': [accounts, bank, matching_engine, outbox, regions, tpcc, wallets],
   'storage/backup': [bank, lockstep],
   'storage/changed_program': [poison],
   'storage/durability': [kv, lockstep, poison],

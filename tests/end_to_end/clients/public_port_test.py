@@ -442,7 +442,7 @@ def test_a_reply_or_event_without_json_is_an_error_that_keeps_the_connection(sta
         assert (client.seq != 0) == (message == "Make")
     if not client.raw:
         stream = exchange(client.socket, http_request(f"GET {target}streams/events?from=oldest", token))
-        assert b"event: error\n" in stream and next(stream).startswith(b"id: ") and code.encode() in next(stream)
+        assert b"event: error\n" in stream and next(stream).startswith(b"id: ") and b"too_large" in next(stream)
         assert any(b"echo.Ping" in line for line in stream)
         return
     client.raw.send(raw.watch_frame(f"{target}Show\n{json.dumps(fields)}", 10))

@@ -62,17 +62,13 @@ struct Unprintable {
   using Unlisted = lockstep::drawing::Index;  // No actor of this program has its Schema.
   static constexpr std::array<Word, 2000> words = {};
 
-  lockstep::Stream<16 << 10, Verbose, Unlisted, Ping> events;
+  lockstep::Stream<16 << 10, Verbose, Ping> events;
 
   void on(const Make& m, lockstep::Context& cx) {
-    if (m.is_large()) {
-      cx.publish<Verbose>(events, words);
-      cx.reply<Verbose>(words);
-    } else {
-      cx.publish<Unlisted>(events, lockstep::Fields<Unlisted>{});
-      cx.reply<Unlisted>(lockstep::Fields<Unlisted>{});
-    }
+    cx.publish<Verbose>(events, words);
     cx.publish<Ping>(events);
+    if (m.is_large()) return cx.reply<Verbose>(words);
+    cx.reply<Unlisted>(lockstep::Fields<Unlisted>{});
   }
   void on(const Show& m, lockstep::Query& query) const {
     if (m.is_large()) return query.reply<Verbose>(words);

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import raw_session as raw
-from hostile import get_request, hello
+from hostile import hello, name_id
 from node import Redis, capture, run, timeout_s
 from programs import bank, echo, lockstep
 from support import run_json, serve, with_resp
@@ -25,8 +25,15 @@ small_store = {"genesis.reply_bytes": 1 << 20}
 stored_bytes = 'lockstep_stored_reply_bytes{pool="small"}'
 
 
+def fill_request(number, reply_bytes):
+    """Returns a native request that acknowledges no earlier reply."""
+    payload = struct.pack("<I3H2xiI", 12, 6, 8, 4, 8, reply_bytes)
+    types = name_id("echo.Fill"), name_id("echo")
+    return struct.pack("<IBxHQII8x", len(payload), raw.request, number - 1, number, *types) + payload
+
+
 class Session:
-    """A client of the key-value store that never acknowledges a reply. `identity` is None if the hello fails."""
+    """A client of the program `echo` that never acknowledges a reply. `identity` is None if the hello fails."""
 
     def __init__(self, node, token="", identity=(0, 0)):
         self.socket = socket.create_connection(("127.0.0.1", node.port("listen")), timeout_s)
@@ -39,9 +46,9 @@ class Session:
         length, kind = struct.unpack_from("<IB", self.file.read(32))
         return kind, self.file.read(length)
 
-    def send(self, count, key=b"key"):
+    def send(self, count, reply_bytes=0):
         """Returns how many of `count` requests have run."""
-        self.socket.sendall(b"".join(get_request(next(self.numbers), key) for _ in range(count)))
+        self.socket.sendall(b"".join(fill_request(next(self.numbers), reply_bytes) for _ in range(count)))
         return sum(self.read()[0] == reply for _ in range(count))
 
 

@@ -300,9 +300,8 @@ TEST_CASE("a large reply delays only the later replies of its own connection") {
   }
   node.send_and_poll(greedy, rank_frame(4), 50);
   node.send_and_poll(modest, rank_frame(1), 3);
-  node.execute();
-  node.poll();
-  node.poll();
+  while (node.execute() != 0) node.sequencer.do_work({.real_ns = 1'000'000});
+  node.poll_times(2);
   CHECK(node.read(modest).size() == 1);
   CHECK(node.read(greedy).empty());
   CHECK(node.perimeter.metrics().memory_bytes.value() > 3 * 40'000);

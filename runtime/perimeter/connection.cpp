@@ -12,7 +12,8 @@ namespace lockstep {
 [[gnu::noinline]] void UnreadBytes::append(std::span<const std::byte> bytes, Outbox& pool) {
   constexpr std::size_t max_growth_bytes = 64U << 10U;
   if (buffers_.empty() || buffers_.back().capacity() - buffers_.back().size() < bytes.size()) {
-    std::string& buffer = buffers_.emplace_back(pool.take_buffer());
+    std::string& buffer = buffers_.emplace_back();
+    pool.provide_buffer(buffer);
     buffer.reserve(std::max(bytes.size(), std::min(size_, max_growth_bytes)));
     memory_bytes_ += buffer.capacity();
   }

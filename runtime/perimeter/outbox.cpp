@@ -25,7 +25,7 @@ std::size_t piece_bytes_of(const Connection& connection) {
 [[gnu::flatten]] void Outbox::mark(Connection& connection) {
   connection.dirty = true;
   dirty_.push_back(&connection);
-  if (connection.output.capacity() < first_bytes) connection.output = take_buffer();
+  if (connection.output.capacity() < first_bytes) provide_buffer(connection.output);
 }
 
 [[gnu::flatten]] void Outbox::flush(std::int64_t now_ns) {
@@ -38,7 +38,8 @@ std::size_t piece_bytes_of(const Connection& connection) {
     if (connection->outgoing.empty()) {
       if (connection->framing != nullptr) [[unlikely]]
         connection->framing->finish(connection->output);
-      connection->outgoing = std::exchange(connection->output, std::string());
+      connection->outgoing = std::move(connection->output);
+      connection->output.clear();
     }
     if (!connection->outgoing.empty()) flushed_bytes += send_cost_bytes + send_piece(*connection, now_ns);
   }
@@ -81,16 +82,11 @@ void Outbox::forget(Connection& connection) {
   release_buffer(connection.outgoing);
 }
 
-std::string Outbox::take_buffer() {
-  if (spare_.empty()) {
-    std::string buffer;
-    buffer.reserve(first_bytes);
-    return buffer;
-  }
-  std::string buffer = std::move(spare_.back());
+void Outbox::provide_buffer(std::string& buffer) {
+  if (spare_.empty()) return buffer.reserve(first_bytes);
+  buffer = std::move(spare_.back());
   spare_.pop_back();
   spare_bytes_ -= buffer.capacity();
-  return buffer;
 }
 
 [[gnu::noinline]] void Outbox::release_buffer(std::string& buffer) {

@@ -43,8 +43,8 @@ class Outbox {
   /// Handles a send completion.
   void sent(Connection& connection);
 
-  /// Returns an empty buffer, from the pool if possible.
-  [[nodiscard]] std::string take_buffer();
+  /// Gives memory to an empty buffer, from the pool if possible.
+  void provide_buffer(std::string& buffer);
   void release_buffer(std::string& buffer);
   /// Reclaims the buffers of a closing connection, except `outgoing`, which a send in flight may still be reading.
   void discard(Connection& connection);

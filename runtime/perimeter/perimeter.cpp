@@ -488,7 +488,7 @@ void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> res
     return outbox_.release_buffer(connection.input);
   }
   if (connection.input.empty()) {
-    connection.input = outbox_.take_buffer();
+    outbox_.provide_buffer(connection.input);
     connection.input.append(reinterpret_cast<const char*>(rest.data()), rest.size());
   } else {
     // Moving the rest after each few commands of a long pipeline would take quadratic time.

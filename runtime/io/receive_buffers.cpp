@@ -6,6 +6,7 @@
 #include <cerrno>
 
 #include <fmt/format.h>
+#include <cstring>
 
 #include "base/aligned_buffer.hpp"
 #include "base/error.hpp"
@@ -38,6 +39,8 @@ Result<void> ReceiveBuffers::map(std::uint32_t count, std::uint32_t bytes) {
     ::madvise(memory, mapped_bytes_, MADV_HUGEPAGE);
   }
   memory_ = static_cast<std::byte*>(memory);
+  // All buffers are used in turn, and the first write to a huge page can stall a poll for milliseconds.
+  std::memset(memory_, 0, std::size_t{count} * bytes);
   return {};
 }
 

@@ -436,14 +436,19 @@ void UringNetwork::end(std::uint32_t slot, int error) {
 }
 
 void UringNetwork::shut_down(std::uint32_t slot) {
-  const Connection& connection = connections_.at(slot);
+  Connection& connection = connections_.at(slot);
   --closes_left_;
   ::shutdown(connection.fd, SHUT_RDWR);
-  if (connection.outstanding > 1) {
-    // Keep the socket open until the cancel completes. Otherwise the cancel could hit a reused descriptor.
+  // The kernel finds an operation by its tag in a hash table. To cancel by descriptor, it would search all of them.
+  const auto cancel = [&](TagKind kind) {
+    ++connection.outstanding;
     ring_.queue(tag_of(TagKind::cancel, slot),
-                [&](io_uring_sqe* entry) { io_uring_prep_cancel_fd(entry, connection.fd, IORING_ASYNC_CANCEL_ALL); });
-    return;
+                [&](io_uring_sqe* entry) { io_uring_prep_cancel64(entry, tag_of(kind, slot).packed(), 0); });
+  };
+  if (connection.outstanding > 1) {
+    if (connection.dialed != nullptr) cancel(TagKind::connect);
+    if (connection.receiving) cancel(TagKind::receive);
+    if (connection.sending) cancel(TagKind::send);
   }
   settle(slot);
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/client_shares.hpp"
 
+#include <cmath>
 #include <map>
 
 #include "base/eviction.hpp"
@@ -8,8 +9,14 @@
 
 namespace lockstep {
 
+std::uint32_t ClientShares::guarantee_of(std::uint32_t max_connections, std::uint32_t threads) {
+  const std::uint32_t share = max_connections / threads;
+  return share - std::min(share, static_cast<std::uint32_t>(4 * std::sqrt(share)));
+}
+
 void ClientShares::add(Connection& connection, const std::string& remote_host, std::int64_t now_ns) {
-  limits_.node_count->fetch_add(1, std::memory_order_relaxed);
+  ++count_;
+  if (count_ > limits_.guaranteed_connections) limits_.node_count->fetch_add(1, std::memory_order_relaxed);
   const std::string address = address_group(remote_host);
   connection.usage = {.serial = ++last_serial_,
                       .source = siphash13(limits_.hash_secret, std::as_bytes(std::span(address))),
@@ -19,7 +26,8 @@ void ClientShares::add(Connection& connection, const std::string& remote_host, s
 }
 
 void ClientShares::remove(Connection& connection, std::int64_t now_ns) {
-  limits_.node_count->fetch_sub(1, std::memory_order_relaxed);
+  if (count_ > limits_.guaranteed_connections) limits_.node_count->fetch_sub(1, std::memory_order_relaxed);
+  --count_;
   memory_bytes_ -= std::exchange(connection.usage, {}).memory_bytes;
   abandoned_ += connection.in_flight;
   if (connection.in_flight != 0) abandoned_changed_ns_ = now_ns;

@@ -30,6 +30,9 @@ class ClientShares {
     std::size_t memory_bytes = 256U << 20;  ///< Total size of the buffers of all connections.
     /// The principals of the credentials file are not evicted while they have at most this many connections here.
     std::uint32_t reserved_connections = 0;
+    /// This many connections always count in `node_count`, so that the clients of other threads cannot take their
+    /// slots.
+    std::uint32_t guaranteed_connections = 0;
     /// Once this many requests are in flight in total, the node counts as busy. Each connection may then have only its
     /// guaranteed number of requests in flight (ConnectionUsage::window).
     std::uint32_t shared_in_flight = 1024;
@@ -41,13 +44,23 @@ class ClientShares {
     std::shared_ptr<std::atomic<std::uint32_t>> node_count = std::make_shared<std::atomic<std::uint32_t>>(0);
   };
 
-  ClientShares(ConnectionTable& connections, const Limits& limits) : connections_(connections), limits_(limits) {}
+  ClientShares(ConnectionTable& connections, const Limits& limits) : connections_(connections), limits_(limits) {
+    limits_.node_count->fetch_add(limits_.guaranteed_connections, std::memory_order_relaxed);
+  }
+
+  /// Returns the Limits::guaranteed_connections of each of several threads. A thread can evict only its own
+  /// connections, and a client can choose its thread by trying source ports. The guarantee is therefore an equal share,
+  /// less four standard deviations of the kernel's random assignment.
+  [[nodiscard]] static std::uint32_t guarantee_of(std::uint32_t max_connections, std::uint32_t threads);
 
   void add(Connection& connection, const std::string& remote_host, std::int64_t now_ns);
   /// Stops counting the resources of a connection that is closing. Call once for each add().
   void remove(Connection& connection, std::int64_t now_ns);
-  /// Returns the number of connections, on all threads, that are not closing.
-  [[nodiscard]] std::uint32_t node_count() const { return limits_.node_count->load(std::memory_order_relaxed); }
+  /// Returns true if the node, which may have `max_connections`, has no slot for another connection of this thread.
+  [[nodiscard]] bool is_full(std::uint32_t max_connections) const {
+    return count_ >= limits_.guaranteed_connections &&
+           limits_.node_count->load(std::memory_order_relaxed) >= max_connections;
+  }
   /// Returns the connections to close so that a new one fits. The result may be empty.
   [[nodiscard]] std::vector<Connection*> slot_victims();
   /// Returns the principals with the most connections.
@@ -106,6 +119,7 @@ class ClientShares {
 
   ConnectionTable& connections_;
   Limits limits_;
+  std::uint32_t count_ = 0;
   std::uint64_t last_serial_ = 0;
   std::size_t memory_bytes_ = 0;
   /// Number of requests that are still queued although their connections have closed. They count against the shared

@@ -29,6 +29,18 @@ TEST_CASE("a flood of connections stays within max_connections and locks no clie
   CHECK(fixture.perimeter.metrics().connections_rejected_total.value() == 94);
 }
 
+TEST_CASE("a flood on one thread does not take the slots of another") {
+  PerimeterFixture::Options options;
+  options.perimeter.max_connections = 128;
+  options.perimeter.shares.guaranteed_connections = ClientShares::guarantee_of(128, 2);
+  PerimeterFixture flooded(options);
+  PerimeterFixture other(options);
+  for (int i = 0; i != 200; ++i) flooded.connect_client();
+  for (int i = 0; i != 32; ++i) other.connect_client();
+  CHECK(other.network.open_count() == 32);
+  CHECK(flooded.network.open_count() == 96);
+}
+
 TEST_CASE("an IPv6 /64 is one address, and an embedded IPv4 address is its own") {
   CHECK(address_group("2001:db8:0:1:a:b:c:d") == "2001:db8:0:1::/64");
   CHECK(address_group("fe80::1%eth0") == "fe80::/64");

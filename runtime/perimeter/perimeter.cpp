@@ -234,7 +234,7 @@ int Perimeter::take_events(std::span<const io::NetworkEvent> events) {
     if (authenticator_.uses_tls()) authenticator_.tls().forget(id);
     return nullptr;
   }
-  if (shares_.node_count() >= options_.max_connections) {
+  if (shares_.is_full(options_.max_connections)) {
     for (Connection* const victim : shares_.slot_victims()) {
       metrics_.connections_rejected_total.add();
       close(*victim);

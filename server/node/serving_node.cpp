@@ -365,6 +365,8 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   const std::uint32_t client_threads = config_.perimeters - first_with_clients_;
   options.shares.memory_bytes = config_.client_memory_bytes / client_threads;
   options.shares.reserved_connections = config_.max_connections / 2 / client_threads;
+  if (index >= first_with_clients_)
+    options.shares.guaranteed_connections = ClientShares::guarantee_of(config_.max_connections, client_threads);
   options.shares.max_reply_bytes = state_->genesis().message_bytes;
   options.shares.hash_secret = state_->genesis().hash_secret;
   options.max_payload_bytes = config_.max_frame_bytes;

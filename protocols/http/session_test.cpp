@@ -305,15 +305,21 @@ TEST_CASE("a large reply delays only the later replies of its own connection") {
   CHECK(node.read(modest).size() == 1);
   CHECK(node.read(greedy).empty());
   CHECK(node.perimeter.metrics().memory_bytes.value() > 3 * 40'000);
+  const auto finish_conversions = [&] {
+    for (int i = 0; i != 10; ++i) {
+      node.steady_ns += 1'000'000;
+      node.poll();
+    }
+  };
   SUBCASE("its replies keep their order") {
-    node.execute_and_poll(10);
+    finish_conversions();
     const auto replies = node.read(greedy);
     REQUIRE(replies.size() == 4);
     for (std::size_t i = 0; i != replies.size(); ++i) CHECK(replies[i].header.request == i + 1);
   }
   SUBCASE("its replies end with the connection") {
     node.network.client_closes(greedy);
-    node.execute_and_poll(10);
+    finish_conversions();
     CHECK(node.perimeter.metrics().orphans_total.value() >= 3);
   }
   CHECK(node.perimeter.metrics().memory_bytes.value() < 1000);

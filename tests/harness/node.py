@@ -12,7 +12,8 @@ import tempfile
 import time
 from pathlib import Path
 
-timeout_s = 120  # This timeout only detects hangs. It must be long enough for a heavily loaded machine.
+# This timeout only detects hangs. It must be long enough for a heavily loaded machine.
+timeout_s = int(os.environ.get("TEST_TIMEOUT_S", "120"))
 _reservations = []
 
 

@@ -37,7 +37,8 @@ def run_guest(name, kernel, cpus, programs, script):
     for program in programs:
         run("install", "-D", "--strip", program, f"files/build/main/{Path(program).relative_to(build)}")
     # An emulated CPU is slow, and can pause for a second.
-    Path("files/job").write_text(f"export LOCKSTEP_CLUSTER_ELECTION_MS=3000\nuname -r\n{script}\necho job succeeded\n")
+    settings = "LOCKSTEP_CLUSTER_ELECTION_MS=3000 TEST_TIMEOUT_S=600"
+    Path("files/job").write_text(f"export {settings}\nuname -r\n{script}\necho job succeeded\n")
     # The guest has only one disk, because Linux 6.12 numbers several in a random order.
     run("tar", "-cf", "files.tar", "-C", "files", ".")
     run("cp", "--sparse=always", f"{images}/root.img", "disk.img")

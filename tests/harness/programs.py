@@ -29,6 +29,7 @@ ledger_variant = f"{build}/tests/programs/ledger/ledger_variant"
 profiler = f"{build}/tests/programs/ledger/libprofiler.so"
 corpus, corpus_second = f"{build}/tests/divergence/corpus", f"{build}/tests/divergence/corpus_second"
 depot = f"{build}/tests/golden/depot"
+tatp, tatp_client = f"{build}/bench/large/tatp-1", f"{build}/bench/large/tatp_client"
 
 
 def sdk_prefix():

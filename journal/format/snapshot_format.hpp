@@ -1,20 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// On-disk snapshot format, version 5. A snapshot holds the whole state after one batch: an image of each arena (an
+/// On-disk snapshot format, version 6. A snapshot holds the whole state after one batch: an image of each arena (an
 /// actor's memory), grouped by shard (a partition of the actors). Replicas produce identical files. The file is named
 /// `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it has been synced and verified.
 /// Layout, with byte offsets:
 ///     0          4096                                      table_offset
 ///     +----------+-----------------------------------------+---------------------------+----------+
-///     | header   | images: shard 0's arenas in order,      | table: shards, arenas,    | footer   |
-///     | 4096     | shard 1's, …; no gaps, padded to 4096   | holes; padded to 4096     | 4096     |
+///     | header   | images: shard 0's arenas in order,      | table of contents,        | footer   |
+///     | 4096     | shard 1's, …; no gaps, padded to 4096   | padded to 4096            | 4096     |
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///
 /// The program's manifest (lockstep/manifest.hpp) is stored between the table and the footer, padded to 4096.
 ///
 /// The pages of an image that hold only zeros are left out, and the table lists them as holes. A *position* is the file
-/// offset that a byte of an image would have without holes. Version 4 is the same format, but has no holes.
+/// offset that a byte of an image would have without holes.
+///
+/// The table also repeats the actors' string keys and tells when their timers are due, so a reader needs only the
+/// images that it uses. Version 5 has neither, and version 4 has no holes either.
 ///
 /// Each image has its digest in the table, and the state hash in the header (base/state_digest.hpp) covers the actors'.
 /// The footer holds the checksums of the header and table, and the footer's own checksum identifies the snapshot.
@@ -34,8 +37,9 @@ namespace lockstep {
 
 inline constexpr std::uint64_t snapshot_magic = magic("LKSTSNAP");
 inline constexpr std::uint64_t snapshot_end_magic = magic("LKSTSNPE");
-inline constexpr std::uint16_t snapshot_version = 5;
-inline constexpr std::uint16_t oldest_snapshot_version = 4;  ///< The oldest that can be read.
+inline constexpr std::uint16_t snapshot_version = 6;
+inline constexpr std::uint16_t first_snapshot_version_with_wakeups = 6;  ///< It is also the first with keys.
+inline constexpr std::uint16_t oldest_snapshot_version = 4;              ///< The oldest that can be read.
 inline constexpr std::size_t snapshot_genesis_bytes = 2048;
 inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 
@@ -48,10 +52,10 @@ inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 ///     | image bytes | table bytes | total bytes | arenas | shards | genesis bytes | genesis 2048 | manifest |
 ///     +-------------+-------------+-------------+--------+--------+---------------+--------------+----------+
 ///      128           136           144           152      160      164             168            2216
-///     +-------+------------+------+
-///     | holes | last break | zero |
-///     +-------+------------+------+
-///      2232    2240         2264   4096
+///     +-------+------------+---------+-----------+------+
+///     | holes | last break | wakeups | key bytes | zero |
+///     +-------+------------+---------+-----------+------+
+///      2232    2240         2264      2272        2280   4096
 struct SnapshotHeader {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = snapshot_magic;
@@ -78,7 +82,9 @@ struct SnapshotHeader {
   std::uint64_t manifest_digest = 0;  ///< XXH3-64 of the manifest, or 0 if it is empty.
   std::uint64_t hole_count = 0;
   HistoryBreak last_break;  ///< The last break up to batch `index`, or zeros.
-  std::uint8_t zero[disk_block_bytes - 2264] = {};
+  std::uint64_t wakeup_count = 0;
+  std::uint64_t key_bytes = 0;  ///< Size of the keys in the table of contents.
+  std::uint8_t zero[disk_block_bytes - 2280] = {};
 };
 static_assert(sizeof(SnapshotHeader) == 4096 && alignof(SnapshotHeader) == 8);
 static_assert(offsetof(SnapshotHeader, magic) == 16 && offsetof(SnapshotHeader, version) == 24);
@@ -92,10 +98,13 @@ static_assert(offsetof(SnapshotHeader, total_bytes) == 144 && offsetof(SnapshotH
 static_assert(offsetof(SnapshotHeader, shard_count) == 160 && offsetof(SnapshotHeader, genesis_bytes) == 164);
 static_assert(offsetof(SnapshotHeader, genesis) == 168 && offsetof(SnapshotHeader, manifest_bytes) == 2216);
 static_assert(offsetof(SnapshotHeader, manifest_digest) == 2224 && offsetof(SnapshotHeader, hole_count) == 2232);
-static_assert(offsetof(SnapshotHeader, last_break) == 2240 && offsetof(SnapshotHeader, zero) == 2264);
+static_assert(offsetof(SnapshotHeader, last_break) == 2240 && offsetof(SnapshotHeader, wakeup_count) == 2264);
+static_assert(offsetof(SnapshotHeader, key_bytes) == 2272 && offsetof(SnapshotHeader, zero) == 2280);
 
-/// A snapshot's table of contents has one SnapshotShard per shard, then one SnapshotArena per arena, and then one
-/// SnapshotHole per hole, each in file order.
+/// A snapshot's table of contents has one SnapshotShard per shard, then one SnapshotArena per arena, one SnapshotHole
+/// per hole and the SnapshotWakeups, each in file order. It ends with the keys: for each arena up to the last that has
+/// a string key, one byte with the key's length, and then its text. The keys count as one entry, which is their
+/// XXH3-128.
 struct SnapshotShard {
   Digest effects;                   ///< Running hash of the outputs of the shard's actors.
   std::uint64_t arenas = 0;         ///< Number of images. The first holds the shard's tables.
@@ -123,6 +132,16 @@ struct SnapshotHole {
   std::uint64_t bytes = 0;
 };
 static_assert(sizeof(SnapshotHole) == 16 && offsetof(SnapshotHole, bytes) == 8);
+
+/// A reason to load an actor that gets no message. An actor has one for its earliest timer, and one for each timer that
+/// awaits the end of a session.
+struct SnapshotWakeup {
+  std::uint64_t arena = 0;  ///< The number of the actor's SnapshotArena.
+  std::int64_t deadline_ns = 0;
+  std::uint64_t session = 0;  ///< The session that must end first, or 0.
+  friend bool operator==(const SnapshotWakeup&, const SnapshotWakeup&) = default;
+};
+static_assert(sizeof(SnapshotWakeup) == 24 && offsetof(SnapshotWakeup, session) == 16);
 
 /// The last 4096 bytes of a snapshot file. The numbers are byte offsets.
 ///
@@ -159,6 +178,12 @@ template <class Entry>
     Entry entry;
   };
   return xxh3_128(object_bytes(Input{previous, entry}));
+}
+
+/// Returns the size of a table of contents that has the header's counts.
+[[nodiscard]] inline std::uint64_t table_bytes_of(const SnapshotHeader& header) {
+  return header.shard_count * sizeof(SnapshotShard) + header.arena_count * sizeof(SnapshotArena) +
+         header.hole_count * sizeof(SnapshotHole) + header.wakeup_count * sizeof(SnapshotWakeup) + header.key_bytes;
 }
 
 [[nodiscard]] inline JournalPosition position_of(const SnapshotHeader& header) {

@@ -66,9 +66,9 @@ Result<std::vector<std::byte>> find_schema_in_snapshots(Disk& disk, const std::s
                                                         std::uint64_t schema_id) {
   const auto indexes = LOCKSTEP_TRY(list_snapshots(disk, directory));
   for (const std::uint64_t index : indexes) {
-    const auto snapshot = SnapshotReader::open(disk, directory + "/" + snapshot_name(index));
-    if (snapshot && xxh3_64(snapshot->manifest()) == schema_id)
-      return std::vector(snapshot->manifest().begin(), snapshot->manifest().end());
+    const auto snapshot = read_snapshot_summary(disk, directory + "/" + snapshot_name(index));
+    if (snapshot && xxh3_64(snapshot->manifest) == schema_id)
+      return std::vector(snapshot->manifest.begin(), snapshot->manifest.end());
   }
   return std::vector<std::byte>();
 }

@@ -7,6 +7,7 @@
 #include <cstring>
 #include <utility>
 
+#include "base/aligned_buffer.hpp"
 #include "journal/format/block.hpp"
 #include "lockstep/detail/assert.hpp"
 
@@ -28,12 +29,24 @@ bool is_newer(const SnapshotHeader& header, const SnapshotFooter& footer) {
 
 }  // namespace
 
-Result<SnapshotReader> SnapshotReader::open(Disk& disk, const std::string& path, OpenMode mode) {
+Result<SnapshotReader> SnapshotReader::open_without_table(Disk& disk, const std::string& path, OpenMode mode) {
   auto file = LOCKSTEP_TRY(disk.open(path, mode));
   SnapshotReader reader(disk, path, file);
   reader.buffer_ = AlignedBuffer(disk_block_bytes);
   LOCKSTEP_TRY(reader.read_ends());
   LOCKSTEP_TRY(reader.read_manifest());
+  LOCKSTEP_TRY(reader.check_counts());
+  return reader;
+}
+
+Result<SnapshotSummary> read_snapshot_summary(Disk& disk, const std::string& path) {
+  auto reader = LOCKSTEP_TRY(SnapshotReader::open_without_table(disk, path, OpenMode::read));
+  return SnapshotSummary{reader.header_, reader.digest_, std::move(reader.manifest_)};
+}
+
+Result<SnapshotReader> SnapshotReader::open(Disk& disk, const std::string& path, OpenMode mode) {
+  auto reader = LOCKSTEP_TRY(open_without_table(disk, path, mode));
+  if (mode != OpenMode::read) reader.read_alignment_ = disk_block_bytes;
   reader.buffer_ = AlignedBuffer(std::min<std::uint64_t>(read_chunk_bytes, reader.header_.total_bytes));
   LOCKSTEP_TRY(reader.read_table());
   return reader;
@@ -97,7 +110,7 @@ Result<void> SnapshotReader::read_manifest() {
   return {};
 }
 
-Result<void> SnapshotReader::read_table() {
+Result<void> SnapshotReader::check_counts() const {
   const std::uint64_t body = header_.total_bytes - 2 * disk_block_bytes - round_up_to_block(manifest_.size());
   if (header_.shard_count == 0 || header_.shard_count > snapshot_shards_limit ||
       header_.genesis_bytes > snapshot_genesis_bytes || header_.image_bytes > body ||
@@ -105,12 +118,15 @@ Result<void> SnapshotReader::read_table() {
       round_up_to_block(header_.table_bytes) != body - header_.image_bytes ||
       header_.arena_count > header_.table_bytes / sizeof(SnapshotArena) ||
       header_.hole_count > (header_.version == oldest_snapshot_version ? 0 : header_.image_bytes / state_page_bytes) ||
-      header_.shard_count * sizeof(SnapshotShard) + header_.arena_count * sizeof(SnapshotArena) +
-              header_.hole_count * sizeof(SnapshotHole) !=
-          header_.table_bytes)
+      header_.wakeup_count > header_.table_bytes / sizeof(SnapshotWakeup) || header_.key_bytes > header_.table_bytes ||
+      table_bytes_of(header_) != header_.table_bytes)
     return corrupt("inconsistent counts or lengths in the header");
   if (!all_zero(std::as_bytes(std::span(header_.genesis)).subspan(header_.genesis_bytes)))
     return corrupt("nonzero padding after the genesis record");
+  return {};
+}
+
+Result<void> SnapshotReader::read_table() {
   std::uint64_t offset = disk_block_bytes + header_.image_bytes;
   Digest table_digest;
   const auto read_entry = [&](auto& entry) -> Result<void> {
@@ -123,12 +139,56 @@ Result<void> SnapshotReader::read_table() {
   shards_.resize(header_.shard_count);
   arenas_.resize(header_.arena_count);
   holes_.resize(header_.hole_count);
+  wakeups_.resize(header_.wakeup_count);
+  keys_.reserve(header_.key_bytes);
   for (SnapshotShard& shard : shards_) LOCKSTEP_TRY(read_entry(shard));
   for (SnapshotArena& arena : arenas_) LOCKSTEP_TRY(read_entry(arena));
   for (SnapshotHole& hole : holes_) LOCKSTEP_TRY(read_entry(hole));
+  for (SnapshotWakeup& wakeup : wakeups_) LOCKSTEP_TRY(read_entry(wakeup));
+  while (keys_.size() != header_.key_bytes) {
+    const auto part =
+        LOCKSTEP_TRY(view(offset, std::min<std::size_t>(disk_block_bytes, header_.key_bytes - keys_.size())));
+    keys_.append(reinterpret_cast<const char*>(part.data()), part.size());
+    offset += part.size();
+  }
+  if (!keys_.empty()) table_digest = chain_table_entry(table_digest, xxh3_128(std::as_bytes(std::span(keys_))));
   if (table_digest != footer_.table_digest) return corrupt("the table of contents is corrupt");
   LOCKSTEP_TRY(check_padding(offset));
+  LOCKSTEP_TRY(check_keys_and_wakeups());
   return check_table();
+}
+
+Result<void> SnapshotReader::check_keys_and_wakeups() const {
+  for (std::size_t at = 0, count = 0; at != keys_.size(); ++count) {
+    const auto length = static_cast<std::uint8_t>(keys_[at]);
+    at += 1U + length;
+    if (length > ImageIndexer::stored_key_bytes || at > keys_.size() || count == arenas_.size())
+      return corrupt("invalid key in the table of contents");
+  }
+  for (const SnapshotWakeup& wakeup : wakeups_)
+    if (wakeup.arena >= arenas_.size() || arenas_[wakeup.arena].actor_type == 0)
+      return corrupt("invalid wakeup in the table of contents");
+  return {};
+}
+
+Result<void> SnapshotReader::check_root() const {
+  std::vector<Digest> states;
+  std::vector<Digest> effects;
+  std::span<const SnapshotArena> rest = arenas_;
+  for (const SnapshotShard& shard : shards_) {
+    Digest state{shard.tables_digest, 0};
+    std::uint64_t number = 0;
+    for (const SnapshotArena& arena : rest.first(shard.arenas))
+      if (arena.actor_type != 0) state += shard_term(number++, arena.digest);
+    rest = rest.subspan(shard.arenas);
+    states.push_back(state);
+    effects.push_back(shard.effects);
+  }
+  if (state_root(xxh3_128(genesis()), states) != header_.root)
+    return corrupt("the saved actor memory does not match the state hash in the header");
+  if (effects_root(effects) != header_.effects)
+    return corrupt("the per-shard output hashes do not match the combined effects hash in the header");
+  return {};
 }
 
 /// Checks that the bytes from `offset` to the next multiple of 4096 are zero.
@@ -220,15 +280,20 @@ Result<void> SnapshotReader::read_part(const SnapshotArena& arena, std::uint64_t
   return {};
 }
 
-/// Returns `bytes` bytes at a file offset, at most 4096. The result is valid until the next read.
+/// Returns `bytes` bytes at a file offset, at most 4096. The result is valid until the next read. The read-ahead
+/// doubles while the reads are sequential, so a lone image costs little more than its size.
 Result<std::span<const std::byte>> SnapshotReader::view(std::uint64_t offset, std::size_t bytes) {
   LOCKSTEP_ASSERT(bytes <= disk_block_bytes && offset <= header_.total_bytes - bytes,
                   "view() must read at most 4096 bytes, all inside the snapshot file");
+  if (bytes == 0) return std::span<const std::byte>();
   if (offset < buffered_offset_ || offset + bytes > buffered_offset_ + buffered_.size()) {
+    const bool is_sequential = offset - buffered_offset_ <= buffered_.size();
+    const std::uint64_t read_ahead = is_sequential ? 2 * buffered_.size() : 0;
     buffered_ = {};
-    buffered_offset_ = offset / disk_block_bytes * disk_block_bytes;
-    const auto into =
-        buffer_.span().first(std::min<std::uint64_t>(buffer_.size(), header_.total_bytes - buffered_offset_));
+    buffered_offset_ = offset / read_alignment_ * read_alignment_;
+    const std::uint64_t needed = round_up(offset + bytes, read_alignment_) - buffered_offset_;
+    const auto into = buffer_.span().first(std::min<std::uint64_t>(
+        {std::max(needed, read_ahead), buffer_.size(), header_.total_bytes - buffered_offset_}));
     LOCKSTEP_TRY(read_at(buffered_offset_, into));
     buffered_ = into;
   }
@@ -246,8 +311,12 @@ Result<void> SnapshotReader::read_image(const SnapshotArena& arena, std::span<st
 Result<void> SnapshotReader::read_verified_image(const SnapshotArena& arena, std::vector<std::byte>& image) {
   image.clear();
   image.resize(arena.image_bytes);
-  LOCKSTEP_TRY(read_image(arena, image));
-  if (arena_digest(image) == arena.digest) return {};
+  return read_verified_image(arena, std::span(image));
+}
+
+Result<void> SnapshotReader::read_verified_image(const SnapshotArena& arena, std::span<std::byte> into) {
+  LOCKSTEP_TRY(read_image(arena, into));
+  if (arena_digest(into) == arena.digest) return {};
   return corrupt(fmt::format("digest mismatch in the arena at offset {}", arena.offset));
 }
 
@@ -256,52 +325,40 @@ std::unexpected<Error> SnapshotVerifier::corrupt(const std::string& what) const 
 }
 
 Result<bool> SnapshotVerifier::step() {
-  const auto& arenas = reader_.arenas();
-  for (const std::uint64_t until = read_ + read_chunk_bytes; read_ < until;) {
-    if (state_.left_bytes() == 0) {
-      if (std::exchange(started_, true)) LOCKSTEP_TRY(end_arena());
-      if (arena_ == arenas.size()) {
-        LOCKSTEP_TRY(end_shards());
-        return true;
-      }
-      if (arenas_left_ == 0) arenas_left_ = reader_.shards()[shard_].arenas;
-      state_.begin_arena(arenas[arena_].image_bytes);
-    }
+  for (const std::uint64_t until = read_ + read_chunk_bytes; arena_ != reader_.arenas().size();) {
+    if (read_ >= until) return false;
+    const SnapshotArena& arena = reader_.arenas()[arena_];
+    if (state_.left_bytes() == 0) state_.begin_arena(arena.image_bytes);
     const std::size_t bytes = std::min<std::uint64_t>(state_page_bytes, state_.left_bytes());
     const auto page = LOCKSTEP_TRY(reader_.page_at(disk_block_bytes + read_, bytes));
+    indexer_.add_page(arena, arena.image_bytes - state_.left_bytes(), page);
     state_.add_pages(page);
     read_ += bytes;
+    if (state_.left_bytes() != 0) continue;
+    if (state_.end_arena(arena.actor_type) != arena.digest)
+      return corrupt(fmt::format("digest mismatch in arena {}", arena_));
+    ++arena_;
   }
-  return false;
+  LOCKSTEP_TRY(check_table());
+  return true;
 }
 
-Result<void> SnapshotVerifier::end_arena() {
-  if (state_.end_arena(reader_.arenas()[arena_].actor_type) != reader_.arenas()[arena_].digest)
-    return corrupt(fmt::format("digest mismatch in arena {}", arena_));
-  ++arena_;
-  if (--arenas_left_ == 0) {
-    state_.end_shard(reader_.shards()[shard_].tables_digest);
-    ++shard_;
-  }
-  return {};
+Result<void> SnapshotVerifier::check_table() const {
+  const bool is_indexed = reader_.header().version >= first_snapshot_version_with_wakeups;
+  if (is_indexed && (indexer_.keys() != reader_.keys() || indexer_.wakeups() != reader_.wakeups()))
+    return corrupt("the table of contents does not list the keys and timers that the actors have");
+  return reader_.check_root();
 }
 
-Result<void> SnapshotVerifier::end_shards() {
-  std::vector<Digest> effects;
-  for (const SnapshotShard& shard : reader_.shards()) effects.push_back(shard.effects);
-  if (state_root(xxh3_128(reader_.genesis()), state_.shards()) != reader_.header().root)
-    return corrupt("the saved actor memory does not match the state hash in the header");
-  if (effects_root(effects) != reader_.header().effects)
-    return corrupt("the per-shard output hashes do not match the combined effects hash in the header");
-  return {};
+Result<SnapshotReader> SnapshotVerifier::finish() && {
+  for (bool is_done = false; !is_done;) is_done = LOCKSTEP_TRY(step());
+  return std::move(reader_);
 }
 
 Result<void> verify_snapshot(Disk& disk, const std::string& path) {
   auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
-  SnapshotVerifier verifier(std::move(reader));
-  for (;;) {
-    if (LOCKSTEP_TRY(verifier.step())) return {};
-  }
+  LOCKSTEP_TRY(SnapshotVerifier(std::move(reader)).finish());
+  return {};
 }
 
 }  // namespace lockstep

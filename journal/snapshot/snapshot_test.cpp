@@ -92,16 +92,67 @@ TEST_CASE("a snapshot matches its golden file and can be read back") {
   CHECK(earlier == expected.shards[0][1].pages);
 }
 
-TEST_CASE("a snapshot of format 4 can be read") {
+TEST_CASE("snapshots of formats 4 and 5 can be read") {
+  int version = 0;
+  SUBCASE("4") {
+    version = 4;
+  }
+  SUBCASE("5") {
+    version = 5;
+  }
   const ExampleSnapshot expected(somewhere, cluster, {{528, 20}, {512}});
   std::ostringstream text;
-  text << std::ifstream("journal/golden/snapshot_4.snp.hex").rdbuf();
+  text << std::ifstream("journal/golden/snapshot_" + std::to_string(version) + ".snp.hex").rdbuf();
   MemoryDisk disk = empty_directory();
   disk.put("x", undump(text.str()));
   REQUIRE(verify_snapshot(disk, "x"));
   const auto reader = must(SnapshotReader::open(disk, "x"));
-  CHECK(reader.header().version == 4);
+  CHECK(reader.header().version == version);
   CHECK(reader.header().root == expected.header.root);
+}
+
+TEST_CASE("the table of contents lists keys and timers, also those that span pages") {
+  ExampleSnapshot snapshot(somewhere, cluster, {{16, 200, 9000, 200}}, 1, [](std::uint64_t) { return true; });
+  const auto store = [&](std::size_t at, const auto& value) {
+    std::memcpy(&snapshot.shards[0][2].pages[at], &value, sizeof value);
+  };
+  const ImageIndexer::Timer timers[] = {{1, 900, 0, {}}, {0, 5, 0, {}}, {2, 700, 50, {}}, {3, 10, -33, {}}};
+  store(ImageIndexer::key_offset_at, std::uint32_t{4080 - ImageIndexer::actor_header_at});
+  store(4080, "a key on two pages");
+  store(ImageIndexer::timer_slots_at, std::uint32_t{8096 / 16});
+  store(ImageIndexer::timer_capacity_at, std::uint32_t{4});
+  store(8096, timers);
+  snapshot.update_hashes();
+  MemoryDisk disk = empty_directory();
+  REQUIRE(snapshot.write(disk, directory));
+  const std::vector<std::byte> valid = disk.content(path_of(42));
+  CHECK(dump(valid) == golden("journal/golden/snapshot_wakeups.snp.hex", valid));
+  const auto reader = must(SnapshotReader::open(disk, path_of(42)));
+  CHECK(reader.keys() == std::string{0, 0, 18} + "a key on two pages");
+  CHECK(reader.wakeups() == std::vector<SnapshotWakeup>{{2, 10, 33}, {2, 700, 0}});
+
+  const auto verify_forged = [&](const SnapshotWakeup& wakeup, char key_length) {
+    std::vector<std::byte> content = valid;
+    std::string keys = reader.keys();
+    keys[2] = key_length;
+    std::byte* const stored_keys =
+        &content[4096 + reader.header().image_bytes + reader.header().table_bytes - keys.size()];
+    std::memcpy(stored_keys - sizeof wakeup, &wakeup, sizeof wakeup);
+    std::ranges::copy(std::as_bytes(std::span(keys)), stored_keys);
+    Digest digest = chain_table_entry({}, reader.shards()[0]);
+    for (const SnapshotArena& arena : reader.arenas()) digest = chain_table_entry(digest, arena);
+    for (const SnapshotWakeup& each : {reader.wakeups()[0], wakeup}) digest = chain_table_entry(digest, each);
+    digest = chain_table_entry(digest, xxh3_128(std::as_bytes(std::span(keys))));
+    std::memcpy(&content[content.size() - 4096 + offsetof(SnapshotFooter, table_digest)], &digest, sizeof digest);
+    fix_checksums(content, reader.header());
+    disk.put("x", content);
+    return verify_snapshot(disk, "x");
+  };
+  CHECK(verify_forged({2, 700}, 18));
+  check_error(verify_forged({2, 900}, 18), ErrorCode::corrupt, "does not list the keys and timers");
+  check_error(verify_forged({0, 700}, 18), ErrorCode::corrupt, "invalid wakeup");
+  check_error(verify_forged({4, 700}, 18), ErrorCode::corrupt, "invalid wakeup");
+  check_error(verify_forged({2, 700}, 19), ErrorCode::corrupt, "invalid key");
 }
 
 TEST_CASE("the holes of a snapshot match their golden file") {
@@ -242,6 +293,8 @@ TEST_CASE("invalid header fields are rejected even with valid checksums") {
   };
   constexpr std::uint64_t huge = UINT64_MAX - 4095;
   CHECK(rejected([](SnapshotHeader& h) { h.arena_count = huge; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.wakeup_count = std::uint64_t{1} << 61U; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.key_bytes = huge; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.arena_count += 1; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.shard_count = UINT32_MAX; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.shard_count = 0; }) == ErrorCode::corrupt);

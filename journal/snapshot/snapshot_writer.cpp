@@ -58,6 +58,7 @@ Result<void> SnapshotWriter::add_pages(std::span<const std::byte> pages) {
   state_.add_pages(pages);
   while (!pages.empty()) {
     const std::span<const std::byte> page = pages.first(std::min(pages.size(), state_page_bytes));
+    indexer_.add_page(arenas_.back(), position_ - arenas_.back().offset, page);
     if (!add_to_hole(page)) LOCKSTEP_TRY(put(page));
     position_ += page.size();
     pages = pages.subspan(page.size());
@@ -108,7 +109,11 @@ Result<Digest> SnapshotWriter::put_table() {
   for (const SnapshotShard& shard : shards_) LOCKSTEP_TRY(put_entry(shard));
   for (; !arenas_.empty(); arenas_.pop_front()) LOCKSTEP_TRY(put_entry(arenas_.front()));
   for (const SnapshotHole& hole : holes_) LOCKSTEP_TRY(put_entry(hole));
-  return table_digest;
+  const ImageIndexer indexed = std::exchange(indexer_, {});
+  for (const SnapshotWakeup& wakeup : indexed.wakeups()) LOCKSTEP_TRY(put_entry(wakeup));
+  const auto keys = std::as_bytes(std::span(indexed.keys()));
+  LOCKSTEP_TRY(put(keys));
+  return keys.empty() ? table_digest : chain_table_entry(table_digest, xxh3_128(keys));
 }
 
 Result<void> SnapshotWriter::flush() {
@@ -141,8 +146,9 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header, std::span<const std::by
   header.shard_count = static_cast<std::uint32_t>(shards_.size());
   header.arena_count = arenas_.size();
   header.hole_count = holes_.size();
-  header.table_bytes = shards_.size() * sizeof(SnapshotShard) + arenas_.size() * sizeof(SnapshotArena) +
-                       holes_.size() * sizeof(SnapshotHole);
+  header.wakeup_count = indexer_.wakeups().size();
+  header.key_bytes = indexer_.keys().size();
+  header.table_bytes = table_bytes_of(header);
   header.manifest_bytes = manifest.size();
   header.manifest_digest = manifest.empty() ? 0 : xxh3_64(manifest);
   header.total_bytes =

@@ -21,6 +21,7 @@
 #include "base/state_digest.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/snapshot_format.hpp"
+#include "journal/snapshot/image_indexer.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 
 namespace lockstep {
@@ -72,6 +73,7 @@ class SnapshotWriter {
   std::uint64_t offset_ = disk_block_bytes;    // File offset at which the buffered data will be written.
   std::uint64_t position_ = disk_block_bytes;  // Of the next page.
   StateDigest state_;
+  ImageIndexer indexer_;
   std::vector<SnapshotShard> shards_;
   std::deque<SnapshotArena> arenas_;
   std::deque<SnapshotHole> holes_;

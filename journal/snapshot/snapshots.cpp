@@ -63,10 +63,12 @@ Result<void> sync_file(Disk& disk, const std::string& path) {
   return disk.sync(file.id());
 }
 
-Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
+Result<SnapshotReader> open_validated(Disk& disk, const std::string& path, const SnapshotValidator& validator) {
   LOCKSTEP_TRY(sync_file(disk, path));
-  LOCKSTEP_TRY(verify_snapshot(disk, path));
-  return SnapshotReader::open(disk, path);
+  auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
+  if (!validator) return SnapshotVerifier(std::move(reader)).finish();
+  LOCKSTEP_TRY(validator(reader));
+  return reader;
 }
 
 /// Avoids the snapshots that the hard state does not list. On a member, no quorum has confirmed their state hash, so
@@ -155,7 +157,7 @@ Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std
 }
 
 Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory, std::uint64_t last_index,
-                                       SnapshotUse use) {
+                                       SnapshotUse use, const SnapshotValidator& validator) {
   const auto whole = LOCKSTEP_TRY(begins_at_first_batch(disk, directory));
   SnapshotChoice choice;
   auto found = LOCKSTEP_TRY(list_snapshots(disk, directory));
@@ -165,7 +167,7 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
   put_unconfirmed_last(disk, directory, whole, use, found);
   for (const std::uint64_t index : found) {
     const std::string path = directory + "/" + snapshot_name(index);
-    auto reader = open_verified(disk, path);
+    auto reader = open_validated(disk, path, validator);
     if (reader && reader->header().index != index)
       reader = fail(ErrorCode::corrupt,
                     fmt::format("{} is misnamed: it holds the state at batch {}", path, reader->header().index));

@@ -31,7 +31,7 @@ namespace lockstep {
                                                   const std::function<bool(std::uint64_t)>& is_needed = {});
 
 struct SnapshotChoice {
-  std::optional<SnapshotReader> snapshot;  ///< The verified snapshot to load. If unset, replay from batch 1.
+  std::optional<SnapshotReader> snapshot;  ///< The checked snapshot to load. If unset, replay from batch 1.
   std::vector<std::string> skip_reasons;   ///< The reason for each skipped snapshot.
 };
 /// Returns the ascending ids of the segments needed to replay from `snapshot`. Fails if the journal starts too late,
@@ -40,11 +40,15 @@ struct SnapshotChoice {
                                                                          const SnapshotHeader& snapshot);
 
 enum class SnapshotUse { startup, inspection };
+/// Decides whether an open snapshot is usable.
+using SnapshotValidator = std::function<Result<void>(SnapshotReader&)>;
 /// Selects the newest usable snapshot at or before batch `last_index`. If there is none, selects a replay from batch 1
 /// or, if the journal was pruned, the oldest snapshot after `last_index`. At startup, and always on a cluster member,
-/// snapshots that the hard state does not list are tried last. Call after recover().
+/// snapshots that the hard state does not list are tried last. Verifies each whole file that it tries, unless there is
+/// a `validator`. Call after recover().
 [[nodiscard]] Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
                                                      std::uint64_t last_index = UINT64_MAX,
-                                                     SnapshotUse use = SnapshotUse::inspection);
+                                                     SnapshotUse use = SnapshotUse::inspection,
+                                                     const SnapshotValidator& validator = {});
 
 }  // namespace lockstep

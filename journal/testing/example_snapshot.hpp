@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ExampleSnapshot builds a small snapshot for tests that need no actors. Arena images are seeded random bytes, since
-/// the file format treats them as opaque.
+/// ExampleSnapshot builds a small snapshot for tests that need no actors. Arena images are seeded random bytes.
 
 #include <random>
 #include <vector>
@@ -25,21 +24,14 @@ struct ExampleSnapshot {
                   const std::vector<std::vector<std::uint64_t>>& lengths, std::uint64_t seed = 1,
                   bool (*is_zero)(std::uint64_t page) = nullptr) {
     std::mt19937_64 random(seed);
-    StateDigest state;
-    std::vector<Digest> effects;
     for (const auto& shard : lengths) {
       shards.emplace_back();
-      effects.push_back(effects_of(shards.size() - 1));
       for (const std::uint64_t bytes : shard) {
         Arena arena{shards.back().size(), bytes, std::vector<std::byte>(bytes)};
         for (std::uint64_t i = 0; i < bytes; ++i)
           if (is_zero == nullptr || !is_zero(i / state_page_bytes)) arena.pages[i] = static_cast<std::byte>(random());
-        state.begin_arena(bytes);
-        state.add_pages(arena.pages);
-        static_cast<void>(state.end_arena(arena.actor_key == 0 ? 0 : 7));
         shards.back().push_back(std::move(arena));
       }
-      state.end_shard(shards.size());
     }
     header.cluster_id = cluster;
     header.index = at.index;
@@ -48,6 +40,22 @@ struct ExampleSnapshot {
     header.chain = at.chain;
     header.genesis_bytes = 5;
     for (std::uint8_t i = 0; i < 5; ++i) header.genesis[i] = static_cast<std::uint8_t>(i + 1);
+    update_hashes();
+  }
+
+  /// Call after a change to the arenas.
+  void update_hashes() {
+    StateDigest state;
+    std::vector<Digest> effects;
+    for (const auto& shard : shards) {
+      for (const Arena& arena : shard) {
+        state.begin_arena(arena.image_bytes);
+        state.add_pages(arena.pages);
+        static_cast<void>(state.end_arena(arena.actor_key == 0 ? 0 : 7));
+      }
+      effects.push_back(effects_of(effects.size()));
+      state.end_shard(effects.size());
+    }
     header.root = state_root(xxh3_128(std::as_bytes(std::span(header.genesis)).first(5)), state.shards());
     header.effects = effects_root(effects);
   }

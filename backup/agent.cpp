@@ -805,7 +805,7 @@ void BackupAgent::fetch_snapshot() {
     const std::string path = fmt::format("/proc/self/fd/{}", copy.file.get());
     if (const auto intact = verify_snapshot(disk, path); !intact)
       return fail(ErrorCode::corrupt, "the member's snapshot is corrupt: " + intact.error().message);
-    copy.end = position_of(LOCKSTEP_TRY(SnapshotReader::open(disk, path)).header());
+    copy.end = position_of(LOCKSTEP_TRY(read_snapshot_summary(disk, path)).header);
     copy.file.reset();
     if (Position::after(*copy.end) != position) return fail(ErrorCode::corrupt, "the member has sent another snapshot");
     return {};

@@ -97,9 +97,11 @@ class Restorer {
   Result<void> replay_to(const Position& target, const std::string& snapshot_file) {
     replies_.reset();
     replayer_.reset();
-    replayer_ = LOCKSTEP_TRY(
-        Replayer::open(directory_, application_, target.batch,
-                       {.scan_for_skips = true, .snapshot_file = snapshot_file, .on_progress = options_.on_progress}));
+    replayer_ = LOCKSTEP_TRY(Replayer::open(directory_, application_, target.batch,
+                                            {.scan_for_skips = true,
+                                             .snapshot_file = snapshot_file,
+                                             .loads_all_actors = true,
+                                             .on_progress = options_.on_progress}));
     replies_.emplace(*replayer_);
     LOCKSTEP_TRY(replayer_->run_to(target));
     LOCKSTEP_TRY(replayer_->verify_here());

@@ -98,11 +98,11 @@ Result<BackupOffer> BackupSource::offer() {
   if (was_pruned) offer.first_batch = LOCKSTEP_TRY(JournalReader::open(disk_, data, 0)).position().index + 1;
   if (offer.snapshot_batch != state.snapshot_index) {
     // The batches are still worth copying if the snapshot is unreadable.
-    if (const auto snapshot = SnapshotReader::open(disk_, data + "/" + snapshot_name(state.snapshot_index))) {
-      offer.snapshot_batch = snapshot->header().index;
-      offer.snapshot_seq = snapshot->header().seq;
-      offer.snapshot_time_ns = snapshot->header().time_ns;
-      offer.snapshot_bytes = snapshot->header().total_bytes;
+    if (const auto snapshot = read_snapshot_summary(disk_, data + "/" + snapshot_name(state.snapshot_index))) {
+      offer.snapshot_batch = snapshot->header.index;
+      offer.snapshot_seq = snapshot->header.seq;
+      offer.snapshot_time_ns = snapshot->header.time_ns;
+      offer.snapshot_bytes = snapshot->header.total_bytes;
     }
   }
   offer.history = history_;

@@ -22,6 +22,7 @@ runtime_sources = files(
   'executor/page_collapser.cpp',
   'executor/scrubber.cpp',
   'executor/snapshot_capture.cpp',
+  'executor/stored_actors.cpp',
   'queries/global_queries.cpp',
   'queries/stream_server.cpp',
   'io/epoll/disk_threads.cpp',

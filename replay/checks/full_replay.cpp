@@ -134,8 +134,8 @@ class ParallelReplay {
     for (const Position& position : directory_.snapshots()) {
       if (position.batch <= options_.from_batch) parts_.front().start = position;
       if (position.batch <= parts_.back().start.batch || position.batch > options_.last_batch) continue;
-      const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(directory_.disk(), snapshot_path(position.batch)));
-      parts_.back().end = checkpoint_of(snapshot.header());
+      const auto snapshot = LOCKSTEP_TRY(read_snapshot_summary(directory_.disk(), snapshot_path(position.batch)));
+      parts_.back().end = checkpoint_of(snapshot.header);
       parts_.push_back({position});
     }
     return {};

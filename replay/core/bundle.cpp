@@ -59,8 +59,8 @@ Result<void> require_free_space(const std::string& data, std::uint64_t bytes) {
 Result<std::uint64_t> journal_bytes_after(Disk& disk, const std::string& data, std::uint64_t snapshot) {
   std::vector<std::uint64_t> segments = LOCKSTEP_TRY(list_journal(disk, data)).segments;
   if (snapshot != 0) {
-    const auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, data + "/" + snapshot_name(snapshot)));
-    segments = LOCKSTEP_TRY(segments_after_snapshot(disk, data, reader.header()));
+    const auto reader = LOCKSTEP_TRY(read_snapshot_summary(disk, data + "/" + snapshot_name(snapshot)));
+    segments = LOCKSTEP_TRY(segments_after_snapshot(disk, data, reader.header));
   }
   std::uint64_t total = 0;
   for (const std::uint64_t id : segments) {

@@ -121,9 +121,9 @@ Result<void> DataDirectory::find_first() {
   for (const std::uint64_t index : indexes) {
     if (index < first_.batch) break;
     // Skip an unreadable snapshot silently. A Replayer reports the problem if it needs that snapshot.
-    const auto snapshot = SnapshotReader::open(*disk_, path_ + "/" + snapshot_name(index));
+    const auto snapshot = read_snapshot_summary(*disk_, path_ + "/" + snapshot_name(index));
     if (!snapshot) continue;
-    const SnapshotHeader& header = snapshot->header();
+    const SnapshotHeader& header = snapshot->header;
     if (snapshots_.empty()) last_break_ = header.last_break;
     snapshots_.insert(snapshots_.begin(), Position::after(position_of(header)));
     if (last_break_.exists() && header.last_break == last_break_) after_break_ = snapshots_.front();

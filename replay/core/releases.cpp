@@ -51,7 +51,7 @@ std::optional<Genesis> newest_genesis(Disk& disk, const std::string& directory) 
   const std::uint64_t noted = load_hard_state(disk, directory).value_or(HardState{}).activation_index;
   std::optional<Genesis> of_snapshot;
   for (const std::uint64_t index : list_snapshots(disk, directory).value_or(std::vector<std::uint64_t>())) {
-    const auto snapshot = SnapshotReader::open(disk, directory + "/" + snapshot_name(index));
+    const auto snapshot = read_snapshot_summary(disk, directory + "/" + snapshot_name(index));
     if (!snapshot) continue;
     if (const auto genesis = decode_genesis(snapshot->genesis())) of_snapshot = *genesis;
     if (of_snapshot && index >= noted) return of_snapshot;

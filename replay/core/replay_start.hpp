@@ -12,13 +12,22 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/execution/execution.hpp"
+#include "runtime/executor/snapshot_load.hpp"
 
 namespace lockstep {
+
+/// What find_replay_start() does with the actors of a snapshot.
+enum class ActorReading {
+  verify,  ///< Reads and verifies them.
+  keep,    ///< Also keeps them for ReplayStart::execution(), so that the file is read once.
+  defer,   ///< Does not read them. Their reader must verify them.
+};
 
 struct ReplayStart {
   std::optional<Genesis> genesis;  ///< The journal's first record (its fixed settings). Unset if the journal is empty.
   std::optional<SnapshotReader> snapshot;
-  JournalPosition position;  ///< Journal position of the snapshot, or zero without one.
+  JournalPosition position;    ///< Journal position of the snapshot, or zero without one.
+  SnapshotImages images = {};  ///< The snapshot's images, if they were kept. execution() takes them.
 
   /// Creates the executors and loads the snapshot, if any. Replaces `options.last_index` with `position.index`.
   [[nodiscard]] Result<std::unique_ptr<Execution>> execution(const Application& application, const Genesis& of,
@@ -27,7 +36,8 @@ struct ReplayStart {
 
 /// Finds the snapshot or batch to start from, as choose_snapshot() does. Logs and skips corrupt snapshots.
 [[nodiscard]] Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, std::uint64_t last_index,
-                                                    SnapshotUse use = SnapshotUse::inspection);
+                                                    SnapshotUse use = SnapshotUse::inspection,
+                                                    ActorReading reading = ActorReading::verify);
 
 /// Starts from the snapshot file at `path`, which can be outside the data directory.
 [[nodiscard]] Result<ReplayStart> start_from_snapshot(Disk& disk, const std::string& path);

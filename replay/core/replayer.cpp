@@ -14,7 +14,6 @@
 #include "journal/snapshot/snapshot_writer.hpp"
 #include "replay/core/releases.hpp"
 #include "replay/core/replay.hpp"
-#include "replay/core/replay_cache.hpp"
 #include "replay/core/replay_start.hpp"
 #include "replay/core/snapshot_check.hpp"
 #include "replay/core/stored_manifest.hpp"
@@ -33,10 +32,11 @@ std::unexpected<Error> journal_shortened(const DataDirectory& directory, std::ui
 }
 
 /// Finds the newest starting point for a replay that is at or before `batch` and within the release of `directory`.
-Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64_t batch) {
+Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64_t batch, ActorReading reading) {
   const Release& release = directory.release();
   if (release.start) batch = std::max(batch, directory.first().batch);
-  auto start = LOCKSTEP_TRY(find_replay_start(directory.disk(), directory.path(), batch));
+  auto start =
+      LOCKSTEP_TRY(find_replay_start(directory.disk(), directory.path(), batch, SnapshotUse::inspection, reading));
   if (start.position.index >= release.first_batch() && start.position.index <= release.last_batch()) return start;
   if (!directory.start_file().empty()) return start_from_snapshot(directory.disk(), directory.start_file());
   return fail(
@@ -107,24 +107,17 @@ Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory,
   std::unique_ptr<Replayer> replayer(new Replayer(directory, application, std::move(options)));
   batch = std::min(batch, directory.last().batch);
   LOCKSTEP_TRY(replayer->load(batch));
-  if (replayer->options_.uses_cache) LOCKSTEP_TRY(replayer->fill_cache(batch));
   return replayer;
 }
 
+ActorReading Replayer::actor_reading() const {
+  if (options_.migrates) return ActorReading::verify;
+  return options_.loads_all_actors || options_.own_threads ? ActorReading::keep : ActorReading::defer;
+}
+
 Result<ReplayStart> Replayer::choose_start(std::uint64_t batch) const {
-  const auto checked = [this](Result<ReplayStart> start) -> Result<ReplayStart> {
-    if (start && start->snapshot)
-      LOCKSTEP_TRY(check_snapshot_structure(directory_.disk(), start->snapshot->path(), &application_));
-    return start;
-  };
-  if (!options_.snapshot_file.empty()) return checked(start_from_snapshot(directory_.disk(), options_.snapshot_file));
-  if (const auto cache = options_.uses_cache ? ReplayCache::of(directory_) : std::nullopt) {
-    std::uint64_t nearest = directory_.first().batch;
-    for (const Position& snapshot : directory_.snapshots())
-      if (snapshot.batch <= batch) nearest = std::max(nearest, snapshot.batch);
-    if (auto cached = cache->find(nearest + 1, batch)) return std::move(*cached);
-  }
-  return checked(start_in_release(directory_, batch));
+  if (!options_.snapshot_file.empty()) return start_from_snapshot(directory_.disk(), options_.snapshot_file);
+  return start_in_release(directory_, batch, actor_reading());
 }
 
 /// Converts `start` for the application, as an upgrade at that position would.
@@ -139,33 +132,33 @@ Result<void> Replayer::migrate(ReplayStart& start) const {
     return fail(ErrorCode::incompatible, fmt::format("cannot upgrade from release {} to release {}:\n  {}", plan.from,
                                                      plan.to, join(plan.problems, "\n  ")));
   }
+  LOCKSTEP_TRY(check_snapshot_structure(directory_.disk(), start.snapshot->path(), &application_));
   MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(*start.snapshot));
   LOCKSTEP_TRY(migrate_snapshot(state, application_, *start.genesis));
   start.snapshot.emplace(LOCKSTEP_TRY(state.reader()));
   return {};
 }
 
-/// Runs towards `batch`, and saves the state at ever shorter distances from it. A later question at some distance from
-/// `batch` then replays at most a few times that distance.
-Result<void> Replayer::fill_cache(std::uint64_t batch) {
-  // A state is saved only if computing it took longer than this, and longer than saving it will take.
-  constexpr std::int64_t min_replay_ns = 10'000'000;
-  constexpr std::int64_t save_ns_per_byte = 4;
-  const auto cache = ReplayCache::of(directory_);
-  if (!cache) return {};
-  std::int64_t saved_ns = SystemClock{}.steady_ns();
-  for (std::uint64_t left = 0; batch > position_.batch && (left = (batch - position_.batch) / 4) != 0;) {
-    const auto hashes = read_hash_entries_from(directory_.disk(), directory_.path(), batch - left, 1);
-    if (!hashes || hashes->empty() || hashes->front().index >= batch) break;
-    LOCKSTEP_TRY(run_through(hashes->front().index));
-    if (LOCKSTEP_TRY(verify_here()).verdict != Verification::Verdict::equal) break;
-    std::uint64_t bytes = 0;
-    for (const auto& executor : execution_->all_executors()) bytes += executor->host().metrics().state_bytes.value();
-    const std::int64_t replay_ns = SystemClock{}.steady_ns() - saved_ns;
-    if (replay_ns < std::max(min_replay_ns, static_cast<std::int64_t>(bytes) * save_ns_per_byte)) continue;
-    cache->add(position_.batch, bytes, [this](const std::string& to) { return save_snapshot(*this, to); });
-    saved_ns = SystemClock{}.steady_ns();
+/// Creates the executors in the state of `start`, whose snapshot they may take.
+Result<void> Replayer::restore(ReplayStart& start, const Execution::Options& options) {
+  if (!start.snapshot || options_.migrates) {
+    execution_ = LOCKSTEP_TRY(start.execution(application_, genesis_, options));
+    return {};
   }
+  SnapshotReader& snapshot = *start.snapshot;
+  auto structure = LOCKSTEP_TRY(StructureCheck::of(snapshot, &application_));
+  if (actor_reading() == ActorReading::defer && snapshot.header().version >= first_snapshot_version_with_wakeups) {
+    ReplayStart empty{start.genesis, std::nullopt, start.position};
+    execution_ = LOCKSTEP_TRY(empty.execution(application_, genesis_, options));
+    lazy_ = LOCKSTEP_TRY(LazySnapshot::restore(std::move(snapshot), std::move(structure), *execution_));
+    return {};
+  }
+  if (start.images.empty()) start.images = LOCKSTEP_TRY(read_images(snapshot));
+  for (std::size_t entry = 0; entry < start.images.size(); ++entry) {
+    const SnapshotArena& arena = snapshot.arenas()[entry];
+    LOCKSTEP_TRY(structure.check(arena, start.images[entry].bytes().first(arena.image_bytes)));
+  }
+  execution_ = LOCKSTEP_TRY(start.execution(application_, genesis_, options));
   return {};
 }
 
@@ -187,17 +180,16 @@ Result<void> Replayer::load(std::uint64_t batch) {
   const bool is_current =
       !state.is_member() && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
   auto skips = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current));
-  execution_ = LOCKSTEP_TRY(from.execution(application_, genesis_,
-                                           {.executors = options_.executors,
-                                            .max_batch_bytes = batch_bytes_limit,
-                                            .skips = std::move(skips.all),
-                                            .unskip = options_.unskip,
-                                            .sparse_buffers = true}));
+  if (from.snapshot && !options_.migrates) hashes_ = checkpoint_of(from.snapshot->header());
+  LOCKSTEP_TRY(restore(from, {.executors = options_.executors,
+                              .max_batch_bytes = batch_bytes_limit,
+                              .skips = std::move(skips.all),
+                              .unskip = options_.unskip,
+                              .sparse_buffers = true}));
   if (options_.migrates) return {};
   recorded_ = LOCKSTEP_TRY(RecordedRoots::open(disk, path));
   recorded_.explain_with([this](std::uint64_t differing) { return explain_mismatch(directory_, differing); });
   if (!from.snapshot) return {};
-  hashes_ = checkpoint_of(from.snapshot->header());
   if (const Release& release = directory_.release(); read_.index == release.first_batch() && release.start)
     LOCKSTEP_TRY(note_comparison(check_new_root(*release.start, hashes_.root)));
   return note_comparison(recorded_.begin_at(hashes_));
@@ -231,6 +223,7 @@ Result<void> Replayer::run_through(std::uint64_t batch, const std::function<bool
 }
 
 Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool()>& is_done) {
+  LOCKSTEP_TRY(load_status());
   if (batch <= position_.completed_batch()) return {};
   for (std::uint32_t i = 0; i < options_.executors; ++i) execution_->executor(i).pause_after(0, {});
   ReplaySettings settings;
@@ -244,10 +237,12 @@ Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool
   };
   settings.on_progress = [this](std::uint64_t seq) {
     if (options_.on_progress) options_.on_progress(seq);
-    return true;
+    return !has_damaged_actor();
   };
   SystemClock clock;
-  const ReplayResult run = LOCKSTEP_TRY(replay_journal(*reader_, *execution_, clock, settings));
+  auto ran = replay_journal(*reader_, *execution_, clock, settings);
+  LOCKSTEP_TRY(load_status());
+  const ReplayResult run = LOCKSTEP_TRY(std::move(ran));
   read_ = run.end;
   position_ = Position::after(read_);
   hashes_ = run.final_state;
@@ -278,6 +273,7 @@ Result<void> Replayer::run_inside_batch(const Position& target) {
       execution_->agent(i).do_work({});
       all_paused = all_paused && execution_->executor(i).is_paused();
     }
+    LOCKSTEP_TRY(load_status());
     if (pool.executed_by_all() == target.batch)
       return fail(ErrorCode::usage,
                   fmt::format("{}: batch {} does not contain {}; `replay trace` lists the invocations",
@@ -305,7 +301,7 @@ Result<Verification> Replayer::verify() {
   const std::uint64_t next = recorded_.next_batch();
   if (here.verdict != Verification::Verdict::incomplete || next == 0 || next > directory_.last().batch) return here;
   if (const auto ran = run_through(next); !ran) {
-    if (ran.error().code != ErrorCode::corrupt) return std::unexpected(ran.error());
+    if (ran.error().code != ErrorCode::corrupt || has_damaged_actor()) return std::unexpected(ran.error());
     return Verification{here.verdict, here.equal_up_to_batch, here.compared, here.not_recorded, ran.error().message};
   }
   LOCKSTEP_TRY(verify_here());
@@ -338,25 +334,33 @@ std::string Replayer::pending_work() const {
   return text;
 }
 
-std::vector<Address> Replayer::actors() {
-  std::vector<Address> found;
-  for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
-    const ShardMemory& memory = execution_->host(executor_of(number, options_.executors)).shard(number).memory;
-    for (std::uint32_t arena = 0; arena < memory.arena_count(); ++arena) {
-      if (!image(memory.owner_of(arena)).empty()) found.push_back(memory.owner_of(arena));
-    }
-  }
-  std::ranges::sort(found);
-  return found;
+Result<void> Replayer::load_all_actors() {
+  return lazy_ ? lazy_->load_all() : Result<void>();
 }
 
-std::span<const std::byte> Replayer::image(const Address& actor) {
+void Replayer::for_each_actor(const std::function<void(const ActorSummary&)>& visit) {
+  for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
+    ActorHost& host = execution_->host(executor_of(number, options_.executors));
+    ShardMemory& memory = host.shard(number).memory;
+    memory.digest();
+    for (std::uint32_t arena = 0; arena < memory.arena_count(); ++arena) {
+      if (memory.is_stored(arena) || host.find(memory.owner_of(arena)) == nullptr) continue;
+      visit({memory.owner_of(arena), memory.image(arena).size(), memory.digest_of(arena)});
+    }
+  }
+  if (lazy_) lazy_->for_each_stored(visit);
+}
+
+Result<std::span<const std::byte>> Replayer::image(const Address& actor) {
+  if (lazy_) {
+    if (auto stored = lazy_->read_stored(actor); !stored || !stored->empty()) return stored;
+  }
   const Actor* const found = execution_->host(execution_->owner(actor)).find(actor);
   return found != nullptr ? found->arena->image() : std::span<const std::byte>{};
 }
 
-std::optional<StateView> Replayer::state(const Address& actor) {
-  const std::span<const std::byte> bytes = image(actor);
+Result<std::optional<StateView>> Replayer::state(const Address& actor) {
+  const std::span<const std::byte> bytes = LOCKSTEP_TRY(image(actor));
   if (bytes.empty()) return std::nullopt;
   return StateView(*directory_.descriptor_of(actor.type), bytes);
 }
@@ -377,6 +381,7 @@ Result<void> save_shards(Disk& disk, const std::string& to, std::span<const std:
 }
 
 Result<void> save_snapshot(Replayer& replayer, const std::string& to) {
+  LOCKSTEP_TRY(replayer.load_all_actors());
   Disk& disk = replayer.directory().disk();
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk, replayer.directory().path()));
   const SnapshotHeader header = snapshot_header_of(replayer.hashes(), state.cluster_id, encode(replayer.genesis()));
@@ -390,6 +395,7 @@ Result<std::uint64_t> save_snapshot_before(const DataDirectory& from, const Appl
   if (batch == 0)
     return fail(ErrorCode::usage, fmt::format("seq {} is in the first batch, which needs no snapshot", seq));
   const Position before = LOCKSTEP_TRY(from.after_batch(batch));
+  options.loads_all_actors = true;
   const auto replayer = LOCKSTEP_TRY(Replayer::open(from, application, batch, std::move(options)));
   LOCKSTEP_TRY(replayer->run_to(before));
   LOCKSTEP_TRY(save_snapshot(*replayer, to));

@@ -2,11 +2,12 @@
 #pragma once
 
 /// A Replayer executes the journal of a DataDirectory, and can pause at any Position. It only moves forward. Its memory
-/// use does not depend on the length of the journal. Not thread-safe, and unusable after an error.
+/// use does not depend on the length of the journal. It loads only the actors that it touches (lazy_snapshot.hpp), so
+/// any call can find that the snapshot is damaged. Not thread-safe, and unusable after an error.
 ///
 ///     auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, position.completed_batch()));
 ///     LOCKSTEP_TRY(replayer->run_to(position));
-///     const std::string text = replayer->state(actor)->text();
+///     const std::string text = LOCKSTEP_TRY(replayer->state(actor))->text();
 ///     const Verification verification = LOCKSTEP_TRY(replayer->verify());
 
 #include <cstdint>
@@ -20,6 +21,7 @@
 #include "journal/read/reader.hpp"
 #include "lockstep/state_view.hpp"
 #include "replay/core/data_directory.hpp"
+#include "replay/core/lazy_snapshot.hpp"
 #include "replay/core/recorded_roots.hpp"
 #include "replay/core/replay_start.hpp"
 #include "runtime/execution/execution.hpp"
@@ -51,8 +53,9 @@ struct ReplayerOptions {
   bool migrates = false;
   InvocationId unskip = {};        ///< Runs this invocation even if an operator skipped it.
   std::string snapshot_file = {};  ///< Starts from this snapshot instead of one in the directory.
-  /// Lets open() start from the ReplayCache, and run part of the way to its `batch` in order to fill that cache.
-  bool uses_cache = false;
+  /// Makes open() load and verify all actors, and skip a snapshot in which any is damaged. Queries over all actors
+  /// need this. `own_threads` and `migrates` imply it.
+  bool loads_all_actors = false;
   std::function<void(std::uint64_t seq)> on_progress = {};
   /// Called for each checkpoint, after the comparison with the hash log. An error ends the replay.
   std::function<Result<void>(const Checkpoint&)> on_checkpoint = {};
@@ -88,11 +91,18 @@ class Replayer {
   [[nodiscard]] bool has_diverged() const { return !mismatch_.empty(); }
   [[nodiscard]] std::uint64_t traps() const { return traps_; }
 
-  /// Returns the actors that exist, sorted by address.
-  [[nodiscard]] std::vector<Address> actors();
-  /// The results of these two functions are empty if the actor does not exist, and valid until the next handler runs.
-  [[nodiscard]] std::span<const std::byte> image(const Address& actor);
-  [[nodiscard]] std::optional<StateView> state(const Address& actor);
+  /// Returns true if the replay has failed because it could not load an actor from its snapshot.
+  [[nodiscard]] bool has_damaged_actor() const { return !load_status(); }
+  /// Loads the actors that the replay has not touched yet.
+  [[nodiscard]] Result<void> load_all_actors();
+
+  /// Visits the actors that exist, in no particular order, and reads none from the snapshot. Call between handlers.
+  /// The visitor may call the next two functions.
+  void for_each_actor(const std::function<void(const ActorSummary&)>& visit);
+  /// The results of these two functions are empty if the actor does not exist. They are valid until the next call or
+  /// handler, because an actor that no handler has touched is not kept in memory.
+  [[nodiscard]] Result<std::span<const std::byte>> image(const Address& actor);
+  [[nodiscard]] Result<std::optional<StateView>> state(const Address& actor);
 
   [[nodiscard]] const DataDirectory& directory() const { return directory_; }
   [[nodiscard]] const Application& application() const { return application_; }
@@ -106,7 +116,9 @@ class Replayer {
   [[nodiscard]] Result<void> load(std::uint64_t batch);
   [[nodiscard]] Result<ReplayStart> choose_start(std::uint64_t batch) const;
   [[nodiscard]] Result<void> migrate(ReplayStart& start) const;
-  [[nodiscard]] Result<void> fill_cache(std::uint64_t batch);
+  [[nodiscard]] ActorReading actor_reading() const;
+  [[nodiscard]] Result<void> restore(ReplayStart& start, const Execution::Options& options);
+  [[nodiscard]] Result<void> load_status() const { return lazy_ ? lazy_->status() : Result<void>(); }
   [[nodiscard]] Result<void> run_batches(std::uint64_t batch, const std::function<bool()>& is_done);
   [[nodiscard]] Result<void> run_inside_batch(const Position& target);
   [[nodiscard]] Result<void> note_comparison(Result<void> compared);
@@ -118,6 +130,7 @@ class Replayer {
   Genesis genesis_;
   std::optional<JournalReader> reader_;
   std::unique_ptr<Execution> execution_;
+  std::unique_ptr<LazySnapshot> lazy_;  // Null if open() has loaded all actors.
   RecordedRoots recorded_{HashLogContent{}};
   std::string mismatch_;  // Describes the first hash that differed from the hash log.
   JournalPosition read_;  // The end of the last batch that was passed to the executors.

@@ -19,8 +19,8 @@ Result<Manifest> decode_manifest(std::span<const std::byte> bytes, const std::st
 }
 
 Result<Manifest> manifest_of_snapshot(Disk& disk, const std::string& path) {
-  const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
-  return decode_manifest(snapshot.manifest(), path);
+  const auto snapshot = LOCKSTEP_TRY(read_snapshot_summary(disk, path));
+  return decode_manifest(snapshot.manifest, path);
 }
 
 /// Reads a snapshot, or a file that `manifest --out FILE` wrote.

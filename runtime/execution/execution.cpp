@@ -234,12 +234,16 @@ void Execution::discard_replies(std::uint32_t perimeter) {
 }
 
 Result<void> Execution::restore(SnapshotReader& snapshot) {
+  return restore(snapshot, [&] { return load_snapshot(snapshot, executors_, /*take_memory=*/true); });
+}
+
+Result<void> Execution::restore(const SnapshotReader& snapshot, const std::function<Result<void>()>& load) {
   if (snapshot.header().shard_count != genesis_.shards || snapshot.header().index != options_.last_index)
     return fail(ErrorCode::incompatible,
                 fmt::format("snapshot {} has {} shards and batch index {}; expected {} shards and batch index {}",
                             snapshot.path(), snapshot.header().shard_count, snapshot.header().index, genesis_.shards,
                             options_.last_index));
-  LOCKSTEP_TRY(load_snapshot(snapshot, executors_, /*take_memory=*/true));
+  LOCKSTEP_TRY(load());
   const Checkpoint restored = end(batch_at(position_of(snapshot.header())));
   if (restored.effects != snapshot.header().effects)
     return fail(ErrorCode::diverged,

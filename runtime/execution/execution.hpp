@@ -10,6 +10,7 @@
 #include <algorithm>
 #include <atomic>
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -129,6 +130,8 @@ class Execution {
 
   /// Loads a verified snapshot into a new Execution. The object is unusable after an error.
   [[nodiscard]] Result<void> restore(SnapshotReader& snapshot);
+  /// Like the overload above, but `load` calls a function of runtime/executor/snapshot_load.hpp for all_executors().
+  [[nodiscard]] Result<void> restore(const SnapshotReader& snapshot, const std::function<Result<void>()>& load);
 
   /// Returns the shared state that coordinates snapshots, or null if snapshots are disabled.
   [[nodiscard]] SnapshotControl* snapshots() { return captures_.empty() ? nullptr : &snapshots_; }

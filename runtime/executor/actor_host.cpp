@@ -104,6 +104,19 @@ void ActorHost::record_to(EvidenceRecorder* evidence) {
   services_.sessions->record_to(evidence);
 }
 
+/// Returns the number of an actor's arena, or ShardMemory::none. Loads the actor if it is stored.
+[[gnu::always_inline]] inline std::uint32_t ActorHost::find_arena(Shard& shard, const Address& address) {
+  const std::uint32_t index = shard.memory.find(address);
+  if (index == ShardMemory::none && loader_ != nullptr) [[unlikely]]
+    return load_arena(shard, address);
+  return index;
+}
+
+[[gnu::noinline, gnu::cold]] std::uint32_t ActorHost::load_arena(Shard& shard, const Address& address) {
+  loader_->load(address);
+  return shard.memory.find(address);
+}
+
 // The handler of the delivered message.
 
 template <Path path>
@@ -120,7 +133,8 @@ inline TrapKind ActorHost::run(const Delivery& delivery, Shard& shard) {
   const Application::Dispatch& dispatch = application_.dispatch(delivery.target.type, delivery.message_type);
   const bool is_outcome = path != Path::request && delivery.is_outcome();
   if (dispatch.handles[is_outcome ? 1 : 0] == nullptr) return TrapKind::no_handler;
-  std::uint32_t index = shard.memory.find(delivery.target);
+  // An executor with stored actors takes the general path.
+  std::uint32_t index = path == Path::general ? find_arena(shard, delivery.target) : shard.memory.find(delivery.target);
   if (index == ShardMemory::none) [[unlikely]] {
     if (const TrapKind trap = create(delivery, shard, dispatch); trap != TrapKind::none) return trap;
     index = shard.memory.arena_count() - 1;
@@ -317,6 +331,10 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
 /// Discards a failed handler's replies and messages, and stages a failure report instead. The report goes to the actor
 /// that made the call, or to the client if the message was not a call.
 [[gnu::noinline]] void ActorHost::stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap) {
+  if (has_failed_to_load()) [[unlikely]] {  // The executor has halted, and this failure is not a result.
+    detail::clear_trap();
+    return stage_.begin();
+  }
   const bool is_call = delivery.role == MessageRole::call;
   const bool is_refusal = trap == TrapKind::refused && (delivery.sender.type == 0 || is_call);
   if (is_refusal) {
@@ -359,7 +377,8 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
 /// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that
 /// was skipped because it crashes the node is not retried automatically, nor is a call in doubt.
 [[gnu::noinline]] void ActorHost::store_stuck_call(const Delivery& outcome, Shard& shard, TrapKind trap) {
-  const std::uint32_t index = shard.memory.find(outcome.target);
+  const std::uint32_t index = find_arena(shard, outcome.target);
+  if (has_failed_to_load()) return;
   LOCKSTEP_ASSERT(index != ShardMemory::none, "an actor must exist until it has handled the results of all its calls");
   change_actor(shard, index, [&](const Actor& actor) {
     ActorCalls calls = calls_of(actor);
@@ -385,7 +404,7 @@ template std::span<const std::byte> ActorHost::deliver<Path::general>(const Invo
 [[gnu::noinline]] TrapKind ActorHost::create(const Delivery& delivery, Shard& shard,
                                              const Application::Dispatch& dispatch) {
   const ActorType& type = *dispatch.type;
-  if (delivery.is_outcome()) return TrapKind::no_actor;
+  if (delivery.is_outcome() || has_failed_to_load()) return TrapKind::no_actor;
   if (!type.keys.contains(delivery.target)) return TrapKind::invalid_key;
   if (!dispatch.handler->creates) return TrapKind::no_actor;
   if (Arena::initial_bytes(type.first_block_bytes()) > type.arena_bytes) {
@@ -429,7 +448,12 @@ void ActorHost::note_stop(const Actor& actor) {
 
 void ActorHost::remove_stopped() {
   if (stopped_.empty()) return;
-  for (const Address& address : stopped_) shard_of(address).memory.remove(shard_of(address).memory.find(address));
+  for (const Address& address : stopped_) {
+    Shard& shard = shard_of(address);
+    if (loader_ != nullptr) loader_->load_arena(shard.number, shard.memory.arena_count() - 1);  // It fills the gap.
+    if (has_failed_to_load()) return;
+    shard.memory.remove(shard.memory.find(address));
+  }
   actor_count_ -= stopped_.size();
   stopped_.clear();
 }
@@ -472,7 +496,7 @@ void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& chan
   const Application::Dispatch& dispatch = application_.dispatch(target.type, message_type);
   if (dispatch.handles[0] == nullptr) [[unlikely]]
     return reject(frame, TrapKind::no_handler);
-  const std::uint32_t index = shard.memory.find(target);
+  const std::uint32_t index = find_arena(shard, target);
   if (index == ShardMemory::none) [[unlikely]]
     return invoke_new_actor(frame, shard, dispatch);
   const auto& header = frame_at<ActorHeader>(shard.memory.image(index).subspan(sizeof(ArenaHeader)));
@@ -695,8 +719,11 @@ const std::byte* ActorHost::open(const Address& actor) {
   if (recorder_ != nullptr)
     recorder_->record_read({invocation().id.batch, shard.number, services_.invocations[shard.number] + 1}, depth_,
                            actor);
-  const std::uint32_t index = shard.memory.find(actor);
-  if (index == ShardMemory::none) return nullptr;
+  const std::uint32_t index = find_arena(shard, actor);
+  if (index == ShardMemory::none) {
+    if (has_failed_to_load()) detail::trap(TrapKind::no_actor, "the actor cannot be loaded from the snapshot");
+    return nullptr;
+  }
   const auto& header = frame_at<ActorHeader>(shard.memory.image(index).subspan(sizeof(ArenaHeader)));
   if (header.stopped != 0) return nullptr;
   read_step_ = &header == &first_.header() ? &first_ : participants_.find(shard, index);
@@ -754,7 +781,7 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Sh
 
 Actor* ActorHost::find(const Address& address) {
   ShardMemory& memory = shard_of(address).memory;
-  const std::uint32_t index = memory.find(address);
+  const std::uint32_t index = find_arena(shard_of(address), address);
   if (index == ShardMemory::none) return nullptr;
   Actor& actor = monitor_.is_running() ? bystander_ : first_.actor;
   memory.attach(*actor.arena, index);
@@ -764,8 +791,11 @@ Actor* ActorHost::find(const Address& address) {
 
 void ActorHost::renew_streams(std::uint64_t batch) {
   const CurrentArena current = enter_thread();
+  for (const ActorType& type : application_.actors())
+    if (loader_ != nullptr && !type.streams.empty()) loader_->load_type(type.id);
   for (const std::uint32_t number : owned()) {
     for (std::uint32_t index = 0; index < shard(number).memory.arena_count(); ++index) {
+      if (shard(number).memory.is_stored(index)) continue;
       if (application_.actor(shard(number).memory.short_owner_of(index).type)->streams.empty()) continue;
       change_actor(shard(number), index, [&](const Actor& actor) {
         if (actor.header().born == batch) return;
@@ -778,8 +808,9 @@ void ActorHost::renew_streams(std::uint64_t batch) {
 
 void ActorHost::resolve(const Address& address, TimerId id, control::Resolution resolution, Shard& shard,
                         std::int64_t now_ns) {
+  const std::uint32_t index = find_arena(shard, address);
   if (!derived_.stuck_calls().find(address, id)) return;
-  change_actor(shard, shard.memory.find(address), [&](const Actor& actor) {
+  change_actor(shard, index, [&](const Actor& actor) {
     ActorCalls calls = calls_of(actor);
     if (resolution == control::Resolution::discard) {
       calls.remove(id);
@@ -798,33 +829,56 @@ void ActorHost::resolve(const Address& address, TimerId id, control::Resolution 
   if (first_.header().stopped != 0) note_stop(first_.actor);
 }
 
-Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& expected, std::uint64_t image_bytes,
-                                      GrowingBuffer buffer) {
-  ShardMemory& memory = shards_[number].memory;
+/// Returns the address of the actor in a snapshot's image, if shard `number` can take it.
+Result<Address> ActorHost::check_image(std::uint32_t number, const ShortAddress& expected,
+                                       std::span<const std::byte> image) const {
+  const ShardMemory& memory = shards_[number].memory;
   const ActorType* const type = application_.actor(expected.type);
   if (type == nullptr || lockstep::shard_of(expected, genesis_.shards) != number)
     return fail(ErrorCode::incompatible,
                 fmt::format("snapshot arena {} of shard {} belongs to an actor of an unknown type or of another shard",
                             memory.arena_count(), number));
-  const StringKey key = address_in(buffer.bytes()).string_key;
+  const StringKey key = address_in(image).string_key;
   const Address address{expected.type, 0, expected.key, key};
   const auto reject = [&](const char* reason) {
     return fail(ErrorCode::corrupt, fmt::format("actor {} with key {} {}; the snapshot cannot be used", type->name,
                                                 detail::PrintedKey(address).view(), reason));
   };
   if (memory.find(address) != ShardMemory::none) return reject("occurs twice");
-  if (image_bytes < sizeof(ArenaHeader) + type->first_block_bytes()) return reject("is truncated");
-  const auto& header = frame_at<ActorHeader>(buffer.bytes().subspan(sizeof(ArenaHeader)));
+  if (image.size() < sizeof(ArenaHeader) + type->first_block_bytes()) return reject("is truncated");
+  const auto& header = frame_at<ActorHeader>(image.subspan(sizeof(ArenaHeader)));
   const std::uint64_t key_offset = key.empty() ? 0 : type->first_block_bytes() - sizeof key;
   const bool has_valid_key =
       key.empty() == type->keys.is_integer() && header.key_offset == key_offset && header.address() == address;
-  if (!has_valid_key) return reject("has an invalid header");
-  LOCKSTEP_TRY(memory.restore(address, type->arena_bytes, image_bytes, std::move(buffer)));
-  const Actor* const actor = find(address);
-  if (actor == nullptr || actor->is_new()) return reject("has an invalid header");
-  derived_.restore(*actor);
-  metrics_.add(*actor);
+  if (!has_valid_key || header.stopped != 0 || header.invocations == 0) return reject("has an invalid header");
+  return address;
+}
+
+void ActorHost::add_restored(const Address& address) {
+  const Actor& actor = *find(address);
+  derived_.restore(actor);
+  metrics_.add(actor);
   ++actor_count_;
+}
+
+Result<void> ActorHost::restore_actor(std::uint32_t number, const ShortAddress& expected, std::uint64_t image_bytes,
+                                      GrowingBuffer buffer) {
+  const Address address = LOCKSTEP_TRY(check_image(number, expected, buffer.bytes().first(image_bytes)));
+  const std::uint64_t capacity_bytes = application_.actor(address.type)->arena_bytes;
+  LOCKSTEP_TRY(shards_[number].memory.restore(address, capacity_bytes, image_bytes, std::move(buffer)));
+  add_restored(address);
+  return {};
+}
+
+[[gnu::cold]] Result<void> ActorHost::load_actor(std::uint32_t number, std::uint32_t index,
+                                                 const ShortAddress& expected, std::uint64_t image_bytes,
+                                                 GrowingBuffer buffer) {
+  const std::span<const std::byte> image = buffer.bytes().first(image_bytes);
+  const Address address = LOCKSTEP_TRY(check_image(number, expected, image));
+  if (!Arena::is_image(image, application_.actor(address.type)->arena_bytes))
+    return fail(ErrorCode::corrupt, "the arena of an actor has an invalid header; the snapshot cannot be used");
+  shards_[number].memory.load(index, address, std::move(buffer));
+  add_restored(address);
   return {};
 }
 

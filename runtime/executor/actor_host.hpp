@@ -28,6 +28,7 @@
 #include "lockstep/detail/log_sink.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/crash/invocation_monitor.hpp"
+#include "runtime/executor/actor_loader.hpp"
 #include "runtime/executor/actor_metrics.hpp"
 #include "runtime/executor/actor_reader.hpp"
 #include "runtime/executor/actor_step.hpp"
@@ -150,6 +151,13 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] Result<void> restore_actor(std::uint32_t number, const ShortAddress& expected,
                                            std::uint64_t image_bytes, GrowingBuffer buffer);
 
+  /// Makes this host ask `loader` for each actor that it lacks.
+  void load_from(ActorLoader& loader) { loader_ = &loader; }
+  [[nodiscard]] ActorLoader* loader() const { return loader_; }
+  /// Like restore_actor(), for the stored arena `index`. May be called during a handler.
+  [[nodiscard]] Result<void> load_actor(std::uint32_t number, std::uint32_t index, const ShortAddress& expected,
+                                        std::uint64_t image_bytes, GrowingBuffer buffer);
+
   /// Returns an actor of this executor, or null if it does not exist or has stopped. The result is valid until the next
   /// call to this object. A debugger may call this while a handler runs.
   [[nodiscard]] Actor* find(const Address& address);
@@ -210,6 +218,12 @@ class ActorHost final : private detail::Invoker {
   void note_committed(const ActorStep& step, bool has_events, std::span<const StagedTimer> timers);
 
   // The life cycle of an actor.
+  [[nodiscard]] std::uint32_t find_arena(Shard& shard, const Address& address);
+  [[nodiscard]] std::uint32_t load_arena(Shard& shard, const Address& address);
+  [[nodiscard]] bool has_failed_to_load() const { return loader_ != nullptr && loader_->has_failed(); }
+  [[nodiscard]] Result<Address> check_image(std::uint32_t number, const ShortAddress& expected,
+                                            std::span<const std::byte> image) const;
+  void add_restored(const Address& address);
   [[nodiscard]] TrapKind create(const Delivery& delivery, Shard& shard, const Application::Dispatch& dispatch);
   void add_actor(const Actor& actor, const Address& address);
   void remove_if_new(const ActorStep& step, Shard& shard);
@@ -254,6 +268,7 @@ class ActorHost final : private detail::Invoker {
   std::vector<std::byte> timer_payload_;
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
   Services services_;
+  ActorLoader* loader_ = nullptr;
   TrapReporter traps_{application_};
   sigjmp_buf landing_;
   ActorMetrics metrics_{application_};

@@ -144,6 +144,7 @@ struct DerivedState::Counts {
   for (const std::uint32_t number : shards_.owned()) {
     ShardMemory& memory = shards_[number].memory;
     for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
+      if (memory.is_stored(index)) continue;
       memory.attach(audited_arena_, index);
       audit({application_.actor(memory.short_owner_of(index).type), &audited_arena_}, counts);
     }

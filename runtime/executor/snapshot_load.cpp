@@ -4,6 +4,8 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <functional>
+#include <iterator>
 #include <map>
 
 namespace lockstep {
@@ -30,14 +32,40 @@ void discard_copied_images(const SnapshotReader& snapshot) {
   if (!mapped.empty()) snapshot.memory()->discard(gap, snapshot.header().total_bytes);
 }
 
-Result<void> load_tables(SnapshotReader& snapshot, std::uint32_t shard, const SnapshotArena& entry,
-                         std::span<const std::unique_ptr<Executor>> executors) {
-  std::vector<std::byte> image;
-  LOCKSTEP_TRY(snapshot.read_verified_image(entry, image));
+Result<void> load_tables(const SnapshotReader& snapshot, std::uint32_t shard, const SnapshotArena& entry,
+                         std::span<const std::byte> image, std::span<const std::unique_ptr<Executor>> executors) {
   const std::optional<TablesView> tables = entry.actor_type == 0 ? TablesView::of(image) : std::nullopt;
   if (!tables) return fail(ErrorCode::corrupt, fmt::format("the tables of shard {} are malformed", shard));
   for (const auto& executor : executors)
     LOCKSTEP_TRY(restore_tables(*executor, shard, *tables, snapshot.shards()[shard].effects));
+  return {};
+}
+
+Result<void> read_tables(SnapshotReader& snapshot, std::uint32_t shard, const SnapshotArena& entry,
+                         std::span<const std::unique_ptr<Executor>> executors) {
+  std::vector<std::byte> image;
+  LOCKSTEP_TRY(snapshot.read_verified_image(entry, image));
+  return load_tables(snapshot, shard, entry, image, executors);
+}
+
+/// Loads one shard into its host, given the entries of its tables and of its actors.
+using ShardLoader = std::function<Result<void>(ActorHost& host, std::uint32_t shard, const SnapshotArena& tables,
+                                               std::span<const SnapshotArena> actors)>;
+
+Result<void> load_shards(const SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors,
+                         const ShardLoader& load) {
+  std::span<const SnapshotArena> rest = snapshot.arenas();
+  for (std::uint32_t shard = 0; shard < snapshot.header().shard_count; ++shard) {
+    ActorHost& host = executors[executor_of(shard, static_cast<std::uint32_t>(executors.size()))]->host();
+    const std::uint64_t count = snapshot.shards()[shard].arenas;
+    if (auto loaded = load(host, shard, rest.front(), rest.subspan(1, count - 1)); !loaded) {
+      if (!loaded.error().message.contains(snapshot.path())) loaded.error().message.insert(0, snapshot.path() + ": ");
+      return loaded;
+    }
+    rest = rest.subspan(count);
+  }
+  const JournalPosition position = position_of(snapshot.header());
+  for (const auto& executor : executors) executor->resume(position, snapshot.header().last_break);
   return {};
 }
 
@@ -63,29 +91,68 @@ Result<void> restore_tables(Executor& executor, std::uint32_t shard, const Table
 
 Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors,
                            bool take_memory) {
-  std::size_t next = 0;
-  for (std::uint32_t number = 0; number < snapshot.header().shard_count; ++number) {
-    Executor& executor = *executors[executor_of(number, static_cast<std::uint32_t>(executors.size()))];
-    const auto in_snapshot = [&](const Error& error) {
-      return fail(error.code, fmt::format("{}: {}", snapshot.path(), error.message));
-    };
-    if (auto loaded = load_tables(snapshot, number, snapshot.arenas()[next++], executors); !loaded)
-      return in_snapshot(loaded.error());
-    for (std::uint64_t i = 1; i < snapshot.shards()[number].arenas; ++i) {
-      const SnapshotArena& arena = snapshot.arenas()[next++];
+  const auto load = [&](ActorHost& host, std::uint32_t shard, const SnapshotArena& tables,
+                        std::span<const SnapshotArena> actors) -> Result<void> {
+    LOCKSTEP_TRY(read_tables(snapshot, shard, tables, executors));
+    for (const SnapshotArena& arena : actors) {
       const bool is_mapped = take_memory && is_worth_mapping(snapshot, arena);
       auto buffer = is_mapped ? GrowingBuffer(*snapshot.memory(), arena.offset, arena.image_bytes)
                               : GrowingBuffer(arena.image_bytes);
       if (!is_mapped) LOCKSTEP_TRY(snapshot.read_image(arena, buffer.bytes().first(arena.image_bytes)));
-      const ShortAddress actor{arena.actor_type, 0, arena.actor_key};
-      if (auto restored = executor.host().restore_actor(number, actor, arena.image_bytes, std::move(buffer)); !restored)
-        return in_snapshot(restored.error());
+      LOCKSTEP_TRY(
+          host.restore_actor(shard, {arena.actor_type, 0, arena.actor_key}, arena.image_bytes, std::move(buffer)));
     }
-  }
+    return {};
+  };
+  LOCKSTEP_TRY(load_shards(snapshot, executors, load));
   if (take_memory) discard_copied_images(snapshot);
-  const JournalPosition position = position_of(snapshot.header());
-  for (const auto& executor : executors) executor->resume(position, snapshot.header().last_break);
   return {};
+}
+
+Result<SnapshotImages> read_images(SnapshotReader& snapshot) {
+  LOCKSTEP_TRY(snapshot.check_root());
+  SnapshotImages images;
+  images.reserve(snapshot.arenas().size());
+  for (const SnapshotArena& arena : snapshot.arenas()) {
+    const GrowingBuffer& buffer = images.emplace_back(arena.image_bytes);
+    LOCKSTEP_TRY(snapshot.read_verified_image(arena, buffer.bytes().first(arena.image_bytes)));
+  }
+  return images;
+}
+
+Result<void> load_images(const SnapshotReader& snapshot, SnapshotImages images,
+                         std::span<const std::unique_ptr<Executor>> executors) {
+  auto next = std::make_move_iterator(images.begin());
+  const auto load = [&](ActorHost& host, std::uint32_t shard, const SnapshotArena& tables,
+                        std::span<const SnapshotArena> actors) -> Result<void> {
+    const GrowingBuffer image = *next++;
+    LOCKSTEP_TRY(load_tables(snapshot, shard, tables, image.bytes().first(tables.image_bytes), executors));
+    for (const SnapshotArena& arena : actors)
+      LOCKSTEP_TRY(host.restore_actor(shard, {arena.actor_type, 0, arena.actor_key}, arena.image_bytes, *next++));
+    return {};
+  };
+  return load_shards(snapshot, executors, load);
+}
+
+Result<void> load_without_actors(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors) {
+  const Application& application = *executors[0]->options().application;
+  const auto load = [&](ActorHost& host, std::uint32_t shard, const SnapshotArena& tables,
+                        std::span<const SnapshotArena> actors) -> Result<void> {
+    std::uint32_t count = 0;
+    std::uint64_t bytes = 0;
+    Digest digest;
+    for (const SnapshotArena& arena : actors) {
+      const ShortAddress actor{arena.actor_type, 0, arena.actor_key};
+      if (application.actor(actor.type) == nullptr || shard_of(actor, snapshot.header().shard_count) != shard)
+        return fail(ErrorCode::corrupt,
+                    fmt::format("shard {} has an actor of an unknown type or of another shard", shard));
+      bytes += arena.image_bytes;
+      digest += shard_term(count++, arena.digest);
+    }
+    host.shard(shard).memory.add_stored(count, bytes, digest);
+    return read_tables(snapshot, shard, tables, executors);
+  };
+  return load_shards(snapshot, executors, load);
 }
 
 }  // namespace lockstep

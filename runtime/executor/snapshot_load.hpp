@@ -3,6 +3,7 @@
 
 #include <memory>
 #include <span>
+#include <vector>
 
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "runtime/executor/executor.hpp"
@@ -19,5 +20,18 @@ namespace lockstep {
 /// executors take ownership of its large arenas instead of copying them. The snapshot is then unusable.
 [[nodiscard]] Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors,
                                          bool take_memory = false);
+
+/// The images of a snapshot file, in the order of SnapshotReader::arenas().
+using SnapshotImages = std::vector<GrowingBuffer>;
+
+/// Reads a snapshot file once, and verifies each image against the state hash.
+[[nodiscard]] Result<SnapshotImages> read_images(SnapshotReader& snapshot);
+/// Like load_snapshot(), but takes the result of read_images() and reads nothing.
+[[nodiscard]] Result<void> load_images(const SnapshotReader& snapshot, SnapshotImages images,
+                                       std::span<const std::unique_ptr<Executor>> executors);
+/// Like load_snapshot(), but reads only the shards' tables. All actors stay stored, so the executors need an
+/// ActorLoader.
+[[nodiscard]] Result<void> load_without_actors(SnapshotReader& snapshot,
+                                               std::span<const std::unique_ptr<Executor>> executors);
 
 }  // namespace lockstep

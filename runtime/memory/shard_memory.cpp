@@ -46,28 +46,47 @@ Result<void> ShardMemory::restore(const Address& actor, std::uint64_t capacity_b
   return {};
 }
 
+void ShardMemory::add_stored(std::uint32_t count, std::uint64_t bytes, const Digest& digest) {
+  LOCKSTEP_ASSERT(count_ == 0, "only an empty shard can take stored arenas");
+  slots_.reserve(std::size_t{count} * sizeof(Slot));  // Their slots are zeros, whose pages take no memory.
+  count_ = count;
+  used_bytes = bytes;
+  sum_ = digest;
+}
+
+void ShardMemory::load(std::uint32_t index, const Address& actor, GrowingBuffer buffer) {
+  LOCKSTEP_ASSERT(is_stored(index), "an arena must be loaded only once");
+  fill_slot(index, actor, std::move(buffer));
+  hash_prefix<1>(index, image(index).size());
+}
+
 std::uint32_t ShardMemory::append(const Address& actor, GrowingBuffer buffer) {
+  const std::uint32_t index = count_;
+  slots_.reserve((std::size_t{index} + 1) * sizeof(Slot));
+  fill_slot(index, actor, std::move(buffer));
+  ++count_;
+  used_bytes += image(index).size();
+  return index;
+}
+
+void ShardMemory::fill_slot(std::uint32_t index, const Address& actor, GrowingBuffer&& buffer) {
   if (count_ >= bucket_count_ / 2) {  // Two buckets for each actor keep most chains at one slot.
     buckets_.reserve(bucket_count_ + 2);
     for (int split = 0; split < 2; ++split) {
       const std::uint64_t added = bucket_count_++;
       buckets_[added] = none;
       mask_ |= added;
-      for (std::uint32_t index = std::exchange(buckets_[added & mask_ >> 1U], none); index != none;)
-        link(std::exchange(index, slot(index).next));
+      for (std::uint32_t moved = std::exchange(buckets_[added & mask_ >> 1U], none); moved != none;)
+        link(std::exchange(moved, slot(moved).next));
     }
   }
-  slots_.reserve((std::size_t{count_} + 1) * sizeof(Slot));
-  const std::uint32_t index = count_++;
   Slot& added = *::new (static_cast<void*>(&slot(index))) Slot;
   added.key = actor.key;
   added.type = actor.type;
   added.has_string_key = !actor.string_key.empty();
   added.buffer = std::move(buffer);
   link(index);
-  used_bytes += image(index).size();
   static_cast<void>(grow(index, 0));
-  return index;
 }
 
 Address ShardMemory::owner_of(std::uint32_t index) const {
@@ -92,6 +111,7 @@ std::uint32_t& ShardMemory::link_to(std::uint32_t index) const {
 }
 
 void ShardMemory::remove(std::uint32_t index) {
+  LOCKSTEP_ASSERT(!is_stored(count_ - 1), "a stored arena must keep its number");
   digest();
   const std::uint32_t last = --count_;
   used_bytes -= image(index).size();

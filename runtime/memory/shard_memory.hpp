@@ -8,6 +8,9 @@
 /// Arenas are numbered from 0 without gaps. Arena::commit() keeps the hash of an arena's body current. Its head changes
 /// with every handler, so open() takes the head out of the hash, and the next digest() puts it back.
 ///
+/// In a replay, an arena can be *stored*: it has its number and its part of the hash, but is still in the snapshot. The
+/// searches do not find it, and only is_stored() and load() accept its number.
+///
 /// The directory uses linear hashing (Litwin, 1980): an insertion splits at most two buckets, so the table is never
 /// rehashed as a whole. Its hash is keyed, so a client cannot choose actor keys that collide.
 ///
@@ -138,7 +141,14 @@ class ShardMemory final : private ArenaOwner {
   /// Appends an arena whose `buffer` holds an image followed by zeros. Fails without a change if the image is invalid.
   [[nodiscard]] Result<void> restore(const Address& actor, std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                      GrowingBuffer buffer);
-  /// Removes an arena. The last arena is renumbered to fill the gap.
+  /// Gives an empty shard `count` stored arenas. `bytes` is their total size, and `digest` the sum of their terms.
+  void add_stored(std::uint32_t count, std::uint64_t bytes, const Digest& digest);
+  [[nodiscard]] bool is_stored(std::uint32_t index) const {
+    return index < count_ && slot(index).buffer.data() == nullptr;
+  }
+  /// Puts the valid image of a stored arena in its place. Handles stay valid, so a step may be running.
+  void load(std::uint32_t index, const Address& actor, GrowingBuffer buffer);
+  /// Removes an arena. The last arena, which must not be stored, is renumbered to fill the gap.
   void remove(std::uint32_t index);
 
   /// Points `handle` at an arena. The handle is valid until an arena is added or removed.
@@ -222,6 +232,7 @@ class ShardMemory final : private ArenaOwner {
   [[nodiscard]] std::uint32_t& link_to(std::uint32_t index) const;
   void link(std::uint32_t index);
   [[nodiscard]] std::uint32_t append(const Address& actor, GrowingBuffer buffer);
+  void fill_slot(std::uint32_t index, const Address& actor, GrowingBuffer&& buffer);
   void take_out_head(std::uint32_t index, std::uint32_t root_bytes);
   template <int sign>
   void hash_prefix(std::uint32_t index, std::uint64_t bytes);

@@ -434,7 +434,7 @@ Result<void> remove_unneeded_snapshots(Disk& disk, const std::string& directory,
   const std::vector<std::uint64_t> history = LOCKSTEP_TRY(choose_history(disk, directory, all, keep, history_bytes));
   return remove_older_snapshots(disk, directory, keep, previous_index, [&](std::uint64_t index) {
     if (std::ranges::count(history, index) != 0) return true;
-    const auto snapshot = SnapshotReader::open(disk, directory + "/" + snapshot_name(index));
+    const auto snapshot = read_snapshot_summary(disk, directory + "/" + snapshot_name(index));
     const std::uint64_t frozen = snapshot ? decode_genesis(snapshot->genesis()).value_or(Genesis()).frozen_batch : 0;
     const auto is_earlier_in_release = [&](std::uint64_t other) { return frozen < other && other < index; };
     return frozen != 0 && std::ranges::none_of(all, is_earlier_in_release) &&

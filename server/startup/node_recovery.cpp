@@ -278,11 +278,7 @@ Result<HashLogContent> hashes_up_to(Disk& disk, const std::string& directory, st
 }
 
 Result<std::unique_ptr<Execution>> trial_execution(const NodeEnvironment& env, const Genesis& genesis,
-                                                   const ReplayStart& original) {
-  ReplayStart start;
-  start.position = original.position;
-  if (original.snapshot)
-    start.snapshot.emplace(LOCKSTEP_TRY(SnapshotReader::open(env.disk(), original.snapshot->path())));
+                                                   ReplayStart& start) {
   auto skips = LOCKSTEP_TRY(read_skips(env.disk(), env.config.data));
   return start.execution(env.application, genesis,
                          {.executors = env.layout.executors(),
@@ -298,8 +294,8 @@ struct TrialResult {
 
 /// Replays the journal with this build and compares the state with the hash log. If `tail_index` is not 0, continues up
 /// to that batch and counts the handlers that run.
-Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& genesis,
-                                 const StateMachine::ReplayPlan& plan, std::uint64_t tail_index) {
+Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& genesis, StateMachine::ReplayPlan& plan,
+                                 std::uint64_t tail_index) {
   auto hashes = LOCKSTEP_TRY(hashes_up_to(env.disk(), env.config.data, plan.journal_end.index));
   ReplaySettings settings;
   settings.own_threads = !env.config.is_simulated;
@@ -322,7 +318,7 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   return TrialResult{run.end.index, tail.handlers - run.handlers};
 }
 
-Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis, const StateMachine::ReplayPlan& plan,
+Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis, StateMachine::ReplayPlan& plan,
                              const LastBuild& last) {
   const NodeConfig& config = env.config;
   const std::string own = cluster::own_build().text();
@@ -364,7 +360,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
 
 /// If another build last ran the journal, checks by replay that this build gives the same results. Then records this
 /// build in `hard_state`. Fails with `diverged` if a state hash differs, or with `incompatible` if hashes are missing.
-Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, const StateMachine::ReplayPlan& plan,
+Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, StateMachine::ReplayPlan& plan,
                          HardStateFile& hard_state) {
   HardState next = hard_state.value();
   const auto own = std::bit_cast<LastBuild::Id>(cluster::own_build());

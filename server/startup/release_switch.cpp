@@ -44,9 +44,12 @@ std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manife
 
 Result<ReplayStart> ReleaseSwitch::choose_start(bool is_fenced) {
   if (handover_.state) return take_handover();
-  ReplayStart start = LOCKSTEP_TRY(find_replay_start(disk_, config_.data, UINT64_MAX, SnapshotUse::startup));
-  if (!start.genesis) return start;
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, config_.data));
+  // A fenced member loads nothing, and an interrupted upgrade may load another snapshot.
+  const bool will_load = !is_fenced && state.activation_index <= state.snapshot_index;
+  ReplayStart start = LOCKSTEP_TRY(find_replay_start(disk_, config_.data, UINT64_MAX, SnapshotUse::startup,
+                                                     will_load ? ActorReading::keep : ActorReading::verify));
+  if (!start.genesis) return start;
   if (state.activation_index > start.position.index) {
     if (!is_fenced) return resume_upgrade(std::move(start));
     start.genesis = newest_genesis(disk_, config_.data).value_or(*start.genesis);

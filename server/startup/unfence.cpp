@@ -105,8 +105,8 @@ void save_member_bundle(const std::string& directory, const Fence& fence) {
 
 Result<void> load_fetched_state(Disk& disk, const std::string& directory, HardStateFile& hard_state, Fence fence,
                                 bool saves_bundle) {
-  const auto fetched = SnapshotReader::open(disk, directory + "/" + snapshot_name(fence.fetched_batch));
-  const HistoryBreak last_break = fetched ? fetched->header().last_break : HistoryBreak();
+  const auto fetched = read_snapshot_summary(disk, directory + "/" + snapshot_name(fence.fetched_batch));
+  const HistoryBreak last_break = fetched ? fetched->header.last_break : HistoryBreak();
   if (saves_bundle && last_break.covers(fence.batch)) save_member_bundle(directory, fence);
   if (const auto stored = set_start_snapshot(disk, directory, hard_state, fence.fetched_batch); !stored) {
     log(LogLevel::warning, "cluster", "{}; fetching the leader's state again", stored.error().message);
@@ -187,7 +187,7 @@ Result<Unfenced> unfence_standalone(Disk& disk, const std::string& path, Directo
                                     const UnfenceOptions& options, const Crash& crash) {
   const auto whole = LOCKSTEP_TRY(DataDirectory::open(disk, path));
   const auto directory = LOCKSTEP_TRY(open_replayed_release(whole, *options.application));
-  ReplayerOptions settings;
+  ReplayerOptions settings{.loads_all_actors = true};
   if (options.on_progress)
     settings.on_progress = [&](std::uint64_t seq) { options.on_progress(seq, whole.last().seq); };
   const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, *options.application, UINT64_MAX, settings));

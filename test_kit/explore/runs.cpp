@@ -676,7 +676,8 @@ class Run final : Simulation::Listener {
 Result<void> replay_from_snapshot(const Application& application, const std::string& path) {
   PosixDisk disk;
   const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, path));
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, UINT64_MAX, {.stop_at_mismatch = true}));
+  const auto replayer = LOCKSTEP_TRY(
+      Replayer::open(directory, application, UINT64_MAX, {.stop_at_mismatch = true, .loads_all_actors = true}));
   LOCKSTEP_TRY(replayer->run_through(UINT64_MAX));
   LOCKSTEP_TRY(replayer->verify_here());
   return {};

@@ -436,6 +436,7 @@ TEST_CASE("the guarantees hold when features meet") {
                             "limited",
                             "watched_results",
                             "fetch_steps",
+                            "lazily_loaded_actors",
                             "lossless_resumptions",
                             "breaks",
                             "denied_requests",

@@ -528,10 +528,20 @@ class LinkedGroups {
                                      const std::set<std::uint64_t>& limited = {}) const {
     std::set<std::uint64_t> digests;
     const auto directory = must(DataDirectory::open(disk, "/node"));
-    const auto replayer = must(Replayer::open(
-        directory, program(setup_.has_transactions),
-        directory.first().batch == 0 && !before_report ? 0 : directory.last().batch, {.stop_at_mismatch = true}));
+    const auto replayer =
+        must(Replayer::open(directory, program(setup_.has_transactions),
+                            directory.first().batch == 0 && !before_report ? 0 : directory.last().batch,
+                            {.stop_at_mismatch = true, .loads_all_actors = true}));
     REQUIRE(replayer->run_through(UINT64_MAX));
+    if (!directory.snapshots().empty()) {
+      // This replay loads each actor from the snapshot when it first needs it.
+      const std::uint64_t start = std::max(replayer->start().batch, directory.snapshots().front().batch);
+      const auto lazy = must(Replayer::open(directory, application(), start, {.stop_at_mismatch = true}));
+      REQUIRE(lazy->run_through(UINT64_MAX));
+      CHECK(lazy->hashes() == replayer->hashes());
+      totals["lazily_loaded_actors"] +=
+          lazy->start().batch != 0 ? static_cast<std::int64_t>(lazy->execution().host(0).actor_count()) : 0;
+    }
     for (std::uint64_t key = 0; key != offices; ++key) {
       const Actor* const office = replayer->execution().host(0).find(ref<Office>(key).address());
       if (office == nullptr) continue;

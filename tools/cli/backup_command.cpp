@@ -269,7 +269,7 @@ class BackupCheck {
 
   Result<void> compare_snapshot(const nlohmann::json& replayed, const std::string& path) {
     PosixDisk disk;
-    const SnapshotHeader header = LOCKSTEP_TRY(SnapshotReader::open(disk, path)).header();
+    const SnapshotHeader header = LOCKSTEP_TRY(read_snapshot_summary(disk, path)).header;
     if (replayed["root"] != header.root.hex() || replayed["effects"] != header.effects.hex() ||
         replayed["chain"] != header.chain.hex())
       note("diverged",

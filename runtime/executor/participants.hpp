@@ -99,12 +99,18 @@ class Participants {
   [[nodiscard]] Participant*& bucket_of(const Shard& shard, std::uint32_t index) {
     return buckets_[(index + 0x9E3779B1 * shard.number) & bucket_mask_];
   }
+  /// Returns a list of new objects. A wide transaction gets many at once, so that they are adjacent on the heap. New
+  /// actors, or the copies for a snapshot, would otherwise lie between them and keep their pages after trim().
   [[gnu::noinline]] Participant* allocate(bool is_large) {
-    Participant& added = *owned_.emplace_back(std::make_unique<Participant>(undo_budget_bytes_));
-    added.is_large_ = is_large;
+    Participant* list = nullptr;
+    for (std::size_t left = 1 + owned_.size() / 64; left != 0; --left) {
+      Participant& added = *owned_.emplace_back(std::make_unique<Participant>(undo_budget_bytes_));
+      added.is_large_ = is_large;
+      added.next_ = std::exchange(list, &added);
+    }
     in_order_.resize(owned_.size());
     if (owned_.size() > buckets_.size()) grow_buckets();
-    return &added;
+    return list;
   }
   void grow_buckets() {
     buckets_.assign(4 * buckets_.size(), nullptr);

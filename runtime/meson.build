@@ -86,6 +86,7 @@ runtime_cold_sources = files(
   'crash/symbolizer.cpp',
   'crash/watchdog.cpp',
   'executor/actor_metrics.cpp',
+  'executor/compactor.cpp',
   'executor/snapshot_load.cpp',
   'executor/trap_reporter.cpp',
   'io/io_caps.cpp',

@@ -5,6 +5,7 @@ server_sources = files(
   'admin/admin_client.cpp',
   'admin/admin_server.cpp',
   'admin/block_api.cpp',
+  'admin/compact_api.cpp',
   'admin/bundle_transfer.cpp',
   'admin/health_monitor.cpp',
   'admin/traffic_history.cpp',

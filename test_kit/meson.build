@@ -25,6 +25,7 @@ replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps
 test_kit_tests = files(
   'actor_lifecycle_test.cpp',
   'backpressure_test.cpp',
+  'compaction_test.cpp',
   'group_link_test.cpp',
   'handler_environment_test.cpp',
   'invariants_test.cpp',

@@ -277,6 +277,13 @@ class Context {
     stage_.note_stop();
   }
 
+  /// Copies this actor into a new arena at the end of the batch, if the handler succeeds. The copy has no freed memory,
+  /// erased keys or dropped events. Handles, cursors, timers, open calls and stream positions stay valid.
+  ///
+  /// An actor that has freed most of its arena is compacted without this call, unless it still holds more than 8 MiB.
+  /// The copy delays all actors of the executor, for a time that is proportional to this actor's data.
+  void compact() { arena_->request_compaction(); }
+
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's
   /// --log. Lines are truncated to max_log_line_bytes. Without such a file, numbers and strings are not formatted.
   /// Other arguments are formatted on every node, because their formatters could read or change the state.

@@ -129,6 +129,8 @@ class alignas(8) Pool {
     at->next_free = free_;
     free_ = handle.index + 1;
     --size_;
+    if (size_ == 0 && detail::is_mostly_spare<Slot>(0, high_)) [[unlikely]]
+      note_spare_capacity();
     return true;
   }
 
@@ -214,6 +216,12 @@ class alignas(8) Pool {
     detail::record_write(result, 1);
     ++high_;
     return result;
+  }
+  [[gnu::noinline]] void note_spare_capacity() const {
+    std::uint64_t bytes = 0;
+    for (std::uint32_t segment = 0; segment <= detail::segment_of(high_ - 1); ++segment)
+      bytes += block_bytes_for(static_cast<std::uint32_t>(segment_bytes(segment)));
+    Arena::current().note_spare_capacity(this, bytes);
   }
   void free_all() const noexcept {
     if (directory_.is_null()) return;

@@ -124,6 +124,14 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
     detail::destroy(element, 1);
     detail::vacate(element, 1);
     --size_;
+    if (detail::is_mostly_spare<T>(size_, std::uint32_t{1} << log2_capacity_)) [[unlikely]]
+      note_spare_capacity();
+  }
+  [[gnu::noinline]] void note_spare_capacity() const {
+    const auto bytes_for = [](std::size_t count) {
+      return block_bytes_for(static_cast<std::uint32_t>(count * sizeof(T)));
+    };
+    Arena::current().note_spare_capacity(this, bytes_for(capacity()) - bytes_for(std::bit_ceil(size_)));
   }
   /// Doubles the capacity.
   [[gnu::noinline]] void grow() {

@@ -51,6 +51,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     std::swap(data_, other.data_);
     std::swap(size_, other.size_);
     std::swap(capacity_, other.capacity_);
+    std::swap(reserved_, other.reserved_);
   }
 
   [[nodiscard]] std::size_t size() const { return size_; }
@@ -120,6 +121,8 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     detail::relocate(first, first + count, size_ - index - count);
     size_ -= static_cast<std::uint32_t>(count);
     detail::vacate(elements() + size_, count);
+    if (detail::is_mostly_spare<T>(std::max(size_, reserved_), capacity_)) [[unlikely]]
+      Arena::current().note_spare_capacity(this, (capacity_ - std::max(2 * size_, reserved_)) * sizeof(T));
     return {*this, index};
   }
   iterator erase(const_iterator element) { return erase(element.index_in(this)); }
@@ -140,8 +143,10 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   void resize(std::size_t size, T value) {
     for (prepare_resize(size); size_ < size;) append(detail::clone_of(value));
   }
+  /// Makes room for `capacity` elements. A compaction of the actor keeps the room of the latest call.
   void reserve(std::size_t capacity) {
-    if (capacity > capacity_) reallocate(detail::fitting_capacity<T>(capacity));
+    grow_to(capacity);
+    reserved_ = static_cast<std::uint32_t>(capacity);
   }
   /// Removes all elements and frees their memory.
   void clear() noexcept { *this = Vector(); }
@@ -151,7 +156,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     requires(!std::is_integral_v<Iterator>)
   void assign(Iterator first, Iterator last) {
     Vector values;
-    if constexpr (requires { last - first; }) values.reserve(static_cast<std::size_t>(last - first));
+    if constexpr (requires { last - first; }) values.grow_to(static_cast<std::size_t>(last - first));
     for (; first != last; ++first) {
       if constexpr (std::is_constructible_v<T, decltype(*first)>) {
         values.emplace_back(*first);
@@ -188,7 +193,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   /// that space for undo.
   void prepare_resize(std::size_t size) {
     if (size <= size_) return static_cast<void>(erase(size, size_ - size));
-    if (size > capacity_) reserve(std::max(size, std::size_t{size_} * 2));
+    if (size > capacity_) grow_to(std::max(size, std::size_t{size_} * 2));
     detail::record_element_write(elements() + size_, size - size_);
   }
   void free_all() const noexcept {
@@ -208,6 +213,9 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     ++size_;
     return *slot;
   }
+  void grow_to(std::size_t capacity) {
+    if (capacity > capacity_) reallocate(detail::fitting_capacity<T>(capacity));
+  }
   [[gnu::noinline]] void reserve_for(std::uint64_t needed) { reallocate(detail::grown_capacity<T>(capacity_, needed)); }
   void reallocate(std::uint32_t capacity) {
     const BlockRef ref = detail::allocate_block(std::uint64_t{capacity} * sizeof(T));
@@ -225,7 +233,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   BlockRef data_;
   std::uint32_t size_ = 0;
   std::uint32_t capacity_ = 0;
-  [[maybe_unused]] std::uint32_t zero_ = 0;
+  std::uint32_t reserved_ = 0;  // The argument of the latest reserve().
 };
 static_assert(sizeof(Vector<std::uint8_t>) == 16);
 

@@ -47,6 +47,9 @@ class ChainedObserver : public InvocationObserver {
   void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) final {
     if (next_ != nullptr) next_->settled(actor, trap, timers);
   }
+  void before_compaction(const Actor& actor) final {
+    if (next_ != nullptr) next_->before_compaction(actor);
+  }
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) final {
     if (next_ != nullptr) next_->on_write_event(arena, event, offset, bytes);
   }

@@ -285,15 +285,25 @@ void WriteChecker::settled(const Actor& actor, TrapKind, std::span<const StagedT
   if (actor.header().stopped != 0) large_actors_.erase(actor.address());
 }
 
+void WriteChecker::before_compaction(const Actor& actor) {
+  const auto large = large_actors_.find(actor.address());
+  if (large == large_actors_.end()) return;
+  if (large->second.uncompared != 0) catch_up(actor, large->second);
+  large_actors_.erase(large);
+}
+
 void WriteChecker::finish() {
+  for (auto& [address, tracked] : large_actors_)
+    if (tracked.uncompared != 0) catch_up(*host_.find(address), tracked);
+}
+
+/// Compares all memory of a large actor, between handlers.
+void WriteChecker::catch_up(const Actor& actor, Tracked& tracked) {
   owner_.clear();
-  for (auto& [address, tracked] : large_actors_) {
-    if (tracked.uncompared == 0) continue;
-    actor_ = host_.find(address);
-    tracked_ = &tracked;
-    tracked.shadow.refresh(*actor_->arena);
-    compare_image();
-  }
+  actor_ = &actor;
+  tracked_ = &tracked;
+  tracked.shadow.refresh(*actor.arena);
+  compare_image();
 }
 
 std::optional<UntrackedWrite> WriteChecker::take_finding() {

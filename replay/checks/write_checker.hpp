@@ -127,6 +127,7 @@ class WriteChecker final : private InvocationObserver {
   void started() override;
   void after(TrapKind trap, std::span<const std::byte> effects) override;
   void settled(const Actor& actor, TrapKind, std::span<const StagedTimer>) override;
+  void before_compaction(const Actor& actor) override;
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
 
   [[nodiscard]] bool is_watched() const { return watched_ && watched_->address == actor_->address(); }
@@ -134,6 +135,7 @@ class WriteChecker final : private InvocationObserver {
   [[nodiscard]] Tracked& open(const Actor& actor);
   void begin_user_code();
   void note_reader_write(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes);
+  void catch_up(const Actor& actor, Tracked& tracked);
   void compare_image();
   void compare_guards();
   void look_up_owner();

@@ -88,6 +88,8 @@ std::string kind_name(RecordKind kind) {
       return "block";
     case RecordKind::unblock:
       return "unblock";
+    case RecordKind::compact:
+      return "compact";
   }
   return {};
 }
@@ -155,7 +157,8 @@ nlohmann::json control_fields(const RecordView& record) {
   if (const auto found = break_in(record)) return *found;
   if (const auto order = BlockOrder::of(record)) return {{"principal", order->principal}};
   if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
-  if (kind == RecordKind::checkpoint || kind == RecordKind::lookup) return nlohmann::json::object();
+  if (kind == RecordKind::checkpoint || kind == RecordKind::lookup || kind == RecordKind::compact)
+    return nlohmann::json::object();
   if (std::uint64_t term = 0; kind == RecordKind::no_op && payload.size() == sizeof term) {
     std::memcpy(&term, payload.data(), sizeof term);
     return {{"term", term}};
@@ -253,7 +256,7 @@ Result<void> RecordPrinter::check_filter() const {
        {RecordKind::genesis, RecordKind::session_open, RecordKind::session_close, RecordKind::skip, RecordKind::no_op,
         RecordKind::membership, RecordKind::freeze, RecordKind::activate, RecordKind::abandon, RecordKind::checkpoint,
         RecordKind::lookup, RecordKind::resolve, RecordKind::ban, RecordKind::unban, RecordKind::history_break,
-        RecordKind::block, RecordKind::unblock})
+        RecordKind::block, RecordKind::unblock, RecordKind::compact})
     types[kind_name(kind)] = "";
   std::vector<std::string> names, reasons;
   for (const auto& [name, reason] : types) {

@@ -73,8 +73,8 @@ NodeImage::NodeImage(const Evidence& evidence, const Replayed& replayed, std::ui
     if (record.info.id >= replayed.before) {
       later_.push_back(&record);
     } else if (record.flags != 0) {
-      // The actor stopped, or this record lacks some of the handler's writes. Discard the earlier records, because
-      // applying them could put back bytes that this handler has since overwritten.
+      // The actor stopped or was compacted, or this record lacks some of the handler's writes. Discard the earlier
+      // records, because applying them could put back bytes that this handler has since overwritten.
       earlier.clear();
     } else {
       earlier.push_back(&record);
@@ -90,6 +90,10 @@ bool NodeImage::can_undo_later_writes() const {
 }
 
 void NodeImage::load_pages(const std::function<bool(std::uint64_t)>& is_wanted) {
+  const auto is_compaction = [](const EvidenceRecord* record) {
+    return (record->flags & EvidenceRecord::compacted_actor) != 0;
+  };
+  if (std::ranges::any_of(later_, is_compaction)) return;  // The saved pages have another layout.
   std::set<std::uint64_t> loaded;
   // A page was saved after some later handlers had written to it. To recover its earlier contents, walk the records
   // from newest to oldest: load each page when it appears, then undo the writes of that record and the older ones.

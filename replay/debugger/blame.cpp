@@ -72,6 +72,7 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
         address_(path.actor),
         entries_(entries),
         locator_(*replayer.directory().descriptor_of(path.actor.type), std::move(steps)),
+        field_(path.field),
         tracker_(path.field),
         records_(replayer.directory()) {
     const std::span<const std::byte> image = replayer.image(address_);
@@ -125,6 +126,12 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
     existed_ = true;
   }
 
+  void compacted(const Actor& actor) override {
+    if (actor.address() != address_) return;
+    tracker_ = ChangeTracker(field_);
+    tracker_.follow(locator_.find(actor.arena->image()), {actor.arena->image()});
+  }
+
   [[gnu::noinline]] void compare_value(const ObservedDelivery& observed, std::span<const std::byte> effects) {
     std::vector<WrittenRange> places;
     std::vector<FieldChange> changes = tracker_.update(locator_.find(image_), {image_, writes_}, &places);
@@ -157,6 +164,7 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   Address address_;
   VerifiedQueue<BlameEntry>& entries_;
   ValueLocator locator_;
+  std::string field_;
   ChangeTracker tracker_;
   RecordFinder records_;
   TimerCauses timers_;

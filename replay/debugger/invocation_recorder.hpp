@@ -106,6 +106,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
 
   void begin_delivery(const ObservedDelivery& observed) override;
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override;
+  void compacted(const Actor& actor) override { tracked_.erase(actor.address()); }
   void before(const Invocation& invocation) override;
   void after(TrapKind trap, std::span<const std::byte> effects) override;
   void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) override;

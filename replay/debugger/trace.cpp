@@ -184,6 +184,8 @@ const char* why_no_handler(RecordKind kind) {
       return "is an operator's decision to block a principal";
     case RecordKind::unblock:
       return "is an operator's decision to unblock a principal";
+    case RecordKind::compact:
+      return "is an operator's request to compact an actor";
     case RecordKind::history_break:
       return "is an operator's decision that earlier results may have changed";
     case RecordKind::lookup:

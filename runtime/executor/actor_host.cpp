@@ -250,8 +250,9 @@ inline void ActorHost::commit(ActorStep& step, const auto& timers, const auto& r
   });
   if (path == Path::general && observer_ != nullptr) [[unlikely]]
     observer_->settled(step.actor, TrapKind::none, timers);
-  if (has_used_allocator)
-    metrics_.of(*step.actor.type).update(step.actor, step.arena.old_header(), step.arena.header());
+  if (!has_used_allocator) return;
+  compactor_.note_commit(step.arena, step.arena.old_header());
+  metrics_.of(*step.actor.type).update(step.actor, step.arena.old_header(), step.arena.header());
 }
 
 inline void ActorHost::undo(ActorStep& step, TrapKind trap) {
@@ -468,6 +469,7 @@ void ActorHost::change_actor(Shard& shard, std::uint32_t index, const auto& chan
     const FinalStep step(first_.arena, type.first_block_bytes());
     change(first_.actor);
   }
+  compactor_.note_commit(first_.arena, before);
   metrics_.of(type).update(first_.actor, before, first_.arena.header());
 }
 

@@ -33,6 +33,7 @@
 #include "runtime/executor/actor_reader.hpp"
 #include "runtime/executor/actor_step.hpp"
 #include "runtime/executor/change_watch.hpp"
+#include "runtime/executor/compactor.hpp"
 #include "runtime/executor/derived_state.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/observers.hpp"
@@ -117,6 +118,7 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] HandlerEnvironment& environment() { return environment_; }
   [[nodiscard]] DerivedState& derived() { return derived_; }
   [[nodiscard]] ChangeWatch& changes() { return changes_; }
+  [[nodiscard]] Compactor& compactor() { return compactor_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
   /// Removes a due timer of an actor in `shard`, or reschedules it if it is periodic. Returns the timer's message,
@@ -273,6 +275,7 @@ class ActorHost final : private detail::Invoker {
   sigjmp_buf landing_;
   ActorMetrics metrics_{application_};
   ChangeWatch changes_;
+  Compactor compactor_{*this};
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};
   Actor bystander_{.arena = &bystander_arena_};

@@ -75,6 +75,7 @@ void ActorMetrics::start_serving() {
   for (ActorTypeMetrics& type : by_type_) {
     type.unhandled_total.set(0);
     type.traps_total.set(0);
+    type.compactions_total.set(0);
     type.warned_percent = 0;
   }
 }

@@ -378,6 +378,15 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
   arena.commit();
 }
 
+void EvidenceRecorder::record_compaction(const ShortAddress& actor, std::uint64_t image_bytes) {
+  EvidenceRecord& record = open_record(actor_in_batch(actor, batch_));
+  record.info.id.shard = UINT32_MAX;  // The compaction follows all invocations of its batch.
+  record.flags = EvidenceRecord::compacted_actor;
+  top_ = PartWriter(top_).finish(record);
+  for (std::uint64_t page = 0; page < page_count(std::min(image_bytes, Compactor::max_live_bytes)); ++page)
+    unexplained_pages_.emplace(actor, page);
+}
+
 void EvidenceRecorder::record_corrupt_page(const ShortAddress& actor, std::uint64_t page) {
   EvidenceRecord& record = open_record(actor_in_batch(actor, batch_));
   new (top_) EvidencePart(part_header(PartKind::corrupt_page, page * page_bytes, 0));

@@ -95,6 +95,7 @@ struct EvidenceRecord {
   static constexpr std::uint8_t stopped_actor = 2;
   static constexpr std::uint8_t postponed_stop = 4;
   static constexpr std::uint8_t discards_replies = 8;  ///< In an `output`: the invoker expects no answer.
+  static constexpr std::uint8_t compacted_actor = 16;  ///< The offsets in earlier and later records are unrelated.
 
   enum class Kind : std::uint8_t {
     result,         ///< An actor's writes and effects in one delivery, or its hashes or pages.
@@ -161,6 +162,8 @@ class EvidenceRecorder final : private HashObserver {
   void record_read(const InvocationId& next, std::uint32_t depth, const Address& actor);
   void record_timers(const ActorHeader& header);
   void record_corrupt_reply(std::uint64_t seq, const EffectHeader& reply);
+  /// Records that an actor gets a new image of `image_bytes`. Call before ShardMemory::replace().
+  void record_compaction(const ShortAddress& actor, std::uint64_t image_bytes);
   /// Records that a page of an actor did not match its checksum. Call before ShardMemory::rehash().
   void record_corrupt_page(const ShortAddress& actor, std::uint64_t page);
 

@@ -43,6 +43,8 @@ class InvocationObserver : public WriteObserver {
   /// Called after the commit, or after the rollback if there is a `trap`. `timers` are those that the actor has set. An
   /// actor that called Context::stop() still exists at this point.
   virtual void settled(const Actor& /*actor*/, TrapKind /*trap*/, std::span<const StagedTimer> /*timers*/) {}
+  /// Called between handlers, before an attempt to compact an actor. All its offsets may then change.
+  virtual void before_compaction(const Actor& /*actor*/) {}
   void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
 
  protected:
@@ -72,6 +74,8 @@ class DeliveryObserver {
   virtual void replied(std::uint64_t /*seq*/, const EffectHeader& /*reply*/) {}
   /// Called if request `seq` does not run, because it is a retry or is rejected.
   virtual void declined(std::uint64_t /*seq*/, Verdict /*verdict*/) {}
+  /// Called at the end of a batch for each actor that was compacted. Its values are the same, at new offsets.
+  virtual void compacted(const Actor& /*actor*/) {}
 
  protected:
   ~DeliveryObserver() = default;

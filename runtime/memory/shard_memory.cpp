@@ -127,6 +127,22 @@ void ShardMemory::remove(std::uint32_t index) {
   std::destroy_at(&slot(last));
 }
 
+void ShardMemory::replace(std::uint32_t index, GrowingBuffer buffer) {
+  digest();
+  Slot& replaced = slot(index);
+  used_bytes -= image(index).size();
+  sum_ -= shard_term(index, digest_of(index));
+  if (observer_ != nullptr) observer_->on_remove(index, index, std::move(replaced.buffer));
+  replaced.buffer = std::move(buffer);
+  replaced.sum = 0;
+  replaced.pages.reset();
+  used_bytes += image(index).size();
+  static_cast<void>(grow(index, 0));
+  hash_prefix<1>(index, image(index).size());
+  sum_ += shard_term(index, digest_of(index));
+  if (hash_observer_ != nullptr) hash_observer_->on_hashed(*this, index, sizeof(ArenaHeader));
+}
+
 ArenaMemory ShardMemory::grow(std::uint32_t index, std::uint64_t bytes) {
   Slot& grown = slot(index);
   const std::uint64_t old_pages = grown.pages ? page_count(grown.buffer.bytes().size()) : 0;

@@ -68,7 +68,7 @@ class MemoryObserver {
   /// Called before a change to a range of offsets, at least the first time since the last ShardMemory::digest().
   virtual void before_change(std::uint32_t index, std::uint64_t begin, std::uint64_t end) = 0;
   /// Called when arena `index` is removed. The last arena, numbered `last`, is renumbered to `index` to fill the gap.
-  /// `buffer` hands over the memory of the removed arena.
+  /// `buffer` hands over the memory of the removed arena. If a new arena replaces it, `last` equals `index`.
   virtual void on_remove(std::uint32_t index, std::uint32_t last, GrowingBuffer buffer) = 0;
 
  protected:
@@ -150,6 +150,8 @@ class ShardMemory final : private ArenaOwner {
   void load(std::uint32_t index, const Address& actor, GrowingBuffer buffer);
   /// Removes an arena. The last arena, which must not be stored, is renumbered to fill the gap.
   void remove(std::uint32_t index);
+  /// Replaces an arena by the image in `buffer`, which zeros must follow. Invalidates the arena's handles.
+  void replace(std::uint32_t index, GrowingBuffer buffer);
 
   /// Points `handle` at an arena. The handle is valid until an arena is added or removed.
   void attach(Arena& handle, std::uint32_t index) { handle.attach(*this, memory_of(index)); }

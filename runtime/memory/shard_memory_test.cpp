@@ -146,6 +146,7 @@ struct Fixture {
     } else if (run_handler(index, live) && choice > 4) {
       arena.commit();
       blocks[index] = live;
+      if (choice == 6) memory.replace(index, copy_of(memory.image(index)));
       if (choice > 5) return;
       memory.remove(index);
       blocks[index].swap(blocks.back());

@@ -16,6 +16,7 @@
 #include "actors/src/messages/calls.hpp"
 #include "actors/src/state/conversion_plan.hpp"
 #include "actors/src/state/state_converter.hpp"
+#include "actors/src/state/state_copier.hpp"
 #include "actors/src/state/upgrade_plan.hpp"
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
@@ -96,23 +97,6 @@ std::span<const T> old_block(std::span<const std::byte> image, BlockRef ref, std
 std::span<const TimerSlot> old_timer_slots(std::span<const std::byte> image) {
   const ActorHeader& header = old_block<ActorHeader>(image, Arena::first_block)[0];
   return old_block<TimerSlot>(image, header.timer_slots, header.timer_capacity);
-}
-
-/// Copies the timers and stuck calls to the current arena. Each keeps its index in the timer array, because the index
-/// is part of its id.
-BlockRef copy_timers(std::span<const std::byte> image) {
-  const std::span<const TimerSlot> old = old_timer_slots(image);
-  if (old.empty()) return {};
-  const BlockRef ref = detail::allocate_block(old.size_bytes());
-  const std::span slots(detail::block_at<TimerSlot>(ref), old.size());
-  std::ranges::copy(old, slots.begin());
-  for (TimerSlot& slot : slots) {
-    if (slot.id == TimerId::none || slot.length == 0) continue;
-    const auto payload = old_block<std::byte>(image, slot.payload, slot.length);
-    slot.payload = detail::allocate_block(slot.length);
-    std::ranges::copy(payload, detail::block_at<std::byte>(slot.payload));
-  }
-  return ref;
 }
 
 }  // namespace
@@ -198,7 +182,7 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
   auto* const header = ::new (block) ActorHeader(old_block<ActorHeader>(image, Arena::first_block)[0]);
   header->set_address(address_in(image), actor.first_block_bytes());
   header->reserved_units = static_cast<std::uint32_t>(ActorTimers(arena_, *header).needed_units());
-  header->timer_slots = copy_timers(image);
+  detail::copy_timers(image, *header);
   guard_.run(entry, [&] {
     environment_.enter_thread();
     actor.construct(block + sizeof(ActorHeader));

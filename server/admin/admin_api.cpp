@@ -21,6 +21,7 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/hash_compare.hpp"
 #include "server/admin/block_api.hpp"
+#include "server/admin/compact_api.hpp"
 #include "server/admin/metrics.hpp"
 #include "server/admin/node_status.hpp"
 #include "server/admin/unfence_api.hpp"
@@ -525,6 +526,7 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
               [node, &member](const std::string& verb, const Parameters& parameters) {
                 if (verb == "unfence") return handle_unfence_request(node, parameters);
                 if (verb == "block" || verb == "unblock") return handle_block_request(node, verb, parameters);
+                if (verb == "compact") return handle_compact_request(node, parameters);
                 if (verb == "blocked") return blocked_page(node);
                 if (verb == "resolve" || verb == "unban") return handle_decision(node, verb, parameters);
                 return verb == "skip" ? handle_skip_request(*member.replicator(), parameters)

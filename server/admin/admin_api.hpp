@@ -13,6 +13,7 @@
 ///     POST /cluster/unban?invocation=BATCH.SHARD.ORDINAL
 ///     POST /cluster/unfence?step=STEP (unfence_api.hpp)
 ///     POST /cluster/block?principal=N (block_api.hpp)
+///     POST /cluster/compact?actor=TYPE/KEY (compact_api.hpp)
 ///
 /// If a membership change returns the outcome `waiting`, poll GET /cluster for the result.
 

@@ -243,6 +243,7 @@ void add_actor_samples(const Application& application, Execution& execution, std
   add(gauge, "lockstep_actors", "Actors that exist.", sum(&M::actors));
   add(gauge, "lockstep_arena_used_bytes", "Total size of the arenas, including freed blocks.", sum(&M::used_bytes));
   add(gauge, "lockstep_arena_live_bytes", "Total size of the arena blocks in use.", sum(&M::live_bytes));
+  add(counter, "lockstep_arena_compactions_total", "Arenas that were compacted.", sum(&M::compactions_total));
   add(gauge, "lockstep_arena_capacity_bytes", "Maximum size of one arena.",
       [](const ActorType& type) { return type.arena_bytes; });
   add(gauge, "lockstep_arena_fullest_ratio",

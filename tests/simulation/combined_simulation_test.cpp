@@ -47,6 +47,7 @@ enum Feature : std::size_t {
   blocked_users,
   tight_budget,
   raft_thread,
+  compaction,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
@@ -54,7 +55,7 @@ constexpr const char* feature_names[feature_count] = {
     "snapshots",     "late_syncs",   "standalone",      "sleeping",         "kills",          "network_faults",
     "disk_faults",   "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",    "crashing_handler",
     "websockets",    "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism", "greedy_user",
-    "blocked_users", "tight_budget", "raft_thread"};
+    "blocked_users", "tight_budget", "raft_thread",     "compaction"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -166,6 +167,7 @@ Setup setup_of(const Features& has, std::uint64_t seed) {
   Setup setup{.has_transactions = has[transactions], .payments = {"note"}};
   for (const auto& [feature, payment] : {std::pair(transactions, "invoke"), {calls, "call"}, {timers, "timer"}})
     if (has[feature]) setup.payments.push_back(payment);
+  if (has[compaction]) setup.payments.push_back("draft");
   if (has[links]) setup.payments.resize(3 * setup.payments.size(), "link");
   for (GroupSetup& group : setup.groups) {
     group.durability = has[late_syncs] ? Durability::write : Durability::fsync;
@@ -208,7 +210,19 @@ class Site {
     if (has_[live_queries]) watcher_.step();
     if (token_client_) token_client_->step();
     if (linked_.below(200) == 0) supervise();
+    if (has_[compaction] && linked_.has_load && linked_.below(100) == 0) request_compaction();
     step_blocks();
+  }
+
+  /// Asks any member to compact an office or the link.
+  void request_compaction() {
+    const auto member = static_cast<std::uint32_t>(linked_.below(members_.size()));
+    const ClusterHandler handler =
+        members_.is_up(member) ? members_.at(member).node().admin_handlers().cluster : nullptr;
+    if (!handler) return;
+    const std::string actor = linked_.below(2) == 0 ? fmt::format("office/{}", linked_.below(offices))
+                                                    : fmt::format("{}/{}", link_name(), group_names[1 - group_]);
+    handler("compact", {{"actor", actor}});
   }
 
   void step_blocks() {
@@ -255,6 +269,10 @@ class Site {
     totals["replaced_learners"] += replaced_learners_;
     if (has_[tight_budget])
       totals["spent_budgets"] += linked_.leader_metric(group_, "lockstep_poll_budgets_spent_total");
+    if (has_[compaction]) {
+      totals["compacted_offices"] += compactions_of(Office::name);
+      totals["compacted_links"] += compactions_of(link_name());
+    }
     check_blocks(totals);
   }
 
@@ -283,6 +301,11 @@ class Site {
   using Time = decltype(std::declval<Context>().now());
 
   [[nodiscard]] bool is_standalone() const { return members_.size() == 1; }
+
+  [[nodiscard]] static const char* link_name() { return program().actor(detail::link_type)->name; }
+  [[nodiscard]] std::int64_t compactions_of(const char* type) {
+    return linked_.leader_metric(group_, fmt::format("lockstep_arena_compactions_total{{type=\"{}\"}}", type));
+  }
 
   void supervise() {
     bool is_halted = false;
@@ -450,6 +473,8 @@ TEST_CASE("the guarantees hold when features meet") {
                             "admitted_users",
                             "rejected_users",
                             "disconnected_users",
+                            "compacted_offices",
+                            "compacted_links",
                             "spent_budgets"})
     CHECK_MESSAGE(totals[count] > 0, std::string(count));
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);

@@ -81,6 +81,7 @@ struct OfficeWith {
 
   std::uint64_t timers = 0;  // Includes those that await the end of a session.
   Set<std::uint64_t> transfers;
+  String draft;  // Erasing it frees most of the arena.
   Vector<std::uint64_t> digests;
   Stream<4096, regions::Credited> feed;
   HeldStream<1U << 20U, regions::Credited> outbox;
@@ -109,6 +110,9 @@ struct OfficeWith {
     } else if (how == "session") {
       ++timers;
       cx.at_session_end<regions::Settled>(m.from(), 1U, m.cents(), false);
+    } else if (how == "draft") {
+      draft = std::string(draft.empty() && m.cents() % 4 == 0 ? 150'000 : 0, 'x');
+      if (m.cents() % 16 == 1) cx.compact();
     } else if (how == "call") {
       call(payee, 100 + m.from(), m.cents(), cx);
     } else if (how != "note") {

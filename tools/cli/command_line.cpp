@@ -95,6 +95,7 @@ void add_commands(cli::Command root, const Application* application, const Progr
   add_skip(operate);
   add_resolve(operate);
   add_unban(operate);
+  add_compact(operate);
   add_doctor(operate);
 
   const cli::Command debug = root.section("Inspect and debug");

@@ -44,6 +44,7 @@ void add_clock(cli::Command parent);
 void add_skip(cli::Command parent);
 void add_resolve(cli::Command parent);
 void add_unban(cli::Command parent);
+void add_compact(cli::Command parent);
 void add_doctor(cli::Command parent);
 
 void add_ui(cli::Command parent, const Application* application);

@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// The commands for handlers that keep failing: `skip` and `resolve`.
+/// The commands that journal an operator's decision about a handler or an actor: `skip`, `resolve`, `unban` and
+/// `compact`.
 
 #include "tools/cli/commands.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <chrono>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <thread>
 
 #include "base/json_text.hpp"
 #include "base/text.hpp"
@@ -101,8 +104,10 @@ struct ResolveOptions {
   bool json = false;
 };
 
-/// Tries each address in turn, because only the leader can journal the decision.
-Result<void> post_decision(const std::vector<std::string>& admins, const std::string& verb, const std::string& query) {
+/// Tries each address in turn, because only the leader can journal the decision. Returns the reply, whose outcome is
+/// "done" or "waiting", with its sender in "admin".
+Result<nlohmann::json> post_decision(const std::vector<std::string>& admins, const std::string& verb,
+                                     const std::string& query) {
   const int timeout_ms = default_timeout_ms(5000);
   const std::string path = fmt::format("/cluster/{}?{}", verb, query);
   const std::string schema = fmt::format("lockstep.cluster.{}/1", verb);
@@ -115,11 +120,12 @@ Result<void> post_decision(const std::vector<std::string>& admins, const std::st
       errors.push_back(body ? fmt::format("{}: the reply is not valid {} JSON", admin, schema) : body.error().message);
     } else if (page["outcome"] == "not_leader") {
       errors.push_back(fmt::format("{}: {}", admin, page["message"].get<std::string>()));
-    } else if (page["outcome"] != "done") {
+    } else if (page["outcome"] != "done" && page["outcome"] != "waiting") {
       return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
                   page["message"].get<std::string>());
     } else {
-      return {};
+      page["admin"] = admin;
+      return page;
     }
   }
   return fail(ErrorCode::incomplete, join(errors, "; ") + "; pass the admin addresses of all members");
@@ -150,7 +156,50 @@ Result<void> unban_command(const SkipOptions& options) {
   return {};
 }
 
+struct CompactOptions {
+  std::string actor;
+  std::vector<std::string> admins;
+  int timeout_ms = default_timeout_ms(60'000);
+  bool json = false;
+};
+
+Result<void> compact_command(const CompactOptions& options) {
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
+  const std::string query = "actor=" + url_encode(options.actor, "-_.");
+  nlohmann::json page = LOCKSTEP_TRY(post_decision(options.admins, "compact", query));
+  const std::vector<std::string> leader{page["admin"].get<std::string>()};
+  while (page["outcome"] == "waiting" && page["attempt"].is_string() && std::chrono::steady_clock::now() < deadline) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(20));
+    const std::string attempt = url_encode(page["attempt"].get<std::string>(), "");
+    page = LOCKSTEP_TRY(post_decision(leader, "compact", fmt::format("{}&attempt={}", query, attempt)));
+  }
+  if (!page["bytes_before"].is_number_unsigned() || !page["bytes_after"].is_number_unsigned())
+    return fail(ErrorCode::incomplete,
+                fmt::format("cannot confirm that {} is compacted: {} has not executed the request; check `lockstep "
+                            "cluster status`, and run the command again",
+                            options.actor, leader.front()));
+  const auto before = page["bytes_before"].get<std::uint64_t>();
+  const auto after = page["bytes_after"].get<std::uint64_t>();
+  if (options.json)
+    print_json_line(
+        {{"schema", "lockstep.compact/1"}, {"actor", options.actor}, {"bytes_before", before}, {"bytes_after", after}});
+  else
+    fmt::print("compacted {} from {} to {} bytes\n", options.actor, before, after);
+  return {};
+}
+
 }  // namespace
+
+void add_compact(cli::Command parent) {
+  auto options = std::make_shared<CompactOptions>();
+  cli::Command command = parent.add("compact", "Release an actor's freed memory, and remove its erased keys",
+                                    [options] { return conclude(compact_command(*options)); });
+  command.text("ACTOR", &options->actor, "TYPE/KEY, such as kv.Database/0").required();
+  add_admin_list(command, &options->admins, "Admin addresses (HOST:PORT), which must include the leader").required();
+  command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the result", 1, 3'600'000).show_default();
+  add_admin_options(command);
+  command.json_flag(&options->json);
+}
 
 void add_unban(cli::Command parent) {
   auto options = std::make_shared<SkipOptions>();

@@ -110,7 +110,7 @@ struct ArenaHeader {
   std::uint32_t blocks;            ///< Number of live blocks.
   std::uint32_t capacity_pages;    ///< Maximum size of the arena.
   BlockRef anchors;                ///< The first anchor. They are linked in ascending order of size.
-  std::uint64_t high_water_bytes;  ///< End of the used part of the arena. Decreases only on rollback.
+  std::uint64_t high_water_bytes;  ///< End of the used part of the arena. A rollback or a compaction lowers it.
   std::uint64_t allocated_bytes;   ///< Total size of live blocks, each rounded up to its size class.
   BlockRef small_blocks[16];       ///< Entry i is the most recently freed block of size class i.
 
@@ -314,6 +314,18 @@ class Arena {
   /// the object's own bytes, at most max_disposed_bytes, and passes the copy to `dispose` at commit. If the undo log is
   /// full, detail::pending_trap() reports the failure.
   void dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void* copy)) noexcept;
+
+  /// A compaction that would save less happens only on request.
+  static constexpr std::uint32_t min_reclaimed_bytes = 16U << 10U;
+  /// The value of spare_bytes() after request_compaction().
+  static constexpr std::int64_t compaction_request = INT64_MAX;
+  /// Reports that a compaction would take `bytes` of unused capacity from `container`. Ignores a container outside the
+  /// arena. undo() cancels this call and the next.
+  void note_spare_capacity(const void* container, std::uint64_t bytes) noexcept;
+  void request_compaction() noexcept;
+  /// Returns the largest report since the last take_spare_bytes(). A step that reports has_used_allocator().
+  [[nodiscard]] std::int64_t spare_bytes() const { return spare_bytes_; }
+  [[nodiscard]] std::int64_t take_spare_bytes() { return std::exchange(spare_bytes_, 0); }
 
   /// Keeps `bytes` of the capacity from this step's allocations. A FinalStep may use them.
   void reserve_capacity(std::uint64_t bytes) { reserved_bytes_ = bytes; }
@@ -548,6 +560,7 @@ class Arena {
   ArenaHeader old_header_{};
   std::uint64_t memory_bytes_ = 0;     // Size of the memory at base_.
   std::uint64_t discarded_bytes_ = 0;  // Bytes of the body that the step has freed or replaced.
+  std::int64_t spare_bytes_ = 0;
   Overflow overflow_;
   std::vector<Unwritten> unwritten_;  // Sorted by offset.
   std::vector<Disposal> disposals_;

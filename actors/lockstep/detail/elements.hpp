@@ -161,6 +161,12 @@ void dispose(const T& container, std::uint64_t element_bytes, Free) noexcept {
                                      [](const void* copy) { Free{}(*static_cast<const T*>(copy)); });
 }
 
+/// Returns true if a large array is at most an eighth full. Its container then calls Arena::note_spare_capacity().
+template <class T>
+[[nodiscard]] constexpr bool is_mostly_spare(std::uint32_t size, std::uint32_t capacity) {
+  return capacity > Arena::min_reclaimed_bytes / sizeof(T) && size <= capacity / 8;
+}
+
 /// Rounds an element count up so that it fills the allocator's block size. Throws TrapError at 4 GiB or more.
 template <class T>
 [[nodiscard]] std::uint32_t fitting_capacity(std::uint64_t wanted) {

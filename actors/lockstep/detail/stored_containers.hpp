@@ -35,7 +35,7 @@ struct StoredString {
 };
 struct StoredVector {
   BlockRef data;
-  std::uint32_t size, capacity, zero;
+  std::uint32_t size, capacity, reserved;
 };
 struct StoredRing {
   BlockRef data;

@@ -7,6 +7,9 @@ namespace {
 
 constexpr std::uint64_t min_buckets_per_node = 2;
 constexpr std::uint64_t max_buckets_per_node = 8;
+/// A table that shrinks keeps the segments below this bucket, so a small table can fill and empty without allocating
+/// them.
+constexpr std::uint32_t min_freed_bucket = 1024;
 
 /// Makes `to`, which must be null, point to the chain that starts at `from`, and sets `from` to null.
 void move_chain(const BlockRef& from, const BlockRef& to) {
@@ -77,6 +80,11 @@ void HashBuckets::add_bucket() {
 void HashBuckets::remove_bucket() {
   move_chain(bucket(buckets_ - 1), split_point(buckets_ - 1));
   --buckets_;
+  if (buckets_ < min_freed_bucket || index_in_segment(buckets_) != 0) return;
+  // A table from version 0.4.0 can have several unused segments.
+  for (std::uint32_t segment = segment_of(buckets_); segment < directory_refs && !segments()[segment].is_null();
+       ++segment)
+    free_block(std::exchange(writable(segments()[segment]), {}), segment_bytes(segment));
 }
 
 }  // namespace lockstep::detail

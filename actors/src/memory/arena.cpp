@@ -375,6 +375,7 @@ void Arena::undo() {
   });
   owner_->used_bytes -= header().high_water_bytes - fresh_begin_;
   *header_ = old_header_;
+  spare_bytes_ = 0;
   overflow_.clear();
   contiguous_bytes_ = memory_bytes_;
   publish();
@@ -657,6 +658,17 @@ void Arena::release(Outgrown& block) {
   for (Outgrown& block : outgrown_) {
     if (size_class(block.bytes) == list) release(block);
   }
+}
+
+void Arena::note_spare_capacity(const void* container, std::uint64_t bytes) noexcept {
+  if (mode_ == Mode::query || !contains(container)) return;
+  use_allocator();
+  spare_bytes_ = std::max(spare_bytes_, static_cast<std::int64_t>(bytes));
+}
+
+void Arena::request_compaction() noexcept {
+  use_allocator();
+  spare_bytes_ = compaction_request;
 }
 
 void Arena::dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void*)) noexcept {

@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "actors/src/state/state_copier.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
 #include "lockstep/detail/timers.hpp"
@@ -113,6 +114,31 @@ Image run(std::span<const std::byte> image, std::uint64_t seed, int steps, std::
 std::string defect_of(const Image& image) {
   static const StateDescriptor state = describe_state<State>();
   return detail::find_arena_defect(image, state);
+}
+
+Image compacted(const Image& image) {
+  static const std::vector<detail::Conversion> conversions = detail::identity_conversions(detail::state_table<State>());
+  StandaloneArena arena;
+  static_cast<void>(detail::copy_compacted(conversions.front(), image, sizeof(Root)));
+  arena.commit();
+  return arena.copy_image();
+}
+
+TEST_CASE("a compacted arena has no defect, and behaves like one that was never compacted") {
+  const StateDescriptor state = describe_state<State>();
+  for (std::uint64_t seed = 1; seed <= 5; ++seed) {
+    Image plain;
+    Image copy;
+    for (const std::uint64_t percent_added : {90U, 40U, 70U, 0U, 60U, 30U}) {
+      INFO("seed ", seed, ", with ", percent_added, "% additions");
+      plain = run(plain, 100 * seed + percent_added, 400, percent_added);
+      copy = compacted(run(copy, 100 * seed + percent_added, 400, percent_added));
+      REQUIRE(defect_of(copy) == "");
+      REQUIRE(StateView(state, copy).json() == StateView(state, plain).json());
+      CHECK(copy.size() < plain.size());
+      CHECK((compacted(copy) == copy));
+    }
+  }
 }
 
 TEST_CASE("a Table with a compound key has no defect, and a damaged FixedString in it is one") {

@@ -97,6 +97,19 @@ bool is_plain_copy(const Conversion& whole) {
   return keeps_parts_in_place(whole) && std::ranges::all_of(whole.parts, is_copied);
 }
 
+const Conversion& plan_identity(TargetType type, std::vector<Conversion>& all) {
+  using enum Conversion::Step;
+  Conversion& how = all[type.index];
+  if (how.was != nullptr) return how;
+  const ConversionStep step = type->kind == "struct" ? structure : container_step(type->kind).value_or(copy);
+  how = {.was = &*type, .is = type, .step = type->is_fixed_string() ? copy : step, .is_unchanged = true};
+  for (std::size_t i = 0; i < type->parts.size(); ++i)
+    how.parts.push_back({&plan_identity(type.part(i), all), type->parts[i].offset, type->parts[i].offset});
+  if (step == table) std::ranges::reverse(how.parts);
+  if ((step == structure || step == array) && is_plain_copy(how)) how.step = copy;
+  return how;
+}
+
 /// Returns true if a value is unchanged provided that its parts are.
 bool is_unchanged_itself(const Conversion& how) {
   if (how.was->alignment != how.is->alignment) return false;
@@ -114,6 +127,12 @@ std::string_view name_after_renames(const TypeCode* owner, std::string_view name
     if (owner->renames[i] == name) return owner->renames[i + 1];
   }
   return name;
+}
+
+std::vector<Conversion> identity_conversions(const StateTable& table) {
+  std::vector<Conversion> all(table.types().size());
+  plan_identity({&table}, all);
+  return all;
 }
 
 const Conversion& ConversionPlan::add(const StateType& was, const StateTable& table) {

@@ -50,6 +50,10 @@ struct Conversion {
   bool is_unchanged = false;
 };
 
+/// Returns a conversion of each type in `table` to itself, in the table's order. The elements point to each other.
+/// Hooks, Renames and Retires do not apply.
+[[nodiscard]] std::vector<Conversion> identity_conversions(const StateTable& table);
+
 class ConversionPlan {
  public:
   /// Plans the upgrade from release `from` to release `to`. `old` must outlive the plan.

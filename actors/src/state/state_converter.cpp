@@ -218,7 +218,8 @@ void StateConverter::convert_sequence(const Conversion& how, const StateReader& 
       const StoredRing ring{block, old.front(), size, static_cast<std::uint32_t>(std::bit_width(capacity / 2))};
       std::memcpy(to, &ring, sizeof ring);
     } else {
-      const StoredVector vector{block, size, static_cast<std::uint32_t>(capacity), 0};
+      const std::uint32_t reserved = was_vector ? stored_header<StoredVector>(old).reserved : 0;
+      const StoredVector vector{block, size, static_cast<std::uint32_t>(capacity), reserved};
       std::memcpy(to, &vector, sizeof vector);
     }
   }

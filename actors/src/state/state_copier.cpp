@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <bit>
 #include <cstring>
 #include <utility>
 #include <vector>
@@ -11,6 +12,7 @@
 #include "actors/src/state/container_layout.hpp"
 #include "actors/src/state/state_reader.hpp"
 #include "lockstep/detail/event_log.hpp"
+#include "lockstep/detail/timers.hpp"
 
 namespace lockstep::detail {
 namespace {
@@ -30,6 +32,34 @@ class StateCopier {
     relocate(how, to);
   }
 
+  std::vector<bool> compact(const Conversion& root, std::uint32_t first_block_bytes) {
+    read_pages_.resize((image_.size() + page_bytes - 1) / page_bytes);
+    BlockRef first = Arena::first_block;
+    std::byte* const block = copy_block(first, first_block_bytes);
+    LOCKSTEP_ASSERT(first == Arena::first_block, "an actor must be compacted into an empty arena");
+    relocate_timers(stored_at<ActorHeader>(block));
+    relocate(root, block + sizeof(ActorHeader));
+    return std::move(read_pages_);
+  }
+
+  /// Each timer keeps its index in the array, because the index is part of its id.
+  void relocate_timers(ActorHeader& header) {
+    const std::uint32_t old_capacity = header.timer_capacity;
+    // The room that is reserved for open calls depends on the size of the array.
+    if (is_compacting() && header.open_calls == 0) header.timer_capacity = needed_timer_capacity(header);
+    if (header.timer_capacity == 0) header.timer_slots = {};
+    std::byte* const block = copy_block(header.timer_slots, header.timer_capacity * sizeof(TimerSlot));
+    const std::span slots(reinterpret_cast<TimerSlot*>(block), header.timer_capacity);
+    for (TimerSlot& slot : slots)
+      if (slot.id != TimerId::none) copy_block(slot.payload, slot.length);
+    if (header.timer_capacity == old_capacity) return;
+    header.free_timer_slot = 0;
+    for (std::uint32_t number = header.timer_capacity; number != 0; --number) {
+      TimerSlot& slot = slots[number - 1];
+      if (slot.id == TimerId::none) slot.next_free = std::exchange(header.free_timer_slot, number);
+    }
+  }
+
  private:
   using Step = Conversion::Step;
 
@@ -40,6 +70,7 @@ class StateCopier {
     std::uint64_t key_bytes, entry_bytes;
     RelocateKey relocate_key;
     RelocateEntry relocate_entry;
+    std::span<const Conversion::Part> key_fields = {};  ///< Set if the key consists of the first fields of a row.
   };
   struct Move {
     std::uint32_t old_units;
@@ -49,20 +80,39 @@ class StateCopier {
   static void require(bool holds) {
     if (!holds) throw StateError("the old state is corrupt: a container has an invalid size or reference");
   }
-  [[nodiscard]] const std::byte* old_bytes(std::uint64_t at, std::uint64_t count) const {
+  [[nodiscard]] bool is_compacting() const { return !read_pages_.empty(); }
+  [[nodiscard]] const std::byte* old_bytes(std::uint64_t at, std::uint64_t count) {
     require(at <= image_.size() && count <= image_.size() - at);
+    if (is_compacting()) {
+      for (std::uint64_t page = at / page_bytes; page * page_bytes < at + count; ++page) read_pages_[page] = true;
+    }
     return image_.data() + at;
+  }
+  template <class T>
+  [[nodiscard]] T old_value(std::uint64_t at) {
+    T value;
+    std::memcpy(static_cast<void*>(&value), old_bytes(at, sizeof value), sizeof value);
+    return value;
   }
   /// Replaces `ref` by that of a new block of `bytes`, which starts with the first `used_bytes` of the old block.
   /// Returns the new block, or null if `bytes` is 0.
   std::byte* copy_block(BlockRef& ref, std::uint64_t bytes, std::uint64_t used_bytes) {
     require(used_bytes <= bytes && ref.is_null() == (bytes == 0));
     if (bytes == 0) return nullptr;
-    const std::byte* const old = old_bytes(ref.offset(), bytes);
+    require(ref.offset() + bytes <= image_.size());
+    const std::byte* const old = old_bytes(ref.offset(), used_bytes);
     ref = allocate_block(bytes, used_bytes);
     return static_cast<std::byte*>(std::memcpy(block_at<std::byte>(ref), old, used_bytes));
   }
   std::byte* copy_block(BlockRef& ref, std::uint64_t bytes) { return copy_block(ref, bytes, bytes); }
+
+  [[nodiscard]] std::uint32_t needed_timer_capacity(const ActorHeader& header) {
+    if (header.timer_count == 0) return 0;
+    std::uint32_t end = header.timer_capacity;
+    while (end > 1 && old_value<TimerId>(header.timer_slots.offset() + (end - 1) * sizeof(TimerSlot)) == TimerId::none)
+      --end;
+    return std::min(header.timer_capacity, std::bit_ceil(end));
+  }
 
   void relocate(const Conversion& how, std::byte* value) {
     if (how.step == Step::copy) return;
@@ -77,34 +127,24 @@ class StateCopier {
   }
   void relocate_string(std::byte* value) {
     auto& text = stored_at<StoredString>(value);
-    if (text.size > StoredString::inline_bytes) copy_block(text.data, text.capacity, text.size);
+    if (text.size <= StoredString::inline_bytes) return;
+    if (is_compacting()) text.capacity = std::min(text.capacity, fitting_capacity<char>(text.size));
+    copy_block(text.data, text.capacity, text.size);
   }
   /// An unused slot is zero, like a value whose containers are all empty. It therefore needs no special case.
   void relocate_container(const Conversion& how, std::byte* value) {
-    if (how.step == Step::stream) {
-      auto& log = stored_at<StoredStream>(value);
-      copy_block(log.data, log.block_bytes);
-      return;
-    }
+    if (how.step == Step::stream) return relocate_stream(stored_at<StoredStream>(value));
     const Conversion& element = *how.parts[0].conversion;
-    const std::uint64_t element_bytes = element.is->bytes;
     if (how.step == Step::optional) {
       relocate(element, value);
     } else if (how.step == Step::array) {
       relocate_elements(element, value, how.is->parameter);
     } else if (how.step == Step::vector) {
-      auto& list = stored_at<StoredVector>(value);
-      relocate_elements(element, copy_block(list.data, list.capacity * element_bytes, list.size * element_bytes),
-                        list.size);
+      relocate_vector(element, stored_at<StoredVector>(value));
     } else if (how.step == Step::ring) {
-      auto& queue = stored_at<StoredRing>(value);
-      require(queue.log2_capacity < 32);
-      const std::uint64_t capacity = queue.capacity();
-      relocate_elements(element, copy_block(queue.data, capacity * element_bytes), capacity);
+      relocate_ring(element, stored_at<StoredRing>(value));
     } else if (how.step == Step::pool) {
-      const EntryLayout slot = EntryLayout::of_pool(*how.is.part(0));
-      relocate_segments(stored_at<StoredPool>(value).directory, pool_directory_bytes, slot.bytes,
-                        [&](std::byte* at) { relocate(element, at + slot.value_at); });
+      relocate_pool(element, stored_at<StoredPool>(value));
     } else if (StateReader::kind_of(*how.is) == StateReader::Kind::hash_map) {
       relocate_hash_map(how, stored_at<StoredHashMap>(value));
     } else {
@@ -115,23 +155,99 @@ class StateCopier {
     if (element.step == Step::copy) return;
     for (std::uint64_t i = 0; i < count; ++i) relocate(element, first + i * element.is->bytes);
   }
-  /// Copies the directory and the segments of a Pool or a HashMap.
-  void relocate_segments(BlockRef& directory, std::uint64_t directory_bytes, std::uint64_t slot_bytes,
-                         const auto& relocate_slot) {
-    if (directory.is_null()) return;
+  void relocate_vector(const Conversion& element, StoredVector& list) {
+    const std::uint64_t element_bytes = element.is->bytes;
+    if (is_compacting() && list.size <= list.capacity / 2) {
+      list.capacity = std::min(list.capacity, std::max(2 * list.size, list.reserved));
+      if (list.capacity == 0) list.data = {};
+    }
+    relocate_elements(element, copy_block(list.data, list.capacity * element_bytes, list.size * element_bytes),
+                      list.size);
+  }
+  /// Keeps `head`, to which cursors refer.
+  void relocate_ring(const Conversion& element, StoredRing& queue) {
+    require(queue.log2_capacity < 32 && queue.size <= queue.capacity());
+    const std::uint64_t element_bytes = element.is->bytes;
+    const StoredRing old = queue;
+    if (!is_compacting() || old.size > old.capacity() / 2)
+      return relocate_elements(element, copy_block(queue.data, old.capacity() * element_bytes), old.capacity());
+    queue = {.data = {}, .head = old.head, .size = old.size, .log2_capacity = 0};
+    if (old.size == 0) return;
+    const std::uint64_t capacity = std::bit_ceil(old.size);
+    queue.log2_capacity = static_cast<std::uint32_t>(std::countr_zero(capacity));
+    queue.data = allocate_block(capacity * element_bytes, capacity * element_bytes);
+    for (std::uint32_t counter = old.head; counter != old.head + old.size; ++counter)
+      copy(element, old.data.offset() + (counter & (old.capacity() - 1)) * element_bytes,
+           block_at<std::byte>(queue.data) + (counter & (capacity - 1)) * element_bytes);
+  }
+  /// Copies the events that the stream still holds, and its index, to the same offsets.
+  void relocate_stream(StoredStream& log) {
+    if (is_compacting() && log.dropped == log.last) log = EventLog(log.last, log.dropped_time_ns).stored();
+    const BlockRef old = log.data;
+    std::byte* const block = copy_block(log.data, log.block_bytes, 0);
+    if (block == nullptr) return;
+    const auto copy_range = [&](std::uint32_t begin, std::uint32_t end) {
+      require(begin <= end && end <= log.block_bytes);
+      record_write(block + begin, end - begin);
+      std::memcpy(block + begin, old_bytes(old.offset() + begin, end - begin), end - begin);
+    };
+    if (log.wrap != 0) copy_range(0, log.tail);
+    copy_range(log.head, log.wrap != 0 ? log.wrap : log.tail);
+    copy_range(log.buffer_bytes, log.block_bytes);
+  }
+
+  /// Copies the directory and the first `slot_count` slots of a Pool or a HashMap.
+  void relocate_segments(BlockRef& directory, std::uint64_t directory_bytes, std::uint64_t slot_count,
+                         std::uint64_t slot_bytes, const auto& relocate_slot) {
+    if (slot_count == 0) {
+      directory = {};
+      return;
+    }
     BlockRef* const segments = &stored_at<BlockRef>(copy_block(directory, directory_bytes));
-    for (std::uint32_t number = 0; number < directory_refs; ++number) {
-      if (segments[number].is_null()) continue;
-      const std::uint64_t count = segment_slots(number);
-      std::byte* const slots = copy_block(segments[number], count * slot_bytes);
+    std::uint32_t number = 0;
+    for (; slot_count != 0; ++number) {
+      require(number < directory_refs);
+      const std::uint64_t count = std::min(slot_count, segment_slots(number));
+      std::byte* const slots = copy_block(segments[number], segment_slots(number) * slot_bytes, count * slot_bytes);
       for (std::uint64_t i = 0; i < count; ++i) relocate_slot(slots + i * slot_bytes);
+      slot_count -= count;
+    }
+    std::fill(segments + number, segments + directory_refs, BlockRef{});
+  }
+
+  void relocate_pool(const Conversion& object, StoredPool& pool) {
+    const EntryLayout layout = EntryLayout::of_pool(*object.is);
+    const std::uint32_t old_slots = pool.slots;
+    if (is_compacting()) drop_last_free_slots(pool, layout.bytes);
+    const bool needs_free_list = pool.slots != old_slots;
+    std::uint32_t* list_end = &pool.free;
+    std::uint32_t number = 0;
+    relocate_segments(pool.directory, pool_directory_bytes, pool.slots, layout.bytes, [&](std::byte* at) {
+      auto& slot = stored_at<PoolSlotHeader>(at);
+      number += 1;
+      if (slot.in_use()) return relocate(object, at + layout.value_at);
+      if (!needs_free_list) return;
+      *list_end = number;
+      list_end = &slot.next_free;
+    });
+    if (needs_free_list) *list_end = 0;
+  }
+  /// A later slot at one of these indexes starts at a newer generation, so the old handles stay stale.
+  void drop_last_free_slots(StoredPool& pool, std::uint64_t slot_bytes) {
+    for (; pool.slots != 0; --pool.slots) {
+      const std::uint64_t index = pool.slots - 1;
+      const auto segment = old_value<BlockRef>(pool.directory.offset() + segment_of(index) * sizeof(BlockRef));
+      const auto slot = old_value<PoolSlotHeader>(segment.offset() + index_in_segment(index) * slot_bytes);
+      if (slot.in_use()) return;
+      pool.base_generation = std::max(pool.base_generation, slot.generation);
     }
   }
 
   void relocate_hash_map(const Conversion& how, StoredHashMap& table) {
     const EntryLayout layout = EntryLayout::of_map(*how.is, *how.is.part(0), *how.is.part(1));
     std::uint64_t size = 0;
-    relocate_segments(table.directory, sizeof(HashDirectory), sizeof(BlockRef), [&](std::byte* bucket) {
+    if (is_compacting() && table.size == 0) table = {};
+    relocate_segments(table.directory, sizeof(HashDirectory), table.buckets, sizeof(BlockRef), [&](std::byte* bucket) {
       for (BlockRef* ref = &stored_at<BlockRef>(bucket); !ref->is_null();) {
         require(++size <= table.size);
         std::byte* const entry = copy_block(*ref, layout.bytes);
@@ -154,7 +270,9 @@ class StateCopier {
       relocate(value, entry + layout.value_at);
       if (has_indexes) rows.push_back(move);
     };
-    relocate_tree(Tree{*maps, how.is.part(0)->bytes, layout.bytes, relocate_key, relocate_entry});
+    Tree tree{*maps, how.is.part(0)->bytes, layout.bytes, relocate_key, relocate_entry};
+    if (is_compacting() && how.is->has_keys_in_rows()) tree.key_fields = key.parts;
+    relocate_tree(tree);
     std::ranges::sort(rows, {}, &Move::old_units);
     for (const IndexLayout& index : how.is->indexes) relocate_index(index, *++maps, rows);
   }
@@ -190,9 +308,27 @@ class StateCopier {
     const auto& header = stored_at<MapLeaf>(node);
     require(header.count != 0 && header.count <= inner.capacity() && header.level == level);
     for (std::uint32_t i = 0; i < header.count; ++i) {
+      if (is_compacting()) renew_label(tree, node, i);
       tree.relocate_key(node + inner.label_at(i));
       relocate_node(tree, stored_at<BlockRef>(node + inner.ref_at(i)), level - 1);
     }
+  }
+  /// Replaces a label of an inner node, which may be an erased key, by the first key of its child. Searches ignore the
+  /// first label, so that becomes zero.
+  void renew_label(const auto& tree, std::byte* node, std::uint32_t index) {
+    const InnerNodeLayout inner{tree.key_bytes};
+    std::byte* const label = node + inner.label_at(index);
+    std::memset(label, 0, tree.key_bytes);
+    if (index == 0) return;
+    BlockRef child = stored_at<BlockRef>(node + inner.ref_at(index));
+    for (std::uint32_t level = stored_at<MapLeaf>(node).level; level > 1; --level)
+      child = old_value<BlockRef>(child.offset() + inner.ref_at(0));
+    const BlockRef entry = old_value<BlockRef>(child.offset() + offsetof(MapLeaf, refs));
+    const std::byte* const key = old_bytes(entry.offset(), tree.key_bytes);
+    if (tree.key_fields.empty()) std::memcpy(label, key, tree.key_bytes);
+    // The padding at the end of such a key can overlap other fields of the row.
+    for (const Conversion::Part& field : tree.key_fields)
+      std::memcpy(label + field.new_offset, key + field.new_offset, field.conversion->is->bytes);
   }
   void relocate_leaf(const auto& tree, BlockRef& ref) {
     auto& leaf = stored_at<MapLeaf>(copy_block(ref, sizeof(MapLeaf)));
@@ -210,6 +346,7 @@ class StateCopier {
 
   std::span<const std::byte> image_;
   std::uint32_t depth_;
+  std::vector<bool> read_pages_;  // Empty except in a compaction.
 };
 
 }  // namespace
@@ -229,6 +366,15 @@ void copy_unchanged(const Conversion& how, std::span<const std::byte> image, std
     std::memset(to, 0, how.is->bytes);  // Its destructor must not follow a reference of the old image.
     throw;
   }
+}
+
+void copy_timers(std::span<const std::byte> image, ActorHeader& header) {
+  StateCopier(image, 0).relocate_timers(header);
+}
+
+std::vector<bool> copy_compacted(const Conversion& root, std::span<const std::byte> image,
+                                 std::uint32_t first_block_bytes) {
+  return StateCopier(image, 0).compact(root, first_block_bytes);
 }
 
 }  // namespace lockstep::detail

@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/compactor.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <bit>
+#include <utility>
+
+#include "actors/src/state/state_copier.hpp"
+#include "base/log.hpp"
+#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Estimates the size of an arena's compacted copy.
+std::uint64_t live_bytes_of(const ArenaHeader& arena, std::uint64_t spare_bytes) {
+  return arena.allocated_bytes - std::min(arena.allocated_bytes, spare_bytes);
+}
+
+bool is_worth_compacting(const ArenaHeader& arena, std::uint64_t spare_bytes) {
+  const std::uint64_t live_bytes = live_bytes_of(arena, spare_bytes);
+  return 3 * live_bytes <= arena.high_water_bytes && live_bytes <= Compactor::max_live_bytes &&
+         arena.high_water_bytes - live_bytes >= Arena::min_reclaimed_bytes;
+}
+
+}  // namespace
+
+/// Builds the compacted images.
+class Compactor::Copier final : private ArenaOwner {
+ public:
+  /// Returns the image of `actor`, which is in `memory`. It has about `expected_bytes`, and at most `max_bytes`.
+  Result<GrowingBuffer> copy(const Actor& actor, ShardMemory& memory, std::uint64_t expected_bytes,
+                             std::uint64_t max_bytes) {
+    const ArenaMemory empty = grow(0, sizeof(ArenaHeader) + expected_bytes);
+    Arena::format(empty.bytes.data(), actor.type->arena_bytes);
+    arena_.attach(*this, empty);
+    const Result<std::vector<bool>> read_pages = fill(actor, max_bytes);
+    GrowingBuffer buffer = std::exchange(buffer_, {});
+    unused_pages_ = {};
+    if (!read_pages) return std::unexpected(read_pages.error());
+    // The hash of the copy would hide any corruption from the scrubber and from the next snapshot.
+    memory.digest();
+    for (std::uint64_t page = 0; page < read_pages->size(); ++page) {
+      if ((*read_pages)[page] && !memory.is_intact(actor.arena->index(), page))
+        return fail(ErrorCode::corrupt, fmt::format("its memory changed through an untracked write, in the page at "
+                                                    "offset {}; run `replay verify --checked`",
+                                                    page * page_bytes));
+    }
+    const std::span<const std::byte> image = image_at(buffer.data());
+    if (image.size() >= buffer.bytes().size() / 2) return buffer;
+    GrowingBuffer smaller(image.size());
+    std::ranges::copy(image, smaller.data());
+    return smaller;
+  }
+
+ private:
+  Result<std::vector<bool>> fill(const Actor& actor, std::uint64_t max_bytes) try {
+    std::vector<detail::Conversion>& conversions = conversions_[actor.type->id];
+    if (conversions.empty()) conversions = detail::identity_conversions(actor.type->table());
+    const FinalStep step(arena_);
+    arena_.reserve_capacity(actor.type->arena_bytes - max_bytes);
+    return detail::copy_compacted(conversions.front(), actor.arena->image(), actor.type->first_block_bytes());
+  } catch (const StateError& error) {
+    return fail(ErrorCode::corrupt, error.what());
+  } catch (const TrapError&) {
+    detail::clear_trap();
+    return fail(ErrorCode::full, fmt::format("the copy needs more than {} bytes; delete more data first", max_bytes));
+  }
+
+  ArenaMemory grow(std::uint32_t, std::uint64_t bytes) override {
+    buffer_.reserve(bytes);
+    unused_pages_.reserve(page_count(buffer_.bytes().size()));
+    return {buffer_.bytes(), &unused_sum_, unused_pages_.data()};
+  }
+
+  std::map<std::uint32_t, std::vector<detail::Conversion>> conversions_;  // By actor type.
+  GrowingBuffer buffer_;
+  HashSum unused_sum_ = 0;
+  GrowingArray<PageHash> unused_pages_;
+  Arena arena_{UndoLog::min_budget_bytes};
+};
+
+Compactor::Compactor(ActorHost& host) : host_(host) {}
+Compactor::~Compactor() = default;
+
+[[gnu::noinline]] void Compactor::note_freed(Arena& arena, std::int64_t growth_bytes) {
+  const std::int64_t spare_bytes = arena.take_spare_bytes();
+  if (spare_bytes == Arena::compaction_request ||
+      is_worth_compacting(arena.header(), static_cast<std::uint64_t>(spare_bytes)))
+    add_candidate(arena, spare_bytes, growth_bytes);
+}
+
+[[gnu::noinline]] void Compactor::add_candidate(const Arena& arena, std::int64_t spare_bytes,
+                                                std::int64_t growth_bytes) {
+  Candidate& candidate = candidates_[address_in(arena.image())];
+  if (growth_bytes < 0) candidate.freed_bytes += static_cast<std::uint64_t>(-growth_bytes);
+  if (spare_bytes == Arena::compaction_request) {
+    candidate.is_requested = true;
+  } else {
+    candidate.spare_bytes = std::max(candidate.spare_bytes, static_cast<std::uint64_t>(spare_bytes));
+  }
+}
+
+void Compactor::request(const Address& actor, std::uint64_t attempt) {
+  Candidate& candidate = candidates_[actor];
+  candidate.is_requested = true;
+  candidate.attempts.push_back(attempt);
+}
+
+void Compactor::compact_candidates(DeliveryObserver* observer) {
+  std::map<std::uint32_t, std::uint64_t> budgets;  // By shard, because the number of executors differs between nodes.
+  for (const auto& [address, candidate] : candidates_) {
+    const Actor* const actor = host_.find(address);
+    if (actor == nullptr) {
+      keep_receipts({.failure = "the actor does not exist"}, candidate);
+      continue;
+    }
+    if (!candidate.is_requested) {
+      if (!is_worth_compacting(actor->arena->header(), candidate.spare_bytes)) continue;
+      std::uint64_t& budget_bytes = budgets.try_emplace(host_.shard_of(address).number, max_live_bytes).first->second;
+      budget_bytes += candidate.freed_bytes;
+      const std::uint64_t live_bytes = live_bytes_of(actor->arena->header(), candidate.spare_bytes);
+      if (live_bytes > budget_bytes) continue;
+      budget_bytes -= live_bytes;
+    }
+    keep_receipts(compact(*actor, candidate, observer), candidate);
+  }
+  candidates_.clear();
+}
+
+Compactor::Receipt Compactor::compact(const Actor& actor, const Candidate& candidate, DeliveryObserver* observer) {
+  if (InvocationObserver* const checker = host_.invocation_observer()) checker->before_compaction(actor);
+  if (copier_ == nullptr) copier_ = std::make_unique<Copier>();
+  const Address address = actor.address();
+  ShardMemory& memory = host_.shard_of(address).memory;
+  const ArenaHeader before = actor.arena->header();
+  std::uint64_t max_bytes = actor.type->arena_bytes - 16 * std::uint64_t{actor.header().reserved_units};
+  // The estimate is too low if a container has grown again since its report.
+  if (!candidate.is_requested) max_bytes = std::min(max_bytes, 2 * max_live_bytes);
+  Result<GrowingBuffer> copy = copier_->copy(actor, memory, live_bytes_of(before, candidate.spare_bytes), max_bytes);
+  if (!copy) {
+    if (candidate.is_requested || copy.error().code == ErrorCode::corrupt) report_failure(actor, copy.error());
+    return {.failure = copy.error().message};
+  }
+
+  const std::uint64_t bytes_after = image_at(copy->data()).size();
+  if (host_.recorder() != nullptr) host_.recorder()->record_compaction(address, bytes_after);
+  host_.metrics().remove(actor);
+  memory.replace(actor.arena->index(), std::move(*copy));
+  memory.attach(*actor.arena, actor.arena->index());
+  host_.metrics().add(actor);
+  host_.metrics().of(*actor.type).compactions_total.add();
+  if (observer != nullptr) observer->compacted(actor);
+  return {.bytes_before = before.high_water_bytes, .bytes_after = bytes_after};
+}
+
+/// Logs ever fewer failures, because an actor can fail in every batch.
+void Compactor::report_failure(const Actor& actor, const Error& error) {
+  failures_ += 1;
+  if (!std::has_single_bit(failures_)) return;
+  log(LogLevel::error, "executor", "cannot compact {}/{}: {}", actor.type->name,
+      detail::PrintedKey(actor.address()).view(), error.message);
+}
+
+void Compactor::keep_receipts(Receipt receipt, const Candidate& candidate) {
+  constexpr std::size_t max_receipts = 256;
+  for (const std::uint64_t attempt : candidate.attempts) {
+    const std::lock_guard lock(receipts_mutex_);
+    if (receipts_.size() == max_receipts) receipts_.erase(receipts_.begin());
+    receipt.attempt = attempt;
+    receipts_.push_back(receipt);
+  }
+}
+
+std::optional<Compactor::Receipt> Compactor::find_receipt(std::uint64_t attempt) const {
+  const std::lock_guard lock(receipts_mutex_);
+  const auto found = std::ranges::find(receipts_, attempt, &Receipt::attempt);
+  return found == receipts_.end() ? std::nullopt : std::optional(*found);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Copies actors into smaller arenas, at the end of a batch.
+///
+/// An actor is due if a step of the batch has freed memory, at most a third of its arena is still live, and that part
+/// fits in the budget of its shard. A copy has no free blocks, so the actor must free twice as much as the next copy
+/// takes. An actor is also due, at any size, if its handler or an operator's record asks.
+///
+/// A compaction changes the state hash. The decision therefore depends only on the arenas and on what the batch has
+/// done in their shard. Nothing carries over to the next batch, so a snapshot has nothing to save.
+///
+/// Executor thread only, except for find_receipt().
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/error.hpp"
+#include "runtime/executor/shard.hpp"
+
+namespace lockstep {
+
+class ActorHost;
+class DeliveryObserver;
+
+class Compactor {
+ public:
+  /// The most live bytes of an actor that is compacted without a request. It is also the budget of a shard in one
+  /// batch, to which the bytes that its due actors have freed in that batch are added.
+  static constexpr std::uint64_t max_live_bytes = 8U << 20U;
+
+  /// The result of an operator's record.
+  struct Receipt {
+    std::uint64_t attempt = 0;
+    std::uint64_t bytes_before = 0;
+    std::uint64_t bytes_after = 0;
+    std::string failure = {};  ///< Empty if the actor was compacted.
+  };
+
+  explicit Compactor(ActorHost& host);
+  ~Compactor();
+  Compactor(const Compactor&) = delete;
+  Compactor& operator=(const Compactor&) = delete;
+
+  /// Call after the commit of each step that has used the allocator. `before` is the header at the start of the step.
+  void note_commit(Arena& arena, const ArenaHeader& before) {
+    const auto growth_bytes = static_cast<std::int64_t>(arena.header().allocated_bytes - before.allocated_bytes);
+    if (growth_bytes < 0 || arena.spare_bytes() != 0) note_freed(arena, growth_bytes);
+  }
+  /// Executes an operator's record for an actor of this executor. `attempt` identifies its receipt.
+  void request(const Address& actor, std::uint64_t attempt);
+  /// Compacts the due actors. Call after the stopped actors are removed, and before the state is hashed.
+  void end_batch(DeliveryObserver* observer) {
+    if (!candidates_.empty()) [[unlikely]]
+      compact_candidates(observer);
+  }
+
+  /// Returns the result of a record, if it is one of the last 256 that this executor has run.
+  [[nodiscard]] std::optional<Receipt> find_receipt(std::uint64_t attempt) const;
+
+ private:
+  struct Candidate {
+    bool is_requested = false;
+    std::uint64_t spare_bytes = 0;  ///< See Arena::spare_bytes().
+    std::uint64_t freed_bytes = 0;
+    std::vector<std::uint64_t> attempts = {};
+  };
+  class Copier;
+
+  void note_freed(Arena& arena, std::int64_t growth_bytes);
+  void add_candidate(const Arena& arena, std::int64_t spare_bytes, std::int64_t growth_bytes);
+  void compact_candidates(DeliveryObserver* observer);
+  [[nodiscard]] Receipt compact(const Actor& actor, const Candidate& candidate, DeliveryObserver* observer);
+  void report_failure(const Actor& actor, const Error& error);
+  void keep_receipts(Receipt receipt, const Candidate& candidate);
+
+  ActorHost& host_;
+  std::map<Address, Candidate> candidates_;
+  std::unique_ptr<Copier> copier_;  // Null until the first compaction.
+  std::uint64_t failures_ = 0;
+  mutable std::mutex receipts_mutex_;
+  std::vector<Receipt> receipts_;
+};
+
+}  // namespace lockstep

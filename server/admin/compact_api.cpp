@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/admin/compact_api.hpp"
+
+#include <fmt/format.h>
+
+#include <nlohmann/json.hpp>
+#include <utility>
+#include <vector>
+
+#include "base/json_text.hpp"
+#include "base/log.hpp"
+#include "base/text.hpp"
+#include "replay/core/actor_names.hpp"
+#include "runtime/core/genesis.hpp"
+
+namespace lockstep {
+
+std::string handle_compact_request(const NodeView& node, std::map<std::string, std::string> parameters) {
+  nlohmann::json page{{"schema", "lockstep.cluster.compact/1"}};
+  const auto reply = [&](const char* outcome, const std::string& message = "") {
+    page["outcome"] = outcome;
+    page["message"] = message;
+    return json_text(page);
+  };
+  const bool is_new = !parameters.contains("attempt");
+  if (is_new)
+    parameters["attempt"] = std::to_string(node.env.config.is_simulated ? node.executed_batch() : secure_random());
+  const std::string name = parameters["actor"];
+  const auto attempt = parse_decimal<std::uint64_t>(parameters["attempt"]);
+  if (name.empty() || !attempt || parameters.size() != 2)
+    return reply("rejected", "compact takes actor=TYPE/KEY, and optionally attempt=NUMBER");
+  const auto path = parse_actor_path(node.env.application.manifest(), name);
+  if (!path) return reply("rejected", path.error().message);
+  if (!path->field.empty())
+    return reply("rejected", fmt::format("cannot compact the field {}; name only its actor", name));
+  page["attempt"] = parameters["attempt"];
+
+  if (is_new) {
+    if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed))
+      return reply("not_leader", node.not_leader_text());
+    RecordHeader header{.kind = RecordKind::compact};
+    std::vector<std::byte> body = record_body(header, {}, path->actor, object_bytes(*attempt));
+    static_cast<void>(node.log.replicator().append_record(header, std::move(body)));
+    log(LogLevel::info, "admin", "an operator compacts {}", name);
+    return reply("waiting");
+  }
+  Execution& execution = node.state.execution();
+  const auto receipt = execution.host(execution.owner(path->actor)).compactor().find_receipt(*attempt);
+  if (!receipt) return reply("waiting");
+  if (!receipt->failure.empty()) return reply("rejected", fmt::format("cannot compact {}: {}", name, receipt->failure));
+  page["bytes_before"] = receipt->bytes_before;
+  page["bytes_after"] = receipt->bytes_after;
+  return reply("done");
+}
+
+}  // namespace lockstep

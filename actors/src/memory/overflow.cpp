@@ -11,11 +11,18 @@
 #include "lockstep/detail/uninterruptible.hpp"
 
 namespace lockstep {
+namespace {
+
+/// The first extent is kept between steps. It is small until a step has outgrown it, because each actor of a wide
+/// transaction has one.
+constexpr std::uint64_t initial_extent_bytes = 256;
+constexpr std::uint64_t kept_extent_bytes = 16U << 10U;
+
+}  // namespace
 
 void Overflow::append(std::uint64_t offset, std::uint64_t bytes) {
-  constexpr std::uint64_t first_extent_bytes = 16U << 10U;
   const detail::Uninterruptible section;
-  if (extents_.empty()) add_extent(first_extent_bytes);
+  if (extents_.empty()) add_extent(extents_.capacity() == 0 ? initial_extent_bytes : kept_extent_bytes);
   if (bytes > extents_.back().size - extents_.back().used) add_extent(std::max(bytes, used_bytes_));
   Extent& last = extents_.back();
   if (last.used == 0) last.offset = offset;
@@ -67,9 +74,11 @@ std::uint64_t Overflow::offset_of(const void* address) const noexcept {
 
 void Overflow::clear() {
   if (empty()) return;
+  used_bytes_ = 0;
+  if (extents_.size() > 1 && extents_[0].size != kept_extent_bytes) return extents_.clear();
   extents_.resize(1);
   std::memset(extents_[0].memory.get(), 0, extents_[0].used);
-  extents_[0].used = used_bytes_ = 0;
+  extents_[0].used = 0;
 }
 
 }  // namespace lockstep

@@ -30,11 +30,10 @@ def pytest_addoption(parser):
 
 def pytest_configure():
     os.environ.update(
-        # Snapshots and checkpoints that depend on the machine's speed, or on earlier runs, would make the tests depend on
-        # them too. See the fixture `idle_checkpoints`.
+        # Snapshots and checkpoints that depend on the machine's speed would make the tests depend on it too.
+        # See the fixture `idle_checkpoints`.
         LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS="0",
         LOCKSTEP_BATCHES_IDLE_CHECKPOINT_MS="86400000",
-        LOCKSTEP_CACHE="",
         # A command gives up just before the harness does, so that a failure shows the command's own error.
         LOCKSTEP_TIMEOUT_MS=str((timeout_s - 10) * 1000),
     )

@@ -14,7 +14,7 @@ pytest_env = {'TEST_BUILD': meson.project_build_root(), 'CXX': ' '.join(compiler
 
 # By default, Meson makes malloc fill every block, which exposes reads of uninitialised memory (mallopt(3)). Filling the
 # buffers of a node makes it start four times slower, so only the tests that list `fill_heap` do that.
-add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0', 'LOCKSTEP_CACHE='])
+add_test_setup('default', is_default: true, env: ['MALLOC_PERTURB_=0'])
 fill_heap = ['MALLOC_PERTURB_=165']
 # The sanitizers have their own operator new[].
 lazy_fill_dep = get_option('b_sanitize') != 'none' ? [] : declare_dependency(

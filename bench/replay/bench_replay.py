@@ -4,7 +4,7 @@
 
   rates     Replay throughput by number of executors, checkpoint cost and snapshot throughput (replay_rates.cpp).
   commands  Time and peak memory of the debugging commands on a bank node's journal, and on its first quarter.
-  history   `state show` at random positions, and then nearby, on a journal that a node wrote with default settings.
+  history   `state show` at random positions, on a journal that a node wrote with default settings.
   bisect    `replay bisect` on the bundles of a three-node cluster, against a replay from their last common snapshot.
 
 Commands run with their default options. The tables show the median time and the highest memory use of the rounds.
@@ -12,7 +12,6 @@ Commands run with their default options. The tables show the median time and the
 
 import argparse
 import collections
-import os
 import random
 import signal
 import statistics
@@ -82,7 +81,7 @@ def commands(options, work):
 
 
 def history(options, work):
-    bank, data, questions, nearby = f"{options.build}/examples/bank/bank", f"{work}/bank", 20, 1000
+    bank, data, questions = f"{options.build}/examples/bank/bank", f"{work}/bank", 20
     with node.Node(bank, data) as server:
         load(server, options.history_messages)
         server.stop()
@@ -92,32 +91,26 @@ def history(options, work):
     rows = measure(
         series, bank, [Case("replay verify --jobs 1", ["replay", "verify", "--jobs", "1", "--data", data])], 1
     )
-    os.environ["LOCKSTEP_CACHE"] = f"{work}/cache"
 
     def show(seq):
         return sample(bank, Case("", ["state", "show", "bank.Branch/3", "--at", str(seq), "--data", data]))
 
-    chosen = random.Random(1)
-    pairs = [
-        (show(seq), show(seq + chosen.randint(-nearby, nearby)))
-        for seq in chosen.sample(range(first + nearby, last - nearby), questions)
-    ]
-    for name, goal, taken in zip(("at a random position", f"within {nearby} requests of it"), (0.1, 0.01), zip(*pairs)):
-        for summary in statistics.median, max:
-            seconds = summary(each[0] for each in taken)
-            ratio = seconds / rows[0].seconds
-            rows.append(
-                Row(
-                    series,
-                    f"state show {name}, {summary.__name__} of {questions}",
-                    seconds,
-                    ratio,
-                    max(each[1] for each in taken),
-                    f"{goal}: {'met' if ratio <= goal else 'missed'}",
-                )
+    taken = [show(seq) for seq in random.Random(1).sample(range(first, last), questions)]
+    goal = 0.1
+    for summary in statistics.median, max:
+        seconds = summary(each[0] for each in taken)
+        ratio = seconds / rows[0].seconds
+        rows.append(
+            Row(
+                series,
+                f"state show at a random position, {summary.__name__} of {questions}",
+                seconds,
+                ratio,
+                max(each[1] for each in taken),
+                f"{goal}: {'met' if ratio <= goal else 'missed'}",
             )
+        )
     print_table([series, "seconds", "x replay", "peak MiB", "goal"], [row[1:] for row in rows[1:]])
-    os.environ["LOCKSTEP_CACHE"] = ""
     return rows
 
 
@@ -155,7 +148,6 @@ def main():
     if options.messages < 1000 or options.history_messages < 10_000 or options.rounds < 1:
         parser.error("--messages must be at least 1000, --history-messages at least 10000, and --rounds at least 1")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    os.environ["LOCKSTEP_CACHE"] = ""
     rows = []
     for name in options.only:
         with tempfile.TemporaryDirectory(prefix="bench-", dir=options.build) as work:

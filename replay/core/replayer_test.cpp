@@ -1,11 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "replay/core/replayer.hpp"
 
-#include <chrono>
-#include <cstdlib>
-#include <filesystem>
-#include <fstream>
-#include <map>
+#include <string>
+#include <vector>
 
 #include "base/testing/results.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -14,7 +11,6 @@
 #include "replay/core/actor_hashes.hpp"
 #include "replay/core/journal_range.hpp"
 #include "replay/core/record_printer.hpp"
-#include "replay/core/replay_cache.hpp"
 #include "replay/core/replica_pair.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/testing/tally_history.hpp"
@@ -26,7 +22,7 @@ using testing::TallyHistory;
 using Verdict = Verification::Verdict;
 
 std::uint64_t total_of(Replayer& replayer, std::uint64_t key) {
-  const auto state = replayer.state(ref<Tally>(key).address());
+  const auto state = must(replayer.state(ref<Tally>(key).address()));
   return state ? (*state)["total"].as<std::uint64_t>() : 0;
 }
 
@@ -138,72 +134,6 @@ TEST_CASE_FIXTURE(TallyHistory, "the directories of two clusters are not opened 
   write();
   REQUIRE(testing::write_data_directory(disk, "other", program, journal));
   check_error(open_replica_pair(disk, {"data", "other"}, {}), ErrorCode::incompatible, "different clusters");
-}
-
-/// Unsets the variables that locate the cache. The destructor turns the cache off and restores them.
-struct Cached : TallyHistory {
-  Cached() {
-    for (const char* name : variables) {
-      if (const char* value = std::getenv(name)) saved[name] = value;
-      ::unsetenv(name);
-    }
-  }
-  ~Cached() {
-    enable("LOCKSTEP_CACHE", "");
-    for (const char* name : variables) ::unsetenv(name);
-    for (const auto& [name, value] : saved) ::setenv(name.c_str(), value.c_str(), 1);
-  }
-  static void enable(const char* name, const std::string& value) {
-    ::setenv(name, value.c_str(), 1);
-    ReplayCache::enable();
-  }
-  /// Returns the path at which the cache has stored the state of `index`, or "".
-  std::string store(std::uint64_t index, std::uint64_t bytes = 1) {
-    std::filesystem::path stored;
-    ReplayCache::of(directory).value().add(index, bytes, [&](const std::filesystem::path& to) -> Result<void> {
-      std::ofstream(to / snapshot_name(index)) << 'x';
-      stored = to.parent_path() / snapshot_name(index);
-      return {};
-    });
-    return stored;
-  }
-
-  static constexpr const char* variables[] = {"LOCKSTEP_CACHE", "XDG_CACHE_HOME", "HOME"};
-  std::map<std::string, std::string> saved;
-  const ScratchDirectory scratch;
-  const DataDirectory directory = write();
-};
-
-TEST_CASE_FIXTURE(Cached, "the cache is in $LOCKSTEP_CACHE, or else in $XDG_CACHE_HOME, or else in ~/.cache") {
-  enable("HOME", scratch.file("home"));
-  CHECK(store(1).starts_with(scratch.file("home/.cache/lockstep/")));
-  enable("XDG_CACHE_HOME", scratch.file("xdg"));
-  CHECK(store(1).starts_with(scratch.file("xdg/lockstep/")));
-  enable("LOCKSTEP_CACHE", scratch.file("own"));
-  CHECK(store(1).starts_with(scratch.file("own/cached-states-")));
-  enable("LOCKSTEP_CACHE", "");
-  CHECK_FALSE(ReplayCache::of(directory));
-}
-
-TEST_CASE_FIXTURE(Cached, "a full cache removes its least recently used state, and no file of others") {
-  namespace fs = std::filesystem;
-  constexpr std::uint64_t too_many_bytes = 5ULL << 30U;
-  enable("LOCKSTEP_CACHE", scratch.path());
-  const std::string recent = store(1), stale = store(2);
-  fs::create_directory(scratch.file("data"));
-  const std::string foreign[] = {scratch.file(snapshot_name(1)), scratch.file("data/" + snapshot_name(1))};
-  for (const std::string& path : foreign) {
-    std::ofstream(path) << 'x';
-    fs::last_write_time(path, fs::last_write_time(recent) - std::chrono::hours(2));
-  }
-  fs::resize_file(stale, too_many_bytes);  // The file is sparse.
-  fs::last_write_time(stale, fs::last_write_time(recent) - std::chrono::hours(1));
-
-  CHECK(store(3, too_many_bytes) == "");
-  CHECK(fs::exists(stale));
-  CHECK(fs::exists(store(3)));
-  CHECK_FALSE(fs::exists(stale));
-  for (const std::string& path : {recent, foreign[0], foreign[1]}) CHECK(fs::exists(path));
 }
 
 }  // namespace lockstep::replayer_test

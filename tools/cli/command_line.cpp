@@ -21,7 +21,6 @@
 #include "lockstep/run.hpp"
 #include "lockstep/version.hpp"
 #include "lockstep/wire.hpp"
-#include "replay/core/replay_cache.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
 #include "runtime/executor/handler_environment.hpp"
@@ -130,7 +129,6 @@ int parse_and_run(const Application* application, const Program& program, int ar
   }
   if (const auto valid = check_timeout_variable(); !valid) return static_cast<int>(report(valid.error()));
   HandlerEnvironment::prepare_process();
-  ReplayCache::enable();
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");
   cli::Command root = parser.root();

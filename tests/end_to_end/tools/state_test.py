@@ -238,25 +238,6 @@ def test_dump_filters_by_field_and_never_returns_nothing_in_silence(data):
         fails(status, [phrase], lockstep, "journal", "dump", data, *arguments)
 
 
-def test_the_cache_shortens_a_replay_and_never_changes_an_answer(work):
-    with serve(bank, "data", settings={"snapshots.on_shutdown": False, "genesis.checkpoint_interval": 1000}) as node:
-        load(node, 600_000)
-        node.stop()
-    expected = {at: show("data", "bank.Branch/3", "--at", at) for at in ("590000", "589000")}
-    os.environ["LOCKSTEP_CACHE"] = f"{work}/cache"
-    assert show("data", "bank.Branch/3", "--at", "590000")["entries"] == expected["590000"]["entries"]
-    cached = list(Path("cache").rglob("snap-*.snp"))
-    assert cached and Path("cache").stat().st_mode & 0o77 == 0
-    for _ in range(2):
-        nearby = show("data", "bank.Branch/3", "--at", "589000")
-        assert (
-            nearby["entries"] == expected["589000"]["entries"]
-            and nearby["source"]["verification"]["verdict"] == "equal"
-        )
-        for path in cached:
-            flip_bit(path, path.stat().st_size // 2)
-
-
 def test_snapshots_follow_execution_time(work):
     del os.environ["LOCKSTEP_SNAPSHOTS_EVERY_REPLAY_MS"]
     with serve(bank, "data", settings={"snapshots.every_replay_ms": 1, "snapshots.every_bytes": 1 << 40}) as node:

@@ -109,7 +109,7 @@ class StateView {
   }
 
   /// Returns the value on one line, with at most `limit` elements of each container. With a limit, a stream shows only
-  /// the range of its event numbers.
+  /// the range of its event numbers, and a HashMap of over 10,000 entries shows any keys instead of the lowest.
   [[nodiscard]] std::string text(std::uint64_t limit = all) const;
   /// Returns the whole value as JSON. A map or Table is an array of {"key", "value"}, and a Pool an array of {"index",
   /// "generation", "value"}. A String that is not UTF-8 is {"hex"}. Infinity and NaN are strings.

@@ -42,6 +42,27 @@ std::uint64_t length_field(detail::StateReader::Kind kind) {
   return offsetof(detail::StoredVector, size);
 }
 
+/// An actor's struct before and after a step, each at its offset in an image.
+struct StructImages {
+  std::span<const std::byte> before;
+  std::span<const std::byte> after;
+};
+
+/// Adds the changes of `value`, which is a part of the actor's struct. Returns false if a container has changed.
+bool add_plain_changes(const StructImages& images, const StateView& value, const std::string& path,
+                       std::vector<FieldChange>& changes) {
+  using Reader = detail::StateReader;
+  if (std::memcmp(&images.before[value.offset()], &images.after[value.offset()], value.type().bytes) == 0) return true;
+  const StateType& type = detail::stored_type(value.descriptor(), value.type());
+  if (Reader::kind_of(type) == Reader::Kind::structure)
+    return std::ranges::all_of(value.entries(), [&](const StateEntry& field) {
+      return add_plain_changes(images, field.value, field.path(path), changes);
+    });
+  if (Reader::kind_of(type) != Reader::Kind::number && !type.is_fixed_string()) return false;
+  changes.push_back({path, field_value(Reader::in_image(value, images.before)), field_value(value)});
+  return true;
+}
+
 }  // namespace
 
 TouchedDiff::Blocks TouchedDiff::subtract(Blocks& from, Blocks& other) {
@@ -213,6 +234,21 @@ std::vector<FieldChange> ChangeTracker::update(const std::optional<StateView>& v
   return changes;
 }
 
+void ChangeTracker::follow_before_step(const StateDescriptor& descriptor, const Arena& arena) {
+  copy_.reserve(arena.header().high_water_bytes);
+  copy_.assign(arena.image().begin(), arena.image().end());
+  const UndoLog& undo_log = arena.undo_log();
+  std::ranges::copy(undo_log.root(), &copy_[sizeof(ArenaHeader)]);
+  undo_log.for_each([&](const UndoLog::Entry& entry) {
+    if (entry.is_zeros()) {
+      std::memset(&copy_[entry.offset()], 0, entry.bytes());
+    } else {
+      std::memcpy(&copy_[entry.offset()], entry.old(), entry.bytes());
+    }
+  });
+  follow(StateView(descriptor, copy_), {copy_});
+}
+
 /// Reports the changes and updates the copy. If the image is corrupt, resets the tracker and returns the reason.
 std::string ChangeTracker::apply(const std::optional<StateView>& value, const WrittenImage& image,
                                  const TouchedDiff::Report& report) {
@@ -269,7 +305,25 @@ void ChangeTracker::set_ref(const detail::StateBlock& block, std::uint64_t ref_a
 }
 
 void ChangeTracker::copy(const WrittenImage& image, std::uint64_t offset, std::uint64_t bytes) {
+  if (image.bytes.data() == copy_.data()) return;
   std::memcpy(&copy_[offset], &image.bytes[offset], std::min(bytes, image.bytes.size() - offset));
+}
+
+std::optional<std::vector<FieldChange>> plain_field_changes(const StateDescriptor& descriptor, const Arena& arena) try {
+  const std::span<const std::byte> image = arena.image();
+  const UndoLog& undo_log = arena.undo_log();
+  bool has_changed_blocks = false;
+  undo_log.for_each([&](const UndoLog::Entry& entry) {
+    has_changed_blocks |= entry.is_zeros() || std::memcmp(&image[entry.offset()], entry.old(), entry.bytes()) != 0;
+  });
+  if (has_changed_blocks) return std::nullopt;
+  std::vector<std::byte> before(sizeof(ArenaHeader) + undo_log.root().size());
+  std::ranges::copy(undo_log.root(), &before[sizeof(ArenaHeader)]);
+  std::vector<FieldChange> changes;
+  if (!add_plain_changes({before, image}, {descriptor, image}, "", changes)) return std::nullopt;
+  return changes;
+} catch (const StateError&) {
+  return std::nullopt;  // A ChangeTracker describes the corruption.
 }
 
 std::optional<StateView> ValueLocator::find(std::span<const std::byte> image) {

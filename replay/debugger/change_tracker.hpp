@@ -94,6 +94,8 @@ class ChangeTracker {
                                                 std::vector<WrittenRange>* places = nullptr);
   /// Like update(), but does not describe the changes.
   void follow(const std::optional<StateView>& value, const WrittenImage& image) { apply(value, image, {}); }
+  /// Starts to track the whole actor in `arena`, as it was before the step that is about to commit.
+  void follow_before_step(const StateDescriptor& descriptor, const Arena& arena);
 
  private:
   static constexpr std::uint64_t unit_bytes = detail::TouchedUnits::unit_bytes;
@@ -113,6 +115,12 @@ class ChangeTracker {
   std::vector<std::uint32_t> refs_;
   std::vector<bool> is_touched_;  // One flag per 16 bytes of copy_. All false outside find_touched().
 };
+
+/// Returns the changes of the step that `arena` is about to commit, if it changed at most numbers and FixedStrings in
+/// the actor struct. Reads only the undo log, so such a step needs no ChangeTracker. Returns nullopt for any other
+/// step.
+[[nodiscard]] std::optional<std::vector<FieldChange>> plain_field_changes(const StateDescriptor& descriptor,
+                                                                          const Arena& arena);
 
 /// A ValueLocator tracks where a value, such as `accounts[19]`, is stored in an actor's memory during a replay.
 ///

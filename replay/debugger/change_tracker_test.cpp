@@ -21,6 +21,7 @@ struct State {
   Vector<Handle<std::uint32_t>> handles;
   Optional<std::uint32_t> last;
   Array<std::uint32_t, 10> counts;
+  std::uint32_t number = 0;
 };
 
 /// Modifies a State the way a handler would, and records the ranges that were written.
@@ -110,6 +111,34 @@ TEST_CASE("the tracked changes of an actor equal a comparison of its whole state
     REQUIRE(lines_of(tracker.update(steps.view(), image)) ==
             lines_of(full_diff({steps.descriptor, before}, steps.view())));
   }
+}
+
+TEST_CASE("the changes that are found from the undo log equal a comparison of the whole state") {
+  std::mt19937_64 random(3);
+  Steps steps;
+  steps.run([] {});
+  int plain_steps = 0;
+  for (std::uint32_t step = 0; step < 400; ++step) {
+    CAPTURE(step);
+    const std::vector<std::byte> before = steps.memory.copy_image();
+    ChangeTracker tracker;
+    std::optional<std::vector<FieldChange>> plain;
+    const WrittenImage image = steps.run([&] {
+      Arena& arena = steps.memory.arena();
+      arena.commit();
+      REQUIRE(arena.begin_step(padded_bytes(sizeof(ActorHeader) + sizeof(State))));
+      steps.state.number = step / 2;
+      for (auto count = random() % 4; count != 0; --count) mutate(steps.state, random);
+      plain = plain_field_changes(steps.descriptor, arena);
+      tracker.follow_before_step(steps.descriptor, arena);
+    });
+    const Lines expected = lines_of(full_diff({steps.descriptor, before}, steps.view()));
+    REQUIRE(lines_of(tracker.update(steps.view(), image)) == expected);
+    if (!plain) continue;
+    REQUIRE(lines_of(*plain) == expected);
+    ++plain_steps;
+  }
+  CHECK(plain_steps > 50);
 }
 
 TEST_CASE("a value that is updated only on demand reports exactly the steps that change it") {

@@ -116,12 +116,11 @@ void InvocationRecorder::open_actor(const Actor& actor) {
   open.actor = &actor;
   open.entry = entries_.size() - 1;
   open.writes.clear();
+  open.plain_changes.reset();
   open.last_events.clear();
   entry.record.created = actor.is_new();
   for (const StreamType& stream : actor.type->streams)
     open.last_events.push_back(actor.is_new() ? 0 : stream.log_in(actor.root()).stored().last);
-  if (entry.detail != RecordDetail::full || actor.is_new() || tracked_.contains(actor.address())) return;
-  tracked_[actor.address()].tracker.follow(state_of(actor), {actor.arena->image()});
 }
 
 void InvocationRecorder::add_invoked(const Invocation& invocation) {
@@ -158,6 +157,8 @@ void InvocationRecorder::after(TrapKind trap, std::span<const std::byte> effects
   entry.record.trap = trap;
   entry.record.duration_ns = elapsed_ns_ - entry.record.offset_ns;
   if (!running_.empty() && entry.detail != RecordDetail::none) keep_invoked_effects(entry, effects);
+  if (running_.empty() && trap == TrapKind::none)
+    for (OpenActor& open : std::span(open_).first(open_count_)) prepare_tracking(open);
   resume_time();
 }
 
@@ -186,10 +187,20 @@ void InvocationRecorder::settled(const Actor& actor, TrapKind trap, std::span<co
   if (trap == TrapKind::none && entry.detail == RecordDetail::full) track_events(open);
 }
 
+/// Takes what track_changes() needs of an actor's old state from the undo log, which the commit will discard.
+void InvocationRecorder::prepare_tracking(OpenActor& open) {
+  const Entry& entry = entries_[open.entry];
+  if (entry.detail != RecordDetail::full || entry.record.created || tracked_.contains(entry.record.address)) return;
+  const StateDescriptor& descriptor = *replayer_.directory().descriptor_of(open.actor->type->id);
+  open.plain_changes = plain_field_changes(descriptor, *open.actor->arena);
+  if (!open.plain_changes) tracked_[entry.record.address].tracker.follow_before_step(descriptor, *open.actor->arena);
+}
+
 void InvocationRecorder::track_changes(const OpenActor& open, bool has_committed) {
   InvocationRecord& record = entries_[open.entry].record;
   const bool is_full = entries_[open.entry].detail == RecordDetail::full;
-  if (!is_full && !tracked_.contains(record.address)) return;
+  if (has_committed && open.plain_changes) record.changes = *open.plain_changes;
+  if (!(is_full && record.created) && !tracked_.contains(record.address)) return;
   Tracked& tracked = tracked_[record.address];
   const WrittenImage image{open.actor->arena->image(), open.writes};
   if (has_committed && is_full) record.changes = tracked.tracker.update(state_of(*open.actor), image);

@@ -55,8 +55,8 @@ class CausalLinks {
 enum class RecordDetail {
   none,
   digest,  ///< Records hashes of the results. Decodes no messages and copies no state.
-  /// Also records messages and field changes. Copies a large actor once; after that, the cost of an invocation is
-  /// proportional to what it writes.
+  /// Also records messages and field changes. Copies a large actor once, when a handler changes one of its containers.
+  /// Otherwise, the cost of an invocation is proportional to what it writes.
   full,
 };
 
@@ -102,6 +102,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
     std::size_t entry = 0;                   ///< Its first invocation.
     std::vector<std::uint64_t> last_events;  ///< The last event number of each stream, before the transaction.
     std::vector<WrittenRange> writes;
+    std::optional<std::vector<FieldChange>> plain_changes;  ///< Set if the changes were found without a tracker.
   };
 
   void begin_delivery(const ObservedDelivery& observed) override;
@@ -111,6 +112,8 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   void after(TrapKind trap, std::span<const std::byte> effects) override;
   void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) override;
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
+  void before_load() override { pause_time(); }
+  void after_load() override { resume_time(); }
   void write(std::string_view line) override;
   void on_trap(const TrapReport& report) override;
 
@@ -121,6 +124,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   void add_invoked(const Invocation& invocation);
   void open_actor(const Actor& actor);
   static void keep_invoked_effects(Entry& entry, std::span<const std::byte> effects);
+  void prepare_tracking(OpenActor& open);
   void track_changes(const OpenActor& open, bool has_committed);
   void track_timers(const OpenActor& open, std::span<const StagedTimer> timers);
   void track_events(const OpenActor& open);

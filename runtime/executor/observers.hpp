@@ -45,6 +45,9 @@ class InvocationObserver : public WriteObserver {
   virtual void settled(const Actor& /*actor*/, TrapKind /*trap*/, std::span<const StagedTimer> /*timers*/) {}
   /// Called between handlers, before an attempt to compact an actor. All its offsets may then change.
   virtual void before_compaction(const Actor& /*actor*/) {}
+  /// Called around the loading of an actor from a snapshot, which a replay may do inside a handler.
+  virtual void before_load() {}
+  virtual void after_load() {}
   void on_write_event(const Arena&, WriteEvent, std::uint64_t, std::uint64_t) override {}
 
  protected:

@@ -339,21 +339,36 @@ void StateReader::for_each(const Visit& visit, std::uint64_t first) const {
   require(count == size(), "the size differs from the number of entries");
 }
 
-std::vector<StateEntry> StateReader::entries(std::uint64_t first, std::uint64_t limit) const {
+std::vector<StateEntry> StateReader::stored_entries(std::uint64_t first, std::uint64_t limit) const {
   std::vector<StateEntry> found;
   if (limit == 0) return found;
-  const bool unordered = kind_ == Kind::hash_map;
   const auto add = [&](const StateEntry& entry) {
     found.push_back(entry);
-    return unordered || found.size() < limit;
+    return found.size() < limit;
   };
-  for_each(add, unordered ? 0 : first);
-  if (!unordered) return found;
-  first = std::min(first, found.size());
-  const auto begin = found.begin() + static_cast<std::ptrdiff_t>(first);
-  const auto end = begin + static_cast<std::ptrdiff_t>(std::min(limit, found.size() - first));
-  std::ranges::partial_sort(found, end, precedes);
-  return {begin, end};
+  for_each(add, first);
+  return found;
+}
+
+std::vector<StateEntry> StateReader::entries(std::uint64_t first, std::uint64_t limit) const {
+  if (kind_ != Kind::hash_map || limit == 0) return stored_entries(first, limit);
+  const std::uint64_t count = first + std::min(limit, UINT64_MAX - first);
+  std::vector<StateEntry> lowest;  // A heap, with its highest key in front.
+  std::string highest_key;         // Set once the heap is full.
+  for_each([&](const StateEntry& entry) {
+    if (lowest.size() == count) {
+      if (compare_keys(view_.descriptor(), part(0), key_bytes(*entry.key), highest_key) >= 0) return true;
+      std::ranges::pop_heap(lowest, precedes);
+      lowest.pop_back();
+    }
+    lowest.push_back(entry);
+    std::ranges::push_heap(lowest, precedes);
+    if (lowest.size() == count) highest_key = key_bytes(*lowest.front().key);
+    return true;
+  });
+  std::ranges::sort_heap(lowest, precedes);
+  lowest.erase(lowest.begin(), lowest.begin() + static_cast<std::ptrdiff_t>(std::min(first, lowest.size())));
+  return lowest;
 }
 
 std::vector<std::uint64_t> StateReader::touched_indexes(const TouchedUnits& touched) const {

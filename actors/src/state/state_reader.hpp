@@ -100,6 +100,8 @@ class StateReader {
   void for_each(const Visit& visit, std::uint64_t first = 0) const;
   /// Implements StateView::entries().
   [[nodiscard]] std::vector<StateEntry> entries(std::uint64_t first, std::uint64_t limit) const;
+  /// Like entries(), but in storage order, so it does not read all keys of a HashMap.
+  [[nodiscard]] std::vector<StateEntry> stored_entries(std::uint64_t first, std::uint64_t limit) const;
   /// Returns a field, an element or a Pool slot by position, or an event by number. The value must not be a map.
   [[nodiscard]] std::optional<StateEntry> at(std::uint64_t index) const;
   /// Returns the map entry whose key has the stored bytes `key` (see state_text.hpp).

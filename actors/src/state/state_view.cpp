@@ -70,7 +70,10 @@ std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk)
   const bool is_struct = reader.kind() == StateKind::structure;
   const bool is_numbered = reader.kind() == StateKind::pool || reader.kind() == StateKind::stream;
   std::string text;
-  for (const StateEntry& entry : reader.entries(0, is_struct ? StateView::all : limit)) {
+  constexpr std::uint64_t max_sorted_entries = 10'000;
+  const std::uint64_t count = is_struct ? StateView::all : limit;
+  const bool is_sample = reader.size() > std::max(count, max_sorted_entries);
+  for (const StateEntry& entry : is_sample ? reader.stored_entries(0, count) : reader.entries(0, count)) {
     if (!text.empty()) text += ", ";
     if (is_struct) text += fmt::format("{}: ", entry.name);
     if (is_numbered) text += fmt::format("{}: ", *entry.index);

@@ -2,6 +2,7 @@
 # ../test_kit/meson.build compiles these sources.
 replay_core_sources = files(
   'core/actor_hashes.cpp',
+  'core/actor_list.cpp',
   'core/actor_names.cpp',
   'core/bundle.cpp',
   'core/data_directory.cpp',
@@ -16,7 +17,6 @@ replay_core_sources = files(
   'core/release_executable.cpp',
   'core/releases.cpp',
   'core/replay.cpp',
-  'core/replay_cache.cpp',
   'core/replay_start.cpp',
   'core/replayer.cpp',
   'core/replica_pair.cpp',
@@ -78,6 +78,7 @@ replay_tests = files(
   'checks/comparison_test.cpp',
   'checks/lint/source_file_test.cpp',
   'checks/write_checker_test.cpp',
+  'core/actor_list_test.cpp',
   'core/evidence_test.cpp',
   'core/hash_compare_test.cpp',
   'core/journal_range_test.cpp',

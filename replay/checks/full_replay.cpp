@@ -68,6 +68,7 @@ Result<FullReplay> replay_once(const DataDirectory& directory, const Application
   FullReplay result;
   ReplayerOptions settings = options.replayer;
   settings.stop_at_mismatch = true;
+  settings.loads_all_actors = true;                   // This also verifies the whole snapshot.
   if (options.checked) settings.own_threads = false;  // Forbidden calls are detected only on this thread.
   const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, options.from_batch, settings));
   const auto actor_log = LOCKSTEP_TRY(open_actor_log(options.log_file, replayer->execution()));

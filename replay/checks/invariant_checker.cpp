@@ -388,7 +388,7 @@ Result<HistoryCheck> check_history(const DataDirectory& directory, const Applica
     // If this build differs from the node's, a later snapshot is not a state of the first replay.
     auto replayer =
         LOCKSTEP_TRY(Replayer::open(directory, application, has_diverged ? options.from.completed_batch() : batch,
-                                    {.uses_cache = true, .on_progress = options.on_progress}));
+                                    {.loads_all_actors = true, .on_progress = options.on_progress}));
     LOCKSTEP_TRY(replayer->run_through(batch));
     return replayer;
   };

@@ -38,7 +38,7 @@ struct InvariantCount {
 
 class InvariantChecker final : private detail::ActorSource, private detail::InvariantSink {
  public:
-  /// All actors that exist count as changed. `host` must own every shard.
+  /// All actors that exist count as changed. `host` must own every shard, and have loaded every actor.
   InvariantChecker(const Application& application, ActorHost& host);
 
   /// Call after each handler or transaction that commits.

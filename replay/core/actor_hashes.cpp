@@ -10,6 +10,7 @@
 #include "base/state_digest.hpp"
 #include "base/text.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "replay/core/actor_list.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/core/bundle.hpp"
 #include "replay/core/stored_manifest.hpp"
@@ -17,14 +18,21 @@
 namespace lockstep {
 namespace {
 
-Result<ActorHashes> hashes_in_snapshot(const DataDirectory& directory, std::uint64_t batch) {
-  const auto snapshot =
-      LOCKSTEP_TRY(SnapshotReader::open(directory.disk(), directory.path() + "/" + snapshot_name(batch)));
-  ActorHashes hashes;
-  const auto actors = LOCKSTEP_TRY(read_snapshot_actors(snapshot, directory.manifest()));
-  for (const SnapshotActor& actor : actors)
-    hashes[directory.name_of(actor.address)] = {actor.address, reduce(actor.arena.digest)};
-  return hashes;
+Result<std::vector<DifferingActor>> compare_snapshot_digests(const DataDirectory& left, const DataDirectory& right,
+                                                             std::uint64_t batch) {
+  const std::string name = "/" + snapshot_name(batch);
+  auto left_file = LOCKSTEP_TRY(SnapshotReader::open(left.disk(), left.path() + name));
+  auto right_file = LOCKSTEP_TRY(SnapshotReader::open(right.disk(), right.path() + name));
+  const auto one = LOCKSTEP_TRY(StoredActors::open(std::move(left_file)));
+  const auto other = LOCKSTEP_TRY(StoredActors::open(std::move(right_file)));
+  const ActorList addresses = actors_with_different_digests([&](const ActorVisitor& visit) { one.for_each(visit); },
+                                                            [&](const ActorVisitor& visit) { other.for_each(visit); });
+  std::vector<DifferingActor> actors;
+  actors.reserve(addresses.size());
+  for (std::size_t i = 0; i != addresses.size(); ++i)
+    actors.push_back({.name = left.name_of(addresses[i]), .address = addresses[i], .state = true});
+  std::ranges::sort(actors, {}, &DifferingActor::name);
+  return actors;
 }
 
 }  // namespace
@@ -111,8 +119,7 @@ Result<std::vector<DifferingActor>> differing_actors_in_snapshots(const std::str
   for (const Position& snapshot : left.snapshots()) {
     if (snapshot.batch < batch || std::ranges::count(right.snapshots(), snapshot.batch, &Position::batch) == 0)
       continue;
-    const ActorHashes hashes = LOCKSTEP_TRY(hashes_in_snapshot(left, snapshot.batch));
-    return differing_actors(hashes, LOCKSTEP_TRY(hashes_in_snapshot(right, snapshot.batch)));
+    return compare_snapshot_digests(left, right, snapshot.batch);
   }
   return fail(ErrorCode::incomplete,
               fmt::format("{} and {} have no snapshot in common from batch {} on", one, other, batch));

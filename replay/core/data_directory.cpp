@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <ranges>
-#include <set>
 
 #include "base/log.hpp"
 #include "journal/format/directory.hpp"
@@ -278,29 +277,6 @@ Result<HistoryBreak> find_break(Disk& disk, const std::string& directory, std::u
     for (RecordCursor records(batch->payload); const auto record = records.next();)
       if (const auto found = break_in(*record)) return *found;
   }
-}
-
-Result<std::vector<SnapshotActor>> read_snapshot_actors(const SnapshotReader& snapshot, const Manifest& manifest) {
-  std::set<std::uint32_t> with_strings;
-  for (const auto& [name, state] : manifest.states())
-    if (!manifest.keys(name).is_integer()) with_strings.insert(name_id(name));
-  std::vector<SnapshotActor> actors;
-  for (const SnapshotArena& arena : snapshot.arenas()) {
-    if (arena.actor_type == 0) continue;
-    Address& address = actors.emplace_back(Address{arena.actor_type, 0, arena.actor_key}, arena).address;
-    if (!with_strings.contains(arena.actor_type)) continue;
-    ActorHeader header;
-    std::byte key[max_key_bytes] = {};
-    LOCKSTEP_TRY(snapshot.read_part(arena, sizeof(ArenaHeader), std::as_writable_bytes(std::span(&header, 1))));
-    LOCKSTEP_TRY(snapshot.read_part(arena, sizeof(ArenaHeader) + header.key_offset, key));
-    address = Address::of(arena.actor_type, StringKey::from_stored(key));
-    if (address.key != arena.actor_key)
-      return fail(
-          ErrorCode::corrupt,
-          fmt::format("{}: the key of an actor does not match its hash; use another snapshot", snapshot.path()));
-  }
-  std::ranges::sort(actors, {}, &SnapshotActor::address);
-  return actors;
 }
 
 }  // namespace lockstep

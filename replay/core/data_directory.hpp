@@ -126,12 +126,4 @@ class DataDirectory {
 /// Reads the journal from `first_batch`, and returns the first break record, or zeros.
 [[nodiscard]] Result<HistoryBreak> find_break(Disk& disk, const std::string& directory, std::uint64_t first_batch);
 
-struct SnapshotActor {
-  Address address;
-  SnapshotArena arena;
-};
-/// Lists the actors of a snapshot in the order of their addresses. Reads the string keys from the actors' images.
-[[nodiscard]] Result<std::vector<SnapshotActor>> read_snapshot_actors(const SnapshotReader& snapshot,
-                                                                      const Manifest& manifest);
-
 }  // namespace lockstep

@@ -78,7 +78,11 @@ Result<void> LazySnapshot::load_all() {
 void LazySnapshot::load_entry(std::size_t entry) {
   if (has_failed() || !is_stored(entry)) return;
   const detail::SavedErrno saved;
-  if (const auto loaded = read_into_host(entry); !loaded) halt(loaded.error());
+  InvocationObserver* const observer = place_of(entry).host.invocation_observer();
+  if (observer != nullptr) observer->before_load();
+  const auto loaded = read_into_host(entry);
+  if (observer != nullptr) observer->after_load();
+  if (!loaded) halt(loaded.error());
 }
 
 Result<void> LazySnapshot::read_into_host(std::size_t entry) {

@@ -8,6 +8,7 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "base/log.hpp"
 #include "base/text.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
@@ -179,20 +180,43 @@ Result<void> Replayer::load(std::uint64_t batch) {
   const HardState& state = reader_->hard_state();
   const bool is_current =
       !state.is_member() && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
-  auto skips = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current));
+  skips_ = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current)).all;
   if (from.snapshot && !options_.migrates) hashes_ = checkpoint_of(from.snapshot->header());
   LOCKSTEP_TRY(restore(from, {.executors = options_.executors,
                               .max_batch_bytes = batch_bytes_limit,
-                              .skips = std::move(skips.all),
+                              .skips = skips_,
                               .unskip = options_.unskip,
                               .sparse_buffers = true}));
   if (options_.migrates) return {};
-  recorded_ = LOCKSTEP_TRY(RecordedRoots::open(disk, path));
-  recorded_.explain_with([this](std::uint64_t differing) { return explain_mismatch(directory_, differing); });
+  LOCKSTEP_TRY(open_hash_log());
   if (!from.snapshot) return {};
   if (const Release& release = directory_.release(); read_.index == release.first_batch() && release.start)
     LOCKSTEP_TRY(note_comparison(check_new_root(*release.start, hashes_.root)));
   return note_comparison(recorded_.begin_at(hashes_));
+}
+
+Result<void> Replayer::open_hash_log() {
+  recorded_ = LOCKSTEP_TRY(RecordedRoots::open(directory_.disk(), directory_.path()));
+  recorded_.explain_with([this](std::uint64_t differing) { return explain_mismatch(directory_, differing); });
+  return {};
+}
+
+Result<void> Replayer::reopen_journal() {
+  const Skips skips = LOCKSTEP_TRY(read_skips(directory_.disk(), directory_.path(), false));
+  if (skips.all != skips_)
+    return fail(ErrorCode::incomplete, directory_.path() + ": the skipped invocations changed during the replay");
+  reader_.emplace(LOCKSTEP_TRY(JournalReader::open(directory_.disk(), directory_.path(), read_.index + 1)));
+  if (has_diverged()) return {};
+  LOCKSTEP_TRY(open_hash_log());
+  return position_.batch == 0 ? Result<void>() : note_comparison(recorded_.begin_at(hashes_));
+}
+
+Result<std::unique_ptr<Replayer>> Replayer::open_before_damage(const Error& failure) const {
+  if (!has_damaged_actor() || start_.batch <= directory_.first().batch) return std::unexpected(failure);
+  auto earlier = open(directory_, application_, start_.batch - 1, options_);
+  if (!earlier || (*earlier)->start_.batch >= start_.batch) return std::unexpected(failure);
+  log(LogLevel::warning, "snapshot", "skipped: {}", failure.message);
+  return earlier;
 }
 
 Result<void> Replayer::note_comparison(Result<void> compared) {

@@ -19,6 +19,7 @@
 #include <vector>
 
 #include "journal/read/reader.hpp"
+#include "journal/repair/skips.hpp"
 #include "lockstep/state_view.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/lazy_snapshot.hpp"
@@ -79,6 +80,9 @@ class Replayer {
   [[nodiscard]] Result<Verification> verify();
   /// Like verify(), but runs no further batch. The position must be the end of a batch.
   [[nodiscard]] Result<Verification> verify_here();
+  /// Call after directory() has been replaced by a later view of the same journal and release. The position must be the
+  /// end of a batch. Fails if the skipped invocations have changed.
+  [[nodiscard]] Result<void> reopen_journal();
 
   [[nodiscard]] const Position& start() const { return start_; }
   [[nodiscard]] const Position& position() const { return position_; }
@@ -93,6 +97,9 @@ class Replayer {
 
   /// Returns true if the replay has failed because it could not load an actor from its snapshot.
   [[nodiscard]] bool has_damaged_actor() const { return !load_status(); }
+  /// If has_damaged_actor(), logs `failure` and opens a replay that starts before this one's snapshot. Returns
+  /// `failure` if it had another cause, or if no earlier state is available.
+  [[nodiscard]] Result<std::unique_ptr<Replayer>> open_before_damage(const Error& failure) const;
   /// Loads the actors that the replay has not touched yet.
   [[nodiscard]] Result<void> load_all_actors();
 
@@ -119,6 +126,7 @@ class Replayer {
   [[nodiscard]] ActorReading actor_reading() const;
   [[nodiscard]] Result<void> restore(ReplayStart& start, const Execution::Options& options);
   [[nodiscard]] Result<void> load_status() const { return lazy_ ? lazy_->status() : Result<void>(); }
+  [[nodiscard]] Result<void> open_hash_log();
   [[nodiscard]] Result<void> run_batches(std::uint64_t batch, const std::function<bool()>& is_done);
   [[nodiscard]] Result<void> run_inside_batch(const Position& target);
   [[nodiscard]] Result<void> note_comparison(Result<void> compared);
@@ -129,6 +137,7 @@ class Replayer {
   ReplayerOptions options_;
   Genesis genesis_;
   std::optional<JournalReader> reader_;
+  std::vector<Skip> skips_;
   std::unique_ptr<Execution> execution_;
   std::unique_ptr<LazySnapshot> lazy_;  // Null if open() has loaded all actors.
   RecordedRoots recorded_{HashLogContent{}};

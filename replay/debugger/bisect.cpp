@@ -183,6 +183,7 @@ class Bisector {
     } else {
       LOCKSTEP_TRY(compare_later_state());
     }
+    if (read_error_) return std::unexpected(*read_error_);
     if (!starts_equal_)
       undetermined(
           "could not determine whether the field names and values are exact: this replay already differs from both "
@@ -198,6 +199,14 @@ class Bisector {
   template <class... Args>
   void undetermined(fmt::format_string<Args...> format, Args&&... args) {
     found_.undetermined.push_back(fmt::format(format, std::forward<Args>(args)...));
+  }
+
+  /// Returns Replayer::image(). Handler observers need images too, so an error is kept for run() to return.
+  std::span<const std::byte> replayed_image(const Address& actor) {
+    const auto image = replayer_->image(actor);
+    if (image) return *image;
+    read_error_ = image.error();
+    return {};
   }
 
   /// Replays from the last common snapshot to the last equal checkpoint.
@@ -313,7 +322,9 @@ class Bisector {
         batch);
     const DifferingHandler& any = candidates.begin()->second;
     if (any.start().info.kind != InvocationKind::timer) name_request(any.start().info.cause_seq);
-    explain(any, replayer_->image(address_of(any.start())));
+    // Copy the image, because explain() reads other actors.
+    const auto image = LOCKSTEP_TRY(replayer_->image(address_of(any.start())));
+    explain(any, std::vector(image.begin(), image.end()));
     return {};
   }
 
@@ -381,7 +392,7 @@ class Bisector {
     found_.differences = differences_before(*handler.starts_of_actor.front(), handler.results, image);
     if (names_a_field(found_.differences)) return;
     for (const EvidenceRecord* const read : handler.reads_of_others) {
-      const std::span<const std::byte> other = replayer_->image(address_of(*read));
+      const std::span<const std::byte> other = replayed_image(address_of(*read));
       if (other.empty()) continue;
       found_.differences = differences_before(*read, {&absent_record, &absent_record}, other);
       if (!names_a_field(found_.differences)) continue;
@@ -465,7 +476,7 @@ class Bisector {
     });
     if (actor != found_.actors.end()) {
       auto nodes =
-          node_images(actor->address, replayer_->image(actor->address), {.batch = range_.last + 1}, range_.after);
+          node_images(actor->address, replayed_image(actor->address), {.batch = range_.last + 1}, range_.after);
       for (NodeImage& node : nodes)
         node.load_pages([&](std::uint64_t offset) { return nodes[0].page_hash(offset) != nodes[1].page_hash(offset); });
       found_.actor = actor->name;
@@ -564,6 +575,7 @@ class Bisector {
   const std::function<void(std::uint64_t)>& on_progress_;
   BatchRange range_;  // The batches in which the nodes' recorded handler results are compared.
   std::unique_ptr<Replayer> replayer_;
+  std::optional<Error> read_error_;
   bool starts_equal_ = true;  // True if the replay matches the nodes at their last equal checkpoint.
 };
 

@@ -66,7 +66,8 @@ class TimerCauses {
 /// Adds a BlameEntry to a queue for each invocation that changes the value.
 class ValueWatcher final : DeliveryObserver, InvocationObserver {
  public:
-  ValueWatcher(Replayer& replayer, const ActorPath& path, std::vector<PathStep> steps,
+  /// `image` is the actor's memory at the position of `replayer`.
+  ValueWatcher(Replayer& replayer, const ActorPath& path, std::vector<PathStep> steps, std::span<const std::byte> image,
                VerifiedQueue<BlameEntry>& entries)
       : replayer_(replayer),
         address_(path.actor),
@@ -75,7 +76,6 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
         field_(path.field),
         tracker_(path.field),
         records_(replayer.directory()) {
-    const std::span<const std::byte> image = replayer.image(address_);
     exists_ = existed_ = !image.empty();
     tracker_.follow(locator_.find(image), {image});
     replayer_.execution().executor(0).observe_deliveries(this);
@@ -85,7 +85,7 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   ValueWatcher& operator=(const ValueWatcher&) = delete;
 
   [[nodiscard]] bool actor_existed() const { return existed_; }
-  [[nodiscard]] std::optional<StateView> value() { return locator_.find(replayer_.image(address_)); }
+  [[nodiscard]] std::optional<StateView> value_in(std::span<const std::byte> image) { return locator_.find(image); }
 
  private:
   void begin_delivery(const ObservedDelivery& observed) override {
@@ -191,6 +191,34 @@ std::string cause_line(const BlameEntry& entry) {
   return fmt::format("  caused by {} request {}\n", cause.actor, cause.message.text());
 }
 
+/// Replays the range of `summary`, and returns that summary with the results.
+Result<BlameSummary> blame_in_replay(Replayer& replayer, const BlameOptions& options, BlameSummary summary,
+                                     const std::function<void(const BlameEntry&)>& receive) {
+  const DataDirectory& directory = replayer.directory();
+  auto steps = LOCKSTEP_TRY(parse_field_path(*directory.descriptor_of(options.path.actor.type), options.path.field));
+  LOCKSTEP_TRY(replayer.run_to(summary.from));
+  VerifiedQueue<BlameEntry> entries(replayer, options.ignore_mismatch, [&](const BlameEntry& entry) {
+    ++summary.entries;
+    receive(entry);
+  });
+  try {
+    const auto first_image = LOCKSTEP_TRY(replayer.image(options.path.actor));
+    ValueWatcher watcher(replayer, options.path, std::move(steps), first_image, entries);
+    if (const auto value = watcher.value_in(first_image)) summary.first_value = value->text(8);
+    LOCKSTEP_TRY(replayer.run_through(summary.to.completed_batch(), [&] { return entries.is_dropping(); }));
+    if (!entries.is_dropping()) LOCKSTEP_TRY(replayer.run_to(summary.to));
+    summary.actor_existed = watcher.actor_existed();
+    const auto last_image = LOCKSTEP_TRY(replayer.image(options.path.actor));
+    if (const auto value = watcher.value_in(last_image)) summary.value = value->text(8);
+  } catch (const StateError& error) {
+    return fail(ErrorCode::corrupt, fmt::format("{}: {}; run `replay verify --checked`",
+                                                directory.name_of(options.path.actor), error.what()));
+  }
+  summary.verification = LOCKSTEP_TRY(entries.finish());
+  if (entries.is_dropping()) summary.value.reset();
+  return summary;
+}
+
 }  // namespace
 
 Result<BlameSummary> blame(const DataDirectory& directory, const Application& application, const BlameOptions& options,
@@ -201,36 +229,21 @@ Result<BlameSummary> blame(const DataDirectory& directory, const Application& ap
     return fail(ErrorCode::usage,
                 fmt::format("the range is empty: it starts after {} and ends at {}", summary.from.text(), to.text()));
   summary.follows_migration = directory.release().start && summary.from.batch == directory.release().first_batch();
-  auto steps = LOCKSTEP_TRY(parse_field_path(*directory.descriptor_of(options.path.actor.type), options.path.field));
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, summary.from.completed_batch(),
-                                                    {.uses_cache = true, .on_progress = options.on_progress}));
-  LOCKSTEP_TRY(replayer->run_to(summary.from));
-  VerifiedQueue<BlameEntry> entries(*replayer, options.ignore_mismatch, [&](const BlameEntry& entry) {
-    ++summary.entries;
-    receive(entry);
-  });
-  try {
-    ValueWatcher watcher(*replayer, options.path, std::move(steps), entries);
-    if (const auto value = watcher.value()) summary.first_value = value->text(8);
-    LOCKSTEP_TRY(replayer->run_through(to.completed_batch(), [&] { return entries.is_dropping(); }));
-    if (!entries.is_dropping()) LOCKSTEP_TRY(replayer->run_to(to));
-    summary.actor_existed = watcher.actor_existed();
-    if (const auto value = watcher.value()) summary.value = value->text(8);
-  } catch (const StateError& error) {
-    return fail(ErrorCode::corrupt, fmt::format("{}: {}; run `replay verify --checked`",
-                                                directory.name_of(options.path.actor), error.what()));
+  auto replayer = LOCKSTEP_TRY(
+      Replayer::open(directory, application, summary.from.completed_batch(), {.on_progress = options.on_progress}));
+  for (std::uint64_t received = 0;;) {
+    auto result = blame_in_replay(*replayer, options, summary, without_repeats(receive, received));
+    if (result) return result;
+    replayer = LOCKSTEP_TRY(replayer->open_before_damage(result.error()));
   }
-  summary.verification = LOCKSTEP_TRY(entries.finish());
-  if (entries.is_dropping()) summary.value.reset();
-  return summary;
 }
 
 Result<void> find_source_lines(const DataDirectory& directory, const Application& application,
                                const BlameOptions& options, std::deque<BlameEntry>& entries) {
   if (entries.empty()) return {};
   const std::uint64_t start_batch = entries.front().invocation.id.batch - 1;
-  const auto replayer = LOCKSTEP_TRY(
-      Replayer::open(directory, application, start_batch, {.uses_cache = true, .on_progress = options.on_progress}));
+  const auto replayer =
+      LOCKSTEP_TRY(Replayer::open(directory, application, start_batch, {.on_progress = options.on_progress}));
   LOCKSTEP_TRY(replayer->run_through(start_batch));
   std::deque<std::pair<BlameEntry*, std::vector<SourceFrame>>> found;
   auto next = entries.begin();

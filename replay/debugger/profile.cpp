@@ -135,6 +135,11 @@ class HandlerProfiler final : DeliveryObserver, InvocationObserver {
     finish(trap_, trap_ == TrapKind::refused && is_reported);
   }
 
+  void before_load() override {
+    if (!running_.empty()) stop_time();
+  }
+  void after_load() override { stopwatch_.restart(); }
+
   void stop_time() {
     const std::int64_t lap_ns = stopwatch_.lap_ns();
     running_.back().self_ns += static_cast<std::uint64_t>(lap_ns);
@@ -236,18 +241,25 @@ void to_json(nlohmann::json& out, const Profile& profile) {
 Result<Profile> profile_handlers(const DataDirectory& directory, const Application& application,
                                  const ProfileOptions& options) {
   const Position start = LOCKSTEP_TRY(directory.after_batch(options.after.completed_batch()));
-  const auto replayer = LOCKSTEP_TRY(
-      Replayer::open(directory, application, start.batch, {.uses_cache = true, .on_progress = options.on_progress}));
-  LOCKSTEP_TRY(replayer->run_to(start));
-  Profile profile{.release = application.release(), .from = start, .to = start};
-  {
-    HandlerProfiler profiler(*replayer, options.read_clock);
-    LOCKSTEP_TRY(replayer->run_through(options.last_batch));
-    profiler.add_results(profile);
+  auto replayer =
+      LOCKSTEP_TRY(Replayer::open(directory, application, start.batch, {.on_progress = options.on_progress}));
+  const auto measure = [&]() -> Result<Profile> {
+    LOCKSTEP_TRY(replayer->run_to(start));
+    Profile profile{.release = application.release(), .from = start, .to = start};
+    {
+      HandlerProfiler profiler(*replayer, options.read_clock);
+      LOCKSTEP_TRY(replayer->run_through(options.last_batch));
+      profiler.add_results(profile);
+    }
+    profile.to = replayer->position();
+    profile.verification = LOCKSTEP_TRY(replayer->verify());
+    return profile;
+  };
+  for (;;) {
+    auto profile = measure();
+    if (profile) return profile;
+    replayer = LOCKSTEP_TRY(replayer->open_before_damage(profile.error()));
   }
-  profile.to = replayer->position();
-  profile.verification = LOCKSTEP_TRY(replayer->verify());
-  return profile;
 }
 
 }  // namespace lockstep

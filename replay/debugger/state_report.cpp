@@ -6,7 +6,6 @@
 #include <algorithm>
 #include <array>
 #include <cstring>
-#include <iterator>
 
 #include "actors/src/messages/calls.hpp"
 #include "actors/src/state/arena_check.hpp"
@@ -191,10 +190,16 @@ class StatePageReader {
     for (const auto& [name, descriptor] : source_.manifest().states())
       if (selection.type == name_id(name)) page_.columns = columns_of(descriptor, descriptor.root());
     std::map<std::uint32_t, std::uint64_t> counts;
-    for (const Address& actor : source_.actors()) {
-      if (!selection.contains(actor)) continue;
-      ++counts[actor.type];
-      if (!count_entry()) continue;
+    ActorList actors(paging_.offset + std::min(paging_.limit, UINT64_MAX - paging_.offset));
+    source_.for_each_actor([&](const ActorSummary& actor) {
+      if (!selection.contains(actor.address)) return;
+      ++counts[actor.address.type];
+      ++page_.total;
+      actors.add(actor.address);
+    });
+    actors.sort(paging_.offset);
+    for (std::size_t i = 0; i != actors.size(); ++i) {
+      const Address actor = actors[i];
       name_ = actor_name(source_.manifest(), actor);
       const auto image = LOCKSTEP_TRY(source_.image(actor));
       add_entry(name_, name_, {actor_descriptor(source_.manifest(), actor), image}, memory_of_actor(image));
@@ -237,13 +242,18 @@ class StatePageReader {
   }
 
   std::string other_actors(std::uint32_t type) {
-    const std::vector<Address> all = source_.actors();
-    const auto [first, end] = std::equal_range(all.begin(), all.end(), Address{.type = type},
-                                               [](const Address& a, const Address& b) { return a.type < b.type; });
-    if (first == end) return "no actor of that type exists";
-    return fmt::format("that type has {}, with keys from {} to {}",
-                       pluralize(static_cast<std::uint64_t>(end - first), "actor"), detail::PrintedKey(*first).view(),
-                       detail::PrintedKey(*std::prev(end)).view());
+    std::uint64_t count = 0;
+    Address first;
+    Address last;
+    source_.for_each_actor([&](const ActorSummary& actor) {
+      if (actor.address.type != type) return;
+      if (count == 0 || actor.address < first) first = actor.address;
+      if (count == 0 || actor.address > last) last = actor.address;
+      ++count;
+    });
+    if (count == 0) return "no actor of that type exists";
+    return fmt::format("that type has {}, with keys from {} to {}", pluralize(count, "actor"),
+                       detail::PrintedKey(first).view(), detail::PrintedKey(last).view());
   }
 
   /// Describes the innermost value on the path `field` that exists.
@@ -276,12 +286,7 @@ class StateDiffer {
   Result<StateDiff> run(const std::string& path) && {
     const auto selection = LOCKSTEP_TRY(StateSelection::parse(left_.manifest(), path));
     LOCKSTEP_TRY(require_equal_layouts(selection));
-    std::vector<Address> actors;
-    const std::vector<Address> left_actors = left_.actors();
-    const std::vector<Address> right_actors = right_.actors();
-    std::ranges::set_union(left_actors, right_actors, std::back_inserter(actors));
-    for (const Address& actor : actors)
-      if (selection.contains(actor) && !diff_.has_more) LOCKSTEP_TRY(compare_actor(actor, selection.field));
+    LOCKSTEP_TRY(selection.actor ? compare_actor(*selection.actor, selection.field) : compare_actors(selection));
     if (selection.actor && !path_exists_)
       return fail(ErrorCode::usage, fmt::format("{} exists in neither state; `state show` lists what exists", path));
     if (is_same_position_ && !selection.type && found_ == 0) {
@@ -337,9 +342,24 @@ class StateDiffer {
     if (count_difference()) diff_.entries.push_back({path, left.transform(describe), right.transform(describe)});
   }
 
+  /// Reads only the actors whose digests differ.
+  Result<void> compare_actors(const StateSelection& selection) {
+    const auto selected_in = [&selection](StateSource& source) -> ActorScan {
+      return [&selection, &source](const ActorVisitor& visit) {
+        source.for_each_actor([&](const ActorSummary& actor) {
+          if (selection.contains(actor.address)) visit(actor);
+        });
+      };
+    };
+    const ActorList actors = actors_with_different_digests(selected_in(left_), selected_in(right_));
+    for (std::size_t i = 0; i != actors.size() && !diff_.has_more; ++i) LOCKSTEP_TRY(compare_actor(actors[i], ""));
+    return {};
+  }
+
   Result<void> compare_actor(const Address& actor, const std::string& field) {
     const Image left = LOCKSTEP_TRY(left_.image(actor));
     const Image right = LOCKSTEP_TRY(right_.image(actor));
+    if (left.empty() && right.empty()) return {};
     path_exists_ = field.empty();
     if (field.empty() && left.size() == right.size() && std::memcmp(left.data(), right.data(), left.size()) == 0)
       return {};

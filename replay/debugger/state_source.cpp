@@ -7,71 +7,70 @@
 #include <ranges>
 
 #include "base/json_text.hpp"
+#include "base/log.hpp"
 #include "base/text.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
-#include "replay/core/actor_names.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep {
 namespace {
 
+/// Computes the state of a damaged snapshot in another way, or returns the error.
+using StateFallback = std::function<Result<std::unique_ptr<StateSource>>(const Error& damage)>;
+
 class SnapshotState final : public StateSource {
  public:
-  SnapshotState(SnapshotReader reader, Manifest stored, std::shared_ptr<const MessageDecoder> messages,
-                std::vector<SnapshotActor> actors)
-      : reader_(std::move(reader)),
-        manifest_(std::move(stored)),
-        decoder_(std::move(messages)),
-        actors_(std::move(actors)) {}
-
-  const Manifest& manifest() const override { return manifest_; }
-  const MessageDecoder& decoder() const override { return *decoder_; }
-  Position position() const override { return Position::after(position_of(reader_.header())); }
-  Checkpoint hashes() const override { return checkpoint_of(reader_.header()); }
-
-  std::vector<Address> actors() override {
-    std::vector<Address> all(actors_.size());
-    std::ranges::transform(actors_, all.begin(), &SnapshotActor::address);
-    return all;
+  /// Reads only the table of contents. `disk` must outlive this object.
+  Result<void> open(Disk& disk, const std::string& path, StateFallback fallback) {
+    auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
+    auto decoded = Manifest::decode(reader.manifest());
+    if (!decoded) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, decoded.error()));
+    decoder_ = LOCKSTEP_TRY(attach_decoder(manifest_.emplace(std::move(*decoded))));
+    path_ = path;
+    header_ = reader.header();
+    actors_.emplace(LOCKSTEP_TRY(StoredActors::open(std::move(reader))));
+    fallback_ = std::move(fallback);
+    return {};
   }
 
+  const Manifest& manifest() const override { return *manifest_; }
+  const MessageDecoder& decoder() const override { return *decoder_; }
+  Position position() const override { return Position::after(position_of(header_)); }
+  Checkpoint hashes() const override { return checkpoint_of(header_); }
+  void for_each_actor(const ActorVisitor& visit) override { actors_->for_each(visit); }
+
   Result<std::span<const std::byte>> image(const Address& actor) override {
-    const auto found = std::ranges::lower_bound(actors_, actor, {}, &SnapshotActor::address);
-    if (found == actors_.end() || found->address != actor) return std::span<const std::byte>{};
-    // Read the file directly. The actors are not stored in address order, so SnapshotReader's read-ahead would be
-    // wasted.
-    image_.resize(found->arena.image_bytes);
-    LOCKSTEP_TRY(reader_.read_part(found->arena, 0, image_));
-    if (arena_digest(image_) == found->arena.digest) return std::span<const std::byte>(image_);
-    return fail(ErrorCode::corrupt, fmt::format("{}: the state of {} does not match its hash; use another snapshot",
-                                                reader_.path(), actor_name(manifest_, actor)));
+    if (!replacement_) {
+      auto stored = actors_->read(actor);
+      if (stored || !fallback_) return stored;
+      replacement_ = LOCKSTEP_TRY(fallback_(stored.error()));
+    }
+    return replacement_->image(actor);
   }
 
   Result<StateOrigin> finish() override {
+    if (replacement_) return replacement_->finish();
     return StateOrigin{
-        .path = reader_.path(),
+        .path = path_,
         .position = position(),
         .verification = {.verdict = Verification::Verdict::equal, .equal_up_to_batch = position().batch}};
   }
 
  private:
-  SnapshotReader reader_;
-  Manifest manifest_;
+  std::string path_;
+  SnapshotHeader header_;
+  std::optional<Manifest> manifest_;
   std::shared_ptr<const MessageDecoder> decoder_;
-  std::vector<SnapshotActor> actors_;
-  std::vector<std::byte> image_;
+  std::optional<StoredActors> actors_;
+  StateFallback fallback_;
+  std::unique_ptr<StateSource> replacement_;  // The result of fallback_.
 };
 
-/// Opens a snapshot file. Only its table of contents and one actor's memory image are loaded at a time. Each image is
-/// checked against its hash when it is read. `disk` must outlive the result.
-Result<std::unique_ptr<StateSource>> open_snapshot_state(Disk& disk, const std::string& path) {
-  auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
-  auto manifest = Manifest::decode(reader.manifest());
-  if (!manifest) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, manifest.error()));
-  auto decoder = LOCKSTEP_TRY(attach_decoder(*manifest));
-  auto actors = LOCKSTEP_TRY(read_snapshot_actors(reader, *manifest));
-  return std::make_unique<SnapshotState>(std::move(reader), std::move(*manifest), std::move(decoder),
-                                         std::move(actors));
+Result<std::unique_ptr<StateSource>> open_snapshot_state(Disk& disk, const std::string& path,
+                                                         StateFallback fallback = {}) {
+  auto state = std::make_unique<SnapshotState>();
+  LOCKSTEP_TRY(state->open(disk, path, std::move(fallback)));
+  return std::unique_ptr<StateSource>(std::move(state));
 }
 
 }  // namespace
@@ -80,27 +79,55 @@ class ReplayedState final : public StateSource {
  public:
   explicit ReplayedState(DataDirectory directory) : directory_(std::move(directory)) {}
 
-  /// Loads the newest snapshot that includes no batch after `batch`.
+  /// Opens the newest snapshot that includes no batch after `batch`.
   Result<void> load(std::uint64_t batch, const StateAccess& access) {
-    replayer_ = LOCKSTEP_TRY(Replayer::open(directory_, *access.application, batch,
-                                            {.uses_cache = true, .on_progress = access.on_progress}));
+    replayer_ =
+        LOCKSTEP_TRY(Replayer::open(directory_, *access.application, batch, {.on_progress = access.on_progress}));
     return {};
   }
   Replayer& replayer() { return *replayer_; }
+
+  Result<void> run_to(const Position& target) {
+    return avoiding_damage<void>([&] { return replayer_->run_to(target); });
+  }
+  Result<void> run_through(std::uint64_t batch) {
+    return avoiding_damage<void>([&] { return replayer_->run_through(batch); });
+  }
+  /// Lets the replay continue to the end of `later`, a newer view of the same directory and release.
+  Result<void> extend(DataDirectory later) {
+    directory_ = std::move(later);
+    return replayer_->reopen_journal();
+  }
 
   const Manifest& manifest() const override { return directory_.manifest(); }
   const MessageDecoder& decoder() const override { return directory_.decoder(); }
   Position position() const override { return replayer_->position(); }
   Checkpoint hashes() const override { return replayer_->hashes(); }
-  std::vector<Address> actors() override { return replayer_->actors(); }
-  Result<std::span<const std::byte>> image(const Address& actor) override { return replayer_->image(actor); }
+  void for_each_actor(const ActorVisitor& visit) override { replayer_->for_each_actor(visit); }
+  Result<std::span<const std::byte>> image(const Address& actor) override {
+    return avoiding_damage<std::span<const std::byte>>([&] { return replayer_->image(actor); });
+  }
   Result<StateOrigin> finish() override {
     StateOrigin origin{directory_.path(), position(), true, replayer_->pending_work()};
-    origin.verification = LOCKSTEP_TRY(replayer_->verify());
+    origin.verification = LOCKSTEP_TRY(avoiding_damage<Verification>([&] { return replayer_->verify(); }));
     return origin;
   }
 
  private:
+  /// Calls `step`. While that fails at a damaged actor, returns to the same position from an earlier snapshot, and
+  /// calls it again.
+  template <class T>
+  Result<T> avoiding_damage(const std::function<Result<T>()>& step) {
+    const Position before = position();
+    Result<T> result = step();
+    while (!result) {
+      replayer_ = LOCKSTEP_TRY(replayer_->open_before_damage(result.error()));
+      const Result<void> returned = replayer_->run_to(before);
+      result = returned ? step() : std::unexpected(returned.error());
+    }
+    return result;
+  }
+
   DataDirectory directory_;
   std::unique_ptr<Replayer> replayer_;
 };
@@ -125,24 +152,36 @@ std::unexpected<Error> needs_actor_code(const std::string& available) {
               available + "; to replay to another position, run this command with your application's executable");
 }
 
-Result<std::unique_ptr<StateSource>> open_state_at(const StateAccess& access, DataDirectory directory,
-                                                   Position position) {
-  const std::string snapshot = directory.path() + "/" + snapshot_name(position.batch);
-  if (has_snapshot_at(directory, position) && (access.application == nullptr || verify_snapshot(access.disk, snapshot)))
-    return open_snapshot_state(access.disk, snapshot);
-  if (access.application == nullptr) return needs_actor_code(available_snapshots(directory));
-  directory = LOCKSTEP_TRY(directory.only(directory.release_at(position.batch)));
-  auto state = std::make_unique<ReplayedState>(std::move(directory));
-  LOCKSTEP_TRY(state->load(position.completed_batch(), access));
-  LOCKSTEP_TRY(state->replayer().run_to(position));
+/// Replays to `position`, from a snapshot that includes no batch after `start_batch`.
+Result<std::unique_ptr<StateSource>> replay_state(const StateAccess& access, const DataDirectory& directory,
+                                                  std::uint64_t start_batch, const Position& position) {
+  auto state = std::make_unique<ReplayedState>(LOCKSTEP_TRY(directory.only(directory.release_at(position.batch))));
+  LOCKSTEP_TRY(state->load(start_batch, access));
+  LOCKSTEP_TRY(state->run_to(position));
   return std::unique_ptr<StateSource>(std::move(state));
+}
+
+Result<std::unique_ptr<StateSource>> open_state_at(const StateAccess& access, const DataDirectory& directory,
+                                                   const Position& position) {
+  if (!has_snapshot_at(directory, position)) {
+    if (access.application == nullptr) return needs_actor_code(available_snapshots(directory));
+    return replay_state(access, directory, position.completed_batch(), position);
+  }
+  const StateFallback fallback = [=](const Error& damage) -> Result<std::unique_ptr<StateSource>> {
+    if (access.application == nullptr || position.batch <= directory.first().batch) return std::unexpected(damage);
+    log(LogLevel::warning, "snapshot", "skipped: {}", damage.message);
+    return replay_state(access, directory, position.batch - 1, position);
+  };
+  auto state = open_snapshot_state(access.disk, directory.path() + "/" + snapshot_name(position.batch), fallback);
+  if (!state) return fallback(state.error());
+  return state;
 }
 
 Result<std::unique_ptr<StateSource>> open_state_after(const StateAccess& access, const std::string& path,
                                                       std::uint64_t batch) {
   auto directory = LOCKSTEP_TRY(DataDirectory::open(access.disk, path));
   const Position position = LOCKSTEP_TRY(directory.after_batch(batch));
-  return open_state_at(access, std::move(directory), position);
+  return open_state_at(access, directory, position);
 }
 
 Result<Position> newest_common_snapshot(const DataDirectory& left, const DataDirectory& right) {
@@ -186,8 +225,8 @@ Result<StatePair> open_directories(const StateAccess& access, const std::string&
       LOCKSTEP_TRY(access.application == nullptr && at.empty() ? newest_common_snapshot(left, right)
                                                                : common_position(left, right, at));
   StatePair pair;
-  pair.left = LOCKSTEP_TRY(open_state_at(access, std::move(left), position));
-  pair.right = LOCKSTEP_TRY(open_state_at(access, std::move(right), position));
+  pair.left = LOCKSTEP_TRY(open_state_at(access, left, position));
+  pair.right = LOCKSTEP_TRY(open_state_at(access, right, position));
   return pair;
 }
 
@@ -217,31 +256,38 @@ Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const
   const bool use_snapshot = at.empty() && access.application == nullptr && !directory.snapshots().empty();
   const Position position = LOCKSTEP_TRY(use_snapshot ? Result<Position>(directory.snapshots().back())
                                                       : directory.resolve(at.empty() ? "end" : at));
-  return open_state_at(access, std::move(directory), position);
+  return open_state_at(access, directory, position);
 }
 
 PausedReplay::PausedReplay(StateAccess access, std::string path) : access_(std::move(access)), path_(std::move(path)) {}
 
 PausedReplay::~PausedReplay() = default;
 
-/// Returns true if the paused replay can reach target_, and no snapshot in `current` is nearer to it.
-bool PausedReplay::can_continue(const DataDirectory& current) {
+/// Returns true if the paused replay can reach target_, and no snapshot in `current` is nearer to it. Gives the replay
+/// the batches and hashes that a running node has written since, if target_ needs them.
+bool PausedReplay::prepare_to_continue(const DataDirectory& current) {
   if (!state_) return false;
-  const Position& last = state_->replayer().directory().last();
+  const DataDirectory& known = replayer().directory();
+  const Position last = known.last();
   const std::uint64_t paused = state_->position().batch;
-  if (target_.completed_batch() < paused || target_.batch > last.batch) return false;
+  if (target_.completed_batch() < paused) return false;
   // Start again if a new leader has replaced the journal's last batches since the replay started.
   if (current.last() != last && current.after_batch(last.batch).value_or(Position{}) != last) return false;
-  return std::ranges::none_of(current.snapshots(), [&](const Position& snapshot) {
+  const auto is_nearer = [&](const Position& snapshot) {
     return snapshot.batch > paused && snapshot.batch <= target_.completed_batch();
-  });
+  };
+  if (std::ranges::any_of(current.snapshots(), is_nearer)) return false;
+  const bool has_grown = current.last() != last || current.last_hashed_batch() != known.last_hashed_batch();
+  if (!has_grown || target_.batch <= std::min(last.batch, known.last_hashed_batch())) return true;
+  auto later = current.only(current.release_at(target_.batch));
+  if (!later || later->release().genesis != known.release().genesis) return false;
+  return state_->extend(std::move(*later)).has_value();
 }
 
 Result<void> PausedReplay::approach(const std::string& at) {
-  constexpr std::uint64_t margin_records = 20'000;
   const auto directory = LOCKSTEP_TRY(DataDirectory::open(access_.disk, path_));
   target_ = LOCKSTEP_TRY(directory.resolve(at));
-  const bool continues = can_continue(directory);
+  const bool continues = prepare_to_continue(directory);
   // Take the replay out of state_ and put it back only on success, because it is unusable after an error.
   std::unique_ptr<ReplayedState> state = std::move(state_);
   if (!continues) {
@@ -249,20 +295,36 @@ Result<void> PausedReplay::approach(const std::string& at) {
     state = std::make_unique<ReplayedState>(LOCKSTEP_TRY(directory.only(directory.release_at(target_.batch))));
     LOCKSTEP_TRY(state->load(target_.completed_batch(), access_));
   }
-  if (Replayer& replayer = state->replayer(); target_.seq > replayer.position().seq + 2 * margin_records) {
-    const Position pause = LOCKSTEP_TRY(replayer.directory().at_seq(target_.seq - margin_records));
-    LOCKSTEP_TRY(replayer.run_through(pause.completed_batch()));
+  if (target_.seq > state->position().seq + 2 * margin_records) {
+    const Position pause = LOCKSTEP_TRY(directory.at_seq(target_.seq - margin_records));
+    LOCKSTEP_TRY(state->run_through(pause.completed_batch()));
   }
+  paused_seq_ = state->position().seq;
   state_ = std::move(state);
   return {};
 }
 
-Replayer* PausedReplay::replayer_before_target() {
-  return state_->position().batch < target_.batch ? &state_->replayer() : nullptr;
+bool PausedReplay::retarget(const std::string& at) {
+  const auto directory = DataDirectory::open(access_.disk, path_);
+  if (!directory) return false;
+  const auto target = directory->resolve(at);
+  if (!target || target->seq > paused_seq_ + 2 * margin_records) return false;
+  target_ = *target;
+  return prepare_to_continue(*directory);
+}
+
+Result<void> PausedReplay::catch_up(bool stops_before_batch) {
+  if (!stops_before_batch) return state_->run_through(target_.completed_batch());
+  if (state_->position().batch < target_.batch) return state_->run_through(target_.batch - 1);
+  return fail(ErrorCode::incomplete, fmt::format("the paused replay has already run batch {}", target_.batch));
+}
+
+Replayer& PausedReplay::replayer() {
+  return state_->replayer();
 }
 
 Result<std::unique_ptr<StateSource>> PausedReplay::take() {
-  LOCKSTEP_TRY(state_->replayer().run_to(target_));
+  LOCKSTEP_TRY(state_->run_to(target_));
   return std::unique_ptr<StateSource>(std::move(state_));
 }
 

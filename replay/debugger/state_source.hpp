@@ -2,16 +2,17 @@
 #pragma once
 
 /// A StateSource holds the state of all actors at one position. It reads a snapshot, which needs no actor code, or
-/// replays a journal. Blocking and not thread-safe.
+/// replays a journal. It reads and verifies an actor only when that is needed. If the actor is damaged, a source with
+/// an application logs a warning, and replays from an earlier snapshot if there is one. Blocking and not thread-safe.
 
 #include <functional>
 #include <memory>
 #include <nlohmann/json_fwd.hpp>
 #include <span>
 #include <string>
-#include <vector>
 
 #include "lockstep/application.hpp"
+#include "replay/core/actor_list.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replayer.hpp"
 #include "runtime/core/checkpoint.hpp"
@@ -44,8 +45,8 @@ class StateSource {
   [[nodiscard]] virtual Position position() const = 0;
   /// Returns the hashes after the last complete batch.
   [[nodiscard]] virtual Checkpoint hashes() const = 0;
-  /// Returns the actors, sorted by address.
-  [[nodiscard]] virtual std::vector<Address> actors() = 0;
+  /// Visits the actors in no particular order, without reading their images. `visit` must not call image().
+  virtual void for_each_actor(const ActorVisitor& visit) = 0;
   /// Returns an actor's image, which is valid until the next call. It is empty if the actor does not exist.
   [[nodiscard]] virtual Result<std::span<const std::byte>> image(const Address& actor) = 0;
   /// Checks the state against the node's recorded hashes. The state cannot be read afterwards.
@@ -74,20 +75,28 @@ class PausedReplay {
   /// Advances the replay and pauses it shortly before the journal position `at`. A replay cannot go backwards, so it
   /// restarts from a snapshot if it is already past `at`.
   [[nodiscard]] Result<void> approach(const std::string& at);
-  /// Replays the remaining batches up to the position given to approach(), and returns the state there. Call this in a
+  /// Makes `at` the target, and returns true, if approach() would have left the replay where it paused it, and the
+  /// replay has not passed `at` since. Requires a successful approach().
+  [[nodiscard]] bool retarget(const std::string& at);
+  /// Runs all whole batches up to the target, or only those before the target's batch. Fails if the replay has passed
+  /// that point. Call this in a forked process.
+  [[nodiscard]] Result<void> catch_up(bool stops_before_batch);
+  /// Replays the rest up to the target, and returns the state there. Call this in a
   /// forked process, so that the parent's replay stays paused. The last approach() must have succeeded.
   [[nodiscard]] Result<std::unique_ptr<StateSource>> take();
-  /// Returns the paused replay, or null if it has already run the batch that contains the target position. Requires a
-  /// successful approach().
-  [[nodiscard]] Replayer* replayer_before_target();
+  /// Returns the paused replay. Requires a successful approach().
+  [[nodiscard]] Replayer& replayer();
 
  private:
-  [[nodiscard]] bool can_continue(const DataDirectory& current);
+  static constexpr std::uint64_t margin_records = 20'000;
+
+  [[nodiscard]] bool prepare_to_continue(const DataDirectory& current);
 
   StateAccess access_;
   std::string path_;
   std::unique_ptr<ReplayedState> state_;
   Position target_;
+  std::uint64_t paused_seq_ = 0;  // Where approach() left the replay.
 };
 
 struct StatePair {

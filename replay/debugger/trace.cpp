@@ -219,29 +219,25 @@ Result<std::string> explain_empty_trace(const DataDirectory& directory, const Tr
   return fmt::format("seq {} ran no handler: the record {}", at.seq, why_no_handler(record.header->kind));
 }
 
-Result<TraceSummary> trace_roots(const DataDirectory& directory, const Application& application,
-                                 const TraceOptions& options, const TraceRoots& roots,
-                                 const std::function<void(const CausalTree&)>& receive) {
+Result<TraceSummary> trace_in_replay(Replayer& replayer, const TraceOptions& options, const TraceRoots& roots,
+                                     const std::function<void(const CausalTree&)>& receive) {
+  const DataDirectory& directory = replayer.directory();
   const Position start = LOCKSTEP_TRY(directory.after_batch(roots.after.completed_batch()));
-  std::unique_ptr<Replayer> own;
-  if (options.paused == nullptr)
-    own = LOCKSTEP_TRY(
-        Replayer::open(directory, application, start.batch, {.uses_cache = true, .on_progress = options.on_progress}));
-  Replayer* const replayer = own ? own.get() : options.paused;
-  LOCKSTEP_TRY(replayer->run_to(start));
+  LOCKSTEP_TRY(replayer.run_to(start));
   TraceSummary summary;
-  VerifiedQueue<CausalTree> trees(*replayer, options.ignore_mismatch, [&](const CausalTree& tree) {
+  VerifiedQueue<CausalTree> trees(replayer, options.ignore_mismatch, [&](const CausalTree& tree) {
     ++summary.trees;
     summary.invocations += tree.invocations.size();
     receive(tree);
   });
   {
-    TreeBuilder builder(*replayer, roots, options, trees);
-    const BatchPool& pool = replayer->execution().pool();
+    TreeBuilder builder(replayer, roots, options, trees);
+    const BatchPool& pool = replayer.execution().pool();
     const auto is_done = [&] {
+      if (replayer.has_damaged_actor()) return true;  // The newest tree is incomplete.
       return (builder.close_trees() && builder.has_all_roots(pool.executed_by_all())) || trees.is_dropping();
     };
-    LOCKSTEP_TRY(replayer->run_through(UINT64_MAX, is_done));
+    LOCKSTEP_TRY(replayer.run_through(UINT64_MAX, is_done));
     if (const auto& end = directory.release().end; end && !trees.is_dropping() && !builder.close_trees())
       summary.note = fmt::format(
           "messages or timers of this trace were pending at the upgrade at seq {}, and are not followed into release "
@@ -251,6 +247,21 @@ Result<TraceSummary> trace_roots(const DataDirectory& directory, const Applicati
   }
   summary.verification = LOCKSTEP_TRY(trees.finish());
   return summary;
+}
+
+Result<TraceSummary> trace_roots(const DataDirectory& directory, const Application& application,
+                                 const TraceOptions& options, const TraceRoots& roots,
+                                 const std::function<void(const CausalTree&)>& receive) {
+  std::unique_ptr<Replayer> own;
+  if (options.paused == nullptr)
+    own = LOCKSTEP_TRY(
+        Replayer::open(directory, application, roots.after.completed_batch(), {.on_progress = options.on_progress}));
+  for (std::uint64_t received = 0;;) {
+    Replayer& replayer = own ? *own : *options.paused;
+    auto summary = trace_in_replay(replayer, options, roots, without_repeats(receive, received));
+    if (summary) return summary;
+    own = LOCKSTEP_TRY(replayer.open_before_damage(summary.error()));
+  }
 }
 
 /// Returns the first Deliver after `since_ns` that has one of `entries`, if any. It may not have accepted them.

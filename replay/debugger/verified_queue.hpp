@@ -53,4 +53,19 @@ class VerifiedQueue {
   std::deque<std::pair<std::uint64_t, T>> held_;
 };
 
+/// Wraps `receive` for one attempt at a replay, and omits the results that earlier attempts have passed on. `received`
+/// counts those. Both arguments must outlive the result.
+template <class T>
+[[nodiscard]] std::function<void(const T&)> without_repeats(const std::function<void(const T&)>& receive,
+                                                            std::uint64_t& received) {
+  return [&receive, &received, repeats = received](const T& result) mutable {
+    if (repeats != 0) {
+      --repeats;
+      return;
+    }
+    ++received;
+    receive(result);
+  };
+}
+
 }  // namespace lockstep

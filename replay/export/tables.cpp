@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <set>
 
 #include "actors/src/state/state_reader.hpp"
 #include "actors/src/state/state_text.hpp"
@@ -84,7 +85,7 @@ class StateExporter {
   StateExporter(StateSource& source, TableSink& sink) : source_(source), sink_(sink) {}
 
   Result<void> run() {
-    std::string subject = "the manifest";
+    std::optional<Address> actor;
     try {
       plan_tables();
       for (ExportedTable& table : tables_) table.messages = &source_.decoder();
@@ -92,11 +93,13 @@ class StateExporter {
       for (const ExportedTable& table : tables_) rows_.emplace_back(table.columns.size());
       for (std::size_t table = 0; table != tables_.size(); ++table)
         filters_.push_back(is_wanted_[table] ? sink_.key_filters(table) : std::vector<KeyFilter>());
-      for (const Address& actor : source_.actors()) {
-        subject = actor_name(source_.manifest(), actor);
-        LOCKSTEP_TRY(add_actor(actor));
+      const ActorList actors = wanted_actors();
+      for (std::size_t i = 0; i != actors.size(); ++i) {
+        actor = actors[i];
+        LOCKSTEP_TRY(add_actor(*actor));
       }
     } catch (const StateError& error) {
+      const std::string subject = actor ? actor_name(source_.manifest(), *actor) : "the manifest";
       return fail(ErrorCode::corrupt, fmt::format("cannot export {}: {}", subject, error.what()));
     }
     return {};
@@ -289,16 +292,46 @@ class StateExporter {
     return found;
   }
 
+  /// Adds the actors of one type that the filters name. Returns false if a filter selects rows of any actor.
+  bool add_named_actors(std::uint32_t type, const Mapping& mapping, ActorList& actors) const {
+    const bool has_string_keys = tables_[mapping.table].columns[0].type == ColumnType::text;
+    for (std::size_t table = mapping.table; table != mapping.end_of_tables; ++table) {
+      for (const KeyFilter& filter : filters_[table]) {
+        if (!filter.contains(0)) return false;
+        if (has_string_keys) {
+          if (const StringKey text = StringKey::of(filter.at(0)); !text.empty()) actors.add(Address::of(type, text));
+        } else if (const auto number = parse_decimal<std::uint64_t>(shortest_number(filter.at(0)))) {
+          actors.add({type, 0, *number});
+        }
+      }
+    }
+    return true;
+  }
+
+  /// Returns the sorted actors that may have wanted rows. An actor that a filter names may not exist.
+  ActorList wanted_actors() {
+    ActorList actors;
+    std::set<std::uint32_t> complete_types;
+    const bool wants_timers = is_wanted_.back();
+    for (const auto& [type, mapping] : actors_)
+      if (!wants_timers && add_named_actors(type, mapping, actors)) complete_types.insert(type);
+    if (complete_types.size() != actors_.size())
+      source_.for_each_actor([&](const ActorSummary& actor) {
+        if (!complete_types.contains(actor.address.type)) actors.add(actor.address);
+      });
+    actors.sort();
+    return actors;
+  }
+
   Result<void> add_actor(const Address& actor) {
     const StateDescriptor& descriptor = actor_descriptor(source_.manifest(), actor);
     const Mapping& mapping = actors_.at(actor.type);
-    const TableCell key = key_cell(actor);
-    if (!is_any_wanted(mapping, {&key, 1}) && !is_wanted_.back()) return {};
     const auto image = LOCKSTEP_TRY(source_.image(actor));
+    if (image.empty()) return {};
     walk_ = {};
     std::vector<TableCell>& row = rows_[mapping.table];
     std::ranges::fill(row, TableCell());
-    row[0] = key;
+    row[0] = key_cell(actor);
     LOCKSTEP_TRY(fill(row, mapping, StateView(descriptor, image)));
     if (is_wanted_[mapping.table]) LOCKSTEP_TRY(sink_.add(mapping.table, row));
     for (const StoredTimer& timer : is_wanted_.back() ? stored_timers(image) : std::vector<StoredTimer>()) {
@@ -421,7 +454,7 @@ class EventExporter final : InvocationObserver {
 
 Result<std::unique_ptr<Replayer>> replay_to(const HistoryRange& range, const Position& position) {
   auto replayer = LOCKSTEP_TRY(Replayer::open(range.directory, range.application, position.completed_batch(),
-                                              {.uses_cache = true, .on_progress = range.on_progress}));
+                                              {.on_progress = range.on_progress}));
   LOCKSTEP_TRY(replayer->run_to(position));
   return replayer;
 }

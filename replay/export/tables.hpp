@@ -2,7 +2,7 @@
 #pragma once
 
 /// Presents state, requests and events as relational tables (docs/guides/backup.md, "Tables"). Rows are passed on one
-/// at a time, so the memory that is needed does not depend on their number. Blocking; not thread-safe.
+/// at a time, and actors are read one at a time. Blocking; not thread-safe.
 
 #include <map>
 #include <span>

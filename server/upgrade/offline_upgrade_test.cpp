@@ -95,7 +95,7 @@ struct StoppedNode {
     const auto directory = DataDirectory::open(on, "data").value();
     const auto replayer = Replayer::open(directory, program, UINT64_MAX, {.stop_at_mismatch = true}).value();
     REQUIRE(replayer->run_to(directory.last()));
-    return replayer->state(account).value()["fields"]["balance"].as<std::uint64_t>();
+    return replayer->state(account).value().value()["fields"]["balance"].as<std::uint64_t>();
   }
 };
 

@@ -87,6 +87,7 @@ end_to_end = {
   'tools/journal_tools': [bank, lockstep],
   'tools/lint': [inspected, bank, kv, matching_engine],
   'tools/output': [bank, kv, lockstep],
+  'tools/partial_reads': [wallets, lockstep],
   'tools/serve_and_bench': [bank],
   'tools/shadow': [ledgers],
   'tools/state': [bank, poison, lockstep],

@@ -564,10 +564,14 @@ struct InspectedSnapshot {
 enum class SnapshotCheck { header, contents };
 
 InspectedSnapshot inspect_snapshot(Disk& disk, const std::string& path, SnapshotCheck check) {
+  if (check == SnapshotCheck::header) {
+    const auto summary = read_snapshot_summary(disk, path);
+    if (!summary) return {.path = path, .error = summary.error()};
+    return {.path = path, .header = summary->header};
+  }
   auto reader = SnapshotReader::open(disk, path);
   if (!reader) return {.path = path, .error = reader.error()};
   InspectedSnapshot snapshot{.path = path, .header = reader->header()};
-  if (check == SnapshotCheck::header) return snapshot;
   Progress progress("verifying", "bytes", snapshot.header->image_bytes);
   SnapshotVerifier verifier(std::move(*reader));
   for (bool done = false; !done && !snapshot.error; progress.update(verifier.read_bytes())) {

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <fmt/format.h>
+#include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
+#include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -18,6 +20,7 @@
 #include "backup/fetch.hpp"
 #include "base/child_process.hpp"
 #include "base/clock.hpp"
+#include "base/descriptor.hpp"
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
 #include "base/json_text.hpp"
@@ -977,36 +980,105 @@ Result<void> print_paused_trace(Replayer& replayer, const nlohmann::json& reques
   return flush_stdout();
 }
 
-/// Answers one request, in the forked process. If the paused replay cannot reach the requested position, executes the
-/// equivalent `state show` or `replay trace` command instead. That command reports the error, or runs the executable of
-/// the release that the position belongs to.
-Result<void> answer_paused_request(const Application& application, PausedReplay* replay,
-                                   const nlohmann::json& request) {
-  if (replay != nullptr && request.at("query") == "state") return print_paused_state(application, *replay, request);
-  Replayer* const replayer = replay != nullptr ? replay->replayer_before_target() : nullptr;
-  if (replayer != nullptr) return print_paused_trace(*replayer, request);
+/// Executes the `state show` or `replay trace` command that a request stands for. That command reports why a replay
+/// cannot reach the position, or runs the executable of the release that the position belongs to.
+Result<void> exec_equivalent_command(const nlohmann::json& request) {
   const auto own = LOCKSTEP_TRY(ReleaseExecutable::own());
   return std::unexpected(own.exec(request.at("command").get<std::vector<std::string>>()));
 }
+
+/// Calls `answer` in a forked process, and returns its exit status.
+Result<unsigned char> answer_in_child(const std::function<Result<void>()>& answer) {
+  const pid_t child = ::fork();
+  if (child == 0) {
+    become_expendable_child();
+    const auto done = answer();
+    std::_Exit(done ? 0 : static_cast<int>(report(done.error())));
+  }
+  int status = 0;
+  if (child < 0 || ::waitpid(child, &status, 0) < 0) return system_failure("run", "a forked replay", errno);
+  return static_cast<unsigned char>(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
+}
+
+/// A fork of the paused replay that stays at the position of the latest request. It keeps the actors that it has loaded
+/// on the way, so a further page costs no replay. The paused replay itself stays behind, for a step back.
+class ForwardReplay {
+ public:
+  ForwardReplay() = default;
+  ForwardReplay(const ForwardReplay&) = delete;
+  ForwardReplay& operator=(const ForwardReplay&) = delete;
+  ~ForwardReplay() { stop(); }
+
+  /// Forks the process. `replay` must have approached the position of the next request.
+  Result<void> start(PausedReplay& replay) {
+    int ends[2];
+    if (::socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) != 0)
+      return system_failure("create", "a socket pair", errno);
+    socket_.reset(ends[0]);
+    Descriptor child_end(ends[1]);
+    child_ = ::fork();
+    if (child_ < 0) return system_failure("run", "a forked replay", errno);
+    if (child_ > 0) return {};
+    become_expendable_child();
+    socket_ = std::move(child_end);
+    serve(replay);
+    std::_Exit(0);
+  }
+
+  /// Returns the exit status of a request. Returns nullopt, and ends any process, if it cannot reach the position.
+  std::optional<unsigned char> ask(const std::string& request) {
+    if (child_ <= 0) return std::nullopt;
+    unsigned char status = 0;
+    const bool is_sent = ::send(socket_.get(), request.data(), request.size(), MSG_NOSIGNAL) > 0;
+    if (is_sent && ::recv(socket_.get(), &status, 1, 0) == 1) return status;
+    stop();
+    return std::nullopt;
+  }
+
+ private:
+  void serve(PausedReplay& replay) const {
+    std::string line(256U << 10U, '\0');  // Exceeds the longest request of the console.
+    for (bool is_first = true;; is_first = false) {
+      const ssize_t bytes = ::recv(socket_.get(), line.data(), line.size(), 0);
+      if (bytes <= 0) return;
+      const nlohmann::json request = parse_json(line.substr(0, static_cast<std::size_t>(bytes)));
+      const bool is_trace = request.at("query") == "trace";
+      if (!is_first && !replay.retarget(request.value("at", ""))) return;
+      if (!replay.catch_up(is_trace)) return;
+      const auto status = answer_in_child([&] {
+        return is_trace ? print_paused_trace(replay.replayer(), request)
+                        : print_paused_state(replay.replayer().application(), replay, request);
+      });
+      if (!status || ::send(socket_.get(), &*status, 1, MSG_NOSIGNAL) != 1) return;
+    }
+  }
+
+  void stop() {
+    if (child_ <= 0) return;
+    ::kill(child_, SIGKILL);
+    ::waitpid(child_, nullptr, 0);
+    child_ = 0;
+  }
+
+  pid_t child_ = 0;
+  Descriptor socket_;
+};
 
 Result<void> serve_paused_replay(const Application& application, const std::string& data) {
   install_crash_handler();
   PosixDisk disk;
   Progress progress("replaying", "messages", 0);
   PausedReplay replay({disk, &application, [&](std::uint64_t seq) { progress.update(seq); }}, data);
+  ForwardReplay forward;
   for (std::string line; std::getline(std::cin, line);) {
     const nlohmann::json request = parse_json(line);
-    const bool is_near = replay.approach(request.value("at", "")).has_value();
-    const pid_t child = ::fork();
-    if (child == 0) {
-      become_expendable_child();
-      const auto done = answer_paused_request(application, is_near ? &replay : nullptr, request);
-      std::_Exit(done ? 0 : static_cast<int>(report(done.error())));
+    std::optional<unsigned char> status = forward.ask(line);
+    if (!status && replay.approach(request.value("at", ""))) {
+      LOCKSTEP_TRY(forward.start(replay));
+      status = forward.ask(line);
     }
-    int status = 0;
-    if (child < 0 || ::waitpid(child, &status, 0) < 0) return system_failure("run", "a forked replay", errno);
-    const auto code = static_cast<unsigned char>(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
-    if (::write(STDIN_FILENO, &code, 1) != 1) return system_failure("write", "the socket on stdin", errno);
+    if (!status) status = LOCKSTEP_TRY(answer_in_child([&] { return exec_equivalent_command(request); }));
+    if (::write(STDIN_FILENO, &*status, 1) != 1) return system_failure("write", "the socket on stdin", errno);
   }
   return {};
 }

@@ -29,6 +29,14 @@ Result<Descriptor> create_output_file(const char* name) {
   return file;
 }
 
+/// Returns the most memory that `process` or one of its descendants uses.
+std::uint64_t largest_resident_bytes(pid_t process) {
+  std::uint64_t largest = resident_bytes(process);
+  std::ifstream children(fmt::format("/proc/{0}/task/{0}/children", process));
+  for (pid_t child = 0; children >> child;) largest = std::max(largest, largest_resident_bytes(child));
+  return largest;
+}
+
 }  // namespace
 
 bool is_command_process() {
@@ -106,10 +114,7 @@ std::string CommandProcess::errors() const {
 std::uint64_t CommandProcess::memory_bytes() const {
   // Include the command's child processes, because one of them may do the actual replay, for example of another
   // release.
-  std::uint64_t largest = resident_bytes(child_.pid());
-  std::ifstream children(fmt::format("/proc/{0}/task/{0}/children", child_.pid()));
-  for (pid_t child = 0; children >> child;) largest = std::max(largest, resident_bytes(child));
-  return largest;
+  return largest_resident_bytes(child_.pid());
 }
 
 std::uint64_t resident_bytes(pid_t process) {

@@ -421,13 +421,15 @@ Result<Inspector::Json> Inspector::next_change(const Json& request) {
     });
     if (record.address != path.actor || change == record.changes.end()) return;
     found = true;
-    const auto after = replayer->state(path.actor);
+    const auto after = replayer->image(path.actor);
+    if (!after) return reply(std::unexpected(after.error()));
+    const StateDescriptor& descriptor = *directory_.descriptor_of(path.actor.type);
     const std::string& innermost = path_contains(path.field, change->path) ? change->path : path.field;
     // Reply now, because a later handler of the batch could crash. gdb ends this process after the first reply.
     reply(Json{{"id", {record.id.batch, record.id.shard, record.id.ordinal}},
                {"path", name},
                {"text", actor + (change->path.empty() ? "" : ".") + change->text()},
-               {"ranges", after ? stored_ranges(*after, replayer->image(path.actor), innermost) : Json::array()}});
+               {"ranges", after->empty() ? Json::array() : stored_ranges({descriptor, *after}, *after, innermost)}});
   });
   LOCKSTEP_TRY(replayer->run_through(directory_.last().batch, [&] { return found; }));
   return fail(ErrorCode::usage, fmt::format("{} does not change again before the end of the journal", name));

@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Gives huge pages to the large arenas that a live upgrade has left in shared memory. Copying them during the upgrade
-/// would lengthen its pause. The kernel instead replaces one huge page's worth at a time, in place, so the work needs
-/// no spare memory and never changes the state. Executor thread only.
+/// Gives ordinary memory to the arenas that a live upgrade has left in shared memory. Copying them during the upgrade
+/// would lengthen its pause.
+///
+/// * A large arena gets huge pages. The kernel replaces one huge page's worth at a time, in place.
+/// * A small arena moves to the heap, where its memory can be reused after it grows or stops.
+///
+/// The work needs no spare memory and never changes the state. Executor thread only, between handlers.
 
 #include <cstddef>
 #include <cstdint>
@@ -18,7 +22,7 @@ class PageCollapser {
   /// Lists the arenas of `host` that lack huge pages. `host` must outlive this object.
   explicit PageCollapser(ActorHost& host);
 
-  /// Makes one huge page, and logs the result after the last. Returns false if none was left to make.
+  /// Makes one huge page, or moves a few small arenas. Returns false if nothing was left to do.
   bool step();
 
  private:
@@ -27,7 +31,12 @@ class PageCollapser {
     Address actor;
   };
 
+  bool move_small_arenas();
+
   ActorHost& host_;
+  std::vector<std::uint32_t> borrowing_shards_;  // The last shard is in progress.
+  std::uint32_t next_arena_ = 0;
+  bool has_moved_in_pass_ = false;
   std::vector<Pending> pending_;  // The last arena is in progress.
   std::size_t next_page_ = 0;
   int attempts_ = 0;  // For next_page_.

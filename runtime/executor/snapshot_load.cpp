@@ -6,31 +6,9 @@
 #include <algorithm>
 #include <functional>
 #include <iterator>
-#include <map>
 
 namespace lockstep {
 namespace {
-
-/// Returns true if an arena of an in-memory snapshot should be mapped instead of copied.
-bool is_worth_mapping(const SnapshotReader& snapshot, const SnapshotArena& arena) {
-  // Limit the number of mapped arenas. Each needs up to two mappings, and vm.max_map_count is 65,530 by default.
-  constexpr std::uint64_t max_images = 16'384;
-  return snapshot.memory() != nullptr && arena.actor_type != 0 &&
-         arena.image_bytes >= std::max(SharedMemory::min_mapped_bytes, snapshot.header().image_bytes / max_images);
-}
-
-/// Frees the parts of an in-memory snapshot that are no longer needed after loading. Large arenas stay mapped from the
-/// snapshot's shared memory, and small ones were copied out. Any mapping keeps the whole shared memory allocated, so
-/// the ranges that were copied must be freed explicitly.
-void discard_copied_images(const SnapshotReader& snapshot) {
-  std::map<std::uint64_t, std::uint64_t> mapped;
-  for (const SnapshotArena& arena : snapshot.arenas()) {
-    if (is_worth_mapping(snapshot, arena)) mapped[arena.offset] = arena.offset + arena.image_bytes;
-  }
-  std::uint64_t gap = 0;
-  for (const auto& [begin, end] : mapped) snapshot.memory()->discard(std::exchange(gap, end), begin);
-  if (!mapped.empty()) snapshot.memory()->discard(gap, snapshot.header().total_bytes);
-}
 
 Result<void> load_tables(const SnapshotReader& snapshot, std::uint32_t shard, const SnapshotArena& entry,
                          std::span<const std::byte> image, std::span<const std::unique_ptr<Executor>> executors) {
@@ -69,6 +47,27 @@ Result<void> load_shards(const SnapshotReader& snapshot, std::span<const std::un
   return {};
 }
 
+/// Loads an in-memory snapshot without copying its arenas.
+Result<void> take_arenas(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors) {
+  constexpr std::size_t lookahead = 2;
+  std::uint64_t total_bytes = 0;
+  for (const SnapshotArena& arena : snapshot.arenas()) total_bytes += arena.image_bytes;
+  SharedBuffers buffers(*snapshot.memory(), total_bytes);
+  const auto load = [&](ActorHost& host, std::uint32_t shard, const SnapshotArena& tables,
+                        std::span<const SnapshotArena> actors) -> Result<void> {
+    LOCKSTEP_TRY(read_tables(snapshot, shard, tables, executors));
+    for (std::size_t i = 0; i < actors.size(); ++i) {
+      if (i + lookahead < actors.size())
+        buffers.prefetch(actors[i + lookahead].offset, actors[i + lookahead].image_bytes);
+      const SnapshotArena& arena = actors[i];
+      LOCKSTEP_TRY(host.restore_actor(shard, {arena.actor_type, 0, arena.actor_key}, arena.image_bytes,
+                                      buffers.take(arena.offset, arena.image_bytes)));
+    }
+    return {};
+  };
+  return load_shards(snapshot, executors, load);
+}
+
 }  // namespace
 
 Result<void> restore_tables(Executor& executor, std::uint32_t shard, const TablesView& tables, const Digest& effects) {
@@ -91,22 +90,19 @@ Result<void> restore_tables(Executor& executor, std::uint32_t shard, const Table
 
 Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors,
                            bool take_memory) {
+  if (take_memory && snapshot.memory() != nullptr) return take_arenas(snapshot, executors);
   const auto load = [&](ActorHost& host, std::uint32_t shard, const SnapshotArena& tables,
                         std::span<const SnapshotArena> actors) -> Result<void> {
     LOCKSTEP_TRY(read_tables(snapshot, shard, tables, executors));
     for (const SnapshotArena& arena : actors) {
-      const bool is_mapped = take_memory && is_worth_mapping(snapshot, arena);
-      auto buffer = is_mapped ? GrowingBuffer(*snapshot.memory(), arena.offset, arena.image_bytes)
-                              : GrowingBuffer(arena.image_bytes);
-      if (!is_mapped) LOCKSTEP_TRY(snapshot.read_image(arena, buffer.bytes().first(arena.image_bytes)));
+      GrowingBuffer buffer(arena.image_bytes);
+      LOCKSTEP_TRY(snapshot.read_image(arena, buffer.bytes().first(arena.image_bytes)));
       LOCKSTEP_TRY(
           host.restore_actor(shard, {arena.actor_type, 0, arena.actor_key}, arena.image_bytes, std::move(buffer)));
     }
     return {};
   };
-  LOCKSTEP_TRY(load_shards(snapshot, executors, load));
-  if (take_memory) discard_copied_images(snapshot);
-  return {};
+  return load_shards(snapshot, executors, load);
 }
 
 Result<SnapshotImages> read_images(SnapshotReader& snapshot) {

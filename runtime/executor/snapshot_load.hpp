@@ -17,7 +17,7 @@ namespace lockstep {
 
 /// Loads a verified snapshot into all the executors of a node, which must be new and have the snapshot's number of
 /// shards. The executors are unusable after an error. If `take_memory` is set and the snapshot is in memory, the
-/// executors take ownership of its large arenas instead of copying them. The snapshot is then unusable.
+/// executors take ownership of its arenas instead of copying them. The snapshot is then unusable.
 [[nodiscard]] Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors,
                                          bool take_memory = false);
 

@@ -6,9 +6,12 @@
 
 #include <algorithm>
 #include <atomic>
+#include <bit>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
+#include <memory>
+#include <vector>
 
 #include "base/aligned_buffer.hpp"
 #include "base/log.hpp"
@@ -130,8 +133,91 @@ std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
 
 }  // namespace
 
+/// Counts the users of a mapping of shared memory. This struct is in the page before that mapping, where a buffer can
+/// find it without a pointer. Each decrement is acquire-release, and pairs with the later ones of the same count.
+struct SharedBuffers::Mapping {
+  std::span<std::byte> bytes;
+  std::size_t page_size;
+  std::vector<std::uint16_t> page_users;
+  std::size_t users = 1;  ///< The borrowed buffers and the SharedBuffers.
+
+  [[nodiscard]] std::size_t page_of(std::size_t offset) const { return offset >> std::countr_zero(page_size); }
+
+  static void give_back(std::span<std::byte> borrowed, std::size_t first_page) {
+    const std::size_t host_page = SharedMemory::host_page_bytes();
+    const std::size_t offset = first_page * host_page + reinterpret_cast<std::uintptr_t>(borrowed.data()) % host_page;
+    Mapping& mapping = *reinterpret_cast<Mapping*>(borrowed.data() - offset - host_page);
+    for (std::size_t page = first_page; page <= mapping.page_of(offset + borrowed.size() - 1); ++page) {
+      const std::uint16_t users_before =
+          std::atomic_ref(mapping.page_users[page]).fetch_sub(1, std::memory_order_acq_rel);
+      if (users_before == 1) ::madvise(&mapping.bytes[page * host_page], host_page, MADV_REMOVE);
+    }
+    mapping.leave();
+  }
+
+  void leave() {
+    const std::size_t users_before = std::atomic_ref(users).fetch_sub(1, std::memory_order_acq_rel);
+    if (users_before != 1) return;
+    const std::span whole(bytes.data() - page_size, page_size + bytes.size());
+    std::destroy_at(this);
+    ::munmap(whole.data(), whole.size());
+  }
+};
+
+SharedBuffers::SharedBuffers(const SharedMemory& memory, std::size_t total_bytes) : memory_(memory) {
+  // A mapped buffer needs up to two mappings, and vm.max_map_count is 65,530 by default.
+  constexpr std::size_t max_mapped_buffers = 16'384;
+  min_mapped_bytes_ =
+      std::clamp(total_bytes / max_mapped_buffers, SharedMemory::min_mapped_bytes, GrowingBuffer::mapped_bytes);
+  const std::size_t page_size = SharedMemory::host_page_bytes();
+  const std::size_t size = round_up(memory.bytes().size(), page_size);
+  // Only the first page counts towards `ulimit -d`.
+  std::byte* const space =
+      require_memory(::mmap(nullptr, page_size + size, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0), size);
+  constexpr int access = PROT_READ | PROT_WRITE;
+  require_memory(::mmap(space, page_size, access, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, -1, 0), page_size);
+  require_memory(::mmap(space + page_size, size, access, MAP_SHARED | MAP_FIXED, memory.descriptor(), 0), size);
+  mapping_ = ::new (space) Mapping{{space + page_size, size}, page_size, std::vector<std::uint16_t>(size / page_size)};
+}
+
+SharedBuffers::~SharedBuffers() {
+  const std::size_t pages = mapping_->page_users.size();
+  for (std::size_t first = 0, page = 0; page <= pages; ++page) {
+    if (page < pages && mapping_->page_users[page] == 0) continue;
+    if (first < page) memory_.discard(first * mapping_->page_size, page * mapping_->page_size);
+    first = page + 1;
+  }
+  mapping_->leave();
+}
+
+GrowingBuffer SharedBuffers::take(std::size_t offset, std::size_t size) {
+  const std::size_t padded_size = GrowingBuffer::rounded_size(size);
+  const std::span<std::byte> rest = mapping_->bytes.subspan(offset);
+  const auto is_zero = [](std::byte each) { return each == std::byte{0}; };
+  GrowingBuffer buffer;
+  // Version 0.4.0 leaves no padding between small arenas.
+  if (padded_size > rest.size() || !std::ranges::all_of(rest.subspan(size, padded_size - size), is_zero)) {
+    buffer.reserve(size);
+    std::ranges::copy(rest.first(size), buffer.data());
+    return buffer;
+  }
+  for (std::size_t page = mapping_->page_of(offset); page <= mapping_->page_of(offset + padded_size - 1); ++page)
+    mapping_->page_users[page] += 1;
+  if (size >= min_mapped_bytes_) return {memory_, offset, size};
+  mapping_->users += 1;
+  buffer.bytes_ = rest.first(padded_size);
+  buffer.shared_pages_ = static_cast<std::uint32_t>(mapping_->page_of(offset));
+  buffer.kind_ = GrowingBuffer::Kind::borrowed;
+  return buffer;
+}
+
+void SharedBuffers::prefetch(std::size_t offset, std::size_t size) const {
+  for (std::size_t at = 0; at < std::min<std::size_t>(size, 1024); at += 64)
+    __builtin_prefetch(&mapping_->bytes[offset + at]);
+}
+
 GrowingBuffer::GrowingBuffer(const SharedMemory& memory, std::size_t offset, std::size_t size)
-    : shared_pages_(static_cast<std::uint32_t>((size - 1) / SharedMemory::host_page_bytes() + 1)), is_mapped_(true) {
+    : shared_pages_(static_cast<std::uint32_t>((size - 1) / SharedMemory::host_page_bytes() + 1)), kind_(Kind::mapped) {
   std::byte* const place = shared_bytes() >= min_huge_bytes ? map_zeros_like(shared_bytes(), offset) : nullptr;
   const int flags = MAP_SHARED | MAP_POPULATE | (place != nullptr ? MAP_FIXED : 0);
   void* const pages =
@@ -141,8 +227,10 @@ GrowingBuffer::GrowingBuffer(const SharedMemory& memory, std::size_t offset, std
 }
 
 GrowingBuffer::~GrowingBuffer() {
-  if (shared_pages_ != 0) ::madvise(data(), shared_bytes(), MADV_REMOVE);
-  if (is_mapped_) {
+  if (is_borrowed()) {
+    SharedBuffers::Mapping::give_back(bytes_, shared_pages_);
+  } else if (kind_ == Kind::mapped) {
+    if (shared_pages_ != 0) ::madvise(data(), shared_bytes(), MADV_REMOVE);
     ::munmap(data(), bytes_.size());
     mapped_buffers.fetch_sub(1, std::memory_order_relaxed);
   } else if (!bytes_.empty()) {
@@ -155,7 +243,7 @@ std::size_t GrowingBuffer::shared_bytes() const {
 }
 
 std::size_t GrowingBuffer::collapsible_pages() const {
-  if (shared_bytes() < min_huge_bytes) return 0;
+  if (kind_ != Kind::mapped || shared_bytes() < min_huge_bytes) return 0;
   return (shared_bytes() - -reinterpret_cast<std::uintptr_t>(data()) % huge_page_bytes) / huge_page_bytes;
 }
 
@@ -165,18 +253,25 @@ int GrowingBuffer::collapse(std::size_t page) const {
   return ::madvise(first + page * huge_page_bytes, huge_page_bytes, collapse_advice) == 0 ? 0 : errno;
 }
 
+[[gnu::noinline]] void GrowingBuffer::move_to_own_memory(std::size_t size) {
+  GrowingBuffer own(size);
+  std::ranges::copy(bytes_, own.data());
+  *this = std::move(own);
+}
+
 void GrowingBuffer::grow(std::size_t size) {
   size = std::max(size, bytes_.size() + bytes_.size() / 8);
+  if (is_borrowed()) return move_to_own_memory(size);
   const bool is_huge = size >= min_huge_bytes;
-  size = round_up(size, is_huge ? huge_buffer_alignment : size > 4096 ? 64 : 16);
-  if (!is_mapped_ && !should_map(size)) {
+  size = is_huge ? round_up(size, huge_buffer_alignment) : rounded_size(size);
+  if (kind_ == Kind::heap && !should_map(size)) {
     bytes_ = {grow_on_heap(bytes_, size), size};
     return;
   }
   TemporaryDataLimit::exempt(size - bytes_.size(), [&] {
-    if (!is_mapped_) {
+    if (kind_ == Kind::heap) {
       bytes_ = {move_to_mapping(bytes_, size), size};
-      is_mapped_ = true;
+      kind_ = Kind::mapped;
       mapped_buffers.fetch_add(1, std::memory_order_relaxed);
     }
     if (shared_pages_ != 0) {

@@ -7,6 +7,8 @@
 /// of its own and grows with mremap(2), so growth never copies more than `mapped_bytes`. A very large buffer uses
 /// transparent huge pages. The size of a buffer above 4096 bytes is a multiple of 64.
 ///
+/// After a live upgrade, a buffer may instead use the shared memory in which its contents arrived; see SharedBuffers.
+///
 /// Not thread-safe. Running out of host memory aborts the process.
 
 #include <cstddef>
@@ -30,6 +32,11 @@ class GrowingBuffer {
   static constexpr std::size_t min_huge_bytes = std::size_t{16} << 20;
   static constexpr std::size_t huge_page_bytes = std::size_t{2} << 20;
 
+  /// Returns the size of a new buffer for `size` bytes, if that is below `min_huge_bytes`.
+  [[nodiscard]] static constexpr std::size_t rounded_size(std::size_t size) {
+    return size > 4096 ? (size + 63) / 64 * 64 : (size + 15) / 16 * 16;
+  }
+
   GrowingBuffer() = default;
   explicit GrowingBuffer(std::size_t size) { reserve(size); }
   /// Creates a buffer that uses `size` bytes of the shared `memory` in place, without copying them. `offset` must be
@@ -40,7 +47,7 @@ class GrowingBuffer {
   GrowingBuffer& operator=(GrowingBuffer&& other) noexcept {
     std::swap(bytes_, other.bytes_);
     std::swap(shared_pages_, other.shared_pages_);
-    std::swap(is_mapped_, other.is_mapped_);
+    std::swap(kind_, other.kind_);
     return *this;
   }
   ~GrowingBuffer();
@@ -58,13 +65,51 @@ class GrowingBuffer {
   /// Takes about a millisecond. Returns 0, or the errno of a kernel that cannot do so.
   [[nodiscard]] int collapse(std::size_t page) const;
 
+  /// Returns true if the buffer shares pages of a SharedMemory with other buffers. Growth makes it an ordinary buffer.
+  [[nodiscard]] bool is_borrowed() const { return kind_ == Kind::borrowed; }
+  /// Moves a borrowed buffer to memory of its own, of the same size.
+  void end_borrowing() { move_to_own_memory(bytes_.size()); }
+
  private:
+  friend class SharedBuffers;
+  enum class Kind : std::uint8_t { heap, mapped, borrowed };
+
+  void move_to_own_memory(std::size_t size);
   void grow(std::size_t size);
   [[nodiscard]] std::size_t shared_bytes() const;
 
   std::span<std::byte> bytes_;
-  std::uint32_t shared_pages_ = 0;  // Number of host pages at the start of bytes_ that came from a SharedMemory.
-  bool is_mapped_ = false;
+  // If mapped, the number of host pages at the start of bytes_ that came from a SharedMemory. If borrowed, the number
+  // of the first page in that memory.
+  std::uint32_t shared_pages_ = 0;
+  Kind kind_ = Kind::heap;
+};
+
+/// Divides a SharedMemory into buffers without copying it. A large buffer maps its own pages. Small buffers borrow
+/// parts of one mapping, and the last one to leave a page frees it. The buffers may outlive this object and the
+/// SharedMemory, and may then belong to different threads. Until then, no buffer may grow.
+class SharedBuffers {
+ public:
+  /// The buffers will have `total_bytes` together. `memory` must outlive this object.
+  SharedBuffers(const SharedMemory& memory, std::size_t total_bytes);
+  /// Frees the pages that no buffer has taken.
+  ~SharedBuffers();
+  SharedBuffers(const SharedBuffers&) = delete;
+  SharedBuffers& operator=(const SharedBuffers&) = delete;
+
+  /// Returns a buffer that starts with the `size` bytes at `offset`, of which the first 16 must not all be zero. A
+  /// range of SharedMemory::min_mapped_bytes must have its own pages, padded with zeros.
+  [[nodiscard]] GrowingBuffer take(std::size_t offset, std::size_t size);
+  /// Starts to load the beginning of a range into the cache.
+  void prefetch(std::size_t offset, std::size_t size) const;
+
+ private:
+  friend class GrowingBuffer;
+  struct Mapping;
+
+  const SharedMemory& memory_;
+  std::size_t min_mapped_bytes_;
+  Mapping* mapping_;
 };
 
 /// An array in a GrowingBuffer. New elements are zero.

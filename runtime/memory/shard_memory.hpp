@@ -174,6 +174,8 @@ class ShardMemory final : private ArenaOwner {
     return image_at(slot(index).buffer.data());
   }
   [[nodiscard]] const GrowingBuffer& buffer_of(std::uint32_t index) const { return slot(index).buffer; }
+  /// Moves an arena out of a borrowed buffer, which invalidates its handles. Call only between steps.
+  void end_borrowing(std::uint32_t index) { slot(index).buffer.end_borrowing(); }
   /// Returns the total size of the images.
   [[nodiscard]] std::uint64_t total_bytes() const { return used_bytes; }
 

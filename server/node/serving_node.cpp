@@ -518,6 +518,7 @@ Result<void> ServingNode::stop_for_switch(PendingSwitch& next) {
   next = upgrades_->take_switch();
   if (!next.state) return stop();
   LOCKSTEP_TRY(next.state->set_position(next.activation.position));
+  if (!config_.is_simulated) state_->leave_memory_to_exec();
   return stop_and_keep_sockets(next.clients);
 }
 

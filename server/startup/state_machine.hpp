@@ -13,6 +13,7 @@
 #include <memory>
 #include <mutex>
 #include <optional>
+#include <tuple>
 
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
@@ -59,6 +60,12 @@ class StateMachine {
   /// cluster member opens with execution disabled.
   [[nodiscard]] static Result<std::unique_ptr<StateMachine>> open(const NodeEnvironment& env, const HardState& identity,
                                                                   const Genesis& genesis, ReplayPlan plan);
+
+  ~StateMachine() {
+    if (leaves_memory_to_exec_) std::ignore = execution_.release();
+  }
+  /// Makes the destructor leave the actors allocated. exec() frees millions of them much faster.
+  void leave_memory_to_exec() { leaves_memory_to_exec_ = true; }
 
   /// Executes the remaining committed batches and records the hashes after the last one, so that a replay or another
   /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
@@ -160,6 +167,7 @@ class StateMachine {
   std::optional<Crash> halted_before_;
   Skip skip_proposal_;  // Valid if this node asks its peers to skip that crash.
   Skips skips_;
+  bool leaves_memory_to_exec_ = false;
 
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;

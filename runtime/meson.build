@@ -104,6 +104,7 @@ runtime_cold_sources = files(
   'storage/snapshot_agent.cpp',
   'upgrade/memory_snapshot.cpp',
   'upgrade/migration_guard.cpp',
+  'upgrade/state_copy.cpp',
   'upgrade/state_migration.cpp',
   'upgrade/upgrade_group.cpp',
 )

@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
+#include <atomic>
 #include <fstream>
+#include <random>
+#include <set>
+#include <utility>
 
 #include "base/testing/results.hpp"
 #include "base/testing/skip.hpp"
@@ -14,6 +19,7 @@
 #include "replay/core/replayer.hpp"
 #include "runtime/memory/region.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
+#include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "test_kit/memory_journal.hpp"
 #include "test_messages_generated.h"
@@ -169,9 +175,10 @@ TEST_CASE_FIXTURE(Saved, "state that is handed over in memory equals state that 
   std::uint64_t count = 20'000;
   for (const std::size_t i : {1U, 2U}) {
     const Genesis genesis(*start.genesis, releases[i].digest());
-    MemorySnapshot state = must(MemorySnapshot::create(1 << 20));
+    StateCopy copy(must(MemorySnapshot::create()));
+    MemorySnapshot& state = copy.snapshot();
     CHECK(!state.reader());
-    REQUIRE(state.capture(*live, header, releases[i - 1].schema()));
+    REQUIRE(copy.update(*live, header, releases[i - 1].schema()));
     REQUIRE(save_shards(disk, directory.path(), live->all_executors(), header, releases[i - 1]));
     const std::string path = directory.file(snapshot_name(header.index));
     SnapshotReader file = must(SnapshotReader::open(disk, path));
@@ -212,6 +219,163 @@ TEST_CASE_FIXTURE(Saved, "a large actor that grows a little is migrated in its p
   CHECK(largest().offset == before.offset);
   ReplayStart handover{genesis, must(state.reader()), start.position};
   CHECK(handover.execution(next, genesis, {.sparse_buffers = true}));
+}
+
+/// Pass::a is the new length of the list. The actor stops if it is 0. Release 2 is larger, unless it leaves out the
+/// blocks that the list has freed.
+template <std::uint32_t Release>
+struct Item {
+  static constexpr auto name = "item";
+  using Accepts = lockstep::Accepts<Pass>;
+  static inline std::atomic<std::uint64_t> migrations = 0;
+  Vector<std::conditional_t<Release == 1, std::int32_t, std::int64_t>> list;
+
+  void on(const Pass& m, Context& cx) {
+    list.resize(m.a(), 7);
+    if (m.a() == 0) cx.stop();
+  }
+  void migrate(From<1>, StateView)
+    requires(Release == 2)
+  {
+    migrations += 1;
+  }
+};
+
+/// A running release 1 and its copy. Release 2 converts Item, keeps Old as it is and removes Other.
+struct LiveUpgrade {
+  void send(const Address& actor, std::uint64_t length) {
+    journal.add({actor, message_id<Pass>}, builder.encode<Pass>(std::uint32_t{grow}, length, 0U), 0);
+  }
+  Checkpoint run(Execution& execution) {
+    const BatchView batch = journal.seal(0);
+    execution.pool().add_committed(batch);
+    while (execution.pool().executed_by_all() < batch.header->index) execution.agent(0).do_work({});
+    REQUIRE(execution.traps(0).total() == 0);
+    return execution.end(*batch.header);
+  }
+  SnapshotReader save() {
+    const SnapshotHeader header = snapshot_header_of(run(*live), {}, encode(*start.genesis));
+    REQUIRE(save_shards(disk, directory.path(), live->all_executors(), header, old));
+    return must(SnapshotReader::open(disk, directory.file(snapshot_name(header.index))));
+  }
+  std::unique_ptr<Execution> switch_release() {
+    ReplayStart handover{genesis, must(copy.snapshot().reader()), journal.end()};
+    return must(handover.execution(next, genesis, {.sparse_buffers = true}));
+  }
+  std::uint64_t shared_bytes() {
+    struct stat status{};
+    return ::fstat(copy.snapshot().descriptor(), &status) == 0 ? 512 * static_cast<std::uint64_t>(status.st_blocks)
+                                                               : UINT64_MAX;
+  }
+  std::string first_snapshot() const {
+    TestKit<Item<1>, Old, Other> kit({.limits = {.shards = 2}});
+    kit.send<Pass>(ref<Other>(1), 0U, 0U, 0U);
+    return kit.save_snapshot(directory.path());
+  }
+
+  ScratchDirectory directory;
+  PosixDisk disk;
+  MessageBuilder builder{256};
+  const Application old = application<Item<1>, Old, Other>().as_release(1);
+  const Application next = application<Item<2>, Old>().as_release(2, {"other"});
+  ReplayStart start = must(start_from_snapshot(disk, first_snapshot()));
+  const Genesis genesis{*start.genesis, next.digest()};
+  MemoryJournal journal{*start.genesis, 0, start.position};
+  std::unique_ptr<Execution> live = must(start.execution(old, *start.genesis, {.sparse_buffers = true}));
+  StateCopy copy{must(MemorySnapshot::create())};
+};
+
+/// Creates, resizes and stops random actors. Returns the changed ones that exist afterwards.
+std::set<Address> change_actors(LiveUpgrade& upgrade, std::mt19937_64& random) {
+  constexpr std::uint64_t max_lengths[] = {1, 1, 8, 100, 100, 2000, 20'000};
+  std::set<Address> changed;
+  for (std::uint64_t left = random() % 40; left != 0; --left) {
+    const std::uint64_t key = random() % 30;
+    const Address actors[] = {ref<Item<1>>(key).address(), ref<Item<1>>(key).address(), ref<Old>(key).address(),
+                              ref<Other>(key).address()};
+    const Address actor = actors[random() % std::size(actors)];
+    const std::uint64_t max_length = max_lengths[random() % std::size(max_lengths)];
+    const std::uint64_t length = random() % max_length;
+    upgrade.send(actor, length);
+    upgrade.run(*upgrade.live);
+    changed.insert(actor);
+    if (actor == actors[0] && length == 0) changed.erase(actor);
+  }
+  upgrade.send(ref<Other>(1).address(), 0);
+  changed.insert(ref<Other>(1).address());
+  return changed;
+}
+
+TEST_CASE("a kept copy migrates only the changed actors, and equals a migration of the whole state") {
+  for (std::uint64_t seed = 1; seed <= 8; ++seed) {
+    INFO("seed ", seed);
+    std::mt19937_64 random(seed);
+    LiveUpgrade upgrade;
+    StateCopy& copy = upgrade.copy;
+    for (int round = 0; round < 8; ++round) {
+      const std::set<Address> changed = change_actors(upgrade, random);
+      SnapshotReader file = upgrade.save();
+      const Digest whole = must(measure_migration(file, upgrade.next, upgrade.genesis)).root;
+      const auto updated =
+          random() % 2 == 0 ? copy.update(file) : copy.update(*upgrade.live, file.header(), file.manifest());
+      REQUIRE(updated);
+      CHECK(copy.copied_actors() == changed.size());
+      Item<2>::migrations = 0;
+      const auto order = static_cast<MigrationOrder>(random() % 2);
+      CHECK(must(migrate_snapshot(copy.snapshot(), upgrade.next, upgrade.genesis, order)).root == whole);
+      CHECK(std::cmp_equal(Item<2>::migrations.load(), std::ranges::count(changed, name_id("item"), &Address::type)));
+      REQUIRE(copy.keep_result());
+    }
+    // The switch hashes each image, and the scrubber also hashes the padding.
+    const auto switched = upgrade.switch_release();
+    for (std::uint64_t key = 0; key < 30; key += 3) upgrade.send(ref<Item<2>>(key).address(), 100 * key);
+    upgrade.run(*switched);
+    Scrubber& scrubber = switched->executor(0).scrubber();
+    scrubber.start(false);
+    for (int step = 0; step < 50; ++step) scrubber.step(0);
+    CHECK(scrubber.corrupt_pages() == 0);
+  }
+}
+
+TEST_CASE_FIXTURE(LiveUpgrade, "small actors are in shared memory once, and leave it after the switch") {
+  std::uint64_t peak_bytes = 0;
+  copy.snapshot().set_memory_check([&](std::uint64_t) {
+    peak_bytes = std::max(peak_bytes, shared_bytes());
+    return Result<void>();
+  });
+  for (const std::uint64_t stride : {1U, 2U}) {
+    for (std::uint64_t key = 0; key < 8000; key += stride) {
+      if (key % 1000 == 998) run(*live);
+      send(ref<Item<1>>(key).address(), 256);
+    }
+    SnapshotReader file = save();
+    REQUIRE(copy.update(file));
+    REQUIRE(migrate_snapshot(copy.snapshot(), next, genesis));
+    std::uint64_t state_bytes = 0;
+    const MemorySnapshot::View view = must(copy.snapshot().view());
+    for (const SnapshotArena& arena : view.arenas) state_bytes += arena.image_bytes;
+    CHECK(std::max(peak_bytes, shared_bytes()) < state_bytes + (4U << 20U));
+    CHECK(must(measure_migration(file, next, genesis)).memory_bytes > state_bytes + (4U << 20U));
+    REQUIRE(copy.keep_result());
+  }
+  const auto switched = switch_release();
+  CHECK(shared_bytes() > 8000 * 2048);
+  switched->executor(0).scrubber().start(false);
+  for (int step = 0; step < 200; ++step) switched->executor(0).scrubber().step(0);
+  CHECK(shared_bytes() == 0);
+}
+
+TEST_CASE_FIXTURE(LiveUpgrade, "an actor that has grown since the trial must pass the memory check") {
+  send(ref<Old>(1).address(), 1);
+  SnapshotReader small = save();
+  REQUIRE(copy.update(small));
+  REQUIRE(migrate_snapshot(copy.snapshot(), next, genesis));
+  REQUIRE(copy.keep_result());
+  copy.snapshot().set_memory_check([](std::uint64_t) -> Result<void> { return fail(ErrorCode::full, "full"); });
+  for (std::uint64_t key = 1; key <= 60; ++key) send(ref<Old>(key).address(), 30'000);
+  SnapshotReader large = save();
+  CHECK(!copy.update(large));
+  CHECK(shared_bytes() < 5U << 20U);
 }
 
 /// Returns a figure of /proc/self/smaps_rollup in MiB.

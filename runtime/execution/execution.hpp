@@ -118,6 +118,9 @@ class Execution {
     bool sparse_buffers = false;   ///< Only the used part of each batch buffer takes memory. Disables huge pages.
   };
 
+  /// Returns the memory that the constructor allocates for batches and rings.
+  [[nodiscard]] static std::uint64_t memory_bytes(const Application& application, const Genesis& genesis,
+                                                  const Options& options);
   /// Checks that the host has enough memory, because the constructor aborts if an allocation fails. The error states
   /// the required amount and the settings to reduce.
   [[nodiscard]] static Result<void> require_capacity(const Application& application, const Genesis& genesis,
@@ -192,9 +195,6 @@ class Execution {
   [[nodiscard]] std::vector<ShardDigests> shard_digests();
 
  private:
-  /// Returns the memory that the constructor allocates for batches and rings.
-  [[nodiscard]] static std::uint64_t memory_bytes(const Application& application, const Genesis& genesis,
-                                                  const Options& options);
   const Application& application_;
   Genesis genesis_;
   Options options_;

@@ -8,46 +8,61 @@
 #include <algorithm>
 #include <cerrno>
 
+#include "base/aligned_buffer.hpp"
 #include "base/error.hpp"
-#include "runtime/execution/execution.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "runtime/memory/growing_buffer.hpp"
 
 namespace lockstep {
 namespace {
 
-constexpr const char* memory_snapshot_name = "the upgrade's in-memory snapshot";
-
 std::unexpected<Error> invalid_memory_snapshot() {
   return fail(ErrorCode::corrupt,
-              fmt::format("{} is incomplete or has the format of another version of lockstep", memory_snapshot_name));
+              fmt::format("{} is incomplete or has the format of another version of lockstep", MemorySnapshot::name));
 }
 
 /// Moves `count` entries from the start of `bytes` to `entries`. Returns false if `bytes` is too short.
 template <class Entry>
-bool take_entries(std::span<const std::byte>& bytes, std::uint64_t count, std::vector<Entry>& entries) {
+bool take_entries(std::span<const std::byte>& bytes, std::uint64_t count, std::span<const Entry>& entries) {
   if (count > bytes.size() / sizeof(Entry)) return false;
-  entries.resize(count);
-  std::ranges::copy(bytes.first(count * sizeof(Entry)), reinterpret_cast<std::byte*>(entries.data()));
-  bytes = bytes.subspan(count * sizeof(Entry));
+  entries = {reinterpret_cast<const Entry*>(bytes.data()), count};
+  bytes = bytes.subspan(entries.size_bytes());
   return true;
 }
 
-bool has_valid_entries(const SnapshotContents& contents) {
+bool has_valid_entries(const MemorySnapshot::View& view) {
   std::uint64_t arenas = 0;
-  for (const SnapshotShard& shard : contents.shards) arenas += std::min(shard.arenas, contents.header.total_bytes);
-  const std::uint64_t end = sizeof(SnapshotHeader) + contents.header.image_bytes;
-  return arenas == contents.arenas.size() && std::ranges::all_of(contents.arenas, [&](const SnapshotArena& arena) {
-           return arena.offset % 16 == 0 && arena.offset <= end && arena.image_bytes - 1 < end - arena.offset;
-         });
+  for (const SnapshotShard& shard : view.shards) arenas += std::min(shard.arenas, view.header.total_bytes);
+  const std::uint64_t end = sizeof(SnapshotHeader) + view.header.image_bytes;
+  const auto is_inside = [&](const SnapshotArena& arena) {
+    return arena.offset % 16 == 0 && arena.offset <= end && arena.image_bytes - 1 < end - arena.offset;
+  };
+  const auto has_room_inside = [&](const PendingArena& pending) {
+    return pending.index < arenas && pending.room_bytes <= end - view.arenas[pending.index].offset;
+  };
+  return arenas == view.arenas.size() && std::ranges::all_of(view.arenas, is_inside) &&
+         std::ranges::all_of(view.pending, has_room_inside);
 }
 
 }  // namespace
 
-Result<MemorySnapshot> MemorySnapshot::create(std::uint64_t reserve_bytes) {
+SnapshotContents MemorySnapshot::View::contents() const {
+  return {header, {manifest.begin(), manifest.end()}, {shards.begin(), shards.end()}, {arenas.begin(), arenas.end()}};
+}
+
+std::uint64_t MemorySnapshot::padded_bytes(std::uint64_t image_bytes) {
+  if (image_bytes >= SharedMemory::min_mapped_bytes) return round_up(image_bytes, SharedMemory::host_page_bytes());
+  return GrowingBuffer::rounded_size(image_bytes);
+}
+
+bool MemorySnapshot::fits(std::uint64_t image_bytes, std::uint64_t offset, std::uint64_t room_bytes) {
+  const bool is_aligned = image_bytes < SharedMemory::min_mapped_bytes || offset % SharedMemory::host_page_bytes() == 0;
+  return is_aligned && padded_bytes(image_bytes) <= room_bytes;
+}
+
+Result<MemorySnapshot> MemorySnapshot::create() {
   MemorySnapshot snapshot{Descriptor(::memfd_create("lockstep-state", MFD_CLOEXEC))};
-  if (!snapshot.file_.is_open()) return system_failure("create", memory_snapshot_name, errno);
-  // Write zeros to fault the pages in now. In a virtual machine, the host provides memory only on first access.
-  const std::vector<std::byte> zeros(std::min<std::uint64_t>(reserve_bytes, 1U << 20U));
-  for (std::uint64_t at = 0; at < reserve_bytes; at += zeros.size()) LOCKSTEP_TRY(snapshot.write_at(at, zeros));
+  if (!snapshot.file_.is_open()) return system_failure("create", name, errno);
   return snapshot;
 }
 
@@ -63,29 +78,15 @@ Result<MemorySnapshot> MemorySnapshot::copy_of(SnapshotReader& source) {
   return snapshot;
 }
 
-Result<void> MemorySnapshot::capture(Execution& execution, const SnapshotHeader& header,
-                                     std::span<const std::byte> manifest) {
-  LOCKSTEP_TRY(begin_update({}));
-  const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(header.genesis, header.genesis_bytes))));
-  SnapshotContents contents{header, {manifest.begin(), manifest.end()}};
-  std::vector<std::vector<SavedTables>> saved;
-  for (std::uint32_t i = 0; i < execution.executors(); ++i) saved.push_back(save_tables(execution.executor(i)));
-  for (std::uint32_t number = 0; number < genesis.shards; ++number) {
-    const std::uint32_t executor = executor_of(number, execution.executors());
-    const SavedTables tables = std::move(saved[executor][number]);
-    Shard& shard = execution.host(executor).shard(number);
-    ShardMemory& memory = shard.memory;
-    memory.digest();
-    contents.shards.push_back({shard.effects, memory.arena_count() + 1, tables.digest});
-    const std::uint64_t tables_offset = LOCKSTEP_TRY(append(tables.image));
-    contents.arenas.push_back({0, 0, 0, tables.image.size(), tables_offset, arena_digest(tables.image)});
-    for (std::uint32_t i = 0; i < memory.arena_count(); ++i) {
-      const Address owner = memory.owner_of(i);
-      const std::uint64_t offset = LOCKSTEP_TRY(append(memory.image(i)));
-      contents.arenas.push_back({owner.type, 0, owner.key, memory.image(i).size(), offset, memory.digest_of(i)});
-    }
+Result<void> MemorySnapshot::require_memory(std::uint64_t bytes) {
+  constexpr std::uint64_t min_checked_bytes = 4U << 20U;
+  if (bytes > checked_bytes_) {
+    const std::uint64_t wanted_bytes = std::max(bytes, min_checked_bytes);
+    if (check_) LOCKSTEP_TRY(check_(wanted_bytes));
+    checked_bytes_ = wanted_bytes;
   }
-  return seal(contents);
+  checked_bytes_ -= bytes;
+  return {};
 }
 
 Result<void> MemorySnapshot::set_position(const JournalPosition& position) {
@@ -98,17 +99,29 @@ Result<void> MemorySnapshot::set_position(const JournalPosition& position) {
 }
 
 Result<SnapshotReader> MemorySnapshot::reader() const {
+  View mapped = LOCKSTEP_TRY(view());
+  if (!mapped.pending.empty()) return invalid_memory_snapshot();
+  SnapshotContents contents = mapped.contents();
+  return SnapshotReader(name, std::move(contents), std::move(mapped.memory));
+}
+
+Result<MemorySnapshot::View> MemorySnapshot::view() const {
   const SnapshotHeader header = LOCKSTEP_TRY(read_header());
-  auto memory = LOCKSTEP_TRY(SharedMemory::map(file_.get(), memory_snapshot_name));
+  auto memory = LOCKSTEP_TRY(SharedMemory::map(file_.get(), name));
   if (memory->bytes().size() != header.total_bytes || header.image_bytes > header.total_bytes - sizeof header)
     return invalid_memory_snapshot();
-  SnapshotContents contents{header};
-  std::span<const std::byte> rest = memory->bytes().subspan(sizeof header + header.image_bytes);
-  if (!take_entries(rest, header.shard_count, contents.shards) ||
-      !take_entries(rest, header.arena_count, contents.arenas) ||
-      !take_entries(rest, header.manifest_bytes, contents.manifest) || !has_valid_entries(contents))
+  View mapped{std::move(memory), header};
+  std::span<const std::byte> rest = mapped.memory->bytes().subspan(sizeof header + header.image_bytes);
+  if (!take_entries(rest, header.shard_count, mapped.shards) ||
+      !take_entries(rest, header.arena_count, mapped.arenas) ||
+      !take_entries(rest, header.manifest_bytes, mapped.manifest) || rest.size() % sizeof(PendingArena) != 0 ||
+      header.flags != (rest.empty() ? 0 : partly_migrated))
     return invalid_memory_snapshot();
-  return SnapshotReader(memory_snapshot_name, std::move(contents), std::move(memory));
+  mapped.header.flags = 0;
+  mapped.pending.resize(rest.size() / sizeof(PendingArena));
+  std::ranges::copy(rest, reinterpret_cast<std::byte*>(mapped.pending.data()));
+  if (!has_valid_entries(mapped)) return invalid_memory_snapshot();
+  return mapped;
 }
 
 Result<void> MemorySnapshot::begin_update(const SnapshotHeader& current) {
@@ -117,38 +130,81 @@ Result<void> MemorySnapshot::begin_update(const SnapshotHeader& current) {
   return write_at(0, object_bytes(SnapshotHeader{}));
 }
 
-Result<std::uint64_t> MemorySnapshot::append(std::span<const std::byte> image) {
-  constexpr std::size_t max_buffered_bytes = 1U << 20U;
+Result<std::uint64_t> MemorySnapshot::allocate(std::uint64_t image_bytes) {
   constexpr std::size_t min_growing_bytes = 1U << 20U;
-  const bool has_own_pages = image.size() >= SharedMemory::min_mapped_bytes;
-  if (has_own_pages || buffer_.size() >= max_buffered_bytes) LOCKSTEP_TRY(flush_page());
-  const std::uint64_t offset = end_ + buffer_.size();
-  if (has_own_pages) {
-    LOCKSTEP_TRY(write_next(image));
-    LOCKSTEP_TRY(flush_page());
-    if (image.size() >= min_growing_bytes) leave_gap(round_up(image.size() / 16, SharedMemory::host_page_bytes()));
-  } else {
-    buffer_.insert(buffer_.end(), image.begin(), image.end());
-  }
+  LOCKSTEP_TRY(require_memory(padded_bytes(image_bytes)));
+  if (image_bytes >= SharedMemory::min_mapped_bytes) end_ = round_up(end_, SharedMemory::host_page_bytes());
+  const std::uint64_t offset = end_;
+  end_ += padded_bytes(image_bytes);
+  if (image_bytes >= min_growing_bytes) end_ += round_up(image_bytes / 16, SharedMemory::host_page_bytes());
   return offset;
 }
 
+Result<void> MemorySnapshot::write(std::uint64_t offset, std::span<const std::byte> bytes) {
+  constexpr std::size_t max_buffered_bytes = 256U << 10U;
+  if (bytes.size() >= SharedMemory::min_mapped_bytes) return write_at(offset, bytes);
+  if (offset != buffer_offset_ + buffer_.size() || buffer_.size() >= max_buffered_bytes) {
+    LOCKSTEP_TRY(flush());
+    buffer_offset_ = offset;
+  }
+  buffer_.insert(buffer_.end(), bytes.begin(), bytes.end());
+  return {};
+}
+
+Result<void> MemorySnapshot::write_zeros(std::uint64_t begin, std::uint64_t end) {
+  static constexpr std::byte zeros[1024] = {};
+  for (; begin < end; begin += sizeof zeros)
+    LOCKSTEP_TRY(write(begin, std::span(zeros, std::min<std::uint64_t>(sizeof zeros, end - begin))));
+  return {};
+}
+
+Result<std::uint64_t> MemorySnapshot::append(std::span<const std::byte> image, std::uint64_t room_bytes) {
+  room_bytes = std::max<std::uint64_t>(room_bytes, image.size());
+  const std::uint64_t offset = LOCKSTEP_TRY(allocate(room_bytes));
+  LOCKSTEP_TRY(write(offset, image));
+  LOCKSTEP_TRY(write_zeros(offset + image.size(), offset + padded_bytes(room_bytes)));
+  return offset;
+}
+
+void MemorySnapshot::discard(std::uint64_t begin, std::uint64_t end) const {
+  constexpr int mode = FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE;
+  begin = round_up(begin, SharedMemory::host_page_bytes());
+  end -= end % SharedMemory::host_page_bytes();
+  // A failure only wastes memory.
+  if (begin < end) ::fallocate(file_.get(), mode, static_cast<off_t>(begin), static_cast<off_t>(end - begin));
+}
+
 Result<void> MemorySnapshot::seal(const SnapshotContents& contents) {
-  LOCKSTEP_TRY(flush_page());
   SnapshotHeader header = contents.header;
-  header.image_bytes = end_ - sizeof header;
-  header.shard_count = static_cast<std::uint32_t>(contents.shards.size());
-  header.arena_count = contents.arenas.size();
-  header.hole_count = 0;
-  header.manifest_bytes = contents.manifest.size();
-  header.manifest_digest = xxh3_64(contents.manifest);
-  LOCKSTEP_TRY(write_next(std::as_bytes(std::span(contents.shards))));
+  LOCKSTEP_TRY(begin_table(header, contents.shards));
   LOCKSTEP_TRY(write_next(std::as_bytes(std::span(contents.arenas))));
-  header.table_bytes = end_ - sizeof header - header.image_bytes;
-  LOCKSTEP_TRY(write_next(contents.manifest));
+  return end_table(header, contents.manifest, {});
+}
+
+Result<void> MemorySnapshot::begin_table(SnapshotHeader& header, std::span<const SnapshotShard> shards) {
+  end_ = round_up(end_, SharedMemory::host_page_bytes());
+  header.image_bytes = end_ - sizeof header;
+  header.shard_count = static_cast<std::uint32_t>(shards.size());
+  header.arena_count = 0;
+  for (const SnapshotShard& shard : shards) header.arena_count += shard.arenas;
+  header.hole_count = 0;
+  header.wakeup_count = 0;
+  header.key_bytes = 0;
+  header.table_bytes = table_bytes_of(header);
+  return write_next(std::as_bytes(shards));
+}
+
+Result<void> MemorySnapshot::end_table(SnapshotHeader header, std::span<const std::byte> manifest,
+                                       std::span<const PendingArena> pending) {
+  LOCKSTEP_ASSERT(end_ == sizeof header + header.image_bytes + header.table_bytes, "each arena must have one entry");
+  header.flags = pending.empty() ? 0 : partly_migrated;
+  header.manifest_bytes = manifest.size();
+  header.manifest_digest = xxh3_64(manifest);
+  LOCKSTEP_TRY(write_next(manifest));
+  LOCKSTEP_TRY(write_next(std::as_bytes(pending)));
+  LOCKSTEP_TRY(flush());
   header.total_bytes = end_;
-  if (::ftruncate(file_.get(), static_cast<off_t>(end_)) != 0)
-    return system_failure("truncate", memory_snapshot_name, errno);
+  if (::ftruncate(file_.get(), static_cast<off_t>(end_)) != 0) return system_failure("truncate", name, errno);
   return write_header(header);
 }
 
@@ -157,7 +213,7 @@ Result<void> MemorySnapshot::seal(const SnapshotContents& contents) {
 Result<SnapshotHeader> MemorySnapshot::read_header() const {
   SnapshotHeader header;
   const ssize_t got = ::pread(file_.get(), &header, sizeof header, 0);
-  if (got < 0) return system_failure("read", memory_snapshot_name, errno);
+  if (got < 0) return system_failure("read", name, errno);
   if (got != sizeof header || header.magic != memory_snapshot_magic || header.checksum != page_checksum(header) ||
       header.version != memory_snapshot_version || header.genesis_bytes > snapshot_genesis_bytes)
     return invalid_memory_snapshot();
@@ -175,27 +231,18 @@ Result<void> MemorySnapshot::write_header(SnapshotHeader header) {
 Result<void> MemorySnapshot::write_at(std::uint64_t offset, std::span<const std::byte> bytes) {
   for (std::size_t done = 0; done < bytes.size();) {
     const ssize_t written = ::pwrite(file_.get(), &bytes[done], bytes.size() - done, static_cast<off_t>(offset + done));
-    if (written < 0 && errno != EINTR) return system_failure("write", memory_snapshot_name, errno);
+    if (written < 0 && errno != EINTR) return system_failure("write", name, errno);
     if (written > 0) done += static_cast<std::size_t>(written);
   }
   return {};
 }
 
 Result<void> MemorySnapshot::write_next(std::span<const std::byte> bytes) {
-  return write_at(std::exchange(end_, end_ + bytes.size()), bytes);
+  return write(std::exchange(end_, end_ + bytes.size()), bytes);
 }
 
-/// Skips `bytes`, and frees any pages that create() has allocated there.
-void MemorySnapshot::leave_gap(std::uint64_t bytes) {
-  constexpr int mode = FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE;
-  ::fallocate(file_.get(), mode, static_cast<off_t>(end_), static_cast<off_t>(bytes));  // A failure only wastes memory.
-  end_ += bytes;
-}
-
-/// Writes the buffer, followed by zeros up to the end of a page.
-Result<void> MemorySnapshot::flush_page() {
-  buffer_.resize(round_up(end_ + buffer_.size(), SharedMemory::host_page_bytes()) - end_);
-  LOCKSTEP_TRY(write_next(buffer_));
+Result<void> MemorySnapshot::flush() {
+  LOCKSTEP_TRY(write_at(buffer_offset_, buffer_));
   buffer_.clear();
   return {};
 }

@@ -58,4 +58,23 @@ TEST_CASE("a memory snapshot matches its golden file") {
   }
 }
 
+TEST_CASE("a partly migrated snapshot matches its golden file, and cannot be loaded") {
+  if (SharedMemory::host_page_bytes() != 4096) return report_skip("the host's pages are not 4 KiB");
+  MemorySnapshot snapshot = example_snapshot();
+  SnapshotContents contents = snapshot.view().value().contents();
+  const auto seal_with = [&](const PendingArena& pending) {
+    REQUIRE(snapshot.begin_update(contents.header));
+    REQUIRE(snapshot.begin_table(contents.header, contents.shards));
+    for (const SnapshotArena& arena : contents.arenas) REQUIRE(snapshot.add_entry(arena));
+    REQUIRE(snapshot.end_table(contents.header, contents.manifest, {&pending, 1}));
+    return snapshot.view();
+  };
+  CHECK(!seal_with({3, 64}));
+  CHECK(!seal_with({1, 1 << 20}));
+  const MemorySnapshot::View view = seal_with({1, 64}).value();
+  CHECK(view.pending.at(0).room_bytes == 64);
+  CHECK(dump(view.memory->bytes()) == golden("runtime/upgrade/golden/partly_migrated.hex", view.memory->bytes()));
+  CHECK(!snapshot.reader());
+}
+
 }  // namespace lockstep::memory_snapshot_test

@@ -5,12 +5,12 @@
 #include <sys/mman.h>
 
 #include <algorithm>
-#include <atomic>
 #include <cstring>
 #include <map>
 #include <mutex>
 #include <optional>
 #include <thread>
+#include <utility>
 
 #include "actors/src/links/link_trailer.hpp"
 #include "actors/src/messages/calls.hpp"
@@ -47,6 +47,11 @@ class ActorMigrator final : private ArenaOwner {
   /// has removed the actor type. Fails if a stored timer, call or deferred message has no handler. The migrator is
   /// unusable after an error.
   [[nodiscard]] Result<std::span<const std::byte>> migrate(SnapshotArena& entry, std::span<std::byte> image);
+  /// Returns true if migrate() builds the arena anew, in a buffer that keeps its memory.
+  [[nodiscard]] bool rebuilds(const SnapshotArena& entry) const {
+    const auto type = types_.find(entry.actor_type);
+    return type != types_.end() && type->second.conversions.has_value();
+  }
 
  private:
   struct OldActorType {
@@ -295,14 +300,18 @@ Digest root_of_contents(const SnapshotContents& contents) {
   return state_root(xxh3_128(std::as_bytes(std::span(contents.header.genesis, contents.header.genesis_bytes))), shards);
 }
 
-Result<CheckedMigration> check_migration(const SnapshotReader& snapshot, const SnapshotContents& contents,
+Result<void> check_actor_hashes(const std::string& path, const SnapshotContents& contents) {
+  if (root_of_contents(contents) == contents.header.root) return {};
+  return fail(ErrorCode::corrupt, path + ": the hashes of the actors do not match the state hash");
+}
+
+Result<CheckedMigration> check_migration(const std::string& path, const SnapshotContents& contents,
                                          const Application& application, const Genesis& genesis) {
   LOCKSTEP_ASSERT(genesis.application == application.digest(), "the new genesis must name the new application");
-  if (root_of_contents(contents) != contents.header.root)
-    return fail(ErrorCode::corrupt, snapshot.path() + ": the hashes of the actors do not match the state hash");
-  auto old = Manifest::decode(snapshot.manifest());
-  if (!old) return fail(ErrorCode::incompatible, fmt::format("{}: {}", snapshot.path(), old.error()));
-  const Genesis old_genesis = LOCKSTEP_TRY(decode_genesis(snapshot.genesis()));
+  auto old = Manifest::decode(contents.manifest);
+  if (!old) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, old.error()));
+  const Genesis old_genesis =
+      LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(contents.header.genesis, contents.header.genesis_bytes))));
   LOCKSTEP_ASSERT(genesis.hash_secret == old_genesis.hash_secret, "an upgrade must keep the hash secret");
   UpgradePlan plan = plan_upgrade(*old, old_genesis, application, genesis, old_genesis.history);
   if (plan.is_compatible()) return CheckedMigration{std::move(*old), std::move(plan)};
@@ -311,17 +320,11 @@ Result<CheckedMigration> check_migration(const SnapshotReader& snapshot, const S
   return fail(ErrorCode::incompatible, text);
 }
 
-/// Computes the digests of the shards' tables again, because another execution version may have written them.
-Result<void> rehash_tables(SnapshotReader& snapshot, SnapshotContents& contents) {
-  std::vector<std::byte> image;
-  std::size_t first_arena = 0;
-  for (SnapshotShard& shard : contents.shards) {
-    LOCKSTEP_TRY(snapshot.read_verified_image(contents.arenas[first_arena], image));
-    const std::optional<TablesView> tables = TablesView::of(image);
-    if (!tables) return fail(ErrorCode::corrupt, snapshot.path() + ": the tables of a shard are malformed");
-    shard.tables_digest = digest_of_tables(*tables);
-    first_arena += shard.arenas;
-  }
+/// Computes the digest of a shard's tables again, because another execution version may have written them.
+Result<void> rehash_tables(const std::string& path, std::span<const std::byte> image, SnapshotShard& shard) {
+  const std::optional<TablesView> tables = TablesView::of(image);
+  if (!tables) return fail(ErrorCode::corrupt, path + ": the tables of a shard are malformed");
+  shard.tables_digest = digest_of_tables(*tables);
   return {};
 }
 
@@ -350,16 +353,146 @@ Result<void> finish_contents(SnapshotContents& contents, const Application& appl
   return {};
 }
 
-/// Replaces the image of `old_bytes` at `offset` by `migrated`, if the image has its own pages and the result fits
-/// before offset `limit`. Reusing those pages is much faster than freeing them and allocating others.
-bool overwrite_image(const SharedMemory& memory, std::uint64_t offset, std::uint64_t old_bytes, std::uint64_t limit,
-                     std::span<const std::byte> migrated) {
-  const std::uint64_t end = offset + round_up(migrated.size(), SharedMemory::host_page_bytes());
-  if (old_bytes < SharedMemory::min_mapped_bytes || migrated.empty() || end > limit) return false;
-  std::memcpy(&memory.bytes()[offset], migrated.data(), migrated.size());
-  std::memset(&memory.bytes()[offset + migrated.size()], 0, end - offset - migrated.size());
-  memory.discard(end, offset + old_bytes);
-  return true;
+/// Migrates the arenas of a snapshot file one at a time, and updates their entries in `contents`. Returns the plan.
+Result<UpgradePlan> migrate_saved_arenas(SnapshotReader& old, SnapshotContents& contents,
+                                         const Application& application, const Genesis& genesis, SnapshotWriter* out,
+                                         const MigrationProgress& progress) {
+  LOCKSTEP_TRY(check_actor_hashes(old.path(), contents));
+  const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old.path(), contents, application, genesis));
+  ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
+  std::uint64_t total_bytes = 0;
+  for (const SnapshotArena& arena : contents.arenas) total_bytes += arena.image_bytes;
+  std::vector<std::byte> image;
+  image.reserve(std::ranges::max(contents.arenas, {}, &SnapshotArena::image_bytes).image_bytes);
+  auto entry = contents.arenas.begin();
+  for (SnapshotShard& shard : contents.shards) {
+    for (std::uint64_t i = 0; i < shard.arenas; ++i, ++entry) {
+      if (progress) progress(entry->offset - sizeof(SnapshotHeader), total_bytes);
+      LOCKSTEP_TRY(old.read_verified_image(*entry, image));
+      if (i == 0) LOCKSTEP_TRY(rehash_tables(old.path(), image, shard));
+      const auto migrated = LOCKSTEP_TRY(migrator.migrate(*entry, image));
+      if (out == nullptr || migrated.empty()) continue;
+      if (i == 0) out->begin_shard(shard.effects, shard.tables_digest);
+      out->begin_arena(entry->actor_type, entry->actor_key, migrated.size());
+      LOCKSTEP_TRY(out->add_pages(migrated));
+    }
+  }
+  return checked.plan;
+}
+
+/// Lists all arenas as pending. One that has its own pages may grow up to the next.
+std::vector<PendingArena> all_pending(const SnapshotContents& contents) {
+  std::vector<std::uint64_t> boundaries;
+  for (const SnapshotArena& arena : contents.arenas) boundaries.push_back(arena.offset);
+  boundaries.push_back(sizeof(SnapshotHeader) + contents.header.image_bytes);
+  std::ranges::sort(boundaries);
+  std::vector<PendingArena> pending;
+  for (const SnapshotArena& arena : contents.arenas) {
+    const bool has_own_pages = arena.image_bytes >= SharedMemory::min_mapped_bytes;
+    pending.push_back(
+        {pending.size(), has_own_pages ? *std::ranges::upper_bound(boundaries, arena.offset) - arena.offset : 0});
+  }
+  return pending;
+}
+
+/// Migrates the pending arenas of an in-memory snapshot. Several threads may call run() at once.
+///
+/// A result replaces its image if it has room, because reusing pages is much faster than allocating others. Small
+/// images without room share their pages, so they all move, and their pages are freed a megabyte at a time.
+class InPlaceMigration {
+ public:
+  /// `moves_small_images` is false if no image will change its size.
+  InPlaceMigration(MemorySnapshot& snapshot, const MemorySnapshot::View& view, std::span<SnapshotArena> arenas,
+                   bool moves_small_images)
+      : snapshot_(snapshot),
+        view_(view),
+        arenas_(arenas),
+        moves_small_images_(moves_small_images),
+        left_(view.pending) {}
+
+  Result<void> run(ActorMigrator& migrator) {
+    Result<void> result = migrate_groups(migrator);
+    const std::lock_guard lock(mutex_);
+    left_ = {};  // An error stops the other threads.
+    return result;
+  }
+
+ private:
+  Result<void> migrate_groups(ActorMigrator& migrator) {
+    std::uint64_t scratch_bytes = 0;
+    for (auto group = take_group(); !group.empty(); group = take_group()) {
+      std::vector<SnapshotArena> moved;
+      for (const PendingArena& pending : group) {
+        SnapshotArena& entry = arenas_[pending.index];
+        const SnapshotArena old = entry;
+        if (old.image_bytes > scratch_bytes && migrator.rebuilds(old)) {
+          LOCKSTEP_TRY(require_memory(old.image_bytes - scratch_bytes));
+          scratch_bytes = old.image_bytes;
+        }
+        const auto migrated = LOCKSTEP_TRY(migrator.migrate(entry, view_.image(old)));
+        entry.offset = LOCKSTEP_TRY(store(migrated, old, pending.room_bytes));
+        if (entry.offset != old.offset) moved.push_back(old);
+      }
+      discard(moved);
+    }
+    return {};
+  }
+
+  std::span<const PendingArena> take_group() {
+    constexpr std::uint64_t group_bytes = 1U << 20U;
+    const std::lock_guard lock(mutex_);
+    std::size_t count = 0;
+    for (std::uint64_t bytes = 0; bytes < group_bytes && count < left_.size(); ++count)
+      bytes += arenas_[left_[count].index].image_bytes;
+    return std::exchange(left_, left_.subspan(count)).first(count);
+  }
+
+  Result<void> require_memory(std::uint64_t bytes) {
+    const std::lock_guard lock(mutex_);
+    return snapshot_.require_memory(bytes);
+  }
+
+  /// Stores the result for the image `old`, and returns its offset. Returns 0 for a removed actor.
+  Result<std::uint64_t> store(std::span<const std::byte> migrated, const SnapshotArena& old, std::uint64_t room_bytes) {
+    if (migrated.empty()) return 0;
+    std::byte* const place = view_.image(old).data();
+    if (migrated.data() == place && (room_bytes != 0 || !moves_small_images_)) return old.offset;
+    if (MemorySnapshot::fits(migrated.size(), old.offset, room_bytes)) {
+      const std::uint64_t padded_bytes = MemorySnapshot::padded_bytes(migrated.size());
+      if (padded_bytes > old.image_bytes) LOCKSTEP_TRY(require_memory(padded_bytes - old.image_bytes));
+      std::memcpy(place, migrated.data(), migrated.size());
+      std::memset(place + migrated.size(), 0, padded_bytes - migrated.size());
+      snapshot_.discard(old.offset + padded_bytes, old.offset + old.image_bytes);
+      return old.offset;
+    }
+    snapshot_.discard(old.offset, old.offset + room_bytes);
+    const std::lock_guard lock(mutex_);
+    return snapshot_.append(migrated, old.image_bytes);  // The node may copy the actor to that place again.
+  }
+
+  /// Frees the pages of each run of adjacent images.
+  void discard(std::vector<SnapshotArena>& images) const {
+    std::ranges::sort(images, {}, &SnapshotArena::offset);
+    for (std::size_t first = 0, last = 0; last < images.size(); ++last) {
+      const SnapshotArena& image = images[last];
+      const std::uint64_t padded_end = image.offset + MemorySnapshot::padded_bytes(image.image_bytes);
+      if (last + 1 < images.size() && images[last + 1].offset <= padded_end) continue;
+      snapshot_.discard(images[first].offset, image.offset + image.image_bytes);
+      first = last + 1;
+    }
+  }
+
+  MemorySnapshot& snapshot_;
+  const MemorySnapshot::View& view_;
+  std::span<SnapshotArena> arenas_;
+  bool moves_small_images_;
+  std::mutex mutex_;  // Guards snapshot_ and left_.
+  std::span<const PendingArena> left_;
+};
+
+std::size_t migration_threads(std::uint64_t image_bytes) {
+  constexpr std::uint64_t min_bytes_per_thread = 4U << 20U;
+  return std::min<std::uint64_t>(host_limits().cores, 1 + image_bytes / min_bytes_per_thread);
 }
 
 /// Runs `work` on `count` threads, including this one, and returns the first error.
@@ -397,65 +530,80 @@ UpgradePlan plan_upgrade(const Manifest& old, const Limits& old_limits, const Ap
 Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& application, const Genesis& genesis,
                                         SnapshotWriter* out, const MigrationProgress& progress) {
   SnapshotContents contents = old.contents();
-  const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old, contents, application, genesis));
-  LOCKSTEP_TRY(rehash_tables(old, contents));
-  ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
-  std::vector<std::byte> image;
-  std::uint64_t total_bytes = 0;
-  for (const SnapshotArena& arena : contents.arenas) total_bytes += arena.image_bytes;
-  auto entry = contents.arenas.begin();
-  for (const SnapshotShard& shard : contents.shards) {
-    if (out != nullptr) out->begin_shard(shard.effects, shard.tables_digest);
-    for (std::uint64_t i = 0; i < shard.arenas; ++i, ++entry) {
-      if (progress) progress(entry->offset - sizeof(SnapshotHeader), total_bytes);
-      LOCKSTEP_TRY(old.read_verified_image(*entry, image));
-      const auto migrated = LOCKSTEP_TRY(migrator.migrate(*entry, image));
-      if (out == nullptr || migrated.empty()) continue;
-      out->begin_arena(entry->actor_type, entry->actor_key, migrated.size());
-      LOCKSTEP_TRY(out->add_pages(migrated));
-    }
-  }
+  LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, out, progress));
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));
   return contents.header;
 }
 
 Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
-                                        const Genesis& genesis) {
-  constexpr std::uint64_t min_bytes_per_thread = 4U << 20U;
-  SnapshotReader old = LOCKSTEP_TRY(snapshot.reader());
-  SnapshotContents contents = old.contents();
-  const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old, contents, application, genesis));
-  LOCKSTEP_TRY(rehash_tables(old, contents));
+                                        const Genesis& genesis, MigrationOrder order) {
+  MemorySnapshot::View view = LOCKSTEP_TRY(snapshot.view());
+  LOCKSTEP_TRY(snapshot.require_memory(view.arenas.size_bytes()));
+  SnapshotContents contents = view.contents();
+  if (view.pending.empty()) {
+    LOCKSTEP_TRY(check_actor_hashes(MemorySnapshot::name, contents));  // Otherwise StateCopy has checked them.
+    view.pending = all_pending(contents);
+  }
+  if (order == MigrationOrder::backward) std::ranges::reverse(view.pending);
+  const CheckedMigration checked = LOCKSTEP_TRY(check_migration(MemorySnapshot::name, contents, application, genesis));
+  std::size_t first_arena = 0;
+  for (SnapshotShard& shard : contents.shards) {
+    LOCKSTEP_TRY(rehash_tables(MemorySnapshot::name, view.image(contents.arenas[first_arena]), shard));
+    first_arena += shard.arenas;
+  }
+  std::uint64_t pending_bytes = 0;
+  for (const PendingArena& pending : view.pending) pending_bytes += contents.arenas[pending.index].image_bytes;
+
   LOCKSTEP_TRY(snapshot.begin_update(contents.header));
-  std::vector<std::uint64_t> boundaries{sizeof(SnapshotHeader) + contents.header.image_bytes};
-  for (const SnapshotArena& arena : contents.arenas) boundaries.push_back(arena.offset);
-  std::ranges::sort(boundaries);
-  std::atomic<std::size_t> next = 0;  // Relaxed: it only divides the arenas among the threads.
-  std::mutex appending;
-  const auto migrate_arenas = [&]() -> Result<void> {
+  InPlaceMigration migration(snapshot, view, contents.arenas, !checked.plan.migrated_actors.empty());
+  LOCKSTEP_TRY(run_on_threads(migration_threads(pending_bytes), [&] {
     ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
-    for (std::size_t i = 0; (i = next.fetch_add(1, std::memory_order_relaxed)) < contents.arenas.size();) {
-      SnapshotArena& entry = contents.arenas[i];
-      const std::span<std::byte> image = old.memory()->bytes().subspan(entry.offset, entry.image_bytes);
-      const auto migrated = LOCKSTEP_TRY(migrator.migrate(entry, image));
-      if (migrated.data() == image.data()) continue;
-      const std::uint64_t limit = *std::ranges::upper_bound(boundaries, entry.offset);
-      if (overwrite_image(*old.memory(), entry.offset, image.size(), limit, migrated)) continue;
-      old.memory()->discard(entry.offset, entry.offset + image.size());
-      const std::lock_guard lock(appending);
-      entry.offset = LOCKSTEP_TRY(snapshot.append(migrated));
-    }
-    return {};
-  };
-  const std::uint64_t cores = host_limits().cores;
-  LOCKSTEP_TRY(run_on_threads(std::min(cores, 1 + contents.header.image_bytes / min_bytes_per_thread), [&] {
-    Result<void> result = migrate_arenas();
-    if (!result) next.store(contents.arenas.size(), std::memory_order_relaxed);
-    return result;
+    return migration.run(migrator);
   }));
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));
   LOCKSTEP_TRY(snapshot.seal(contents));
   return contents.header;
+}
+
+Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Application& application,
+                                            const Genesis& genesis) {
+  SnapshotContents contents = old.contents();
+  const UpgradePlan plan = LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, nullptr, {}));
+  const std::uint64_t memory_bytes =
+      migration_memory_bytes(old.arenas(), contents.arenas, application, plan.migrated_actors);
+  LOCKSTEP_TRY(finish_contents(contents, application, genesis));
+  return MeasuredMigration{contents.header.root, memory_bytes};
+}
+
+std::uint64_t migration_memory_bytes(std::span<const SnapshotArena> before, std::span<const SnapshotArena> after,
+                                     const Application& application, std::span<const std::string> rebuilt_types) {
+  // An arena has entries in the StateCopy, in its snapshot, in the migration, and in a snapshot file's reader and
+  // writer.
+  constexpr std::uint64_t entry_bytes = 320;
+  constexpr std::uint64_t index_entry_bytes = 192;
+  constexpr std::uint64_t thread_bytes = 4U << 20U;  // For a group of moved images, and a partly used huge page.
+  std::vector<std::uint32_t> rebuilt_ids;
+  for (const std::string& name : rebuilt_types) rebuilt_ids.push_back(name_id(name));
+  std::uint64_t bytes = 0;
+  std::vector<std::uint64_t> rebuilt_sizes;
+  for (std::size_t i = 0; i < before.size(); ++i) {
+    const std::uint64_t image_bytes =
+        MemorySnapshot::padded_bytes(std::max(before[i].image_bytes, after[i].image_bytes));
+    bytes += image_bytes + entry_bytes;
+    if (before[i].actor_type == 0) bytes += 3 * image_bytes;  // A trial also reads and loads the tables.
+    if (std::ranges::count(rebuilt_ids, before[i].actor_type) != 0) rebuilt_sizes.push_back(image_bytes);
+    const ActorType* const type = application.actor(before[i].actor_type);
+    if (type == nullptr) continue;
+    // The new release builds its indexes once the old image has been freed.
+    const std::uint64_t index_bytes = index_entry_bytes * (type->indexes.size() + (type->is_listable ? 1 : 0));
+    bytes += index_bytes - std::min(index_bytes, before[i].image_bytes);
+  }
+  // Each thread keeps the memory of the largest actor that it has rebuilt.
+  const std::size_t threads = migration_threads(bytes);
+  std::vector<std::uint64_t> largest(threads);
+  std::ranges::partial_sort_copy(rebuilt_sizes, largest, std::greater());
+  for (const std::uint64_t size : largest) bytes += size + thread_bytes;
+  return bytes + bytes / 64;  // Adds the page tables, and the pages that two groups share.
 }
 
 Result<void> require_same_migration(const Digest& first_root, const Digest& second_root) {

@@ -26,10 +26,29 @@ using MigrationProgress = std::function<void(std::uint64_t read_bytes, std::uint
                                                       const Genesis& genesis, SnapshotWriter* out,
                                                       const MigrationProgress& progress = {});
 
-/// Like the overload above, but migrates an in-memory snapshot in place, on several threads if the state is large. An
-/// unchanged actor is neither copied nor hashed. The snapshot is unusable after an error.
+/// The order in which actors are migrated. Only a faulty hook, which keeps data between actors, can tell.
+enum class MigrationOrder { forward, backward };
+
+/// Like the overload above, but migrates an in-memory snapshot in place, on several threads if there is much to do. If
+/// the snapshot is partly migrated, reads only its pending arenas. The snapshot is unusable after an error.
 [[nodiscard]] Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
-                                                      const Genesis& genesis);
+                                                      const Genesis& genesis,
+                                                      MigrationOrder order = MigrationOrder::forward);
+
+struct MeasuredMigration {
+  Digest root;
+  std::uint64_t memory_bytes = 0;  ///< See migration_memory_bytes().
+};
+
+/// Migrates a snapshot file without keeping the result. Holds the old and the new image of one actor at a time.
+[[nodiscard]] Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Application& application,
+                                                          const Genesis& genesis);
+
+/// Returns the most memory that a StateCopy and its migration take together. `before` and `after` list the same arenas,
+/// with their old and their new sizes. `rebuilt_types` names the actor types that the migration converts.
+[[nodiscard]] std::uint64_t migration_memory_bytes(std::span<const SnapshotArena> before,
+                                                   std::span<const SnapshotArena> after, const Application& application,
+                                                   std::span<const std::string> rebuilt_types);
 
 /// Fails with ErrorCode::incompatible unless two migrations of one snapshot gave the same state hash.
 [[nodiscard]] Result<void> require_same_migration(const Digest& first_root, const Digest& second_root);

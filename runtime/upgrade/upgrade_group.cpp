@@ -11,7 +11,7 @@ namespace {
 constexpr std::size_t upgrade_text_bytes = 32U << 10U;
 
 bool carries_record(UpgradeStep step) {
-  return step == UpgradeStep::rehearsed || step == UpgradeStep::migrated;
+  return step == UpgradeStep::rehearsed || step == UpgradeStep::caught_up || step == UpgradeStep::migrated;
 }
 
 }  // namespace
@@ -36,7 +36,7 @@ Result<UpgradeMessage> decode_upgrade_message(std::span<const std::byte> bytes) 
   if (bytes.size() < sizeof header) return fail(ErrorCode::corrupt, "an upgrade message is shorter than its header");
   std::memcpy(&header, bytes.data(), sizeof header);
   if (header.version != UpgradeMessageHeader{}.version || header.step < UpgradeStep::rehearse ||
-      header.step > UpgradeStep::fenced)
+      header.step > UpgradeStep::caught_up)
     return fail(ErrorCode::corrupt, "an upgrade message has an unknown version or kind");
   const auto payload = bytes.subspan(sizeof header);
   if (carries_record(header.step))

@@ -27,6 +27,9 @@ enum class UpgradeStep : std::uint32_t {
   failed = 6,           ///< The payload is the text of the error.
   snapshot_needed = 7,  ///< A new member asks for a snapshot, because its release cannot replay the oldest batches.
   fenced = 8,           ///< The member has no state to migrate, but has the executable of the next release.
+  // An order and its report, between `rehearse` and `migrate`.
+  catch_up = 9,    ///< Migrate the actors that have changed since the trial, while the cluster still accepts writes.
+  caught_up = 10,  ///< Like `rehearsed`, with the expected pause.
 };
 
 struct UpgradeMessageHeader {
@@ -47,7 +50,9 @@ struct UpgradeMessage {
   UpgradeMessageHeader header = {};
   UpgradeRecord record = {};  ///< A `failed` report uses only `reason`.
 
-  [[nodiscard]] bool is_order() const { return header.step <= UpgradeStep::cancel; }
+  [[nodiscard]] bool is_order() const {
+    return header.step <= UpgradeStep::cancel || header.step == UpgradeStep::catch_up;
+  }
 };
 
 /// Builds the message that tells the leader that an upgrade step failed, and why.

@@ -3,9 +3,14 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <utility>
+
 #include "base/text.hpp"
 #include "replay/core/releases.hpp"
-#include "replay/core/replay_start.hpp"
+#include "runtime/execution/execution.hpp"
+#include "runtime/executor/snapshot_load.hpp"
+#include "runtime/upgrade/state_copy.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/config/thread_layout.hpp"
 #include "server/host/memory_monitor.hpp"
@@ -15,11 +20,13 @@ namespace {
 
 /// An upgrade pauses writes. These are estimates for the parts of that pause that a trial migration cannot measure.
 constexpr std::uint64_t copied_bytes_per_ms = 2'000'000;
+constexpr std::uint64_t loaded_bytes_per_ms = 4'000'000;
+constexpr std::uint64_t loaded_entries_per_ms = 2000;  // Actors, and their entries in indexes.
 constexpr std::uint64_t restart_ms = 150;
 
-std::uint64_t image_bytes_of(const SnapshotReader& snapshot) {
+std::uint64_t image_bytes_of(std::span<const SnapshotArena> arenas) {
   std::uint64_t bytes = 0;
-  for (const SnapshotArena& arena : snapshot.arenas()) bytes += arena.image_bytes;
+  for (const SnapshotArena& arena : arenas) bytes += arena.image_bytes;
   return bytes;
 }
 
@@ -29,27 +36,37 @@ struct PlannedUpgrade {
 };
 
 Result<PlannedUpgrade> describe_upgrade(const Application& application, const NodeConfig& config,
-                                        const MigrationTask& task, const SnapshotReader& old,
-                                        std::uint64_t frozen_batch) {
+                                        const MigrationTask& task, const SnapshotHeader& header,
+                                        std::span<const std::byte> old_manifest) {
+  const std::uint64_t frozen_batch = task.is_final() ? header.index : 0;
   UpgradeRecord record{.new_build = own_build_bytes()};
-  record.from = LOCKSTEP_TRY(decode_genesis(old.genesis()));
+  record.from = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(header.genesis, header.genesis_bytes))));
   record.to = LOCKSTEP_TRY(next_release(record.from, limits_for_upgrade(config, record.from), application.digest(),
                                         application.release(), frozen_batch));
   LOCKSTEP_TRY(check_genesis(config, record.to));
-  const auto manifest = Manifest::decode(old.manifest());
-  if (!manifest) return fail(ErrorCode::corrupt, fmt::format("{}: {}", old.path(), manifest.error()));
+  const auto manifest = Manifest::decode(old_manifest);
+  if (!manifest)
+    return fail(ErrorCode::corrupt,
+                fmt::format("cannot read the manifest of the running release: {}", manifest.error()));
   const UpgradePlan plan = plan_upgrade(*manifest, record.from, application, record.to, record.from.history);
   if (task.release <= record.from.release) record.to.executable = task.release;
-  if (task.records_history) record.to.history = plan.history;
+  if (!task.is_from_old_node) record.to.history = plan.history;
+  if (!task.is_final()) record.reason = plan.text();
   return PlannedUpgrade{record, plan};
 }
 
 /// Migrates `state`, and checks that the disk can hold the first snapshot of the new release. Returns the root hash of
 /// the migrated state.
 Result<Digest> migrate_if_storable(const Application& application, const NodeConfig& config, Disk& disk,
-                                   MemorySnapshot& state, const Genesis& genesis) {
-  const SnapshotHeader header = LOCKSTEP_TRY(migrate_snapshot(state, application, genesis));
-  const std::uint64_t needed = image_bytes_of(LOCKSTEP_TRY(state.reader())) + config.segment_bytes;
+                                   const MigrationTask& task, const Genesis& genesis) {
+  task.state->set_memory_check([read_memory = config.read_memory, reserved = task.reserved_bytes](std::uint64_t bytes) {
+    return MemoryBudget{read_memory(), reserved}.require(bytes, "the next part of the migration");
+  });
+  // measure_migration() has gone forward, so the roots differ if a hook keeps data from one actor to the next.
+  const SnapshotHeader header =
+      LOCKSTEP_TRY(migrate_snapshot(*task.state, application, genesis, MigrationOrder::backward));
+  const MemorySnapshot::View migrated = LOCKSTEP_TRY(task.state->view());
+  const std::uint64_t needed = image_bytes_of(migrated.arenas) + header.table_bytes + config.segment_bytes;
   if (const std::uint64_t available = disk.available_bytes(config.data); available < needed)
     return fail(
         ErrorCode::full,
@@ -58,25 +75,92 @@ Result<Digest> migrate_if_storable(const Application& application, const NodeCon
   return header.root;
 }
 
-/// Checks that the migration fits beside the running node. It needs a copy of the state, a second one if it converts
-/// actors, and the batch buffers of the new release.
-Result<void> require_memory_for(const UpgradePlan& plan, const NodeConfig& config, const MigrationTask& task,
-                                std::uint64_t state_bytes) {
-  const std::uint64_t copies = plan.migrated_actors.empty() ? 1 : 2;
-  const std::uint64_t buffer_bytes = std::uint64_t{config.batch_buffers} * config.max_batch_bytes;
-  const MemoryBudget budget{config.read_memory(), task.reserved_bytes};
-  return budget.require(copies * state_bytes + buffer_bytes, "the upgrade");
+Execution::Options trial_options(const NodeConfig& config) {
+  return {.executors = ThreadLayout(config).executors(),
+          .buffers = config.batch_buffers,
+          .max_batch_bytes = config.max_batch_bytes};
 }
 
-/// Does a trial run of an upgrade: checks the configuration, and measures how long migrating and loading the state
-/// take.
-Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConfig config, Disk& disk, Clock& clock,
-                                        const MigrationTask& task) {
-  const std::string& path = task.snapshot_path;
-  auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
+/// Checks that the new release can start, and that its limits admit the sessions and stored replies of `state`.
+Result<void> load_tables_of(MemorySnapshot::View state, const Application& application, const NodeConfig& config,
+                            const Genesis& genesis) {
+  SnapshotContents tables{state.header};
+  std::size_t first_arena = 0;
+  for (const SnapshotShard& shard : state.shards) {
+    tables.shards.push_back({shard.effects, 1, shard.tables_digest});
+    tables.arenas.push_back(state.arenas[first_arena]);
+    first_arena += shard.arenas;
+  }
+  SnapshotReader reader(MemorySnapshot::name, std::move(tables), std::move(state.memory));
+  Execution::Options options = trial_options(config);
+  options.last_index = state.header.index;
+  LOCKSTEP_TRY(Execution::require_capacity(application, genesis, options));
+  Execution execution(application, genesis, options);
+  return load_snapshot(reader, execution.all_executors());
+}
+
+/// Estimates how long the switch to the new release takes.
+std::uint64_t switch_ms(std::span<const SnapshotArena> arenas, const Application& application,
+                        const NodeConfig& config) {
+  std::uint64_t entries = 0;
+  for (const SnapshotArena& arena : arenas)
+    if (const ActorType* const type = application.actor(arena.actor_type))
+      entries += 1 + type->indexes.size() + (type->is_listable ? 1 : 0);
+  return restart_ms + entries / loaded_entries_per_ms + image_bytes_of(arenas) / loaded_bytes_per_ms +
+         (config.cluster_node != 0 ? 2 * config.election_ms : 0);
+}
+
+/// Migrates the copy of the state. Before the pause, also reports how long a pause with the same work would take.
+Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig config, Disk& disk, Clock& clock,
+                                    const MigrationTask& task) {
+  const std::int64_t began_ns = clock.steady_ns();
+  MemorySnapshot::View view = LOCKSTEP_TRY(task.state->view());
+  auto [record, plan] = LOCKSTEP_TRY(describe_upgrade(application, config, task, view.header, view.manifest));
+  std::uint64_t copied_bytes = view.pending.empty() ? image_bytes_of(view.arenas) : 0;
+  for (const PendingArena& pending : view.pending) copied_bytes += view.arenas[pending.index].image_bytes;
+  view.memory.reset();
+  record.new_root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, task, record.to));
+  if (task.is_final()) {
+    record.old_root = view.header.root;
+    return UpgradeMessage{{.step = UpgradeStep::migrated}, record};
+  }
+  if (plan.migrated_actors.empty()) record.new_root = {};
   config.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
-  auto [record, plan] = LOCKSTEP_TRY(describe_upgrade(application, config, task, old, 0));
-  record.reason = plan.text();
+  derive_sizes(config, record.to, application.schema().size());
+  view = LOCKSTEP_TRY(task.state->view());
+  std::uint64_t pause_ms = copied_bytes / copied_bytes_per_ms + switch_ms(view.arenas, application, config);
+  LOCKSTEP_TRY(load_tables_of(std::move(view), application, config, record.to));
+  pause_ms += static_cast<std::uint64_t>(clock.steady_ns() - began_ns) / 1'000'000;
+  return UpgradeMessage{{.step = UpgradeStep::rehearsed, .pause_ms = static_cast<std::uint32_t>(pause_ms)}, record};
+}
+
+/// Checks that the upgrade fits beside the running node. Only a migration can tell the sizes of converted actors.
+/// Returns the root hash of that migration, or zeros if the upgrade converts no actor.
+Result<Digest> require_memory_for(const PlannedUpgrade& upgrade, const Application& application, NodeConfig config,
+                                  const MigrationTask& task, SnapshotReader& old) {
+  constexpr std::uint64_t process_bytes = 16U << 20U;
+  config.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
+  derive_sizes(config, upgrade.record.to, application.schema().size());
+  const std::uint64_t fixed_bytes =
+      process_bytes + Execution::memory_bytes(application, upgrade.record.to, trial_options(config));
+  const MemoryBudget budget{config.read_memory(), task.reserved_bytes};
+  const auto& rebuilt_types = upgrade.plan.migrated_actors;
+  MeasuredMigration measured{{}, migration_memory_bytes(old.arenas(), old.arenas(), application, rebuilt_types)};
+  const std::uint64_t largest_bytes = std::ranges::max(old.arenas(), {}, &SnapshotArena::image_bytes).image_bytes;
+  const std::uint64_t measuring_bytes = std::min(measured.memory_bytes, 2 * (largest_bytes + old.header().table_bytes));
+  // If not even the measurement fits, the check below fails with the old sizes.
+  if (!rebuilt_types.empty() && measuring_bytes <= budget.spare_bytes())
+    measured = LOCKSTEP_TRY(measure_migration(old, application, upgrade.record.to));
+  LOCKSTEP_TRY(budget.require(measured.memory_bytes + fixed_bytes, "the upgrade"));
+  return measured.root;
+}
+
+/// Checks the plan, the release numbers and the memory.
+Result<UpgradeMessage> check_upgrade(const Application& application, const NodeConfig& config, Disk& disk, Clock& clock,
+                                     MigrationTask task) {
+  auto old = LOCKSTEP_TRY(SnapshotReader::open(disk, task.snapshot_path));
+  PlannedUpgrade upgrade = LOCKSTEP_TRY(describe_upgrade(application, config, task, old.header(), old.manifest()));
+  auto& [record, plan] = upgrade;
   if (!plan.is_compatible()) return fail(ErrorCode::incompatible, join(plan.problems, "\n"));
   // `upgrade --data` needs no new number, so a standalone node can return to an executable with the same one.
   const bool is_standalone_rollback = config.cluster_node == 0 && record.to.executable != 0;
@@ -89,35 +173,20 @@ Result<UpgradeMessage> rehearse_upgrade(const Application& application, NodeConf
     return fail(ErrorCode::usage,
                 fmt::format("the next release is {0}; install the executable as NAME-{0} and run `upgrade {0}`",
                             record.to.release));
-  derive_sizes(config, record.to, application.schema().size());
-  LOCKSTEP_TRY(require_memory_for(plan, config, task, image_bytes_of(old)));
-  auto state = LOCKSTEP_TRY(MemorySnapshot::copy_of(old));
-
-  const std::int64_t began_ns = clock.steady_ns();
-  const Digest root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, state, record.to));
-  if (!plan.migrated_actors.empty()) record.new_root = root;
-  auto migrated = LOCKSTEP_TRY(state.reader());
-  ReplayStart start{record.to, std::move(migrated), position_of(old.header())};
-  LOCKSTEP_TRY(start.execution(application, record.to,
-                               {.executors = ThreadLayout(config).executors(),
-                                .buffers = config.batch_buffers,
-                                .max_batch_bytes = config.max_batch_bytes}));
-  const std::uint64_t pause_ms = static_cast<std::uint64_t>(clock.steady_ns() - began_ns) / 1'000'000 +
-                                 image_bytes_of(old) / copied_bytes_per_ms + restart_ms +
-                                 (config.cluster_node != 0 ? 2 * config.election_ms : 0);
-  return UpgradeMessage{{.step = UpgradeStep::rehearsed, .pause_ms = static_cast<std::uint32_t>(pause_ms)}, record};
+  record.new_root = LOCKSTEP_TRY(require_memory_for(upgrade, application, config, task, old));
+  if (!task.is_from_old_node) return UpgradeMessage{{.step = UpgradeStep::rehearsed}, record};
+  StateCopy copy(LOCKSTEP_TRY(MemorySnapshot::create()));
+  LOCKSTEP_TRY(copy.update(old));
+  task.state = &copy.snapshot();
+  return migrate_copy(application, config, disk, clock, task);
 }
 
 }  // namespace
 
 Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config, Disk& disk,
                                           Clock& clock, const MigrationTask& task) {
-  if (task.state == nullptr) return rehearse_upgrade(application, config, disk, clock, task);
-  const auto old = LOCKSTEP_TRY(task.state->reader());
-  UpgradeRecord record = LOCKSTEP_TRY(describe_upgrade(application, config, task, old, old.header().index)).record;
-  record.old_root = old.header().root;
-  record.new_root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, *task.state, record.to));
-  return UpgradeMessage{{.step = UpgradeStep::migrated}, record};
+  if (task.state == nullptr) return check_upgrade(application, config, disk, clock, task);
+  return migrate_copy(application, config, disk, clock, task);
 }
 
 }  // namespace lockstep

@@ -17,18 +17,26 @@
 
 namespace lockstep {
 
+/// The next release gets three kinds of task, in this order:
+///
+///     snapshot_path  state
+///     set            null   Checks the upgrade, and measures the memory that it needs.
+///     set            set    Migrates a copy of that snapshot in a trial or a catch-up, and estimates the pause.
+///     empty          set    Migrates the last changes, while writes are paused.
 struct MigrationTask {
-  std::uint32_t release = 0;         ///< The N of the file NAME-N.
-  std::string snapshot_path = {};    ///< The snapshot to migrate in a rehearsal (a trial run).
-  MemorySnapshot* state = nullptr;   ///< A copy of the node's state, migrated in place; null in a rehearsal.
-  std::uint64_t reserved_bytes = 0;  ///< The node's MemoryBudget::reserved_bytes, which a rehearsal must leave free.
-  /// False for a node of version 0.4.0 or earlier, which would drop Genesis::history from the activate record.
-  bool records_history = true;
+  std::uint32_t release = 0;  ///< The N of the file NAME-N.
+  std::string snapshot_path = {};
+  MemorySnapshot* state = nullptr;   ///< A copy of the node's state, which is migrated in place.
+  std::uint64_t reserved_bytes = 0;  ///< The node's MemoryBudget::reserved_bytes, which the task must leave free.
+  /// True for a node of version 0.4.0 or earlier. It omits the second kind of task, so its pause migrates the whole
+  /// state. It would also drop Genesis::history from the activate record.
+  bool is_from_old_node = false;
+
+  [[nodiscard]] bool is_final() const { return snapshot_path.empty(); }
 };
 
-/// Converts the actors' state to the next release and returns the result to report to the leader. `application` and
-/// `config` are those of the next release. A trial run reports the new state's hash only if the conversion ran
-/// application code. Blocking; writes no file.
+/// Runs a task and returns the result to report to the leader. `application` and `config` are those of the next
+/// release. Only a final task, and one that converts actors, reports the new state's hash. Blocking; writes no file.
 [[nodiscard]] Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config,
                                                         Disk& disk, Clock& clock, const MigrationTask& task);
 

@@ -24,7 +24,8 @@ namespace {
 
 constexpr const char* migration_variable = "LOCKSTEP_MIGRATION";        // "RELEASE:SNAPSHOT_PATH" or "RELEASE:".
 constexpr const char* reserve_variable = "LOCKSTEP_MIGRATION_RESERVE";  // Version 0.3.0 does not set it.
-constexpr const char* history_variable = "LOCKSTEP_MIGRATION_HISTORY";  // Version 0.4.0 does not set it.
+// 1 if the task has a copy of the state, and otherwise 0. Version 0.4.0 does not set it.
+constexpr const char* copy_variable = "LOCKSTEP_MIGRATION_COPY";
 constexpr int migration_report_descriptor = 3;
 constexpr int migration_state_descriptor = 4;
 
@@ -40,7 +41,7 @@ MigrationTask begin_migration_process(const NodeConfig& config) {
   std::getline((text >> task.release).ignore(), task.snapshot_path, '\0');
   if (const char* const reserve = std::getenv(reserve_variable))
     task.reserved_bytes = std::strtoull(reserve, nullptr, 10);
-  task.records_history = std::getenv(history_variable) != nullptr;
+  task.is_from_old_node = std::getenv(copy_variable) == nullptr;
   install_crash_handler();
   MigrationGuard::set_timeout(config.handler_timeout_ms);
   return task;
@@ -78,21 +79,7 @@ Result<void> ReleaseProcess::require_installed(std::uint32_t release) {
 
 Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
   LOCKSTEP_TRY(require_installed(task.release));
-  return task.state == nullptr ? rehearse(task) : run_child(task, task.state->descriptor());
-}
-
-/// Runs a trial migration. If it executes actor code, runs it a second time and compares the results. This finds a
-/// nondeterministic migrate() hook before writes are paused, even on a standalone node.
-Result<UpgradeMessage> ReleaseProcess::rehearse(const MigrationTask& task) const {
-  // Keep the snapshot open for the second run, because the node may delete the file during the first.
-  const Descriptor snapshot(::open(task.snapshot_path.c_str(), O_RDONLY | O_CLOEXEC));
-  if (!snapshot.is_open()) return system_failure("open", task.snapshot_path, errno);
-  auto first = run_child(task, snapshot.get());
-  if (!first || first->record.new_root == Digest{}) return first;
-  auto second = run_child({task.release, fmt::format("/proc/self/fd/{}", migration_state_descriptor)}, snapshot.get());
-  if (second && second->header.step == UpgradeStep::rehearsed)
-    LOCKSTEP_TRY(require_same_migration(first->record.new_root, second->record.new_root));
-  return second;
+  return run_child(task, task.state == nullptr ? ChildOptions::null_device : task.state->descriptor());
 }
 
 Result<Digest> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {
@@ -115,7 +102,7 @@ Result<UpgradeMessage> ReleaseProcess::run_child(const MigrationTask& task, int 
        .arguments = std::move(arguments),
        .variables = {fmt::format("{}={}:{}", migration_variable, task.release, task.snapshot_path),
                      fmt::format("{}={}", reserve_variable, task.reserved_bytes),
-                     fmt::format("{}=1", history_variable)},
+                     fmt::format("{}={:d}", copy_variable, task.state != nullptr)},
        .descriptors = {{STDOUT_FILENO, ChildOptions::null_device},
                        {STDERR_FILENO, errors.get()},
                        {migration_report_descriptor, report.get()},
@@ -146,7 +133,8 @@ bool is_migration_process() {
 Result<void> run_migration_process(const Application& application, const NodeConfig& config) {
   MigrationTask task = begin_migration_process(config);
   std::optional<MemorySnapshot> state;
-  if (task.snapshot_path.empty())
+  const char* const has_copy = std::getenv(copy_variable);
+  if (task.is_final() || (has_copy != nullptr && has_copy[0] == '1'))
     task.state = &state.emplace(MemorySnapshot::adopt(Descriptor(migration_state_descriptor)));
   else
     LOCKSTEP_TRY(cluster::ClusterServices::make(config));  // Checks the key and the certificates.

@@ -37,7 +37,6 @@ class ReleaseProcess final : public NextRelease {
   [[nodiscard]] const ReleaseExecutable& executable() const { return *executable_; }
 
  private:
-  [[nodiscard]] Result<UpgradeMessage> rehearse(const MigrationTask& task) const;
   [[nodiscard]] Result<UpgradeMessage> run_child(const MigrationTask& task, int input) const;
   [[nodiscard]] Result<ExitStatus> await_exit(ChildProcess child) const;
 

@@ -11,11 +11,15 @@
 #include <memory>
 #include <optional>
 #include <utility>
+#include <vector>
 
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/core/release_executable.hpp"
 #include "replay/core/releases.hpp"
+#include "runtime/upgrade/state_copy.hpp"
+#include "runtime/upgrade/state_migration.hpp"
 
 namespace lockstep {
 namespace {
@@ -46,9 +50,10 @@ Result<bool> is_running_executable(const std::string& directory, const Genesis& 
 
 /// One node's part in one attempt at an online upgrade. The node's own state is only read.
 ///
-/// 1. Rehearsal: the node takes a snapshot, and the next release migrates that file without storing the result.
-/// 2. Migration: the leader pauses writes with a freeze record in the log. After executing that record, the node copies
-///    its state to shared memory, and the next release migrates the copy.
+/// 1. Rehearsal: the node takes a snapshot and copies it to shared memory. The next release migrates that copy.
+/// 2. Catch-up: the node takes another snapshot and copies the actors that differ. The next release migrates those.
+/// 3. Migration: the leader pauses writes with a freeze record in the log. After executing that record, the node copies
+///    the actors that differ again, now from its own memory, and the next release migrates those.
 ///
 /// Runs on the sequencer's thread. The destructor may block, and may run on any thread.
 class MemberMigration {
@@ -74,9 +79,13 @@ class MemberMigration {
   [[nodiscard]] std::optional<MemorySnapshot> take_state(const UpgradeRecord& activation);
 
  private:
-  bool start_rehearsal();
+  bool start_trial();
   bool start_migration();
-  Result<void> copy_state(const SnapshotHeader& header);
+  [[nodiscard]] bool should_catch_up_again() const;
+  // The next three functions run on the thread of task_.
+  Result<UpgradeMessage> run_trial(const MigrationTask& task);
+  Result<void> create_copy();
+  Result<UpgradeMessage> run_task(MigrationTask task);
   void hold_queries(bool hold);
   void finish(UpgradeMessage result);
 
@@ -84,14 +93,14 @@ class MemberMigration {
   StateMachine& state_;
   UpgradeMessageHeader order_;
   std::uint64_t snapshot_request_ = 0;
-  std::optional<std::uint64_t> previous_snapshot_;
-  std::uint64_t copy_bytes_ = 0;  // The memory that the trial allocates for copy_.
+  std::vector<std::uint64_t> copied_snapshots_;  // Their batches.
   bool holds_queries_ = false;
   std::optional<UpgradeMessage> report_;
   std::shared_ptr<NextRelease> next_;
-  std::optional<MemorySnapshot> copy_;  // While task_ is valid, only the thread of task_ may use it.
+  std::optional<StateCopy> copy_;  // While task_ is valid, only the thread of task_ may use it.
   // The thread of task_ clears is_copying_, with release ordering, after its last read of the node's state.
   std::atomic<bool> is_copying_{false};
+  std::atomic<bool> is_cancelled_{false};     // Relaxed: it publishes no data.
   std::future<Result<UpgradeMessage>> task_;  // Destroyed first, because the task uses the fields above.
 };
 
@@ -109,22 +118,23 @@ MemberMigration::MemberMigration(const NodeEnvironment& env, StateMachine& state
   } else {
     log(LogLevel::info, "upgrade", "starting a trial migration to release {}", order.release);
     next_ = env.config.next_release();
-    if (env.is_member()) previous_snapshot_ = state.snapshots()->reply().last_index;
     snapshot_request_ = state.snapshots()->request_snapshot();
   }
 }
 
 MemberMigration::~MemberMigration() {
+  is_cancelled_.store(true, std::memory_order_relaxed);
   if (task_.valid()) next_->cancel();
 }
 
 void MemberMigration::on_order(const UpgradeMessageHeader& order) {
-  if (order.step != UpgradeStep::migrate || order_.step == UpgradeStep::migrate) return;
+  if (order.step == order_.step || order.step == UpgradeStep::rehearse || order_.step == UpgradeStep::migrate) return;
   order_ = order;
-  if (report_ && report_->header.step == UpgradeStep::rehearsed)
-    report_.reset();
-  else
-    finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
+  const UpgradeStep required = order.step == UpgradeStep::catch_up ? UpgradeStep::rehearsed : UpgradeStep::caught_up;
+  if (!report_ || report_->header.step != required)
+    return finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
+  report_.reset();
+  if (order.step == UpgradeStep::catch_up) snapshot_request_ = state_.snapshots()->request_snapshot();
 }
 
 bool MemberMigration::poll() {
@@ -133,45 +143,83 @@ bool MemberMigration::poll() {
     return true;
   }
   if (report_) return false;
-  if (!task_.valid()) return order_.step == UpgradeStep::rehearse ? start_rehearsal() : start_migration();
+  if (!task_.valid()) return order_.step == UpgradeStep::migrate ? start_migration() : start_trial();
   if (holds_queries_ || task_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) return false;
   auto result = task_.get();
+  if (result && order_.step == UpgradeStep::catch_up) {
+    result->header.step = UpgradeStep::caught_up;
+    if (should_catch_up_again()) {
+      snapshot_request_ = state_.snapshots()->request_snapshot();
+      return true;
+    }
+  }
   finish(result ? std::move(*result) : upgrade_failure(result.error().message));
   return true;
 }
 
-bool MemberMigration::start_rehearsal() {
+/// The first catch-up covers the trials of all members. If that was a long part of the log, a second one leaves less
+/// for the pause, and predicts it better. The next release also reads the log from the second newest snapshot onward.
+bool MemberMigration::should_catch_up_again() const {
+  constexpr std::uint64_t longest_log_batches = 256;
+  return copied_snapshots_.size() == 2 && copied_snapshots_[1] > copied_snapshots_[0] + longest_log_batches;
+}
+
+bool MemberMigration::start_trial() {
   const SnapshotAgent::Reply snapshot = state_.snapshots()->reply();
   if (snapshot.done < snapshot_request_) return false;
   if (!snapshot.failure.empty()) {
     finish(upgrade_failure("cannot take a snapshot: " + snapshot.failure));
     return true;
   }
-  // When the next release starts, it reads the Raft log from the second newest snapshot onward. If that part of the log
-  // is long, take another snapshot, so that the upgrade pauses writes for less time.
-  constexpr std::uint64_t longest_log_batches = 256;
-  if (const auto previous = std::exchange(previous_snapshot_, std::nullopt);
-      previous && snapshot.last_index > *previous + longest_log_batches) {
-    snapshot_request_ = state_.snapshots()->request_snapshot();
-    return true;
-  }
-  MigrationTask task{.release = order_.release,
-                     .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
-  copy_bytes_ = state_.state_bytes();
-  task_ = next_->start([this, task]() mutable -> Result<UpgradeMessage> {
-    task.reserved_bytes = state_.memory().budget().reserved_bytes;
-    UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));
-    // Omit the state hash. Each member runs this trial migration at a different batch, so the hashes would differ.
-    result.record.new_root = {};
-    if (result.header.step != UpgradeStep::rehearsed) return result;
-    if (result.record.from != state_.genesis())
-      return fail(ErrorCode::incompatible,
-                  "the executable cannot read all settings of the data; build it with the running version of lockstep");
-    LOCKSTEP_TRY(state_.memory().budget().require(copy_bytes_, "the copy of the state"));
-    copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create(copy_bytes_)));
-    return result;
-  });
+  copied_snapshots_.push_back(snapshot.last_index);
+  const MigrationTask task{.release = order_.release,
+                           .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
+  task_ = next_->start([this, task] { return run_trial(task); });
   return true;
+}
+
+/// Brings the copy to the snapshot of `task`, and has it migrated.
+Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
+  std::optional<Digest> checked_root;
+  {
+    // Open the file first, because the node may delete it during the check.
+    auto file = LOCKSTEP_TRY(SnapshotReader::open(env_.reactor().blocking_disk(), task.snapshot_path));
+    if (!copy_) {
+      checked_root = LOCKSTEP_TRY(run_task(task)).record.new_root;
+      LOCKSTEP_TRY(create_copy());
+    }
+    LOCKSTEP_TRY(copy_->update(file));
+  }
+  UpgradeMessage result = LOCKSTEP_TRY(run_task(task));
+  // Two processes have migrated this snapshot. That finds a nondeterministic hook even on a standalone node.
+  if (checked_root) LOCKSTEP_TRY(require_same_migration(*checked_root, result.record.new_root));
+  LOCKSTEP_TRY(copy_->keep_result());
+  result.record.new_root = {};  // The members have snapshots of different batches, so their hashes would differ.
+  return result;
+}
+
+Result<void> MemberMigration::create_copy() {
+  copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create()));
+  copy_->snapshot().set_memory_check([this](std::uint64_t bytes) -> Result<void> {
+    if (is_cancelled_.load(std::memory_order_relaxed)) return fail(ErrorCode::incomplete, "the upgrade was cancelled");
+    return state_.memory().budget().require(bytes, "the next part of the copy of the state");
+  });
+  return {};
+}
+
+/// Runs `task` in the next release, on the copy if there is one.
+Result<UpgradeMessage> MemberMigration::run_task(MigrationTask task) {
+  task.state = copy_ ? &copy_->snapshot() : nullptr;
+  task.reserved_bytes = state_.memory().budget().reserved_bytes;
+  UpgradeMessage result = LOCKSTEP_TRY(next_->migrate(task));
+  if (result.header.step == UpgradeStep::failed) return fail(ErrorCode::incompatible, result.record.reason);
+  if (result.record.from != state_.genesis())
+    return fail(ErrorCode::incompatible,
+                "the executable cannot read all settings of the data; build it with the running version of lockstep");
+  if (copy_)
+    log(LogLevel::info, "upgrade", "migrated {} {} the pause", pluralize(copy_->copied_actors(), "actor"),
+        task.is_final() ? "in" : "before");
+  return result;
 }
 
 bool MemberMigration::start_migration() {
@@ -189,21 +237,15 @@ bool MemberMigration::start_migration() {
   log(LogLevel::info, "upgrade", "migrating the state of batch {} to release {}", frozen->batch, order_.release);
   SnapshotHeader header = snapshot_header_of(*frozen, state_.identity().cluster_id, encode(state_.genesis()));
   header.last_break = execution.snapshots()->last_break();
-  const MigrationTask task{.release = order_.release, .state = &*copy_};
+  const MigrationTask task{.release = order_.release};
   is_copying_.store(true, std::memory_order_relaxed);
   task_ = next_->start([this, header, task]() -> Result<UpgradeMessage> {
-    const Result<void> copied = copy_state(header);
+    const Result<void> copied = copy_->update(state_.execution(), header, env_.application.schema());
     is_copying_.store(false, std::memory_order_release);
     LOCKSTEP_TRY(copied);
-    return next_->migrate(task);
+    return run_task(task);
   });
   return true;
-}
-
-Result<void> MemberMigration::copy_state(const SnapshotHeader& header) {
-  const std::uint64_t grown_bytes = std::max(state_.state_bytes(), copy_bytes_) - copy_bytes_;
-  LOCKSTEP_TRY(state_.memory().budget().require(grown_bytes, "the rest of the copy of the state"));
-  return copy_->capture(state_.execution(), header, env_.application.schema());
 }
 
 /// Pauses or resumes queries. A query may write to an arena temporarily, so none may run while the state is copied.
@@ -222,7 +264,8 @@ void MemberMigration::finish(UpgradeMessage result) {
 std::optional<MemorySnapshot> MemberMigration::take_state(const UpgradeRecord& activation) {
   if (!report_ || report_->header.step != UpgradeStep::migrated || report_->record.new_root != activation.new_root)
     return std::nullopt;
-  return std::exchange(copy_, std::nullopt);
+  copy_->snapshot().set_memory_check({});
+  return std::move(copy_->snapshot());
 }
 
 UpgradeAgent::UpgradeAgent(const NodeEnvironment& env, StateMachine& state, CommitLog& commit_log,

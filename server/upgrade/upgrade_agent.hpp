@@ -66,6 +66,8 @@ class UpgradeAgent final : public Agent {
   /// Ends any state migration, and waits until its background work has stopped reading the node's state. Call after the
   /// agent's thread has stopped.
   void stop();
+  /// Returns the state that an upgrade copies. The simulator migrates all of it, to check the result.
+  [[nodiscard]] Execution& execution() { return state_.execution(); }
 
   [[nodiscard]] std::string_view name() const override { return "upgrade"; }
   int do_work(const Now& now) override;

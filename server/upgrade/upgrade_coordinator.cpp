@@ -27,6 +27,11 @@ std::string report_difference(const UpgradeRecord& one, const UpgradeRecord& oth
                      one.new_root.short_hex(), other.new_root.short_hex());
 }
 
+UpgradeStep report_for(UpgradeStep order) {
+  if (order == UpgradeStep::rehearse) return UpgradeStep::rehearsed;
+  return order == UpgradeStep::catch_up ? UpgradeStep::caught_up : UpgradeStep::migrated;
+}
+
 }  // namespace
 
 UpgradeCoordinator::UpgradeCoordinator(UpgradeGroup& group, Sequencer& sequencer, UpgradeRequest request,
@@ -69,7 +74,7 @@ void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& r
   if (report.header.step == UpgradeStep::failed)
     abandon(fmt::format("the {} failed on node {}: {}", is_frozen() ? "migration" : "trial migration", sender,
                         report.record.reason));
-  else if (report.header.step == (is_frozen() ? UpgradeStep::migrated : UpgradeStep::rehearsed))
+  else if (report.header.step == report_for(order_))
     reports_[sender] = report;
   if (!had_reported && reports_.contains(sender) && !is_frozen()) next_order_ns_ = 0;  // Starts the next trial.
 }
@@ -83,13 +88,19 @@ bool UpgradeCoordinator::poll(std::int64_t now_ns) {
   const bool is_complete = has_all_reports();
   if (is_complete) compare_reports();
   if (!progress_.reason.empty()) return end_abandoned();
+  if (is_complete && order_ == UpgradeStep::rehearse) {
+    order_ = UpgradeStep::catch_up;
+    reports_.clear();
+    send_order(order_);
+    return true;
+  }
   if (is_complete && proceed_at_ns_ == INT64_MAX) {
     proceed_at_ns_ = request_.is_dry_run ? 0 : now_ns + std::int64_t{request_.plan_wait_ms} * 1'000'000;
     next_order_ns_ = 0;  // Publishes the plan. The orders go on during the wait, so that the members keep their trial.
   }
   if (is_complete && now_ns >= proceed_at_ns_) return is_frozen() ? activate() : freeze();
   if (now_ns < next_order_ns_) return false;
-  send_order(is_frozen() ? UpgradeStep::migrate : UpgradeStep::rehearse);
+  send_order(order_);
   return true;
 }
 
@@ -116,8 +127,10 @@ void UpgradeCoordinator::compare_reports() {
   for (const auto& [sender, report] : reports_) {
     if (const std::string difference = report_difference(expected.record, report.record); !difference.empty())
       abandon(fmt::format("nodes {} and {} {}", first, sender, difference));
-    if (!is_frozen()) progress_.expected_pause_ms = std::max(progress_.expected_pause_ms, report.header.pause_ms);
+    if (order_ == UpgradeStep::catch_up)
+      progress_.expected_pause_ms = std::max(progress_.expected_pause_ms, report.header.pause_ms);
   }
+  if (order_ == UpgradeStep::rehearse) return;
   if (is_frozen()) {
     if (expected.record.to != freeze_.to) abandon("the [genesis] settings changed after the trial migration");
     return;
@@ -154,7 +167,8 @@ bool UpgradeCoordinator::freeze() {
   reports_.clear();
   log(LogLevel::info, "upgrade", "paused writes at batch {} for the upgrade to release {}", progress_.frozen_batch,
       freeze_.to.release);
-  send_order(UpgradeStep::migrate);
+  order_ = UpgradeStep::migrate;
+  send_order(order_);
   return true;
 }
 

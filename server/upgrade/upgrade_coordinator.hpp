@@ -7,9 +7,9 @@
 ///         │              └───────▶ abandoned         The log holds: freeze, abandon.
 ///         └──▶ rehearsed (a dry run) or abandoned    The log is unchanged.
 ///
-/// The rehearsal is a trial migration on one member after the other, so that it can harm at most one. The freeze record
-/// pauses writes for the real migration. The activate record commits the upgrade, and the abandon record lets the old
-/// release resume.
+/// The rehearsal is a trial migration on one member after the other, so that it can harm at most one. All members
+/// then catch up together with the actors that have changed meanwhile. The freeze record pauses writes for the last
+/// changes. The activate record commits the upgrade, and the abandon record lets the old release resume.
 ///
 /// An attempt is not stored and ends with the leader's term. The next leader needs no recovery step. If its log has the
 /// activate record, it commits that record and switches to the new release before it accepts a request. Otherwise that
@@ -96,7 +96,8 @@ class UpgradeCoordinator {
   Sequencer& sequencer_;
   UpgradeRequest request_;
   UpgradeProgress progress_;
-  std::map<std::uint64_t, UpgradeMessage> reports_;  // The reports of the current phase, by sender.
+  UpgradeStep order_ = UpgradeStep::rehearse;
+  std::map<std::uint64_t, UpgradeMessage> reports_;  // The reports for order_, by sender.
   std::set<std::uint64_t> fenced_;                   // The members that only switch their executable.
   UpgradeRecord freeze_;
   std::int64_t now_ns_;

@@ -10,6 +10,7 @@
 #include "tests/simulation/greedy_user.hpp"
 #include "tests/simulation/linked_groups.hpp"
 #include "tests/simulation/token_client.hpp"
+#include "tests/simulation/upgrade_incidents.hpp"
 #include "tests/simulation/watcher.hpp"
 #include "tests/simulator/simulated_operator.hpp"
 
@@ -48,6 +49,7 @@ enum Feature : std::size_t {
   tight_budget,
   raft_thread,
   compaction,
+  upgrades,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
@@ -55,7 +57,7 @@ constexpr const char* feature_names[feature_count] = {
     "snapshots",     "late_syncs",   "standalone",      "sleeping",         "kills",          "network_faults",
     "disk_faults",   "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",    "crashing_handler",
     "websockets",    "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism", "greedy_user",
-    "blocked_users", "tight_budget", "raft_thread",     "compaction"};
+    "blocked_users", "tight_budget", "raft_thread",     "compaction",       "upgrades"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -209,6 +211,10 @@ class Site {
     if (has_[streams]) subscriber_.step();
     if (has_[live_queries]) watcher_.step();
     if (token_client_) token_client_->step();
+    step_operator();
+  }
+
+  void step_operator() {
     if (linked_.below(200) == 0) supervise();
     if (has_[compaction] && linked_.has_load && linked_.below(100) == 0) request_compaction();
     step_blocks();
@@ -415,13 +421,17 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
   }
   if (greedy && linked.violation().empty()) greedy->check(!has[clock_faults]);
   greedy.reset();
-  // This comes last, because it turns off the oracle that compares the members' hashes.
+  // This comes late, because it turns off the oracle that compares the members' hashes.
   if (has[nondeterminism] && linked.violation().empty()) {
     const FaultKinds faults{has[kills], has[network_faults], false, false, has[volume_failures]};
     const std::size_t group = linked.below(2);
     linked.before_step = [&] { sites[group].step_blocks(); };
     DivergenceIncidents(linked, group, faults, totals).run();
     sites[group].check_blocks(totals);
+  }
+  if (has[upgrades] && linked.violation().empty()) {
+    linked.before_step = [&] { std::ranges::for_each(sites, &Site::step_operator); };
+    UpgradeIncidents(linked, linked.below(2), totals).run();
   }
   return linked.violation();
 }
@@ -462,6 +472,12 @@ TEST_CASE("the guarantees hold when features meet") {
                             "lazily_loaded_actors",
                             "lossless_resumptions",
                             "breaks",
+                            "kills_in_trial",
+                            "kills_in_catch_up",
+                            "kills_in_pause",
+                            "kills_in_switch",
+                            "actors_kept_in_pause",
+                            "actors_migrated_in_pause",
                             "denied_requests",
                             "denied_watches",
                             "evicted_connections",

@@ -21,6 +21,7 @@
 #include "journal/repair/skips.hpp"
 #include "regions.hpp"
 #include "replay/core/record_printer.hpp"
+#include "replay/core/releases.hpp"
 #include "replay/core/replayer.hpp"
 #include "runtime/perimeter/authenticator.hpp"
 #include "runtime/perimeter/credentials_file.hpp"
@@ -61,7 +62,7 @@ constexpr std::uint32_t poison_cents = 5000;
 /// Transfer::from names the office in its group. Credit::from does the same, and Credit::to numbers its calls.
 /// Transfer::region is a group or a way to pay inside this one. Transfer::to is unique, and its remainder is the payee.
 /// Each reply and event is a Credited with the digest of the office's history.
-template <class Cx>
+template <class Cx, std::uint32_t Release = 1>
 struct OfficeWith {
   static constexpr auto name = "office";
   static constexpr bool queries_initial_state = true;
@@ -74,6 +75,7 @@ struct OfficeWith {
 
   std::int64_t cents = 0;  // May be negative, so the sum over all groups is 0.
   std::uint64_t calls = 0;
+  std::conditional_t<Release == 1, std::uint32_t, std::uint64_t> widened = 7;  // Makes an upgrade convert each office.
   Set<std::uint64_t> open_calls;
   Map<std::uint64_t, std::uint64_t> last_call_of;
   std::int64_t credited = 0, answers = 0, refunds = 0, full_links = 0, skips = 0;
@@ -174,9 +176,11 @@ struct OfficeWith {
 
 using Office = OfficeWith<Context>;
 
-inline const Application& program(bool has_transactions = false) {
+template <std::uint32_t Release = 1>
+const Application& program(bool has_transactions = false) {
   using Link = GroupLink<relay_principal, 8192, Call<regions::Credit, regions::Credited>>;
-  return has_transactions ? application<OfficeWith<Transaction>, Link>() : application<Office, Link>();
+  return has_transactions ? application<OfficeWith<Transaction, Release>, Link>()
+                          : application<OfficeWith<Context, Release>, Link>();
 }
 
 inline const TokenIssuer& token_issuer() {
@@ -531,16 +535,19 @@ class LinkedGroups {
   std::set<std::uint64_t> add_totals(MemoryDisk disk, Totals& totals,
                                      const std::set<std::uint64_t>& limited = {}) const {
     std::set<std::uint64_t> digests;
-    const auto directory = must(DataDirectory::open(disk, "/node"));
-    const auto replayer =
-        must(Replayer::open(directory, program(setup_.has_transactions),
-                            directory.first().batch == 0 && !before_report ? 0 : directory.last().batch,
-                            {.stop_at_mismatch = true, .loads_all_actors = true}));
+    const bool is_upgraded = next_release != nullptr && newest_genesis(disk, "/node").value().release == 2;
+    const Application& current = is_upgraded ? *next_release : application();
+    const auto directory =
+        must(is_upgraded ? DataDirectory::open(disk, "/node", current) : DataDirectory::open(disk, "/node"));
+    const auto replayer = must(Replayer::open(
+        directory, current,
+        directory.first().batch == 0 && !before_report && next_release == nullptr ? 0 : directory.last().batch,
+        {.stop_at_mismatch = true, .loads_all_actors = true}));
     REQUIRE(replayer->run_through(UINT64_MAX));
     if (!directory.snapshots().empty()) {
       // This replay loads each actor from the snapshot when it first needs it.
       const std::uint64_t start = std::max(replayer->start().batch, directory.snapshots().front().batch);
-      const auto lazy = must(Replayer::open(directory, application(), start, {.stop_at_mismatch = true}));
+      const auto lazy = must(Replayer::open(directory, current, start, {.stop_at_mismatch = true}));
       REQUIRE(lazy->run_through(UINT64_MAX));
       CHECK(lazy->hashes() == replayer->hashes());
       totals["lazily_loaded_actors"] +=
@@ -599,6 +606,7 @@ class LinkedGroups {
   std::uint64_t replies[2] = {};
   Results results[2];
   bool may_have_lost[2] = {};  ///< The group has reported a possible loss of acknowledged writes, or was restored.
+  const Application* next_release = nullptr;  ///< Set once a group has been upgraded to it.
   bool checks_totals = true;
   std::chrono::nanoseconds drain_time = 0s;  ///< How long drain() has waited for the links.
   std::function<void()> before_step;

@@ -3,6 +3,7 @@
 #include <doctest/doctest.h>
 
 #include <array>
+#include <map>
 #include <stdexcept>
 
 #include "server/upgrade/upgrade_agent.hpp"
@@ -13,8 +14,9 @@ namespace lockstep::upgrade_simulation_test {
 using namespace lockstep::testing;
 using Crash = SimulatedMembers::Crash;
 
-enum class HookFault { none, throws, differs };
+enum class HookFault { none, throws, differs, counts };
 HookFault hook_fault = HookFault::none;
+std::int64_t counted_actors = 0;
 
 /// A bank actor whose release N stores the balance multiplied by N. Each upgrade must rescale the value, so a migration
 /// that is skipped or repeated changes the balances.
@@ -33,6 +35,7 @@ struct Branch {
     requires(N > 1)
   {
     if (hook_fault == HookFault::throws) throw std::runtime_error("the hook failed");
+    if (hook_fault == HookFault::counts) ticks = ++counted_actors;
     units = units / (N - 1) * N + (hook_fault == HookFault::differs ? 1 : 0);
   }
   void on(const bank::Deposit& m, Context& cx) {
@@ -51,8 +54,8 @@ const Application& release() {
 }
 
 /// The points at which a test injects a fault.
-enum class Step { rehearsing, frozen, migrated, decided, committed, switched, serving };
-constexpr std::uint64_t step_count = 7;
+enum class Step { rehearsing, tried, caught_up, frozen, migrated, decided, committed, switched, serving };
+constexpr std::uint64_t step_count = 9;
 
 class Rollout {
  public:
@@ -60,8 +63,10 @@ class Rollout {
     members.install_release(release<2>());
     members.install_release(release<3>());
     members.before_migrations([this](std::uint32_t member, const MigrationTask& task) {
-      has_migrated_ = has_migrated_ || task.state != nullptr;
+      has_migrated_ = has_migrated_ || task.is_final();
+      if (task.state != nullptr) ++copies_[member];
       hook_fault = HookFault::none;
+      counted_actors = 0;
       return before_migration ? before_migration(member, task) : Result<void>{};
     });
     serve();
@@ -89,6 +94,7 @@ class Rollout {
     run_until([&] { return members.leader().has_value(); });
     leader = *members.leader();
     has_migrated_ = false;
+    copies_.clear();
     wanted.attempt = ++attempts_;
     REQUIRE(agent().request(wanted));
   }
@@ -104,7 +110,8 @@ class Rollout {
     if (members.release_of(leader) == number) return step != Step::serving || pause_ms;
     switch (progress.phase) {
       case UpgradePhase::rehearsing:
-        return step == Step::rehearsing;
+        if (copies_[leader] > 1) return step <= Step::caught_up;
+        return step <= (copies_[leader] == 1 ? Step::tried : Step::rehearsing);
       case UpgradePhase::migrating:
         return step <= (has_migrated_ ? Step::migrated : Step::frozen);
       case UpgradePhase::activating:
@@ -140,6 +147,7 @@ class Rollout {
   std::uint64_t steps_ = 0;
   std::uint64_t attempts_ = 0;
   bool has_migrated_ = false;
+  std::map<std::uint32_t, int> copies_;  // How often each member has migrated its copy.
 };
 
 /// Injects one fault into the upgrade to release `number`, and repeats the upgrade if the fault prevented it.
@@ -180,7 +188,8 @@ void upgrade_with_fault(Rollout& rollout, std::uint32_t number, std::uint64_t ch
 TEST_CASE("one member at a time runs the trial migration, and the leader is last") {
   Rollout rollout(1);
   std::vector<std::uint32_t> tried;
-  rollout.before_migration = [&](std::uint32_t member, const MigrationTask&) -> Result<void> {
+  rollout.before_migration = [&](std::uint32_t member, const MigrationTask& task) -> Result<void> {
+    if (task.state != nullptr) return {};
     tried.push_back(member);
     if (tried.size() == 2) return fail(ErrorCode::busy, "never finishes");
     return {};
@@ -199,14 +208,14 @@ TEST_CASE("an upgrade counts all the memory that a member uses") {
 }
 
 TEST_CASE("an upgrade survives the crash of one member or all, or an election, at each step") {
-  // Each seed runs two upgrades, so 14 seeds cover all 28 combinations of step and fault.
+  // Each seed runs two upgrades, so 18 seeds cover all 36 combinations of step and fault.
   const std::uint64_t first = from_environment("LOCKSTEP_FIRST_SEED", 1);
-  for (std::uint64_t seed = first; seed < first + from_environment("LOCKSTEP_SEEDS", 14); ++seed) {
+  for (std::uint64_t seed = first; seed < first + from_environment("LOCKSTEP_SEEDS", 18); ++seed) {
     INFO("reproduce with: LOCKSTEP_SEEDS=1 LOCKSTEP_FIRST_SEED=", seed);
     std::mt19937_64 random(seed);
     Rollout rollout(seed);
     upgrade_with_fault(rollout, 2, seed, random);
-    upgrade_with_fault(rollout, 3, seed + 14, random);
+    upgrade_with_fault(rollout, 3, seed + 18, random);
   }
 }
 
@@ -215,21 +224,24 @@ TEST_CASE("a migration that fails on one member is abandoned, and a later attemp
   const auto expect = [&](const std::string& phrase, bool when_frozen, HookFault fault,
                           const Result<void>& result = {}) {
     rollout.before_migration = [=](std::uint32_t member, const MigrationTask& task) -> Result<void> {
-      if (member != 2 || (task.state != nullptr) != when_frozen) return {};
+      if (member != 2 || task.is_final() != when_frozen) return {};
       hook_fault = fault;
       return result;
     };
-    const std::string reason = rollout.upgrade({.release = 2, .max_pause_ms = 500});
+    rollout.members.check_migrations(fault != HookFault::differs);
+    // The actors change during the wait, so their hooks run in the pause.
+    const std::string reason = rollout.upgrade({.release = 2, .max_pause_ms = 500, .plan_wait_ms = 150});
     CHECK_MESSAGE(reason.contains(phrase), reason);
     CHECK((rollout.agent().status().progress.frozen_batch != 0) == when_frozen);
     rollout.check(1);
   };
   expect("the trial migration failed on node 3", false, HookFault::throws);
+  expect("not deterministic", false, HookFault::counts);
   expect("the hook failed", true, HookFault::throws);
   expect("nodes 1 and 3 computed different states", true, HookFault::differs);
   expect("node 3 did not finish the migration", true, HookFault::none, fail(ErrorCode::busy, "hangs"));
   rollout.before_migration = [&](std::uint32_t member, const MigrationTask& task) -> Result<void> {
-    if (member == 2 && task.state != nullptr) rollout.members.at(2).disk().set_free_bytes(100'000);
+    if (member == 2 && task.is_final()) rollout.members.at(2).disk().set_free_bytes(100'000);
     return {};
   };
   CHECK(rollout.upgrade({.release = 2}).contains("free disk space"));

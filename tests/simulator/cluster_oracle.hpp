@@ -45,6 +45,7 @@ inline constexpr std::string_view fair_shares = "one principal cannot take the s
 inline constexpr std::string_view blocks_hold = "members admit exactly the principals that are not blocked";
 inline constexpr std::string_view few_outages = "one faulty handler causes few outages";
 inline constexpr std::string_view links_drain = "all calls between groups complete after faults stop";
+inline constexpr std::string_view whole_migration = "an upgrade gives the root of a migration of the whole state";
 inline constexpr std::string_view tokens_expire = "an expired token ends its connection, but not its session";
 }  // namespace invariant
 

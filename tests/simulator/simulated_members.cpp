@@ -16,6 +16,8 @@
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/crash/crash_handler.hpp"
+#include "runtime/upgrade/state_copy.hpp"
+#include "runtime/upgrade/state_migration.hpp"
 #include "server/upgrade/upgrade_agent.hpp"
 
 namespace lockstep::testing {
@@ -309,6 +311,23 @@ Result<void> SimulatedMembers::switch_release(std::uint32_t member) {
   return {};
 }
 
+/// Runs a task of the next release. Compares the result of the final one with a migration of the whole state.
+Result<UpgradeMessage> SimulatedMembers::migrate(std::uint32_t member, const MigrationTask& task) {
+  if (before_migration_) LOCKSTEP_TRY(before_migration_(member, task));
+  const Application& next = *releases_.at(task.release);
+  const auto run = [&] { return run_migration_task(next, at(member).config(), at(member).disk(), clock_, task); };
+  if (!task.is_final()) return run();
+  const SnapshotContents frozen = task.state->view().value().contents();
+  UpgradeMessage report = LOCKSTEP_TRY(run());
+  if (!checks_migrations_) return report;
+  StateCopy whole(MemorySnapshot::create().value());
+  LOCKSTEP_TRY(whole.update(at(member).node().upgrades()->execution(), frozen.header, frozen.manifest));
+  const auto expected = migrate_snapshot(whole.snapshot(), next, report.record.to);
+  if (!expected || expected->root != report.record.new_root)
+    oracle_.report_violation(invariant::whole_migration, fmt::format("node {} has another root", member + 1));
+  return report;
+}
+
 void SimulatedMembers::isolate(std::uint32_t member) {
   for (std::uint32_t other = 0; other < size(); ++other) {
     fabric_.cut(member, other);
@@ -451,10 +470,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
   config.read_memory = [this, member] { return read_memory_ ? read_memory_(member) : MemoryUse{}; };
   config.next_release = [this, member] {
-    return std::make_shared<SimulatedRelease>([this, member](const MigrationTask& task) -> Result<UpgradeMessage> {
-      if (before_migration_) LOCKSTEP_TRY(before_migration_(member, task));
-      return run_migration_task(*releases_.at(task.release), at(member).config(), at(member).disk(), clock_, task);
-    });
+    return std::make_shared<SimulatedRelease>(std::bind_front(&SimulatedMembers::migrate, this, member));
   };
   if (before_start_) before_start_(config);
   it.release = handover_.state ? std::exchange(handover_.needed_release, 0) : releases_.rbegin()->first;

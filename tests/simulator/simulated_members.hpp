@@ -193,6 +193,8 @@ class SimulatedMembers {
   /// error, the migration fails with that error, or hangs if the error is `busy`.
   using MigrationHook = std::function<Result<void>(std::uint32_t member, const MigrationTask&)>;
   void before_migrations(MigrationHook call) { before_migration_ = std::move(call); }
+  /// Turns the check of invariant::whole_migration on or off. A nondeterministic hook would fail it.
+  void check_migrations(bool checks) { checks_migrations_ = checks; }
 
   enum class Crash {
     power_cut,       ///< Each unsynced 512-byte sector may be lost.
@@ -333,6 +335,7 @@ class SimulatedMembers {
   void check_known_loss(std::uint32_t member);
   void save_disk(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed);
   Result<void> switch_release(std::uint32_t member);
+  Result<UpgradeMessage> migrate(std::uint32_t member, const MigrationTask& task);
 
   /// Passes the member's newly recorded state hashes to ClusterOracle, which compares them across members.
   void read_roots(std::uint32_t member);
@@ -360,6 +363,7 @@ class SimulatedMembers {
   std::optional<std::uint32_t> running_;  // The member that is being opened, polled or stopped.
   std::size_t running_runner_ = 0;
   std::uint64_t total_starts_ = 0;
+  bool checks_migrations_ = true;
   bool may_stall_ = false;
   bool is_standalone_ = false;
   Idling idling_ = Idling::poll;

@@ -196,6 +196,25 @@ def test_standalone_node_keeps_its_connections():
             node.stop()
 
 
+def test_the_pause_migrates_only_what_changed_since_the_trial():
+    with Node(ledgers[0], "data", "--releases", programs, *with_resp, env={"LEDGER_FAULTS": "fault"}) as node:
+        redis = Redis(node.port("resp"))
+        for account in range(16):
+            redis.ask("DEPOSIT", account, 1)
+        hang = Path("fault-hang-rehearsal")
+        hang.touch()
+        with start_upgrade(node) as upgrade:
+            node.wait("the trial has its snapshot", hang.read_text)
+            for account in range(3):
+                redis.ask("DEPOSIT", account, 1)
+            hang.unlink()
+            upgrade.finish()
+        for work in "16 actors before", "3 actors before", "0 actors in":
+            assert f"migrated {work} the pause" in node.wait_log("release 2 is serving")
+        assert [redis.ask("DEPOSIT", account, 0) for account in range(16)] == [2] * 3 + [1] * 13
+        node.stop()
+
+
 def test_hot_fix_then_upgrade():
     os.environ["LOCKSTEP_NODE_ON_CRASH"] = "halt"
     with loaded_cluster() as (cluster, client):

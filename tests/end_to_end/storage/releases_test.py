@@ -276,6 +276,8 @@ def test_faulty_hooks(work):
             assert not any(phrase in node.get("/status") for phrase in phrases)
             node.wait_log(phrases[0])
         hook.write_text("slow")
+        # Only an actor that keeps changing is migrated in the pause.
+        run(*node.client_command("send", "ledger.Branch/0", "ledger.StartTimer", '{"period_ms": 20}'))
         pause_ms, suggested_s = re.search(r"pause: (\d+) ms, which needs --max-pause (\d+)", run(*rehearse)).groups()
         assert int(suggested_s) * 1000 > int(pause_ms) > 2000
         node.stop()

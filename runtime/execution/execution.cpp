@@ -85,7 +85,7 @@ int ExecutorAgent::follow_rendezvous(const Now& now, bool may_run_global) {
   if (order.kind == stop) {
     is_stopped_ = true;
     const std::unique_lock lock(rendezvous_->memory_mutex(), std::try_to_lock);
-    return done + (lock ? advance_snapshot() : 0);
+    return done + (lock ? advance_snapshot(now) : 0);
   }
   if (order.kind == query) {
     const std::lock_guard lock(rendezvous_->memory_mutex());
@@ -101,7 +101,7 @@ int ExecutorAgent::execute(const Now& now, std::uint64_t last_batch) {
   const std::uint64_t committed = std::min(last_batch, pool_.committed().read());
   // This starts a snapshot if the journal has requested an immediate one. Call it after reading `committed`, so
   // that no batch committed after that request can run before the snapshot starts.
-  int done = advance_snapshot();
+  int done = advance_snapshot(now);
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
     if (waits_for_snapshot()) [[unlikely]] {
       if (delayed_ != executed_) delayed_batches_.add();

@@ -66,7 +66,7 @@ class ExecutorAgent final : public Agent {
   int share_time(const Now& now);
   int execute(const Now& now, std::uint64_t last_batch);
   int follow_rendezvous(const Now& now, bool may_run_global);
-  int advance_snapshot() { return capture_ != nullptr ? capture_->capture(executor_) : 0; }
+  int advance_snapshot(const Now& now) { return capture_ != nullptr ? capture_->capture(executor_, now) : 0; }
   /// A running batch never waits for a snapshot.
   [[nodiscard]] bool waits_for_snapshot() const {
     return !executor_.is_in_batch() && capture_ != nullptr && capture_->is_behind();

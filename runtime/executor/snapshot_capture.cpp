@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <utility>
 
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/assert.hpp"
@@ -61,6 +62,7 @@ SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& option
   }
   control_.total_bytes.fetch_add(state_bytes, std::memory_order_relaxed);
   quota_bytes_ = std::max(options_.quota_bytes, options_.quota_grows ? state_bytes / 4 : 0);
+  polled_at_ns_.reset();
   step_ = Step::begin;
 }
 
@@ -78,15 +80,32 @@ void SnapshotCapture::stop_capture() {
   parts_.clear();
   pool_.memory.release();
   pool_.used_bytes = 0;
+  owed_ns_ = 0;
   step_ = Step::end;
 }
 
-int SnapshotCapture::put_frames() {
+/// Returns the time since the previous call, and updates owed_ns_. That wait is a time and not an amount of data, so
+/// that a stalled snapshot cannot stop the executor.
+std::int64_t SnapshotCapture::measure_poll(const Executor& executor, std::int64_t now_ns) {
+  constexpr std::int64_t drain_ns = 16'000'000;  // A paced SnapshotAgent empties the ring in this time.
+  constexpr std::int64_t max_owed_ns = 250'000'000;
+  const std::int64_t elapsed_ns = std::max<std::int64_t>(now_ns - polled_at_ns_.value_or(now_ns), 0);
+  const bool has_executed = executor.progress() != polled_progress_;
+  polled_at_ns_ = now_ns;
+  polled_progress_ = executor.progress();
+  owed_ns_ += has_executed ? std::max<std::int64_t>(elapsed_ns - drain_ns, 0) / 3 : -elapsed_ns;
+  owed_ns_ = std::clamp<std::int64_t>(owed_ns_, 0, step_ == Step::end ? 0 : max_owed_ns);
+  return elapsed_ns;
+}
+
+int SnapshotCapture::put_frames(const Executor& executor, std::int64_t now_ns) {
+  constexpr std::int64_t short_poll_ns = 1'000'000;
+  const auto polls = static_cast<std::size_t>(1 + measure_poll(executor, now_ns) / short_poll_ns);
   if (step_ != Step::end && control_.abandoned.load(std::memory_order_relaxed)) stop_capture();
   if (pool_.used_bytes > allowed_bytes() / 2) control_.hurried.store(true, std::memory_order_relaxed);
   std::size_t frames = 0;
   sent_bytes_ = 0;
-  const std::size_t pages = options_.pages_per_poll;
+  const std::size_t pages = polls * options_.pages_per_poll;
   while (sent_bytes_ < pages * page_bytes && frames < 4 * pages && advance()) ++frames;
   ring_.publish();
   return static_cast<int>(frames);

@@ -8,6 +8,9 @@
 /// Memory that changes before it is sent must be copied. While these copies use too much memory, the next batch waits.
 /// A running batch never waits, so the copies can exceed their quota by what one batch changes.
 ///
+/// The snapshot's progress follows time, and not the number of polls. After a long poll, capture() sends more. After
+/// batches that took longer than the ring takes to drain, the next batch also waits for a third of the excess.
+///
 /// The output order is: begin, (shard, (arena, pages*)*)*, end. Shards are in ascending order. An abandoned capture
 /// sends `end` early.
 ///
@@ -15,9 +18,11 @@
 
 #include <cstdint>
 #include <deque>
+#include <optional>
 
 #include "lockstep/address.hpp"
 #include "lockstep/detail/digest.hpp"
+#include "runtime/core/agent.hpp"
 #include "runtime/core/snapshot_control.hpp"
 #include "runtime/executor/shard_tables.hpp"
 #include "runtime/memory/frozen_memory.hpp"
@@ -53,7 +58,7 @@ class SnapshotCapture {
     std::uint64_t quota_bytes = 64U << 20U;
     bool quota_grows = false;            ///< If true, the quota is at least a quarter of the executor's state size.
     std::size_t ring_bytes = 4U << 20U;  ///< Size of the ring to the SnapshotAgent; must fit at least four frames.
-    /// One capture() call stops after it has sent this many pages of data, or 4 * pages_per_poll frames.
+    /// After a short poll, capture() sends at most this many pages of data, or 4 * pages_per_poll frames.
     std::size_t pages_per_poll = 64;
   };
 
@@ -66,13 +71,13 @@ class SnapshotCapture {
   void begin(Executor& executor);
   /// Begins a forced snapshot, and queues the next part of the current one. Returns the number of frames queued. Call
   /// between handlers, also during a batch: another executor that this one waits for may itself wait for the snapshot.
-  int capture(Executor& executor) {
+  int capture(Executor& executor, const Now& now) {
     if (take_forced()) begin(executor);
-    return active() ? put_frames() : 0;
+    return active() ? put_frames(executor, now.steady_ns) : 0;
   }
   [[nodiscard]] bool active() const { return step_ != Step::idle; }
   /// Returns true if the next batch must wait until more of the snapshot is written.
-  [[nodiscard]] bool is_behind() const { return active() && pool_.used_bytes > allowed_bytes(); }
+  [[nodiscard]] bool is_behind() const { return active() && (owed_ns_ != 0 || pool_.used_bytes > allowed_bytes()); }
   /// Returns true if an immediate snapshot has been requested. Does not consume the request. Thread-safe.
   [[nodiscard]] bool is_forced() const {
     return control_.forced.load(std::memory_order_relaxed) != forced_.load(std::memory_order_relaxed);
@@ -100,7 +105,8 @@ class SnapshotCapture {
     return is_forced() && forced_.exchange(forced, std::memory_order_relaxed) != forced;
   }
   [[nodiscard]] std::uint64_t allowed_bytes() const;
-  int put_frames();
+  [[nodiscard]] std::int64_t measure_poll(const Executor& executor, std::int64_t now_ns);
+  int put_frames(const Executor& executor, std::int64_t now_ns);
   [[nodiscard]] bool advance();
   [[nodiscard]] bool put(const CaptureFrame& frame, Step next);
   [[nodiscard]] bool put_arena();
@@ -118,8 +124,11 @@ class SnapshotCapture {
   // Number of requests for an immediate snapshot (control_.forced) that take_forced() has consumed. Relaxed, because it
   // publishes no other data.
   std::atomic<std::uint64_t> forced_ = 0;
-  std::deque<Part> parts_;        // The shards that have not been sent completely, in order.
-  std::uint64_t sent_bytes_ = 0;  // Bytes of state sent by the current capture() call.
+  std::deque<Part> parts_;                    // The shards that have not been sent completely, in order.
+  std::uint64_t sent_bytes_ = 0;              // Bytes of state sent by the current capture() call.
+  std::optional<std::int64_t> polled_at_ns_;  // The time of this snapshot's previous capture() call.
+  std::uint64_t polled_progress_ = 0;         // Executor::progress() at that call.
+  std::int64_t owed_ns_ = 0;                  // How long the next batch must still wait.
 };
 
 }  // namespace lockstep

@@ -147,6 +147,39 @@ TEST_CASE("a large snapshot rests only while batches are committed, and only if 
   CHECK(duration_ms(100, 64U << 10U) < paced_ms / 2);
 }
 
+TEST_CASE("a snapshot gets a bounded share of the time of an executor whose batches are slow") {
+  constexpr std::int64_t batch_ns = 100'000'000;
+  constexpr std::int64_t idle_poll_ns = 500'000;
+  Workload load(7);
+  MemoryDisk disk = data_directory();
+  Fixture fixture({}, disk);
+  fixture.run(load.history().batch(0));
+  const auto write = [&](std::uint64_t first) {
+    for (std::uint64_t key = first; key < first + 100; ++key) load.add(Op::remember, key, 0, 0, std::string(100, 'x'));
+    fixture.run(load.seal());
+  };
+  for (std::uint64_t first = 0; first < 16'000; first += 100) write(first);
+  fixture.request_snapshot();
+
+  BatchPool& pool = fixture.execution().pool();
+  std::int64_t slow_batches = 0;
+  std::int64_t waited_ns = 0;
+  do {
+    write(0);
+    for (; pool.executed_by_all() != pool.committed().read(); waited_ns += idle_poll_ns) {
+      fixture.advance(idle_poll_ns);
+      fixture.poll();
+    }
+    fixture.advance(batch_ns);
+    ++slow_batches;
+  } while (fixture.control().written_bytes < fixture.control().total_bytes && slow_batches < 100);
+  CHECK(fixture.control().total_bytes > 4U << 20U);
+  CHECK(slow_batches <= 6);
+  CHECK(waited_ns <= slow_batches * batch_ns / 3);
+  fixture.settle();
+  CHECK(fixture.agent().metrics().taken_total.value() == 1);
+}
+
 TEST_CASE("a forced snapshot restores the state and the actor metrics after any batch") {
   Workload load(9);
   MemoryDisk disk = data_directory();

@@ -87,6 +87,7 @@ class SnapshotFixture {
     }
     return done > 0 || agent_.is_resting(now_.steady_ns);
   }
+  void advance(std::int64_t by_ns) { now_.steady_ns += by_ns; }
   void settle() {
     while (poll()) {
     }

@@ -102,6 +102,8 @@ runtime_cold_sources = files(
   'perimeter/key_refresher.cpp',
   'perimeter/token_verifier.cpp',
   'storage/snapshot_agent.cpp',
+  'storage/snapshot_schedule.cpp',
+  'storage/stored_history.cpp',
   'upgrade/memory_snapshot.cpp',
   'upgrade/migration_guard.cpp',
   'upgrade/state_copy.cpp',
@@ -208,7 +210,9 @@ runtime_tests = files(
   'sequencer/cluster_clock_test.cpp',
   'sequencer/sequencer_test.cpp',
   'sequencer/session_directory_test.cpp',
+  'storage/snapshot_schedule_test.cpp',
   'storage/snapshot_test.cpp',
+  'storage/stored_history_test.cpp',
   'upgrade/memory_snapshot_test.cpp',
 )
 threads_tests += files(

@@ -166,4 +166,20 @@ Result<std::optional<LogBase>> log_base_of(const HardState& state) {
   return LogBase{head.index, head.term, state.config_index, {members.begin(), members.end()}};
 }
 
+void put_snapshot_members(const LogBase& newest, HardState& state) {
+  SnapshotMembers& stored = state.snapshot_members;
+  stored = {};
+  if (newest.members.size() > stored.members.size()) return;
+  stored = {newest.index, newest.members_index, newest.members.size()};
+  std::ranges::copy(newest.members, stored.members.begin());
+}
+
+std::optional<LogBase> snapshot_base_of(const HardState& state) {
+  const SnapshotMembers& stored = state.snapshot_members;
+  const bool is_current = stored.snapshot_index != 0 && stored.snapshot_index == state.snapshot_index;
+  if (!is_current || stored.members_bytes > stored.members.size()) return std::nullopt;
+  const auto members = std::span(stored.members).first(stored.members_bytes);
+  return LogBase{state.snapshot_index, state.snapshot_term, stored.members_index, {members.begin(), members.end()}};
+}
+
 }  // namespace lockstep

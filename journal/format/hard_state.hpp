@@ -19,7 +19,8 @@
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
 /// The boot clock, the backup index, the witness ID, the index of a resumption and the confirmed break follow, up to
-/// offset 2384. The last 512 bytes hold the highest batch index that each cluster member is known to have stored.
+/// offset 2384, and then the membership at the newest snapshot. The last 512 bytes hold the highest batch index that
+/// each cluster member is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -88,6 +89,15 @@ struct BootClock {
 };
 static_assert(sizeof(BootClock) == 16);
 
+/// The membership at a snapshot. With it, a member starts without reading the journal before that snapshot.
+struct SnapshotMembers {
+  std::uint64_t snapshot_index = 0;  ///< The other fields count only while this equals HardState::snapshot_index.
+  std::uint64_t members_index = 0;   ///< The batch that set the membership.
+  std::uint64_t members_bytes = 0;
+  std::array<std::byte, 744> members = {};
+};
+static_assert(sizeof(SnapshotMembers) == 768 && offsetof(SnapshotMembers, members) == 24);
+
 /// For each node ID, the highest committed batch that the member is known to have stored, or 0.
 using AcknowledgedIndexes = std::array<std::uint64_t, 64>;
 
@@ -131,7 +141,8 @@ struct HardState {
   std::uint64_t resumed_after_index = 0;
   /// The last break that an operator confirmed on this node. The node serves only once its journal has that break.
   HistoryBreak confirmed_break;
-  std::uint8_t zero2[3584 - 2384] = {};
+  SnapshotMembers snapshot_members;
+  std::uint8_t zero2[3584 - 3152] = {};
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
@@ -139,7 +150,7 @@ struct HardState {
   [[nodiscard]] std::uint64_t node_id() const { return replica_id != 0 ? replica_id : std::max(founder_id, 1U); }
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
-static_assert(offsetof(HardState, acknowledged) == 3584);
+static_assert(offsetof(HardState, snapshot_members) == 2384 && offsetof(HardState, acknowledged) == 3584);
 static_assert(offsetof(HardState, magic) == 16 && offsetof(HardState, version) == 24);
 static_assert(offsetof(HardState, copy) == 26 && offsetof(HardState, flags) == 28);
 static_assert(offsetof(HardState, cluster_id) == 32 && offsetof(HardState, replica_id) == 48);
@@ -221,5 +232,10 @@ inline constexpr std::size_t log_base_members_bytes = sizeof(HardState::config) 
 void put_log_base(const LogBase& base, HardState& state);
 /// Decodes the Raft log's compaction point. Returns nullopt if there is none, and ErrorCode::corrupt if it is invalid.
 [[nodiscard]] Result<std::optional<LogBase>> log_base_of(const HardState& state);
+
+/// Stores the membership at the snapshot of batch `newest.index`. Stores none if it does not fit.
+void put_snapshot_members(const LogBase& newest, HardState& state);
+/// Returns the Raft metadata at the newest snapshot, or nullopt if `state` lacks its membership.
+[[nodiscard]] std::optional<LogBase> snapshot_base_of(const HardState& state);
 
 }  // namespace lockstep

@@ -147,6 +147,7 @@ bool BlockStream::resume_after() {
 std::span<const std::byte> BlockStream::window(std::uint64_t offset, std::size_t bytes, std::size_t ahead) {
   const bool held = offset >= buffered_from_ && offset + bytes <= buffered_from_ + buffered_bytes_;
   if (!held) {
+    ahead = std::min<std::uint64_t>(ahead, offset);  // Many callers need only the first block.
     const std::uint64_t rest = file_bytes() > offset ? file_bytes() - offset : 0;
     refill(offset, round_up_to_block(std::max<std::size_t>(bytes, std::min<std::uint64_t>(bytes + ahead, rest))));
   }

@@ -73,7 +73,7 @@ class BlockStream {
 
   void read_header();
 
-  /// Returns `bytes` bytes at `offset` (fewer at the end of the file). On a buffer miss, reads `ahead` extra bytes.
+  /// Returns `bytes` bytes at `offset` (fewer at the end of the file). On a buffer miss, reads up to `ahead` more.
   std::span<const std::byte> window(std::uint64_t offset, std::size_t bytes, std::size_t ahead = read_ahead_bytes);
   void refill(std::uint64_t offset, std::size_t needed);
 

@@ -100,7 +100,7 @@ std::size_t SegmentImage::read(std::uint64_t offset, std::span<std::byte> into) 
   if (offset < read_end_) next_page_ = 0;
   read_end_ = offset + into.size();
   for (; next_page_ < stored_bytes_; next_page_ += disk_block_bytes) {
-    const auto page = page_at(next_page_, read_ahead_bytes);
+    const auto page = page_at(next_page_, std::clamp<std::size_t>(next_page_, disk_block_bytes, read_ahead_bytes));
     if (!page) continue;
     decode(*page, offset, into);
     if (page->image_end >= read_end_) break;

@@ -87,14 +87,24 @@ std::optional<InvocationId> unbanned_by(const RecordView& record) {
   return *reinterpret_cast<const InvocationId*>(record.payload.data());
 }
 
-Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan) {
-  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
-  Skips skips{.first_batch = reader.position().index + 1};
+Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directory) {
+  const auto oldest = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
+  const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
+  std::uint64_t first = UINT64_MAX;
+  for (const auto& [path, skip] : files)
+    if (skip.end_batch() > oldest.position().index) first = std::min(first, skip.invocation.batch);
+  return first;
+}
+
+Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan, std::uint64_t from_index) {
+  const auto oldest = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
+  Skips skips{.first_batch = oldest.position().index + 1};
   const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
   for (const auto& [path, skip] : files)
     if (skip.end_batch() >= skips.first_batch) skips.unrecorded.push_back(skip);
   skips.all = skips.unrecorded;
-  if (!force_scan && skips.all.empty() && (reader.hard_state().flags & hard_state_has_skips) == 0) return skips;
+  if (!force_scan && skips.all.empty() && (oldest.hard_state().flags & hard_state_has_skips) == 0) return skips;
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, from_index));
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;

@@ -32,8 +32,13 @@ struct Skips {
 [[nodiscard]] std::optional<InvocationId> unbanned_by(const RecordView& record);
 
 /// Returns the skips of a data directory. `force_scan` scans the journal even if the hard state records no skips. Set
-/// `force_scan` if recover() has not run, because a hard state restored from a backup may predate the skips.
-[[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false);
+/// `force_scan` if recover() has not run, because a hard state restored from a backup may predate the skips. The scan
+/// starts at batch `from_index`, which must not follow first_skipped_batch().
+[[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false,
+                                       std::uint64_t from_index = 0);
+
+/// Returns the first batch that has the file of a skip which still affects the journal, or else UINT64_MAX.
+[[nodiscard]] Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directory);
 
 /// Creates the file of a skip, atomically and durably.
 [[nodiscard]] Result<void> store_skip(Disk& disk, const std::string& directory, const Skip& skip);

@@ -347,7 +347,8 @@ TEST_CASE("T32: startup never accepts a partial restore after a power cut or err
 TEST_CASE("the journal's size and age limits determine the oldest segment to keep") {
   Source from(20);
   const auto keep = [&](const Retention& retention) {
-    return must(first_batch_to_keep(from.disk, source, retention, from.history.back().last_time_ns));
+    return first_batch_to_keep(must(read_segment_spans(from.disk, source)), retention,
+                               from.history.back().last_time_ns);
   };
   CHECK(keep({.max_bytes = UINT64_MAX, .max_age_ns = 0}) == 0);
   const std::uint64_t least = keep({.max_bytes = 0, .max_age_ns = 0});
@@ -369,7 +370,7 @@ TEST_CASE("choosing the oldest segment to keep reads only the start of each segm
   REQUIRE(segments >= 4);
 
   const std::uint64_t before = disk.faults().bytes_read();
-  CHECK(must(first_batch_to_keep(disk, source, {.max_bytes = UINT64_MAX}, 0)) == 0);
+  CHECK(first_batch_to_keep(must(read_segment_spans(disk, source)), {.max_bytes = UINT64_MAX}, 0) == 0);
   CHECK(disk.faults().bytes_read() - before < (segments + 4) * 32 * 1024);
 }
 
@@ -377,7 +378,7 @@ TEST_CASE("a corrupt segment does not shorten the journal that is kept") {
   Source from(20);
   const std::uint64_t second = must(list_journal(from.disk, source)).segments.at(1);
   from.disk.flip_bit(source + "/" + segment_name(second), 8 * (sizeof(SegmentHeader) + offsetof(BlockHeader, index)));
-  CHECK(must(first_batch_to_keep(from.disk, source, {.max_bytes = UINT64_MAX}, 0)) == 0);
+  CHECK(first_batch_to_keep(must(read_segment_spans(from.disk, source)), {.max_bytes = UINT64_MAX}, 0) == 0);
 }
 
 }  // namespace lockstep::snapshot_restore_test

@@ -35,6 +35,8 @@ Result<bool> reaches_back_to(Disk& disk, const std::string& directory, const std
   auto reader = JournalReader::open(disk, directory, header.index + 1);
   if (!reader && reader.error().code == ErrorCode::incomplete) return false;
   if (!reader) return std::unexpected(reader.error());
+  // At the end of the journal, next() would scan all preallocated space.
+  if (reader->position().index == header.index && reader->position().chain == header.chain) return true;
   const auto batch = LOCKSTEP_TRY(reader->next());
   const JournalPosition& end = reader->position();
   if (!batch && end.index == 0) return true;  // An empty journal is compatible with any snapshot.
@@ -164,7 +166,7 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
   const auto later = std::ranges::rotate(found, std::ranges::lower_bound(found, last_index, std::greater{}));
   std::ranges::reverse(later);
   if (whole) found.erase(later.begin(), later.end());
-  put_unconfirmed_last(disk, directory, whole, use, found);
+  if (use != SnapshotUse::resumption) put_unconfirmed_last(disk, directory, whole, use, found);
   for (const std::uint64_t index : found) {
     const std::string path = directory + "/" + snapshot_name(index);
     auto reader = open_validated(disk, path, validator);

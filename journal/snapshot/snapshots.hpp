@@ -39,7 +39,11 @@ struct SnapshotChoice {
 [[nodiscard]] Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std::string& directory,
                                                                          const SnapshotHeader& snapshot);
 
-enum class SnapshotUse { startup, inspection };
+enum class SnapshotUse {
+  startup,
+  resumption,  ///< A start whose caller has checked the newest snapshot against the hash log, so it need not be listed.
+  inspection,
+};
 /// Decides whether an open snapshot is usable.
 using SnapshotValidator = std::function<Result<void>(SnapshotReader&)>;
 /// Selects the newest usable snapshot at or before batch `last_index`. If there is none, selects a replay from batch 1

@@ -20,9 +20,9 @@ JournalMaintenance::JournalMaintenance(HardStateFile&& hard_state, std::string d
       state_(hard_state_.value()),
       segments_(std::move(segments)) {}
 
-bool JournalMaintenance::request_prune_oldest() {
+bool JournalMaintenance::request_prune_history() {
   if (segments_.size() < 2 || segments_[1].first_index > state_.previous_snapshot_index) return false;
-  keep_from_index_ = std::max(keep_from_index_.value_or(0), segments_[1].first_index);
+  keep_from_index_ = std::max(keep_from_index_.value_or(0), state_.previous_snapshot_index);
   return true;
 }
 
@@ -44,6 +44,7 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
     next.snapshot_digest = pending_mark_->digest;
     next.previous_snapshot_index = pending_mark_->previous_index;
     if (pending_mark_->base.index != 0) put_log_base(pending_mark_->base, next);
+    put_snapshot_members(pending_mark_->newest, next);
   }
   next.acknowledged = acknowledged_;
   next.boot_clock = boot_clock_;
@@ -109,22 +110,29 @@ std::optional<Error> JournalMaintenance::finish() {
   return std::exchange(fatal_, std::nullopt);
 }
 
-Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directory, const Retention& retention,
-                                          std::int64_t now_ns) {
+Result<std::vector<SegmentSpan>> read_segment_spans(Disk& disk, const std::string& directory) {
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
-  auto files = LOCKSTEP_TRY(list_journal(disk, directory));
-  std::uint64_t bytes = 0;
-  // Iterate from newest to oldest. A segment's first block tells at which batch and time the previous segment ended.
-  for (const std::uint64_t id : std::ranges::reverse_view(files.segments)) {
-    if (id < state.oldest_segment_id) break;
+  const auto files = LOCKSTEP_TRY(list_journal(disk, directory));
+  std::vector<SegmentSpan> spans;
+  for (const std::uint64_t id : files.segments) {
+    if (id < state.oldest_segment_id) continue;
     BlockStream segment(disk);
     LOCKSTEP_TRY(segment.open(directory + "/" + segment_name(id)));
     const BlockHeader* first = segment.peek_block_header();
     if (first == nullptr) continue;  // The segment is preallocated or corrupt.
     const JournalPosition before = position_before(*first);
-    bytes += segment.file_bytes();
-    const bool next_is_too_old = retention.max_age_ns != 0 && now_ns - before.time_ns > retention.max_age_ns;
-    if (bytes >= retention.max_bytes || next_is_too_old) return before.index + 1;
+    spans.push_back({before.index + 1, before.time_ns, segment.file_bytes()});
+  }
+  return spans;
+}
+
+std::uint64_t first_batch_to_keep(std::span<const SegmentSpan> segments, const Retention& retention,
+                                  std::int64_t now_ns) {
+  std::uint64_t bytes = 0;
+  for (const SegmentSpan& segment : std::views::reverse(segments)) {
+    bytes += segment.bytes;
+    const bool next_is_too_old = retention.max_age_ns != 0 && now_ns - segment.start_ns > retention.max_age_ns;
+    if (bytes >= retention.max_bytes || next_is_too_old) return segment.first_index;
   }
   return 0;
 }

@@ -13,6 +13,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -31,7 +32,8 @@ struct KeptSnapshots {
   /// Last batch included in the previous snapshot, which is kept as a fallback; 0 if there is none. Equals `index` if
   /// the disk has no space to keep the previous snapshot.
   std::uint64_t previous_index = 0;
-  LogBase base = {};  ///< Raft metadata that must survive pruning.
+  LogBase base = {};    ///< Raft metadata that must survive pruning.
+  LogBase newest = {};  ///< Raft metadata as of `index`. Only a member has it.
 };
 
 /// The starting point of a segment that has not been pruned.
@@ -55,6 +57,10 @@ class JournalMaintenance {
   void request_snapshot_mark(const KeptSnapshots& mark) { pending_mark_ = mark; }
   /// Removes the segments that hold only batches below `keep_from_index`.
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
+  /// Returns true until the requested segments are removed.
+  [[nodiscard]] bool is_pruning() const {
+    return keep_from_index_ || next_.oldest_segment_id > state_.oldest_segment_id;
+  }
   /// Stores the Raft term and vote, without waiting for a running preallocation. A later call replaces a pending one.
   void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   /// Saves `indexes`, the highest batch that each member is known to have stored, with the next update. If `is_urgent`,
@@ -78,8 +84,8 @@ class JournalMaintenance {
   // The remaining functions are only for the writer.
 
   void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
-  /// Requests the removal of the oldest segment. Returns false if recovery may need that segment.
-  [[nodiscard]] bool request_prune_oldest();
+  /// Requests the removal of all segments before the previous snapshot. Returns false if there are none.
+  [[nodiscard]] bool request_prune_history();
   /// Call before writing a TRUNCATE block. Requests a hard state update that sets hard_state_has_truncates, which tells
   /// readers to look for such blocks. The update also records the current durable index.
   void request_truncate_flag() { truncate_flag_pending_ = true; }
@@ -127,15 +133,24 @@ class JournalMaintenance {
 };
 
 /// Retention policy for segments that recovery no longer needs but that are useful for replay and audits.
-/// Single-threaded and blocking.
 struct Retention {
   std::uint64_t max_bytes = 0;  ///< Limit on the total segment size. 0 keeps only the segments that recovery needs.
   std::int64_t max_age_ns = 0;  ///< Maximum age of a segment's newest batch. 0 means no limit.
 };
 
+/// Where a used segment starts, and its size.
+struct SegmentSpan {
+  std::uint64_t first_index = 0;
+  std::int64_t start_ns = 0;  ///< The time of the batch before `first_index`.
+  std::uint64_t bytes = 0;    ///< Includes any padding that packing has removed.
+};
+
+/// Lists the used segments, oldest first. Omits a segment without a valid first block header. Blocking.
+[[nodiscard]] Result<std::vector<SegmentSpan>> read_segment_spans(Disk& disk, const std::string& directory);
+
 /// Returns the index of the first batch to keep, or 0 to keep all. Only whole segments are pruned, so the journal may
-/// exceed max_bytes by one segment. A segment without a valid first block header is not counted.
-[[nodiscard]] Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directory,
-                                                        const Retention& retention, std::int64_t now_ns);
+/// exceed max_bytes by one segment.
+[[nodiscard]] std::uint64_t first_batch_to_keep(std::span<const SegmentSpan> segments, const Retention& retention,
+                                                std::int64_t now_ns);
 
 }  // namespace lockstep

@@ -122,7 +122,7 @@ std::optional<Error> SegmentPreallocator::finish_task(std::int64_t now_ns, bool 
 void SegmentPreallocator::handle_full_disk(std::int64_t now_ns, bool may_prune) {
   retry_at_ns_ = now_ns + options_.space_retry_ns;
   const bool is_snapshot_verified = maintenance_.state().previous_snapshot_index <= verified_index_;
-  const bool will_prune = may_prune && is_snapshot_verified && maintenance_.request_prune_oldest();
+  const bool will_prune = may_prune && is_snapshot_verified && maintenance_.request_prune_history();
   if (!will_prune) out_of_space_ = task_error_;
 }
 

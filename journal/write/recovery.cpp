@@ -48,7 +48,13 @@ class Recovery {
   void check_preallocated_segments();
   void check_anchors();
   Result<void> keep_bad_copies() const;
+  Result<std::size_t> skip_old_segments();
   Result<void> scan_all();
+  Result<void> find_defects();
+  Result<bool> is_partial_scan_enough();
+  [[nodiscard]] bool is_last_unsealed() const {
+    return used_ > 0 && !last_.sealed && (last_.tail == TailClass::clean || last_.tail == TailClass::torn);
+  }
   [[nodiscard]] std::string hash_log_advice(const Finding& corrupt) const;
   Result<void> evaluate_findings();
   Result<void> record_gaps();
@@ -79,6 +85,8 @@ class Recovery {
   std::vector<PreallocationDefect> defects_;  ///< Defects in preallocated segments.
   bool corrupt_ = false;                      ///< Acknowledged data is corrupt.
   bool has_skips_ = false;
+  bool is_partial_ = false;  ///< See RecoveryOptions::first_needed.
+  std::uint64_t scanned_from_index_ = 0;
   std::vector<Gap> gaps_;
 };
 
@@ -140,9 +148,9 @@ Result<void> Recovery::sync_segments() {
   return disk_.sync_directory(options_.directory);
 }
 
-/// Counts the used segments of a journal that was just closed cleanly. It is faster than count_used(), because it
-/// checks only a segment's first block. Corruption can make the count too low, but check_anchors() detects that: the
-/// journal then ends before the last batch recorded in the hard state.
+/// Counts the used segments. It is faster than count_used(), because it checks only a segment's first block. Corruption
+/// can make the count too low. The last counted segment is then sealed, or ends before a batch that is recorded as
+/// durable.
 Result<std::size_t> Recovery::count_started() {
   std::size_t count = files_.segments.size();
   for (; count > 0; --count) {
@@ -153,8 +161,8 @@ Result<std::size_t> Recovery::count_started() {
 }
 
 Result<void> Recovery::find_last_used() {
-  used_ = LOCKSTEP_TRY(options_.is_handover ? count_started()
-                                            : count_used(disk_, options_.directory, files_.segments, known_.state));
+  used_ = LOCKSTEP_TRY(is_partial_ ? count_started()
+                                   : count_used(disk_, options_.directory, files_.segments, known_.state));
   if (used_ == 0) return {};
   LOCKSTEP_TRY(segment_.open(path_of(files_.segments[used_ - 1])));
   last_header_ = segment_.header();
@@ -179,6 +187,9 @@ Result<void> Recovery::check_headers() {
     previous = segment_.header_known() ? std::optional(header) : std::nullopt;
     if (i < used_) {
       if (!evidence.empty()) findings_.push_back({path_of(id), 0, 0, 0, TailClass::corrupt, evidence});
+    } else if (is_partial_ && evidence.empty() && !segment_.is_short_file() &&
+               segment_.examine().verdict == BlockVerdict::old_content) {
+      continue;
     } else if (const auto unused_defect = preallocation_defect(segment_, id, state)) {
       defects_.push_back(*unused_defect);
     } else if (!evidence.empty()) {
@@ -186,6 +197,26 @@ Result<void> Recovery::check_headers() {
     }
   }
   return {};
+}
+
+/// Records where the segments start that the caller does not need, and returns their number.
+Result<std::size_t> Recovery::skip_old_segments() {
+  if (!is_partial_ || !options_.first_needed) return 0;
+  const std::uint64_t needed = options_.first_needed(hard_state_.value());
+  std::size_t skipped = 0;
+  std::uint64_t earlier_bytes = 0;
+  for (std::size_t i = 0; i < used_; ++i) {
+    LOCKSTEP_TRY(segment_.open(path_of(files_.segments[i])));
+    const BlockHeader* const first = segment_.peek_block_header();
+    if (first == nullptr) break;
+    starts_.push_back({files_.segments[i], position_before(*first).index + 1});
+    if (starts_.back().first_index < needed && earlier_bytes > options_.old_segment_scan_bytes) skipped = i;
+    earlier_bytes += segment_.image().stored_bytes();
+  }
+  // In a journal with truncations, a reader starts one batch early.
+  if (skipped != 0) scanned_from_index_ = starts_[skipped].first_index + 1;
+  starts_.resize(skipped);
+  return skipped;
 }
 
 Result<void> Recovery::scan_all() {
@@ -198,8 +229,9 @@ Result<void> Recovery::scan_all() {
   uncommitted.start({});
   if ((state.flags & hard_state_has_truncates) != 0) context.uncommitted = &uncommitted;
   const bool pruned = state.oldest_segment_id > 1;
-  if (!pruned) context.before = JournalPosition{};
-  for (std::size_t i = 0; i < used_; ++i) {
+  const std::size_t skipped = LOCKSTEP_TRY(skip_old_segments());
+  if (!pruned && skipped == 0) context.before = JournalPosition{};
+  for (std::size_t i = skipped; i < used_; ++i) {
     context.begins_journal = pruned && i == 0;
     LOCKSTEP_TRY(segment_.open(path_of(files_.segments[i])));
     if (options_.is_handover && i + 2 < used_ && segment_.examine().verdict == BlockVerdict::valid) {
@@ -227,10 +259,9 @@ Result<void> Recovery::scan_all() {
 }
 
 void Recovery::check_preallocated_segments() {
-  const bool unsealed = used_ > 0 && !last_.sealed && (last_.tail == TailClass::clean || last_.tail == TailClass::torn);
-  std::ranges::move(
-      lockstep::check_preallocated_segments(std::move(defects_), known_.state, {last_used_id(), position_, unsealed}),
-      std::back_inserter(findings_));
+  std::ranges::move(lockstep::check_preallocated_segments(std::move(defects_), known_.state,
+                                                          {last_used_id(), position_, is_last_unsealed()}),
+                    std::back_inserter(findings_));
 }
 
 /// Checks that the journal contains the batches that other files refer to: the snapshot's batch, and those recorded as
@@ -281,15 +312,44 @@ Result<void> Recovery::verify() {
   LOCKSTEP_TRY(load_durable_positions());
   LOCKSTEP_TRY(list_segments());
   if (!options_.is_handover) LOCKSTEP_TRY(sync_segments());
+  is_partial_ = options_.is_handover || options_.first_needed;
+  LOCKSTEP_TRY(find_defects());
+  if (is_partial_ && !options_.is_handover && !LOCKSTEP_TRY(is_partial_scan_enough())) {
+    is_partial_ = false;
+    LOCKSTEP_TRY(load_durable_positions());
+    LOCKSTEP_TRY(find_defects());
+  }
+  return evaluate_findings();
+}
+
+Result<void> Recovery::find_defects() {
+  findings_.clear();
+  defects_.clear();
+  starts_.clear();
+  unpacked_.clear();
+  position_ = {};
+  last_ = {};
+  scanned_from_index_ = 0;
   LOCKSTEP_TRY(find_last_used());
   LOCKSTEP_TRY(check_headers());
   check_ids();
   // Skip the block scan if a used segment is missing or has a bad header.
-  if (!findings_.empty()) return evaluate_findings();
+  if (!findings_.empty()) return {};
   LOCKSTEP_TRY(scan_all());
   check_preallocated_segments();
   check_anchors();
-  return evaluate_findings();
+  return {};
+}
+
+/// Returns true if the only defect is a torn tail, and the preallocated segments are known to be unused.
+Result<bool> Recovery::is_partial_scan_enough() {
+  if (findings_.size() != (last_.tail == TailClass::torn ? 1U : 0U)) return false;
+  if (is_last_unsealed()) return true;
+  for (std::size_t i = used_; i < files_.segments.size(); ++i) {
+    LOCKSTEP_TRY(segment_.open(path_of(files_.segments[i])));
+    if (!is_blank(segment_)) return false;
+  }
+  return true;
 }
 
 /// Saves a *.bad copy of each segment from which possibly acknowledged data is about to be discarded.
@@ -463,6 +523,7 @@ Recovered Recovery::take(DirectoryLock lock) {
   result.segments = std::move(starts_);
   result.unpacked = std::move(unpacked_);
   result.gaps = std::move(gaps_);
+  result.scanned_from_index = scanned_from_index_;
   result.witness = std::move(witness_);
   return result;
 }

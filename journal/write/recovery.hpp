@@ -2,7 +2,7 @@
 #pragma once
 
 /// Recovery locks a data directory and finds the end of its journal. It waits for a killed process's in-flight writes,
-/// syncs the files and verifies every segment before changing anything. It then increments the restart counter, removes
+/// syncs the files and verifies the segments before changing anything. It then increments the restart counter, removes
 /// pruned and preallocated segments, and closes the last segment after its last valid batch. A pruned journal starts at
 /// the first block of the oldest segment listed in the hard state.
 ///
@@ -55,6 +55,11 @@ struct RecoveryOptions {
   /// Clients are waiting, so recovery scans only the last two used segments, and the writer starts with a small segment
   /// that is quick to preallocate.
   bool is_handover = false;
+  /// Optional. Returns the first batch that the caller will read, and is called with the directory locked. Recovery
+  /// then checks only the start of the earlier segments, and of the preallocated segments that the writer cannot have
+  /// reached. If it finds any defect other than a torn tail, it scans everything.
+  std::function<std::uint64_t(const HardState&)> first_needed = {};
+  std::uint64_t old_segment_scan_bytes = 0;  ///< Those earlier segments are scanned anyway up to this total size.
 };
 
 struct Recovered {
@@ -74,6 +79,9 @@ struct Recovered {
   /// Scanned segments that still contain their padding. The writer may pack them later to save space.
   std::vector<SegmentUsage> unpacked = {};
   Witness witness = {};  ///< Open with Durability::write.
+  /// If not 0, recovery has skipped old segments, which a reader from this batch on does not need. It does not exceed
+  /// RecoveryOptions::first_needed.
+  std::uint64_t scanned_from_index = 0;
 };
 
 /// Recovers the directory. `findings`, if given, receives every defect found, even if recovery fails.

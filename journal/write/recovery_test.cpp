@@ -114,6 +114,46 @@ TEST_CASE("a killed process's journal recovers automatically and repeatedly") {
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 40);
 }
 
+RecoveryOptions needing(std::uint64_t index) {
+  return {.directory = directory, .first_needed = [index](const HardState&) { return index; }};
+}
+
+TEST_CASE("recovery skips the segments that its caller does not need, unless they are small") {
+  Journal journal(60);
+  journal.disk.flip_bit(segment_path(1), 8 * 4 * disk_block_bytes);
+  check_error(recover(journal.disk, needing(2)), ErrorCode::corrupt);
+  RecoveryOptions with_small = needing(55);
+  with_small.old_segment_scan_bytes = 100 * min_segment_bytes;
+  check_error(recover(journal.disk, with_small), ErrorCode::corrupt);
+  const auto recovered = must(recover(journal.disk, needing(55)));
+  CHECK(recovered.position.index == 60);
+  CHECK(recovered.scanned_from_index > recovered.segments.at(1).first_index);
+  CHECK(recovered.scanned_from_index <= 55);
+  CHECK(recovered.segments.size() == recovered.last_segment_id);
+}
+
+TEST_CASE("a partial recovery decides like a full one about damage to the needed and preallocated segments") {
+  Journal journal(60);
+  const auto ids = must(list_journal(journal.disk, directory)).segments;
+  MemoryDisk intact = journal.disk.copy();
+  const SegmentStart needed = must(recover(intact, {.directory = directory})).segments.end()[-2];
+  const auto outcome = [](MemoryDisk disk, const RecoveryOptions& options) {
+    const auto recovered = recover(disk, options);
+    return recovered ? std::to_string(recovered->position.index) : recovered.error().message;
+  };
+  for (std::uint64_t id = needed.segment_id; id <= ids.back(); ++id) {
+    for (std::uint64_t offset = 0; offset < min_segment_bytes; offset += disk_block_bytes) {
+      for (const std::byte fill : {std::byte{0}, std::byte{0x33}}) {
+        CAPTURE(id);
+        CAPTURE(offset);
+        MemoryDisk disk = journal.disk.copy();
+        disk.overwrite(segment_path(id), offset, std::vector<std::byte>(disk_block_bytes, fill));
+        CHECK(outcome(disk.copy(), needing(needed.first_index + 1)) == outcome(disk.copy(), {.directory = directory}));
+      }
+    }
+  }
+}
+
 TEST_CASE("a handover skips old segments, and its writer prepares one small segment before it appends") {
   MemoryDisk disk(1);
   std::vector<BatchHeader> history;

@@ -40,6 +40,7 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
       maintenance_(std::move(recovered.hard_state), recovered.directory, std::move(recovered.segments)),
       witness_(std::move(recovered.witness)),
       directory_(recovered.directory),
+      scanned_from_index_(recovered.scanned_from_index),
       options_(options),
       preallocator_(disk, maintenance_, options_, recovered),
       schema_(schema.size()),
@@ -624,7 +625,7 @@ HardState JournalWriter::closed_hard_state(std::uint64_t newest_segment_id) cons
 }
 
 Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
-  // Bounds the shutdown time. Any remaining segments are packed after the next startup.
+  // Bounds the shutdown time. The next startup queues the remaining segments that it scans.
   constexpr int max_packed_segments = 3;
   LOCKSTEP_ASSERT(closing_ && all_durable(), "shrink() requires a successful close()");
   if (!options_.pack || segment_.file == FileId::none) return {};

@@ -117,6 +117,8 @@ class JournalWriter {
 
   /// Accepts requests to update the hard state and to prune segments. poll() runs them in the background.
   [[nodiscard]] JournalMaintenance& maintenance() { return maintenance_; }
+  /// See Recovered::scanned_from_index.
+  [[nodiscard]] std::uint64_t scanned_from_index() const { return scanned_from_index_; }
   [[nodiscard]] SegmentPreallocator& preallocator() { return preallocator_; }
   /// Runs `work`, which may block, on a background thread. A later poll() calls `done`, unless the writer has failed or
   /// is closing. Tasks run one at a time, in order.
@@ -221,6 +223,7 @@ class JournalWriter {
   JournalMaintenance maintenance_;
   Witness witness_;
   std::string directory_;
+  std::uint64_t scanned_from_index_;
   JournalOptions options_;
   SegmentPreallocator preallocator_;
   PackingQueue packing_{directory_};

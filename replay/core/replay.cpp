@@ -44,7 +44,7 @@ class Feed {
   void stop() { at_end_ = true; }
   [[nodiscard]] bool at_end() const { return at_end_; }
   [[nodiscard]] const BatchHeader& last() const { return last_; }
-  [[nodiscard]] std::uint64_t journal_bytes() const { return journal_bytes_; }
+  [[nodiscard]] std::uint64_t record_bytes() const { return record_bytes_; }
   [[nodiscard]] const std::optional<Activation>& activation() const { return activation_; }
 
  private:
@@ -54,7 +54,7 @@ class Feed {
                   fmt::format("batch {} has {} bytes, which exceeds the limit of {}; raise max_bytes in [batches]",
                               batch.header->index, batch.payload.size(), pool_.max_batch_bytes()));
     last_ = *batch.header;
-    journal_bytes_ += block_total_bytes(last_.payload_bytes);
+    record_bytes_ += last_.payload_bytes;
     pool_.add_committed(batch);
     return {};
   }
@@ -63,7 +63,7 @@ class Feed {
   BatchPool& pool_;
   std::uint64_t last_index_;
   BatchHeader last_;
-  std::uint64_t journal_bytes_ = 0;
+  std::uint64_t record_bytes_ = 0;
   std::optional<Activation> activation_;
   bool at_end_;
 };
@@ -175,7 +175,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   LOCKSTEP_TRY(take_checkpoints(execution, options, run));
   run.last = feed.last();
   run.activation = feed.activation();
-  run.journal_bytes = feed.journal_bytes();
+  run.record_bytes = feed.record_bytes();
   if (run.last.index != 0) {
     run.end = position_after(run.last);
     run.final_state = execution.end(run.last);

@@ -36,8 +36,8 @@ struct ReplaySettings {
 struct ReplayResult {
   JournalPosition end;  ///< Position after the last replayed batch, or zero if there were no batches.
   BatchHeader last;
-  Checkpoint final_state;           ///< Hashes after the last batch.
-  std::uint64_t journal_bytes = 0;  ///< On-disk size of the replayed batches.
+  Checkpoint final_state;          ///< Hashes after the last batch.
+  std::uint64_t record_bytes = 0;  ///< Size of the replayed records.
   std::uint64_t checkpoints = 0;
   std::uint64_t handlers = 0;
   std::uint64_t traps = 0;

@@ -64,7 +64,7 @@ Replayed replay(std::uint64_t seed, std::size_t batches) {
   options.own_threads = false;
   const auto run = must(replay_journal(reader, execution, clock, options));
   REQUIRE(run.last.index == batches);
-  return {run.final_state, heap_count().peak_bytes - before, run.journal_bytes};
+  return {run.final_state, heap_count().peak_bytes - before, disk.faults().bytes_read()};
 }
 
 TEST_CASE("T59: replay memory does not grow with journal length") {

@@ -418,6 +418,7 @@ bool Replicator::needs_maintenance(const Now& now) {
   roster_.update();
   if (context_.leadership.sequencing.load(std::memory_order_relaxed)) roster_.record_addresses(*this);
   changer_.work(context_.state.now_ms(), context_.engine, *this);
+  repair_.verify_old_segments();
   repair_.reopen_if_corrupt();
   gate_.watch_clock(now);
   step_down();

@@ -9,7 +9,6 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 
 namespace lockstep::cluster {
 
@@ -20,22 +19,22 @@ using consensus::SnapshotMark;
 
 /// Returns the index, term and membership just before the log's first entry. Index 0 means the log starts at batch 1.
 Result<SnapshotMark> find_base(const std::string& directory, const HardState& hard_state,
-                               const SnapshotReader* snapshot) {
-  if (snapshot == nullptr) return SnapshotMark{};
+                               const std::optional<SnapshotManifest>& snapshot) {
+  if (!snapshot) return SnapshotMark{};
   const auto base = log_base_of(hard_state);
   if (!base) return fail(base.error().code, fmt::format("{}: {}", directory, base.error().message));
   if (!*base) return SnapshotMark{};
-  if ((*base)->index > snapshot->header().index)
+  if ((*base)->index > snapshot->index)
     return fail(ErrorCode::corrupt,
                 fmt::format("{}: the log starts after batch {}, but the newest valid snapshot is of batch {}; copy a "
                             "newer snap-*.snp from another member into this directory",
-                            directory, (*base)->index, snapshot->header().index));
+                            directory, (*base)->index, snapshot->index));
   auto mark = mark_of(**base);
   if (!mark) return fail(mark.error().code, fmt::format("{}: {}", directory, mark.error().message));
   return mark;
 }
 
-/// Computes the term and membership at `index` from `base` and the entries after it.
+/// Computes the term and membership at `index` from the log. `base` counts where the log has no such entry.
 SnapshotMark mark_at(consensus::Index index, const SnapshotMark& base, const consensus::StoredState& log) {
   SnapshotMark mark = base;
   for (consensus::Index at = log.first_index; at <= index; ++at) {
@@ -57,8 +56,13 @@ consensus::HardVote vote_of(const HardState& state) {
   return {state.term, state.voted_for == 0 ? 0 : state.voted_for - 1};
 }
 
+std::uint64_t first_needed_entry(const HardState& hard_state) {
+  if (snapshot_base_of(hard_state)) return hard_state.snapshot_index;
+  return log_base_of(hard_state).value_or(std::nullopt).value_or(LogBase()).index;
+}
+
 Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, const HardState& hard_state,
-                                  const SnapshotReader* snapshot) {
+                                  const std::optional<SnapshotManifest>& snapshot, std::uint64_t from_index) {
   StoredLog log;
   log.state.vote = vote_of(hard_state);
   if (hard_state.recovery_state != RecoveryState::normal)
@@ -66,6 +70,13 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
   log.state.lost_unsynced = hard_state.recovery_state == RecoveryState::lost_unsynced;
   auto base = LOCKSTEP_TRY(find_base(directory, hard_state, snapshot));
   log.state.first_index = base.index + 1;
+  if (from_index > log.state.first_index) {
+    const auto newest = snapshot_base_of(hard_state);
+    LOCKSTEP_ASSERT(newest && snapshot && from_index <= newest->index && newest->index <= snapshot->index,
+                    "a log that omits entries must contain the batch of a snapshot whose membership is known");
+    base = LOCKSTEP_TRY(mark_of(*newest));
+    log.state.first_index = from_index;
+  }
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, log.state.first_index));
   // A batch that has run is committed, so the replay at startup can check every recorded hash.
   const auto hashed = LOCKSTEP_TRY(last_hash_entry(disk, directory, hard_state.cluster_id, hard_state.replica_id, 0));
@@ -78,11 +89,11 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
   }
   // A new cluster starts in term 1 without storing that term, so a non-empty log implies a term of at least 1.
   if (!log.state.entries.empty()) log.state.vote.term = std::max<consensus::Term>(log.state.vote.term, 1);
-  const consensus::Index last = base.index + log.state.entries.size();
+  const consensus::Index last = log.state.first_index - 1 + log.state.entries.size();
   log.commit_index =
       std::min<std::uint64_t>(std::max({log.commit_index, reader.commit_index(), hard_state.activation_index}), last);
-  if (snapshot == nullptr) return log;
-  const SnapshotManifest manifest = manifest_of(*snapshot);
+  if (!snapshot) return log;
+  const SnapshotManifest& manifest = *snapshot;
   if (last < manifest.index)
     return fail(ErrorCode::corrupt, fmt::format("{}: the journal ends at batch {}, before the snapshot of batch {}",
                                                 directory, last, manifest.index));

@@ -4,13 +4,14 @@
 /// StoredLog is the Raft state read from the journal at startup: snapshot, entries and commit index. Entries after the
 /// commit index may still be truncated and must not be executed yet. Blocking. Single-threaded.
 
+#include <optional>
 #include <string>
 
 #include "base/error.hpp"
 #include "consensus/engine.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/hard_state.hpp"
-#include "journal/snapshot/snapshot_reader.hpp"
+#include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 
 namespace lockstep::cluster {
 
@@ -20,10 +21,15 @@ struct StoredLog {
   std::vector<std::uint64_t> activations;  ///< The batches that hold an activate record, in ascending order.
 };
 
-/// Reads the log after recovery. `snapshot` is the starting state, or null to replay from the first batch. Fails if the
-/// journal does not cover that starting point.
+/// Reads the log after recovery. `snapshot` is Raft's snapshot, or unset if the log starts at the first batch. Fails if
+/// the journal does not cover that starting point. Omits the entries before `from_index`, which must not follow
+/// first_needed_entry().
 [[nodiscard]] Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, const HardState& hard_state,
-                                                const SnapshotReader* snapshot);
+                                                const std::optional<SnapshotManifest>& snapshot,
+                                                std::uint64_t from_index = 0);
+
+/// Returns the first batch that read_stored_log() needs with the newest snapshot that `hard_state` lists.
+[[nodiscard]] std::uint64_t first_needed_entry(const HardState& hard_state);
 
 /// The Raft state that can still be read from a journal with gaps.
 struct CorruptLog {

@@ -46,6 +46,8 @@ struct SnapshotControl {
   std::atomic<std::uint64_t> verified_index{0};
   /// The last batch whose hashes a majority has confirmed.
   std::atomic<std::uint64_t> agreed_index{0};
+  /// A peer that lacks earlier batches than this one would catch up faster with a new snapshot.
+  std::atomic<std::uint64_t> far_behind_index{0};
   /// The first batch that a backup still needs, or 0 if the node has no backup.
   std::atomic<std::uint64_t> backup_index{0};
   /// Disk space that the journal must leave free for a snapshot.
@@ -53,7 +55,7 @@ struct SnapshotControl {
   /// The size of the state in the current snapshot, and the part of it that the SnapshotAgent has written.
   std::atomic<std::uint64_t> total_bytes{0};
   std::atomic<std::uint64_t> written_bytes{0};
-  /// Total journal size of the batches produced since startup. Written by the sequencer.
+  /// Total size of the records in the batches since startup. Written by the sequencer.
   alignas(128) std::atomic<std::uint64_t> sealed_bytes{0};
 
   /// The last batch that the current snapshot covers, and each shard's hashes after that batch. Executors write these
@@ -63,8 +65,8 @@ struct SnapshotControl {
   HistoryBreak break_before_batch;
 
   /// The SnapshotAgent advances `published` once the snapshot file is durable and the fields below describe it. The
-  /// journal advances `stored` once the hard state references the snapshot; the fields must not change until then.
-  /// `keep_from_index` is the first batch that the journal must retain.
+  /// journal advances `stored` once the hard state references the snapshot and the segments are pruned. The fields
+  /// must not change until then. `keep_from_index` is the first batch that the journal must retain.
   SharedCursor published;
   SharedCursor stored;
   KeptSnapshots mark;

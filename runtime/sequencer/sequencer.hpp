@@ -68,7 +68,6 @@ class Sequencer final : public Agent {
     std::int64_t idle_checkpoint_ns = 0;
     bool starts_at_checkpoint = false;         ///< The journal's last batch is a checkpoint.
     std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
-    bool batches_share_blocks = false;  ///< The journal groups small batches, so they count less towards a snapshot.
   };
 
   /// Creates a sequencer whose first batch will follow `end`, the current end of the journal. `pool` must start at the

@@ -3,15 +3,12 @@
 
 #include <algorithm>
 #include <cstring>
-#include <ranges>
 #include <utility>
 
 #include "base/log.hpp"
-#include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/core/genesis.hpp"
 
 namespace lockstep {
 namespace {
@@ -31,9 +28,12 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
       options_(std::move(options)),
       control_(*execution.snapshots()),
       newest_index_(options_.newest_index),
+      work_{.batch = options_.saved ? options_.saved->checkpoint.batch : newest_index_,
+            .executed_ns = options_.replayed_ns},
+      schedule_(options_.triggers, work_.batch),
       ended_(execution.executors()) {
   LOCKSTEP_ASSERT(options_.genesis.size() <= snapshot_genesis_bytes, "genesis record must fit the snapshot header");
-  metrics_.last_index.set(newest_index_);
+  metrics_.last_index.set(work_.batch);
   reply_.last_index = newest_index_;
   control_.verified_index.store(newest_index_, std::memory_order_relaxed);
   measure_space(INT64_MIN);
@@ -62,8 +62,9 @@ Result<int> SnapshotAgent::work(const Now& now) {
   if (is_resting(now.steady_ns)) return 0;
   switch (stage_) {
     case Stage::idle:
-      is_regular_ = is_due(now.steady_ns);
-      return is_regular_ || is_replay_too_long(now.steady_ns) ? begin(now.steady_ns) : 0;
+      if (options_.saved && options_.saved->checkpoint.batch <= control_.agreed_index.load(std::memory_order_relaxed))
+        return adopt_saved(now);
+      return is_due(now.steady_ns) ? begin(now.steady_ns) : 0;
     case Stage::requested:
     case Stage::taking:
       return take(now.steady_ns);
@@ -92,15 +93,20 @@ void SnapshotAgent::measure_space(std::int64_t now_ns) {
                                 std::memory_order_relaxed);
 }
 
-/// Estimates how long a replay from the newest snapshot would take, by sampling whether a batch is being executed. This
-/// costs the executors nothing. Returns true if batches have run since the last sample.
+/// Estimates the execution time by sampling whether a batch is being executed. This costs the executors nothing.
+/// Returns true if the next sample should follow soon.
 bool SnapshotAgent::measure_execution(std::int64_t now_ns) {
-  if (options_.every_replay_ns == 0) return false;
-  const std::int64_t elapsed_ns = std::min(now_ns - std::exchange(sampled_at_ns_, now_ns), idle_ns);
+  const std::int64_t elapsed_ns = std::clamp<std::int64_t>(now_ns - sampled_at_ns_, 0, idle_ns);
+  sampled_at_ns_ = now_ns;
   const std::uint64_t committed = execution_.pool().committed().read();
   const std::uint64_t executed = execution_.pool().executed_by_all();
-  if (executed < committed) executed_ns_ += elapsed_ns;
-  return std::exchange(sampled_batch_, executed) != executed;
+  const bool has_advanced = executed > work_.batch;
+  if (has_advanced) work_.batch = executed;
+  if (executed < committed) work_.executed_ns += static_cast<std::uint64_t>(elapsed_ns);
+  work_.record_bytes = options_.replayed_bytes + control_.sealed_bytes.load(std::memory_order_relaxed);
+  schedule_.update(work_, expected_bytes_);
+  if (has_advanced) control_.far_behind_index.store(schedule_.far_behind_index(), std::memory_order_relaxed);
+  return has_advanced && options_.triggers.every_replay_ns != 0;
 }
 
 /// Returns the disk space into which the journal may grow.
@@ -114,38 +120,41 @@ std::uint64_t SnapshotAgent::spare_bytes() const {
 bool SnapshotAgent::has_room_for_previous() const {
   const auto snapshots = list_snapshots(disk_, options_.directory);
   const std::uint64_t snapshot_bytes = std::min(expected_bytes_, control_.file_bytes);
-  const std::uint64_t to_be_freed = snapshots && snapshots->size() > options_.keep ? snapshot_bytes : 0;
+  const std::uint64_t to_be_freed = snapshots && snapshots->size() > options_.history.keep ? snapshot_bytes : 0;
   const std::uint64_t needed = control_.reserved_bytes.load(std::memory_order_relaxed) + options_.segment_bytes;
   return metrics_.available_bytes.value() >= needed - std::min(needed, to_be_freed);
 }
 
-/// Returns the bytes journaled since the snapshot that was restored at startup.
-std::uint64_t SnapshotAgent::journal_bytes() const {
-  return options_.journaled_bytes + control_.sealed_bytes.load(std::memory_order_relaxed);
+HistoryLimits SnapshotAgent::history_limits() const {
+  HistoryLimits limits = options_.history.limits_for(expected_bytes_);
+  limits.previous_index = control_.mark.previous_index;
+  limits.spare_bytes = spare_bytes();
+  limits.backup_index = control_.backup_index.load(std::memory_order_relaxed);
+  return limits;
 }
 
 bool SnapshotAgent::is_due(std::int64_t now_ns) const {
   if (requested_.load(std::memory_order_relaxed) != covered_requests_) return true;
   if (now_ns < not_before_ns_) return false;
   if (newest_index_ < control_.needed.load(std::memory_order_relaxed)) return true;
-  if (options_.every_bytes == 0) return false;
+  if (!options_.triggers.is_automatic()) return false;
   if (control_.journal_stalled.load(std::memory_order_relaxed)) return true;
   const std::uint64_t affordable_bytes = std::max(spare_bytes() / 2, options_.segment_bytes / 4);
-  return journal_bytes() - covered_bytes_ >= std::min(options_.every_bytes, affordable_bytes);
+  if (schedule_.is_journal_too_large(history_limits().journal.max_bytes, affordable_bytes)) return true;
+  // The schedule does not know the speed of the disk. A slow one gets a rest.
+  const auto rest_ns = static_cast<std::int64_t>(metrics_.last_duration_ns.value()) * 5;
+  return schedule_.is_replay_too_long() && now_ns - requested_at_ns_ >= rest_ns;
 }
 
-bool SnapshotAgent::is_replay_too_long(std::int64_t now_ns) const {
-  if (options_.every_replay_ns == 0 || options_.every_bytes == 0 || now_ns < not_before_ns_) return false;
-  // A snapshot takes a few nanoseconds for each byte of state, so this spacing keeps it to about 5% of the execution.
-  const auto affordable_ns = static_cast<std::int64_t>(expected_bytes_) * 64;
-  // A slow disk gets a rest too.
-  const auto rest_ns = static_cast<std::int64_t>(metrics_.last_duration_ns.value()) * 5;
-  return executed_ns_ >= std::max(options_.every_replay_ns, affordable_ns) && now_ns - requested_at_ns_ >= rest_ns;
+int SnapshotAgent::adopt_saved(const Now& now) {
+  index_ = options_.saved->checkpoint.batch;
+  publish(*options_.saved, now);
+  return 1;
 }
 
 int SnapshotAgent::begin(std::int64_t now_ns) {
+  options_.saved.reset();
   requested_at_ns_ = now_ns;
-  executed_ns_ = 0;
   covered_requests_ = requested_.load(std::memory_order_relaxed);
   control_.total_bytes.store(0, std::memory_order_relaxed);
   control_.written_bytes.store(0, std::memory_order_relaxed);
@@ -203,6 +212,8 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
       if (stage_ == Stage::requested) {
         index_ = frame.key;
         busy_batch_ = index_;
+        covered_work_ = work_;
+        catch_up_index_ = std::min(schedule_.catch_up_index(), index_);
         stage_ = Stage::taking;
         // Fail early if the snapshot cannot fit. Writing it would fill the disk, and appends to the hash log would
         // fail.
@@ -267,25 +278,29 @@ Result<int> SnapshotAgent::verify(const Now& now) {
   }
   LOCKSTEP_TRY(writer_->publish());
   metrics_.bytes_total.add(writer_->written_bytes());
+  const WrittenSnapshot written{checkpoint_, writer_->digest(), writer_->written_bytes()};
+  writer_.reset();
+  publish(written, now);
+  return 1;
+}
+
+/// Asks the journal to record the snapshot of batch index_, and to prune its segments.
+void SnapshotAgent::publish(const WrittenSnapshot& snapshot, const Now& now) {
   control_.mark = {.index = index_,
                    .term = 0,
-                   .chain = checkpoint_.chain,
-                   .digest = writer_->digest(),
+                   .chain = snapshot.checkpoint.chain,
+                   .digest = snapshot.digest,
                    .previous_index = newest_index_ == index_ ? 0 : newest_index_};
-  control_.root = checkpoint_.root;
-  control_.file_bytes = writer_->written_bytes();
-  writer_.reset();
+  control_.root = snapshot.checkpoint.root;
+  control_.file_bytes = snapshot.file_bytes;
   plan_pruning(now);
-  // Frequent snapshots must not shorten the part of the log from which a peer can catch up.
-  if (is_regular_) previous_regular_index_ = std::exchange(regular_index_, index_);
-  control_.catch_up_index = control_.mark.previous_index;
   // On a full disk, the journal removes all that precedes the previous snapshot.
-  if (control_.catch_up_index != index_ && spare_bytes() / 2 >= options_.every_bytes)
-    control_.catch_up_index =
-        std::min(control_.catch_up_index, std::max(previous_regular_index_, control_.keep_from_index));
+  std::uint64_t readable_index = control_.mark.previous_index;
+  if (readable_index != index_ && spare_bytes() / 2 >= schedule_.every_bytes())
+    readable_index = std::min(readable_index, control_.keep_from_index);
+  control_.catch_up_index = std::max(catch_up_index_, readable_index);
   control_.published.publish(index_);
   stage_ = Stage::storing;
-  return 1;
 }
 
 /// Decides how much old journal to keep now that a new snapshot covers it. Keeps less than the configured retention if
@@ -298,17 +313,20 @@ void SnapshotAgent::plan_pruning(const Now& now) {
         options_.directory, index_);
     control_.mark.previous_index = index_;
   }
-  const Retention retention{std::min(options_.retention.max_bytes, spare_bytes()), options_.retention.max_age_ns};
-  const auto keep_from = first_batch_to_keep(disk_, options_.directory, retention, now.real_ns);
-  if (!keep_from) log(LogLevel::warning, "snapshot", "cannot prune the journal: {}", keep_from.error().message);
-  control_.keep_from_index = keep_from.value_or(0);
-
-  const std::uint64_t needed = control_.backup_index.load(std::memory_order_relaxed);
-  if (needed == 0 || needed >= control_.keep_from_index) return;
-  const Retention limit{std::min(retention.max_bytes + options_.backup_bytes, spare_bytes())};
-  const std::uint64_t affordable = first_batch_to_keep(disk_, options_.directory, limit, now.real_ns).value_or(0);
-  control_.keep_from_index = std::min(control_.keep_from_index, std::max(needed, affordable));
-  if (needed < std::min(affordable, control_.mark.previous_index))
+  control_.keep_from_index = 0;
+  auto history = StoredHistory::read(disk_, options_.directory);
+  if (!history) return log(LogLevel::warning, "snapshot", "cannot prune the journal: {}", history.error().message);
+  const HistoryLimits limits = history_limits();
+  const std::uint64_t first_index = history->first_index();
+  control_.keep_from_index = history->prune_segments(limits, now.real_ns);
+  if (history->first_index() == first_index) return;
+  if (!history->is_replayable())
+    log(LogLevel::warning, "snapshot",
+        "{}: the journal starts at batch {}, but can be replayed only from its oldest snapshot; do not delete "
+        "snapshots",
+        options_.directory, history->first_index());
+  const std::uint64_t needed = limits.backup_index;
+  if (needed != 0 && needed < history->first_index())
     log(LogLevel::warning, "snapshot",
         "pruning batches that the backup still needs, from batch {}; check `backup run`, or raise [backup] keep_bytes",
         needed);
@@ -317,14 +335,17 @@ void SnapshotAgent::plan_pruning(const Now& now) {
 int SnapshotAgent::store(std::int64_t now_ns) {
   if (control_.stored.read() != index_) return 0;
   const std::uint64_t previous = control_.mark.previous_index;
-  const auto removed = previous == index_
-                           ? remove_older_snapshots(disk_, options_.directory, 1, previous)
-                           : remove_unneeded_snapshots(disk_, options_.directory, options_.keep, previous,
-                                                       std::min(options_.history_bytes, spare_bytes() / 4));
+  const auto removed = previous == index_ ? remove_older_snapshots(disk_, options_.directory, 1, previous)
+                                          : remove_unneeded_snapshots(disk_, options_.directory, history_limits());
   if (!removed) log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
   newest_index_ = index_;
   control_.verified_index.store(index_, std::memory_order_relaxed);
-  if (is_regular_) covered_bytes_ = journal_bytes();
+  if (options_.saved) {
+    options_.saved.reset();
+    finish({});
+    return 1;
+  }
+  schedule_.cover(covered_work_);
   metrics_.taken_total.add();
   metrics_.last_index.set(index_);
   metrics_.last_duration_ns.set(static_cast<std::uint64_t>(now_ns - requested_at_ns_));
@@ -387,59 +408,6 @@ SnapshotHeader snapshot_header_of(const Checkpoint& checkpoint, const ClusterId&
   header.genesis_bytes = static_cast<std::uint32_t>(genesis.size());
   std::memcpy(header.genesis, genesis.data(), genesis.size());
   return header;
-}
-
-namespace {
-
-/// Chooses the old snapshots to keep for debugging. While they take too much space, drops the one whose neighbours are
-/// closest. `all` lists the snapshots, newest first.
-Result<std::vector<std::uint64_t>> choose_history(Disk& disk, const std::string& directory,
-                                                  std::span<const std::uint64_t> all, std::size_t keep,
-                                                  std::uint64_t max_bytes) {
-  constexpr std::size_t max_count = 64;  // Debugging commands read the table of contents of each.
-  struct Old {
-    std::uint64_t index, bytes;
-  };
-  if (max_bytes == 0 || all.size() <= keep) return std::vector<std::uint64_t>();
-  // The journal may be removing the segment at which the first attempt starts.
-  auto journal = JournalReader::begin(disk, directory, 0);
-  if (!journal) journal = JournalReader::begin(disk, directory, 0);
-  const std::uint64_t first = LOCKSTEP_TRY(std::move(journal)).position().index;
-  std::vector<Old> old;
-  std::uint64_t total_bytes = 0;
-  for (const std::uint64_t index : all.subspan(keep)) {
-    const auto file = OwnedFile::open(disk, directory + "/" + snapshot_name(index), OpenMode::read);
-    if (file && index >= first) total_bytes += old.emplace_back(index, disk.size(file->id()).value_or(max_bytes)).bytes;
-  }
-  // Without the start of the journal, the oldest snapshot decides how far back a replay can go.
-  const auto gap_without = [&](std::size_t i) {
-    if (i + 1 == old.size() && first != 0) return UINT64_MAX;
-    return (i == 0 ? all[keep - 1] : old[i - 1].index) - (i + 1 == old.size() ? 0 : old[i + 1].index);
-  };
-  while (total_bytes > max_bytes || old.size() > max_count) {
-    const std::size_t dropped = std::ranges::min(std::views::iota(std::size_t{0}, old.size()), {}, gap_without);
-    total_bytes -= old[dropped].bytes;
-    old.erase(old.begin() + static_cast<std::ptrdiff_t>(dropped));
-  }
-  std::vector<std::uint64_t> kept(old.size());
-  std::ranges::transform(old, kept.begin(), &Old::index);
-  return kept;
-}
-
-}  // namespace
-
-Result<void> remove_unneeded_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
-                                       std::uint64_t previous_index, std::uint64_t history_bytes) {
-  const auto all = LOCKSTEP_TRY(list_snapshots(disk, directory));
-  const std::vector<std::uint64_t> history = LOCKSTEP_TRY(choose_history(disk, directory, all, keep, history_bytes));
-  return remove_older_snapshots(disk, directory, keep, previous_index, [&](std::uint64_t index) {
-    if (std::ranges::count(history, index) != 0) return true;
-    const auto snapshot = read_snapshot_summary(disk, directory + "/" + snapshot_name(index));
-    const std::uint64_t frozen = snapshot ? decode_genesis(snapshot->genesis()).value_or(Genesis()).frozen_batch : 0;
-    const auto is_earlier_in_release = [&](std::uint64_t other) { return frozen < other && other < index; };
-    return frozen != 0 && std::ranges::none_of(all, is_earlier_in_release) &&
-           JournalReader::begin(disk, directory, frozen + 1).has_value();
-  });
 }
 
 }  // namespace lockstep

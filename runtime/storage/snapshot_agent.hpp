@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Takes a snapshot on request, after `every_bytes` of journal growth, or after `every_replay_ns` of execution. At the
-/// next periodic state hash, the executors start streaming their state to this agent. The agent writes the file and
-/// verifies it against that hash. The journal then records the snapshot in its durable metadata (the hard state). Only
-/// then are old snapshots and journal segments removed. The stages of one snapshot:
+/// Takes a snapshot on request, or when its SnapshotSchedule says so. At the next periodic state hash, the executors
+/// start streaming their state to this agent. The agent writes the file and verifies it against that hash. The journal
+/// then records the snapshot in its durable metadata (the hard state). Only then are old journal segments and snapshots
+/// removed (runtime/storage/stored_history.hpp). The stages of one snapshot:
 ///
 ///     idle ─▶ requested ─▶ taking ─▶ waiting ─▶ verifying ─▶ storing ─▶ idle
 ///                            └──────────┴───────────┴─▶ draining (abandoned) ─▶ idle
+///
+/// A snapshot that the previous process saved goes from `idle` directly to `storing`.
 ///
 /// A disk error abandons the snapshot but does not stop the node. The snapshot is retried later.
 ///
@@ -28,10 +30,11 @@
 #include "base/metrics.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/snapshot/snapshot_writer.hpp"
-#include "journal/write/maintenance.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/execution/execution.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/snapshot_schedule.hpp"
+#include "runtime/storage/stored_history.hpp"
 
 namespace lockstep {
 
@@ -44,6 +47,13 @@ struct SnapshotMetrics {
   Counter available_bytes;   ///< Free space on the disk.
 };
 
+/// Describes a complete snapshot file.
+struct WrittenSnapshot {
+  Checkpoint checkpoint;
+  Digest digest;
+  std::uint64_t file_bytes = 0;
+};
+
 class SnapshotAgent final : public Agent {
  public:
   struct Options {
@@ -52,16 +62,15 @@ class SnapshotAgent final : public Agent {
     std::vector<std::byte> genesis;            ///< The journal's first record, which holds its fixed settings.
     std::span<const std::byte> manifest = {};  ///< Encoded description of the program's actors and messages.
     std::uint32_t shards = 0;
-    std::uint64_t every_bytes = 0;           ///< Journal bytes between snapshots; 0 means on request only.
-    std::int64_t every_replay_ns = 0;        ///< Execution time between snapshots of a small state; 0 for no limit.
-    std::uint64_t history_bytes = 0;         ///< Disk space for snapshots beyond `keep`, which speed up debugging.
-    std::uint64_t journaled_bytes = 0;       ///< Journal bytes written since the newest snapshot, as of startup.
-    std::uint64_t newest_index = 0;          ///< Index of the snapshot restored at startup, or 0.
+    SnapshotTriggers triggers = {};
+    HistorySettings history = {};
+    std::uint64_t newest_index = 0;  ///< Index of the newest usable snapshot that the hard state lists, or 0.
+    /// A later snapshot from which the node has started. The agent stores it once a majority has confirmed its state.
+    std::optional<WrittenSnapshot> saved = {};
+    std::uint64_t replayed_bytes = 0;        ///< The size of the records that the node replayed at startup.
+    std::uint64_t replayed_ns = 0;           ///< The time that this took.
     std::int64_t retry_ns = 10'000'000'000;  ///< Delay before retrying a failed snapshot.
-    std::size_t keep = 2;                    ///< Snapshots to retain; at least 2.
-    Retention retention = {};
-    std::uint64_t backup_bytes = 0;   ///< Journal to keep beyond `retention` while a backup needs it.
-    std::uint64_t segment_bytes = 0;  ///< Size of a journal segment.
+    std::uint64_t segment_bytes = 0;         ///< Size of a journal segment.
   };
 
   /// Creates the agent that writes snapshots of the actors in `execution`, which must have snapshots enabled. All
@@ -92,19 +101,20 @@ class SnapshotAgent final : public Agent {
  private:
   enum class Stage : std::uint8_t { idle, requested, taking, waiting, verifying, storing, draining };
 
-  [[nodiscard]] std::uint64_t journal_bytes() const;
   void measure_space(std::int64_t now_ns);
   [[nodiscard]] bool measure_execution(std::int64_t now_ns);
   [[nodiscard]] std::uint64_t spare_bytes() const;
   [[nodiscard]] bool has_room_for_previous() const;
   [[nodiscard]] bool is_due(std::int64_t now_ns) const;
-  [[nodiscard]] bool is_replay_too_long(std::int64_t now_ns) const;
+  [[nodiscard]] HistoryLimits history_limits() const;
+  int adopt_saved(const Now& now);
   int begin(std::int64_t now_ns);
   [[nodiscard]] Result<int> take(std::int64_t now_ns);
   void rest_if_busy(std::int64_t now_ns);
   [[nodiscard]] Result<bool> take_frame(ByteRing& ring, std::span<const std::byte> bytes);
   [[nodiscard]] Result<int> wait();
   [[nodiscard]] Result<int> verify(const Now& now);
+  void publish(const WrittenSnapshot& snapshot, const Now& now);
   void plan_pruning(const Now& now);
   int store(std::int64_t now_ns);
   int drain(std::int64_t now_ns);
@@ -129,19 +139,16 @@ class SnapshotAgent final : public Agent {
   std::int64_t not_before_ns_ = INT64_MIN;
   std::int64_t measure_at_ns_ = INT64_MIN;
   std::uint64_t expected_bytes_ = 0;  // Size of a snapshot of the current state, if it has no holes.
-  std::uint64_t covered_bytes_ = 0;   // Value of journal_bytes() when the newest regular snapshot was stored.
   std::uint64_t newest_index_;
-  // The two newest snapshots that were not taken merely to shorten a replay.
-  std::uint64_t regular_index_ = newest_index_;
-  std::uint64_t previous_regular_index_ = 0;
-  bool is_regular_ = true;        // Of the current snapshot.
-  std::int64_t executed_ns_ = 0;  // Estimated time that the executors have spent since the newest snapshot.
+  JournalWork work_;
+  SnapshotSchedule schedule_;
   std::int64_t sampled_at_ns_ = 0;
-  std::uint64_t sampled_batch_ = 0;
 
   // State of the current snapshot.
   std::uint64_t covered_requests_ = 0;  // This snapshot satisfies the request_snapshot() calls up to this number.
   std::uint64_t index_ = 0;
+  JournalWork covered_work_;
+  std::uint64_t catch_up_index_ = 0;
   Checkpoint checkpoint_;
   std::optional<SnapshotWriter> writer_;
   std::size_t step_bytes_ = 0;
@@ -161,11 +168,5 @@ class SnapshotAgent final : public Agent {
 /// Builds the header of a snapshot file. `genesis` is the payload of the journal's first record.
 [[nodiscard]] SnapshotHeader snapshot_header_of(const Checkpoint& checkpoint, const ClusterId& cluster_id,
                                                 std::span<const std::byte> genesis);
-
-/// Like remove_older_snapshots(), but also keeps the first snapshot after each upgrade, as long as the journal reaches
-/// back to that upgrade. The batches after the upgrade can then be replayed without the previous release's executable.
-/// Of the other old snapshots that the journal continues from, keeps up to `history_bytes`, evenly spaced. Blocking.
-[[nodiscard]] Result<void> remove_unneeded_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
-                                                     std::uint64_t previous_index, std::uint64_t history_bytes);
 
 }  // namespace lockstep

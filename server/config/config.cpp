@@ -56,6 +56,19 @@ Key integer(const char* section, const char* name, Integer NodeConfig::* field, 
           [=](const NodeConfig& config) { return std::to_string(config.*field); }};
 }
 
+/// Describes a size that can also be "auto".
+Key budget(const char* section, const char* name, std::optional<std::uint64_t> NodeConfig::* field, const char* help) {
+  return {section, name, help,
+          [=](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
+            const std::int64_t value = node.value_exact<std::int64_t>().value_or(-1);
+            if (value < 0 && node.value_exact<std::string>() != "auto") return "a number of bytes, or \"auto\"";
+            (config.*field).reset();
+            if (value >= 0) config.*field = static_cast<std::uint64_t>(value);
+            return std::nullopt;
+          },
+          [=](const NodeConfig& config) { return config.*field ? std::to_string(*(config.*field)) : "\"auto\""; }};
+}
+
 std::string toml_string(const std::string& value) {
   std::ostringstream quoted;
   quoted << toml::value<std::string>(value);
@@ -309,23 +322,26 @@ std::vector<Key> make_config_keys() {
              "Log format: text, or json for one object per line."),
       text("log", "file", &NodeConfig::log_file, "Log file, which SIGHUP reopens. Empty logs to stderr."),
       text("log", "actor_file", &NodeConfig::actor_log, "File for cx.log() output. Empty discards the output."),
-      integer("snapshots", "every_bytes", &NodeConfig::snapshot_every_bytes, 0, any,
-              "Take a snapshot after this many journal bytes. 0 disables automatic snapshots."),
+      budget("snapshots", "every_bytes", &NodeConfig::snapshot_every_bytes,
+             "Take a snapshot after this many bytes of records. auto is the state's size, and at least 1 GiB. 0 "
+             "disables automatic snapshots."),
       integer("snapshots", "every_replay_ms", &NodeConfig::snapshot_every_replay_ms, 0, 86'400'000,
-              "Also take a snapshot when replaying from the last one would take this long, or longer for a large "
-              "state. 0 disables this."),
-      integer("snapshots", "history_bytes", &NodeConfig::snapshot_history_bytes, 0, any,
-              "Disk space for older snapshots, from which the debugging commands start."),
+              "Also take a snapshot when replaying from the last one would take this long, and ten times as long as "
+              "the snapshot. 0 disables this."),
+      budget("snapshots", "history_bytes", &NodeConfig::snapshot_history_bytes,
+             "Disk space for older snapshots, which speed up debugging. Those that the retained journal needs can "
+             "exceed it. auto is 4 times the state's size, and at least 2 GiB."),
       flag("snapshots", "on_shutdown", &NodeConfig::snapshot_on_shutdown,
-           "Save the state when the node stops. `upgrade --data` needs it, and so does a start whose replay differs."),
+           "Save the state when the node stops. The next start then replays nothing. `upgrade --data` needs it."),
       integer("snapshots", "keep", &NodeConfig::snapshots_kept, 2, 64,
               "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
       integer(
           "snapshots", "quota_bytes", &NodeConfig::snapshot_quota_bytes, 0, 1LL << 40,
           "Memory for copies of pages that change during a snapshot. Requests are slowed to stay within this limit. "
           "0 means a quarter of the state's size."),
-      integer("snapshots", "journal_bytes", &NodeConfig::journal_kept_bytes, 0, any,
-              "Journal bytes to retain for replay, beyond those the snapshots need, if the disk has space."),
+      budget("snapshots", "journal_bytes", &NodeConfig::journal_kept_bytes,
+             "Journal bytes to retain for replay, if the disk has space. The journal reaches back to the snapshot "
+             "before them. auto is 8 times the state's size, and at least 16 GiB."),
       integer("snapshots", "journal_hours", &NodeConfig::journal_kept_hours, 0, 1'000'000,
               "Maximum age of journal records retained only for replay. 0 means no limit."),
       text("backup", "token_file", &NodeConfig::backup_token_file,

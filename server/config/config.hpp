@@ -103,6 +103,8 @@ struct NodeConfig {
   std::uint64_t evidence_bytes = 64 << 20;
   int admin_listener = -1;    ///< A socket that already listens on `admin`, or -1. The node does not close it.
   bool is_simulated = false;  ///< The simulator polls the node, so its startup must not use other threads.
+  /// A start scans the segments that it does not need only up to this total size. UINT64_MAX scans every file.
+  std::uint64_t old_segment_scan_bytes = 4 << 20;
   /// Not configurable from a file; the simulator sets it, so that one run covers both paths to the sequencer.
   bool has_clients_on_all_threads = false;
   /// A member with several client I/O threads keeps its clients off the first, which runs Raft.
@@ -163,15 +165,16 @@ struct NodeConfig {
   std::string log_file;   ///< Empty for stderr.
   std::string actor_log;  ///< File for Context::log() output; empty discards it.
 
-  std::uint64_t snapshot_every_bytes = 1 << 30;  ///< Journal bytes between snapshots; 0: on request only.
-  std::uint32_t snapshot_every_replay_ms = 500;  ///< Execution time between snapshots of a small state; 0: no limit.
+  // A budget that is unset follows the size of the state.
+  std::optional<std::uint64_t> snapshot_every_bytes;  ///< Bytes of records between snapshots; 0: on request only.
+  std::uint32_t snapshot_every_replay_ms = 500;       ///< Replay time between snapshots of a small state; 0: no limit.
   std::uint32_t snapshots_kept = 2;
-  std::uint64_t snapshot_history_bytes = 2ULL << 30;  ///< Disk space for older snapshots, which speed up debugging.
-  bool snapshot_on_shutdown = true;                   ///< The node saves its state when it stops.
-  std::uint64_t snapshot_quota_bytes = 0;             ///< Memory for state modified during a snapshot; 0 is automatic.
-  bool snapshot_quota_grows = false;               ///< Lets an automatic snapshot quota grow to a quarter of the state.
-  std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
-  std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.
+  std::optional<std::uint64_t> snapshot_history_bytes;  ///< Disk space for older snapshots, which speed up debugging.
+  bool snapshot_on_shutdown = true;                     ///< The node saves its state when it stops.
+  std::uint64_t snapshot_quota_bytes = 0;  ///< Memory for state modified during a snapshot; 0 is automatic.
+  bool snapshot_quota_grows = false;       ///< Lets an automatic snapshot quota grow to a quarter of the state.
+  std::optional<std::uint64_t> journal_kept_bytes;  ///< Extra journal kept for replay, beyond what recovery needs.
+  std::uint64_t journal_kept_hours = 0;             ///< Maximum age of journal kept only for replay; 0 for no limit.
 
   std::string backup_token_file;                  ///< Path of a token that can only read the backup endpoints.
   std::uint64_t backup_kept_bytes = 16ULL << 30;  ///< Further journal kept while a backup needs it.

@@ -98,6 +98,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const N
   ReleaseHandover unused;
   if (handover == nullptr) handover = &unused;
   RecoveredNode recovered = LOCKSTEP_TRY(recover_and_report(*env, *directory, progress, *handover));
+  if (recovered.state == nullptr) env->read_cache->stop();
   std::unique_ptr<Node> node =
       LOCKSTEP_TRY(recovered.state == nullptr ? open_repair_node(*env, std::move(recovered))
                                               : open_serving_node(*env, std::move(recovered), *handover));

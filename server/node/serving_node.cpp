@@ -145,7 +145,6 @@ class ServingNode final : public Node {
   void start() override {
     started_ = true;
     state_->enable_hash_log_pruning();
-    state_->remove_final_snapshot();
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
       state_->execution().executor(i).scrubber().start(env_.is_member());
@@ -592,6 +591,7 @@ Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, Reco
   const bool is_handover = recovered.journal.is_handover;
   auto commit_log =
       LOCKSTEP_TRY(CommitLog::open(env, *recovered.state, std::move(recovered.journal), std::move(recovered.member)));
+  env.read_cache->stop();
   auto node = std::make_unique<ServingNode>(env, std::move(recovered.state), std::move(commit_log));
   LOCKSTEP_TRY(node->prepare(handover, is_handover));
   return node;

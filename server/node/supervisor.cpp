@@ -393,6 +393,7 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     ProcessHandover kept;
     LOCKSTEP_TRY(node_->stop_for_reopening(kept.clients));
     config_.hash_secret = node_->hash_secret();
+    config_.old_segment_scan_bytes = UINT64_MAX;  // The node may have found corruption in an old segment.
     node_.reset();
     LOCKSTEP_TRY(start(std::move(kept)));
     config_.admin_listener = -1;

@@ -148,19 +148,19 @@ RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) cons
   return options;
 }
 
-Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot,
-                                       bool is_handed_over) {
+Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered,
+                                       const std::optional<SnapshotManifest>& snapshot, bool is_unlisted) {
   if (is_standalone_) {
     start_log_at_end(recovered);
     return Result<void>{};
   }
   const std::string& directory = recovered.directory;
   const HardState& state = recovered.hard_state.value();
-  std::optional<SnapshotReader> file;
-  if (is_handed_over && state.snapshot_index != 0)
-    file.emplace(LOCKSTEP_TRY(SnapshotReader::open(disk, directory + "/" + snapshot_name(state.snapshot_index))));
-  if (is_handed_over) snapshot = file ? &*file : nullptr;
-  stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, state, snapshot));
+  std::optional<SnapshotManifest> listed = is_unlisted ? std::nullopt : snapshot;
+  if (is_unlisted && state.snapshot_index != 0)
+    listed = LOCKSTEP_TRY(read_snapshot_manifest(disk, directory + "/" + snapshot_name(state.snapshot_index)));
+  stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, state, listed, recovered.scanned_from_index));
+  if (snapshot) stored_.commit_index = std::max(stored_.commit_index, snapshot->index);
   if (bootstrap_ && !is_initial_member())
     log(LogLevel::warning, "cluster",
         "[cluster] bootstrap is still set although the cluster exists; remove it, so that members whose disks are "

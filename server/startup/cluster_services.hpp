@@ -41,10 +41,9 @@ class ClusterServices {
   [[nodiscard]] const consensus::Membership& initial_members() const { return members_; }
 
   /// Reads the Raft log from the journal, starting after `snapshot` if given. A standalone node needs none of it.
-  /// Peers must be able to fetch Raft's snapshot as a file. If `is_handed_over`, an upgrade passed `snapshot` in
-  /// memory, so the log starts after the last snapshot on disk instead.
-  [[nodiscard]] Result<void> read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot,
-                                      bool is_handed_over);
+  /// Peers may fetch only a snapshot that the hard state lists. If `is_unlisted`, Raft gets that one instead.
+  [[nodiscard]] Result<void> read_log(Disk& disk, const Recovered& recovered,
+                                      const std::optional<SnapshotManifest>& snapshot, bool is_unlisted);
   [[nodiscard]] consensus::NodeId self() const { return self_; }
   [[nodiscard]] const StoredLog& stored() const { return stored_; }
   [[nodiscard]] NoOpQueue& no_ops() { return no_ops_; }

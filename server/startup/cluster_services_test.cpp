@@ -83,7 +83,7 @@ TEST_CASE("a member restores its log, vote and commit index from the journal") {
   writer.set_commit_index(2);
   writer.maintenance().request_vote(4, stored_vote(3));
   settle();
-  const auto log = must(read_stored_log(disk, "data", writer.hard_state(), nullptr));
+  const auto log = must(read_stored_log(disk, "data", writer.hard_state(), std::nullopt));
   CHECK(log.commit_index == 2);
   CHECK(log.state.vote == consensus::HardVote{4, 3});
   REQUIRE(log.state.entries.size() == 3);

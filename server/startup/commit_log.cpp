@@ -29,8 +29,7 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .hash_secret = state.genesis().hash_secret,
                                    .idle_checkpoint_ns = std::int64_t{env.config.idle_checkpoint_ms} * 1'000'000,
                                    .starts_at_checkpoint = state.checkpoints().find(after.index).has_value(),
-                                   .max_key_wait_ns = max_key_wait_ns(state.genesis()),
-                                   .batches_share_blocks = env.config.durability == Durability::none};
+                                   .max_key_wait_ns = max_key_wait_ns(state.genesis())};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
   for (const auto& [number, session] : execution.sessions())
@@ -48,7 +47,7 @@ Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, R
   options.synced_writes = true;
   options.durability = env.config.durability;
   options.pack = env.config.journal_pack;
-  return JournalWriter::open(env.disk(), std::move(journal), options, env.application.schema());
+  return JournalWriter::open(env.reactor().disk(), std::move(journal), options, env.application.schema());
 }
 
 /// At startup, loads the uncommitted entries from the journal into the batch pool. If the pool is full, the no-op
@@ -104,7 +103,7 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
   const bool has_uncommitted = committed.index < journal.position.index;
   writer_ = LOCKSTEP_TRY(open_writer(env, std::move(journal)));
   writer_->use_batch_memory(pool_->memory());
-  const int error = is_log_only ? ENOTSUP : env.disk().register_buffer(pool_->memory());
+  const int error = is_log_only ? ENOTSUP : env.reactor().disk().register_buffer(pool_->memory());
   has_registered_buffers_ = error == 0;
   if (error == ENOMEM)
     log(LogLevel::info, "io", "the batch buffers are not registered with io_uring; that needs {} KiB more in ulimit -l",

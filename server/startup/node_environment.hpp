@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/clock.hpp"
+#include "journal/read/read_cache.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/io/reactor.hpp"
 #include "server/config/config.hpp"
@@ -26,10 +27,12 @@ struct NodeEnvironment {
   ThreadLayout layout;
   Clock& clock;
   std::vector<std::unique_ptr<io::Reactor>> reactors;  ///< One event loop per client I/O thread.
+  /// Active from recovery until the journal is open for writing.
+  std::unique_ptr<ReadCache> read_cache = std::make_unique<ReadCache>(reactors[0]->disk());
 
   /// Returns the first event loop, which handles journal and peer I/O as well as clients.
   [[nodiscard]] io::Reactor& reactor() const { return *reactors[0]; }
-  [[nodiscard]] Disk& disk() const { return reactor().disk(); }
+  [[nodiscard]] Disk& disk() const { return read_cache->is_active() ? *read_cache : reactor().disk(); }
   [[nodiscard]] bool is_member() const { return config.cluster_node != 0; }
 };
 

@@ -67,13 +67,47 @@ struct Preflight {
   std::optional<cluster::Fence> fence;
   std::optional<cluster::Fence> retried_fence;  ///< The fence of a replay that this start tries again.
   std::optional<ReplayStart>
-      replay_start;  ///< Where replay begins. Unset if the journal is missing batches or a snapshot.
+      replay_start;               ///< Where replay begins. Unset if the journal is missing batches or a snapshot.
+  std::uint64_t saved_index = 0;  ///< The result of find_saved_index().
 };
 
+/// Returns the batch of the newest snapshot if the node may start from it although the hard state does not list it.
+/// Otherwise returns 0. Such a start is as safe as if the process had kept running, provided that the build is the same
+/// and that the hash log records this state. Later steps report any unreadable file.
+std::uint64_t find_saved_index(const NodeEnvironment& env, const HardState& state) {
+  Disk& disk = env.disk();
+  const std::string& data = env.config.data;
+  const bool continues = state.last_build.id == own_build_bytes() && state.is_member() == env.is_member() &&
+                         state.activation_index <= state.snapshot_index &&
+                         state.recovery_state == RecoveryState::normal;
+  const auto indexes = list_snapshots(disk, data);
+  if (!continues || !indexes || indexes->empty() || indexes->front() <= state.snapshot_index) return 0;
+  const auto summary_of = [&](std::uint64_t index) {
+    return read_snapshot_summary(disk, data + "/" + snapshot_name(index));
+  };
+  // The listed snapshot remains the one for peers, and the one to fall back on.
+  if (state.snapshot_index != 0 && !summary_of(state.snapshot_index)) return 0;
+  const auto saved = summary_of(indexes->front());
+  const auto hashes = read_hash_log(disk, data);
+  const HashEntry* const recorded = hashes ? hashes->find(indexes->front()) : nullptr;
+  const bool is_recorded = saved && recorded != nullptr && checkpoint_of(*recorded) == checkpoint_of(saved->header);
+  return is_recorded ? indexes->front() : 0;
+}
+
+/// Returns the first batch that this start reads if its snapshot is usable.
+std::uint64_t first_needed_batch(const NodeEnvironment& env, const HardState& state, bool is_handover) {
+  const bool is_ordinary = state.is_member() == env.is_member() && state.recovery_state != RecoveryState::repairing &&
+                           (is_handover || state.activation_index <= state.snapshot_index);
+  if (!is_ordinary) return 0;
+  const std::uint64_t start = env.is_member() ? cluster::first_needed_entry(state)
+                                              : std::max(state.snapshot_index, find_saved_index(env, state));
+  return std::min(start, first_skipped_batch(env.disk(), env.config.data).value_or(0));
+}
+
 /// Returns where replay begins, or nullopt if a member has no usable snapshot and must fetch one from a peer.
-Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, ReleaseSwitch& releases,
-                                                    bool is_fenced) {
-  auto start = releases.choose_start(is_fenced);
+Result<std::optional<ReplayStart>> find_local_start(const NodeEnvironment& env, ReleaseSwitch& releases, bool is_fenced,
+                                                    std::uint64_t saved_index) {
+  auto start = releases.choose_start(is_fenced, saved_index);
   const auto state = LOCKSTEP_TRY(load_hard_state(env.disk(), env.config.data));
   if (!start && start.error().code == ErrorCode::corrupt && env.is_member() && state.oldest_segment_id != 1) {
     log(LogLevel::warning, "snapshot",
@@ -115,7 +149,7 @@ Result<void> require_only_member(const NodeEnvironment& env, const HardState& st
   bool is_only_member = false;
   if (state.recovery_state == RecoveryState::normal) {
     const auto log =
-        LOCKSTEP_TRY(cluster::read_stored_log(env.disk(), data, state, start.snapshot ? &*start.snapshot : nullptr));
+        LOCKSTEP_TRY(cluster::read_stored_log(env.disk(), data, state, cluster::manifest_of(start.snapshot)));
     const cluster::MembershipHistory history(log.state);
     const auto* const newest = history.newest();
     is_only_member = newest != nullptr && newest->membership.size() == 1 && newest->membership[0].id == state.node_id();
@@ -198,6 +232,7 @@ Result<void> found_cluster(const NodeEnvironment& env, consensus::Membership mem
                     "node in [cluster] members and add the others with `lockstep cluster add`");
   state.founder_id = env.config.cluster_node;
   state.config_bytes = 0;
+  state.snapshot_members = {};
   if (start.snapshot) put_log_base(cluster::base_of({start.position.index, 1, 1, members}), state);
   state.term = members.size() > 1 ? 1 : std::max<std::uint64_t>(state.term, 1) + 1;
   state.voted_for = 0;
@@ -229,15 +264,16 @@ bool may_retry_replay(const cluster::Fence& fence, const HardState& state) {
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
 Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
                                    Preflight& preflight) {
-  auto& [genesis, fence, retried_fence, replay_start] = preflight;
+  auto& [genesis, fence, retried_fence, replay_start, saved_index] = preflight;
   const NodeConfig& config = env.config;
   Disk& disk = env.disk();
   fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
   if (fence && !has_gaps && may_retry_replay(*fence, state)) retried_fence = std::exchange(fence, std::nullopt);
   replay_start.reset();
+  saved_index = fence ? 0 : find_saved_index(env, state);
   if (!has_gaps)
-    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases, fence.has_value())))
+    if (auto start = LOCKSTEP_TRY(find_local_start(env, releases, fence.has_value(), saved_index)))
       replay_start.emplace(std::move(*start));
   genesis = (replay_start ? replay_start->genesis : newest_genesis(disk, config.data)).value_or(first_genesis(env));
   if (!replay_start) {
@@ -266,6 +302,30 @@ Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   const auto report = LOCKSTEP_TRY(repair_journal(disk, options.directory, false));
   for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", options.directory, done);
   return recover_and_log(disk, options);
+}
+
+/// Recovers the part of the journal that this start needs, and chooses where replay begins.
+Result<Recovered> recover_needed_journal(const NodeEnvironment& env, RecoveryOptions options, ReleaseSwitch& releases,
+                                         Preflight& preflight) {
+  std::uint64_t first_needed = 0;
+  bool needs_older_segments = false;
+  options.old_segment_scan_bytes = env.config.old_segment_scan_bytes;
+  if (options.old_segment_scan_bytes != UINT64_MAX)
+    options.first_needed = [&](const HardState& state) {
+      first_needed = first_needed_batch(env, state, options.is_handover);
+      return first_needed;
+    };
+  options.before_changes = [&](bool has_gaps) -> Result<void> {
+    auto checked = check_before_recovery(env, has_gaps, releases, preflight);
+    if (has_gaps || options.is_handover || (!checked && checked.error().code != ErrorCode::corrupt)) return checked;
+    needs_older_segments = (preflight.replay_start ? preflight.replay_start->position.index : 0) < first_needed;
+    if (needs_older_segments) return fail(ErrorCode::incomplete, "the newest snapshot is unusable");
+    return checked;
+  };
+  if (auto journal = recover_journal(env.disk(), options); !needs_older_segments) return journal;
+  options.first_needed = nullptr;
+  first_needed = 0;
+  return recover_journal(env.disk(), options);
 }
 
 /// Returns the readable entries of the hash log up to batch `last_index`.
@@ -419,8 +479,9 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   ReleaseSwitch releases(env.disk(), config, env.application, handover);
   options.is_handover = handover.state.has_value();
   Preflight preflight;
-  options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, releases, preflight); };
-  Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
+  // The cache takes at most half of the memory that the write limit leaves for the kernel.
+  if (!options.is_handover) env.read_cache->start(std::min<std::uint64_t>(host_limits().memory_bytes / 16, 1U << 30U));
+  Recovered journal = LOCKSTEP_TRY(recover_needed_journal(env, options, releases, preflight));
   derive_sizes(env.config, preflight.genesis, env.application.schema().size());
   log_reply_limit(env.config, preflight.genesis);
   member->set_hash_secret(preflight.genesis.hash_secret);
@@ -430,6 +491,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   if (!journal.gaps.empty())
     return RecoveredNode{std::move(journal), preflight.genesis, was_fenced, std::move(member), nullptr};
   if (env.is_member() && !journal.hard_state.value().is_member()) {
+    env.read_cache->stop();
     LOCKSTEP_TRY(found_cluster(env, member->initial_members(), *preflight.replay_start, std::move(journal)));
     return recover_node(env, directory, progress, handover);
   }
@@ -439,11 +501,13 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   StateMachine::ReplayPlan plan{.start = std::move(*preflight.replay_start),
                                 .journal_end = journal.position,
                                 .fence = preflight.fence,
-                                .progress = progress};
+                                .progress = progress,
+                                .scanned_from_index = journal.scanned_from_index};
   LOCKSTEP_TRY(releases.record_start(plan.start, journal.hard_state));
   plan.is_unlisted = releases.is_handed_over();
-  LOCKSTEP_TRY(member->read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr,
-                                releases.is_handed_over()));
+  plan.is_saved = preflight.saved_index != 0 && preflight.saved_index == plan.start.position.index && !plan.is_unlisted;
+  LOCKSTEP_TRY(member->read_log(env.disk(), journal, cluster::manifest_of(plan.start.snapshot),
+                                plan.is_unlisted || plan.is_saved));
   plan.commit_index = member->stored().commit_index;
   if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));

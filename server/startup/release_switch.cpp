@@ -40,14 +40,25 @@ std::string checked_upgrade_advice(const NodeConfig& config, const Result<Manife
   return plan.to < plan.from ? rejection : fmt::format("{}. Correct that first. {}", rejection, upgrade_advice(config));
 }
 
+/// Tries the snapshot of batch `saved_index` first, unless that is 0.
+Result<ReplayStart> find_stored_start(Disk& disk, const std::string& directory, const HardState& state,
+                                      std::uint64_t saved_index, ActorReading reading) {
+  if (saved_index != 0) {
+    auto start = find_replay_start(disk, directory, saved_index, SnapshotUse::resumption, reading);
+    if (start && (start->position.index == saved_index || start->position.index <= state.snapshot_index)) return start;
+    if (!start) log(LogLevel::warning, "snapshot", "skipped: {}", start.error().message);
+  }
+  return find_replay_start(disk, directory, UINT64_MAX, SnapshotUse::startup, reading);
+}
+
 }  // namespace
 
-Result<ReplayStart> ReleaseSwitch::choose_start(bool is_fenced) {
+Result<ReplayStart> ReleaseSwitch::choose_start(bool is_fenced, std::uint64_t saved_index) {
   if (handover_.state) return take_handover();
   const HardState state = LOCKSTEP_TRY(load_hard_state(disk_, config_.data));
   // A fenced member loads nothing, and an interrupted upgrade may load another snapshot.
   const bool will_load = !is_fenced && state.activation_index <= state.snapshot_index;
-  ReplayStart start = LOCKSTEP_TRY(find_replay_start(disk_, config_.data, UINT64_MAX, SnapshotUse::startup,
+  ReplayStart start = LOCKSTEP_TRY(find_stored_start(disk_, config_.data, state, saved_index,
                                                      will_load ? ActorReading::keep : ActorReading::verify));
   if (!start.genesis) return start;
   if (state.activation_index > start.position.index) {

@@ -18,6 +18,14 @@
 
 namespace lockstep {
 
+HistorySettings history_settings(const NodeConfig& config) {
+  return {.journal_bytes = config.journal_kept_bytes,
+          .journal_hours = config.journal_kept_hours,
+          .history_bytes = config.snapshot_history_bytes,
+          .keep = config.snapshots_kept,
+          .backup_bytes = config.backup_kept_bytes};
+}
+
 Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& env, const HardState& identity,
                                                          const Genesis& genesis, ReplayPlan plan) {
   std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
@@ -34,7 +42,6 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
 }
 
 Result<void> StateMachine::restore(ReplayPlan& plan) {
-  start_index_ = plan.start.position.index;
   LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
   auto options = LOCKSTEP_TRY(execution_options(plan));
   if (fence_) return open_fenced(plan.journal_end, options);
@@ -49,15 +56,16 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
     if (!skip.is_of_handler())
       log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided", skip.invocation.text());
   if (halted_before_) log_halt();
+  const std::int64_t began_ns = env_.clock.steady_ns();
   auto run = replay(plan);
   if (!run && fence_) return restore_after_mismatch(plan, run.error());
   if (!run) return std::unexpected(run.error());
   replayed_ = *run;
   // Until a snapshot follows a break, only these hashes keep the next replay from changing the results again.
-  if (identity_.confirmed_break.last_batch > start_index_) LOCKSTEP_TRY(hash_log_->sync());
+  if (identity_.confirmed_break.last_batch > plan.start.position.index) LOCKSTEP_TRY(hash_log_->sync());
   if (replayed_.activation) return save_state(replayed_.final_state);
   if (halted_before_) return {};
-  make_snapshots(plan.is_unlisted ? identity_.snapshot_index : plan.start.position.index);
+  make_snapshots(plan, env_.clock.steady_ns() - began_ns);
   if (plan.is_unlisted) execution_->snapshots()->require_snapshot(plan.start.position.index);
   if (const HistoryBreak last = execution_->snapshots()->last_break(); last.exists())
     log(LogLevel::info, "node", "the history has a break: {}", last.text());
@@ -80,7 +88,7 @@ Result<void> StateMachine::open_crash_markers(const ReplayPlan& plan) {
 /// Reads the skips and the crash record. Sets halted_before_ if a batch keeps crashing the program.
 Result<void> StateMachine::read_crash_record(const ReplayPlan& plan, std::optional<std::uint64_t> final_journal_end) {
   Disk& disk = env_.reactor().blocking_disk();
-  skips_ = LOCKSTEP_TRY(read_skips(disk, config_.data));
+  skips_ = LOCKSTEP_TRY(read_skips(env_.disk(), config_.data, /*force_scan=*/false, plan.scanned_from_index));
   LOCKSTEP_TRY(drop_hashes_of_skipped_crash());
   const std::uint64_t conditions[] = {xxh3_64(object_bytes(cluster::own_build())), config_.handler_timeout_ms,
                                       host_limits().memory_bytes, xxh3_64(std::as_bytes(std::span(skips_.all)))};
@@ -106,7 +114,7 @@ Result<void> StateMachine::review_crashes_with_peers(const ReplayPlan& plan) {
 /// A standalone node has the only vote, so it skips a handler that keeps crashing at once, if it may.
 Result<void> StateMachine::review_crashes_alone(const ReplayPlan& plan) {
   Disk& disk = env_.reactor().blocking_disk();
-  LOCKSTEP_TRY(remove_foreign_skips(disk, config_.data));
+  LOCKSTEP_TRY(remove_foreign_skips(env_.disk(), config_.data));
   LOCKSTEP_TRY(read_crash_record(plan, plan.journal_end.index));
   crash_file_->note_committed_earlier(plan.journal_end.index);
   if (!halted_before_) return {};
@@ -317,11 +325,22 @@ void StateMachine::note_recorded(const HashLogContent& recorded) {
   }
 }
 
+/// Makes the hashes at the start available to peers. They may not have confirmed those before a saved state yet.
+void StateMachine::remember_start(const ReplayPlan& plan, const HashLogContent& recorded) {
+  if (!plan.is_saved) return checkpoints_->remember(checkpoint_of(plan.start.snapshot->header()));
+  for (const HashEntry& entry : recorded.entries) {
+    const bool is_unconfirmed = entry.index > identity_.snapshot_index && entry.index <= plan.start.position.index;
+    if (entry.index == identity_.snapshot_index || (is_unconfirmed && entry.kind == HashKind::checkpoint))
+      checkpoints_->remember(checkpoint_of(entry));
+  }
+}
+
 Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   const ReplayStart& start = plan.start;
   Disk& disk = env_.disk();
   auto content = LOCKSTEP_TRY(read_hash_log(disk, config_.data));
   note_recorded(content);
+  if (start.snapshot) remember_start(plan, content);
   const bool ends_between_checkpoints = !content.entries.empty() && content.entries.back().kind == HashKind::closing;
   RecordedRoots roots(std::move(content));
   const auto fence_if_diverged = [&](const Checkpoint& at, Result<void> equal) {
@@ -333,7 +352,6 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   if (start.snapshot) {
     const Checkpoint restored = checkpoint_of(start.snapshot->header());
     LOCKSTEP_TRY(fence_if_diverged(restored, roots.begin_at(restored)));
-    checkpoints_->remember(restored);
     LOCKSTEP_TRY(hash_log_->append(hash_entry(restored, HashKind::resumed, true)));
   }
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, config_.data, start.position.index + 1));
@@ -365,7 +383,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   ReplayResult hashed = LOCKSTEP_TRY(run_through(hash_log_->last_index()));
   if (hashed.activation) return hashed;
   ReplayResult rest = LOCKSTEP_TRY(run_through(last_index));
-  rest.journal_bytes += hashed.journal_bytes;
+  rest.record_bytes += hashed.record_bytes;
   return rest;
 }
 
@@ -398,6 +416,7 @@ Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error&
     plan.start.snapshot.emplace(std::move(*saved->snapshot));
     plan.start.position = saved->position;
     plan.is_unlisted = true;
+    plan.is_saved = false;
   } else if (env_.is_member()) {
     log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
     LOCKSTEP_TRY(
@@ -452,24 +471,28 @@ Result<void> StateMachine::order_unfence(cluster::Fence::Next next, const Histor
   return {};
 }
 
-void StateMachine::make_snapshots(std::uint64_t newest_index) {
-  constexpr std::int64_t hour_ns = 3'600'000'000'000;
+void StateMachine::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns) {
   SnapshotAgent::Options options;
   options.directory = config_.data;
   options.cluster_id = identity_.cluster_id;
   options.genesis = encode(genesis_);
   options.manifest = env_.application.schema();
   options.shards = genesis_.shards;
-  options.every_bytes = config_.snapshot_every_bytes;
+  options.triggers.every_bytes = config_.snapshot_every_bytes;
   // The time of a simulated node says nothing about the cost of a replay.
-  options.every_replay_ns = config_.is_simulated ? 0 : std::int64_t{config_.snapshot_every_replay_ms} * 1'000'000;
-  options.history_bytes = config_.snapshot_history_bytes;
-  options.journaled_bytes = replayed_.journal_bytes;
-  options.newest_index = newest_index;
+  if (!config_.is_simulated)
+    options.triggers.every_replay_ns = std::uint64_t{config_.snapshot_every_replay_ms} * 1'000'000;
+  options.triggers.batch_overhead_bytes = config_.durability == Durability::none ? sizeof(GroupItem) : disk_block_bytes;
+  options.triggers.keeps_log_entries = env_.is_member();
+  options.history = history_settings(config_);
+  options.newest_index = plan.is_unlisted || plan.is_saved ? identity_.snapshot_index : plan.start.position.index;
+  if (plan.is_saved) {
+    const SnapshotReader& saved = *plan.start.snapshot;
+    options.saved = WrittenSnapshot{checkpoint_of(saved.header()), saved.digest(), saved.header().total_bytes};
+  }
+  options.replayed_bytes = replayed_.record_bytes;
+  options.replayed_ns = replayed_.record_bytes == 0 ? 0 : static_cast<std::uint64_t>(replay_ns);
   options.segment_bytes = config_.segment_bytes;
-  options.keep = config_.snapshots_kept;
-  options.backup_bytes = config_.backup_kept_bytes;
-  options.retention = {config_.journal_kept_bytes, static_cast<std::int64_t>(config_.journal_kept_hours) * hour_ns};
   snapshots_ = std::make_unique<SnapshotAgent>(env_.reactor().blocking_disk(), *execution_, std::move(options));
 }
 
@@ -541,14 +564,13 @@ Result<void> StateMachine::save_final_snapshot(std::uint64_t durable_index) {
   if (last > durable_index || (last != replayed_.end.index && pool.header(last).index != last)) return {};
   const auto saved = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
   if (last == 0 || pool.executed_by_all() != last || std::ranges::find(saved, last) != saved.end()) return {};
-  return save_state(last == replayed_.end.index ? replayed_.final_state : execution_->end(pool.header(last)));
-}
-
-void StateMachine::remove_final_snapshot() {
-  const std::uint64_t last = replayed_.end.index;
-  const bool is_needed = execution_->snapshots()->needed.load(std::memory_order_relaxed) > last;
-  if (last > std::max(identity_.snapshot_index, start_index_) && !is_log_only() && !is_needed)
-    static_cast<void>(env_.disk().remove(config_.data + "/" + snapshot_name(last)));  // The file may not exist.
+  LOCKSTEP_TRY(save_state(last == replayed_.end.index ? replayed_.final_state : execution_->end(pool.header(last))));
+  // No start would choose an earlier snapshot that the hard state does not list, so such files must not accumulate.
+  const HardState state = LOCKSTEP_TRY(load_hard_state(env_.disk(), config_.data));
+  for (const std::uint64_t index : saved)
+    if (index > state.snapshot_index && index < last && state.activation_index <= state.snapshot_index)
+      LOCKSTEP_TRY(env_.disk().remove(config_.data + "/" + snapshot_name(index)));
+  return {};
 }
 
 }  // namespace lockstep

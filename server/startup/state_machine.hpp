@@ -42,6 +42,8 @@ struct ExecutorActivity {
   std::uint64_t local_work = 0;  ///< Changes during work that other members do not share: queries and snapshots.
 };
 
+[[nodiscard]] HistorySettings history_settings(const NodeConfig& config);
+
 class StateMachine {
  public:
   struct ReplayPlan {
@@ -51,8 +53,11 @@ class StateMachine {
     std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
     StartProgress progress;                   ///< Optional progress callback.
     /// True if the hard state does not list the state from which replay starts, so a snapshot is taken at once. An
-    /// upgrade hands over such a state in memory, and a clean shutdown saves one.
+    /// upgrade hands over such a state in memory.
     bool is_unlisted = false;
+    /// True if replay starts from a file that the previous process saved, which the hard state will list later.
+    bool is_saved = false;
+    std::uint64_t scanned_from_index = 0;  ///< See Recovered::scanned_from_index.
   };
 
   /// Replays the journal, stopping before any message that keeps crashing the program, and checks the state against the
@@ -71,11 +76,9 @@ class StateMachine {
   /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
   [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index, bool has_diverged = false);
   /// Writes a snapshot of the last executed batch, unless it follows `durable_index`. `upgrade --data` migrates that
-  /// snapshot, and the next start uses it if its replay differs. Call after record_final_hashes(). The hard state does
-  /// not list this snapshot, so the next start still replays and verifies the journal, and no older one is deleted.
+  /// snapshot, and the same build starts from it. Call after record_final_hashes(). The hard state does not list this
+  /// snapshot yet, so another build still replays and verifies the journal.
   [[nodiscard]] Result<void> save_final_snapshot(std::uint64_t durable_index);
-  /// Removes the snapshot that save_final_snapshot() wrote in the previous run, unless the node depends on it.
-  void remove_final_snapshot();
 
   /// Returns the upgrade record at which the startup replay stopped, if any. The state has then been saved for the next
   /// release, and this release must not serve clients.
@@ -147,7 +150,8 @@ class StateMachine {
   Result<void> restore_after_mismatch(ReplayPlan& plan, const Error& difference);
   Result<std::optional<ReplayStart>> find_saved_state(const ReplayPlan& plan);
   Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
-  void make_snapshots(std::uint64_t newest_index);
+  void remember_start(const ReplayPlan& plan, const HashLogContent& recorded);
+  void make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns);
   Result<void> save_state(const Checkpoint& hashes);
   Result<void> open_actor_log();
   void finish_committed_batches();
@@ -157,7 +161,6 @@ class StateMachine {
   const NodeConfig& config_;
   HardState identity_;  // The hard state as of startup; never updated.
   Genesis genesis_;
-  std::uint64_t start_index_ = 0;  // The batch of the snapshot from which the node started.
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
   Checkpoint last_served_;

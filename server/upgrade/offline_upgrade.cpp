@@ -18,6 +18,7 @@
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/upgrade/state_migration.hpp"
 #include "server/startup/release_switch.hpp"
+#include "server/startup/state_machine.hpp"
 
 namespace lockstep {
 namespace {
@@ -174,8 +175,9 @@ class OfflineUpgrader {
         LOCKSTEP_TRY(HashLog::open(disk_, data_, snapshot.header().cluster_id, hard_state.value().replica_id, index));
     LOCKSTEP_TRY(hashes.append(hash_entry(checkpoint_of(snapshot.header()), HashKind::resumed, true)));
     LOCKSTEP_TRY(hashes.sync());
-    return remove_unneeded_snapshots(disk_, data_, config_.snapshots_kept, hard_state.value().previous_snapshot_index,
-                                     config_.snapshot_history_bytes);
+    HistoryLimits limits = history_settings(config_).limits_for(snapshot.header().total_bytes);
+    limits.previous_index = hard_state.value().previous_snapshot_index;
+    return remove_unneeded_snapshots(disk_, data_, limits);
   }
 
   Disk& disk_;

@@ -158,7 +158,7 @@ bool MemberMigration::poll() {
 }
 
 /// The first catch-up covers the trials of all members. If that was a long part of the log, a second one leaves less
-/// for the pause, and predicts it better. The next release also reads the log from the second newest snapshot onward.
+/// for the pause, and predicts it better.
 bool MemberMigration::should_catch_up_again() const {
   constexpr std::uint64_t longest_log_batches = 256;
   return copied_snapshots_.size() == 2 && copied_snapshots_[1] > copied_snapshots_[0] + longest_log_batches;

@@ -7,8 +7,11 @@
 
 #include "bank.hpp"
 #include "consensus/testing/forwarding_engine.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "runtime/cluster/membership/membership_changer.hpp"
+#include "runtime/storage/stored_history.hpp"
 #include "server/admin/admin_server.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
@@ -140,6 +143,111 @@ TEST_CASE("a member without a usable snapshot fetches one, even if the snapshots
     }),
                     members.describe());
     require_convergence(members, test_clients);
+  }
+}
+
+HardState hard_state_of(SimulatedMembers& members, std::uint32_t member) {
+  return must(load_hard_state(members.at(member).disk(), "/node"));
+}
+
+/// Three members that retain several segments, and have no budget for old snapshots.
+struct ClusterWithHistory {
+  explicit ClusterWithHistory(std::uint64_t every_bytes, std::uint64_t journal_bytes)
+      : members(application<bank::Branch>(), 0, 1, {}, every_bytes) {
+    members.before_starts([=](NodeConfig& config) {
+      config.journal_kept_bytes = journal_bytes;
+      config.snapshot_history_bytes = 0;
+    });
+    members.found(3, 1);
+    clients.emplace(members, 3, 1);
+  }
+  std::uint64_t run_until(const std::function<bool()>& holds) {
+    const auto reopened = wait(members, *clients, holds);
+    REQUIRE_MESSAGE(reopened, members.describe());
+    return *reopened;
+  }
+
+  SimulatedMembers members;
+  std::optional<TestClients> clients;
+};
+
+TEST_CASE("the retained journal starts at a snapshot at every moment, and after power cuts") {
+  ClusterWithHistory cluster(20'000, 3U << 20U);
+  SimulatedMembers& members = cluster.members;
+  std::vector<std::string> files;
+  std::uint64_t changes = 0;
+  cluster.run_until([&] {
+    const std::vector<std::string> before = std::exchange(files, must(members.at(0).disk().list("/node")));
+    if (files == before) return false;
+    ++changes;
+    if (changes % 13 == 0) {
+      cluster.clients->kill(0);
+      members.start(0);
+    }
+    REQUIRE(must(StoredHistory::read(members.at(0).disk(), "/node")).is_replayable());
+    return hard_state_of(members, 0).oldest_segment_id > 6;
+  });
+  CHECK(must(StoredHistory::read(members.at(1).disk(), "/node")).segments.size() >= 3);
+  require_convergence(members, *cluster.clients);
+}
+
+TEST_CASE("a member starts from the state of its clean stop, and lists it only after a majority confirms it") {
+  ClusterWithHistory cluster(0, 0);
+  SimulatedMembers& members = cluster.members;
+  cluster.run_until([&] { return cluster.clients->replied() > 200; });
+  REQUIRE(members.wait([&] { return members.poll_shutdown(0); }));
+  cluster.clients->on_member_crash(0);
+  members.stop(0);
+  members.start(0);
+  members.isolate(0);
+  const std::uint64_t saved = must(list_snapshots(members.at(0).disk(), "/node")).at(0);
+  CHECK(members.at(0).node().admin_handlers().metrics().contains(fmt::format("lockstep_snapshot_batch {}\n", saved)));
+  cluster.clients->run_for(500'000'000);
+  CHECK(hard_state_of(members, 0).snapshot_index == 0);
+  members.fabric().heal();
+  cluster.run_until([&] { return hard_state_of(members, 0).snapshot_index == saved; });
+  require_convergence(members, *cluster.clients);
+}
+
+TEST_CASE("a member repairs an old segment that its start has skipped") {
+  ClusterWithHistory cluster(20'000, 1U << 30U);
+  SimulatedMembers& members = cluster.members;
+  cluster.run_until([&] { return hard_state_of(members, 0).newest_segment_id >= 7; });
+  require_convergence(members, *cluster.clients);
+  members.at(0).disk().overwrite("/node/" + segment_name(2), 400'000, std::vector<std::byte>(20'000, std::byte{0x33}));
+  bool has_snapshot = true;
+  SUBCASE("in the background") {}
+  SUBCASE("at once, if it must replay that segment") {
+    corrupt_snapshots(members.at(0).disk());
+    has_snapshot = false;
+  }
+  cluster.clients->kill(0);
+  members.start(0);
+  CHECK(members.status(0).has_value() == has_snapshot);
+  REQUIRE(members.wait([&] { return reopen_pending(members, *cluster.clients) != 0; }));
+  require_convergence(members, *cluster.clients);
+}
+
+TEST_CASE("a new member gets a snapshot only if the log took long to execute") {
+  for (const bool is_slow : {false, true}) {
+    CAPTURE(is_slow);
+    ClusterWithHistory cluster(1U << 30U, 1U << 30U);
+    SimulatedMembers& members = cluster.members;
+    cluster.run_until([&] { return cluster.clients->replied() > 1000; });
+    for (int round = 0; is_slow && round < 30; ++round) {
+      for (std::uint32_t i = 0; i < 3; ++i) members.pause_executors(i, 130'000'000);
+      cluster.clients->run_for(133'000'000);
+    }
+    require_convergence(members, *cluster.clients);
+    const std::uint32_t added = members.join();
+    members.set_disk(added, SimulatedMembers::Pace::very_slow);
+    const auto changer = members.at(members.leader().value()).node().membership_changer();
+    REQUIRE(changer->post({cluster::MembershipRequest::Kind::add, added + 1, SimulatedMembers::address(added)}));
+    REQUIRE_MESSAGE(members.wait([&] { return members.wants_reopening(added) || is_close(members, added); }),
+                    members.describe());
+    CHECK(members.wants_reopening(added) == is_slow);
+    members.set_disk(added, SimulatedMembers::Pace::normal);
+    require_convergence(members, *cluster.clients);
   }
 }
 

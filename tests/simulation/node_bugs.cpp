@@ -39,8 +39,9 @@ MemoryDisk* starting_disk = nullptr;
 }  // namespace
 
 LOCKSTEP_WRAP(Result<cluster::StoredLog>, read_stored_log, Disk& disk, const std::string& directory,
-              const HardState& state, const SnapshotReader* snapshot) {
-  auto stored = real_read_stored_log(disk, directory, state, snapshot);
+              const HardState& state, const std::optional<cluster::SnapshotManifest>& snapshot,
+              std::uint64_t from_index) {
+  auto stored = real_read_stored_log(disk, directory, state, snapshot, from_index);
   if (stored && injects(NodeBug::restart_commits_all))
     stored->commit_index = stored->state.first_index - 1 + stored->state.entries.size();
   return stored;

@@ -188,6 +188,7 @@ void SimulatedMembers::save_disk(std::uint32_t member, Crash how, std::optional<
 
 void SimulatedMembers::replace_disk(std::uint32_t member, MemoryDisk disk) {
   members_[member].disk = std::move(disk);
+  members_[member].scans_whole_journal = true;
   members_[member].stored_at_volume_failure = 0;
   members_[member].has_outlived_loss = false;
   note_loss(member);
@@ -294,6 +295,7 @@ void SimulatedMembers::reopen(std::uint32_t member) {
     kill(member, Crash::process_crash);
   else if (const auto switched = switch_release(member); !switched)
     return oracle_.report_violation(invariant::members_stay_up, switched.error().message);
+  members_[member].scans_whole_journal = !handover_.state;
   start(member);
 }
 
@@ -466,6 +468,7 @@ void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp,
   config.batch_buffers = 8;
   config.snapshot_quota_bytes = 1 << 20;
   config.journal_kept_bytes = 0;
+  config.old_segment_scan_bytes = std::exchange(it.scans_whole_journal, false) ? UINT64_MAX : 0;
   config.handler_timeout_ms += it.extra_timeout_ms;
   config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
   config.read_memory = [this, member] { return read_memory_ ? read_memory_(member) : MemoryUse{}; };

@@ -313,6 +313,7 @@ class SimulatedMembers {
     Pace pace = Pace::normal;
     std::uint32_t release = 0;
     bool joins = false;
+    bool scans_whole_journal = false;  ///< For the next start, after a reopening or a change to the disk.
     bool is_leaving = false;
     bool is_retired = false;
     bool may_fail = false;

@@ -49,7 +49,7 @@ Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
 
 Result<StoredLog> read_log(Disk& disk, const std::string& directory, const HardState& state) {
   const auto choice = LOCKSTEP_TRY(choose_snapshot(disk, directory));
-  return read_stored_log(disk, directory, state, choice.snapshot ? &*choice.snapshot : nullptr);
+  return read_stored_log(disk, directory, state, manifest_of(choice.snapshot));
 }
 
 /// Returns the schema of the last batch. The new membership batch must use this schema, or peers would reject it.

@@ -37,7 +37,7 @@ void make_member(MemoryDisk& disk, std::uint64_t node) {
 
 StoredLog log_of(MemoryDisk& disk) {
   const auto state = must(load_hard_state(disk, directory));
-  return must(read_stored_log(disk, directory, state, nullptr));
+  return must(read_stored_log(disk, directory, state, std::nullopt));
 }
 
 ErrorCode rejection_of(MemoryDisk& disk, ForceReconfigureRequest request) {

@@ -111,6 +111,51 @@ void RepairResponder::note_read_error(const Error& error) {
   is_corrupt_ = true;
 }
 
+/// Verifies about 1 MiB. Returns true once it has reached batch `end_index`.
+Result<bool> RepairResponder::OldSegments::step(Disk& disk, const std::string& directory, std::uint64_t end_index) {
+  constexpr std::uint64_t max_bytes = 1U << 20U;
+  if (!reader) reader.emplace(LOCKSTEP_TRY(JournalReader::begin(disk, directory, 0)));
+  for (std::uint64_t bytes = 0; bytes < max_bytes;) {
+    if (reader->next_index() >= end_index) return true;
+    const auto batch = reader->next();
+    if (!batch && batch.error().code == ErrorCode::incomplete) {
+      reader.reset();  // The next segment has been pruned.
+      return false;
+    }
+    if (!batch) return std::unexpected(batch.error());
+    if (!*batch) return true;
+    bytes += block_total_bytes((*batch)->payload.size());
+  }
+  return false;
+}
+
+void RepairResponder::start_verification_step() {
+  constexpr std::uint64_t delay_ms = 5'000;  // A node that has just started needs its disk to catch up.
+  if (!next_verification_ms_) next_verification_ms_ = context_.state.now_ms() + delay_ms;
+  if (context_.state.now_ms() < *next_verification_ms_) return;
+  next_verification_ms_ = UINT64_MAX;
+  const auto verify = [this, old = old_segments_, end_index = context_.writer.scanned_from_index()] {
+    old->is_verified = old->step(context_.disk, context_.directory, end_index);
+  };
+  context_.writer.run_in_background(verify, [this] { finish_verification_step(); });
+}
+
+void RepairResponder::finish_verification_step() {
+  constexpr std::uint64_t rest_ms = 20;
+  next_verification_ms_ = context_.state.now_ms() + rest_ms;
+  const Result<bool> is_verified = old_segments_->is_verified;
+  if (is_verified && !*is_verified) return;
+  old_segments_.reset();
+  if (is_verified)
+    log(LogLevel::info, "journal", "verified the old segments, before batch {}", context_.writer.scanned_from_index());
+  else if (is_verified.error().code == ErrorCode::corrupt && !context_.is_standalone)
+    note_read_error(is_verified.error());
+  else
+    log(LogLevel::error, "journal",
+        "cannot verify an old segment: {}; the node's state does not depend on it; run `lockstep journal verify {}`",
+        is_verified.error().message, context_.directory);
+}
+
 void RepairResponder::reopen_if_corrupt() {
   if (!is_corrupt_ || context_.state.now_ms() < next_corruption_check_ms_) return;
   next_corruption_check_ms_ = context_.state.now_ms() + corruption_check_interval_ms;

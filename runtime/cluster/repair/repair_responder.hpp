@@ -9,6 +9,8 @@
 
 #include <cstdint>
 #include <map>
+#include <memory>
+#include <optional>
 #include <string>
 
 #include "consensus/entry.hpp"
@@ -56,6 +58,10 @@ class RepairResponder {
   void note_truncation() { source_ = make_source(); }
   /// Records a failed journal read. Ignores errors other than corruption.
   void note_read_error(const Error& error);
+  /// Verifies the next part of the old segments that recovery has skipped, in the background.
+  void verify_old_segments() {
+    if (old_segments_ != nullptr) start_verification_step();
+  }
   /// If a journal read has reported corruption, rescans the journal. If the scan confirms the corruption, restarts the
   /// node for repair. Does so only while another member is the leader, because a node under repair cannot vote.
   void reopen_if_corrupt();
@@ -67,6 +73,16 @@ class RepairResponder {
   void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply);
 
  private:
+  /// The progress of verify_old_segments(). A background task owns it while it runs step().
+  struct OldSegments {
+    std::optional<JournalReader> reader;
+    Result<bool> is_verified;
+
+    [[nodiscard]] Result<bool> step(Disk& disk, const std::string& directory, std::uint64_t end_index);
+  };
+
+  void start_verification_step();
+  void finish_verification_step();
   [[nodiscard]] std::shared_ptr<RepairSource> make_source() const {
     return std::make_shared<RepairSource>(context_.disk, context_.directory, context_.peers.max_body());
   }
@@ -76,8 +92,11 @@ class RepairResponder {
   LeadershipTransfer& transfer_;
   SnapshotTransfer& snapshots_;
   std::shared_ptr<RepairSource> source_ = make_source();  ///< Shared with the background tasks that use it.
+  std::shared_ptr<OldSegments> old_segments_ =
+      context_.writer.scanned_from_index() != 0 ? std::make_shared<OldSegments>() : nullptr;
+  std::optional<std::uint64_t> next_verification_ms_;
   bool is_scanning_ = false;
-  bool is_corrupt_ = false;                     ///< Local corruption was found while reading batches for a peer.
+  bool is_corrupt_ = false;                     ///< A read of the journal has found corruption.
   std::uint64_t next_corruption_check_ms_ = 0;  ///< Earliest time for the next attempt to start a journal repair.
   std::uint64_t next_leader_query_ms_ = 0;      ///< When a recovering node next asks the leader for its last index.
 };

@@ -13,6 +13,16 @@ SnapshotManifest manifest_of(const SnapshotReader& snapshot) {
   return {header.index, header.total_bytes, snapshot.digest(), header.chain, header.root};
 }
 
+std::optional<SnapshotManifest> manifest_of(const std::optional<SnapshotReader>& snapshot) {
+  return snapshot ? std::optional(manifest_of(*snapshot)) : std::nullopt;
+}
+
+Result<SnapshotManifest> read_snapshot_manifest(Disk& disk, const std::string& path) {
+  const SnapshotSummary summary = LOCKSTEP_TRY(read_snapshot_summary(disk, path));
+  const SnapshotHeader& header = summary.header;
+  return SnapshotManifest{header.index, header.total_bytes, summary.digest, header.chain, header.root};
+}
+
 std::vector<std::byte> encode(const SnapshotManifest& manifest) {
   const auto bytes = object_bytes(manifest);
   return {bytes.begin(), bytes.end()};

@@ -36,6 +36,9 @@ static_assert(offsetof(SnapshotManifest, file_bytes) == 8 && offsetof(SnapshotMa
 static_assert(offsetof(SnapshotManifest, chain) == 32 && offsetof(SnapshotManifest, root) == 48);
 
 [[nodiscard]] SnapshotManifest manifest_of(const SnapshotReader& snapshot);
+[[nodiscard]] std::optional<SnapshotManifest> manifest_of(const std::optional<SnapshotReader>& snapshot);
+/// Reads only the ends of a snapshot file.
+[[nodiscard]] Result<SnapshotManifest> read_snapshot_manifest(Disk& disk, const std::string& path);
 
 [[nodiscard]] std::vector<std::byte> encode(const SnapshotManifest& manifest);
 /// Returns nullopt if `bytes` has the wrong length.

@@ -29,6 +29,13 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
   writer_.maintenance().set_backup_index(control_->backup_index.load(std::memory_order_relaxed));
   const std::uint64_t published = control_->published.read();
   if (published == control_->stored.read()) return force_snapshot();
+  if (is_pruning_) {
+    // The snapshot from which the old segments start must outlive them.
+    if (writer_.maintenance().is_pruning()) return 0;
+    is_pruning_ = false;
+    control_->stored.publish(published);
+    return 1;
+  }
   if (storing_) {
     const HardState& state = writer_.hard_state();
     if (state.snapshot_index != published || state.previous_snapshot_index != control_->mark.previous_index) return 0;
@@ -43,6 +50,7 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
   if (!mark) return 0;  // The snapshot's last entry is not yet durable or applied; retry later.
   KeptSnapshots named = control_->mark;
   named.term = mark->term;
+  if (!context_.is_standalone) named.newest = base_of(*mark);
   const consensus::SnapshotMark& oldest = newest_ && named.previous_index != named.index ? newest_->mark : *mark;
   if (oldest.index == named.previous_index && !context_.is_standalone) {
     named.base = base_of(oldest);
@@ -59,12 +67,14 @@ Result<int> SnapshotRetention::keep(std::uint64_t agreed, consensus::Update& upd
 Result<void> SnapshotRetention::finish(consensus::Update& update) {
   const KeptSnapshots& named = control_->mark;
   const SnapshotManifest manifest{named.index, control_->file_bytes, named.digest, named.chain, control_->root};
-  const consensus::Index trailing = std::min(named.index - control_->catch_up_index + 1, trailing_limit);
+  const consensus::Index first =
+      std::max({control_->catch_up_index, drop_before_, writer_.maintenance().first_index()});
+  const consensus::Index trailing = std::min(named.index - std::min(first, named.index) + 1, trailing_limit);
   consensus::Snapshot snapshot{*std::exchange(storing_, std::nullopt), encode(manifest)};
   LOCKSTEP_TRY(context_.engine.snapshot_taken(context_.state.now_ms(), snapshot, trailing, update));
   if (control_->keep_from_index != 0) writer_.maintenance().request_prune(control_->keep_from_index);
   newest_ = std::move(snapshot);
-  control_->stored.publish(named.index);
+  is_pruning_ = true;
   return {};
 }
 
@@ -122,6 +132,7 @@ SnapshotTransfer::SnapshotTransfer(Context& context, DivergenceMonitor& divergen
 
 Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update) {
   ask_for_checkpoint();
+  if (control_ != nullptr && !context_.is_standalone) replace_log_of_learners();
   // A peer that is downloading a snapshot needs that file and the log after it, so prune only if the disk is full.
   const bool waits = awaits_receiver() && !lacks_space;
   const std::uint64_t agreed = context_.is_sole_voter() ? UINT64_MAX : divergence_.agreed_batch();
@@ -151,6 +162,19 @@ bool SnapshotTransfer::awaits_receiver() {
     waits = waits || now_ms < receiver.hold_until_ms;
   }
   return waits;
+}
+
+/// Takes a snapshot for a learner that is far behind in the log. Raft sends it once the learner's next entry is gone.
+void SnapshotTransfer::replace_log_of_learners() {
+  for (const consensus::Member& member : context_.engine.membership()) {
+    if (member.role != consensus::MemberRole::learner || !context_.peers.connection_to(member.id)) continue;
+    const consensus::Index far_behind = control_->far_behind_index.load(std::memory_order_relaxed);
+    const consensus::Index match = context_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
+    const bool gets_log = match != 0 && context_.engine.entry(match + 1) != nullptr;
+    if (!gets_log || match + 1 >= far_behind || awaits_receiver()) continue;
+    retention_.drop_log_before(far_behind);
+    control_->require_snapshot(retention_.newest() ? retention_.newest()->mark.index + 1 : 1);
+  }
 }
 
 void SnapshotTransfer::ask_for_checkpoint() {

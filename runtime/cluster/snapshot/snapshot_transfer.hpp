@@ -34,6 +34,8 @@ class SnapshotRetention {
   /// `agreed`, the last batch whose state hash a majority has confirmed, reaches the snapshot's batch. Adds Raft
   /// actions to `update` and returns the amount of work done.
   [[nodiscard]] Result<int> keep(std::uint64_t agreed, consensus::Update& update);
+  /// Makes the next snapshot discard the log entries before `index`.
+  void drop_log_before(consensus::Index index) { drop_before_ = index; }
   /// Returns the newest stored snapshot.
   [[nodiscard]] const std::optional<consensus::Snapshot>& newest() const { return newest_; }
 
@@ -46,6 +48,8 @@ class SnapshotRetention {
   JournalWriter& writer_ = context_.writer;
   std::optional<consensus::Snapshot> newest_;
   std::optional<consensus::SnapshotMark> storing_;  ///< Snapshot metadata being written to the hard state.
+  bool is_pruning_ = false;  ///< The hard state lists the snapshot, and old segments are being removed.
+  consensus::Index drop_before_ = 0;
 };
 
 class SnapshotTransfer {
@@ -93,6 +97,7 @@ class SnapshotTransfer {
 
   [[nodiscard]] bool has_agreed_snapshot() const;
   [[nodiscard]] bool awaits_receiver();
+  void replace_log_of_learners();
   void ask_for_checkpoint();
   void ask_for_state();
   void replace(std::uint64_t index, consensus::NodeId peer);

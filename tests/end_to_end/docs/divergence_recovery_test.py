@@ -118,7 +118,6 @@ def test_a_stopped_standalone_node_keeps_its_state(reads_clock):
     node, told = run_standalone(reads_clock)
     node.stop()
     with serve(cards, "data") as node:
-        node.wait_log("differs from this node's own hash log")
         assert total(node) == told
         node.stop()
     run(*steps("A standalone node")[-1])

@@ -40,7 +40,7 @@ def test_guide():
 
 
 def test_snapshots_remove_a_deleted_value_after_journal_hours():
-    settings = {"snapshots.journal_hours": 1, "snapshots.every_replay_ms": 0}
+    settings = {"snapshots.journal_hours": 1, "snapshots.every_replay_ms": 0, "snapshots.on_shutdown": False}
     with serve(kv, "data", *with_resp, settings=settings) as node:
         redis = Redis(node.port("resp"))
         segment = Path("data/seg-0000000000000001.jnl")

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/storage/snapshot_schedule.hpp"
+
+#include <doctest/doctest.h>
+
+namespace lockstep::snapshot_schedule_test {
+
+constexpr std::uint64_t gib = 1U << 30U;
+constexpr std::uint64_t second_ns = 1'000'000'000;
+constexpr SnapshotTriggers defaults{
+    .every_bytes = std::nullopt, .every_replay_ns = second_ns / 2, .batch_overhead_bytes = 4096};
+
+/// Returns the seconds until a snapshot is due, if each second adds `rate`.
+std::uint64_t seconds_until_due(const SnapshotTriggers& triggers, const JournalWork& rate, std::uint64_t state_bytes,
+                                std::uint64_t affordable_bytes = UINT64_MAX) {
+  SnapshotSchedule schedule(triggers, 0);
+  for (std::uint64_t seconds = 1;; ++seconds) {
+    const JournalWork work{seconds * rate.batch, seconds * rate.record_bytes, seconds * rate.executed_ns};
+    schedule.update(work, state_bytes);
+    const auto is_due = [&] {
+      return schedule.is_replay_too_long() || schedule.is_journal_too_large(16 * gib, affordable_bytes);
+    };
+    if (!is_due()) continue;
+    schedule.cover(work);
+    CHECK_FALSE(is_due());
+    return seconds;
+  }
+}
+
+TEST_CASE("padding causes a snapshot only to bound the journal's disk space") {
+  constexpr JournalWork light{200, 20'000, 2'000'000};
+  CHECK(seconds_until_due(defaults, light, 2 * gib) > 2 * 3600);
+  CHECK(seconds_until_due(defaults, light, 2 * gib) < 3 * 3600);
+  CHECK(seconds_until_due(defaults, light, 2 * gib, gib / 8) < 180);
+  CHECK(seconds_until_due({.every_bytes = 2'000'000, .batch_overhead_bytes = 4096}, light, gib) == 100);
+}
+
+TEST_CASE("the interval between snapshots grows with their cost") {
+  constexpr JournalWork computing{10, 1000, second_ns};
+  CHECK(seconds_until_due(defaults, computing, 1'000'000) == 1);
+  CHECK(seconds_until_due(defaults, computing, 1'000'000'000) == 40);
+  constexpr JournalWork writing{100, gib / 8, 0};
+  CHECK(seconds_until_due(defaults, writing, gib / 2) == 8);
+  CHECK(seconds_until_due(defaults, writing, 4 * gib) == 32);
+}
+
+TEST_CASE("snapshots bound the memory of a member's log entries") {
+  CHECK(seconds_until_due({.every_bytes = gib, .keeps_log_entries = true}, {1024, 1024, 0}, gib) == 1024);
+}
+
+TEST_CASE("peers get the log only while it is cheaper than a snapshot") {
+  const auto after = [](std::uint64_t seconds, std::uint64_t state_bytes) {
+    SnapshotSchedule schedule(defaults, 0);
+    for (std::uint64_t batch = 1; batch <= 10 * seconds; ++batch)
+      schedule.update({batch, 0, batch * second_ns / 10}, state_bytes);
+    return schedule;
+  };
+  CHECK(after(5, gib).catch_up_index() == 0);
+  CHECK(after(5, gib).far_behind_index() == 0);
+  CHECK(after(5, 0).catch_up_index() == 2);
+  CHECK(after(5, 0).far_behind_index() == 31);
+  CHECK(after(100, 0).catch_up_index() == 891);
+  CHECK(after(100, 1'000'000'000).catch_up_index() == 831);
+}
+
+}  // namespace lockstep::snapshot_schedule_test

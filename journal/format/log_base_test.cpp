@@ -44,4 +44,20 @@ TEST_CASE("a stored log compaction point with an invalid length, index or term i
   CHECK_FALSE(decode_modified([](HardState& state) { state.config[8] = 0; }));
 }
 
+TEST_CASE("the hard state returns the membership of its newest snapshot, unless that is stale or too large") {
+  HardState state;
+  state.snapshot_index = 9;
+  state.snapshot_term = 2;
+  CHECK_FALSE(snapshot_base_of(state));
+  LogBase newest{9, 2, 5, std::vector<std::byte>(state.snapshot_members.members.size(), std::byte{7})};
+  put_snapshot_members(newest, state);
+  CHECK(snapshot_base_of(state) == newest);
+  newest.index = 10;
+  state.snapshot_index = 10;
+  CHECK_FALSE(snapshot_base_of(state));
+  newest.members.emplace_back();
+  put_snapshot_members(newest, state);
+  CHECK_FALSE(snapshot_base_of(state));
+}
+
 }  // namespace lockstep::log_base_test

@@ -20,9 +20,14 @@ JournalMaintenance::JournalMaintenance(HardStateFile&& hard_state, std::string d
       state_(hard_state_.value()),
       segments_(std::move(segments)) {}
 
-bool JournalMaintenance::request_prune_history() {
+bool JournalMaintenance::request_prune_oldest(std::span<const std::uint64_t> snapshots) {
   if (segments_.size() < 2 || segments_[1].first_index > state_.previous_snapshot_index) return false;
-  keep_from_index_ = std::max(keep_from_index_.value_or(0), state_.previous_snapshot_index);
+  std::uint64_t next = state_.previous_snapshot_index;
+  for (const std::uint64_t index : snapshots)
+    if (index >= segments_[1].first_index) next = std::min(next, index);
+  log(LogLevel::warning, "journal", "{}: pruning the segments before batch {} to make space for a new one{}",
+      directory_, next, backup_index_ != 0 && backup_index_ < next ? "; the backup may still need them" : "");
+  keep_from_index_ = std::max(keep_from_index_.value_or(0), next);
   return true;
 }
 

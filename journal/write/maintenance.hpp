@@ -84,8 +84,9 @@ class JournalMaintenance {
   // The remaining functions are only for the writer.
 
   void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
-  /// Requests the removal of all segments before the previous snapshot. Returns false if there are none.
-  [[nodiscard]] bool request_prune_history();
+  /// Requests the removal of the oldest segments, up to the next of the batches `snapshots`. Returns false if recovery
+  /// may need the oldest segment.
+  [[nodiscard]] bool request_prune_oldest(std::span<const std::uint64_t> snapshots);
   /// Call before writing a TRUNCATE block. Requests a hard state update that sets hard_state_has_truncates, which tells
   /// readers to look for such blocks. The update also records the current durable index.
   void request_truncate_flag() { truncate_flag_pending_ = true; }

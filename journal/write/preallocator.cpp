@@ -5,6 +5,7 @@
 
 #include "journal/format/directory.hpp"
 #include "journal/format/segment_file.hpp"
+#include "journal/snapshot/snapshots.hpp"
 
 namespace lockstep {
 
@@ -73,6 +74,7 @@ SegmentPreallocator::Task SegmentPreallocator::begin_creating(std::int64_t creat
     const auto file = make_segment(disk, directory_, task_segment_.header, reserved_bytes, mode);
     if (!file) {
       task_error_ = file.error();
+      task_snapshots_ = list_snapshots(disk, directory_).value_or(std::vector<std::uint64_t>());
       return std::unexpected(file.error());
     }
     task_segment_.file = *file;
@@ -122,7 +124,7 @@ std::optional<Error> SegmentPreallocator::finish_task(std::int64_t now_ns, bool 
 void SegmentPreallocator::handle_full_disk(std::int64_t now_ns, bool may_prune) {
   retry_at_ns_ = now_ns + options_.space_retry_ns;
   const bool is_snapshot_verified = maintenance_.state().previous_snapshot_index <= verified_index_;
-  const bool will_prune = may_prune && is_snapshot_verified && maintenance_.request_prune_history();
+  const bool will_prune = may_prune && is_snapshot_verified && maintenance_.request_prune_oldest(task_snapshots_);
   if (!will_prune) out_of_space_ = task_error_;
 }
 

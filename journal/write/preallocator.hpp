@@ -123,6 +123,7 @@ class SegmentPreallocator {
   // A running task owns these two fields.
   WritableSegment task_segment_;
   std::optional<Error> task_error_;
+  std::vector<std::uint64_t> task_snapshots_;  ///< The batches of the snapshots, if the task could not create its file.
 };
 
 }  // namespace lockstep

@@ -88,6 +88,21 @@ TEST_CASE("pruning removes whole segments, and the journal remains usable") {
   CHECK(live.read_from(0) == 71 - first + 1);
 }
 
+TEST_CASE("a full disk prunes the journal from one snapshot to the next") {
+  Live live;
+  live.keep_snapshots(60, 55);
+  JournalMaintenance& maintenance = live.run->writer().maintenance();
+  const std::vector<std::uint64_t> snapshots{60, 55, 30, 1};
+  for (const std::uint64_t start : {30U, 55U}) {
+    const std::uint64_t before = maintenance.first_index();
+    REQUIRE(maintenance.request_prune_oldest(snapshots));
+    live.run_background_work();
+    CHECK(maintenance.first_index() > before);
+    CHECK(maintenance.first_index() <= start);
+  }
+  CHECK_FALSE(maintenance.request_prune_oldest(snapshots));
+}
+
 TEST_CASE("a reader can open at any retained batch but not at a pruned one") {
   Live live;
   live.keep_snapshots(50, 45);

@@ -88,7 +88,9 @@ void SnapshotAgent::measure_space(std::int64_t now_ns) {
   expected_bytes_ = 0;
   for (std::uint32_t i = 0; i < execution_.executors(); ++i)
     expected_bytes_ += execution_.host(i).metrics().state_bytes.value();
-  const std::uint64_t written = writer_ ? std::min(expected_bytes_, writer_->written_bytes()) : 0;
+  // A saved snapshot has taken the reserve. Only further batches can confirm it, so the journal must be able to grow.
+  const std::uint64_t saved_bytes = options_.saved && stage_ != Stage::storing ? options_.saved->file_bytes : 0;
+  const std::uint64_t written = std::min(expected_bytes_, writer_ ? writer_->written_bytes() : saved_bytes);
   control_.reserved_bytes.store(expected_bytes_ - written + expected_bytes_ / 4 + small_files_bytes,
                                 std::memory_order_relaxed);
 }
@@ -148,12 +150,12 @@ bool SnapshotAgent::is_due(std::int64_t now_ns) const {
 
 int SnapshotAgent::adopt_saved(const Now& now) {
   index_ = options_.saved->checkpoint.batch;
+  catch_up_index_ = 0;
   publish(*options_.saved, now);
   return 1;
 }
 
 int SnapshotAgent::begin(std::int64_t now_ns) {
-  options_.saved.reset();
   requested_at_ns_ = now_ns;
   covered_requests_ = requested_.load(std::memory_order_relaxed);
   control_.total_bytes.store(0, std::memory_order_relaxed);
@@ -280,12 +282,14 @@ Result<int> SnapshotAgent::verify(const Now& now) {
   metrics_.bytes_total.add(writer_->written_bytes());
   const WrittenSnapshot written{checkpoint_, writer_->digest(), writer_->written_bytes()};
   writer_.reset();
+  options_.saved.reset();
   publish(written, now);
   return 1;
 }
 
 /// Asks the journal to record the snapshot of batch index_, and to prune its segments.
 void SnapshotAgent::publish(const WrittenSnapshot& snapshot, const Now& now) {
+  stage_ = Stage::storing;
   control_.mark = {.index = index_,
                    .term = 0,
                    .chain = snapshot.checkpoint.chain,
@@ -300,7 +304,6 @@ void SnapshotAgent::publish(const WrittenSnapshot& snapshot, const Now& now) {
     readable_index = std::min(readable_index, control_.keep_from_index);
   control_.catch_up_index = std::max(catch_up_index_, readable_index);
   control_.published.publish(index_);
-  stage_ = Stage::storing;
 }
 
 /// Decides how much old journal to keep now that a new snapshot covers it. Keeps less than the configured retention if
@@ -342,7 +345,7 @@ int SnapshotAgent::store(std::int64_t now_ns) {
   control_.verified_index.store(index_, std::memory_order_relaxed);
   if (options_.saved) {
     options_.saved.reset();
-    finish({});
+    finish(reply().failure);
     return 1;
   }
   schedule_.cover(covered_work_);

@@ -124,7 +124,7 @@ Result<StoredHistory> StoredHistory::read(Disk& disk, const std::string& directo
     const auto summary = read_snapshot_summary(disk, directory + "/" + snapshot_name(index));
     if (!summary && summary.error().code == ErrorCode::corrupt) continue;  // No replay can start from it.
     // Another error may be temporary, and must not cause the removal of a file.
-    StoredSnapshot& snapshot = history.snapshots.emplace_back(StoredSnapshot{.index = index});
+    StoredSnapshot& snapshot = history.snapshots.emplace_back(StoredSnapshot{.index = index, .is_pinned = true});
     if (!summary) continue;
     const std::uint64_t frozen_batch = decode_genesis(summary->genesis()).value_or(Genesis()).frozen_batch;
     const std::uint64_t barrier = std::max(frozen_batch, summary->header.last_break.last_batch);
@@ -148,7 +148,9 @@ std::uint64_t StoredHistory::prune_segments(const HistoryLimits& limits, std::in
   const std::uint64_t by_size = within({limits.journal.max_bytes});
   const std::uint64_t by_age = newer_replay_start(*this, within({UINT64_MAX, limits.journal.max_age_ns}));
   const std::uint64_t by_settings = older_replay_start(*this, std::min(std::max(by_size, by_age), for_backup));
-  const std::uint64_t by_space = newer_replay_start(*this, within({limits.spare_bytes}));
+  const std::uint64_t affordable = within({limits.spare_bytes});
+  std::uint64_t by_space = newer_replay_start(*this, affordable);
+  if (affordable <= for_backup && for_backup < by_space) by_space = older_replay_start(*this, for_backup);
   const std::uint64_t keep_from = std::min(std::max(by_settings, by_space), limits.previous_index + 1);
 
   const bool was_intact =

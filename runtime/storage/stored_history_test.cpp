@@ -69,10 +69,11 @@ TEST_CASE("the retained journal can be replayed while the limits, the free space
       directory.append_and_snapshot(1 + random() % 50, random() % 50 == 0);
       REQUIRE(directory.starts_at_snapshot());
       REQUIRE(directory.history.first_index() <= limits.previous_index + 1);
-      if (limits.spare_bytes != UINT64_MAX)
+      if (limits.backup_index == 0 && limits.spare_bytes != UINT64_MAX)
         REQUIRE(directory.retained() <=
                 std::max(limits.spare_bytes, directory.last - limits.previous_index) + segment_batches);
-      else if (limits.backup_index != 0)
+      else if (limits.backup_index != 0 &&
+               directory.last - limits.backup_index + 2 * segment_batches < limits.spare_bytes)
         REQUIRE(directory.history.first_index() <= limits.backup_index);
     }
   }

@@ -145,6 +145,7 @@ class ServingNode final : public Node {
   void start() override {
     started_ = true;
     state_->enable_hash_log_pruning();
+    state_->remove_unused_snapshots();
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
       state_->execution().executor(i).scrubber().start(env_.is_member());

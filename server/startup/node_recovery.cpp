@@ -338,13 +338,13 @@ Result<HashLogContent> hashes_up_to(Disk& disk, const std::string& directory, st
 }
 
 Result<std::unique_ptr<Execution>> trial_execution(const NodeEnvironment& env, const Genesis& genesis,
-                                                   ReplayStart& start) {
-  auto skips = LOCKSTEP_TRY(read_skips(env.disk(), env.config.data));
-  return start.execution(env.application, genesis,
-                         {.executors = env.layout.executors(),
-                          .buffers = env.config.batch_buffers,
-                          .max_batch_bytes = env.config.max_batch_bytes,
-                          .skips = std::move(skips.all)});
+                                                   StateMachine::ReplayPlan& plan) {
+  auto skips = LOCKSTEP_TRY(read_skips(env.disk(), env.config.data, /*force_scan=*/false, plan.scanned_from_index));
+  return plan.start.execution(env.application, genesis,
+                              {.executors = env.layout.executors(),
+                               .buffers = env.config.batch_buffers,
+                               .max_batch_bytes = env.config.max_batch_bytes,
+                               .skips = std::move(skips.all)});
 }
 
 struct TrialResult {
@@ -367,7 +367,7 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   settings.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
   if (plan.progress) settings.on_progress = [&](std::uint64_t seq) { return plan.progress(seq, plan.journal_end.seq); };
 
-  const auto execution = LOCKSTEP_TRY(trial_execution(env, genesis, plan.start));
+  const auto execution = LOCKSTEP_TRY(trial_execution(env, genesis, plan));
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
   const ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
   if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));

@@ -42,6 +42,7 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& 
 }
 
 Result<void> StateMachine::restore(ReplayPlan& plan) {
+  start_index_ = plan.start.position.index;
   LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
   auto options = LOCKSTEP_TRY(execution_options(plan));
   if (fence_) return open_fenced(plan.journal_end, options);
@@ -571,6 +572,16 @@ Result<void> StateMachine::save_final_snapshot(std::uint64_t durable_index) {
     if (index > state.snapshot_index && index < last && state.activation_index <= state.snapshot_index)
       LOCKSTEP_TRY(env_.disk().remove(config_.data + "/" + snapshot_name(index)));
   return {};
+}
+
+void StateMachine::remove_unused_snapshots() {
+  const std::uint64_t last = replayed_.end.index;
+  if (is_log_only() || execution_->snapshots()->needed.load(std::memory_order_relaxed) > last) return;
+  for (const std::uint64_t index : list_snapshots(env_.disk(), config_.data).value_or(std::vector<std::uint64_t>())) {
+    if (index <= std::max(identity_.snapshot_index, start_index_) || index > last) continue;
+    if (const auto removed = env_.disk().remove(config_.data + "/" + snapshot_name(index)); !removed)
+      log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
+  }
 }
 
 }  // namespace lockstep

@@ -79,6 +79,8 @@ class StateMachine {
   /// snapshot, and the same build starts from it. Call after record_final_hashes(). The hard state does not list this
   /// snapshot yet, so another build still replays and verifies the journal.
   [[nodiscard]] Result<void> save_final_snapshot(std::uint64_t durable_index);
+  /// Removes the unlisted snapshots that the startup replay has passed, unless the node depends on them.
+  void remove_unused_snapshots();
 
   /// Returns the upgrade record at which the startup replay stopped, if any. The state has then been saved for the next
   /// release, and this release must not serve clients.
@@ -161,6 +163,7 @@ class StateMachine {
   const NodeConfig& config_;
   HardState identity_;  // The hard state as of startup; never updated.
   Genesis genesis_;
+  std::uint64_t start_index_ = 0;  // The batch of the snapshot from which the node started.
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
   Checkpoint last_served_;

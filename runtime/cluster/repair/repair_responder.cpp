@@ -142,18 +142,20 @@ void RepairResponder::start_verification_step() {
 
 void RepairResponder::finish_verification_step() {
   constexpr std::uint64_t rest_ms = 20;
+  constexpr std::uint64_t retry_ms = 3'600'000;
   next_verification_ms_ = context_.state.now_ms() + rest_ms;
   const Result<bool> is_verified = old_segments_->is_verified;
   if (is_verified && !*is_verified) return;
-  old_segments_.reset();
-  if (is_verified)
+  if (is_verified) {
     log(LogLevel::info, "journal", "verified the old segments, before batch {}", context_.writer.scanned_from_index());
-  else if (is_verified.error().code == ErrorCode::corrupt && !context_.is_standalone)
-    note_read_error(is_verified.error());
-  else
-    log(LogLevel::error, "journal",
-        "cannot verify an old segment: {}; the node's state does not depend on it; run `lockstep journal verify {}`",
-        is_verified.error().message, context_.directory);
+    return old_segments_.reset();
+  }
+  log(LogLevel::error, "journal",
+      "cannot verify an old segment: {}; the node's state does not depend on it; run `lockstep journal verify {}`",
+      is_verified.error().message, context_.directory);
+  if (!context_.is_standalone) note_read_error(is_verified.error());
+  old_segments_->reader.reset();
+  next_verification_ms_ = context_.state.now_ms() + retry_ms;
 }
 
 void RepairResponder::reopen_if_corrupt() {

@@ -165,13 +165,14 @@ bool SnapshotTransfer::awaits_receiver() {
 }
 
 /// Takes a snapshot for a learner that is far behind in the log. Raft sends it once the learner's next entry is gone.
+/// A learner that has fetched a snapshot is left alone, because it would be as far behind after the next one.
 void SnapshotTransfer::replace_log_of_learners() {
   for (const consensus::Member& member : context_.engine.membership()) {
     if (member.role != consensus::MemberRole::learner || !context_.peers.connection_to(member.id)) continue;
     const consensus::Index far_behind = control_->far_behind_index.load(std::memory_order_relaxed);
     const consensus::Index match = context_.engine.progress(member.id).value_or(consensus::PeerProgress{}).match_index;
     const bool gets_log = match != 0 && context_.engine.entry(match + 1) != nullptr;
-    if (!gets_log || match + 1 >= far_behind || awaits_receiver()) continue;
+    if (!gets_log || match + 1 >= far_behind || receivers_.contains(member.id)) continue;
     retention_.drop_log_before(far_behind);
     control_->require_snapshot(retention_.newest() ? retention_.newest()->mark.index + 1 : 1);
   }

@@ -117,6 +117,24 @@ TEST_CASE_FIXTURE(Stores, "an actor shrinks when its timers have fired") {
   CHECK(bytes() < 1000);
 }
 
+TEST_CASE_FIXTURE(Stores, "replacing the last timer or object of a burst does not keep its slot") {
+  TimerId timers[2000];
+  run([&](Store& store, Context& cx) {
+    for (TimerId& timer : timers) {
+      timer = cx.after<Alarm>(seconds(1), 1U);
+      store.pool.insert(0);
+    }
+  });
+  run([&](Store& store, Context& cx) {
+    for (const TimerId timer : timers) cx.cancel(timer);
+    store.pool.for_each([&](Handle<std::uint64_t> handle, std::uint64_t) { store.pool.erase(handle); });
+    cx.after<Alarm>(seconds(1), 1U);
+    store.pool.insert(0);
+    CHECK_FALSE(store.pool.contains({0, 1}));
+  });
+  CHECK(bytes() < 2000);
+}
+
 TEST_CASE_FIXTURE(Stores, "handles, cursors, timers and reserved capacity survive a compaction") {
   TimerId timers[100];
   run([&](Store& store, Context& cx) {

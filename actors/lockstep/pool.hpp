@@ -118,7 +118,8 @@ class alignas(8) Pool {
   [[nodiscard]] T& operator[](Handle<T> handle) { return *checked(find(handle)); }
   [[nodiscard]] const T& operator[](Handle<T> handle) const { return *checked(peek(handle)); }
 
-  /// Removes the object. Returns false if the handle is null or stale.
+  /// Removes the object. Returns false if the handle is null or stale. A large pool frees its memory with its last
+  /// object.
   bool erase(Handle<T> handle) {
     Slot* const at = lookup(handle);
     if (at == nullptr) return false;
@@ -130,7 +131,7 @@ class alignas(8) Pool {
     free_ = handle.index + 1;
     --size_;
     if (size_ == 0 && detail::is_mostly_spare<Slot>(0, high_)) [[unlikely]]
-      note_spare_capacity();
+      clear();
     return true;
   }
 
@@ -216,12 +217,6 @@ class alignas(8) Pool {
     detail::record_write(result, 1);
     ++high_;
     return result;
-  }
-  [[gnu::noinline]] void note_spare_capacity() const {
-    std::uint64_t bytes = 0;
-    for (std::uint32_t segment = 0; segment <= detail::segment_of(high_ - 1); ++segment)
-      bytes += block_bytes_for(static_cast<std::uint32_t>(segment_bytes(segment)));
-    Arena::current().note_spare_capacity(this, bytes);
   }
   void free_all() const noexcept {
     if (directory_.is_null()) return;

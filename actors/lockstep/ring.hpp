@@ -125,9 +125,10 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
     detail::vacate(element, 1);
     --size_;
     if (detail::is_mostly_spare<T>(size_, std::uint32_t{1} << log2_capacity_)) [[unlikely]]
-      note_spare_capacity();
+      release_spare_capacity();
   }
-  [[gnu::noinline]] void note_spare_capacity() const {
+  [[gnu::noinline]] void release_spare_capacity() {
+    if (size_ == 0) return clear();
     const auto bytes_for = [](std::size_t count) {
       return block_bytes_for(static_cast<std::uint32_t>(count * sizeof(T)));
     };

@@ -122,7 +122,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     size_ -= static_cast<std::uint32_t>(count);
     detail::vacate(elements() + size_, count);
     if (detail::is_mostly_spare<T>(std::max(size_, reserved_), capacity_)) [[unlikely]]
-      Arena::current().note_spare_capacity(this, (capacity_ - std::max(2 * size_, reserved_)) * sizeof(T));
+      release_spare_capacity();
     return {*this, index};
   }
   iterator erase(const_iterator element) { return erase(element.index_in(this)); }
@@ -212,6 +212,11 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     ::new (static_cast<void*>(slot)) T(std::move(value));
     ++size_;
     return *slot;
+  }
+  [[gnu::noinline]] void release_spare_capacity() {
+    const std::uint32_t kept = std::max(2 * size_, reserved_);
+    if (kept == 0) return clear();
+    Arena::current().note_spare_capacity(this, (capacity_ - kept) * sizeof(T));
   }
   void grow_to(std::size_t capacity) {
     if (capacity > capacity_) reallocate(detail::fitting_capacity<T>(capacity));

@@ -22,7 +22,7 @@ namespace {
 class TimerCauses {
  public:
   void note_set(const Actor& actor, std::uint64_t timer, const InvocationId& setter) {
-    setters_.resize(actor.header().timer_capacity);
+    setters_.resize(std::max(actor.header().timer_capacity, 1U));
     setters_[timer % setters_.size()] = {timer, setter};
   }
 

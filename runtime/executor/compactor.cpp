@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <cstdlib>
 #include <utility>
 
 #include "actors/src/state/state_copier.hpp"
@@ -40,15 +41,14 @@ class Compactor::Copier final : private ArenaOwner {
     const Result<std::vector<bool>> read_pages = fill(actor, max_bytes);
     GrowingBuffer buffer = std::exchange(buffer_, {});
     unused_pages_ = {};
+    if (!read_pages && !has_failed_) {  // Corruption may be the cause. Only the first failure is worth a full scan.
+      has_failed_ = true;
+      LOCKSTEP_TRY(
+          verify(memory, actor.arena->index(), std::vector<bool>(page_count(actor.arena->image().size()), true)));
+    }
     if (!read_pages) return std::unexpected(read_pages.error());
     // The hash of the copy would hide any corruption from the scrubber and from the next snapshot.
-    memory.digest();
-    for (std::uint64_t page = 0; page < read_pages->size(); ++page) {
-      if ((*read_pages)[page] && !memory.is_intact(actor.arena->index(), page))
-        return fail(ErrorCode::corrupt, fmt::format("its memory changed through an untracked write, in the page at "
-                                                    "offset {}; run `replay verify --checked`",
-                                                    page * page_bytes));
-    }
+    LOCKSTEP_TRY(verify(memory, actor.arena->index(), *read_pages));
     const std::span<const std::byte> image = image_at(buffer.data());
     if (image.size() >= buffer.bytes().size() / 2) return buffer;
     GrowingBuffer smaller(image.size());
@@ -57,6 +57,17 @@ class Compactor::Copier final : private ArenaOwner {
   }
 
  private:
+  static Result<void> verify(ShardMemory& memory, std::uint32_t index, const std::vector<bool>& pages) {
+    memory.digest();
+    for (std::uint64_t page = 0; page < pages.size(); ++page) {
+      if (pages[page] && !memory.is_intact(index, page))
+        return fail(ErrorCode::corrupt, fmt::format("its memory changed through an untracked write, in the page at "
+                                                    "offset {}; run `replay verify --checked`",
+                                                    page * page_bytes));
+    }
+    return {};
+  }
+
   Result<std::vector<bool>> fill(const Actor& actor, std::uint64_t max_bytes) try {
     std::vector<detail::Conversion>& conversions = conversions_[actor.type->id];
     if (conversions.empty()) conversions = detail::identity_conversions(actor.type->table());
@@ -64,7 +75,7 @@ class Compactor::Copier final : private ArenaOwner {
     arena_.reserve_capacity(actor.type->arena_bytes - max_bytes);
     return detail::copy_compacted(conversions.front(), actor.arena->image(), actor.type->first_block_bytes());
   } catch (const StateError& error) {
-    return fail(ErrorCode::corrupt, error.what());
+    return fail(ErrorCode::unsupported, error.what());
   } catch (const TrapError&) {
     detail::clear_trap();
     return fail(ErrorCode::full, fmt::format("the copy needs more than {} bytes; delete more data first", max_bytes));
@@ -77,6 +88,7 @@ class Compactor::Copier final : private ArenaOwner {
   }
 
   std::map<std::uint32_t, std::vector<detail::Conversion>> conversions_;  // By actor type.
+  bool has_failed_ = false;
   GrowingBuffer buffer_;
   HashSum unused_sum_ = 0;
   GrowingArray<PageHash> unused_pages_;
@@ -118,15 +130,16 @@ void Compactor::compact_candidates(DeliveryObserver* observer) {
       keep_receipts({.failure = "the actor does not exist"}, candidate);
       continue;
     }
-    if (!candidate.is_requested) {
-      if (!is_worth_compacting(actor->arena->header(), candidate.spare_bytes)) continue;
-      std::uint64_t& budget_bytes = budgets.try_emplace(host_.shard_of(address).number, max_live_bytes).first->second;
-      budget_bytes += candidate.freed_bytes;
-      const std::uint64_t live_bytes = live_bytes_of(actor->arena->header(), candidate.spare_bytes);
-      if (live_bytes > budget_bytes) continue;
-      budget_bytes -= live_bytes;
+    if (candidate.is_requested) {
+      keep_receipts(compact(*actor, candidate, observer), candidate);
+      continue;
     }
-    keep_receipts(compact(*actor, candidate, observer), candidate);
+    if (!is_worth_compacting(actor->arena->header(), candidate.spare_bytes)) continue;
+    std::uint64_t& budget_bytes = budgets.try_emplace(host_.shard_of(address).number, max_live_bytes).first->second;
+    budget_bytes += candidate.freed_bytes;
+    if (budget_bytes == 0 || live_bytes_of(actor->arena->header(), candidate.spare_bytes) > budget_bytes) continue;
+    const Receipt result = compact(*actor, candidate, observer);
+    budget_bytes -= std::min(budget_bytes, result.failure.empty() ? result.bytes_after : max_live_bytes);
   }
   candidates_.clear();
 }
@@ -142,7 +155,7 @@ Compactor::Receipt Compactor::compact(const Actor& actor, const Candidate& candi
   if (!candidate.is_requested) max_bytes = std::min(max_bytes, 2 * max_live_bytes);
   Result<GrowingBuffer> copy = copier_->copy(actor, memory, live_bytes_of(before, candidate.spare_bytes), max_bytes);
   if (!copy) {
-    if (candidate.is_requested || copy.error().code == ErrorCode::corrupt) report_failure(actor, copy.error());
+    if (candidate.is_requested || copy.error().code != ErrorCode::full) report_failure(actor, copy.error());
     return {.failure = copy.error().message};
   }
 
@@ -159,6 +172,12 @@ Compactor::Receipt Compactor::compact(const Actor& actor, const Candidate& candi
 
 /// Logs ever fewer failures, because an actor can fail in every batch.
 void Compactor::report_failure(const Actor& actor, const Error& error) {
+  if (error.code == ErrorCode::corrupt && aborts_at_corruption_) {
+    log(LogLevel::error, "executor",
+        "cannot compact {}/{}: {}; the node aborts, and rebuilds its state when it restarts", actor.type->name,
+        detail::PrintedKey(actor.address()).view(), error.message);
+    std::abort();
+  }
   failures_ += 1;
   if (!std::has_single_bit(failures_)) return;
   log(LogLevel::error, "executor", "cannot compact {}/{}: {}", actor.type->name,

@@ -60,6 +60,11 @@ class Compactor {
       compact_candidates(observer);
   }
 
+  /// Makes the process abort if a due actor is corrupt. A standalone node calls this when it starts to serve. It would
+  /// otherwise record hashes without a compaction that its next replay makes. Does nothing if the replay at startup has
+  /// failed to compact too, because a restart then repairs nothing.
+  void abort_at_corruption() { aborts_at_corruption_ = failures_ == 0; }
+
   /// Returns the result of a record, if it is one of the last 256 that this executor has run.
   [[nodiscard]] std::optional<Receipt> find_receipt(std::uint64_t attempt) const;
 
@@ -83,6 +88,7 @@ class Compactor {
   std::map<Address, Candidate> candidates_;
   std::unique_ptr<Copier> copier_;  // Null until the first compaction.
   std::uint64_t failures_ = 0;
+  bool aborts_at_corruption_ = false;
   mutable std::mutex receipts_mutex_;
   std::vector<Receipt> receipts_;
 };

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <nlohmann/json.hpp>
 #include <utility>
 #include <vector>
@@ -14,6 +15,24 @@
 #include "runtime/core/genesis.hpp"
 
 namespace lockstep {
+namespace {
+
+/// Fails if the copy of an actor may not fit, because a node that runs out of memory would do so again in its replay.
+/// The copy may exceed the write limit, so that an operator can compact while writes are rejected.
+Result<void> require_memory_for_copy(const NodeView& node, const Address& actor) {
+  Execution& execution = node.state.execution();
+  const ActorType& type = *node.env.application.actor(actor.type);
+  const ActorTypeMetrics& metrics = execution.host(execution.owner(actor)).metrics().of(type);
+  const std::uint64_t bytes =
+      std::min(metrics.live_bytes.value(), type.arena_bytes * (metrics.fullest_percent() + 1) / 100);
+  const MemoryUse use = node.state.memory().budget().use;
+  if (use.used_bytes + bytes <= use.safe_bytes()) return {};
+  return fail(ErrorCode::full, fmt::format("the copy may need {} MiB of memory, but the node uses {} of {} MiB; delete "
+                                           "more data, or raise the members' memory limit",
+                                           bytes >> 20U, use.used_bytes >> 20U, use.limit_bytes >> 20U));
+}
+
+}  // namespace
 
 std::string handle_compact_request(const NodeView& node, std::map<std::string, std::string> parameters) {
   nlohmann::json page{{"schema", "lockstep.cluster.compact/1"}};
@@ -38,6 +57,8 @@ std::string handle_compact_request(const NodeView& node, std::map<std::string, s
   if (is_new) {
     if (!node.log.member().leadership().sequencing.load(std::memory_order_relaxed))
       return reply("not_leader", node.not_leader_text());
+    if (const Result<void> fits = require_memory_for_copy(node, path->actor); !fits)
+      return reply("rejected", fmt::format("cannot compact {}: {}", name, fits.error().message));
     RecordHeader header{.kind = RecordKind::compact};
     std::vector<std::byte> body = record_body(header, {}, path->actor, object_bytes(*attempt));
     static_cast<void>(node.log.replicator().append_record(header, std::move(body)));

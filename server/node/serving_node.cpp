@@ -149,6 +149,7 @@ class ServingNode final : public Node {
     for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
       state_->execution().executor(i).scrubber().start(env_.is_member());
+      if (!env_.is_member()) state_->execution().host(i).compactor().abort_at_corruption();
     }
     trap_log_.start();
     files_.emplace(env_, *state_);

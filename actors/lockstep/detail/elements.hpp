@@ -161,7 +161,8 @@ void dispose(const T& container, std::uint64_t element_bytes, Free) noexcept {
                                      [](const void* copy) { Free{}(*static_cast<const T*>(copy)); });
 }
 
-/// Returns true if a large array is at most an eighth full. Its container then calls Arena::note_spare_capacity().
+/// Returns true if a large array is at most an eighth full. Its container then frees it if it is empty, and otherwise
+/// calls Arena::note_spare_capacity().
 template <class T>
 [[nodiscard]] constexpr bool is_mostly_spare(std::uint32_t size, std::uint32_t capacity) {
   return capacity > Arena::min_reclaimed_bytes / sizeof(T) && size <= capacity / 8;

@@ -64,9 +64,12 @@ bool ActorTimers::cancel(TimerId id) {
   slot.next_free = header_.free_timer_slot;
   header_.free_timer_slot = index + 1;
   header_.timer_count -= 1;
-  const std::uint64_t array_bytes = header_.timer_capacity * sizeof(TimerSlot);
-  if (array_bytes > Arena::min_reclaimed_bytes && header_.timer_count + header_.open_calls == 0) [[unlikely]]
-    arena_.note_spare_capacity(&header_, array_bytes);
+  const std::uint32_t array_bytes = header_.timer_capacity * std::uint32_t{sizeof(TimerSlot)};
+  if (array_bytes > Arena::min_reclaimed_bytes && header_.timer_count + header_.open_calls == 0) [[unlikely]] {
+    arena_.free(std::exchange(header_.timer_slots, {}), array_bytes);
+    header_.timer_capacity = 0;
+    header_.free_timer_slot = 0;
+  }
   return true;
 }
 
@@ -85,7 +88,7 @@ std::uint64_t ActorTimers::needed_units(std::uint32_t extra_slots) const {
   return units;
 }
 
-/// Only a compaction shrinks the slot array. Open calls therefore enlarge it only while it is small, and then reserve
+/// The slot array rarely shrinks. Open calls therefore enlarge it only while it is small, and then reserve
 /// capacity.
 void ActorTimers::make_room() {
   const std::uint32_t taken_slots = header_.timer_count + header_.open_calls;

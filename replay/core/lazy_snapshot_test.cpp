@@ -152,6 +152,18 @@ TEST_CASE_FIXTURE(TallyHistory, "a replay loads an actor only for its message or
   check_error(replayer->image(ref<Tally>(8).address()), ErrorCode::corrupt, "tally/8 does not match its hash");
 }
 
+TEST_CASE_FIXTURE(TallyHistory, "an actor with more open calls than timer slots can be loaded") {
+  using testing::Purse;
+  send<Purse, testing::Deposit>(1, 0U, 100);
+  for (int call = 0; call != 10; ++call) send<Purse, Do>(1, 0U, 2U, 1U, "");
+  seal();
+  const DataDirectory directory = write({2});
+  const auto replayer = must(Replayer::open(directory, program, 2));
+  const auto& header =
+      frame_at<ActorHeader>(must(replayer->image(ref<Purse>(1).address())).subspan(sizeof(ArenaHeader)));
+  CHECK(header.open_calls > header.timer_capacity);
+}
+
 TEST_CASE("a damaged actor ends a replay, however the replay reaches it") {
   using Reach = void (*)(History&);
   for (const Reach reach : std::initializer_list<Reach>{

@@ -150,7 +150,10 @@ class ArenaCheck {
     for (std::uint32_t next = actor.free_timer_slot; next != 0; next = all[next - 1].next_free)
       require(next <= actor.timer_capacity && all[next - 1].id == TimerId::none && ++free <= actor.timer_capacity,
               slots, "the list of free timer slots is invalid");
-    require(used == actor.timer_count && used + free == actor.timer_capacity && actor.open_calls <= free, slots,
+    // Open calls reserve capacity for doubling the array, so they can outnumber its free slots.
+    constexpr std::uint64_t max_slots = 1U << 24U;
+    const bool can_store_calls = used + actor.open_calls <= (actor.timer_capacity == 0 ? 0 : max_slots);
+    require(used == actor.timer_count && used + free == actor.timer_capacity && can_store_calls, slots,
             "the number of timers is wrong");
   }
 

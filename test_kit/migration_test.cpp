@@ -378,6 +378,26 @@ TEST_CASE_FIXTURE(LiveUpgrade, "an actor that has grown since the trial must pas
   CHECK(shared_bytes() < 5U << 20U);
 }
 
+TEST_CASE_FIXTURE(LiveUpgrade, "an actor that has run a handler is copied even if its digest is the same") {
+  send(ref<Old>(1).address(), 1);
+  SnapshotReader file = save();
+  REQUIRE(copy.update(file));
+  REQUIRE(migrate_snapshot(copy.snapshot(), next, genesis));
+  REQUIRE(copy.keep_result());
+  live->host(0).find(ref<Old>(1).address())->header().invocations += 1;
+  REQUIRE(copy.update(*live, file.header(), file.manifest()));
+  CHECK(copy.copied_actors() == 1);
+}
+
+TEST_CASE_FIXTURE(LiveUpgrade, "the measurement stops before a converted actor exceeds the spare memory") {
+  send(ref<Item<1>>(1).address(), 16'384);
+  SnapshotReader file = save();
+  CHECK(measure_migration(file, next, genesis, 400'000));
+  const auto measured = measure_migration(file, next, genesis, 100'000);
+  REQUIRE(!measured);
+  CHECK(measured.error().code == ErrorCode::full);
+}
+
 /// Returns a figure of /proc/self/smaps_rollup in MiB.
 std::uint64_t mapped_mib(std::string_view name) {
   std::ifstream file("/proc/self/smaps_rollup");

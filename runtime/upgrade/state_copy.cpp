@@ -7,29 +7,52 @@
 #include <map>
 
 #include "base/state_digest.hpp"
+#include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/execution/execution.hpp"
 
 namespace lockstep {
 namespace {
 
+std::uint64_t hash_actor_header(const std::byte* image) {
+  return xxh3_64(std::span(image + sizeof(ArenaHeader), sizeof(ActorHeader)));
+}
+
+/// Writes an image, and returns the hash of its ActorHeader.
+Result<std::uint64_t> copy_whole_image(std::span<const std::byte> bytes, MemorySnapshot& to, std::uint64_t offset) {
+  LOCKSTEP_TRY(to.write(offset, bytes));
+  return bytes.size() < sizeof(ArenaHeader) + sizeof(ActorHeader) ? 0 : hash_actor_header(bytes.data());
+}
+
+bool has_live_actor(const ShardMemory& memory, std::uint32_t index, const Digest& digest, std::uint64_t header_hash) {
+  constexpr std::uint32_t lookahead = 8;
+  if (index + lookahead < memory.arena_count()) {
+    const std::byte* const later = memory.buffer_of(index + lookahead).data() + sizeof(ArenaHeader);
+    __builtin_prefetch(later);
+    __builtin_prefetch(later + sizeof(ActorHeader) - 1);
+  }
+  return memory.digest_of(index) == digest && hash_actor_header(memory.buffer_of(index).data()) == header_hash;
+}
+
 /// Verifies an image and copies it to `offset`. Reads a large image in parts, so that it is in memory only once.
-Result<void> copy_saved_image(SnapshotReader& file, const SnapshotArena& arena, std::vector<std::byte>& buffer,
-                              MemorySnapshot& to, std::uint64_t offset) {
+Result<std::uint64_t> copy_saved_image(SnapshotReader& file, const SnapshotArena& arena, std::vector<std::byte>& buffer,
+                                       MemorySnapshot& to, std::uint64_t offset) {
   constexpr std::uint64_t part_bytes = 1U << 20U;
   if (arena.image_bytes <= part_bytes) {
     LOCKSTEP_TRY(file.read_verified_image(arena, buffer));
-    return to.write(offset, buffer);
+    return copy_whole_image(buffer, to, offset);
   }
   StateDigest digest;
+  std::uint64_t header_hash = 0;
   digest.begin_arena(arena.image_bytes);
   for (std::uint64_t done = 0; done < arena.image_bytes; done += part_bytes) {
     buffer.resize(std::min(part_bytes, arena.image_bytes - done));
     LOCKSTEP_TRY(file.read_part(arena, done, buffer));
+    if (done == 0) header_hash = hash_actor_header(buffer.data());
     digest.add_pages(buffer);
     LOCKSTEP_TRY(to.write(offset + done, buffer));
   }
-  if (digest.end_arena(arena.actor_type) == arena.digest) return {};
+  if (digest.end_arena(arena.actor_type) == arena.digest) return header_hash;
   return fail(ErrorCode::corrupt, fmt::format("{}: digest mismatch in the arena at offset {}; run the command again",
                                               file.path(), arena.offset));
 }
@@ -49,12 +72,12 @@ Result<void> StateCopy::update(SnapshotReader& file) {
   std::vector<std::byte> buffer;
   const SnapshotArena* first = file.arenas().data();
   for (const SnapshotShard& shard : file.shards()) {
-    const auto digest_of = [first](std::size_t i) { return first[i].digest; };
+    const auto is_source_of = [first](std::size_t i, const Entry& entry) { return first[i].digest == entry.source; };
     const auto describe = [first](std::size_t i) { return first[i]; };
     const auto copy = [&, first](std::size_t i, std::uint64_t offset) {
       return copy_saved_image(file, first[i], buffer, snapshot_, offset);
     };
-    sources.push_back({shard, digest_of, describe, copy});
+    sources.push_back({shard, is_source_of, describe, copy});
     first += shard.arenas;
   }
   return update_shards(file.header(), file.manifest(), sources);
@@ -78,15 +101,18 @@ Result<void> StateCopy::update(Execution& execution, const SnapshotHeader& heade
     const auto digest_of = [memory, of_tables = arena_digest(tables)](std::size_t i) {
       return i == 0 ? of_tables : memory->digest_of(static_cast<std::uint32_t>(i - 1));
     };
+    const auto is_source_of = [memory](std::size_t i, const Entry& entry) {
+      return has_live_actor(*memory, static_cast<std::uint32_t>(i - 1), entry.source, entry.header_hash);
+    };
     const auto describe = [=](std::size_t i) {
       const ShortAddress owner = i == 0 ? ShortAddress{} : memory->short_owner_of(static_cast<std::uint32_t>(i - 1));
       return SnapshotArena{owner.type, 0, owner.key, image_of(i).size(), 0, digest_of(i)};
     };
     const auto copy = [this, image_of](std::size_t i, std::uint64_t offset) {
-      return snapshot_.write(offset, image_of(i));
+      return copy_whole_image(image_of(i), snapshot_, offset);
     };
     sources.push_back(
-        {{shard.effects, memory->arena_count() + 1, saved[executor][number].digest}, digest_of, describe, copy});
+        {{shard.effects, memory->arena_count() + 1, saved[executor][number].digest}, is_source_of, describe, copy});
   }
   return update_shards(header, manifest, sources);
 }
@@ -118,7 +144,7 @@ Result<void> StateCopy::update_shard(std::vector<Entry>& entries, const ShardSou
   std::map<std::pair<std::uint32_t, std::uint64_t>, Entry> displaced;
   const auto owner_of = [](const SnapshotArena& arena) { return std::pair(arena.actor_type, arena.actor_key); };
   for (std::size_t i = 1; i < entries.size(); ++i) {
-    if (i < count && entries[i].source == source.digest_of(i)) {
+    if (i < count && source.is_source_of(i, entries[i])) {
       is_current[i] = true;
     } else if (i >= count || owner_of(entries[i].stored) != owner_of(source.describe(i))) {
       displaced.emplace(owner_of(entries[i].stored), entries[i]);
@@ -137,7 +163,7 @@ Result<void> StateCopy::update_shard(std::vector<Entry>& entries, const ShardSou
     if (!is_current[i]) {
       const SnapshotArena arena = source.describe(i);
       if (const auto earlier = displaced.extract(owner_of(arena))) entry = earlier.mapped();
-      if (i == 0 || entry.source != arena.digest) {
+      if (i == 0 || !source.is_source_of(i, entry)) {
         LOCKSTEP_TRY(replace(entry, source, i));
         update.pending.push_back({update.arenas, entry.room_bytes});
       }
@@ -163,7 +189,7 @@ Result<void> StateCopy::replace(Entry& entry, const ShardSource& source, std::si
   }
   entry.stored = arena;
   entry.source = arena.digest;
-  LOCKSTEP_TRY(source.copy(index, arena.offset));
+  entry.header_hash = LOCKSTEP_TRY(source.copy(index, arena.offset));
   return snapshot_.write_zeros(arena.offset + arena.image_bytes,
                                arena.offset + MemorySnapshot::padded_bytes(arena.image_bytes));
 }

@@ -9,6 +9,9 @@
 /// each result came, and update() copies only the actors that have another digest. It never asks what happened to an
 /// actor in between. Each migration therefore gives the same result as one of the whole state.
 ///
+/// A client could make two images with one digest (base/state_digest.hpp). An update from an Execution therefore also
+/// compares each ActorHeader, which counts the actor's handlers.
+///
 /// A changed actor replaces its earlier result in place if it fits, so the copy stays about as large as the state.
 /// Blocking; not thread-safe. The object is unusable after an error.
 
@@ -44,16 +47,17 @@ class StateCopy {
 
  private:
   struct Entry {
-    SnapshotArena stored = {};  ///< Its size is 0 if the next release has removed the actor's type.
-    Digest source = {};         ///< Of the image that the node has copied.
+    SnapshotArena stored = {};      ///< Its size is 0 if the next release has removed the actor's type.
+    Digest source = {};             ///< Of the image that the node has copied.
+    std::uint64_t header_hash = 0;  ///< Of the ActorHeader in that image.
     std::uint64_t room_bytes = 0;
   };
   /// The arenas of one shard of the node's state. Arena 0 holds the shard's tables.
   struct ShardSource {
     SnapshotShard shard;
-    std::function<Digest(std::size_t)> digest_of;
+    std::function<bool(std::size_t, const Entry&)> is_source_of;  ///< Only for actors.
     std::function<SnapshotArena(std::size_t)> describe;
-    std::function<Result<void>(std::size_t, std::uint64_t offset)> copy;
+    std::function<Result<std::uint64_t>(std::size_t, std::uint64_t offset)> copy;  ///< Returns Entry::header_hash.
   };
   struct Update;
 

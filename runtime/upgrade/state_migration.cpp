@@ -47,6 +47,8 @@ class ActorMigrator final : private ArenaOwner {
   /// has removed the actor type. Fails if a stored timer, call or deferred message has no handler. The migrator is
   /// unusable after an error.
   [[nodiscard]] Result<std::span<const std::byte>> migrate(SnapshotArena& entry, std::span<std::byte> image);
+  /// Makes migrate() fail with ErrorCode::full instead of building a larger image.
+  void limit_memory(std::uint64_t bytes) { max_image_bytes_ = bytes; }
   /// Returns true if migrate() builds the arena anew, in a buffer that keeps its memory.
   [[nodiscard]] bool rebuilds(const SnapshotArena& entry) const {
     const auto type = types_.find(entry.actor_type);
@@ -83,6 +85,7 @@ class ActorMigrator final : private ArenaOwner {
   MigrationGuard guard_{application_};
   std::map<std::uint32_t, OldActorType> types_;
   Region scratch_;
+  std::uint64_t max_image_bytes_ = UINT64_MAX;
   std::size_t scratch_used_bytes_ = 0;
   HashSum unused_sum_ = 0;
   GrowingArray<PageHash> unused_pages_;
@@ -131,9 +134,18 @@ Result<std::span<const std::byte>> ActorMigrator::migrate(SnapshotArena& entry, 
     return migrate_actor(type->second, entry, image);
   } catch (...) {
     const auto [path, reason] = detail::ConversionFailure::current();
+    const ActorType* const now = application_.actor(entry.actor_type);
+    const bool lacks_memory =
+        detail::pending_trap() == TrapKind::arena_exhausted && now != nullptr && max_image_bytes_ < now->arena_bytes;
     detail::clear_trap();
     const std::string subject =
         entry.actor_type == 0 ? "a shard" : detail::actor_name(old_name(entry.actor_type), address_in(image)) + path;
+    if (lacks_memory)
+      return fail(
+          ErrorCode::full,
+          fmt::format(
+              "the upgrade needs more memory for {} than the {} MiB that the node can spare; raise its memory limit",
+              subject, max_image_bytes_ >> 20U));
     return fail(ErrorCode::incompatible, fmt::format("cannot migrate {}: {}", subject, reason));
   }
 }
@@ -181,6 +193,7 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
   Arena::format(scratch_.data(), actor.arena_bytes);
   arena_.attach(*this, grow(0, 0));
   const FinalStep step(arena_);
+  arena_.reserve_capacity(actor.arena_bytes - std::min(actor.arena_bytes, max_image_bytes_));
   detail::clear_trap();
 
   std::byte* const block = arena_.at(arena_.allocate(actor.first_block_bytes()));
@@ -356,10 +369,11 @@ Result<void> finish_contents(SnapshotContents& contents, const Application& appl
 /// Migrates the arenas of a snapshot file one at a time, and updates their entries in `contents`. Returns the plan.
 Result<UpgradePlan> migrate_saved_arenas(SnapshotReader& old, SnapshotContents& contents,
                                          const Application& application, const Genesis& genesis, SnapshotWriter* out,
-                                         const MigrationProgress& progress) {
+                                         const MigrationProgress& progress, std::uint64_t spare_bytes = UINT64_MAX) {
   LOCKSTEP_TRY(check_actor_hashes(old.path(), contents));
   const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old.path(), contents, application, genesis));
   ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
+  migrator.limit_memory(spare_bytes);
   std::uint64_t total_bytes = 0;
   for (const SnapshotArena& arena : contents.arenas) total_bytes += arena.image_bytes;
   std::vector<std::byte> image;
@@ -431,9 +445,13 @@ class InPlaceMigration {
         }
         const auto migrated = LOCKSTEP_TRY(migrator.migrate(entry, view_.image(old)));
         entry.offset = LOCKSTEP_TRY(store(migrated, old, pending.room_bytes));
-        if (entry.offset != old.offset) moved.push_back(old);
+        if (entry.offset != old.offset) {
+          moved.push_back(old);
+        } else {
+          discard(std::exchange(moved, {}));  // Version 0.4.0 may have put this image where the padding would be.
+        }
       }
-      discard(moved);
+      discard(std::move(moved));
     }
     return {};
   }
@@ -471,7 +489,7 @@ class InPlaceMigration {
   }
 
   /// Frees the pages of each run of adjacent images.
-  void discard(std::vector<SnapshotArena>& images) const {
+  void discard(std::vector<SnapshotArena> images) const {
     std::ranges::sort(images, {}, &SnapshotArena::offset);
     for (std::size_t first = 0, last = 0; last < images.size(); ++last) {
       const SnapshotArena& image = images[last];
@@ -565,10 +583,11 @@ Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Applicat
   return contents.header;
 }
 
-Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Application& application,
-                                            const Genesis& genesis) {
+Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Application& application, const Genesis& genesis,
+                                            std::uint64_t spare_bytes) {
   SnapshotContents contents = old.contents();
-  const UpgradePlan plan = LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, nullptr, {}));
+  const UpgradePlan plan =
+      LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, nullptr, {}, spare_bytes));
   const std::uint64_t memory_bytes =
       migration_memory_bytes(old.arenas(), contents.arenas, application, plan.migrated_actors);
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));

@@ -40,9 +40,11 @@ struct MeasuredMigration {
   std::uint64_t memory_bytes = 0;  ///< See migration_memory_bytes().
 };
 
-/// Migrates a snapshot file without keeping the result. Holds the old and the new image of one actor at a time.
+/// Migrates a snapshot file without keeping the result. Holds the old and the new image of one actor at a time. Fails
+/// with ErrorCode::full before a new image exceeds `spare_bytes`.
 [[nodiscard]] Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Application& application,
-                                                          const Genesis& genesis);
+                                                          const Genesis& genesis,
+                                                          std::uint64_t spare_bytes = UINT64_MAX);
 
 /// Returns the most memory that a StateCopy and its migration take together. `before` and `after` list the same arenas,
 /// with their old and their new sizes. `rebuilt_types` names the actor types that the migration converts.

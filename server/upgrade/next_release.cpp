@@ -147,10 +147,10 @@ Result<Digest> require_memory_for(const PlannedUpgrade& upgrade, const Applicati
   const auto& rebuilt_types = upgrade.plan.migrated_actors;
   MeasuredMigration measured{{}, migration_memory_bytes(old.arenas(), old.arenas(), application, rebuilt_types)};
   const std::uint64_t largest_bytes = std::ranges::max(old.arenas(), {}, &SnapshotArena::image_bytes).image_bytes;
-  const std::uint64_t measuring_bytes = std::min(measured.memory_bytes, 2 * (largest_bytes + old.header().table_bytes));
+  const std::uint64_t input_bytes = largest_bytes + 2 * old.header().table_bytes;
   // If not even the measurement fits, the check below fails with the old sizes.
-  if (!rebuilt_types.empty() && measuring_bytes <= budget.spare_bytes())
-    measured = LOCKSTEP_TRY(measure_migration(old, application, upgrade.record.to));
+  if (!rebuilt_types.empty() && input_bytes + fixed_bytes <= budget.spare_bytes())
+    measured = LOCKSTEP_TRY(measure_migration(old, application, upgrade.record.to, budget.spare_bytes() - input_bytes));
   LOCKSTEP_TRY(budget.require(measured.memory_bytes + fixed_bytes, "the upgrade"));
   return measured.root;
 }
@@ -178,7 +178,9 @@ Result<UpgradeMessage> check_upgrade(const Application& application, const NodeC
   StateCopy copy(LOCKSTEP_TRY(MemorySnapshot::create()));
   LOCKSTEP_TRY(copy.update(old));
   task.state = &copy.snapshot();
-  return migrate_copy(application, config, disk, clock, task);
+  UpgradeMessage report = LOCKSTEP_TRY(migrate_copy(application, config, disk, clock, task));
+  LOCKSTEP_TRY(require_same_migration(record.new_root, report.record.new_root));
+  return report;
 }
 
 }  // namespace

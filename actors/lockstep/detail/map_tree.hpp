@@ -5,6 +5,9 @@
 ///
 /// No node is empty. A node that is less than a quarter full is merged with a sibling if both fit in one node. Entries
 /// are never redistributed between siblings, so erasing never allocates.
+///
+/// A map starts without a tree: its root is a MapList. The entry that does not fit in the list replaces it by a leaf.
+/// The map then keeps its tree until it is empty.
 
 #ifdef __SSE2__
 #include <emmintrin.h>
@@ -81,6 +84,18 @@ struct MapNode {
 
 using MapLeaf = MapNode<std::uint8_t, 48>;
 static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offsetof(MapLeaf, refs) == 64);
+
+/// The root of a small map: the references to its entries, in key order. Unused slots are zero.
+struct MapList {
+  static constexpr std::uint32_t capacity = 8;
+
+  BlockRef refs[capacity];
+};
+static_assert(sizeof(MapList) == 32);
+
+/// The leaf in the position of an entry of a MapList. It holds no entry, so such a position never counts as cached, and
+/// the iterators of a tree need no test for a list.
+inline constexpr MapLeaf no_map_leaf{};
 
 /// Returns a mask with bit i set if entry i of the leaf has the given label (one byte of the hash of the entry's key).
 /// `label` must not be 0, which marks an unused slot.
@@ -177,9 +192,10 @@ class MapTree {
 
   /// The result of a search for a key: its entry, or else what insert() needs. It fits in two registers.
   struct Place {
-    BlockRef ref = {};        ///< Null if the key is absent.
-    std::uint32_t index = 0;  ///< In the leaf. For an absent key, set only if it lacks has_bytewise_equality.
-    MapLeaf* leaf = nullptr;  ///< Null if the tree is empty.
+    BlockRef ref = {};  ///< Null if the key is absent.
+    /// In the leaf or list. Not set for a key that is absent from a tree and has_bytewise_equality.
+    std::uint32_t index = 0;
+    const MapLeaf* leaf = &no_map_leaf;
   };
 
   [[nodiscard]] static constexpr std::size_t block_bytes() { return sizeof(Entry); }
@@ -187,7 +203,7 @@ class MapTree {
   [[nodiscard]] std::size_t size() const { return size_; }
 
   [[nodiscard]] Place find_place(Key key) const {
-    if (size_ == 0) return {};
+    if (!has_tree()) return locate_in_list(key);
     return Arena::is_current_contiguous() ? locate<true>(key) : locate<false>(key);
   }
   /// Returns the position of an entry that find_place() has found.
@@ -199,7 +215,7 @@ class MapTree {
     return place.ref.is_null() ? Position{} : position_of(place);
   }
   [[nodiscard]] Position lower_bound(Key key) const {
-    if (size_ == 0) return {};
+    if (!has_tree()) return position_in_list(locate_in_list(key).index);
     const MapLeaf& leaf = descend(key);
     return position_from(leaf, rank(leaf, key));
   }
@@ -213,11 +229,13 @@ class MapTree {
     probe.at = bytes_at<true>(root_);
     probe.advance = probe_node;
     __builtin_prefetch(probe.at);
+    if (!has_tree()) [[unlikely]]
+      probe.advance = probe_list;
   }
 
   /// Returns the first entry whose key does not satisfy `is_before`, as std::partition_point does.
   [[nodiscard]] Position partition_point(const auto& is_before) const {
-    if (size_ == 0) return {};
+    if (!has_tree()) return size_ == 0 ? Position{} : position_in_list(count_before(list().refs, size_, is_before));
     BlockRef node = root_;
     while (level_of(node) != 0) {
       const Inner& inner = inner_at(node);
@@ -225,39 +243,36 @@ class MapTree {
           inner.refs[std::partition_point(inner.labels + 1, inner.labels + inner.count, is_before) - inner.labels - 1];
     }
     const MapLeaf& leaf = leaf_at(node);
-    const BlockRef* const found =
-        std::partition_point(leaf.refs, leaf.refs + leaf.count, [&](BlockRef ref) { return is_before(key_of(ref)); });
-    return position_from(leaf, static_cast<std::uint32_t>(found - leaf.refs));
+    return position_from(leaf, count_before(leaf.refs, leaf.count, is_before));
   }
 
   /// Returns the current position of an entry. Traps if the entry is not in the tree.
-  [[nodiscard]] Position checked(Position at) const {
-    require(!at.ref.is_null(), "Map iterator is at the end");
-    if (at.leaf_removals == map_leaf_removals && at.leaf->refs[at.index] == at.ref) return at;
-    const Position found = lower_bound(key_of(at.ref));
-    require(found.ref == at.ref, "Map iterator refers to an erased entry, or its Map has moved");
-    return found;
-  }
-  [[nodiscard]] Position first() const { return size_ == 0 ? Position{} : position(leaf_at(first_), 0); }
+  [[nodiscard]] Position checked(Position at) const { return is_cached(at) ? at : position_of(find_entry(at.ref)); }
+  [[nodiscard]] Position first() const { return has_tree() ? position(leaf_at(first_), 0) : position_in_list(0); }
   [[nodiscard]] Position next(Position at) const {
-    at = checked(at);
+    if (!is_cached(at)) {
+      at = position_of(find_entry(at.ref));
+      if (!has_tree()) return position_in_list(at.index + 1);
+    }
     return position_from(*at.leaf, at.index + 1);
   }
   [[nodiscard]] Position previous(Position at) const {
     if (!at.ref.is_null()) at = checked(at);
+    if (!has_tree()) {
+      const std::uint32_t index = at.ref.is_null() ? size_ : at.index;
+      require(index != 0, before_begin);
+      return position_in_list(index - 1);
+    }
     if (at.index != 0) return position(*at.leaf, at.index - 1);
     const BlockRef leaf = at.ref.is_null() ? last_ : at.leaf->prev;
-    require(!leaf.is_null(), "Map iterator was decremented past begin()");
+    require(!leaf.is_null(), before_begin);
     return position(leaf_at(leaf), leaf_at(leaf).count - 1);
   }
 
   /// Adds an entry at the place where find_place() has missed its key. The tree must not have changed since.
   Position insert(BlockRef ref, Place place) {
-    if (root_.is_null()) {
-      root_ = first_ = last_ = Arena::current().allocate_inline(sizeof(MapLeaf), offsetof(MapLeaf, refs) + sizeof ref);
-      return append(ref);
-    }
-    MapLeaf& leaf = *place.leaf;
+    if (!has_tree()) return position_of(insert_in_list(ref, place.index));
+    auto& leaf = const_cast<MapLeaf&>(*place.leaf);
     if (leaf.count == MapLeaf::capacity) return split_and_insert(ref);
     const Key key = key_of(ref);
     if constexpr (has_bytewise_equality) {
@@ -271,7 +286,7 @@ class MapTree {
   /// Returns true if `key` follows all other keys and fits in the last leaf. append() can then replace a search and
   /// insert().
   [[nodiscard]] bool can_append(Key key) const {
-    if (size_ == 0) return false;
+    if (!has_tree()) return false;
     const MapLeaf& leaf = leaf_at(last_);
     return leaf.count < MapLeaf::capacity && Traits::less(key_of(leaf.refs[leaf.count - 1]), key);
   }
@@ -284,6 +299,7 @@ class MapTree {
   /// Removes an entry from the tree, but does not free it. The leaf and index cached in `at` must be current, which
   /// checked() ensures.
   void erase(Position at) {
+    if (!has_tree()) return erase_from_list(at.index);
     auto& leaf = const_cast<MapLeaf&>(*at.leaf);
     leaf.erase(at.index);
     --size_;
@@ -295,7 +311,9 @@ class MapTree {
   void free_all(auto free_entry) const noexcept {
     if (root_.is_null()) return;
     ++map_leaf_removals;
-    free_subtree(root_, free_entry);
+    if (has_tree()) return free_subtree(root_, free_entry);
+    for (std::uint32_t i = size_; i-- > 0;) free_entry(list().refs[i]);
+    free_block(root_, sizeof(MapList));
   }
   /// Returns the contents and leaves this tree empty.
   MapTree take() noexcept {
@@ -307,6 +325,7 @@ class MapTree {
   // True if equal keys have equal hashes, so that find() can rule out a key by its hash alone. False for the structs of
   // an application: their operator< may ignore some fields, so equivalent keys may have different hashes.
   static constexpr bool has_bytewise_equality = is_word_key<K> || is_text_key<K> || !HasOwnKey<Entry>;
+  static constexpr const char* before_begin = "Map iterator was decremented past begin()";
 
   struct Step {
     Inner* parent;
@@ -318,6 +337,8 @@ class MapTree {
     std::uint32_t depth = 0;
   };
 
+  [[nodiscard, gnu::always_inline]] bool has_tree() const { return !first_.is_null(); }
+  [[nodiscard, gnu::always_inline]] MapList& list() const { return *block_at<MapList>(root_); }
   [[nodiscard, gnu::always_inline]] static MapLeaf& leaf_at(BlockRef ref) { return *block_at<MapLeaf>(ref); }
   [[nodiscard]] static Inner& inner_at(BlockRef ref) { return *block_at<Inner>(ref); }
   [[nodiscard]] static std::uint32_t level_of(BlockRef node) {
@@ -336,10 +357,15 @@ class MapTree {
     return !Traits::less(a, b) && !Traits::less(b, a);
   }
   [[nodiscard]] static bool has_key(BlockRef ref, Key key) { return is_same_key(key_of(ref), key); }
+  /// Counts the entries at the start of `refs` whose keys satisfy `is_before`.
+  [[nodiscard, gnu::always_inline]] static std::uint32_t count_before(const BlockRef* refs, std::uint32_t count,
+                                                                      const auto& is_before) {
+    const auto has_key_before = [&](BlockRef ref) { return is_before(key_of(ref)); };
+    return static_cast<std::uint32_t>(std::partition_point(refs, refs + count, has_key_before) - refs);
+  }
   /// Counts the keys of a leaf that are < `key`.
   [[nodiscard]] static std::uint32_t rank(const MapLeaf& leaf, Key key) {
-    const auto is_before = [&](BlockRef ref) { return Traits::less(key_of(ref), key); };
-    return static_cast<std::uint32_t>(std::partition_point(leaf.refs, leaf.refs + leaf.count, is_before) - leaf.refs);
+    return count_before(leaf.refs, leaf.count, [&](Key other) { return Traits::less(other, key); });
   }
   [[nodiscard]] static Position position(const MapLeaf& leaf, std::uint32_t index) {
     return {leaf.refs[index], index, &leaf, map_leaf_removals};
@@ -349,6 +375,80 @@ class MapTree {
     if (index < leaf.count) return position(leaf, index);
     return leaf.next.is_null() ? Position{} : position(leaf_at(leaf.next), 0);
   }
+  /// Returns true if an entry is still at the leaf and index in `at`. Traps at the end.
+  [[nodiscard, gnu::always_inline]] static bool is_cached(const Position& at) {
+    require(!at.ref.is_null(), "Map iterator is at the end");
+    return at.leaf_removals == map_leaf_removals && at.leaf->refs[at.index] == at.ref;
+  }
+  /// Searches for an entry. Traps if it is not in the map.
+  [[nodiscard, gnu::noinline]] Place find_entry(BlockRef ref) const {
+    if (!has_tree()) {
+      for (std::uint32_t index = 0; index < size_; ++index) {
+        if (list().refs[index] == ref) return {ref, index};
+      }
+    }
+    return find_entry_by_key(ref);
+  }
+  [[nodiscard, gnu::noinline]] Place find_entry_by_key(BlockRef ref) const {
+    const Position found = lower_bound(key_of(ref));
+    require(found.ref == ref, "Map iterator refers to an erased entry, or its Map has moved");
+    return {ref, found.index, found.leaf};
+  }
+
+  // A map without a tree.
+
+  [[nodiscard]] Position position_in_list(std::uint32_t index) const {
+    return index < size_ ? Position{list().refs[index], index, &no_map_leaf} : Position{};
+  }
+  [[nodiscard, gnu::noinline]] Place locate_in_list(Key key) const {
+    if (size_ == 0) return {};
+    const BlockRef* const refs = list().refs;
+    const std::uint32_t index = count_before(refs, size_, [&](Key other) { return Traits::less(other, key); });
+    const bool is_found = index < size_ && !Traits::less(key, key_of(refs[index]));
+    return {is_found ? refs[index] : BlockRef{}, index};
+  }
+  [[gnu::noinline]] Place insert_in_list(BlockRef ref, std::uint32_t index) {
+    if (size_ == MapList::capacity) return replace_list(ref, index);
+    if (size_ == 0) {
+      root_ = Arena::current().allocate_inline(sizeof(MapList), sizeof ref);
+    } else {
+      record_write<0>(&list());
+    }
+    BlockRef* const refs = list().refs;
+    BlockRef carried = ref;
+    ++size_;
+    for (std::uint32_t i = index; i < size_; ++i) std::swap(carried, refs[i]);
+    return {ref, index};
+  }
+  /// Replaces the full list by a leaf that also holds `ref`.
+  [[gnu::noinline]] Place replace_list(BlockRef ref, std::uint32_t index) {
+    first_ = last_ = allocate_block(sizeof(MapLeaf), offsetof(MapLeaf, refs) + sizeof(MapList) + sizeof ref);
+    MapLeaf& leaf = leaf_at(first_);
+    ++size_;
+    leaf.count = size_;
+    for (std::uint32_t i = 0; i < leaf.count; ++i) {
+      leaf.refs[i] = i == index ? ref : list().refs[i < index ? i : i - 1];
+      leaf.labels[i] = label_of(key_of(leaf.refs[i]));
+    }
+    free_block(std::exchange(root_, first_), sizeof(MapList));
+    return {ref, index, &leaf};
+  }
+  [[gnu::noinline]] void erase_from_list(std::uint32_t index) {
+    if (size_ == 1)
+      return Arena::current().free_inline(std::exchange(*this, {}).root_, sizeof(MapList), sizeof(BlockRef));
+    record_write<0>(&list());
+    BlockRef* const refs = list().refs;
+    BlockRef carried;
+    for (std::uint32_t i = size_; i-- > index;) std::swap(carried, refs[i]);
+    --size_;
+  }
+  /// A list has no labels, so its probe loads the start of each entry.
+  static void probe_list(Probe& probe) {
+    probe.advance = nullptr;
+    for (const BlockRef ref : static_cast<const MapList*>(probe.at)->refs) __builtin_prefetch(bytes_at<true>(ref));
+  }
+
+  // A map with a tree.
 
   template <bool is_contiguous>
   [[nodiscard, gnu::always_inline]] static std::byte* bytes_at(BlockRef ref) {
@@ -530,7 +630,7 @@ class MapTree {
   }
 
   BlockRef root_;
-  BlockRef first_;  // first_ and last_ are the leftmost and rightmost leaves.
+  BlockRef first_;  // first_ and last_ are the leftmost and rightmost leaves, or null if there is no tree.
   BlockRef last_;
   std::uint32_t size_ = 0;
 };

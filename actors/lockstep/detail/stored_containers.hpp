@@ -55,6 +55,8 @@ struct PoolSlotHeader {
 struct StoredMap {
   BlockRef root, first, last;
   std::uint32_t size;
+  /// Returns true if `root` refers to a MapList, and not to a node of a tree.
+  [[nodiscard]] bool has_list() const { return first.is_null() && !root.is_null(); }
 };
 struct StoredHashMap {
   BlockRef directory;

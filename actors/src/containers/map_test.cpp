@@ -123,6 +123,36 @@ TEST_SUITE("map") {
   TEST_CASE("random operations on 8-bit keys match std::map") {
     run_random_operations<Sides>(6, 600, 256);
   }
+  TEST_CASE("random operations on a map that changes between a list and a tree match std::map") {
+    for (const std::uint64_t keys : {3U, 9U, 11U}) {
+      run_random_operations<Numbers>(keys, 250, keys);
+      run_random_operations<Strings>(keys, 250, keys);
+      run_random_operations<Levels>(keys, 250, keys);
+    }
+  }
+
+  TEST_CASE("a map of up to eight entries takes 32 bytes more than its entries") {
+    StandaloneArena fixture;
+    Map<std::uint64_t, std::uint64_t> map;
+    for (std::uint64_t size = 1; size <= 8; ++size) {
+      map[size] = size;
+      CHECK(fixture.arena().image().size() == sizeof(ArenaHeader) + 32 + 16 * size);
+    }
+  }
+
+  TEST_CASE("the iterators of a small map stay valid while it grows a tree") {
+    StandaloneArena fixture;
+    Map<int, int> map;
+    const auto middle = map.emplace(0, 7).first;
+    for (int key = 30; key > 0; --key) {
+      const auto above = map.emplace(key, key).first;
+      const auto below = map.emplace(-key, key).first;
+      REQUIRE(middle->second == 7);
+      REQUIRE(std::next(middle) == above);
+      REQUIRE(std::prev(middle) == below);
+      REQUIRE(std::next(below) == middle);
+    }
+  }
 
   TEST_CASE("a million random keys can be inserted, found and erased") {
     StandaloneArena fixture(std::uint64_t{1} << 26, std::size_t{1} << 25);

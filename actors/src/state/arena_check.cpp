@@ -352,13 +352,23 @@ class ArenaCheck {
   void check_tree(Offset at, Tree tree) {
     const auto map = load<StoredMap>(at);
     tree.next_leaf = map.first;
-    if (!map.root.is_null()) {
+    if (map.has_list()) {
+      check_list(map, tree);
+    } else if (!map.root.is_null()) {
       const auto level = load<MapLeaf>(map.root.offset()).level;
       require(level < max_tree_levels, at, "a Map is too deep");
       level == 0 ? check_leaf(map.root, tree) : check_inner(map.root, level, tree);
     }
     require(tree.entries == map.size && tree.previous_leaf == map.last && tree.next_leaf.is_null(), at,
             "the header of a Map does not match its tree");
+  }
+  void check_list(const StoredMap& map, Tree& tree) {
+    const Offset at = claim(map.root, sizeof(MapList));
+    require(map.size != 0 && map.size <= MapList::capacity, at, "the size of a small Map is invalid");
+    const auto list = load<MapList>(at);
+    require_zero(at + map.size * sizeof(BlockRef), at + sizeof list);
+    for (const BlockRef entry : std::span(list.refs, map.size)) tree.check_entry(claim(entry, tree.entry_bytes));
+    tree.entries = map.size;
   }
   void check_leaf(BlockRef ref, Tree& tree) {
     const Offset at = claim(ref, sizeof(MapLeaf));

@@ -12,6 +12,7 @@
 #include "actors/src/state/state_copier.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
+#include "lockstep/detail/stored_containers.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/hash_map.hpp"
 #include "lockstep/optional.hpp"
@@ -172,6 +173,23 @@ TEST_CASE("the containers leave no defect as they grow and shrink") {
   for (std::uint64_t round = 0; round < 40; ++round) {
     image = run(image, round, 60, round % 10 < 5 ? 90 : 10);
     REQUIRE(defect_of(image) == "");
+  }
+}
+
+TEST_CASE("a small Map whose header does not match its list is a defect") {
+  const Image valid = run({}, 1, 3, 100);
+  REQUIRE(defect_of(valid) == "");
+  const auto defect_with = [&](std::size_t offset, std::uint32_t value) {
+    Image image = valid;
+    State& state = reinterpret_cast<Root&>(image[sizeof(ArenaHeader)]).state;
+    std::memcpy(reinterpret_cast<std::byte*>(&state.map) + offset, &value, sizeof value);
+    return defect_of(image);
+  };
+  for (const std::uint32_t value : {0U, 2U, 4U, 9U, UINT32_MAX}) {
+    CHECK(defect_with(offsetof(detail::StoredMap, size), value) != "");
+    CHECK(defect_with(offsetof(detail::StoredMap, root), value) != "");
+    CHECK(defect_with(offsetof(detail::StoredMap, first), value | 1U) != "");
+    CHECK(defect_with(offsetof(detail::StoredMap, last), value | 1U) != "");
   }
 }
 

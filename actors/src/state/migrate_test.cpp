@@ -200,7 +200,7 @@ TEST_CASE("migrated containers behave as if they had always held the new type") 
 
 TEST_CASE("every compiler migrates to the same bytes") {
   migrated<Containers<Narrow>, Containers<Wide>>(Containers<Narrow>::change, [](Containers<Wide>&) {
-    CHECK(xxh3_64(Arena::current().image()) == 6495408183009081220U);
+    CHECK(xxh3_64(Arena::current().image()) == 13103088064984120440U);
   });
 }
 
@@ -301,6 +301,22 @@ TEST_CASE("an upgrade copies unchanged containers without comparing their keys, 
           state.venue.fill();
           state.venue.change();
         }));
+}
+
+TEST_CASE("an upgrade copies a small map as a list, also if it had a tree") {
+  using Names = Box<Map<int, String>>;
+  static int peak = 0;
+  const auto fill = [](Names& names) {
+    for (int key = 0; key < peak; ++key) names.value[key] = "a longer text";
+    names.value.erase(names.value.lower_bound(2), names.value.end());
+  };
+  const auto check = [](Names&) {
+    CHECK(Arena::current().image().size() == Arena::initial_bytes(sizeof(ActorHeader) + sizeof(Names)) + 32 + 2 * 48);
+  };
+  for (const int each : {2, 20}) {
+    peak = each;
+    CHECK(migrated<Names, Names>(fill, check) == R"({value: {0: "a longer text", 1: "a longer text"}})");
+  }
 }
 
 TEST_CASE("an upgrade copies a corrupt image only within its bounds") {

@@ -293,13 +293,27 @@ class StateCopier {
 
   void relocate_tree(const auto& tree) {
     const StoredMap old = std::exchange(tree.map, {.root = tree.map.root, .first = {}, .last = {}, .size = 0});
-    if (!old.root.is_null()) {
+    if (old.has_list()) {
+      relocate_list(tree, old.root.offset(), old.size);
+    } else if (!old.root.is_null() && old.root == old.first && old.size <= MapList::capacity) {
+      std::uint32_t count = 0;  // The tree is one leaf, whose entries fit in a list.
+      std::memcpy(&count, old_bytes(old.root.offset() + offsetof(MapLeaf, count), sizeof count), sizeof count);
+      relocate_list(tree, old.root.offset() + offsetof(MapLeaf, refs), count);
+    } else if (!old.root.is_null()) {
       std::uint32_t level = 0;
       std::memcpy(&level, old_bytes(old.root.offset() + offsetof(MapLeaf, level), sizeof level), sizeof level);
       require(level < max_tree_levels);
       relocate_node(tree, tree.map.root, level);
     }
     require(tree.map.size == old.size);
+  }
+  /// Makes the root a MapList of the `count` references at `refs_at` in the old image.
+  void relocate_list(const auto& tree, std::uint64_t refs_at, std::uint32_t count) {
+    require(count != 0 && count <= MapList::capacity);
+    tree.map.root = allocate_block(sizeof(MapList), sizeof(MapList));
+    const std::span<BlockRef> refs(block_at<MapList>(tree.map.root)->refs, count);
+    std::memcpy(refs.data(), old_bytes(refs_at, refs.size_bytes()), refs.size_bytes());
+    relocate_entries(tree, refs);
   }
   void relocate_node(const auto& tree, BlockRef& ref, std::uint32_t level) {
     if (level == 0) return relocate_leaf(tree, ref);
@@ -336,8 +350,11 @@ class StateCopier {
     leaf.prev = std::exchange(tree.map.last, ref);
     leaf.next = {};
     (leaf.prev.is_null() ? tree.map.first : block_at<MapLeaf>(leaf.prev)->next) = ref;
-    tree.map.size += leaf.count;
-    for (BlockRef& entry : std::span(leaf.refs, leaf.count)) {
+    relocate_entries(tree, {leaf.refs, leaf.count});
+  }
+  void relocate_entries(const auto& tree, std::span<BlockRef> refs) {
+    tree.map.size += static_cast<std::uint32_t>(refs.size());
+    for (BlockRef& entry : refs) {
       const std::uint32_t old_units = entry.units;
       std::byte* const bytes = copy_block(entry, tree.entry_bytes);
       tree.relocate_entry(bytes, Move{old_units, entry});

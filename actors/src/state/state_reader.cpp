@@ -275,6 +275,24 @@ StateEntry StateReader::visit_pair(std::uint64_t ref_at, const EntryLayout& layo
   return {.value = child(1, block + layout.value_at), .key = child(0, block + layout.key_at)};
 }
 
+/// Visits the map entries that an array of `count` references points to.
+bool StateReader::visit_pairs(std::uint64_t refs_at, std::uint64_t count, const Visit& visit) const {
+  const EntryLayout layout = EntryLayout::of_map(type_, part(0), part(1));
+  for (std::uint64_t i = 0; i < count; ++i) {
+    const std::uint64_t ref_at = refs_at + i * sizeof(BlockRef);
+    if (!skips(ref_at) && !visit(visit_pair(ref_at, layout))) return false;
+  }
+  return true;
+}
+
+/// Like visit_tree(), for a whole Map that is not empty.
+bool StateReader::visit_map(const std::string_view* key, const Visit& visit) const {
+  const auto map = header<StoredMap>();
+  if (!map.has_list()) return visit_tree(view_.offset_, max_tree_levels, key, visit);
+  require(map.size <= MapList::capacity, "the size exceeds the capacity");
+  return visit_pairs(visit_block(view_.offset_, sizeof(MapList)), map.size, visit);
+}
+
 /// Visits the entries of a subtree or, if `key` is not null, only those of the leaf that may hold the key.
 bool StateReader::visit_tree(std::uint64_t ref_at, std::uint32_t parent_level, const std::string_view* key,
                              const Visit& visit) const {
@@ -283,14 +301,8 @@ bool StateReader::visit_tree(std::uint64_t ref_at, std::uint32_t parent_level, c
   require(node.level < parent_level, "tree nodes form a cycle");
   const std::uint64_t capacity = node.level == 0 ? MapLeaf::capacity : inner.capacity();
   require(node.count <= capacity, "a tree node has too many entries");
-  if (node.level == 0) {
-    const EntryLayout layout = EntryLayout::of_map(type_, part(0), part(1));
-    std::uint64_t entry = visit_block(ref_at, sizeof(MapLeaf)) + offsetof(MapLeaf, refs);
-    for (std::uint64_t i = 0; i < node.count; ++i, entry += sizeof(BlockRef)) {
-      if (!skips(entry) && !visit(visit_pair(entry, layout))) return false;
-    }
-    return true;
-  }
+  if (node.level == 0)
+    return visit_pairs(visit_block(ref_at, sizeof(MapLeaf)) + offsetof(MapLeaf, refs), node.count, visit);
   const std::uint64_t block = visit_block(ref_at, inner.bytes());
   for (std::uint64_t i = 0; i < node.count; ++i) {
     if (key != nullptr && i + 1 < node.count) {
@@ -325,8 +337,7 @@ void StateReader::for_each(const Visit& visit, std::uint64_t first) const {
   std::uint64_t count = 0;
   const Visit counted = [&](const StateEntry& entry) { return count++ < first || visit(entry); };
   if (kind_ == Kind::map) {
-    const BlockRef root = header<StoredMap>().root;
-    if (!root.is_null() && !visit_tree(view_.offset_, max_tree_levels, nullptr, counted)) return;
+    if (storage() != 0 && !visit_map(nullptr, counted)) return;
   } else if (kind_ == Kind::hash_map) {
     for (std::uint64_t bucket = 0; bucket < header<StoredHashMap>().buckets; ++bucket) {
       if (!visit_bucket(bucket, counted)) return;
@@ -395,7 +406,7 @@ std::vector<StateEntry> StateReader::touched_entries() const {
   if (kind_ == Kind::hash_map) {
     for (const std::uint64_t bucket : touched_indexes(*walk_.touched)) visit_bucket(bucket, add);
   } else if (storage() != 0) {
-    visit_tree(view_.offset_, max_tree_levels, nullptr, add);
+    visit_map(nullptr, add);
   }
   return found;
 }
@@ -419,7 +430,7 @@ std::optional<StateEntry> StateReader::find(std::string_view key) const {
     visit_bucket(hash & bucket_mask(hash, buckets), match);
     return found;
   }
-  visit_tree(view_.offset_, max_tree_levels, &key, match);
+  visit_map(&key, match);
   StateWalk scan;
   // The application may have its own order for a struct or an enum.
   const bool may_have_own_order = part(0).kind == "struct" || !part(0).enumerators.empty();

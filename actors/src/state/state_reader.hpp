@@ -151,6 +151,8 @@ class StateReader {
   void visit_storage() const;
 
   [[nodiscard]] StateEntry visit_pair(std::uint64_t ref_at, const EntryLayout& layout) const;
+  bool visit_pairs(std::uint64_t refs_at, std::uint64_t count, const Visit& visit) const;
+  bool visit_map(const std::string_view* key, const Visit& visit) const;
   bool visit_tree(std::uint64_t ref_at, std::uint32_t parent_level, const std::string_view* key,
                   const Visit& visit) const;
   bool visit_bucket(std::uint64_t bucket, const Visit& visit) const;

@@ -3,6 +3,7 @@ subdir('lockstep/detail')
 actors_sources = files(
   'src/context.cpp',
   'src/log_sink.cpp',
+  'src/sort_key.cpp',
   'src/containers/elements.cpp',
   'src/containers/event_log.cpp',
   'src/containers/hash_buckets.cpp',

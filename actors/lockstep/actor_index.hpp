@@ -10,10 +10,11 @@
 ///     for (const std::uint64_t key : q.by<Player, "score">() | std::views::take(10)) ...
 ///
 /// An index sorts the actors by the given fields of their struct, and then by key. A field is an integer of up to 64
-/// bits, a bool, an enum, a Fixed, a Time or a Duration. An index has at most four fields.
+/// bits, a bool, an enum, a Fixed, a Time, a Duration, a String, a FixedString or a StringKey. Strings compare as
+/// unsigned bytes.
 ///
-/// Indexes are derived from the state. They are not hashed, saved or part of the manifest. Each takes 160 bytes for
-/// each actor, and O(log n) time when one of its fields changes.
+/// Indexes are derived from the state. They are not hashed, saved or part of the manifest. Each holds a copy of its
+/// fields and of the key for each actor, and takes O(log n) time when one of its fields changes.
 
 #include <algorithm>
 #include <array>
@@ -30,6 +31,10 @@
 #include <utility>
 
 #include "lockstep/address.hpp"
+#include "lockstep/detail/sort_key.hpp"
+#include "lockstep/detail/stored_containers.hpp"
+#include "lockstep/fixed_string.hpp"
+#include "lockstep/string.hpp"
 #include "lockstep/trap.hpp"
 
 namespace lockstep {
@@ -40,22 +45,30 @@ struct Indexes {};
 
 namespace detail {
 
-inline constexpr std::size_t max_index_fields = 4;
-
-/// The values of an index's fields, encoded so that they compare as unsigned integers.
-using SortKey = std::array<std::uint64_t, max_index_fields>;
-
-struct IndexEntry {
+struct IndexId {
   std::uint32_t actor_type = 0;
   std::uint32_t index = 0;  ///< The position of the index in the type's Indexes.
-  SortKey values = {};
-  Address actor = {};
-  friend auto operator<=>(const IndexEntry&, const IndexEntry&) = default;
+  friend auto operator<=>(const IndexId&, const IndexId&) = default;
 };
 
-/// Returns the SortKey of an actor. `root` is its struct. The values are read from `copy`, which is that struct or an
-/// unaligned copy of it.
-using SortKeyFunction = SortKey (*)(const std::byte* root, const std::byte* copy);
+/// Reads the blocks of an actor's long Strings.
+class TextSource {
+ public:
+  /// The result is valid until the next call.
+  [[nodiscard]] virtual std::string_view read(BlockRef block, std::size_t bytes) const = 0;
+
+ protected:
+  ~TextSource() = default;
+};
+
+/// Sets `key` to the values of an actor's fields in one index. `root` is its struct. The values are read from `texts`
+/// and from `copy`, which is that struct or an unaligned copy of it.
+using SortKeyFunction = void (*)(const std::byte* root, const std::byte* copy, const TextSource& texts, SortKey& key);
+
+template <class Field>
+inline constexpr bool sorts_as_text = std::same_as<Field, String> || std::same_as<Field, StringKey>;
+template <std::size_t Capacity>
+inline constexpr bool sorts_as_text<FixedString<Capacity>> = true;
 
 template <class Field>
 [[nodiscard]] constexpr std::uint64_t sortable(const Field& value) {
@@ -72,7 +85,7 @@ template <class Field>
   } else {
     static_assert(sizeof(Field) == 0,
                   "lockstep: a field in an actor's Indexes must be an integer of up to 64 bits, a bool, an enum, a "
-                  "Fixed, a Time or a Duration");
+                  "Fixed, a Time, a Duration, a String, a FixedString or a StringKey");
     return 0;
   }
 }
@@ -82,21 +95,50 @@ template <class Column>
   return Column::is_descending ? ~sortable(value) : sortable(value);
 }
 
+/// Appends the value of a field, or a bound for it. A text may be longer than its field can hold.
+template <class Column>
+  requires sorts_as_text<typename Column::Type>
+void append_sortable(std::string_view text, SortKey& key) {
+  key.append_text(text, Column::is_descending);
+}
+template <class Column, std::convertible_to<typename Column::Type> Value>
+  requires(!sorts_as_text<typename Column::Type>)
+void append_sortable(const Value& value, SortKey& key) {
+  const auto field = static_cast<typename Column::Type>(value);
+  if constexpr (std::integral<Value> && std::integral<typename Column::Type>) {
+    if (std::cmp_not_equal(+field, +value))
+      trap(TrapKind::misuse, "a bound of by() is outside the range of its field's type");
+  }
+  key.append_number(sortable_in<Column>(field));
+}
+
 template <class Actor, class Column>
-[[nodiscard]] std::uint64_t read_sortable(const std::byte* root, const std::byte* copy) {
+void read_sortable(const std::byte* root, const std::byte* copy, [[maybe_unused]] const TextSource& texts,
+                   SortKey& key) {
+  constexpr bool is_string = std::same_as<typename Column::Type, String>;
   const auto& field = Column::of(*reinterpret_cast<const Actor*>(root));
-  typename Column::Type value;
-  std::memcpy(static_cast<void*>(&value), copy + (reinterpret_cast<const std::byte*>(&field) - root), sizeof value);
-  return sortable_in<Column>(value);
+  const std::byte* const stored = copy + (reinterpret_cast<const std::byte*>(&field) - root);
+  std::conditional_t<is_string, StoredString, typename Column::Type> value;
+  std::memcpy(static_cast<void*>(&value), stored, sizeof value);
+  if constexpr (is_string) {
+    if (value.size > StoredString::inline_bytes)
+      return append_sortable<Column>(texts.read(value.data, value.size), key);
+    const auto* const chars = reinterpret_cast<const char*>(stored + offsetof(StoredString, data));
+    append_sortable<Column>(std::string_view(chars, value.size), key);
+  } else if constexpr (sorts_as_text<typename Column::Type>) {
+    append_sortable<Column>(value.view(), key);
+  } else {
+    key.append_number(sortable_in<Column>(value));
+  }
 }
 
 template <class Actor, class Columns>
 struct SortKeyReader;
 template <class Actor, class... Columns>
 struct SortKeyReader<Actor, std::tuple<Columns...>> {
-  static_assert(sizeof...(Columns) <= max_index_fields, "lockstep: an index over actors may have at most four fields");
-  static SortKey read(const std::byte* root, const std::byte* copy) {
-    return {read_sortable<Actor, Columns>(root, copy)...};
+  static void read(const std::byte* root, const std::byte* copy, const TextSource& texts, SortKey& key) {
+    key.clear();
+    (read_sortable<Actor, Columns>(root, copy, texts, key), ...);
   }
 };
 
@@ -119,8 +161,9 @@ struct IndexTable<Actor, Indexes<Declarations...>> {
 /// Gives a GlobalQuery access to the indexes.
 class IndexSource {
  public:
-  /// Returns the first entry of the same index at or after `from`, or null.
-  [[nodiscard]] virtual const IndexEntry* next(const IndexEntry& from, bool is_inclusive) const = 0;
+  /// Returns the first entry of an index at or after `from`, or an empty view. An entry is the bytes of a SortKey, and
+  /// stays valid during the query.
+  [[nodiscard]] virtual std::string_view next(IndexId index, std::string_view from, bool is_inclusive) const = 0;
 
  protected:
   ~IndexSource() = default;
@@ -140,51 +183,51 @@ class IndexRange : public std::ranges::view_base {
 
     Iterator() = default;
     explicit Iterator(const IndexRange& range)
-        : source_(range.source_), at_(source_->next(range.first_, true)), last_(range.last_) {}
+        : source_(range.source_),
+          index_(range.index_),
+          at_(source_->next(index_, range.first_.view(), true)),
+          last_(range.last_) {}
 
     [[nodiscard]] Key operator*() const {
       if constexpr (std::same_as<Key, std::string_view>) {
-        return at_->actor.string_key.view();
+        return detail::SortKey::string_key_of(at_);
       } else {
-        return at_->actor.key;
+        return detail::SortKey::integer_key_of(at_);
       }
     }
     Iterator& operator++() {
-      at_ = source_->next(*at_, false);
+      at_ = source_->next(index_, at_, false);
       return *this;
     }
     Iterator operator++(int) { return std::exchange(*this, ++Iterator(*this)); }
-    bool operator==(std::default_sentinel_t) const { return at_ == nullptr || at_->values > last_; }
-    bool operator==(const Iterator& other) const { return at_ == other.at_; }
+    bool operator==(std::default_sentinel_t) const { return at_.empty() || is_beyond(at_, last_.view()); }
+    bool operator==(const Iterator& other) const { return at_.data() == other.at_.data(); }
 
    private:
     const detail::IndexSource* source_ = nullptr;
-    const detail::IndexEntry* at_ = nullptr;
-    detail::SortKey last_ = {};
+    detail::IndexId index_;
+    std::string_view at_;
+    detail::SortKey last_;
   };
 
   IndexRange() = default;
   IndexRange(const detail::IndexSource& source, std::uint32_t actor_type, std::uint32_t index)
-      : source_(&source), first_{actor_type, index} {}
+      : source_(&source), index_{actor_type, index} {}
 
   [[nodiscard]] Iterator begin() const { return Iterator(*this); }
   [[nodiscard]] std::default_sentinel_t end() const { return {}; }
 
   // The following functions take values for the first fields of the index, or for all of them. Their bounds are
   // inclusive, and follow the order of the index: from() of a descending field takes the highest value. An integer that
-  // its field cannot hold traps with TrapKind::misuse.
+  // its field cannot hold traps with TrapKind::misuse. A text may have any length, and is copied.
 
   /// Returns the part of this range that starts with the given values.
-  [[nodiscard]] IndexRange from(const auto&... values) const {
-    IndexRange part = *this;
-    if (const detail::IndexEntry first{first_.actor_type, first_.index, bound(0, values...)}; first > first_)
-      part.first_ = first;
-    return part;
-  }
+  [[nodiscard]] IndexRange from(const auto&... values) const { return starting_at(bound(values...)); }
   /// Returns the part of this range that ends with the given values.
   [[nodiscard]] IndexRange through(const auto&... values) const {
     IndexRange part = *this;
-    part.last_ = std::min(last_, bound(UINT64_MAX, values...));
+    const detail::SortKey last = bound(values...);
+    if (last.view().starts_with(last_.view()) || is_beyond(last_.view(), last.view())) part.last_ = last;
     return part;
   }
   [[nodiscard]] IndexRange equal_range(const auto&... values) const { return from(values...).through(values...); }
@@ -193,42 +236,40 @@ class IndexRange : public std::ranges::view_base {
   [[nodiscard]] IndexRange from_actor(Key key, const auto&... values) const {
     static_assert(sizeof...(values) == std::tuple_size_v<Columns>,
                   "lockstep: from_actor() takes a key and a value for each field of the index");
-    detail::IndexEntry first{first_.actor_type, first_.index, bound(0, values...), {first_.actor_type}};
+    detail::SortKey first = bound(values...);
     if constexpr (std::same_as<Key, std::string_view>) {
-      first.actor.string_key = StringKey::of(key.substr(0, std::min(max_key_bytes, key.find('\0'))));
+      first.append_bytes(key.substr(0, std::min(max_key_bytes, key.find('\0'))));
     } else {
-      first.actor.key = key;
+      first.append_number(key);
     }
-    IndexRange part = *this;
-    part.first_ = std::max(first_, first);
-    return part;
+    return starting_at(first);
   }
 
  private:
-  /// Returns the SortKey of `values`, with `filler` for each further field.
   template <class... Values>
-  [[nodiscard]] static detail::SortKey bound(std::uint64_t filler, const Values&... values) {
+  [[nodiscard]] static detail::SortKey bound(const Values&... values) {
     static_assert(sizeof...(Values) <= std::tuple_size_v<Columns>,
                   "lockstep: the bound has more values than its index");
-    detail::SortKey key{filler, filler, filler, filler};
+    detail::SortKey key;
     [&]<std::size_t... field>(std::index_sequence<field...>) {
-      ((key[field] = encode<std::tuple_element_t<field, Columns>>(values)), ...);
+      (detail::append_sortable<std::tuple_element_t<field, Columns>>(values, key), ...);
     }(std::index_sequence_for<Values...>{});
     return key;
   }
-  template <class Column, std::convertible_to<typename Column::Type> Value>
-  [[nodiscard]] static std::uint64_t encode(const Value& value) {
-    const auto field = static_cast<typename Column::Type>(value);
-    if constexpr (std::integral<Value> && std::integral<typename Column::Type>) {
-      if (std::cmp_not_equal(+field, +value))
-        detail::trap(TrapKind::misuse, "a bound of by() is outside the range of its field's type");
-    }
-    return detail::sortable_in<Column>(field);
+  /// Returns true if `entry` follows all entries that start with `last`.
+  [[nodiscard]] static bool is_beyond(std::string_view entry, std::string_view last) {
+    return entry.substr(0, last.size()) > last;
+  }
+  [[nodiscard]] IndexRange starting_at(const detail::SortKey& first) const {
+    IndexRange part = *this;
+    if (first.view() > first_.view()) part.first_ = first;
+    return part;
   }
 
   const detail::IndexSource* source_ = nullptr;
-  detail::IndexEntry first_;
-  detail::SortKey last_{UINT64_MAX, UINT64_MAX, UINT64_MAX, UINT64_MAX};
+  detail::IndexId index_;
+  detail::SortKey first_;
+  detail::SortKey last_;  // The range ends with the entries that start with these bytes.
 };
 
 }  // namespace lockstep

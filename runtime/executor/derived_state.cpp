@@ -2,7 +2,6 @@
 #include "runtime/executor/derived_state.hpp"
 
 #include <algorithm>
-#include <cstring>
 
 #include "actors/src/messages/calls.hpp"
 #include "lockstep/detail/timers.hpp"
@@ -12,12 +11,6 @@
 
 namespace lockstep {
 namespace {
-
-void for_each_index_entry(const Actor& actor, const auto& visit) {
-  for (std::uint32_t index = 0; index < actor.type->indexes.size(); ++index)
-    visit(detail::IndexEntry{actor.type->id, index, actor.type->indexes[index](actor.root(), actor.root()),
-                             actor.address()});
-}
 
 void for_each_timer(const Actor& actor, const auto& visit) {
   ActorTimers(*actor.arena, actor.header()).for_each([&](const TimerSlot& slot) {
@@ -48,7 +41,7 @@ void DerivedState::remove_new(const Actor& actor) {
 
 void DerivedState::restore(const Actor& actor) {
   add_new(actor);
-  for_each_index_entry(actor, [this](const detail::IndexEntry& entry) { index_entries_.insert(entry); });
+  index_entries_.add(actor);
   schedule_timers(actor);
   for_each_stuck_call(actor, [this](const StuckCall& call) { stuck_calls_.put(call); });
   if (actor.type->is_link()) update_link(actor);
@@ -56,24 +49,11 @@ void DerivedState::restore(const Actor& actor) {
 
 void DerivedState::remove(const Actor& actor) {
   remove_new(actor);
-  for_each_index_entry(actor, [this](const detail::IndexEntry& entry) { index_entries_.erase(entry); });
+  index_entries_.remove(actor);
 }
 
 [[gnu::noinline]] void DerivedState::update_indexes(const Actor& actor) {
-  const std::span<const std::byte> old = actor.arena->undo_log().root();
-  LOCKSTEP_ASSERT(!old.empty(), "an actor's indexes must be updated before its commit");
-  ActorHeader old_header;
-  std::memcpy(&old_header, old.data(), sizeof old_header);
-  for_each_index_entry(actor, [&](detail::IndexEntry entry) {
-    if (old_header.invocations == 0) return static_cast<void>(index_entries_.insert(entry));
-    const detail::SortKey values = entry.values;
-    entry.values = actor.type->indexes[entry.index](actor.root(), old.data() + sizeof old_header);
-    if (entry.values == values) return;
-    auto node = index_entries_.extract(entry);
-    LOCKSTEP_ASSERT(!node.empty(), "an index must hold the committed values of each actor");
-    node.value().values = values;
-    index_entries_.insert(std::move(node));
-  });
+  index_entries_.update(actor);
 }
 
 void DerivedState::update_link(const Actor& link) {
@@ -162,10 +142,8 @@ void DerivedState::audit(const Actor& actor, Counts& counts) const {
   counts.listed += actor.type->is_listable ? 1U : 0U;
   counts.stopped_links += is_stopped_link(actor) ? 1U : 0U;
   LOCKSTEP_ASSERT(listed_.contains(actor.address()) == actor.type->is_listable, "each listable actor must be listed");
-  for_each_index_entry(actor, [&](const detail::IndexEntry& entry) {
-    counts.index_entries += 1;
-    LOCKSTEP_ASSERT(index_entries_.contains(entry), "an index must hold the committed values of each actor");
-  });
+  counts.index_entries += actor.type->indexes.size();
+  LOCKSTEP_ASSERT(index_entries_.contains(actor), "an index must hold the committed values of each actor");
   for_each_stuck_call(actor, [&](const StuckCall& call) {
     counts.stuck_calls += 1;
     LOCKSTEP_ASSERT(stuck_calls_.find(call.actor, call.id).has_value(), "each stuck call must be listed");

@@ -16,6 +16,7 @@
 
 #include "base/audit.hpp"
 #include "lockstep/application.hpp"
+#include "runtime/executor/index_entries.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/stuck_calls.hpp"
 #include "runtime/executor/timer_index.hpp"
@@ -53,7 +54,7 @@ class DerivedState {
   /// Returns the actors of the types that are `listable`.
   [[nodiscard]] const std::set<Address>& listed_actors() const { return listed_; }
   /// Returns the entries of the actors in the Indexes of their types.
-  [[nodiscard]] const std::set<detail::IndexEntry>& index_entries() const { return index_entries_; }
+  [[nodiscard]] const IndexEntries& index_entries() const { return index_entries_; }
   [[nodiscard]] StuckCalls& stuck_calls() { return stuck_calls_; }
   /// Returns the names of the groups whose links have stopped.
   [[nodiscard]] std::set<std::string> stopped_links() const;
@@ -82,7 +83,7 @@ class DerivedState {
   SessionTable* sessions_ = nullptr;
   TimerIndex timers_;
   std::set<Address> listed_;
-  std::set<detail::IndexEntry> index_entries_;
+  IndexEntries index_entries_;
   StuckCalls stuck_calls_;
   mutable std::mutex links_mutex_;  // Guards stopped_links_.
   std::set<std::string> stopped_links_;

@@ -37,16 +37,12 @@ const Address* ActorDirectory::next(const Address& from, bool is_inclusive) cons
   return least;
 }
 
-// Without the attribute, g++ may call the comparison of addresses, which adds 4% to a query of an index.
-[[gnu::flatten]] const detail::IndexEntry* ActorDirectory::next(const detail::IndexEntry& from,
-                                                                bool is_inclusive) const {
+std::string_view ActorDirectory::next(detail::IndexId index, std::string_view from, bool is_inclusive) const {
   ++turn_reads_;
-  const detail::IndexEntry* least = nullptr;
+  std::string_view least;
   for (ActorHost* host : hosts_) {
-    const std::set<detail::IndexEntry>& entries = host->derived().index_entries();
-    const auto found = is_inclusive ? entries.lower_bound(from) : entries.upper_bound(from);
-    if (found == entries.end() || found->actor_type != from.actor_type || found->index != from.index) continue;
-    if (least == nullptr || *found < *least) least = &*found;
+    const std::string_view found = host->derived().index_entries().next(index, from, is_inclusive);
+    if (!found.empty() && (least.empty() || found < least)) least = found;
   }
   return least;
 }

@@ -175,7 +175,9 @@ struct Player {
 
   std::int64_t score = 0;
   std::uint32_t level = 0;
-  using Indexes = lockstep::Indexes<lockstep::Index<"score", lockstep::descending<&Player::score>>,
+  lockstep::FixedString<24> nickname;
+  using Indexes = lockstep::Indexes<lockstep::Index<"nickname", &Player::nickname>,
+                                    lockstep::Index<"score", lockstep::descending<&Player::score>>,
                                     lockstep::Index<"level", &Player::level, &Player::score>>;
 
   void on(const Move&, lockstep::Context&) { ++score; }
@@ -192,6 +194,7 @@ struct Leaderboard {
 };
 
 void read_ranges(lockstep::GlobalQuery& q, std::uint64_t key, std::int64_t score) {
+  auto named = q.by<Player, "nickname">().equal_range("ann");  // The players with exactly this nickname.
   auto fifth = q.by<Player, "level">().equal_range(5);         // The players of level 5, by score.
   auto middle = q.by<Player, "level">().from(5).through(9);    // Both bounds are inclusive.
   auto page = q.by<Player, "score">().from_actor(key, score);  // The next page starts at this player.

@@ -164,6 +164,17 @@ TEST_CASE_FIXTURE(TallyHistory, "an actor with more open calls than timer slots 
   CHECK(header.open_calls > header.timer_capacity);
 }
 
+TEST_CASE_FIXTURE(TallyHistory, "the structure check rejects an image that is listed under another key") {
+  batch(1, Tally::add, 1);
+  write({2});
+  auto snapshot = must(SnapshotReader::open(disk, "data/" + snapshot_name(2)));
+  SnapshotArena entry = snapshot.arenas().back();
+  std::vector<std::byte> image;
+  REQUIRE(snapshot.read_verified_image(entry, image));
+  entry.actor_key = 2;
+  check_error(must(StructureCheck::of(snapshot, nullptr)).check(entry, image), ErrorCode::corrupt, "another address");
+}
+
 TEST_CASE("a damaged actor ends a replay, however the replay reaches it") {
   using Reach = void (*)(History&);
   for (const Reach reach : std::initializer_list<Reach>{

@@ -9,6 +9,7 @@
 
 #include "actors/src/state/arena_check.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
+#include "lockstep/detail/actor_header.hpp"
 #include "lockstep/manifest.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/shard_tables.hpp"
@@ -46,8 +47,13 @@ Result<void> StructureCheck::check(const SnapshotArena& arena, std::span<const s
   const auto type = types_.find(arena.actor_type);
   if (type == types_.end()) return malformed("an actor has a type that the manifest lacks");
   const auto& [name, state] = type->second;
-  if (const std::string defect = detail::find_arena_defect(image, state); !defect.empty())
-    return malformed(fmt::format("the memory of {}/{} is malformed: {}", name, arena.actor_key, defect));
+  const Address actor = address_in(image);
+  std::string defect = detail::find_arena_defect(image, state);
+  if (defect.empty() && (actor.type != arena.actor_type || actor.key != arena.actor_key))
+    defect = "the table of contents lists it under another address";
+  if (!defect.empty())
+    return malformed(
+        fmt::format("the memory of {}/{} is malformed: {}", name, detail::PrintedKey(actor).view(), defect));
   return {};
 }
 

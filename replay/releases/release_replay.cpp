@@ -295,7 +295,8 @@ Result<void> save_first_state(const Application& application, const ReleaseOptio
 Result<void> save_last_state(const Application& application, const ReleaseOptions& options, const std::string& data) {
   PosixDisk disk;
   const auto directory = LOCKSTEP_TRY(options.open(disk, data));
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, UINT64_MAX, {.stop_at_mismatch = true}));
+  const auto replayer = LOCKSTEP_TRY(
+      Replayer::open(directory, application, UINT64_MAX, {.stop_at_mismatch = true, .loads_all_actors = true}));
   LOCKSTEP_TRY(replayer->run_to(directory.last()));
   LOCKSTEP_TRY(replayer->verify_here());
   return save_snapshot(*replayer, options.states);
@@ -306,7 +307,8 @@ Result<void> save_state_at(const Application& application, const ReleaseOptions&
   PosixDisk disk;
   const auto directory = LOCKSTEP_TRY(options.open(disk, data));
   const Position position = LOCKSTEP_TRY(directory.resolve(at));
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, position.batch, {}));
+  const auto replayer =
+      LOCKSTEP_TRY(Replayer::open(directory, application, position.batch, {.loads_all_actors = true}));
   LOCKSTEP_TRY(replayer->run_to(position));
   LOCKSTEP_TRY(save_snapshot(*replayer, options.states));
   const Verification verification = LOCKSTEP_TRY(replayer->verify());

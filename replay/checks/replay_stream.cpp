@@ -253,13 +253,12 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
   directory = LOCKSTEP_TRY(directory.only(directory.release_at(settings.last_batch)));
   const bool migrates = settings.variation == "build" && is_next_release(application, directory);
   if (migrates) directory = LOCKSTEP_TRY(directory.with_manifest(application.manifest()));
-  // The conditions that `--matrix` varies must not apply to the loading of actors, and a shadow outlives its snapshot.
-  const bool is_plain_diff = settings.describe_all && !migrates && settings.last_batch != StreamSettings::endless;
+  // Load all actors now: the varied conditions must not apply to that, and all replays must agree on their snapshot.
   auto opened = Replayer::open(directory, application, settings.from_batch,
                                {.executors = settings.variation == "executors" ? 3U : 1U,
                                 .migrates = migrates,
                                 .snapshot_file = settings.saved_snapshot,
-                                .loads_all_actors = !is_plain_diff});
+                                .loads_all_actors = true});
   if (!settings.saved_snapshot.empty() && ::unlink(settings.saved_snapshot.c_str()) == 0)
     ::rmdir(std::filesystem::path(settings.saved_snapshot).parent_path().c_str());
   const auto replayer = LOCKSTEP_TRY(std::move(opened));

@@ -149,6 +149,18 @@ class Replayer {
   std::uint64_t traps_ = 0;
 };
 
+/// Returns the Result of `attempt(*replayer)`. While that fails at a damaged actor, replaces `replayer` by one that
+/// starts before the damaged snapshot, and tries again.
+template <class Attempt>
+[[nodiscard]] auto retry_before_damage(std::unique_ptr<Replayer>& replayer, const Attempt& attempt)
+    -> decltype(attempt(*replayer)) {
+  for (;;) {
+    auto result = attempt(*replayer);
+    if (result) return result;
+    replayer = LOCKSTEP_TRY(replayer->open_before_damage(result.error()));
+  }
+}
+
 /// Writes all shards of an idle node, in order, as a snapshot in the existing directory `to`. Adds the executors' last
 /// break to `header`, unless it has one.
 [[nodiscard]] Result<void> save_shards(Disk& disk, const std::string& to,

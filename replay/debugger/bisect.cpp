@@ -176,7 +176,21 @@ class Bisector {
         on_progress_(on_progress),
         range_(pair.batches()) {}
 
+  /// Repeats the search from an earlier snapshot if it meets a damaged actor.
   Result<void> run() {
+    const Bisection initial = found_;
+    for (;;) {
+      auto searched = search();
+      if (searched || !replayer_) return searched;
+      start_batch_ = LOCKSTEP_TRY(replayer_->open_before_damage(searched.error()))->start().batch;
+      found_ = initial;
+      range_ = pair_.batches();
+      read_error_.reset();
+    }
+  }
+
+ private:
+  Result<void> search() {
     if (!is_covered()) LOCKSTEP_TRY(replace_missing_evidence());
     if (is_covered()) {
       LOCKSTEP_TRY(compare_invocations());
@@ -192,7 +206,6 @@ class Bisector {
     return {};
   }
 
- private:
   [[nodiscard]] bool is_covered() const { return pair_.has_full_evidence(0) && pair_.has_full_evidence(1); }
   [[nodiscard]] const Evidence& evidence(std::size_t side) const { return pair_.evidence[side].value(); }
   /// Adds a note that tells the user what the search could not find out.
@@ -201,7 +214,7 @@ class Bisector {
     found_.undetermined.push_back(fmt::format(format, std::forward<Args>(args)...));
   }
 
-  /// Returns Replayer::image(). Handler observers need images too, so an error is kept for run() to return.
+  /// Returns Replayer::image(). Handler observers need images too, so an error is kept for search() to return.
   std::span<const std::byte> replayed_image(const Address& actor) {
     const auto image = replayer_->image(actor);
     if (image) return *image;
@@ -212,8 +225,7 @@ class Bisector {
   /// Replays from the last common snapshot to the last equal checkpoint.
   Result<void> start_replay() {
     replayer_.reset();
-    replayer_ =
-        LOCKSTEP_TRY(Replayer::open(directory_, application_, pair_.last_equal.batch, {.on_progress = on_progress_}));
+    replayer_ = LOCKSTEP_TRY(Replayer::open(directory_, application_, start_batch_, {.on_progress = on_progress_}));
     if (replayer_->start().batch > pair_.last_equal.batch)
       return fail(ErrorCode::incomplete,
                   fmt::format("the nodes already differ at batch {}, and neither directory has an earlier state on "
@@ -576,6 +588,7 @@ class Bisector {
   BatchRange range_;  // The batches in which the nodes' recorded handler results are compared.
   std::unique_ptr<Replayer> replayer_;
   std::optional<Error> read_error_;
+  std::uint64_t start_batch_ = pair_.last_equal.batch;
   bool starts_equal_ = true;  // True if the replay matches the nodes at their last equal checkpoint.
 };
 

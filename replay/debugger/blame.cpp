@@ -219,6 +219,27 @@ Result<BlameSummary> blame_in_replay(Replayer& replayer, const BlameOptions& opt
   return summary;
 }
 
+Result<void> find_lines_in_replay(Replayer& replayer, std::deque<BlameEntry>& entries) {
+  LOCKSTEP_TRY(replayer.run_through(entries.front().invocation.id.batch - 1));
+  std::deque<std::pair<BlameEntry*, std::vector<SourceFrame>>> found;
+  auto next = entries.begin();
+  const StoreFinder finder(replayer.execution().host(0), [&](const Invocation& invocation) {
+    std::vector<StoreFinder::Range> ranges;
+    if (next == entries.end() || next->invocation.id != invocation.info.id) return ranges;
+    for (const WrittenRange& place : std::views::take(next->places, StoreWatch::max_ranges))
+      ranges.push_back({place.offset, place.bytes, &found.emplace_back(&*next, std::vector<SourceFrame>()).second});
+    ++next;
+    return ranges;
+  });
+  // A later handler of the last batch may have crashed the node.
+  const Position last = LOCKSTEP_TRY(replayer.directory().resolve(entries.back().invocation.id.text()));
+  LOCKSTEP_TRY(replayer.run_to(last));
+  for (const auto& [entry, stores] : found)
+    for (const SourceFrame& store : stores)
+      if (std::ranges::count(entry->stores, store.text(), &SourceFrame::text) == 0) entry->stores.push_back(store);
+  return {};
+}
+
 }  // namespace
 
 Result<BlameSummary> blame(const DataDirectory& directory, const Application& application, const BlameOptions& options,
@@ -231,37 +252,19 @@ Result<BlameSummary> blame(const DataDirectory& directory, const Application& ap
   summary.follows_migration = directory.release().start && summary.from.batch == directory.release().first_batch();
   auto replayer = LOCKSTEP_TRY(
       Replayer::open(directory, application, summary.from.completed_batch(), {.on_progress = options.on_progress}));
-  for (std::uint64_t received = 0;;) {
-    auto result = blame_in_replay(*replayer, options, summary, without_repeats(receive, received));
-    if (result) return result;
-    replayer = LOCKSTEP_TRY(replayer->open_before_damage(result.error()));
-  }
+  std::uint64_t received = 0;
+  return retry_before_damage(replayer, [&](Replayer& each) {
+    return blame_in_replay(each, options, summary, without_repeats(receive, received));
+  });
 }
 
 Result<void> find_source_lines(const DataDirectory& directory, const Application& application,
                                const BlameOptions& options, std::deque<BlameEntry>& entries) {
   if (entries.empty()) return {};
   const std::uint64_t start_batch = entries.front().invocation.id.batch - 1;
-  const auto replayer =
+  auto replayer =
       LOCKSTEP_TRY(Replayer::open(directory, application, start_batch, {.on_progress = options.on_progress}));
-  LOCKSTEP_TRY(replayer->run_through(start_batch));
-  std::deque<std::pair<BlameEntry*, std::vector<SourceFrame>>> found;
-  auto next = entries.begin();
-  const StoreFinder finder(replayer->execution().host(0), [&](const Invocation& invocation) {
-    std::vector<StoreFinder::Range> ranges;
-    if (next == entries.end() || next->invocation.id != invocation.info.id) return ranges;
-    for (const WrittenRange& place : std::views::take(next->places, StoreWatch::max_ranges))
-      ranges.push_back({place.offset, place.bytes, &found.emplace_back(&*next, std::vector<SourceFrame>()).second});
-    ++next;
-    return ranges;
-  });
-  // A later handler of the last batch may have crashed the node.
-  const Position last = LOCKSTEP_TRY(directory.resolve(entries.back().invocation.id.text()));
-  LOCKSTEP_TRY(replayer->run_to(last));
-  for (const auto& [entry, stores] : found)
-    for (const SourceFrame& store : stores)
-      if (std::ranges::count(entry->stores, store.text(), &SourceFrame::text) == 0) entry->stores.push_back(store);
-  return {};
+  return retry_before_damage(replayer, [&](Replayer& each) { return find_lines_in_replay(each, entries); });
 }
 
 std::string BlameEntry::text(std::size_t max_changes) const {

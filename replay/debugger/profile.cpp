@@ -241,25 +241,19 @@ void to_json(nlohmann::json& out, const Profile& profile) {
 Result<Profile> profile_handlers(const DataDirectory& directory, const Application& application,
                                  const ProfileOptions& options) {
   const Position start = LOCKSTEP_TRY(directory.after_batch(options.after.completed_batch()));
-  auto replayer =
-      LOCKSTEP_TRY(Replayer::open(directory, application, start.batch, {.on_progress = options.on_progress}));
-  const auto measure = [&]() -> Result<Profile> {
-    LOCKSTEP_TRY(replayer->run_to(start));
+  auto opened = LOCKSTEP_TRY(Replayer::open(directory, application, start.batch, {.on_progress = options.on_progress}));
+  return retry_before_damage(opened, [&](Replayer& replayer) -> Result<Profile> {
+    LOCKSTEP_TRY(replayer.run_to(start));
     Profile profile{.release = application.release(), .from = start, .to = start};
     {
-      HandlerProfiler profiler(*replayer, options.read_clock);
-      LOCKSTEP_TRY(replayer->run_through(options.last_batch));
+      HandlerProfiler profiler(replayer, options.read_clock);
+      LOCKSTEP_TRY(replayer.run_through(options.last_batch));
       profiler.add_results(profile);
     }
-    profile.to = replayer->position();
-    profile.verification = LOCKSTEP_TRY(replayer->verify());
+    profile.to = replayer.position();
+    profile.verification = LOCKSTEP_TRY(replayer.verify());
     return profile;
-  };
-  for (;;) {
-    auto profile = measure();
-    if (profile) return profile;
-    replayer = LOCKSTEP_TRY(replayer->open_before_damage(profile.error()));
-  }
+  });
 }
 
 }  // namespace lockstep

@@ -43,7 +43,9 @@ class SnapshotState final : public StateSource {
     if (!replacement_) {
       auto stored = actors_->read(actor);
       if (stored || !fallback_) return stored;
-      replacement_ = LOCKSTEP_TRY(fallback_(stored.error()));
+      auto replayed = LOCKSTEP_TRY(fallback_(stored.error()));
+      if (replayed->hashes().root != header_.root) return stored;
+      replacement_ = std::move(replayed);
     }
     return replacement_->image(actor);
   }
@@ -168,7 +170,9 @@ Result<std::unique_ptr<StateSource>> open_state_at(const StateAccess& access, co
     return replay_state(access, directory, position.completed_batch(), position);
   }
   const StateFallback fallback = [=](const Error& damage) -> Result<std::unique_ptr<StateSource>> {
-    if (access.application == nullptr || position.batch <= directory.first().batch) return std::unexpected(damage);
+    if (access.application == nullptr) return std::unexpected(damage);
+    const auto release = directory.only(directory.release_at(position.batch));
+    if (!release || position.batch <= release->first().batch) return std::unexpected(damage);
     log(LogLevel::warning, "snapshot", "skipped: {}", damage.message);
     return replay_state(access, directory, position.batch - 1, position);
   };

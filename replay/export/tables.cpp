@@ -452,11 +452,38 @@ class EventExporter final : InvocationObserver {
   std::optional<RequestId> cause_;
 };
 
-Result<std::unique_ptr<Replayer>> replay_to(const HistoryRange& range, const Position& position) {
-  auto replayer = LOCKSTEP_TRY(Replayer::open(range.directory, range.application, position.completed_batch(),
-                                              {.on_progress = range.on_progress}));
-  LOCKSTEP_TRY(replayer->run_to(position));
-  return replayer;
+/// Passes on the rows of one attempt at a replay, except those that earlier attempts have passed on.
+class ResumedSink final : public TableSink {
+ public:
+  ResumedSink(TableSink& sink, std::uint64_t& passed_rows) : sink_(sink), passed_rows_(passed_rows) {}
+
+  Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) override { return sink_.begin(tables); }
+  Result<void> add(std::size_t table, std::span<const TableCell> row) override {
+    ++rows_;
+    if (rows_ <= passed_rows_) return {};
+    passed_rows_ = rows_;
+    return sink_.add(table, row);
+  }
+  Result<void> finish() override { return sink_.finish(); }
+
+ private:
+  TableSink& sink_;
+  std::uint64_t& passed_rows_;
+  std::uint64_t rows_ = 0;
+};
+
+/// Replays to `start`, lets `add_rows` continue the replay, and verifies it.
+Result<Verification> export_replay(const HistoryRange& range, const Position& start, TableSink& sink,
+                                   const std::function<Result<void>(Replayer&, TableSink&)>& add_rows) {
+  auto opened = LOCKSTEP_TRY(
+      Replayer::open(range.directory, range.application, start.completed_batch(), {.on_progress = range.on_progress}));
+  std::uint64_t passed_rows = 0;
+  return retry_before_damage(opened, [&](Replayer& replayer) -> Result<Verification> {
+    LOCKSTEP_TRY(replayer.run_to(start));
+    ResumedSink resumed(sink, passed_rows);
+    LOCKSTEP_TRY(add_rows(replayer, resumed));
+    return replayer.verify();
+  });
 }
 
 Result<void> add_request(const DataDirectory& directory, const LoggedRequest& request, TableSink& sink) {
@@ -476,6 +503,22 @@ Result<void> add_request(const DataDirectory& directory, const LoggedRequest& re
                            optional_cell(CellKind::string, std::move(reply.type)),
                            optional_cell(CellKind::json, std::move(reply.json))};
   return sink.add(0, row);
+}
+
+Result<void> add_replayed_requests(const HistoryRange& range, Replayer& replayer, TableSink& sink) {
+  RequestLog log(replayer.execution());
+  const auto is_pending = [](const auto& each) { return each.second.outcome.is_pending(); };
+  const auto add_requests = [&](bool is_end) -> Result<void> {
+    for (const auto& each : log.requests())
+      if (is_end || !is_pending(each)) LOCKSTEP_TRY(add_request(range.directory, each.second, sink));
+    std::erase_if(log.requests(), std::not_fn(is_pending));
+    return {};
+  };
+  const auto expect = [&](const BatchView& batch) { log.expect(batch, range.after.seq + 1, range.last.seq); };
+  LOCKSTEP_TRY(replay_in_groups(replayer, range.last.batch, expect, [&] { return add_requests(false); }));
+  if (!log.requests().empty())
+    LOCKSTEP_TRY(replayer.run_through(UINT64_MAX, [&] { return std::ranges::none_of(log.requests(), is_pending); }));
+  return add_requests(true);
 }
 
 }  // namespace
@@ -503,21 +546,9 @@ Result<Verification> export_requests(const HistoryRange& range, TableSink& sink)
                             &range.directory.decoder()};
   LOCKSTEP_TRY(sink.begin({&table, 1}));
   const Position start = LOCKSTEP_TRY(range.directory.after_batch(range.after.completed_batch()));
-  const auto replayer = LOCKSTEP_TRY(replay_to(range, start));
-  RequestLog log(replayer->execution());
-  const auto is_pending = [](const auto& each) { return each.second.outcome.is_pending(); };
-  const auto add_requests = [&](bool is_end) -> Result<void> {
-    for (const auto& each : log.requests())
-      if (is_end || !is_pending(each)) LOCKSTEP_TRY(add_request(range.directory, each.second, sink));
-    std::erase_if(log.requests(), std::not_fn(is_pending));
-    return {};
-  };
-  const auto expect = [&](const BatchView& batch) { log.expect(batch, range.after.seq + 1, range.last.seq); };
-  LOCKSTEP_TRY(replay_in_groups(*replayer, range.last.batch, expect, [&] { return add_requests(false); }));
-  if (!log.requests().empty())
-    LOCKSTEP_TRY(replayer->run_through(UINT64_MAX, [&] { return std::ranges::none_of(log.requests(), is_pending); }));
-  LOCKSTEP_TRY(add_requests(true));
-  return replayer->verify();
+  return export_replay(range, start, sink, [&](Replayer& replayer, TableSink& rows) {
+    return add_replayed_requests(range, replayer, rows);
+  });
 }
 
 Result<Verification> export_events(const HistoryRange& range, const std::string& stream, TableSink& sink) {
@@ -539,13 +570,11 @@ Result<Verification> export_events(const HistoryRange& range, const std::string&
           StateSelection::parse(range.directory.manifest(), stream.substr(0, stream.size() - each.name.size() - 1));
       if (!actors || actors->type != type.id || !actors->field.empty()) continue;
       LOCKSTEP_TRY(sink.begin({&table, 1}));
-      const auto replayer = LOCKSTEP_TRY(replay_to(range, range.after));
-      {
-        EventExporter events(replayer->execution().host(0), range.directory, sink, type, actors->actor, each);
-        LOCKSTEP_TRY(replayer->run_to(range.last));
-        LOCKSTEP_TRY(std::move(events.status));
-      }
-      return replayer->verify();
+      return export_replay(range, range.after, sink, [&](Replayer& replayer, TableSink& rows) -> Result<void> {
+        EventExporter events(replayer.execution().host(0), range.directory, rows, type, actors->actor, each);
+        LOCKSTEP_TRY(replayer.run_to(range.last));
+        return events.status;
+      });
     }
   }
   return fail(ErrorCode::usage, fmt::format("there is no stream {}; write TYPE.STREAM or TYPE/KEY.STREAM; the streams "

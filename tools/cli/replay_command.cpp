@@ -6,7 +6,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <csignal>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -987,6 +986,10 @@ Result<void> exec_equivalent_command(const nlohmann::json& request) {
   return std::unexpected(own.exec(request.at("command").get<std::vector<std::string>>()));
 }
 
+unsigned char shell_status_of(int status) {
+  return static_cast<unsigned char>(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
+}
+
 /// Calls `answer` in a forked process, and returns its exit status.
 Result<unsigned char> answer_in_child(const std::function<Result<void>()>& answer) {
   const pid_t child = ::fork();
@@ -997,7 +1000,7 @@ Result<unsigned char> answer_in_child(const std::function<Result<void>()>& answe
   }
   int status = 0;
   if (child < 0 || ::waitpid(child, &status, 0) < 0) return system_failure("run", "a forked replay", errno);
-  return static_cast<unsigned char>(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
+  return shell_status_of(status);
 }
 
 /// A fork of the paused replay that stays at the position of the latest request. It keeps the actors that it has loaded
@@ -1007,7 +1010,10 @@ class ForwardReplay {
   ForwardReplay() = default;
   ForwardReplay(const ForwardReplay&) = delete;
   ForwardReplay& operator=(const ForwardReplay&) = delete;
-  ~ForwardReplay() { stop(); }
+  ~ForwardReplay() {
+    socket_ = {};  // This ends the process.
+    if (child_ > 0) ::waitpid(child_, nullptr, 0);
+  }
 
   /// Forks the process. `replay` must have approached the position of the next request.
   Result<void> start(PausedReplay& replay) {
@@ -1031,8 +1037,12 @@ class ForwardReplay {
     unsigned char status = 0;
     const bool is_sent = ::send(socket_.get(), request.data(), request.size(), MSG_NOSIGNAL) > 0;
     if (is_sent && ::recv(socket_.get(), &status, 1, 0) == 1) return status;
-    stop();
-    return std::nullopt;
+    // Repeating a request that has crashed the process would crash it again.
+    socket_ = {};
+    int ended = 0;
+    ::waitpid(std::exchange(child_, 0), &ended, 0);
+    if (ended == 0) return std::nullopt;
+    return shell_status_of(ended);
   }
 
  private:
@@ -1051,13 +1061,6 @@ class ForwardReplay {
       });
       if (!status || ::send(socket_.get(), &*status, 1, MSG_NOSIGNAL) != 1) return;
     }
-  }
-
-  void stop() {
-    if (child_ <= 0) return;
-    ::kill(child_, SIGKILL);
-    ::waitpid(child_, nullptr, 0);
-    child_ = 0;
   }
 
   pid_t child_ = 0;

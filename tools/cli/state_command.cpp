@@ -186,6 +186,8 @@ Result<ExitCode> state_diff(const StateAccess& access, StateOptions& options, Pr
     print_state_diff(options, diff);
   }
   if (diff.verdict == StateDiff::Verdict::incomplete) return ExitCode::incomplete;
+  if (diff.verdict == StateDiff::Verdict::equal && options.data.empty())
+    fmt::print(stderr, "note: this compares digests; to check the files for damage, run `journal verify`\n");
   return diff.verdict == StateDiff::Verdict::equal ? ExitCode::success : ExitCode::different;
 }
 

@@ -262,26 +262,32 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
 Result<void> run_debuggee(const DataDirectory& directory, const Application& application,
                           const OnProgress& on_progress) {
   Control& control = lockstep_gdb_control;
-  ControlUpdater updater(on_progress);
-  updater.pause_for(Event::ready);
+  ControlUpdater(on_progress).pause_for(Event::ready);
   ReplayerOptions options;
   options.unskip = control.unskip;
   options.on_progress = [&](std::uint64_t seq) {
     if (control.id.batch < control.goal_id.batch) on_progress(seq);
   };
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, control.start_batch, options));
-  control.start_batch = replayer->start().batch;
-  replayer->execution().executor(0).observe_deliveries(&updater);
-  replayer->execution().host(0).observe_invocations(&updater);
-  if (control.goal_id.batch > control.start_batch + 1) {
-    LOCKSTEP_TRY(replayer->run_through(control.goal_id.batch - 1));
-    const Verification so_far = LOCKSTEP_TRY(replayer->verify_here());
-    if (so_far.verdict == Verification::Verdict::diverged)
-      fmt::print(stderr, "warning: the replayed state differs from the node's: {}\n", so_far.reason);
-  }
-  LOCKSTEP_TRY(replayer->run_to(directory.last()));
-  updater.pause_for(Event::end);
-  return {};
+  auto opened = LOCKSTEP_TRY(Replayer::open(directory, application, control.start_batch, options));
+  return retry_before_damage(opened, [&](Replayer& replayer) -> Result<void> {
+    if (control.goal == Goal::next && control.id.is_valid()) {  // Return to where an earlier attempt failed.
+      control.goal = Goal::invocation;
+      control.goal_id = control.id;
+    }
+    ControlUpdater updater(on_progress);
+    control.start_batch = replayer.start().batch;
+    replayer.execution().executor(0).observe_deliveries(&updater);
+    replayer.execution().host(0).observe_invocations(&updater);
+    if (control.goal_id.batch > control.start_batch + 1) {
+      LOCKSTEP_TRY(replayer.run_through(control.goal_id.batch - 1));
+      const Verification so_far = LOCKSTEP_TRY(replayer.verify_here());
+      if (so_far.verdict == Verification::Verdict::diverged)
+        fmt::print(stderr, "warning: the replayed state differs from the node's: {}\n", so_far.reason);
+    }
+    LOCKSTEP_TRY(replayer.run_to(directory.last()));
+    updater.pause_for(Event::end);
+    return {};
+  });
 }
 
 void Inspector::serve(std::FILE* replies) {
@@ -407,7 +413,7 @@ Result<Inspector::Json> Inspector::next_change(const Json& request) {
   ReplayerOptions options;
   options.on_progress = on_progress_;
   options.unskip = InvocationId::parse(request.at("unskip").get<std::string>()).value_or(InvocationId{});
-  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory_, application_, from.batch - 1, options));
+  auto opened = LOCKSTEP_TRY(Replayer::open(directory_, application_, from.batch - 1, options));
   bool started = false;
   bool found = false;
   const auto select = [&](const InvocationRecord& record) {
@@ -415,13 +421,13 @@ Result<Inspector::Json> Inspector::next_change(const Json& request) {
     const bool in_range = started && !found && (includes_from || record.id != from);
     return in_range && record.address == path.actor ? RecordDetail::full : RecordDetail::none;
   };
-  const InvocationRecorder recorder(*replayer, select, [&](InvocationRecord&& record) {
+  const auto receive = [&](InvocationRecord&& record) {
     const auto change = std::ranges::find_if(record.changes, [&](const FieldChange& each) {
       return path_contains(path.field, each.path) || path_contains(each.path, path.field);
     });
     if (record.address != path.actor || change == record.changes.end()) return;
     found = true;
-    const auto after = replayer->image(path.actor);
+    const auto after = opened->image(path.actor);
     if (!after) return reply(std::unexpected(after.error()));
     const StateDescriptor& descriptor = *directory_.descriptor_of(path.actor.type);
     const std::string& innermost = path_contains(path.field, change->path) ? change->path : path.field;
@@ -430,8 +436,12 @@ Result<Inspector::Json> Inspector::next_change(const Json& request) {
                {"path", name},
                {"text", actor + (change->path.empty() ? "" : ".") + change->text()},
                {"ranges", after->empty() ? Json::array() : stored_ranges({descriptor, *after}, *after, innermost)}});
-  });
-  LOCKSTEP_TRY(replayer->run_through(directory_.last().batch, [&] { return found; }));
+  };
+  LOCKSTEP_TRY(retry_before_damage(opened, [&](Replayer& replayer) {
+    started = false;
+    const InvocationRecorder recorder(replayer, select, receive);
+    return replayer.run_through(directory_.last().batch, [&] { return found; });
+  }));
   return fail(ErrorCode::usage, fmt::format("{} does not change again before the end of the journal", name));
 }
 

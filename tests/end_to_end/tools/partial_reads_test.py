@@ -63,6 +63,7 @@ class History:
             (("state", "sql", f"select cents from Wallet where actor = {payee}"), 0, after),
             (("replay", "trace", str(self.payment)), 0, after),
             (("replay", "blame", wallet(payer), *later), 0, str(balances[payer] - 4)),
+            (("state", "export", "--requests", *later), 0, str(balances[payer] - 4)),
             (("replay", "profile", *later), 0, "wallets.Pay"),
         ]
 
@@ -113,6 +114,7 @@ def test_a_command_replays_from_before_a_damaged_snapshot(history):
     # This prints the deposit before it meets the damage.
     blame = wallets, "replay", "blame", wallet(payer), "--from", str(history.start + 1), "--ignore-mismatch", "--data"
     assert run_json(*blame, data) == run_json(*blame, history.whole)
+    assert run_json(*blame, data, "--lines") == run_json(*blame, history.whole, "--lines")
     data = history.damaged(history.whole, bystander, "untouched")
     assert (
         run_json(wallets, "state", "show", wallet(bystander) + ".cents", "--data", data)["value"] == balances[bystander]

@@ -43,6 +43,30 @@ class CommittedTexts final : public detail::TextSource {
   std::string& text_;
 };
 
+/// Replaces each long String by its location, so that an unchanged one need not be read. The replacement is longer than
+/// any inline String.
+class TextLocations final : public detail::TextSource {
+ public:
+  explicit TextLocations(const UndoLog& log) : log_(log) {}
+
+  [[nodiscard]] std::string_view read(BlockRef block, std::size_t bytes) const override {
+    log_.for_each([&](const UndoLog::Entry& saved) {
+      if (saved.offset() < block.offset() + bytes && block.offset() < saved.offset() + saved.bytes())
+        has_writes_ = true;
+    });
+    location_[0] = ~block.offset();  // Inverted, because a SortKey must escape each zero byte.
+    location_[1] = ~bytes;
+    return {reinterpret_cast<const char*>(location_), sizeof location_};
+  }
+  /// Returns true if the step may have written to one of the Strings.
+  [[nodiscard]] bool has_writes() const { return has_writes_; }
+
+ private:
+  const UndoLog& log_;
+  mutable std::uint64_t location_[2] = {};
+  mutable bool has_writes_ = false;
+};
+
 }  // namespace
 
 std::string_view IndexEntries::entry_of(const Actor& actor, std::uint32_t index) const {
@@ -69,16 +93,17 @@ void IndexEntries::update(const Actor& actor) {
   if (old_header.invocations == 0) return add(actor);
   for (std::uint32_t index = 0; index < actor.type->indexes.size(); ++index) {
     const detail::SortKeyFunction read = actor.type->indexes[index];
-    read(actor.root(), old.data() + sizeof old_header, CommittedTexts(*actor.arena, old_text_), old_entry_);
-    read(actor.root(), actor.root(), CurrentTexts(*actor.arena), entry_);
-    if (entry_.view() == old_entry_.view()) continue;
-    const Address address = actor.address();
-    old_entry_.append_actor(address);
-    entry_.append_actor(address);
+    const std::byte* const old_root = old.data() + sizeof old_header;
+    const TextLocations locations(actor.arena->undo_log());
+    read(actor.root(), old_root, locations, old_entry_);
+    read(actor.root(), actor.root(), locations, entry_);
+    if (!locations.has_writes() && entry_.view() == old_entry_.view()) continue;
+    read(actor.root(), old_root, CommittedTexts(*actor.arena, old_text_), old_entry_);
+    old_entry_.append_actor(actor.address());
     SortedStrings& entries = indexes_[{actor.type->id, index}];
     const bool was_indexed = entries.erase(old_entry_.view());
     LOCKSTEP_ASSERT(was_indexed, "an index must hold the committed values of each actor");
-    entries.insert(entry_.view());
+    entries.insert(entry_of(actor, index));
   }
 }
 

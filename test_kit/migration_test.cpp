@@ -8,6 +8,8 @@
 #include <fstream>
 #include <random>
 #include <set>
+#include <string>
+#include <type_traits>
 #include <utility>
 
 #include "base/testing/results.hpp"
@@ -396,6 +398,28 @@ TEST_CASE_FIXTURE(LiveUpgrade, "the measurement stops before a converted actor e
   const auto measured = measure_migration(file, next, genesis, 100'000);
   REQUIRE(!measured);
   CHECK(measured.error().code == ErrorCode::full);
+}
+
+template <bool is_indexed>
+struct Note {
+  static constexpr auto name = "note";
+  using Accepts = lockstep::Accepts<Pass>;
+  String text;
+  using Indexes = std::conditional_t<is_indexed, lockstep::Indexes<Index<"text", &Note::text>>, lockstep::Indexes<>>;
+  void on(const Pass& m, Context&) { text = std::string(m.a(), 'x'); }
+};
+
+TEST_CASE_FIXTURE(Saved, "the measurement counts the strings in a new index") {
+  PosixDisk disk;
+  SnapshotReader file = must(SnapshotReader::open(disk, after<Note<false>>(grow, 100'000).snapshot));
+  const auto memory_for = [&](const Application& program) {
+    const Application next = program.as_release(2);
+    Genesis genesis =
+        must(decode_genesis(std::as_bytes(std::span(file.header().genesis, file.header().genesis_bytes))));
+    genesis.application = next.digest();
+    return must(measure_migration(file, next, genesis)).memory_bytes;
+  };
+  CHECK(memory_for(application<Note<true>>()) > memory_for(application<Note<false>>()) + 200'000);
 }
 
 /// Returns a figure of /proc/self/smaps_rollup in MiB.

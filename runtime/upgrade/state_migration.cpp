@@ -366,10 +366,41 @@ Result<void> finish_contents(SnapshotContents& contents, const Application& appl
   return {};
 }
 
+/// The memory that migration_memory_bytes() allows for one actor in one index.
+constexpr std::uint64_t index_entry_bytes = 192;
+
+/// Adds up what the entries of indexes need beyond index_entry_bytes each. Only an image can tell their lengths.
+class LongIndexEntries final : private detail::TextSource {
+ public:
+  void add(const ActorType& type, std::span<const std::byte> image) {
+    constexpr std::uint64_t page_factor = 3;  // Allows for the free space in the pages of an index.
+    if (image.size() < sizeof(ArenaHeader) + type.first_block_bytes()) return;  // Loading the actor will fail.
+    image_ = image;
+    const std::byte* const root = image.data() + sizeof(ArenaHeader) + sizeof(ActorHeader);
+    for (const detail::SortKeyFunction read_fields : type.indexes) {
+      read_fields(root, root, *this, entry_);
+      entry_.append_actor(address_in(image));
+      bytes_ += std::max(page_factor * entry_.view().size(), index_entry_bytes) - index_entry_bytes;
+    }
+  }
+  [[nodiscard]] std::uint64_t extra_bytes() const { return bytes_; }
+
+ private:
+  [[nodiscard]] std::string_view read(BlockRef block, std::size_t bytes) const override {
+    const std::string_view all(reinterpret_cast<const char*>(image_.data()), image_.size());
+    return all.substr(std::min(block.offset(), all.size()), bytes);
+  }
+
+  std::span<const std::byte> image_;
+  detail::SortKey entry_;
+  std::uint64_t bytes_ = 0;
+};
+
 /// Migrates the arenas of a snapshot file one at a time, and updates their entries in `contents`. Returns the plan.
 Result<UpgradePlan> migrate_saved_arenas(SnapshotReader& old, SnapshotContents& contents,
                                          const Application& application, const Genesis& genesis, SnapshotWriter* out,
-                                         const MigrationProgress& progress, std::uint64_t spare_bytes = UINT64_MAX) {
+                                         const MigrationProgress& progress, std::uint64_t spare_bytes = UINT64_MAX,
+                                         LongIndexEntries* long_entries = nullptr) {
   LOCKSTEP_TRY(check_actor_hashes(old.path(), contents));
   const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old.path(), contents, application, genesis));
   ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
@@ -385,6 +416,8 @@ Result<UpgradePlan> migrate_saved_arenas(SnapshotReader& old, SnapshotContents& 
       LOCKSTEP_TRY(old.read_verified_image(*entry, image));
       if (i == 0) LOCKSTEP_TRY(rehash_tables(old.path(), image, shard));
       const auto migrated = LOCKSTEP_TRY(migrator.migrate(*entry, image));
+      const ActorType* const type = application.actor(entry->actor_type);
+      if (long_entries != nullptr && type != nullptr) long_entries->add(*type, migrated);
       if (out == nullptr || migrated.empty()) continue;
       if (i == 0) out->begin_shard(shard.effects, shard.tables_digest);
       out->begin_arena(entry->actor_type, entry->actor_key, migrated.size());
@@ -586,12 +619,13 @@ Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Applicat
 Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Application& application, const Genesis& genesis,
                                             std::uint64_t spare_bytes) {
   SnapshotContents contents = old.contents();
+  LongIndexEntries long_entries;
   const UpgradePlan plan =
-      LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, nullptr, {}, spare_bytes));
+      LOCKSTEP_TRY(migrate_saved_arenas(old, contents, application, genesis, nullptr, {}, spare_bytes, &long_entries));
   const std::uint64_t memory_bytes =
       migration_memory_bytes(old.arenas(), contents.arenas, application, plan.migrated_actors);
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));
-  return MeasuredMigration{contents.header.root, memory_bytes};
+  return MeasuredMigration{contents.header.root, memory_bytes + long_entries.extra_bytes()};
 }
 
 std::uint64_t migration_memory_bytes(std::span<const SnapshotArena> before, std::span<const SnapshotArena> after,
@@ -599,7 +633,6 @@ std::uint64_t migration_memory_bytes(std::span<const SnapshotArena> before, std:
   // An arena has entries in the StateCopy, in its snapshot, in the migration, and in a snapshot file's reader and
   // writer.
   constexpr std::uint64_t entry_bytes = 320;
-  constexpr std::uint64_t index_entry_bytes = 192;
   constexpr std::uint64_t thread_bytes = 4U << 20U;  // For a group of moved images, and a partly used huge page.
   std::vector<std::uint32_t> rebuilt_ids;
   for (const std::string& name : rebuilt_types) rebuilt_ids.push_back(name_id(name));

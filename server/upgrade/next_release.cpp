@@ -148,11 +148,14 @@ Result<Digest> require_memory_for(const PlannedUpgrade& upgrade, const Applicati
   MeasuredMigration measured{{}, migration_memory_bytes(old.arenas(), old.arenas(), application, rebuilt_types)};
   const std::uint64_t largest_bytes = std::ranges::max(old.arenas(), {}, &SnapshotArena::image_bytes).image_bytes;
   const std::uint64_t input_bytes = largest_bytes + 2 * old.header().table_bytes;
+  // The length of an index entry depends on the actor's strings.
+  const bool has_indexes =
+      std::ranges::any_of(application.actors(), [](const ActorType& type) { return !type.indexes.empty(); });
   // If not even the measurement fits, the check below fails with the old sizes.
-  if (!rebuilt_types.empty() && input_bytes + fixed_bytes <= budget.spare_bytes())
+  if ((!rebuilt_types.empty() || has_indexes) && input_bytes + fixed_bytes <= budget.spare_bytes())
     measured = LOCKSTEP_TRY(measure_migration(old, application, upgrade.record.to, budget.spare_bytes() - input_bytes));
   LOCKSTEP_TRY(budget.require(measured.memory_bytes + fixed_bytes, "the upgrade"));
-  return measured.root;
+  return rebuilt_types.empty() ? Digest{} : measured.root;
 }
 
 /// Checks the plan, the release numbers and the memory.

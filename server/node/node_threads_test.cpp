@@ -163,6 +163,7 @@ TEST_CASE("a cancelled startup stops replaying and the next startup succeeds") {
   SystemClock clock;
   NodeConfig config = threaded_config(directory.path());
   config.snapshot_every_bytes = 0;
+  config.snapshot_on_shutdown = false;
   serve(config, clock);
   std::uint64_t asked = 0;
   const auto open = [&](std::uint64_t stop_at) {

@@ -476,11 +476,11 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
     is_unfenced =
         LOCKSTEP_TRY(cluster::complete_unfence(env.disk(), config.data, /*saves_bundle=*/!config.is_simulated));
   }
+  // The cache takes at most half of the memory that the write limit leaves for the kernel.
+  if (!handover.state) env.read_cache->start(std::min<std::uint64_t>(host_limits().memory_bytes / 16, 1U << 30U));
   ReleaseSwitch releases(env.disk(), config, env.application, handover);
   options.is_handover = handover.state.has_value();
   Preflight preflight;
-  // The cache takes at most half of the memory that the write limit leaves for the kernel.
-  if (!options.is_handover) env.read_cache->start(std::min<std::uint64_t>(host_limits().memory_bytes / 16, 1U << 30U));
   Recovered journal = LOCKSTEP_TRY(recover_needed_journal(env, options, releases, preflight));
   derive_sizes(env.config, preflight.genesis, env.application.schema().size());
   log_reply_limit(env.config, preflight.genesis);

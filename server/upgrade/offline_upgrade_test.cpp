@@ -93,7 +93,8 @@ struct StoppedNode {
     if (handover.needed_release != 0) return 0;
     REQUIRE(releases.record_start(start.value(), journal.hard_state));
     const auto directory = DataDirectory::open(on, "data").value();
-    const auto replayer = Replayer::open(directory, program, UINT64_MAX, {.stop_at_mismatch = true}).value();
+    const auto replayer =
+        Replayer::open(directory, program, UINT64_MAX, {.stop_at_mismatch = true, .loads_all_actors = true}).value();
     REQUIRE(replayer->run_to(directory.last()));
     return replayer->state(account).value().value()["fields"]["balance"].as<std::uint64_t>();
   }

@@ -239,15 +239,20 @@ TEST_CASE("a new member gets a snapshot only if the log took long to execute") {
       cluster.clients->run_for(133'000'000);
     }
     require_convergence(members, *cluster.clients);
-    const std::uint32_t added = members.join();
-    members.set_disk(added, SimulatedMembers::Pace::very_slow);
-    const auto changer = members.at(members.leader().value()).node().membership_changer();
-    REQUIRE(changer->post({cluster::MembershipRequest::Kind::add, added + 1, SimulatedMembers::address(added)}));
-    REQUIRE_MESSAGE(members.wait([&] { return members.wants_reopening(added) || is_close(members, added); }),
-                    members.describe());
-    CHECK(members.wants_reopening(added) == is_slow);
-    members.set_disk(added, SimulatedMembers::Pace::normal);
+    const auto add = [&] {
+      const std::uint32_t added = members.join();
+      const auto changer = members.at(members.leader().value()).node().membership_changer();
+      REQUIRE(changer->post({cluster::MembershipRequest::Kind::add, added + 1, SimulatedMembers::address(added)}));
+      return added;
+    };
+    // The leader takes a snapshot for the first learner, although this short log is already on its way there.
+    const std::uint32_t first = add();
+    members.set_disk(first, SimulatedMembers::Pace::slow);
     require_convergence(members, *cluster.clients);
+    CHECK((hard_state_of(members, members.leader().value()).snapshot_index != 0) == is_slow);
+    const std::uint32_t second = add();
+    require_convergence(members, *cluster.clients);
+    CHECK((hard_state_of(members, second).oldest_segment_id != 1) == is_slow);
   }
 }
 

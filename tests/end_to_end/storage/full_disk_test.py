@@ -80,6 +80,16 @@ class Adder:
                 queries += 1
 
 
+def test_node_accepts_writes_after_its_clean_stop_has_used_the_reserve():
+    with small_disk(150) as mount:
+        for round_number in range(4):
+            with serve(kv, mount + "/data", *with_resp, settings={"threads.spin_us": 0}) as node:
+                redis = Redis(node.port("resp"))
+                for i in range(160 if round_number == 0 else 1):
+                    assert redis.ask("SET", i, "x" * 250_000) == "OK"
+                node.stop()
+
+
 def test_node_pauses_and_resumes():
     with small_disk(104) as mount:
         data, filler = mount + "/data", mount + "/filler"

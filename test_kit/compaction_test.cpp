@@ -7,6 +7,7 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "lockstep/actor.hpp"
 #include "lockstep/test_kit.hpp"
@@ -26,7 +27,8 @@ struct Person {
 
 struct Store;
 using Script = std::function<void(Store&, Transaction&)>;
-Script script;
+/// Do::op is an index. TestKit runs each script again when it is destroyed, so scripts refer only to static variables.
+std::vector<Script> scripts;
 
 struct Store {
   static constexpr auto name = "store";
@@ -47,27 +49,29 @@ struct Store {
   Cursor<> cursor;
   std::uint64_t alarms = 0;
 
-  void on(const Do&, Transaction& tx) { script(*this, tx); }
+  void on(const Do& m, Transaction& tx) { scripts[m.op()](*this, tx); }
   void on(const Alarm& m, Context&) { alarms += m.tag(); }
 };
 
 struct Stores : TestKit<Store> {
   Stores() : TestKit({.limits = {.shards = 1, .handler_effects = 10'000}, .check_calls = false}) {}
 
-  void tell(std::uint64_t key) { send<Do>(ref<Store>(key), 0U, 0U, 0U, ""); }
+  void tell(std::uint64_t key) {
+    send<Do>(ref<Store>(key), static_cast<std::uint32_t>(scripts.size() - 1), 0U, 0U, "");
+  }
   void run(Script handler, std::uint64_t key = 0) {
-    script = std::move(handler);
+    scripts.push_back(std::move(handler));
     tell(key);
     expect_no_reply();
   }
   std::uint64_t bytes(std::uint64_t key = 0) {
-    std::uint64_t result = 0;
-    run([&](Store&, Context&) { result = Arena::current().image().size(); }, key);
+    static std::uint64_t result = 0;
+    run([](Store&, Context&) { result = Arena::current().image().size(); }, key);
     return result;
   }
   bool holds(std::string_view text) {
-    bool result = false;
-    run([&](Store&, Context&) {
+    static bool result = false;
+    run([text](Store&, Context&) {
       const auto image = Arena::current().image();
       result = std::string_view(reinterpret_cast<const char*>(image.data()), image.size()).contains(text);
     });
@@ -94,7 +98,7 @@ TEST_CASE("an actor shrinks when it empties any container, one element at a time
       changes = 0;
       for (std::uint32_t first = 0; first != 20'000; first += 1000) {
         const std::uint64_t before = kit.bytes();
-        kit.run([&](Store& store, Context&) {
+        kit.run([step, first](Store& store, Context&) {
           for (std::uint32_t i = first; i != first + 1000; ++i) step(store, i);
         });
         changes += kit.bytes() != before ? 1 : 0;
@@ -118,14 +122,14 @@ TEST_CASE_FIXTURE(Stores, "an actor shrinks when its timers have fired") {
 }
 
 TEST_CASE_FIXTURE(Stores, "replacing the last timer or object of a burst does not keep its slot") {
-  TimerId timers[2000];
-  run([&](Store& store, Context& cx) {
+  static TimerId timers[2000];
+  run([](Store& store, Context& cx) {
     for (TimerId& timer : timers) {
       timer = cx.after<Alarm>(seconds(1), 1U);
       store.pool.insert(0);
     }
   });
-  run([&](Store& store, Context& cx) {
+  run([](Store& store, Context& cx) {
     for (const TimerId timer : timers) cx.cancel(timer);
     store.pool.for_each([&](Handle<std::uint64_t> handle, std::uint64_t) { store.pool.erase(handle); });
     cx.after<Alarm>(seconds(1), 1U);
@@ -136,8 +140,8 @@ TEST_CASE_FIXTURE(Stores, "replacing the last timer or object of a burst does no
 }
 
 TEST_CASE_FIXTURE(Stores, "handles, cursors, timers and reserved capacity survive a compaction") {
-  TimerId timers[100];
-  run([&](Store& store, Context& cx) {
+  static TimerId timers[100];
+  run([](Store& store, Context& cx) {
     store.list.reserve(500);
     for (std::uint32_t i = 0; i != 100; ++i) {
       store.pool.insert(i);
@@ -155,7 +159,7 @@ TEST_CASE_FIXTURE(Stores, "handles, cursors, timers and reserved capacity surviv
   const std::uint64_t before = bytes();
   compact();
   CHECK(bytes() < before / 2);
-  run([&](Store& store, Context& cx) {
+  run([](Store& store, Context& cx) {
     CHECK(store.list.capacity() == 500);
     std::uint64_t sum = 0;
     store.queue.sweep(store.cursor, 100, [&](std::uint64_t value) { sum += value; });
@@ -174,11 +178,11 @@ TEST_CASE_FIXTURE(Stores, "handles, cursors, timers and reserved capacity surviv
 }
 
 TEST_CASE_FIXTURE(Stores, "a compaction removes erased keys and dropped events") {
-  constexpr std::uint16_t count = 3000;  // The trees have three levels.
-  const auto name_of = [](std::uint16_t i) {
+  static constexpr std::uint16_t count = 3000;  // The trees have three levels.
+  static const auto name_of = [](std::uint16_t i) {
     return std::to_string(10'000 + i) + (i % 2 == 0 ? " is erased" : " is kept");
   };
-  run([&](Store& store, Context& cx) {
+  run([](Store& store, Context& cx) {
     for (std::uint16_t i = 0; i != count; ++i) {
       store.names.insert(name_of(i));
       store.people.insert({1, i, 40, String(name_of(i))});
@@ -196,7 +200,7 @@ TEST_CASE_FIXTURE(Stores, "a compaction removes erased keys and dropped events")
   for (const char* text : {"is erased", "is dropped"}) CHECK_FALSE(holds(text));
   CHECK((events(ref<Store>(0), "feed").back().message == event.message));
   CHECK(events(ref<Store>(0), "feed", event.position).empty());
-  run([&](Store& store, Context&) {
+  run([](Store& store, Context&) {
     std::size_t erased = 0;
     for (std::uint16_t i = 0; i != count; ++i) erased += store.names.erase(name_of(i)) + store.people.erase({1, i});
     CHECK(erased == count);
@@ -209,18 +213,18 @@ TEST_CASE_FIXTURE(Stores, "a large actor is compacted only if a handler asks and
     store.dropped.reserve(24U << 20U);
   });
   run([](Store& store, Context&) { store.dropped.clear(); });
-  script = [](Store&, Context& cx) {
+  scripts.emplace_back([](Store&, Context& cx) {
     cx.compact();
     throw std::runtime_error("injected failure");
-  };
+  });
   tell(0);
   expect_trap(TrapKind::exception);
   run([](Store& store, Context&) { store.list.push_back(1); });
   CHECK(bytes() > (34U << 20U));
   run(
-      [](Store&, Transaction& tx) {
+      [self = static_cast<std::uint32_t>(scripts.size())](Store&, Transaction& tx) {
         if (tx.self().key == 0) return tx.compact();
-        static_cast<void>(tx.invoke<Do>(ref<Store>(0), 0U, 0U, 0U, ""));
+        static_cast<void>(tx.invoke<Do>(ref<Store>(0), self, 0U, 0U, ""));
       },
       1);
   CHECK(bytes() < (11U << 20U));
@@ -238,7 +242,7 @@ TEST_CASE_FIXTURE(Stores, "an actor that exceeds the budget of its batch is comp
         key);
   }
   const Script erase_one = [](Store& store, Context&) { store.map.erase(store.map.begin()); };
-  script = erase_one;
+  scripts.push_back(erase_one);
   together([&] {
     tell(1);
     tell(0);
@@ -252,12 +256,12 @@ TEST_CASE_FIXTURE(Stores, "an actor that exceeds the budget of its batch is comp
 }
 
 TEST_CASE_FIXTURE(Stores, "a compaction does not hide corrupt memory") {
-  const std::uint64_t* element = nullptr;
+  static const std::uint64_t* element = nullptr;
   run([](Store& store, Context&) {
     for (std::uint64_t i = 0; i != 100; ++i) store.list.push_back(i);
   });
   const std::uint64_t before = bytes();
-  run([&](Store& store, Context&) { element = &store.list.peek(50); });
+  run([](Store& store, Context&) { element = &store.list.peek(50); });
   *const_cast<std::uint64_t*>(element) ^= 1;
   compact();
   REQUIRE(bytes() == before);

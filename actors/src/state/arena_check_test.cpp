@@ -133,9 +133,13 @@ TEST_CASE("a compacted arena has no defect, and behaves like one that was never 
     for (const std::uint64_t percent_added : {90U, 40U, 70U, 0U, 60U, 30U}) {
       INFO("seed ", seed, ", with ", percent_added, "% additions");
       plain = run(plain, 100 * seed + percent_added, 400, percent_added);
-      copy = compacted(run(copy, 100 * seed + percent_added, 400, percent_added));
+      const Image before = run(copy, 100 * seed + percent_added, 400, percent_added);
+      copy = compacted(before);
       REQUIRE(defect_of(copy) == "");
-      REQUIRE(StateView(state, copy).json() == StateView(state, plain).json());
+      REQUIRE((StateView(state, copy).json() == StateView(state, before).json()));
+      // A stream that gets a new buffer wraps at another event, and so can drop an old one at another time.
+      for (const char* field : {"numbers", "names", "queue", "pool", "map", "words", "table", "rows"})
+        REQUIRE((StateView(state, copy)[field].json() == StateView(state, plain)[field].json()));
       CHECK(copy.size() < plain.size());
       CHECK((compacted(copy) == copy));
     }

@@ -32,7 +32,7 @@ def test_deleted_keys_leave_the_snapshot_and_the_history_still_replays():
     blamed = run_json(kv, "replay", "blame", "kv.Database/0.entries[counter].value", "--data", "data")["invocations"]
     assert [len(each["changes"]) for each in blamed] == [1] * len(groups)
     counts = journal_records(kv, "data", "--type", "IncrBy")
-    trace = run(kv, "replay", "trace", f"{counts[0]['seq']}..{counts[-1]['seq']}", "--data", "data")
+    trace = run(kv, "replay", "trace", f"{counts[0]['seq']}..{counts[-1]['seq'] + 1}", "--data", "data")
     assert all(f'"{count}" -> "{count + 1}"' in trace for count in range(1, len(groups)))
 
 

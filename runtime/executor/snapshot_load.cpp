@@ -49,7 +49,7 @@ Result<void> load_shards(const SnapshotReader& snapshot, std::span<const std::un
 
 /// Loads an in-memory snapshot without copying its arenas.
 Result<void> take_arenas(SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors) {
-  constexpr std::size_t lookahead = 2;
+  constexpr std::size_t lookahead = 4;
   std::uint64_t total_bytes = 0;
   for (const SnapshotArena& arena : snapshot.arenas()) total_bytes += arena.image_bytes;
   SharedBuffers buffers(*snapshot.memory(), total_bytes);
@@ -57,8 +57,12 @@ Result<void> take_arenas(SnapshotReader& snapshot, std::span<const std::unique_p
                         std::span<const SnapshotArena> actors) -> Result<void> {
     LOCKSTEP_TRY(read_tables(snapshot, shard, tables, executors));
     for (std::size_t i = 0; i < actors.size(); ++i) {
-      if (i + lookahead < actors.size())
-        buffers.prefetch(actors[i + lookahead].offset, actors[i + lookahead].image_bytes);
+      if (i + lookahead < actors.size()) {
+        const SnapshotArena& later = actors[i + lookahead];
+        buffers.prefetch(later.offset, later.image_bytes);
+        const ShardMemory& memory = host.shard(shard).memory;
+        memory.prefetch_slot(memory.prefetch_bucket({later.actor_type, 0, later.actor_key}));
+      }
       const SnapshotArena& arena = actors[i];
       LOCKSTEP_TRY(host.restore_actor(shard, {arena.actor_type, 0, arena.actor_key}, arena.image_bytes,
                                       buffers.take(arena.offset, arena.image_bytes)));

@@ -47,7 +47,15 @@ bool has_valid_entries(const MemorySnapshot::View& view) {
 }  // namespace
 
 SnapshotContents MemorySnapshot::View::contents() const {
-  return {header, {manifest.begin(), manifest.end()}, {shards.begin(), shards.end()}, {arenas.begin(), arenas.end()}};
+  SnapshotContents copy{header, {manifest.begin(), manifest.end()}, {shards.begin(), shards.end()}};
+  copy.arenas.reserve(arenas.size());
+  if (arenas.size_bytes() >= GrowingBuffer::min_huge_bytes) {  // Saves most page faults of the copy, during the pause.
+    auto* const start = reinterpret_cast<std::byte*>(copy.arenas.data());
+    ::madvise(start - reinterpret_cast<std::uintptr_t>(start) % SharedMemory::host_page_bytes(), arenas.size_bytes(),
+              MADV_HUGEPAGE);
+  }
+  copy.arenas.assign(arenas.begin(), arenas.end());
+  return copy;
 }
 
 std::uint64_t MemorySnapshot::padded_bytes(std::uint64_t image_bytes) {

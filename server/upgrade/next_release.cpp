@@ -118,10 +118,11 @@ Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig c
   auto [record, plan] = LOCKSTEP_TRY(describe_upgrade(application, config, task, view.header, view.manifest));
   std::uint64_t copied_bytes = view.pending.empty() ? image_bytes_of(view.arenas) : 0;
   for (const PendingArena& pending : view.pending) copied_bytes += view.arenas[pending.index].image_bytes;
-  view.memory.reset();
+  const Digest old_root = view.header.root;
+  view = {};
   record.new_root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, task, record.to));
   if (task.is_final()) {
-    record.old_root = view.header.root;
+    record.old_root = old_root;
     return UpgradeMessage{{.step = UpgradeStep::migrated}, record};
   }
   if (plan.migrated_actors.empty()) record.new_root = {};

@@ -268,7 +268,7 @@ TEST_CASE("an upgrade message of an unknown version or step is rejected") {
   CHECK(read(1, 8));
   CHECK_FALSE(read(2, 1));
   CHECK_FALSE(read(1, 0));
-  CHECK_FALSE(read(1, 9));
+  CHECK_FALSE(read(1, 11));
 }
 
 TEST_CASE("the entry kind is derived from the batch's records") {

@@ -42,12 +42,17 @@ class Cgroup:
 
 
 @pytest.fixture
+def faulty_hook(work):
+    """Makes the migration read the file `hook` for each account. List this fixture before `cluster`."""
+    os.environ["LEDGER_HOOK"] = f"{work}/hook"
+
+
+@pytest.fixture
 def cluster(work, new_cluster):
     """Three members of release 2 with 400 MiB each. Release 3 is installed."""
     cgroups = [Cgroup() for _ in range(3)]
     os.mkdir("releases")
     shutil.copy(ledgers[2], "releases")
-    os.environ["LEDGER_HOOK"] = f"{work}/hook"
     settings = {"node.releases": f"{work}/releases", "http.listen": "127.0.0.1:0"}
     with new_cluster(ledgers[1], settings, resp=True, start=False) as members:
         members.cgroups = cgroups
@@ -155,7 +160,7 @@ def test_neither_a_dry_run_nor_growing_state_kills_a_member(cluster):
     cluster.check_running()
 
 
-def test_a_greedy_migration_ends_alone(cluster):
+def test_a_greedy_migration_ends_alone(faulty_hook, cluster):
     assert Redis(cluster.nodes[cluster.leader()].port("resp")).ask("DEPOSIT", 1, 5) == 5
     Path("hook").write_text("greedy")
     fails(5, ["the trial migration failed"], *dry_run(cluster))

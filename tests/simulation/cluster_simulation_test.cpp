@@ -294,11 +294,11 @@ TEST_CASE("members converge after repairing a journal under random faults") {
 }
 
 TEST_CASE("a member restarts after a repair has fetched batches of a later term than it knew") {
-  require_scenario(12, [](std::uint64_t seed) { return events_with_maintenance(seed).repairs_with_later_batches > 0; });
+  require_scenario(23, [](std::uint64_t seed) { return events_with_maintenance(seed).repairs_with_later_batches > 0; });
 }
 
 TEST_CASE("a member restarts after a repair has fetched a snapshot of a later term than it knew") {
-  require_scenario(67,
+  require_scenario(90,
                    [](std::uint64_t seed) { return events_with_maintenance(seed).repairs_with_later_snapshot > 0; });
 }
 

@@ -80,9 +80,8 @@ void LazySnapshot::load_entry(std::size_t entry) {
   const detail::SavedErrno saved;
   InvocationObserver* const observer = place_of(entry).host.invocation_observer();
   if (observer != nullptr) observer->before_load();
-  const auto loaded = read_into_host(entry);
+  if (const auto loaded = read_into_host(entry); !loaded) halt(loaded.error());
   if (observer != nullptr) observer->after_load();
-  if (!loaded) halt(loaded.error());
 }
 
 Result<void> LazySnapshot::read_into_host(std::size_t entry) {

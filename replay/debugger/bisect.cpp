@@ -282,11 +282,20 @@ class Bisector {
     return {};
   }
 
+  /// Loads the actors that the nodes used in `batch`. A StoreFinder would single-step a load inside a handler.
+  void load_actors_of(std::uint64_t batch) {
+    ActorHost& host = replayer_->execution().host(0);
+    for (std::size_t side = 0; side < 2; ++side)
+      for (const EvidenceRecord& record : evidence(side).records())
+        if (record.batch() == batch) static_cast<void>(host.find(address_of(record)));
+  }
+
   /// Replays through `batch`, and finds the source lines of the differences. `is_wanted` is called before the first
   /// handler of each actor in a delivery, until it returns true. Returns StoreFinder::last_writer(). See
   /// store_watch.hpp for the side effects on the process.
   Result<InvocationId> find_stores(std::uint64_t batch, const std::function<bool(const Invocation&)>& is_wanted) {
     LOCKSTEP_TRY(replayer_->run_through(batch - 1));
+    load_actors_of(batch);
     bool has_chosen = false;
     const StoreFinder finder(replayer_->execution().host(0), [&](const Invocation& invocation) {
       std::vector<StoreFinder::Range> ranges;

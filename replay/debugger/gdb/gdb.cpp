@@ -145,9 +145,11 @@ namespace {
 /// call lets gdb's pretty-printers work at the user's own breakpoints. Pauses only at the call that gdb asked for.
 class ControlUpdater final : public DeliveryObserver, public InvocationObserver {
  public:
-  explicit ControlUpdater(const OnProgress& on_progress) : on_progress_(on_progress) {}
+  explicit ControlUpdater(const OnProgress& on_progress, const Replayer* replayer = nullptr)
+      : on_progress_(on_progress), replayer_(replayer) {}
 
   void pause_for(Event event) {
+    if (has_met_damage_) return;
     if (event != Event::ready) on_progress_(std::nullopt);
     control_.event = event;
     lockstep_gdb_pause();
@@ -187,6 +189,14 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
     control_.previous = latest_;
     control_.piece_count = 0;
     arena_ = nullptr;
+  }
+
+  void after_load() override {
+    has_met_damage_ = replayer_->has_damaged_actor();
+    if (has_met_damage_ && at_goal_ && !running_.empty())
+      fmt::print(stderr,
+                 "warning: this handler needs an actor that is damaged in the snapshot, so it now fails only "
+                 "in this replay; use `continue`\n");
   }
 
   void on_write_event(const Arena& arena, WriteEvent, std::uint64_t, std::uint64_t) override {
@@ -248,6 +258,8 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
   }
 
   const OnProgress& on_progress_;
+  const Replayer* replayer_;  // Null until the replay is open.
+  bool has_met_damage_ = false;
   Control& control_ = lockstep_gdb_control;
   const Arena* arena_ = nullptr;
   std::uint64_t published_bytes_ = 0;
@@ -274,7 +286,7 @@ Result<void> run_debuggee(const DataDirectory& directory, const Application& app
       control.goal = Goal::invocation;
       control.goal_id = control.id;
     }
-    ControlUpdater updater(on_progress);
+    ControlUpdater updater(on_progress, &replayer);
     control.start_batch = replayer.start().batch;
     replayer.execution().executor(0).observe_deliveries(&updater);
     replayer.execution().host(0).observe_invocations(&updater);

@@ -2,14 +2,16 @@
 """Scripted runs of `replay gdb`, with unoptimised and optimised handlers."""
 
 import re
+import shutil
 import subprocess
+from pathlib import Path
 from signal import SIGSEGV
 
 import pytest
 
 from node import Redis, run
 from programs import inspected as builds, poison, root
-from support import fails, serve, with_resp
+from support import fails, flip_bit, serve, with_resp
 
 source = (root / "tests/programs/inspected/inspected.cpp").read_text()
 long_key = "longer than twelve bytes"
@@ -123,3 +125,14 @@ def test_report_errors(work, data):
     fails(4, ["adder"], poison, *command)
     run("strip", "--strip-debug", "-o", stripped, builds[0])
     fails(5, ["no debug information"], stripped, *command)
+
+
+def test_a_damaged_snapshot_is_avoided(data):
+    snapshot = min(Path(shutil.copytree(data, "damaged")).glob("snap-*.snp"))
+    flip_bit(snapshot, snapshot.read_bytes().index(long_key.encode()))
+    check(
+        builds[0],
+        ["--data", "damaged", "--at", "end"],
+        f"skipped: ...{snapshot.name}...inspected.Erase",
+        ("print values", f'["{long_key}"] = 1'),
+    )

@@ -62,7 +62,17 @@ Result<void> StoredActors::build_buckets() {
   if (count > INT32_MAX)
     return fail(ErrorCode::incompatible, reader_.path() + ": has too many actors for this command");
   buckets_.resize(2 * count);
+  const auto home_of = [this](std::size_t entry) -> const std::uint32_t& {
+    const SnapshotArena& arena = reader_.arenas()[entry];
+    return buckets_[hash_(arena.actor_key, arena.actor_type) * buckets_.size() >> 32U];
+  };
   for (std::uint32_t entry = 0; entry < count; ++entry) {
+    // Prefetch the bucket of a later entry, and then the entry that it would be compared with.
+    if (constexpr std::size_t distance = 8; entry + 2 * distance < count) {
+      __builtin_prefetch(&home_of(entry + 2 * distance));
+      if (const std::uint32_t held = home_of(entry + distance); held != 0)
+        __builtin_prefetch(&reader_.arenas()[held - 1]);
+    }
     const Address actor = address_of(entry);
     if (actor.type == 0) continue;
     if (!actor.string_key.empty() && Address::of(actor.type, actor.string_key) != actor)

@@ -237,7 +237,7 @@ CASES = {
     "actor_index_field": (
         "a field in an actor's Indexes must be an integer",
         actor(
-            f'{NAME} {ACCEPTS} {HANDLER} «Vector<int>|String» best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;'
+            f'{NAME} {ACCEPTS} {HANDLER} «Array<int, 2>|String» best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;'
         ),
     ),
     "unknown_actor_index": (

@@ -20,6 +20,7 @@ constexpr std::size_t max_jobs = 16;
 constexpr std::ptrdiff_t max_running_replays = 2;
 constexpr std::ptrdiff_t max_running_others = 4;
 constexpr std::uint64_t max_job_output_bytes = 8 << 20;
+constexpr std::uint64_t fastest_growth_bytes_per_ms = 8 << 20;
 constexpr auto job_poll_timeout = 10s;
 constexpr auto idle_command_timeout = 120s;
 /// Time that a cancelled request to the `paused-replay` process gets to finish. Killing that process at once would
@@ -137,7 +138,8 @@ void Jobs::advance(Job& job, Time now) {
 /// Kills a child process if the children together use more than half of the memory available to them. In a container,
 /// exceeding the memory limit could kill all processes, including the node.
 void Jobs::enforce_memory_limit() {
-  if (jobs_.empty() && !idle_) return;
+  const Time now = std::chrono::steady_clock::now();
+  if ((jobs_.empty() && !idle_) || now < next_memory_check_) return;
   std::uint64_t total_bytes = idle_ ? idle_->memory_bytes() : 0, largest_bytes = 0;
   Job* largest = nullptr;
   for (Job& job : jobs_) {
@@ -149,7 +151,12 @@ void Jobs::enforce_memory_limit() {
   }
   const std::uint64_t limit_bytes =
       std::min(MemoryBudget{read_memory_use()}.spare_bytes() + total_bytes, host_limits().memory_bytes) / 2;
-  if (total_bytes <= limit_bytes) return;
+  if (total_bytes <= limit_bytes) {
+    // A check opens many files, so skip those at which the children cannot have reached the limit.
+    const std::uint64_t safe_ms = (limit_bytes - total_bytes) / fastest_growth_bytes_per_ms;
+    next_memory_check_ = now + std::chrono::milliseconds(std::min<std::uint64_t>(safe_ms, 500));
+    return;
+  }
   if (idle_) return ended_.push_back(std::move(idle_));
   abort(*largest, fmt::format("the replay needs more than the {} MiB that this host can spare; copy the data with "
                               "`journal cut`, and run `ui` on a larger machine",

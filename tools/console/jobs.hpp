@@ -71,6 +71,7 @@ class Jobs {
   std::list<Job> jobs_;                   // Oldest first.
   std::unique_ptr<CommandProcess> idle_;  // The `paused-replay` process, kept for reuse while no job uses it.
   Time idle_expiry_;
+  Time next_memory_check_;
   std::vector<std::unique_ptr<CommandProcess>> ended_;  // Destroyed outside the lock, as the destructor blocks.
   bool is_suspended_ = false;
   bool is_stopping_ = false;

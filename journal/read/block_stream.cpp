@@ -148,6 +148,7 @@ std::span<const std::byte> BlockStream::window(std::uint64_t offset, std::size_t
   const bool held = offset >= buffered_from_ && offset + bytes <= buffered_from_ + buffered_bytes_;
   if (!held) {
     ahead = std::min<std::uint64_t>(ahead, offset);  // Many callers need only the first block.
+    ahead = std::min(ahead, read_ahead_bytes - std::min(bytes, read_ahead_bytes));  // The buffer need not grow for it.
     const std::uint64_t rest = file_bytes() > offset ? file_bytes() - offset : 0;
     refill(offset, round_up_to_block(std::max<std::size_t>(bytes, std::min<std::uint64_t>(bytes + ahead, rest))));
   }
@@ -160,7 +161,9 @@ void BlockStream::refill(std::uint64_t offset, std::size_t needed) {
   if (offset >= buffered_from_ && offset < buffered_from_ + buffered_bytes_)
     kept = static_cast<std::size_t>(buffered_from_ + buffered_bytes_ - offset);
   if (buffer_.size() < needed) {
-    AlignedBuffer grown(needed);
+    // The read-ahead grows in many steps, and each new buffer is filled with zeros.
+    const std::uint64_t least = offset == 0 ? 0 : std::min<std::uint64_t>(read_ahead_bytes, file_bytes());
+    AlignedBuffer grown(std::max<std::size_t>(needed, least));
     if (kept > 0) std::memcpy(grown.data(), buffer_.data() + (offset - buffered_from_), kept);
     buffer_ = std::move(grown);
   } else if (kept > 0) {

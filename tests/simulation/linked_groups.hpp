@@ -548,10 +548,11 @@ class LinkedGroups {
       // This replay loads each actor from the snapshot when it first needs it.
       const std::uint64_t start = std::max(replayer->start().batch, directory.snapshots().front().batch);
       const auto lazy = must(Replayer::open(directory, current, start, {.stop_at_mismatch = true}));
+      const bool is_lazy = lazy->execution().host(0).loader() != nullptr;
       REQUIRE(lazy->run_through(UINT64_MAX));
       CHECK(lazy->hashes() == replayer->hashes());
       totals["lazily_loaded_actors"] +=
-          lazy->start().batch != 0 ? static_cast<std::int64_t>(lazy->execution().host(0).actor_count()) : 0;
+          is_lazy ? static_cast<std::int64_t>(lazy->execution().host(0).actor_count()) : 0;
     }
     for (std::uint64_t key = 0; key != offices; ++key) {
       const Actor* const office = replayer->execution().host(0).find(ref<Office>(key).address());

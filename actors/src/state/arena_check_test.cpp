@@ -141,7 +141,9 @@ TEST_CASE("a compacted arena has no defect, and behaves like one that was never 
       for (const char* field : {"numbers", "names", "queue", "pool", "map", "words", "table", "rows"})
         REQUIRE((StateView(state, copy)[field].json() == StateView(state, plain)[field].json()));
       CHECK(copy.size() < plain.size());
-      CHECK(compacted(copy).size() == copy.size());
+      const Image again = compacted(copy);
+      CHECK(again.size() == copy.size());
+      CHECK((StateView(state, again).json() == StateView(state, copy).json()));
     }
   }
 }

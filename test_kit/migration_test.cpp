@@ -414,8 +414,7 @@ TEST_CASE_FIXTURE(Saved, "the measurement counts the strings in a new index") {
   SnapshotReader file = must(SnapshotReader::open(disk, after<Note<false>>(grow, 100'000).snapshot));
   const auto memory_for = [&](const Application& program) {
     const Application next = program.as_release(2);
-    Genesis genesis =
-        must(decode_genesis(std::as_bytes(std::span(file.header().genesis, file.header().genesis_bytes))));
+    Genesis genesis = must(decode_genesis(encoded_genesis_of(file.header())));
     genesis.application = next.digest();
     return must(measure_migration(file, next, genesis)).memory_bytes;
   };

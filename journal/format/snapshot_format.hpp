@@ -27,6 +27,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -184,6 +185,11 @@ template <class Entry>
 [[nodiscard]] inline std::uint64_t table_bytes_of(const SnapshotHeader& header) {
   return header.shard_count * sizeof(SnapshotShard) + header.arena_count * sizeof(SnapshotArena) +
          header.hole_count * sizeof(SnapshotHole) + header.wakeup_count * sizeof(SnapshotWakeup) + header.key_bytes;
+}
+
+/// `header.genesis_bytes` must have been validated.
+[[nodiscard]] inline std::span<const std::byte> encoded_genesis_of(const SnapshotHeader& header) {
+  return std::as_bytes(std::span(header.genesis)).first(header.genesis_bytes);
 }
 
 [[nodiscard]] inline JournalPosition position_of(const SnapshotHeader& header) {

@@ -36,9 +36,7 @@ struct SnapshotSummary {
   Digest digest;  ///< See SnapshotReader::digest().
   std::vector<std::byte> manifest;
 
-  [[nodiscard]] std::span<const std::byte> genesis() const {
-    return std::as_bytes(std::span(header.genesis)).first(header.genesis_bytes);
-  }
+  [[nodiscard]] std::span<const std::byte> genesis() const { return encoded_genesis_of(header); }
 };
 
 /// Reads and validates only the header, footer and manifest.
@@ -56,9 +54,7 @@ class SnapshotReader {
   [[nodiscard]] const SnapshotHeader& header() const { return header_; }
   /// Returns the footer checksum, which identifies the snapshot's contents.
   [[nodiscard]] const Digest& digest() const { return digest_; }
-  [[nodiscard]] std::span<const std::byte> genesis() const {
-    return std::as_bytes(std::span(header_.genesis)).first(header_.genesis_bytes);
-  }
+  [[nodiscard]] std::span<const std::byte> genesis() const { return encoded_genesis_of(header_); }
   /// Returns the encoded description of the actor and message types of the program that wrote the snapshot.
   [[nodiscard]] std::span<const std::byte> manifest() const { return manifest_; }
   [[nodiscard]] const std::vector<SnapshotShard>& shards() const { return shards_; }

@@ -131,8 +131,7 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header, std::span<const std::by
   std::vector<Digest> effects;
   effects.reserve(shards_.size());
   for (const SnapshotShard& shard : shards_) effects.push_back(shard.effects);
-  const Digest root =
-      state_root(xxh3_128(std::as_bytes(std::span(header.genesis)).first(header.genesis_bytes)), state_.shards());
+  const Digest root = state_root(xxh3_128(encoded_genesis_of(header)), state_.shards());
   if (root != header.root || effects_root(effects) != header.effects)
     return fail(ErrorCode::diverged,
                 fmt::format("the snapshot of batch {} has state hash {} and output hash {}, but executing that batch "

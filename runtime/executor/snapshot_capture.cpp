@@ -84,7 +84,7 @@ void SnapshotCapture::stop_capture() {
   step_ = Step::end;
 }
 
-/// Returns the time since the previous call, and updates owed_ns_. That wait is a time and not an amount of data, so
+/// Returns the time since the previous call, and updates owed_ns_. The debt is a time and not an amount of data, so
 /// that a stalled snapshot cannot stop the executor.
 std::int64_t SnapshotCapture::measure_poll(const Executor& executor, std::int64_t now_ns) {
   constexpr std::int64_t drain_ns = 16'000'000;  // A paced SnapshotAgent empties the ring in this time.

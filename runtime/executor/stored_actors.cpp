@@ -64,7 +64,7 @@ Result<void> StoredActors::build_buckets() {
   buckets_.resize(2 * count);
   const auto home_of = [this](std::size_t entry) -> const std::uint32_t& {
     const SnapshotArena& arena = reader_.arenas()[entry];
-    return buckets_[hash_(arena.actor_key, arena.actor_type) * buckets_.size() >> 32U];
+    return buckets_[home_bucket(arena.actor_key, arena.actor_type)];
   };
   for (std::uint32_t entry = 0; entry < count; ++entry) {
     // Prefetch the bucket of a later entry, and then the entry that it would be compared with.
@@ -92,9 +92,13 @@ Address StoredActors::address_of(std::size_t entry) const {
   return {arena.actor_type, 0, arena.actor_key, StringKey::of({stored + 1, static_cast<std::uint8_t>(stored[0])})};
 }
 
+std::size_t StoredActors::home_bucket(std::uint64_t key, std::uint32_t type) const {
+  return hash_(key, type) * buckets_.size() >> 32U;
+}
+
 /// Returns the bucket that holds `actor`, or the empty one that would.
 std::size_t StoredActors::bucket_of(const Address& actor) const {
-  std::size_t bucket = hash_(actor.key, actor.type) * buckets_.size() >> 32U;
+  std::size_t bucket = home_bucket(actor.key, actor.type);
   while (buckets_[bucket] != 0 && address_of(buckets_[bucket] - 1) != actor) bucket = (bucket + 1) % buckets_.size();
   return bucket;
 }

@@ -51,6 +51,7 @@ class StoredActors {
   [[nodiscard]] Result<void> build_buckets();
   [[nodiscard]] const std::string& keys() const { return keys_of_images_.empty() ? reader_.keys() : keys_of_images_; }
   [[nodiscard]] Address address_of(std::size_t entry) const;
+  [[nodiscard]] std::size_t home_bucket(std::uint64_t key, std::uint32_t type) const;
   [[nodiscard]] std::size_t bucket_of(const Address& actor) const;
   [[nodiscard]] std::unexpected<Error> corrupt(const Address& actor, const char* defect) const;
 

@@ -85,7 +85,7 @@ Result<void> StateCopy::update(SnapshotReader& file) {
 
 Result<void> StateCopy::update(Execution& execution, const SnapshotHeader& header,
                                std::span<const std::byte> manifest) {
-  const Genesis genesis = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(header.genesis, header.genesis_bytes))));
+  const Genesis genesis = LOCKSTEP_TRY(decode_genesis(encoded_genesis_of(header)));
   std::vector<std::vector<SavedTables>> saved;
   for (std::uint32_t i = 0; i < execution.executors(); ++i) saved.push_back(save_tables(execution.executor(i)));
   std::vector<ShardSource> sources;
@@ -126,7 +126,7 @@ Result<void> StateCopy::update_shards(SnapshotHeader header, std::span<const std
   Update done;
   for (std::size_t i = 0; i < sources.size(); ++i) LOCKSTEP_TRY(update_shard(shards_[i], sources[i], done));
   copied_actors_ = done.pending.size() - sources.size();
-  const Digest genesis = xxh3_128(std::as_bytes(std::span(header.genesis, header.genesis_bytes)));
+  const Digest genesis = xxh3_128(encoded_genesis_of(header));
   if (state_root(genesis, done.shard_digests) != header.root)
     return fail(ErrorCode::corrupt, "cannot copy the state: the hashes of the actors do not match the state hash");
 

@@ -310,7 +310,7 @@ Digest root_of_contents(const SnapshotContents& contents) {
     for (std::uint64_t i = 0; i < shard.arenas; ++i, ++arena)
       if (arena->actor_type != 0) sum += shard_term(i - 1, arena->digest);
   }
-  return state_root(xxh3_128(std::as_bytes(std::span(contents.header.genesis, contents.header.genesis_bytes))), shards);
+  return state_root(xxh3_128(encoded_genesis_of(contents.header)), shards);
 }
 
 Result<void> check_actor_hashes(const std::string& path, const SnapshotContents& contents) {
@@ -323,8 +323,7 @@ Result<CheckedMigration> check_migration(const std::string& path, const Snapshot
   LOCKSTEP_ASSERT(genesis.application == application.digest(), "the new genesis must name the new application");
   auto old = Manifest::decode(contents.manifest);
   if (!old) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, old.error()));
-  const Genesis old_genesis =
-      LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(contents.header.genesis, contents.header.genesis_bytes))));
+  const Genesis old_genesis = LOCKSTEP_TRY(decode_genesis(encoded_genesis_of(contents.header)));
   LOCKSTEP_ASSERT(genesis.hash_secret == old_genesis.hash_secret, "an upgrade must keep the hash secret");
   UpgradePlan plan = plan_upgrade(*old, old_genesis, application, genesis, old_genesis.history);
   if (plan.is_compatible()) return CheckedMigration{std::move(*old), std::move(plan)};

@@ -40,7 +40,7 @@ Result<PlannedUpgrade> describe_upgrade(const Application& application, const No
                                         std::span<const std::byte> old_manifest) {
   const std::uint64_t frozen_batch = task.is_final() ? header.index : 0;
   UpgradeRecord record{.new_build = own_build_bytes()};
-  record.from = LOCKSTEP_TRY(decode_genesis(std::as_bytes(std::span(header.genesis, header.genesis_bytes))));
+  record.from = LOCKSTEP_TRY(decode_genesis(encoded_genesis_of(header)));
   record.to = LOCKSTEP_TRY(next_release(record.from, limits_for_upgrade(config, record.from), application.digest(),
                                         application.release(), frozen_batch));
   LOCKSTEP_TRY(check_genesis(config, record.to));

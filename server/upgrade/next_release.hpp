@@ -36,7 +36,7 @@ struct MigrationTask {
 };
 
 /// Runs a task and returns the result to report to the leader. `application` and `config` are those of the next
-/// release. Only a final task, and one that converts actors, reports the new state's hash. Blocking; writes no file.
+/// release. A task reports the new state's hash if it is final or converts actors. Blocking; writes no file.
 [[nodiscard]] Result<UpgradeMessage> run_migration_task(const Application& application, const NodeConfig& config,
                                                         Disk& disk, Clock& clock, const MigrationTask& task);
 

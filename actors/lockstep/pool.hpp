@@ -75,6 +75,7 @@ class alignas(8) Pool {
     std::swap(free_, other.free_);
     std::swap(size_, other.size_);
     std::swap(base_generation_, other.base_generation_);
+    std::swap(scanned_slots_, other.scanned_slots_);
   }
 
   [[nodiscard]] std::size_t size() const { return size_; }
@@ -130,8 +131,8 @@ class alignas(8) Pool {
     at->next_free = free_;
     free_ = handle.index + 1;
     --size_;
-    if (size_ == 0 && detail::is_mostly_spare<Slot>(0, high_)) [[unlikely]]
-      clear();
+    if (high_ > Arena::min_reclaimed_bytes / sizeof(Slot) && size_ <= high_ / 2) [[unlikely]]
+      release_spare_capacity();
     return true;
   }
 
@@ -218,6 +219,22 @@ class alignas(8) Pool {
     ++high_;
     return result;
   }
+  /// Reports the segments after the last object, whenever they become more. Each slot is scanned only once, until the
+  /// pool has been half full again. A report can therefore include a slot that is back in use.
+  [[gnu::noinline]] void release_spare_capacity() {
+    if (size_ == 0) return clear();
+    if (size_ == high_ / 2) scanned_slots_ = 0;
+    if (!detail::is_mostly_spare<Slot>(size_, high_)) return;
+    const std::uint32_t old_last = high_ - 1 - scanned_slots_;
+    std::uint32_t last = old_last;
+    while (last != 0 && !slot(last)->in_use()) --last;
+    scanned_slots_ = high_ - 1 - last;
+    if (detail::segment_of(last) == detail::segment_of(old_last)) return;
+    std::uint64_t bytes = 0;
+    for (std::uint32_t segment = detail::segment_of(high_ - 1); segment != detail::segment_of(last); --segment)
+      bytes += block_bytes_for(static_cast<std::uint32_t>(segment_bytes(segment)));
+    Arena::current().note_spare_capacity(this, bytes);
+  }
   void free_all() const noexcept {
     if (directory_.is_null()) return;
     if constexpr (!std::is_trivially_destructible_v<T>) {
@@ -238,7 +255,7 @@ class alignas(8) Pool {
   std::uint32_t size_ = 0;
   // Initial value of a new slot's generation, the counter that detects stale handles. An even value marks a free slot.
   std::uint32_t base_generation_ = 0;
-  [[maybe_unused]] std::uint32_t zero_ = 0;
+  std::uint32_t scanned_slots_ = 0;  // The number of last slots that release_spare_capacity() has found free.
 };
 static_assert(sizeof(Pool<std::uint64_t>) == 24);
 

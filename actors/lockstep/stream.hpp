@@ -57,6 +57,9 @@ class BasicStream {
   {
     detail::require(number <= log_.stored().last, "release() requires the number of a published event");
     while (log_.stored().dropped < number) log_.drop_oldest();
+    if constexpr (capacity_bytes > detail::EventLog::max_kept_block_bytes) {
+      if (log_.stored().block_bytes > detail::EventLog::max_kept_block_bytes) log_.note_spare_capacity();
+    }
   }
   /// Returns true if the stream has room for one event whose encoded size is `message_bytes`.
   [[nodiscard]] bool has_room(std::uint64_t message_bytes) const

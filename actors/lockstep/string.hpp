@@ -89,6 +89,7 @@ class alignas(8) String {
 
  private:
   static constexpr std::size_t inline_bytes = 12;
+  static constexpr std::size_t min_released_bytes = 128;  // A string up to this size keeps its block when it shrinks.
   struct Block {  // Describes a long string's allocation. Stored in bytes_ in place of the inline text.
     BlockRef ref;
     std::uint32_t capacity_bytes;
@@ -121,10 +122,17 @@ class alignas(8) String {
   /// Sets the size and zeroes any removed bytes. The old and new sizes must both fit inline, or both not fit.
   void set_size(std::size_t size) {
     if (size < size_) {
+      if (size_ > min_released_bytes && size <= block().capacity_bytes / 4 && shrink_block(size)) return;
       detail::record_write(chars() + size, size_ - size);
       detail::zero(chars() + size, size_ - size);
     }
     size_ = static_cast<std::uint32_t>(size);
+  }
+  /// Moves the first `size` bytes to a block that fits them. Returns false if the string keeps its block.
+  [[gnu::noinline]] bool shrink_block(std::size_t size) {
+    if (!Arena::current().should_shrink_to(detail::fitting_capacity<char>(size))) return false;
+    replace(view().substr(0, size), {});
+    return true;
   }
   void shrink_to_inline(std::string_view text) {
     char bytes[inline_bytes] = {};

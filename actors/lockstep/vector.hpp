@@ -216,7 +216,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   [[gnu::noinline]] void release_spare_capacity() {
     const std::uint32_t kept = std::max(2 * size_, reserved_);
     if (kept == 0) return clear();
-    Arena::current().note_spare_capacity(this, (capacity_ - kept) * sizeof(T));
+    Arena::current().note_spare_capacity(this, (capacity_ - detail::fitting_capacity<T>(kept)) * sizeof(T));
   }
   void grow_to(std::size_t capacity) {
     if (capacity > capacity_) reallocate(detail::fitting_capacity<T>(capacity));

@@ -323,6 +323,9 @@ class Arena {
   /// arena. undo() cancels this call and the next.
   void note_spare_capacity(const void* container, std::uint64_t bytes) noexcept;
   void request_compaction() noexcept;
+  /// Returns true if a container should trade its block for a smaller one of `bytes`. It should not if the arena has no
+  /// room for that block, or is so small that no compaction would release the old one.
+  [[nodiscard]] bool should_shrink_to(std::uint64_t bytes) const;
   /// Returns the largest report since the last take_spare_bytes(). A step that reports has_used_allocator().
   [[nodiscard]] std::int64_t spare_bytes() const { return spare_bytes_; }
   [[nodiscard]] std::int64_t take_spare_bytes() { return std::exchange(spare_bytes_, 0); }

@@ -80,6 +80,9 @@ struct StreamRetention {
 /// thread's current arena.
 class EventLog {
  public:
+  /// Releasing the events in a block of up to this size causes no compaction, because ordinary bursts fill it again.
+  static constexpr std::uint32_t max_kept_block_bytes = 64U << 10U;
+
   EventLog() = default;
   /// Creates an empty log that continues after event `number`.
   EventLog(std::uint64_t number, std::int64_t time_ns)
@@ -124,6 +127,13 @@ class EventLog {
     if (stored_.head == 0) stored_.wrap = 0;
     if (++stored_.dropped == stored_.last) stored_.head = stored_.tail = 0;
   }
+
+  /// Returns the size of a stream's block after a compaction. It is smaller if the events fill at most a sixteenth.
+  [[nodiscard]] static std::uint32_t compacted_block_bytes(const StoredStream& log);
+  /// Tells the arena how much a compaction would save, if anything.
+  void note_spare_capacity() const;
+  /// Gives a log that has no block one of `block_bytes`.
+  void allocate(std::uint32_t block_bytes);
 
  private:
   [[nodiscard, gnu::always_inline]] std::byte* block() const { return block_at<std::byte>(stored_.data); }

@@ -45,7 +45,7 @@ struct StoredRing {
 };
 struct StoredPool {
   BlockRef directory;
-  std::uint32_t slots, free, size, base_generation, zero;
+  std::uint32_t slots, free, size, base_generation, scanned_slots;
 };
 struct PoolSlotHeader {
   std::uint32_t generation;

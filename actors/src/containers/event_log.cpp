@@ -34,6 +34,27 @@ bool EventLog::has_room(std::uint64_t message_bytes, std::uint32_t capacity_byte
          (stored_.block_bytes < capacity_bytes && used_bytes() + bytes <= event_buffer_bytes(capacity_bytes));
 }
 
+std::uint32_t EventLog::compacted_block_bytes(const StoredStream& log) {
+  if (log.dropped == log.last) return 0;
+  const std::uint32_t event_bytes = log.wrap + log.tail - log.head;
+  std::uint32_t bytes = log.block_bytes;
+  while (bytes / 4 >= min_event_block_bytes && event_bytes <= bytes / 16) bytes = bytes / 64 * 16;
+  return bytes;
+}
+
+void EventLog::note_spare_capacity() const {
+  const std::uint32_t kept = compacted_block_bytes(stored_);
+  if (kept == stored_.block_bytes) return;
+  Arena::current().note_spare_capacity(this,
+                                       block_bytes_for(stored_.block_bytes) - block_bytes_for(std::max(kept, 1U)));
+}
+
+void EventLog::allocate(std::uint32_t block_bytes) {
+  stored_.data = allocate_block(block_bytes);
+  stored_.block_bytes = block_bytes;
+  stored_.buffer_bytes = event_buffer_bytes(block_bytes);
+}
+
 void EventLog::index_tail() {
   writable(*reinterpret_cast<const std::uint32_t*>(block() + stored_.index_offset(stored_.last))) = stored_.tail;
 }
@@ -60,9 +81,7 @@ void EventLog::grow(std::uint64_t bytes, StreamRetention retention) {
   if (is_arena_full && !retention.is_held && bytes <= stored_.buffer_bytes) return;
 
   EventLog grown(stored_.dropped, stored_.dropped_time_ns);
-  grown.stored_.data = allocate_block(larger);
-  grown.stored_.block_bytes = larger;
-  grown.stored_.buffer_bytes = event_buffer_bytes(larger);
+  grown.allocate(larger);
   if (size() != 0) record_write(grown.block(), used_bytes());
   for_each(0, [&](std::uint64_t, const StoredEvent& event) {
     std::ranges::copy(event.message(), grown.push(event, grown.block() + grown.stored_.tail));

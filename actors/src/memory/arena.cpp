@@ -671,6 +671,11 @@ void Arena::request_compaction() noexcept {
   spare_bytes_ = compaction_request;
 }
 
+bool Arena::should_shrink_to(std::uint64_t bytes) const {
+  return mode_ == Mode::handler && header().high_water_bytes > 4 * std::uint64_t{min_reclaimed_bytes} &&
+         bytes <= unused_bytes() && owner_->used_bytes + bytes <= owner_->limit_bytes;
+}
+
 void Arena::dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void*)) noexcept {
   use_allocator();
   if (!log_.charge(sizeof(Disposal))) return note_full_log();

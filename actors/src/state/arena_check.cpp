@@ -288,8 +288,9 @@ class ArenaCheck {
     const auto is_used = [&](Offset slot) { return load<PoolSlotHeader>(slot).in_use(); };
     for (const Offset slot : slots)
       is_used(slot) ? check_value(object, slot + layout.value_at) : check_vacant(object, slot + layout.value_at);
-    require(std::ranges::count_if(slots, is_used) == pool.size && pool.base_generation % 2 == 0, at,
-            "the size of a Pool is wrong");
+    require(std::ranges::count_if(slots, is_used) == pool.size && pool.base_generation % 2 == 0 &&
+                pool.scanned_slots < std::max(pool.slots, 1U),
+            at, "the size of a Pool is wrong");
     std::uint64_t free = 0;
     for (std::uint32_t next = pool.free; next != 0; next = load<PoolSlotHeader>(slots[next - 1]).next_free)
       require(next <= slots.size() && !is_used(slots[next - 1]) && ++free <= slots.size(), at,

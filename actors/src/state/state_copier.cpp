@@ -182,7 +182,7 @@ class StateCopier {
   }
   /// Copies the events that the stream still holds, and its index, to the same offsets.
   void relocate_stream(StoredStream& log) {
-    if (is_compacting() && log.dropped == log.last) log = EventLog(log.last, log.dropped_time_ns).stored();
+    if (is_compacting() && EventLog::compacted_block_bytes(log) != log.block_bytes) return shrink_stream(log);
     const BlockRef old = log.data;
     std::byte* const block = copy_block(log.data, log.block_bytes, 0);
     if (block == nullptr) return;
@@ -194,6 +194,19 @@ class StateCopier {
     if (log.wrap != 0) copy_range(0, log.tail);
     copy_range(log.head, log.wrap != 0 ? log.wrap : log.tail);
     copy_range(log.buffer_bytes, log.block_bytes);
+  }
+  void shrink_stream(StoredStream& log) {
+    const StreamRetention retention{EventLog::compacted_block_bytes(log), true};
+    EventLog smaller(log.dropped, log.dropped_time_ns);
+    if (retention.capacity_bytes != 0) smaller.allocate(retention.capacity_bytes);
+    for (std::uint32_t offset = log.head; smaller.stored().last != log.last;) {
+      const auto event = old_value<StoredEvent>(log.data.offset() + offset);
+      const std::uint64_t bytes = StoredEvent::bytes_for(event.length) - sizeof event;
+      const std::byte* const message = old_bytes(log.data.offset() + offset + sizeof event, bytes);
+      std::memcpy(smaller.append(event, retention), message, bytes);
+      offset = log.offset_after(offset, event.length);
+    }
+    log = smaller.stored();
   }
 
   /// Copies the directory and the first `slot_count` slots of a Pool or a HashMap.
@@ -220,6 +233,7 @@ class StateCopier {
     const std::uint32_t old_slots = pool.slots;
     if (is_compacting()) drop_last_free_slots(pool, layout.bytes);
     const bool needs_free_list = pool.slots != old_slots;
+    if (needs_free_list) pool.scanned_slots = 0;
     std::uint32_t* list_end = &pool.free;
     std::uint32_t number = 0;
     relocate_segments(pool.directory, pool_directory_bytes, pool.slots, layout.bytes, [&](std::byte* at) {

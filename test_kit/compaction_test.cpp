@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include <algorithm>
 #include <chrono>
 #include <functional>
 #include <stdexcept>
@@ -46,6 +47,8 @@ struct Store {
   Set<String> names;
   Table<primary_key<&Person::team, &Person::number>, Index<"name", &Person::name>> people;
   Stream<4096, Do> feed;
+  HeldStream<4U << 20U, Do> held;
+  Vector<String> texts;
   Cursor<> cursor;
   std::uint64_t alarms = 0;
 
@@ -54,7 +57,8 @@ struct Store {
 };
 
 struct Stores : TestKit<Store> {
-  Stores() : TestKit({.limits = {.shards = 1, .handler_effects = 10'000}, .check_calls = false}) {}
+  explicit Stores(std::uint32_t shards = 1)
+      : TestKit({.limits = {.shards = shards, .handler_effects = 10'000}, .check_calls = false}) {}
 
   void tell(std::uint64_t key) {
     send<Do>(ref<Store>(key), static_cast<std::uint32_t>(scripts.size() - 1), 0U, 0U, "");
@@ -109,6 +113,56 @@ TEST_CASE("an actor shrinks when it empties any container, one element at a time
     repeat(steps.second);
     CHECK(kit.bytes() < 20'000);
     CHECK(changes <= 4);
+  }
+}
+
+TEST_CASE("an actor shrinks when it deletes 99% of any container, and keeps the rest") {
+  struct Steps {
+    void (*add)(Store&, Context&, std::uint32_t);
+    void (*remove)(Store&, std::uint32_t);
+    bool (*has)(Store&, std::uint32_t);
+  };
+  constexpr std::uint32_t count = 10'000, kept = 100;
+  static const Steps containers[] = {
+      {[](Store& s, Context&, std::uint32_t i) { s.list.push_back(i); },
+       [](Store& s, std::uint32_t) { s.list.pop_back(); }, [](Store& s, std::uint32_t i) { return s.list[i] == i; }},
+      {[](Store& s, Context&, std::uint32_t i) { s.hashed[i] = i; },
+       [](Store& s, std::uint32_t i) { s.hashed.erase(i); },
+       [](Store& s, std::uint32_t i) { return s.hashed[i] == i; }},
+      {[](Store& s, Context&, std::uint32_t i) { s.pool.insert(i); },
+       [](Store& s, std::uint32_t i) { s.pool.erase({i, 1}); },
+       [](Store& s, std::uint32_t i) { return s.pool.contains({i, 1}); }},
+      {[](Store& s, Context&, std::uint32_t i) { s.pool.insert(i); },
+       [](Store& s, std::uint32_t i) { s.pool.erase({count + kept - 1 - i, 1}); },
+       [](Store& s, std::uint32_t i) { return s.pool.contains({i, 1}); }},
+      {[](Store& s, Context&, std::uint32_t i) {
+         s.texts.resize(kept);
+         s.texts[i % kept].append("twenty bytes of text");
+       },
+       [](Store& s, std::uint32_t i) { s.texts[i % kept].truncate(20); },
+       [](Store& s, std::uint32_t i) { return s.texts[i].view() == "twenty bytes of text"; }},
+      {[](Store& s, Context& cx, std::uint32_t i) { cx.publish<Do>(s.held, i + 1, 0U, 0U, ""); },
+       [](Store& s, std::uint32_t i) { s.held.release(i + 1 - kept); },
+       [](Store& s, std::uint32_t i) { return s.held.get_if<Do>(count - i)->op() == count - i; }}};
+  for (const Steps& steps : containers) {
+    CAPTURE(&steps - containers);
+    Stores kit;
+    for (std::uint32_t first = 0; first != count; first += kept) {
+      kit.run([steps, first](Store& store, Context& cx) {
+        for (std::uint32_t i = first; i != first + kept; ++i) steps.add(store, cx, i);
+      });
+    }
+    const std::uint64_t before = kit.bytes();
+    for (std::uint32_t first = kept; first != count; first += kept) {
+      kit.run([steps, first](Store& store, Context&) {
+        for (std::uint32_t i = first; i != first + kept; ++i) steps.remove(store, i);
+      });
+    }
+    CHECK(kit.bytes() < before / 10);
+    kit.run([steps](Store& store, Context& cx) {
+      for (std::uint32_t i = 0; i != kept; ++i) CHECK(steps.has(store, i));
+      for (std::uint32_t i = count; i != count + 2000; ++i) steps.add(store, cx, i);
+    });
   }
 }
 
@@ -230,29 +284,41 @@ TEST_CASE_FIXTURE(Stores, "a large actor is compacted only if a handler asks and
   CHECK(bytes() < (11U << 20U));
 }
 
-TEST_CASE_FIXTURE(Stores, "an actor that exceeds the budget of its batch is compacted when it next frees memory") {
-  for (const std::uint64_t key : {0U, 1U}) {
-    run(
-        [](Store& store, Context&) {
-          store.kept.reserve(5U << 20U);
-          store.dropped.reserve(12U << 20U);
-          store.dropped.clear();
-          for (const std::uint64_t i : {1U, 2U, 3U}) store.map[i] = i;
-        },
-        key);
+TEST_CASE("the shards share the budget of a batch, and the actors that exceed it follow without a request") {
+  constexpr std::uint64_t actors = 5;
+  static std::uint64_t sizes[actors];
+  for (const std::uint32_t shards : {1U, 64U}) {
+    CAPTURE(shards);
+    Stores kit(shards);
+    const auto run_all = [&](Script script) {
+      scripts.push_back(std::move(script));
+      kit.together([&] {
+        for (std::uint64_t key = 0; key != actors; ++key) kit.tell(key);
+      });
+      for (std::uint64_t key = 0; key != actors; ++key) kit.expect_no_reply();
+    };
+    const auto count_compacted = [&] {
+      run_all([](Store&, Context& cx) { sizes[cx.self().key] = Arena::current().image().size(); });
+      return std::ranges::count_if(sizes, [](std::uint64_t bytes) { return bytes < (6U << 20U); });
+    };
+    run_all([](Store& store, Context& cx) {
+      store.kept.reserve(4U << 20U);
+      store.dropped.reserve(10U << 20U);
+      store.dropped.resize(2);
+      cx.after<Alarm>(seconds(2), 1U);
+    });
+    run_all([](Store& store, Context&) {
+      store.dropped.reserve(0);
+      store.dropped.pop_back();
+    });
+    const auto first = count_compacted();
+    CHECK(first >= 1);
+    CHECK(first <= std::min(shards, 2U));
+    kit.advance(seconds(1));
+    CHECK(count_compacted() == std::ssize(sizes));
+    kit.advance(seconds(2));
+    run_all([](Store& store, Context&) { CHECK(store.alarms == 1); });
   }
-  const Script erase_one = [](Store& store, Context&) { store.map.erase(store.map.begin()); };
-  scripts.push_back(erase_one);
-  together([&] {
-    tell(1);
-    tell(0);
-  });
-  expect_no_reply();
-  expect_no_reply();
-  CHECK(bytes(0) < (6U << 20U));
-  CHECK(bytes(1) > (17U << 20U));
-  run(erase_one, 1);
-  CHECK(bytes(1) < (6U << 20U));
 }
 
 TEST_CASE_FIXTURE(Stores, "a compaction does not hide corrupt memory") {

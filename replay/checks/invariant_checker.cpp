@@ -24,7 +24,7 @@ std::vector<PendingTimer> timers_in(std::span<const std::byte> image) {
   std::vector<PendingTimer> timers;
   for (const TimerSlot& slot :
        std::span(reinterpret_cast<const TimerSlot*>(block(header.timer_slots)), header.timer_capacity)) {
-    if (slot.id == TimerId::none || slot.message_type == call_slot_type) continue;
+    if (!slot.has_message() || slot.message_type == call_slot_type) continue;
     timers.push_back({.id = slot.id,
                       .deadline = slot.session() != 0 ? Time::max() : Time(Duration(slot.deadline_ns)),
                       .period = Duration(std::max<std::int64_t>(slot.period_ns, 0)),

@@ -461,7 +461,7 @@ std::vector<StoredTimer> stored_timers(std::span<const std::byte> image) {
   std::vector<StoredTimer> timers;
   for (std::uint64_t i = 0; i < header.timer_capacity; ++i) {
     const auto slot = timer_object<TimerSlot>(image, header.timer_slots.offset() + i * sizeof(TimerSlot));
-    if (slot.id != TimerId::none) timers.push_back({slot, timer_bytes(image, slot.payload.offset(), slot.length)});
+    if (slot.has_message()) timers.push_back({slot, timer_bytes(image, slot.payload.offset(), slot.length)});
   }
   std::ranges::sort(timers, {}, [](const StoredTimer& timer) { return timer.slot.id; });
   return timers;

@@ -249,7 +249,7 @@ ValueDifferences compare_timers(const DataDirectory& directory, const ImagePair&
     const auto table = clamped_range(images[side], begin, headers[side].timer_capacity * sizeof(TimerSlot));
     for (std::size_t at = 0; at + sizeof(TimerSlot) <= table.size(); at += sizeof(TimerSlot)) {
       const auto& slot = *reinterpret_cast<const TimerSlot*>(&table[at]);
-      if (slot.id != TimerId::none)
+      if (slot.has_message())
         timers[slot.id][side] = {slot, begin + at, clamped_range(images[side], slot.payload.offset(), slot.length)};
     }
   }

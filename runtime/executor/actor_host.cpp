@@ -772,11 +772,30 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, Sh
     if (const auto next_ns = timers_of(actor).fire(entry.id, now_ns))
       derived_.timers().add({*next_ns, entry.actor, entry.id, entry.born});
   });
+  if (TimerSlot::is_compaction(due.message_type, timer_payload_.size())) [[unlikely]] {
+    compactor_.resume(address, frame_at<std::uint64_t>(timer_payload_));
+    return std::nullopt;
+  }
   return Delivery{.target = address,
                   .message_type = due.message_type,
                   .payload = timer_payload_,
                   .sender = address,
                   .timer = entry.id};
+}
+
+[[gnu::cold]] void ActorHost::postpone_compaction(const Address& address, std::uint64_t spare_bytes,
+                                                  std::int64_t now_ns) {
+  Shard& shard = shard_of(address);
+  change_actor(shard, find_arena(shard, address), [&](const Actor& actor) {
+    actor.arena->reserve_capacity(16 * std::uint64_t{actor.header().reserved_units});
+    try {
+      const TimerId id = timers_of(actor).set(now_ns, 0, TimerSlot::compaction_type, object_bytes(spare_bytes));
+      actor.header().timers_created -= 1;  // The serial numbers of the application's timers have no gap.
+      derived_.timers().add({now_ns, address, id, actor.header().born});
+    } catch (const TrapError&) {
+      detail::clear_trap();
+    }
+  });
 }
 
 // Access from outside a handler.

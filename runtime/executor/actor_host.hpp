@@ -122,10 +122,14 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
   /// Removes a due timer of an actor in `shard`, or reschedules it if it is periodic. Returns the timer's message,
-  /// whose payload is valid until the next call. Returns nullopt if the timer was cancelled.
+  /// whose payload is valid until the next call. Returns nullopt if the timer was cancelled or is a compaction's.
   [[nodiscard]] std::optional<Delivery> take_timer(const TimerIndex::Entry& entry, Shard& shard, std::int64_t now_ns);
   /// Returns the timers that the latest handler set. After a failed answered() or failed(), returns its retry.
   [[nodiscard]] std::span<const StagedTimer> new_timers() const { return stage_.timers(); }
+
+  /// Sets a timer that passes `spare_bytes` to Compactor::resume() in the next batch. Does nothing if the actor has no
+  /// room for a timer. Call at the end of a batch, whose last timestamp is `now_ns`.
+  void postpone_compaction(const Address& address, std::uint64_t spare_bytes, std::int64_t now_ns);
 
   /// Deletes the actors that called Context::stop(). Call at the end of each batch, before hashing the state.
   void remove_stopped();
@@ -275,7 +279,7 @@ class ActorHost final : private detail::Invoker {
   sigjmp_buf landing_;
   ActorMetrics metrics_{application_};
   ChangeWatch changes_;
-  Compactor compactor_{*this};
+  Compactor compactor_{*this, genesis_.shards};
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};
   Actor bystander_{.arena = &bystander_arena_};

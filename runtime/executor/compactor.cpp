@@ -10,6 +10,7 @@
 
 #include "actors/src/state/state_copier.hpp"
 #include "base/log.hpp"
+#include "journal/format/batch.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
 
@@ -18,13 +19,23 @@ namespace {
 
 /// Estimates the size of an arena's compacted copy.
 std::uint64_t live_bytes_of(const ArenaHeader& arena, std::uint64_t spare_bytes) {
-  return arena.allocated_bytes - std::min(arena.allocated_bytes, spare_bytes);
+  return sizeof(ArenaHeader) + arena.allocated_bytes - std::min(arena.allocated_bytes, spare_bytes);
 }
 
 bool is_worth_compacting(const ArenaHeader& arena, std::uint64_t spare_bytes) {
   const std::uint64_t live_bytes = live_bytes_of(arena, spare_bytes);
   return 3 * live_bytes <= arena.high_water_bytes && live_bytes <= Compactor::max_live_bytes &&
          arena.high_water_bytes - live_bytes >= Arena::min_reclaimed_bytes;
+}
+
+std::optional<std::uint32_t> shard_of_last_request(std::span<const std::byte> records, std::uint32_t shards) {
+  std::optional<std::uint32_t> shard;
+  RecordCursor cursor(records);
+  while (const std::optional<RecordView> record = cursor.next()) {
+    const RecordHeader& header = *record->header;
+    if (header.kind == RecordKind::message) shard = shard_of({header.actor_type, 0, header.key}, shards);
+  }
+  return shard;
 }
 
 }  // namespace
@@ -35,7 +46,7 @@ class Compactor::Copier final : private ArenaOwner {
   /// Returns the image of `actor`, which is in `memory`. It has about `expected_bytes`, and at most `max_bytes`.
   Result<GrowingBuffer> copy(const Actor& actor, ShardMemory& memory, std::uint64_t expected_bytes,
                              std::uint64_t max_bytes) {
-    const ArenaMemory empty = grow(0, sizeof(ArenaHeader) + expected_bytes);
+    const ArenaMemory empty = grow(0, expected_bytes);
     Arena::format(empty.bytes.data(), actor.type->arena_bytes);
     arena_.attach(*this, empty);
     const Result<std::vector<bool>> read_pages = fill(actor, max_bytes);
@@ -95,25 +106,27 @@ class Compactor::Copier final : private ArenaOwner {
   Arena arena_{UndoLog::min_budget_bytes};
 };
 
-Compactor::Compactor(ActorHost& host) : host_(host) {}
+Compactor::Compactor(ActorHost& host, std::uint32_t shards) : host_(host), shards_(shards) {}
 Compactor::~Compactor() = default;
 
-[[gnu::noinline]] void Compactor::note_freed(Arena& arena, std::int64_t growth_bytes) {
+[[gnu::noinline]] void Compactor::note_freed(Arena& arena) {
   const std::int64_t spare_bytes = arena.take_spare_bytes();
   if (spare_bytes == Arena::compaction_request ||
       is_worth_compacting(arena.header(), static_cast<std::uint64_t>(spare_bytes)))
-    add_candidate(arena, spare_bytes, growth_bytes);
+    add_candidate(arena, spare_bytes);
 }
 
-[[gnu::noinline]] void Compactor::add_candidate(const Arena& arena, std::int64_t spare_bytes,
-                                                std::int64_t growth_bytes) {
-  Candidate& candidate = candidates_[address_in(arena.image())];
-  if (growth_bytes < 0) candidate.freed_bytes += static_cast<std::uint64_t>(-growth_bytes);
+[[gnu::noinline]] void Compactor::add_candidate(const Arena& arena, std::int64_t spare_bytes) {
   if (spare_bytes == Arena::compaction_request) {
-    candidate.is_requested = true;
+    candidates_[address_in(arena.image())].is_requested = true;
   } else {
-    candidate.spare_bytes = std::max(candidate.spare_bytes, static_cast<std::uint64_t>(spare_bytes));
+    resume(address_in(arena.image()), static_cast<std::uint64_t>(spare_bytes));
   }
+}
+
+[[gnu::noinline]] void Compactor::resume(const Address& actor, std::uint64_t spare_bytes) {
+  Candidate& candidate = candidates_[actor];
+  candidate.spare_bytes = std::max(candidate.spare_bytes, spare_bytes);
 }
 
 void Compactor::request(const Address& actor, std::uint64_t attempt) {
@@ -122,8 +135,11 @@ void Compactor::request(const Address& actor, std::uint64_t attempt) {
   candidate.attempts.push_back(attempt);
 }
 
-void Compactor::compact_candidates(DeliveryObserver* observer) {
+[[gnu::noinline]] void Compactor::end_batch(const BatchHeader& batch, std::span<const std::byte> records,
+                                            DeliveryObserver* observer) {
   std::map<std::uint32_t, std::uint64_t> budgets;  // By shard, because the number of executors differs between nodes.
+  budgets[static_cast<std::uint32_t>(batch.index % shards_)] = max_live_bytes;
+  if (const auto shard = shard_of_last_request(records, shards_)) budgets[*shard] = max_live_bytes;
   for (const auto& [address, candidate] : candidates_) {
     const Actor* const actor = host_.find(address);
     if (actor == nullptr) {
@@ -131,32 +147,41 @@ void Compactor::compact_candidates(DeliveryObserver* observer) {
       continue;
     }
     if (candidate.is_requested) {
-      keep_receipts(compact(*actor, candidate, observer), candidate);
+      const Result<Receipt> result = compact(*actor, candidate, UINT64_MAX, observer);
+      keep_receipts(result ? *result : Receipt{.failure = result.error().message}, candidate);
       continue;
     }
     if (!is_worth_compacting(actor->arena->header(), candidate.spare_bytes)) continue;
-    std::uint64_t& budget_bytes = budgets.try_emplace(host_.shard_of(address).number, max_live_bytes).first->second;
-    budget_bytes += candidate.freed_bytes;
-    if (budget_bytes == 0 || live_bytes_of(actor->arena->header(), candidate.spare_bytes) > budget_bytes) continue;
-    const Receipt result = compact(*actor, candidate, observer);
-    budget_bytes -= std::min(budget_bytes, result.failure.empty() ? result.bytes_after : max_live_bytes);
+    const auto budget = budgets.try_emplace(shard_of(address, shards_), shared_budget_bytes / shards_).first;
+    if (!try_within(budget->second, *actor, candidate, observer))
+      host_.postpone_compaction(address, candidate.spare_bytes, batch.last_time_ns);
   }
   candidates_.clear();
 }
 
-Compactor::Receipt Compactor::compact(const Actor& actor, const Candidate& candidate, DeliveryObserver* observer) {
+/// Deducts the copy from `budget_bytes`. Returns false if the actor must wait for a larger budget.
+bool Compactor::try_within(std::uint64_t& budget_bytes, const Actor& actor, const Candidate& candidate,
+                           DeliveryObserver* observer) {
+  if (live_bytes_of(actor.arena->header(), candidate.spare_bytes) > budget_bytes) return false;
+  const bool has_largest_budget = budget_bytes == max_live_bytes;
+  const Result<Receipt> result = compact(actor, candidate, budget_bytes, observer);
+  budget_bytes -= result ? std::min(budget_bytes, result->bytes_after) : budget_bytes;
+  // The estimate is too low if a container has grown again since its report.
+  return result.has_value() || result.error().code != ErrorCode::full || has_largest_budget;
+}
+
+Result<Compactor::Receipt> Compactor::compact(const Actor& actor, const Candidate& candidate, std::uint64_t max_bytes,
+                                              DeliveryObserver* observer) {
   if (InvocationObserver* const checker = host_.invocation_observer()) checker->before_compaction(actor);
   if (copier_ == nullptr) copier_ = std::make_unique<Copier>();
   const Address address = actor.address();
   ShardMemory& memory = host_.shard_of(address).memory;
   const ArenaHeader before = actor.arena->header();
-  std::uint64_t max_bytes = actor.type->arena_bytes - 16 * std::uint64_t{actor.header().reserved_units};
-  // The estimate is too low if a container has grown again since its report.
-  if (!candidate.is_requested) max_bytes = std::min(max_bytes, 2 * max_live_bytes);
+  max_bytes = std::min(max_bytes, actor.type->arena_bytes - 16 * std::uint64_t{actor.header().reserved_units});
   Result<GrowingBuffer> copy = copier_->copy(actor, memory, live_bytes_of(before, candidate.spare_bytes), max_bytes);
   if (!copy) {
     if (candidate.is_requested || copy.error().code != ErrorCode::full) report_failure(actor, copy.error());
-    return {.failure = copy.error().message};
+    return std::unexpected(copy.error());
   }
 
   const std::uint64_t bytes_after = image_at(copy->data()).size();
@@ -167,7 +192,7 @@ Compactor::Receipt Compactor::compact(const Actor& actor, const Candidate& candi
   host_.metrics().add(actor);
   host_.metrics().of(*actor.type).compactions_total.add();
   if (observer != nullptr) observer->compacted(actor);
-  return {.bytes_before = before.high_water_bytes, .bytes_after = bytes_after};
+  return Receipt{.bytes_before = before.high_water_bytes, .bytes_after = bytes_after};
 }
 
 /// Logs ever fewer failures, because an actor can fail in every batch.

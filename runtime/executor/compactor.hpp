@@ -4,11 +4,14 @@
 /// Copies actors into smaller arenas, at the end of a batch.
 ///
 /// An actor is due if a step of the batch has freed memory, at most a third of its arena is still live, and that part
-/// fits in the budget of its shard. A copy has no free blocks, so the actor must free twice as much as the next copy
+/// is at most max_live_bytes. A copy has no free blocks, so the actor must free twice as much as the next copy
 /// takes. An actor is also due, at any size, if its handler or an operator's record asks.
 ///
-/// A compaction changes the state hash. The decision therefore depends only on the arenas and on what the batch has
-/// done in their shard. Nothing carries over to the next batch, so a snapshot has nothing to save.
+/// A compaction changes the state hash. The decision therefore depends only on the batch and on the arenas that it has
+/// changed in one shard. The executors divide the budget of a batch without communicating. Two shards may each copy
+/// max_live_bytes: that of the last request, and one that rotates with the batch index. The others have equal parts of
+/// shared_budget_bytes. An actor that does not fit gets a timer for the next batch. That timer is in its arena, so it
+/// survives a snapshot, makes a replay load the actor, and makes an idle leader append a batch.
 ///
 /// Executor thread only, except for find_receipt().
 
@@ -17,6 +20,7 @@
 #include <memory>
 #include <mutex>
 #include <optional>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -27,12 +31,13 @@ namespace lockstep {
 
 class ActorHost;
 class DeliveryObserver;
+struct BatchHeader;
 
 class Compactor {
  public:
-  /// The most live bytes of an actor that is compacted without a request. It is also the budget of a shard in one
-  /// batch, to which the bytes that its due actors have freed in that batch are added.
+  /// The most live bytes of an actor that is compacted without a request.
   static constexpr std::uint64_t max_live_bytes = 8U << 20U;
+  static constexpr std::uint64_t shared_budget_bytes = 4U << 20U;
 
   /// The result of an operator's record.
   struct Receipt {
@@ -42,23 +47,23 @@ class Compactor {
     std::string failure = {};  ///< Empty if the actor was compacted.
   };
 
-  explicit Compactor(ActorHost& host);
+  Compactor(ActorHost& host, std::uint32_t shards);
   ~Compactor();
   Compactor(const Compactor&) = delete;
   Compactor& operator=(const Compactor&) = delete;
 
   /// Call after the commit of each step that has used the allocator. `before` is the header at the start of the step.
   void note_commit(Arena& arena, const ArenaHeader& before) {
-    const auto growth_bytes = static_cast<std::int64_t>(arena.header().allocated_bytes - before.allocated_bytes);
-    if (growth_bytes < 0 || arena.spare_bytes() != 0) note_freed(arena, growth_bytes);
+    if (arena.header().allocated_bytes < before.allocated_bytes || arena.spare_bytes() != 0) note_freed(arena);
   }
   /// Executes an operator's record for an actor of this executor. `attempt` identifies its receipt.
   void request(const Address& actor, std::uint64_t attempt);
+  /// Considers an actor again, when the timer of ActorHost::postpone_compaction() fires.
+  void resume(const Address& actor, std::uint64_t spare_bytes);
+  /// Returns true if the batch needs end_batch().
+  [[nodiscard]] bool has_candidates() const { return !candidates_.empty(); }
   /// Compacts the due actors. Call after the stopped actors are removed, and before the state is hashed.
-  void end_batch(DeliveryObserver* observer) {
-    if (!candidates_.empty()) [[unlikely]]
-      compact_candidates(observer);
-  }
+  void end_batch(const BatchHeader& batch, std::span<const std::byte> records, DeliveryObserver* observer);
 
   /// Makes the process abort if a due actor is corrupt. A standalone node calls this when it starts to serve. It would
   /// otherwise record hashes without a compaction that its next replay makes. Does nothing if the replay at startup has
@@ -72,19 +77,21 @@ class Compactor {
   struct Candidate {
     bool is_requested = false;
     std::uint64_t spare_bytes = 0;  ///< See Arena::spare_bytes().
-    std::uint64_t freed_bytes = 0;
     std::vector<std::uint64_t> attempts = {};
   };
   class Copier;
 
-  void note_freed(Arena& arena, std::int64_t growth_bytes);
-  void add_candidate(const Arena& arena, std::int64_t spare_bytes, std::int64_t growth_bytes);
-  void compact_candidates(DeliveryObserver* observer);
-  [[nodiscard]] Receipt compact(const Actor& actor, const Candidate& candidate, DeliveryObserver* observer);
+  void note_freed(Arena& arena);
+  void add_candidate(const Arena& arena, std::int64_t spare_bytes);
+  [[nodiscard]] bool try_within(std::uint64_t& budget_bytes, const Actor& actor, const Candidate& candidate,
+                                DeliveryObserver* observer);
+  [[nodiscard]] Result<Receipt> compact(const Actor& actor, const Candidate& candidate, std::uint64_t max_bytes,
+                                        DeliveryObserver* observer);
   void report_failure(const Actor& actor, const Error& error);
   void keep_receipts(Receipt receipt, const Candidate& candidate);
 
   ActorHost& host_;
+  std::uint32_t shards_;
   std::map<Address, Candidate> candidates_;
   std::unique_ptr<Copier> copier_;  // Null until the first compaction.
   std::uint64_t failures_ = 0;

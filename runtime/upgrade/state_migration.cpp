@@ -214,7 +214,7 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
 
 void ActorMigrator::check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const {
   for (const TimerSlot& slot : old_timer_slots(image)) {
-    if (slot.id == TimerId::none) continue;
+    if (!slot.has_message()) continue;
     if (slot.message_type == call_slot_type) {
       require_call(actor_type, old_block<CallRecord>(image, slot.payload)[0].request_type);
     } else {

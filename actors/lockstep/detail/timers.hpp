@@ -40,6 +40,15 @@ struct TimerSlot {
     return period_ns < 0 ? -static_cast<std::uint64_t>(period_ns) : 0;
   }
   [[nodiscard]] std::uint64_t session() const { return session_of_period(period_ns); }
+
+  /// The runtime sets a timer for an actor whose compaction must wait. No handler receives it. Its payload is a u64,
+  /// which is shorter than any encoded message.
+  static constexpr std::uint32_t compaction_type = UINT32_MAX;
+  [[nodiscard]] static constexpr bool is_compaction(std::uint32_t type, std::size_t payload_bytes) {
+    return type == compaction_type && payload_bytes == sizeof(std::uint64_t);
+  }
+  /// Returns true if the slot holds a timer or a stuck call of the application.
+  [[nodiscard]] bool has_message() const { return id != TimerId::none && !is_compaction(message_type, length); }
 };
 static_assert(sizeof(TimerSlot) == 40);
 

@@ -66,7 +66,7 @@ end_to_end = {
   'examples/users': [accounts, bank, matching_engine, outbox, regions, tpcc, wallets],
   'storage/backup': [bank, lockstep],
   'storage/changed_program': [poison],
-  'storage/compaction': [kv, lockstep],
+  'storage/compaction': [cards, kv, lockstep],
   'storage/durability': [kv, lockstep, poison],
   'storage/full_disk': [poison, kv, lockstep],
   'storage/hash_secret': [kv, lockstep],

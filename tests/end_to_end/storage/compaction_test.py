@@ -2,10 +2,13 @@
 """Deleted data gives its memory back, on every member and in every replay."""
 
 import os
+import resource
+from pathlib import Path
+from signal import SIGABRT
 
-from node import Redis, run
-from programs import kv, lockstep
-from support import fails, journal_records, run_json, serve, with_resp
+from node import Process, Redis, run
+from programs import cards, kv, lockstep
+from support import fails, journal_records, run_json, send_request, serve, with_resp
 
 USED = 'lockstep_arena_used_bytes{type="kv.Database"}'
 COMPACTIONS = 'lockstep_arena_compactions_total{type="kv.Database"}'
@@ -53,3 +56,59 @@ def test_an_operator_compacts_an_actor_on_all_members(new_cluster):
         cluster.wait_converged()
         assert [node.metrics()[USED] for node in cluster.nodes] == [result["bytes_after"]] * 3
         cluster.stop_and_verify()
+
+
+def test_postponed_compactions_finish_on_an_idle_node_and_replay():
+    databases = range(6)
+    with serve(kv, "data", *with_resp) as node:
+        redis = Redis(node.port("resp"))
+        for database in databases:
+            redis.ask("SELECT", database)
+            fill(redis, range(500))
+            assert redis.ask("SET", "large", "x" * 500_000) == "OK"
+        run(lockstep, "snapshot", "take", node.addresses["admin"])
+        redis.send(
+            b"".join(Redis.encode("SELECT", each) + Redis.encode("SET", "large", "y" * 20) for each in databases)
+        )
+        assert all(redis.read() == "OK" for _ in range(2 * len(databases)))
+        node.post("/snapshot")
+        node.wait("all databases are compacted", lambda: node.metrics()[COMPACTIONS] == len(databases))
+        redis.ask("SELECT", 0)
+        assert redis.ask("SET", "large", "z") == "OK"
+        used = node.metrics()[USED]
+        node.kill()
+    with serve(kv, "data") as node:
+        assert node.metrics()[USED] == used
+        node.stop()
+    run(kv, "replay", "verify", "--checked", "--data", "data")
+    blamed = run_json(kv, "replay", "blame", "kv.Database/0.entries[large].value", "--data", "data")["invocations"]
+    assert [len(each["changes"]) for each in blamed] == [1] * 3
+
+
+def test_a_standalone_node_aborts_instead_of_compacting_corrupt_memory():
+    actor = "cards.Faults/1"
+    with serve(cards, "data") as node:
+        send_request(node, actor, "cards.Fault", {"name": "fill"})
+        run(*node.client_command("query", actor, "cards.FlipBit", '{"index": 1001}'))
+        with Process(lockstep, "compact", actor, "--admin", node.addresses["admin"]):
+            node.finish(status=-SIGABRT)
+        assert f"cannot compact {actor}: its memory changed" in node.log_text()
+    with serve(cards, "data") as node:
+        run(lockstep, "compact", actor, "--admin", node.addresses["admin"])
+        node.stop()
+    run(cards, "replay", "verify", "--data", "data")
+
+
+def test_a_request_is_rejected_if_the_copy_does_not_fit_in_memory():
+    with serve(kv, "data", *with_resp) as node:
+        redis, pid = Redis(node.port("resp")), node.process.pid
+        for key in range(64):
+            assert redis.ask("SET", key, "x" * 500_000) == "OK"
+        compact = lockstep, "compact", "kv.Database/0", "--admin", node.addresses["admin"]
+        run(*compact)
+        mapped_bytes = int(Path(f"/proc/{pid}/statm").read_text().split()[0]) * resource.getpagesize()
+        limits = resource.prlimit(pid, resource.RLIMIT_AS)
+        resource.prlimit(pid, resource.RLIMIT_AS, (mapped_bytes + (24 << 20), limits[1]))
+        fails(2, ["cannot compact kv.Database/0", "the copy may need 32 MiB"], *compact)
+        resource.prlimit(pid, resource.RLIMIT_AS, limits)
+        assert node.metrics()[COMPACTIONS] == 1

@@ -113,6 +113,17 @@ def test_a_new_block_differs(cluster):
     expect(bisect(bundles_of(cluster, "insert"), salt=9), "handler", "cards.Faults/1.notes[5]", values, "insert")
 
 
+def test_the_actor_is_compacted_before_and_after_the_fault(cluster):
+    leader = prepare(cluster)
+    compact = cards, "compact", "cards.Faults/1", "--admin", *cluster.admins()
+    run(*compact)
+    send_request(leader, "cards.Faults/1", "cards.Fault", {"name": "insert"})
+    run(*compact)
+    load(leader, 2000)
+    values = [f'"a note that needs a block of its own: {n}"' for n in (0, 3)]
+    expect(bisect(take_bundles(cluster), salt=9), "handler", "cards.Faults/1.notes[5]", values, "insert")
+
+
 def test_one_node_traps(cluster):
     expect(bisect(bundles_of(cluster, "trap")), "handler", "outcome", ("committed", "trapped (exception)"))
 

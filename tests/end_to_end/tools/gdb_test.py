@@ -96,6 +96,27 @@ def test_watch(program, data):
     )
 
 
+def test_watch_and_navigate_across_a_compaction(work):
+    with serve(builds[0], "data", *with_resp) as node:
+        redis = Redis(node.port("resp"))
+        redis.ask("PUT", "a", 1000)
+        redis.ask("PUT", "b", 1)
+        redis.ask("ERASE", "a")
+        run(builds[0], "compact", "store/1", "--admin", node.addresses["admin"])
+        redis.ask("PUT", "c", 3)
+        redis.ask("PUT", "b", 2)
+        node.stop()
+    check(
+        builds[0],
+        ["--data", "data", "--watch", 'store/1.values["b"]'],
+        store("put"),
+        ("lockstep watch", "none -> 1"),
+        ("lockstep watch", f"1 -> 2\n{store('put')}"),
+        ("lockstep previous", '"key": "c"'),
+        ("print values", 'Map of size 1 = {["b"] = 1}'),
+    )
+
+
 def test_debug_skipped_crash(work):
     data = work + "/a crash"
     with serve(poison, data, *with_resp) as node:

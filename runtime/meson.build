@@ -20,6 +20,7 @@ runtime_sources = files(
   'execution/execution.cpp',
   'executor/index_entries.cpp',
   'executor/sorted_strings.cpp',
+  'executor/string_sorter.cpp',
   'executor/prefetcher.cpp',
   'executor/page_collapser.cpp',
   'executor/scrubber.cpp',

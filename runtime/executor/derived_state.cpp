@@ -2,6 +2,9 @@
 #include "runtime/executor/derived_state.hpp"
 
 #include <algorithm>
+#include <bit>
+#include <cstring>
+#include <string_view>
 
 #include "actors/src/messages/calls.hpp"
 #include "lockstep/detail/timers.hpp"
@@ -29,6 +32,28 @@ bool is_stopped_link(const Actor& actor) {
          reinterpret_cast<const detail::LinkState*>(actor.root())->progress.state != link::State::Running;
 }
 
+/// Adds a string that sorts like `actor`: its type, its string key, a zero and its key. The numbers are big-endian.
+void add_sortable_address(StringSorter& sorter, const Address& actor) {
+  const std::uint32_t type = std::byteswap(actor.type);
+  const std::uint64_t key = std::byteswap(actor.key);
+  char text[sizeof type + max_key_bytes + 1 + sizeof key] = {};
+  std::memcpy(text, &type, sizeof type);
+  const std::size_t length = actor.string_key.view().copy(text + sizeof type, max_key_bytes);
+  const std::size_t key_offset = sizeof type + length + 1;
+  std::memcpy(text + key_offset, &key, sizeof key);
+  sorter.add({text, key_offset + sizeof key});
+}
+
+Address from_sortable_address(std::string_view text) {
+  std::uint32_t type = 0;
+  std::uint64_t key = 0;
+  std::memcpy(&type, text.data(), sizeof type);
+  std::memcpy(&key, &text[text.size() - sizeof key], sizeof key);
+  text.remove_prefix(sizeof type);
+  text.remove_suffix(1 + sizeof key);
+  return {std::byteswap(type), 0, std::byteswap(key), StringKey::of(text)};
+}
+
 }  // namespace
 
 void DerivedState::add_new(const Actor& actor) {
@@ -40,11 +65,22 @@ void DerivedState::remove_new(const Actor& actor) {
 }
 
 void DerivedState::restore(const Actor& actor) {
-  add_new(actor);
-  index_entries_.add(actor);
+  if (is_bulk_loading_) {
+    if (actor.type->is_listable) add_sortable_address(unsorted_listed_, actor.address());
+    index_entries_.add_in_bulk(actor);
+  } else {
+    add_new(actor);
+    index_entries_.add(actor);
+  }
   schedule_timers(actor);
   for_each_stuck_call(actor, [this](const StuckCall& call) { stuck_calls_.put(call); });
   if (actor.type->is_link()) update_link(actor);
+}
+
+void DerivedState::end_bulk_load() {
+  is_bulk_loading_ = false;
+  index_entries_.end_bulk_load();
+  unsorted_listed_.drain([this](std::string_view text) { listed_.insert(listed_.end(), from_sortable_address(text)); });
 }
 
 void DerivedState::remove(const Actor& actor) {

@@ -18,6 +18,7 @@
 #include "lockstep/application.hpp"
 #include "runtime/executor/index_entries.hpp"
 #include "runtime/executor/shard.hpp"
+#include "runtime/executor/string_sorter.hpp"
 #include "runtime/executor/stuck_calls.hpp"
 #include "runtime/executor/timer_index.hpp"
 
@@ -39,6 +40,10 @@ class DerivedState {
   void remove_new(const Actor& actor);
   /// Adds an actor from a snapshot. The sessions must have been restored.
   void restore(const Actor& actor);
+  /// Between these calls, restore() only collects the listed actors and the index entries, which are then sorted once.
+  /// There must be no actors before, and no handler or query may run in between.
+  void begin_bulk_load() { is_bulk_loading_ = true; }
+  void end_bulk_load();
   /// Removes an actor that has stopped.
   void remove(const Actor& actor);
 
@@ -87,6 +92,8 @@ class DerivedState {
   StuckCalls stuck_calls_;
   mutable std::mutex links_mutex_;  // Guards stopped_links_.
   std::set<std::string> stopped_links_;
+  bool is_bulk_loading_ = false;
+  StringSorter unsorted_listed_;
 
   AuditPacer audits_;
   Arena audited_arena_{UndoLog::min_budget_bytes};

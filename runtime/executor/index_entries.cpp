@@ -80,6 +80,19 @@ void IndexEntries::add(const Actor& actor) {
     indexes_[{actor.type->id, index}].insert(entry_of(actor, index));
 }
 
+void IndexEntries::add_in_bulk(const Actor& actor) {
+  for (std::uint32_t index = 0; index < actor.type->indexes.size(); ++index)
+    unsorted_[{actor.type->id, index}].add(entry_of(actor, index));
+}
+
+void IndexEntries::end_bulk_load() {
+  for (auto& [index, sorter] : unsorted_) {
+    SortedStrings& entries = indexes_[index];
+    sorter.drain([&](std::string_view entry) { entries.append(entry); });
+  }
+  unsorted_.clear();
+}
+
 void IndexEntries::remove(const Actor& actor) {
   for (std::uint32_t index = 0; index < actor.type->indexes.size(); ++index)
     indexes_[{actor.type->id, index}].erase(entry_of(actor, index));

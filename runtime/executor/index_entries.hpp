@@ -14,12 +14,16 @@
 #include "lockstep/actor_index.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/sorted_strings.hpp"
+#include "runtime/executor/string_sorter.hpp"
 
 namespace lockstep {
 
 class IndexEntries {
  public:
   void add(const Actor& actor);
+  /// Like add(), but the entries appear only at end_bulk_load(). The indexes must be empty until then.
+  void add_in_bulk(const Actor& actor);
+  void end_bulk_load();
   void remove(const Actor& actor);
   /// Moves an actor's entries from the values in its undo log to the current ones. Call just before its commit.
   void update(const Actor& actor);
@@ -34,6 +38,7 @@ class IndexEntries {
   [[nodiscard]] std::string_view entry_of(const Actor& actor, std::uint32_t index) const;
 
   std::map<detail::IndexId, SortedStrings> indexes_;
+  std::map<detail::IndexId, StringSorter> unsorted_;
   // Scratch space.
   mutable detail::SortKey entry_;
   detail::SortKey old_entry_;

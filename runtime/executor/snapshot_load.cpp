@@ -32,6 +32,7 @@ using ShardLoader = std::function<Result<void>(ActorHost& host, std::uint32_t sh
 
 Result<void> load_shards(const SnapshotReader& snapshot, std::span<const std::unique_ptr<Executor>> executors,
                          const ShardLoader& load) {
+  for (const auto& executor : executors) executor->host().derived().begin_bulk_load();
   std::span<const SnapshotArena> rest = snapshot.arenas();
   for (std::uint32_t shard = 0; shard < snapshot.header().shard_count; ++shard) {
     ActorHost& host = executors[executor_of(shard, static_cast<std::uint32_t>(executors.size()))]->host();
@@ -42,6 +43,7 @@ Result<void> load_shards(const SnapshotReader& snapshot, std::span<const std::un
     }
     rest = rest.subspan(count);
   }
+  for (const auto& executor : executors) executor->host().derived().end_bulk_load();
   const JournalPosition position = position_of(snapshot.header());
   for (const auto& executor : executors) executor->resume(position, snapshot.header().last_break);
   return {};

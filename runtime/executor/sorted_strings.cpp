@@ -8,6 +8,8 @@
 #include <span>
 #include <utility>
 
+#include "lockstep/detail/assert.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -119,6 +121,18 @@ bool SortedStrings::insert(std::string_view text) {
   }
   ++size_;
   return true;
+}
+
+void SortedStrings::append(std::string_view text) {
+  const Page* const last = pages_.empty() ? nullptr : &*pages_.rbegin();
+  LOCKSTEP_ASSERT(last == nullptr || last->at(last->count() - 1) < text, "strings must be appended in order");
+  if (last != nullptr && last->fits(text)) {
+    last->starts.push_back(static_cast<std::uint16_t>(last->bytes.size()));
+    last->bytes += text;
+  } else {
+    add_page(pages_.end(), text);
+  }
+  ++size_;
 }
 
 /// Returns false, without a change, unless both pages exist and leave room to spare in one.

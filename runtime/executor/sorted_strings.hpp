@@ -24,6 +24,8 @@ class SortedStrings {
 
   /// Returns false if the set already has `text`.
   bool insert(std::string_view text);
+  /// Adds a string that is greater than all others, without a search.
+  void append(std::string_view text);
   /// Returns false if the set does not have `text`.
   bool erase(std::string_view text);
   /// Returns the first string at or after `from`, or an empty view. The result is valid until the set changes. A step

@@ -7,6 +7,8 @@
 #include <set>
 #include <string>
 
+#include "runtime/executor/string_sorter.hpp"
+
 namespace lockstep::sorted_strings_test {
 
 /// The texts share prefixes, and a few exceed a page or the range of its offsets.
@@ -39,6 +41,26 @@ TEST_CASE("sorted strings match std::set while they grow and shrink") {
     for (const std::string& expected : model) {
       at = strings.next(at, false);
       REQUIRE(at == expected);
+    }
+  }
+}
+
+TEST_CASE("strings that are appended from a sorter match std::set") {
+  std::mt19937_64 random(1);
+  StringSorter sorter;
+  for (const int count : {0, 1, 5000, 2}) {
+    std::set<std::string> model;
+    for (int i = 0; i < count; ++i) {
+      std::string text = random_text(random);
+      if (i % 3 == 0) text.insert(0, 60, 'q');
+      if (model.insert(text).second) sorter.add(text);
+    }
+    SortedStrings strings;
+    sorter.drain([&](std::string_view text) { strings.append(text); });
+    CHECK(strings.size() == model.size());
+    for (const std::string& expected : model) {
+      REQUIRE(strings.next({}, true) == expected);
+      REQUIRE(strings.erase(expected));
     }
   }
 }

@@ -870,7 +870,8 @@ Result<Address> ActorHost::check_image(std::uint32_t number, const ShortAddress&
   const auto& header = frame_at<ActorHeader>(image.subspan(sizeof(ArenaHeader)));
   const std::uint64_t key_offset = key.empty() ? 0 : type->first_block_bytes() - sizeof key;
   const bool has_valid_key =
-      key.empty() == type->keys.is_integer() && header.key_offset == key_offset && header.address() == address;
+      key.empty() == type->keys.is_integer() && header.key_offset == key_offset &&
+      (key.empty() ? header.type == address.type && header.key == address.key : header.address() == address);
   if (!has_valid_key || header.stopped != 0 || header.invocations == 0) return reject("has an invalid header");
   return address;
 }

@@ -58,12 +58,15 @@ Result<void> take_arenas(SnapshotReader& snapshot, std::span<const std::unique_p
   const auto load = [&](ActorHost& host, std::uint32_t shard, const SnapshotArena& tables,
                         std::span<const SnapshotArena> actors) -> Result<void> {
     LOCKSTEP_TRY(read_tables(snapshot, shard, tables, executors));
+    ShardMemory& memory = host.shard(shard).memory;
+    memory.reserve(actors.size());
     for (std::size_t i = 0; i < actors.size(); ++i) {
-      if (i + lookahead < actors.size()) {
-        const SnapshotArena& later = actors[i + lookahead];
-        buffers.prefetch(later.offset, later.image_bytes);
-        const ShardMemory& memory = host.shard(shard).memory;
-        memory.prefetch_slot(memory.prefetch_bucket({later.actor_type, 0, later.actor_key}));
+      if (i + 2 * lookahead < actors.size()) {
+        const SnapshotArena& near = actors[i + lookahead];
+        const SnapshotArena& far = actors[i + 2 * lookahead];
+        static_cast<void>(memory.prefetch_bucket({far.actor_type, 0, far.actor_key}));
+        memory.prefetch_slot(memory.prefetch_bucket({near.actor_type, 0, near.actor_key}));
+        buffers.prefetch(near.offset, near.image_bytes);
       }
       const SnapshotArena& arena = actors[i];
       LOCKSTEP_TRY(host.restore_actor(shard, {arena.actor_type, 0, arena.actor_key}, arena.image_bytes,
@@ -100,6 +103,7 @@ Result<void> load_snapshot(SnapshotReader& snapshot, std::span<const std::unique
   const auto load = [&](ActorHost& host, std::uint32_t shard, const SnapshotArena& tables,
                         std::span<const SnapshotArena> actors) -> Result<void> {
     LOCKSTEP_TRY(read_tables(snapshot, shard, tables, executors));
+    host.shard(shard).memory.reserve(actors.size());
     for (const SnapshotArena& arena : actors) {
       GrowingBuffer buffer(arena.image_bytes);
       LOCKSTEP_TRY(snapshot.read_image(arena, buffer.bytes().first(arena.image_bytes)));
@@ -129,6 +133,7 @@ Result<void> load_images(const SnapshotReader& snapshot, SnapshotImages images,
                         std::span<const SnapshotArena> actors) -> Result<void> {
     const GrowingBuffer image = *next++;
     LOCKSTEP_TRY(load_tables(snapshot, shard, tables, image.bytes().first(tables.image_bytes), executors));
+    host.shard(shard).memory.reserve(actors.size());
     for (const SnapshotArena& arena : actors)
       LOCKSTEP_TRY(host.restore_actor(shard, {arena.actor_type, 0, arena.actor_key}, arena.image_bytes, *next++));
     return {};

@@ -133,6 +133,13 @@ std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
 
 }  // namespace
 
+void populate_for_writing(std::span<std::byte> bytes) {
+  constexpr int populate_advice = 23;  // MADV_POPULATE_WRITE, which glibc defines from 2.35 on.
+  if (bytes.empty()) return;
+  const std::size_t before = reinterpret_cast<std::uintptr_t>(bytes.data()) % SharedMemory::host_page_bytes();
+  ::madvise(bytes.data() - before, before + bytes.size(), populate_advice);
+}
+
 /// Counts the users of a mapping of shared memory. This struct is in the page before that mapping, where a buffer can
 /// find it without a pointer. Each decrement is acquire-release, and pairs with the later ones of the same count.
 struct SharedBuffers::Mapping {

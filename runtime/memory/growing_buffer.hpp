@@ -21,6 +21,10 @@ namespace lockstep {
 
 class SharedMemory;
 
+/// Maps the pages of `bytes` with one system call, which costs less than their page faults. Needs Linux 5.14; with an
+/// older kernel, the faults map them.
+void populate_for_writing(std::span<std::byte> bytes);
+
 class GrowingBuffer {
  public:
   /// A buffer of at least this size always has its own mmap(2) mapping. A smaller one may also get a mapping, if the

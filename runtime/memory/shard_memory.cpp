@@ -3,6 +3,8 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <bit>
 #include <utility>
 
 #include "lockstep/detail/actor_header.hpp"
@@ -33,6 +35,16 @@ std::uint32_t ShardMemory::create(const Address& actor, std::uint64_t capacity_b
   slot(index).is_open = true;
   open_.push_back({index, root_bytes});
   return index;
+}
+
+void ShardMemory::reserve(std::size_t count) {
+  LOCKSTEP_ASSERT(count_ == 0, "only an empty shard can replace its buckets");
+  bucket_count_ = 2 * count + 1;
+  mask_ = std::bit_ceil(bucket_count_) - 1;
+  buckets_.reserve(bucket_count_);
+  std::fill_n(buckets_.data(), bucket_count_, none);
+  slots_.reserve(count * sizeof(Slot));
+  populate_for_writing(slots_.bytes());
 }
 
 Result<void> ShardMemory::restore(const Address& actor, std::uint64_t capacity_bytes, std::uint64_t image_bytes,

@@ -138,6 +138,8 @@ class ShardMemory final : private ArenaOwner {
   /// Appends the arena of a new actor, whose first block has `root_bytes` of zeros. `root_bytes` is a multiple of 16.
   /// Returns the arena's number, or `none` if the shard is full. The arena is open.
   [[nodiscard]] std::uint32_t create(const Address& actor, std::uint64_t capacity_bytes, std::uint32_t root_bytes);
+  /// Prepares an empty shard for `count` arenas, so that adding them splits no bucket.
+  void reserve(std::size_t count);
   /// Appends an arena whose `buffer` holds an image followed by zeros. Fails without a change if the image is invalid.
   [[nodiscard]] Result<void> restore(const Address& actor, std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                      GrowingBuffer buffer);

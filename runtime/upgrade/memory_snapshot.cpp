@@ -185,7 +185,7 @@ void MemorySnapshot::discard(std::uint64_t begin, std::uint64_t end) const {
 Result<void> MemorySnapshot::seal(const SnapshotContents& contents) {
   SnapshotHeader header = contents.header;
   LOCKSTEP_TRY(begin_table(header, contents.shards));
-  LOCKSTEP_TRY(write_next(std::as_bytes(std::span(contents.arenas))));
+  LOCKSTEP_TRY(add_entries(contents.arenas));
   return end_table(header, contents.manifest, {});
 }
 

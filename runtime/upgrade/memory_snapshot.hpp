@@ -107,7 +107,9 @@ class MemorySnapshot {
   [[nodiscard]] Result<void> seal(const SnapshotContents& contents);
   /// These three are the steps of seal(). The snapshot is partly migrated unless `pending` is empty.
   [[nodiscard]] Result<void> begin_table(SnapshotHeader& header, std::span<const SnapshotShard> shards);
-  [[nodiscard]] Result<void> add_entry(const SnapshotArena& arena) { return write_next(object_bytes(arena)); }
+  [[nodiscard]] Result<void> add_entries(std::span<const SnapshotArena> arenas) {
+    return write_next(std::as_bytes(arenas));
+  }
   [[nodiscard]] Result<void> end_table(SnapshotHeader header, std::span<const std::byte> manifest,
                                        std::span<const PendingArena> pending);
 

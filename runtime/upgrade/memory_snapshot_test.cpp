@@ -65,7 +65,7 @@ TEST_CASE("a partly migrated snapshot matches its golden file, and cannot be loa
   const auto seal_with = [&](const PendingArena& pending) {
     REQUIRE(snapshot.begin_update(contents.header));
     REQUIRE(snapshot.begin_table(contents.header, contents.shards));
-    for (const SnapshotArena& arena : contents.arenas) REQUIRE(snapshot.add_entry(arena));
+    REQUIRE(snapshot.add_entries(contents.arenas));
     REQUIRE(snapshot.end_table(contents.header, contents.manifest, {&pending, 1}));
     return snapshot.view();
   };

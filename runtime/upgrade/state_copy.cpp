@@ -131,10 +131,22 @@ Result<void> StateCopy::update_shards(SnapshotHeader header, std::span<const std
     return fail(ErrorCode::corrupt, "cannot copy the state: the hashes of the actors do not match the state hash");
 
   LOCKSTEP_TRY(snapshot_.begin_table(header, done.shards));
-  for (const std::vector<Entry>& entries : shards_)
-    for (const Entry& entry : entries)
-      if (entry.stored.image_bytes != 0) LOCKSTEP_TRY(snapshot_.add_entry(entry.stored));
+  LOCKSTEP_TRY(write_entries());
   return snapshot_.end_table(header, manifest, done.pending);
+}
+
+Result<void> StateCopy::write_entries() {
+  constexpr std::size_t entries_per_write = 4096;
+  std::vector<SnapshotArena> part;
+  for (const std::vector<Entry>& entries : shards_) {
+    for (const Entry& entry : entries) {
+      if (entry.stored.image_bytes != 0) part.push_back(entry.stored);
+      if (part.size() < entries_per_write) continue;
+      LOCKSTEP_TRY(snapshot_.add_entries(part));
+      part.clear();
+    }
+  }
+  return snapshot_.add_entries(part);
 }
 
 Result<void> StateCopy::update_shard(std::vector<Entry>& entries, const ShardSource& source, Update& update) {

@@ -64,6 +64,7 @@ class StateCopy {
   [[nodiscard]] Result<void> update_shards(SnapshotHeader header, std::span<const std::byte> manifest,
                                            std::span<const ShardSource> sources);
   [[nodiscard]] Result<void> update_shard(std::vector<Entry>& entries, const ShardSource& source, Update& update);
+  [[nodiscard]] Result<void> write_entries();
   [[nodiscard]] Result<void> replace(Entry& entry, const ShardSource& source, std::size_t index);
 
   MemorySnapshot snapshot_;

@@ -475,6 +475,9 @@ class InPlaceMigration {
           LOCKSTEP_TRY(require_memory(old.image_bytes - scratch_bytes));
           scratch_bytes = old.image_bytes;
         }
+        // The changed actors are scattered, and a read fault would also map the 15 pages around each.
+        if (pending.room_bytes != 0 && old.image_bytes < SharedMemory::min_mapped_bytes)
+          populate_for_writing(view_.image(old));
         const auto migrated = LOCKSTEP_TRY(migrator.migrate(entry, view_.image(old)));
         entry.offset = LOCKSTEP_TRY(store(migrated, old, pending.room_bytes));
         if (entry.offset != old.offset) {
@@ -588,6 +591,12 @@ Result<SnapshotHeader> migrate_snapshot(SnapshotReader& old, const Application& 
 Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
                                         const Genesis& genesis, MigrationOrder order) {
   MemorySnapshot::View view = LOCKSTEP_TRY(snapshot.view());
+  return LOCKSTEP_TRY(migrate_snapshot(snapshot, std::move(view), application, genesis, order)).header;
+}
+
+Result<SnapshotContents> migrate_snapshot(MemorySnapshot& snapshot, MemorySnapshot::View view,
+                                          const Application& application, const Genesis& genesis,
+                                          MigrationOrder order) {
   LOCKSTEP_TRY(snapshot.require_memory(view.arenas.size_bytes()));
   SnapshotContents contents = view.contents();
   if (view.pending.empty()) {
@@ -612,7 +621,7 @@ Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Applicat
   }));
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));
   LOCKSTEP_TRY(snapshot.seal(contents));
-  return contents.header;
+  return contents;
 }
 
 Result<MeasuredMigration> measure_migration(SnapshotReader& old, const Application& application, const Genesis& genesis,

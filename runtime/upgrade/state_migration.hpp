@@ -34,6 +34,10 @@ enum class MigrationOrder { forward, backward };
 [[nodiscard]] Result<SnapshotHeader> migrate_snapshot(MemorySnapshot& snapshot, const Application& application,
                                                       const Genesis& genesis,
                                                       MigrationOrder order = MigrationOrder::forward);
+/// Like the overload above, given the result of snapshot.view(). Returns the new table of contents.
+[[nodiscard]] Result<SnapshotContents> migrate_snapshot(MemorySnapshot& snapshot, MemorySnapshot::View view,
+                                                        const Application& application, const Genesis& genesis,
+                                                        MigrationOrder order);
 
 struct MeasuredMigration {
   Digest root;

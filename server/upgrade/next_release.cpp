@@ -58,21 +58,20 @@ Result<PlannedUpgrade> describe_upgrade(const Application& application, const No
 /// Migrates `state`, and checks that the disk can hold the first snapshot of the new release. Returns the root hash of
 /// the migrated state.
 Result<Digest> migrate_if_storable(const Application& application, const NodeConfig& config, Disk& disk,
-                                   const MigrationTask& task, const Genesis& genesis) {
+                                   const MigrationTask& task, MemorySnapshot::View view, const Genesis& genesis) {
   task.state->set_memory_check([read_memory = config.read_memory, reserved = task.reserved_bytes](std::uint64_t bytes) {
     return MemoryBudget{read_memory(), reserved}.require(bytes, "the next part of the migration");
   });
   // measure_migration() has gone forward, so the roots differ if a hook keeps data from one actor to the next.
-  const SnapshotHeader header =
-      LOCKSTEP_TRY(migrate_snapshot(*task.state, application, genesis, MigrationOrder::backward));
-  const MemorySnapshot::View migrated = LOCKSTEP_TRY(task.state->view());
-  const std::uint64_t needed = image_bytes_of(migrated.arenas) + header.table_bytes + config.segment_bytes;
+  const SnapshotContents migrated =
+      LOCKSTEP_TRY(migrate_snapshot(*task.state, std::move(view), application, genesis, MigrationOrder::backward));
+  const std::uint64_t needed = image_bytes_of(migrated.arenas) + migrated.header.table_bytes + config.segment_bytes;
   if (const std::uint64_t available = disk.available_bytes(config.data); available < needed)
     return fail(
         ErrorCode::full,
         fmt::format("{}: the migrated state and a journal segment need {} MiB, but {} MiB are free; free disk space",
                     config.data, needed >> 20U, available >> 20U));
-  return header.root;
+  return migrated.header.root;
 }
 
 Execution::Options trial_options(const NodeConfig& config) {
@@ -119,8 +118,7 @@ Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig c
   std::uint64_t copied_bytes = view.pending.empty() ? image_bytes_of(view.arenas) : 0;
   for (const PendingArena& pending : view.pending) copied_bytes += view.arenas[pending.index].image_bytes;
   const Digest old_root = view.header.root;
-  view = {};
-  record.new_root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, task, record.to));
+  record.new_root = LOCKSTEP_TRY(migrate_if_storable(application, config, disk, task, std::move(view), record.to));
   if (task.is_final()) {
     record.old_root = old_root;
     return UpgradeMessage{{.step = UpgradeStep::migrated}, record};

@@ -7,7 +7,6 @@
 
 #include <cerrno>
 
-#include "base/aligned_buffer.hpp"
 #include "base/error.hpp"
 
 namespace lockstep {
@@ -28,12 +27,6 @@ SharedMemory::~SharedMemory() {
 
 std::size_t SharedMemory::host_page_bytes() {
   return static_cast<std::size_t>(::getpagesize());
-}
-
-void SharedMemory::discard(std::uint64_t begin, std::uint64_t end) const {
-  begin = round_up(begin, host_page_bytes());
-  end -= end % host_page_bytes();
-  if (begin < end) ::madvise(bytes_.data() + begin, end - begin, MADV_REMOVE);  // A failure only wastes memory.
 }
 
 }  // namespace lockstep

@@ -4,7 +4,6 @@
 /// SharedMemory is a writable mapping of a whole memfd, and owns a duplicate of the memfd's descriptor. Thread-safe.
 
 #include <cstddef>
-#include <cstdint>
 #include <memory>
 #include <span>
 #include <string_view>
@@ -26,8 +25,6 @@ class SharedMemory {
   [[nodiscard]] static std::size_t host_page_bytes();
   [[nodiscard]] int descriptor() const { return file_.get(); }
   [[nodiscard]] std::span<std::byte> bytes() const { return bytes_; }
-  /// Frees the physical memory of the pages that lie entirely within [begin, end). Their contents are lost.
-  void discard(std::uint64_t begin, std::uint64_t end) const;
 
  private:
   SharedMemory(Descriptor file, std::span<std::byte> mapped) : file_(std::move(file)), bytes_(mapped) {}

@@ -143,21 +143,35 @@ void populate_for_writing(std::span<std::byte> bytes) {
 /// Counts the users of a mapping of shared memory. This struct is in the page before that mapping, where a buffer can
 /// find it without a pointer. Each decrement is acquire-release, and pairs with the later ones of the same count.
 struct SharedBuffers::Mapping {
+  static constexpr std::size_t run_pages = 64;  ///< They are freed together, to save system calls.
+
   std::span<std::byte> bytes;
   std::size_t page_size;
-  std::vector<std::uint16_t> page_users;
+  std::vector<bool> is_owned = std::vector<bool>(page_of(bytes.size()));  ///< The pages that a mapped buffer frees.
+  std::vector<std::uint32_t> run_users = std::vector<std::uint32_t>(run_of(bytes.size()) + 1);
   std::size_t users = 1;  ///< The borrowed buffers and the SharedBuffers.
 
   [[nodiscard]] std::size_t page_of(std::size_t offset) const { return offset >> std::countr_zero(page_size); }
+  [[nodiscard]] std::size_t run_of(std::size_t offset) const { return page_of(offset) / run_pages; }
+
+  void free_runs(std::size_t first_run, std::size_t end_run) const {
+    const std::size_t end = std::min(end_run * run_pages, is_owned.size());
+    for (std::size_t first = first_run * run_pages, page = first; page <= end; ++page) {
+      if (page < end && !is_owned[page]) continue;
+      // A failure only wastes memory.
+      if (first < page) ::madvise(&bytes[first * page_size], (page - first) * page_size, MADV_REMOVE);
+      first = page + 1;
+    }
+  }
 
   static void give_back(std::span<std::byte> borrowed, std::size_t first_page) {
     const std::size_t host_page = SharedMemory::host_page_bytes();
     const std::size_t offset = first_page * host_page + reinterpret_cast<std::uintptr_t>(borrowed.data()) % host_page;
     Mapping& mapping = *reinterpret_cast<Mapping*>(borrowed.data() - offset - host_page);
-    for (std::size_t page = first_page; page <= mapping.page_of(offset + borrowed.size() - 1); ++page) {
-      const std::uint16_t users_before =
-          std::atomic_ref(mapping.page_users[page]).fetch_sub(1, std::memory_order_acq_rel);
-      if (users_before == 1) ::madvise(&mapping.bytes[page * host_page], host_page, MADV_REMOVE);
+    for (std::size_t run = mapping.run_of(offset); run <= mapping.run_of(offset + borrowed.size() - 1); ++run) {
+      const std::uint32_t users_before =
+          std::atomic_ref(mapping.run_users[run]).fetch_sub(1, std::memory_order_acq_rel);
+      if (users_before == 1) mapping.free_runs(run, run + 1);
     }
     mapping.leave();
   }
@@ -184,15 +198,15 @@ SharedBuffers::SharedBuffers(const SharedMemory& memory, std::size_t total_bytes
   constexpr int access = PROT_READ | PROT_WRITE;
   require_memory(::mmap(space, page_size, access, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, -1, 0), page_size);
   require_memory(::mmap(space + page_size, size, access, MAP_SHARED | MAP_FIXED, memory.descriptor(), 0), size);
-  mapping_ = ::new (space) Mapping{{space + page_size, size}, page_size, std::vector<std::uint16_t>(size / page_size)};
+  mapping_ = ::new (space) Mapping{{space + page_size, size}, page_size};
 }
 
 SharedBuffers::~SharedBuffers() {
-  const std::size_t pages = mapping_->page_users.size();
-  for (std::size_t first = 0, page = 0; page <= pages; ++page) {
-    if (page < pages && mapping_->page_users[page] == 0) continue;
-    if (first < page) memory_.discard(first * mapping_->page_size, page * mapping_->page_size);
-    first = page + 1;
+  const std::size_t runs = mapping_->run_users.size();
+  for (std::size_t first = 0, run = 0; run <= runs; ++run) {
+    if (run < runs && mapping_->run_users[run] == 0) continue;
+    mapping_->free_runs(first, run);
+    first = run + 1;
   }
   mapping_->leave();
 }
@@ -208,9 +222,13 @@ GrowingBuffer SharedBuffers::take(std::size_t offset, std::size_t size) {
     std::ranges::copy(rest.first(size), buffer.data());
     return buffer;
   }
-  for (std::size_t page = mapping_->page_of(offset); page <= mapping_->page_of(offset + padded_size - 1); ++page)
-    mapping_->page_users[page] += 1;
-  if (size >= min_mapped_bytes_) return {memory_, offset, size};
+  const std::size_t last = offset + padded_size - 1;
+  if (size >= min_mapped_bytes_) {
+    for (std::size_t page = mapping_->page_of(offset); page <= mapping_->page_of(last); ++page)
+      mapping_->is_owned[page] = true;
+    return {memory_, offset, size};
+  }
+  for (std::size_t run = mapping_->run_of(offset); run <= mapping_->run_of(last); ++run) mapping_->run_users[run] += 1;
   mapping_->users += 1;
   buffer.bytes_ = rest.first(padded_size);
   buffer.shared_pages_ = static_cast<std::uint32_t>(mapping_->page_of(offset));

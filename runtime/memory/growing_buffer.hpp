@@ -90,8 +90,8 @@ class GrowingBuffer {
 };
 
 /// Divides a SharedMemory into buffers without copying it. A large buffer maps its own pages. Small buffers borrow
-/// parts of one mapping, and the last one to leave a page frees it. The buffers may outlive this object and the
-/// SharedMemory, and may then belong to different threads. Until then, no buffer may grow.
+/// parts of one mapping, and the last one to leave a run of 64 pages frees it. The buffers may outlive this object and
+/// the SharedMemory, and may then belong to different threads. Until then, no buffer may grow.
 class SharedBuffers {
  public:
   /// The buffers will have `total_bytes` together. `memory` must outlive this object.

@@ -16,7 +16,7 @@ namespace lockstep {
 // The messages of an online upgrade. Members exchange them in peer frames, and the next release's executable prints
 // one as the result of a migration. The encoding is an UpgradeMessageHeader and a payload. All functions are pure.
 
-enum class UpgradeStep : std::uint32_t {
+enum class UpgradeStep : std::uint16_t {
   // Orders from the leader. They have no payload.
   rehearse = 1,  ///< Run a trial migration on a snapshot, while the cluster still accepts writes.
   migrate = 2,
@@ -35,6 +35,8 @@ enum class UpgradeStep : std::uint32_t {
 struct UpgradeMessageHeader {
   std::uint32_t version = 1;
   UpgradeStep step = UpgradeStep::failed;
+  std::uint16_t round =
+      0;  ///< The number of catch-ups that the leader has ordered. A report repeats that of its order.
   std::uint64_t attempt = 0;  ///< Identifies one run of the `upgrade` command.
   /// Batch at which requests were paused for the migration, or 0 during the trial run (rehearsal).
   std::uint64_t frozen_batch = 0;
@@ -44,6 +46,7 @@ struct UpgradeMessageHeader {
   std::uint32_t pause_ms = 0;
 };
 static_assert(sizeof(UpgradeMessageHeader) == 32 && offsetof(UpgradeMessageHeader, attempt) == 8);
+static_assert(offsetof(UpgradeMessageHeader, step) == 4 && offsetof(UpgradeMessageHeader, round) == 6);
 static_assert(offsetof(UpgradeMessageHeader, frozen_batch) == 16 && offsetof(UpgradeMessageHeader, pause_ms) == 28);
 
 struct UpgradeMessage {

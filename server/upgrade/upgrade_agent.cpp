@@ -11,7 +11,6 @@
 #include <memory>
 #include <optional>
 #include <utility>
-#include <vector>
 
 #include "base/log.hpp"
 #include "base/text.hpp"
@@ -81,7 +80,6 @@ class MemberMigration {
  private:
   bool start_trial();
   bool start_migration();
-  [[nodiscard]] bool should_catch_up_again() const;
   // The next three functions run on the thread of task_.
   Result<UpgradeMessage> run_trial(const MigrationTask& task);
   Result<void> create_copy();
@@ -93,7 +91,6 @@ class MemberMigration {
   StateMachine& state_;
   UpgradeMessageHeader order_;
   std::uint64_t snapshot_request_ = 0;
-  std::vector<std::uint64_t> copied_snapshots_;  // Their batches.
   bool holds_queries_ = false;
   std::optional<UpgradeMessage> report_;
   std::shared_ptr<NextRelease> next_;
@@ -128,9 +125,11 @@ MemberMigration::~MemberMigration() {
 }
 
 void MemberMigration::on_order(const UpgradeMessageHeader& order) {
-  if (order.step == order_.step || order.step == UpgradeStep::rehearse || order_.step == UpgradeStep::migrate) return;
+  const bool is_new = order.step == UpgradeStep::migrate || order.round > order_.round;
+  if (!is_new || order_.step == UpgradeStep::migrate) return;
+  const bool is_first_catch_up = order.step == UpgradeStep::catch_up && order_.step == UpgradeStep::rehearse;
+  const UpgradeStep required = is_first_catch_up ? UpgradeStep::rehearsed : UpgradeStep::caught_up;
   order_ = order;
-  const UpgradeStep required = order.step == UpgradeStep::catch_up ? UpgradeStep::rehearsed : UpgradeStep::caught_up;
   if (!report_ || report_->header.step != required)
     return finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
   report_.reset();
@@ -146,22 +145,9 @@ bool MemberMigration::poll() {
   if (!task_.valid()) return order_.step == UpgradeStep::migrate ? start_migration() : start_trial();
   if (holds_queries_ || task_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) return false;
   auto result = task_.get();
-  if (result && order_.step == UpgradeStep::catch_up) {
-    result->header.step = UpgradeStep::caught_up;
-    if (should_catch_up_again()) {
-      snapshot_request_ = state_.snapshots()->request_snapshot();
-      return true;
-    }
-  }
+  if (result && order_.step == UpgradeStep::catch_up) result->header.step = UpgradeStep::caught_up;
   finish(result ? std::move(*result) : upgrade_failure(result.error().message));
   return true;
-}
-
-/// The first catch-up covers the trials of all members. If that was a long part of the log, a second one leaves less
-/// for the pause, and predicts it better.
-bool MemberMigration::should_catch_up_again() const {
-  constexpr std::uint64_t longest_log_batches = 256;
-  return copied_snapshots_.size() == 2 && copied_snapshots_[1] > copied_snapshots_[0] + longest_log_batches;
 }
 
 bool MemberMigration::start_trial() {
@@ -171,7 +157,6 @@ bool MemberMigration::start_trial() {
     finish(upgrade_failure("cannot take a snapshot: " + snapshot.failure));
     return true;
   }
-  copied_snapshots_.push_back(snapshot.last_index);
   const MigrationTask task{.release = order_.release,
                            .snapshot_path = env_.config.data + "/" + snapshot_name(snapshot.last_index)};
   task_ = next_->start([this, task] { return run_trial(task); });
@@ -256,6 +241,7 @@ void MemberMigration::hold_queries(bool hold) {
 }
 
 void MemberMigration::finish(UpgradeMessage result) {
+  result.header.round = order_.round;
   result.header.attempt = order_.attempt;
   result.record.old_build = own_build_bytes();
   report_ = std::move(result);

@@ -40,6 +40,7 @@ UpgradeCoordinator::UpgradeCoordinator(UpgradeGroup& group, Sequencer& sequencer
       sequencer_(sequencer),
       request_(std::move(request)),
       progress_{.attempt = request_.attempt, .phase = UpgradePhase::rehearsing, .term = group.term()},
+      first_batch_(sequencer.end().index),
       now_ns_(now_ns),
       deadline_ns_(now_ns + std::int64_t{request_.timeout_ms} * 1'000'000),
       all_connected_ns_(now_ns) {
@@ -74,7 +75,7 @@ void UpgradeCoordinator::on_report(std::uint64_t sender, const UpgradeMessage& r
   if (report.header.step == UpgradeStep::failed)
     abandon(fmt::format("the {} failed on node {}: {}", is_frozen() ? "migration" : "trial migration", sender,
                         report.record.reason));
-  else if (report.header.step == report_for(order_))
+  else if (report.header.step == report_for(order_) && report.header.round == round_)
     reports_[sender] = report;
   if (!had_reported && reports_.contains(sender) && !is_frozen()) next_order_ns_ = 0;  // Starts the next trial.
 }
@@ -87,8 +88,11 @@ bool UpgradeCoordinator::poll(std::int64_t now_ns) {
   if (is_new_term || !group_.leads()) abandon("the leader changed; run the command again");
   const bool is_complete = has_all_reports();
   if (is_complete) compare_reports();
+  const bool catches_up = is_complete && needs_catch_up();
+  if (is_complete && !catches_up && !is_frozen()) check_plan();
   if (!progress_.reason.empty()) return end_abandoned();
-  if (is_complete && order_ == UpgradeStep::rehearse) {
+  if (catches_up) {
+    round_ += 1;
     order_ = UpgradeStep::catch_up;
     reports_.clear();
     send_order(order_);
@@ -122,21 +126,37 @@ bool UpgradeCoordinator::has_all_reports() {
   return has_all;
 }
 
+/// The first catch-up covers the trials of all members, so it overestimates the pause. A second one covers only the
+/// first, including the wait for the slowest member. It costs each member a snapshot, so it must be worth that.
+bool UpgradeCoordinator::needs_catch_up() const {
+  constexpr std::uint32_t short_pause_ms = 1000;
+  constexpr std::uint64_t few_batches = 256;
+  if (round_ == 0) return true;
+  if (round_ > 1 || proceed_at_ns_ != INT64_MAX) return false;
+  const bool is_busy = sequencer_.end().index > first_batch_ + few_batches;
+  return longest_pause_ms() > request_.max_pause_ms || (is_busy && longest_pause_ms() > short_pause_ms);
+}
+
+std::uint32_t UpgradeCoordinator::longest_pause_ms() const {
+  std::uint32_t longest = 0;
+  for (const auto& [sender, report] : reports_) longest = std::max(longest, report.header.pause_ms);
+  return longest;
+}
+
 void UpgradeCoordinator::compare_reports() {
   const auto& [first, expected] = *reports_.begin();
   for (const auto& [sender, report] : reports_) {
     if (const std::string difference = report_difference(expected.record, report.record); !difference.empty())
       abandon(fmt::format("nodes {} and {} {}", first, sender, difference));
-    if (order_ == UpgradeStep::catch_up)
-      progress_.expected_pause_ms = std::max(progress_.expected_pause_ms, report.header.pause_ms);
   }
-  if (order_ == UpgradeStep::rehearse) return;
-  if (is_frozen()) {
-    if (expected.record.to != freeze_.to) abandon("the [genesis] settings changed after the trial migration");
-    return;
-  }
+  if (is_frozen() && expected.record.to != freeze_.to)
+    abandon("the [genesis] settings changed after the trial migration");
+}
+
+void UpgradeCoordinator::check_plan() {
   if (!progress_.reason.empty()) return;  // The members disagree, so there is no common plan.
-  progress_.plan = expected.record.reason;
+  progress_.expected_pause_ms = longest_pause_ms();
+  progress_.plan = reports_.begin()->second.record.reason;
   check_exclusions();  // Validate --without again, because the membership may have changed during the trial migration.
   if (!request_.is_dry_run && progress_.expected_pause_ms > request_.max_pause_ms)
     abandon(
@@ -201,6 +221,7 @@ bool UpgradeCoordinator::end(UpgradePhase phase) {
 void UpgradeCoordinator::send_order(UpgradeStep step) {
   next_order_ns_ = now_ns_ + order_interval_ns;
   const UpgradeMessageHeader order{.step = step,
+                                   .round = round_,
                                    .attempt = request_.attempt,
                                    .frozen_batch = progress_.frozen_batch,
                                    .release = request_.release,

@@ -8,8 +8,8 @@
 ///         └──▶ rehearsed (a dry run) or abandoned    The log is unchanged.
 ///
 /// The rehearsal is a trial migration on one member after the other, so that it can harm at most one. All members
-/// then catch up together with the actors that have changed meanwhile. The freeze record pauses writes for the last
-/// changes. The activate record commits the upgrade, and the abandon record lets the old release resume.
+/// then catch up together with the actors that have changed meanwhile, once or twice. The freeze record pauses writes
+/// for the last changes. The activate record commits the upgrade, and the abandon record lets the old release resume.
 ///
 /// An attempt is not stored and ends with the leader's term. The next leader needs no recovery step. If its log has the
 /// activate record, it commits that record and switches to the new release before it accepts a request. Otherwise that
@@ -80,7 +80,10 @@ class UpgradeCoordinator {
   void check_exclusions();
   /// Returns true once all participants have reported. Abandons the attempt if one is unreachable or late.
   bool has_all_reports();
+  [[nodiscard]] bool needs_catch_up() const;
   void compare_reports();
+  void check_plan();
+  [[nodiscard]] std::uint32_t longest_pause_ms() const;
   bool freeze();
   bool activate();
   bool end_abandoned();
@@ -97,6 +100,8 @@ class UpgradeCoordinator {
   UpgradeRequest request_;
   UpgradeProgress progress_;
   UpgradeStep order_ = UpgradeStep::rehearse;
+  std::uint16_t round_ = 0;
+  std::uint64_t first_batch_;                        // The end of the log when the attempt began.
   std::map<std::uint64_t, UpgradeMessage> reports_;  // The reports for order_, by sender.
   std::set<std::uint64_t> fenced_;                   // The members that only switch their executable.
   UpgradeRecord freeze_;

@@ -2,6 +2,7 @@
 // Tests online upgrades under load. At every step, ClusterOracle compares the members' logs and state hashes.
 #include <doctest/doctest.h>
 
+#include <algorithm>
 #include <array>
 #include <map>
 #include <stdexcept>
@@ -198,6 +199,24 @@ TEST_CASE("one member at a time runs the trial migration, and the leader is last
   REQUIRE(tried.size() == 2);
   CHECK(std::ranges::count(tried, rollout.leader) == 0);
   CHECK(reason.starts_with(fmt::format("node {} did not finish the trial migration", tried[1] + 1)));
+}
+
+TEST_CASE("all members catch up a second time only if the expected pause is long") {
+  Rollout rollout(1);
+  std::vector<std::uint32_t> migrated;
+  rollout.before_migration = [&](std::uint32_t member, const MigrationTask& task) -> Result<void> {
+    if (task.state != nullptr) migrated.push_back(member);
+    return {};
+  };
+  rollout.members.set_disk((*rollout.members.leader() + 1) % 3, SimulatedMembers::Pace::slow);
+  for (const std::uint32_t max_pause_ms : {5000U, 100U}) {
+    migrated.clear();
+    CHECK(rollout.upgrade({.release = 2, .is_dry_run = true, .max_pause_ms = max_pause_ms}) == "");
+    REQUIRE(migrated.size() == (max_pause_ms == 100 ? 9U : 6U));
+    // No member starts a round before the slow one has finished the previous round.
+    for (auto round = migrated.begin(); round != migrated.end(); round += 3)
+      CHECK(std::is_permutation(round, round + 3, migrated.begin()));
+  }
 }
 
 TEST_CASE("an upgrade counts all the memory that a member uses") {

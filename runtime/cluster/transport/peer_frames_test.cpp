@@ -169,7 +169,7 @@ TEST_CASE("frames match the golden file") {
   write_frame(PeerFrameKind::skip_vote, object_bytes(SkipVote{1, 812, 811, 815, 2, {{812, 5, 1}}, 1, 1, 1, 1}), frames);
   for (const PeerFrameKind kind : {PeerFrameKind::served, PeerFrameKind::fenced})
     write_frame(kind, object_bytes(body_of(Checkpoint{64, 190, 17, {1, 2}, {3, 4}, {5, 6}})), frames);
-  write_frame(PeerFrameKind::upgrade, lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 7, 812, 2, 5000}}),
+  write_frame(PeerFrameKind::upgrade, lockstep::encode(UpgradeMessage{{1, UpgradeStep::migrate, 0, 7, 812, 2, 5000}}),
               frames);
   write_frame(PeerFrameKind::hash_secret, object_bytes(test_hash_secret), frames);
   const auto bytes = std::as_bytes(std::span(frames));

@@ -391,6 +391,34 @@ TEST_CASE_FIXTURE(LiveUpgrade, "an actor that has run a handler is copied even i
   CHECK(copy.copied_actors() == 1);
 }
 
+TEST_CASE_FIXTURE(Saved, "removed actors leave the tables between them intact in the unpadded copy of 0.4.0") {
+  PosixDisk disk;
+  const Application next = application<Other>().as_release(2, {"meter"});
+  TestKit<Old> kit({.limits = {.shards = 16}});
+  for (std::uint64_t key = 0; key < 64; ++key) kit.send<Pass>(ref<Old>(key), std::uint32_t{grow}, 1500 + 100 * key, 0U);
+  ReplayStart start = must(start_from_snapshot(disk, kit.save_snapshot(directory.path())));
+  SnapshotContents contents = start.snapshot->contents();
+  MemorySnapshot state = must(MemorySnapshot::create());
+  std::uint64_t end = must(state.allocate(8U << 20U));
+  std::uint64_t padded_end = 0;
+  int tables_in_padding = 0;
+  std::vector<std::byte> image;
+  for (SnapshotArena& arena : contents.arenas) {
+    REQUIRE(start.snapshot->read_verified_image(arena, image));
+    arena.offset = end;
+    REQUIRE(state.write(arena.offset, image));
+    end += (image.size() + 15) / 16 * 16;
+    if (end <= padded_end) tables_in_padding += 1;
+    padded_end = arena.offset + MemorySnapshot::padded_bytes(image.size());
+  }
+  REQUIRE(tables_in_padding > 0);
+  REQUIRE(state.seal(contents));
+  const Genesis genesis(*start.genesis, next.digest());
+  REQUIRE(migrate_snapshot(state, next, genesis, MigrationOrder::backward));
+  ReplayStart handover{genesis, must(state.reader()), start.position};
+  CHECK(handover.execution(next, genesis, {.sparse_buffers = true}));
+}
+
 TEST_CASE_FIXTURE(LiveUpgrade, "the measurement stops before a converted actor exceeds the spare memory") {
   send(ref<Item<1>>(1).address(), 16'384);
   SnapshotReader file = save();

@@ -219,6 +219,23 @@ TEST_CASE("all members catch up a second time only if the expected pause is long
   }
 }
 
+TEST_CASE("the trial for a node of 0.4.0 finds a hook that keeps data between actors") {
+  Rollout rollout(1);
+  rollout.before_migration = [&](std::uint32_t member, MigrationTask task) -> Result<void> {
+    task.is_from_old_node = true;
+    auto& node = rollout.members.at(member);
+    const auto run = [&] {
+      return run_migration_task(release<2>(), node.config(), node.disk(), rollout.members.clock(), task);
+    };
+    CHECK(run());
+    hook_fault = HookFault::counts;
+    LOCKSTEP_TRY(run());
+    return fail(ErrorCode::usage, "the trial has passed");
+  };
+  CHECK(rollout.upgrade({.release = 2}).contains("not deterministic"));
+  hook_fault = HookFault::none;
+}
+
 TEST_CASE("an upgrade counts all the memory that a member uses") {
   Rollout rollout(1);
   rollout.members.set_memory([](std::uint32_t) { return MemoryUse{(318 << 20) - (256 << 10), 400 << 20}; });

@@ -419,6 +419,18 @@ TEST_CASE_FIXTURE(Saved, "removed actors leave the tables between them intact in
   CHECK(handover.execution(next, genesis, {.sparse_buffers = true}));
 }
 
+TEST_CASE_FIXTURE(LiveUpgrade, "an update that needs no memory can be cancelled") {
+  std::atomic<bool> is_cancelled = false;
+  copy = StateCopy(must(MemorySnapshot::create()), &is_cancelled);
+  send(ref<Old>(1).address(), 1);
+  SnapshotReader file = save();
+  REQUIRE(copy.update(file));
+  REQUIRE(migrate_snapshot(copy.snapshot(), next, genesis));
+  REQUIRE(copy.keep_result());
+  is_cancelled = true;
+  CHECK(!copy.update(file));
+}
+
 TEST_CASE_FIXTURE(LiveUpgrade, "the measurement stops before a converted actor exceeds the spare memory") {
   send(ref<Item<1>>(1).address(), 16'384);
   SnapshotReader file = save();

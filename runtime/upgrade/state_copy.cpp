@@ -190,6 +190,8 @@ Result<void> StateCopy::update_shard(std::vector<Entry>& entries, const ShardSou
 
 /// Copies an arena over the earlier result in `entry`, or else to the end of the snapshot.
 Result<void> StateCopy::replace(Entry& entry, const ShardSource& source, std::size_t index) {
+  if (is_cancelled_ != nullptr && is_cancelled_->load(std::memory_order_relaxed))
+    return fail(ErrorCode::incomplete, "the upgrade was cancelled");
   SnapshotArena arena = source.describe(index);
   arena.offset = entry.stored.offset;
   if (MemorySnapshot::fits(arena.image_bytes, arena.offset, entry.room_bytes)) {

@@ -15,6 +15,7 @@
 /// A changed actor replaces its earlier result in place if it fits, so the copy stays about as large as the state.
 /// Blocking; not thread-safe. The object is unusable after an error.
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <span>
@@ -29,8 +30,9 @@ class Execution;
 
 class StateCopy {
  public:
-  /// `empty` is a result of MemorySnapshot::create().
-  explicit StateCopy(MemorySnapshot empty) : snapshot_(std::move(empty)) {}
+  /// `empty` is a result of MemorySnapshot::create(). Any thread may set `is_cancelled` to make update() fail soon.
+  explicit StateCopy(MemorySnapshot empty, const std::atomic<bool>* is_cancelled = nullptr)
+      : snapshot_(std::move(empty)), is_cancelled_(is_cancelled) {}
 
   /// Brings the copy to the state in a snapshot file. Verifies the images that it copies.
   [[nodiscard]] Result<void> update(SnapshotReader& file);
@@ -68,7 +70,8 @@ class StateCopy {
   [[nodiscard]] Result<void> replace(Entry& entry, const ShardSource& source, std::size_t index);
 
   MemorySnapshot snapshot_;
-  SnapshotHeader result_;  // The header after the last migration.
+  const std::atomic<bool>* is_cancelled_;  // Relaxed: it publishes no data.
+  SnapshotHeader result_;                  // The header after the last migration.
   std::vector<std::vector<Entry>> shards_;
   std::uint64_t copied_actors_ = 0;
   bool awaits_result_ = false;

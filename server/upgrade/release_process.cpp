@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/upgrade/release_process.hpp"
 
+#include <fcntl.h>
 #include <fmt/format.h>
 #include <sched.h>
 
+#include <cerrno>
 #include <cstdlib>
 #include <cstring>
 #include <sstream>
@@ -79,7 +81,13 @@ Result<void> ReleaseProcess::require_installed(std::uint32_t release) {
 
 Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
   LOCKSTEP_TRY(require_installed(task.release));
-  return run_child(task, task.state == nullptr ? ChildOptions::null_device : task.state->descriptor());
+  if (task.state != nullptr) return run_child(task, task.state->descriptor());
+  // Pass the open file, because the node may delete it before the child has started.
+  const Descriptor snapshot(::open(task.snapshot_path.c_str(), O_RDONLY | O_CLOEXEC));
+  if (!snapshot.is_open()) return system_failure("open", task.snapshot_path, errno);
+  MigrationTask check = task;
+  check.snapshot_path = fmt::format("/proc/self/fd/{}", migration_state_descriptor);
+  return run_child(check, snapshot.get());
 }
 
 Result<Digest> ReleaseProcess::run_trial(const std::string& snapshot_path, const Genesis& genesis) {

@@ -184,9 +184,8 @@ Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
 }
 
 Result<void> MemberMigration::create_copy() {
-  copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create()));
+  copy_.emplace(LOCKSTEP_TRY(MemorySnapshot::create()), &is_cancelled_);
   copy_->snapshot().set_memory_check([this](std::uint64_t bytes) -> Result<void> {
-    if (is_cancelled_.load(std::memory_order_relaxed)) return fail(ErrorCode::incomplete, "the upgrade was cancelled");
     return state_.memory().budget().require(bytes, "the next part of the copy of the state");
   });
   return {};

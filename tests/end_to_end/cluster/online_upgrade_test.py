@@ -205,6 +205,7 @@ def test_the_pause_migrates_only_what_changed_since_the_trial():
         hang.touch()
         with start_upgrade(node) as upgrade:
             node.wait("the trial has its snapshot", hang.read_text)
+            max(Path("data").glob("snap-*.snp")).rename("pruned.snp")  # The trial must not need the file's name.
             for account in range(3):
                 redis.ask("DEPOSIT", account, 1)
             hang.unlink()

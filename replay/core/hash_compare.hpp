@@ -41,7 +41,7 @@ struct HashResponse {
 struct HashSource {
   std::string name;
   std::vector<Checkpoint> checkpoints;
-  std::vector<std::uint64_t> closing;  ///< Batches hashed at a shutdown, not at a regular checkpoint. Ascending.
+  std::vector<std::uint64_t> closing;  ///< Batches of a stop or a start, which need not be checkpoints. Ascending.
   std::optional<Error> error;
   std::string lost = {};                  ///< Describes any unreadable part of the hash log.
   std::optional<HashOrigin> origin = {};  ///< Identifies the source's journal. May be set even after an error.

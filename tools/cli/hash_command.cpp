@@ -85,7 +85,7 @@ HashSource load_from_directory(const std::string& directory) {
       source.closing.clear();
     }
     source.checkpoints.push_back(checkpoint_of(entry));
-    if (entry.kind == HashKind::closing) source.closing.push_back(entry.index);
+    if (entry.kind != HashKind::checkpoint) source.closing.push_back(entry.index);
   }
   return source;
 }
@@ -101,6 +101,8 @@ HashSource load_from_node(const std::string& name, const AdminAddress& admin, in
   if (page) {
     source.checkpoints = std::move(page->checkpoints);
     source.origin = page->origin;
+    // The first hash may be that of the node's starting snapshot, which a clean stop can take at any batch.
+    if (!source.checkpoints.empty()) source.closing.push_back(source.checkpoints.front().batch);
   } else {
     source.error = page.error();
     std::string& message = source.error->message;

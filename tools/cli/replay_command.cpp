@@ -899,6 +899,12 @@ Result<ExitCode> replay_and_print(const Application& application, ReplayCommandO
   progress.finish();
   const double seconds = static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9;
   if (options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
+  if (const std::uint64_t wanted = std::max(settings.from_batch, directory.first().batch); run.from.batch > wanted)
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format("{}: cannot verify batches {} to {}, because no usable snapshot precedes them; copy one from "
+                    "a backup, or verify only the later batches with --from {}",
+                    options.data, wanted + 1, run.from.batch, run.from.seq));
   options.json ? print_json(options, directory, run, seconds) : print_text(options, directory, run, seconds);
   return run.not_compared.empty() ? ExitCode::success : ExitCode::incomplete;
 }

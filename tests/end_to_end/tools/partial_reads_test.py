@@ -106,6 +106,16 @@ def test_damage_in_a_needed_actor_is_reported(history):
     fails(3, [history.snapshot, wallet(payee)], lockstep, "state", "show", wallet(payee), "--data", data)
 
 
+def test_a_verification_that_cannot_start_at_the_oldest_snapshot_is_incomplete(history):
+    with serve(wallets, shutil.copytree(history.whole, "stopped")) as node:
+        node.stop()
+    run(lockstep, "journal", "cut", "stopped", f"--range={history.start + 1}..end", "-o", "longer")
+    shutil.copy(max(Path("stopped").glob("snap-*.snp")), "longer")
+    verify = wallets, "replay", "verify", "--data", history.damaged("longer", bystander)
+    fails(5, [history.snapshot, "cannot verify batches", "--from"], *verify)
+    run(*verify, "--from", "end")
+
+
 def test_a_command_replays_from_before_a_damaged_snapshot(history):
     data = history.damaged(history.whole, payee)
     for command, status, answer in history.questions():

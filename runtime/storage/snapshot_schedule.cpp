@@ -57,7 +57,8 @@ bool SnapshotSchedule::is_journal_too_large(std::uint64_t retained_bytes, std::u
   if (triggers_.keeps_log_entries && batches >= std::max<std::uint64_t>(1U << 18U, state_bytes_ / 1024)) return true;
   // Padding matters only for the disk: the journal since the second newest snapshot cannot be pruned.
   const std::uint64_t disk_bytes = record_bytes + batches * triggers_.batch_overhead_bytes;
-  return disk_bytes >= std::min(std::max(retained_bytes / 2, every_bytes()), affordable_bytes);
+  const std::uint64_t least_bytes = triggers_.every_bytes.value_or(std::max<std::uint64_t>(16U << 20U, state_bytes_));
+  return disk_bytes >= std::min(std::max(retained_bytes / 2, least_bytes), affordable_bytes);
 }
 
 /// Estimates the time that a peer needs to download, verify and load a snapshot.

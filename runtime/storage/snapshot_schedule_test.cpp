@@ -35,6 +35,15 @@ TEST_CASE("padding causes a snapshot only to bound the journal's disk space") {
   CHECK(seconds_until_due({.every_bytes = 2'000'000, .batch_overhead_bytes = 4096}, light, gib) == 100);
 }
 
+TEST_CASE("snapshots let a small journal budget be kept, unless the state is larger") {
+  SnapshotSchedule schedule(defaults, 0);
+  schedule.update({1, gib / 16, 0}, 1000);
+  CHECK(schedule.is_journal_too_large(gib / 8, UINT64_MAX));
+  CHECK_FALSE(schedule.is_journal_too_large(gib / 4, UINT64_MAX));
+  schedule.update({1, gib / 16, 0}, gib / 2);
+  CHECK_FALSE(schedule.is_journal_too_large(gib / 8, UINT64_MAX));
+}
+
 TEST_CASE("the interval between snapshots grows with their cost") {
   constexpr JournalWork computing{10, 1000, second_ns};
   CHECK(seconds_until_due(defaults, computing, 1'000'000) == 1);

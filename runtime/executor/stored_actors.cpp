@@ -142,8 +142,11 @@ std::unexpected<Error> StoredActors::corrupt(const Address& actor, const char* d
     for (const auto& [name, state] : manifest->states())
       if (name_id(name) == actor.type) type = name;
   }
-  return fail(ErrorCode::corrupt, fmt::format("{}: the state of {}/{} {}; use another snapshot", reader_.path(), type,
-                                              detail::PrintedKey(actor).view(), defect));
+  return fail(
+      ErrorCode::corrupt,
+      fmt::format(
+          "{}: the state of {}/{} {}; copy that file from a backup, or ask about a position after the next snapshot",
+          reader_.path(), type, detail::PrintedKey(actor).view(), defect));
 }
 
 }  // namespace lockstep

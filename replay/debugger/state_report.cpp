@@ -294,6 +294,11 @@ class StateDiffer {
                      right_.hashes().root);
       compare_hashes("effects hash (past replies and messages)", left_.hashes().effects, right_.hashes().effects);
     }
+    const bool compares_copies = is_same_position_ || (left_.is_snapshot() && right_.is_snapshot());
+    if (found_ == 0 && !selection.actor && compares_copies) {
+      LOCKSTEP_TRY(require_intact(left_, selection));
+      LOCKSTEP_TRY(require_intact(right_, selection));
+    }
     return finish();
   }
 
@@ -317,6 +322,17 @@ class StateDiffer {
     if (has_common_type) return {};
     return fail(ErrorCode::incompatible, "cannot compare states of different applications: in the second state, " +
                                              summarize_changes(left_.manifest(), right_.manifest()));
+  }
+
+  /// Reads the selected actors of a snapshot. Equal digests do not show that the file still holds those actors.
+  static Result<void> require_intact(StateSource& source, const StateSelection& selection) {
+    Result<void> intact;
+    if (!source.is_snapshot()) return intact;
+    source.for_each_actor([&](const ActorSummary& actor) {
+      if (!intact || !selection.contains(actor.address)) return;
+      if (const auto image = source.image(actor.address); !image) intact = std::unexpected(image.error());
+    });
+    return intact;
   }
 
   Result<StateDiff> finish() {

@@ -68,6 +68,7 @@ TEST_CASE_FIXTURE(Purses, "a corrupt image in a snapshot is neither shown nor co
     if (arena.actor_type != 0)
       disk.overwrite(path, arena.offset + sizeof(ArenaHeader) + sizeof(ActorHeader), std::vector{std::byte{1}});
   const StatePair pair = must(open_replicas(access, path, path, ""));
+  check_error(diff_states(*pair.left, *pair.right, ""), ErrorCode::corrupt, "the state of purse/");
   check_error(diff_states(*pair.left, *pair.right, "purse/1"), ErrorCode::corrupt, "purse/1");
   check_error(diff_states(*must(open_state(access, "a", "3")), *pair.right, ""), ErrorCode::corrupt, "purse/1");
   check_error(show_state(*pair.left, "purse/2"), ErrorCode::corrupt, "purse/2");

@@ -36,6 +36,7 @@ class SnapshotState final : public StateSource {
   const Manifest& manifest() const override { return *manifest_; }
   const MessageDecoder& decoder() const override { return *decoder_; }
   Position position() const override { return Position::after(position_of(header_)); }
+  bool is_snapshot() const override { return true; }
   Checkpoint hashes() const override { return checkpoint_of(header_); }
   void for_each_actor(const ActorVisitor& visit) override { actors_->for_each(visit); }
 
@@ -104,6 +105,7 @@ class ReplayedState final : public StateSource {
   const Manifest& manifest() const override { return directory_.manifest(); }
   const MessageDecoder& decoder() const override { return directory_.decoder(); }
   Position position() const override { return replayer_->position(); }
+  bool is_snapshot() const override { return false; }
   Checkpoint hashes() const override { return replayer_->hashes(); }
   void for_each_actor(const ActorVisitor& visit) override { replayer_->for_each_actor(visit); }
   Result<std::span<const std::byte>> image(const Address& actor) override {

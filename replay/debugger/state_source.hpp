@@ -43,9 +43,12 @@ class StateSource {
   [[nodiscard]] virtual const Manifest& manifest() const = 0;
   [[nodiscard]] virtual const MessageDecoder& decoder() const = 0;
   [[nodiscard]] virtual Position position() const = 0;
+  /// Returns true if the state is read from a snapshot, and false if it is replayed.
+  [[nodiscard]] virtual bool is_snapshot() const = 0;
   /// Returns the hashes after the last complete batch.
   [[nodiscard]] virtual Checkpoint hashes() const = 0;
-  /// Visits the actors in no particular order, without reading their images. `visit` must not call image().
+  /// Visits the actors in no particular order, without reading their images. `visit` may call image() only if
+  /// is_snapshot().
   virtual void for_each_actor(const ActorVisitor& visit) = 0;
   /// Returns an actor's image, which is valid until the next call. It is empty if the actor does not exist.
   [[nodiscard]] virtual Result<std::span<const std::byte>> image(const Address& actor) = 0;

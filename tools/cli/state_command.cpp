@@ -186,8 +186,9 @@ Result<ExitCode> state_diff(const StateAccess& access, StateOptions& options, Pr
     print_state_diff(options, diff);
   }
   if (diff.verdict == StateDiff::Verdict::incomplete) return ExitCode::incomplete;
-  if (diff.verdict == StateDiff::Verdict::equal && options.data.empty())
-    fmt::print(stderr, "note: this compares digests; to check the files for damage, run `journal verify`\n");
+  if (diff.verdict == StateDiff::Verdict::equal && options.data.empty() &&
+      (diff.left.is_replayed || diff.right.is_replayed))
+    fmt::print(stderr, "note: a replay reads only a part of its snapshot; to check the rest, run `journal verify`\n");
   return diff.verdict == StateDiff::Verdict::equal ? ExitCode::success : ExitCode::different;
 }
 

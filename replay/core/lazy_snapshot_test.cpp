@@ -175,6 +175,27 @@ TEST_CASE_FIXTURE(TallyHistory, "the structure check rejects an image that is li
   check_error(must(StructureCheck::of(snapshot, nullptr)).check(entry, image), ErrorCode::corrupt, "another address");
 }
 
+TEST_CASE_FIXTURE(TallyHistory, "a replay starts before a snapshot whose table of contents does not give its root") {
+  batch(1, Tally::add, 1);
+  const DataDirectory directory = write({2});
+  REQUIRE(must(Replayer::open(directory, program, 2))->start().batch == 2);
+  const std::string path = "data/" + snapshot_name(2);
+  SnapshotHeader header = must(read_snapshot_summary(disk, path)).header;
+  SnapshotFooter footer;
+  const std::uint64_t footer_at = header.total_bytes - disk_block_bytes;
+  const auto file = must(OwnedFile::open(disk, path, OpenMode::read));
+  REQUIRE(disk.read(file.id(), footer_at, std::as_writable_bytes(std::span(&footer, 1))));
+  header.root.low ^= 1U;
+  header.checksum = page_checksum(header);
+  footer.header_checksum = header.checksum;
+  footer.checksum = page_checksum(footer);
+  disk.overwrite(path, 0, object_bytes(header));
+  disk.overwrite(path, footer_at, object_bytes(footer));
+  REQUIRE(SnapshotReader::open(disk, path));
+  CHECK(must(Replayer::open(directory, program, 2))->start().batch == 0);
+  check_error(Replayer::open(directory, program, 2, {.snapshot_file = path}), ErrorCode::corrupt, "state hash");
+}
+
 TEST_CASE("a damaged actor ends a replay, however the replay reaches it") {
   using Reach = void (*)(History&);
   for (const Reach reach : std::initializer_list<Reach>{

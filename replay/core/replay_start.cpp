@@ -13,12 +13,12 @@ Result<ReplayStart> start_after(SnapshotReader snapshot, SnapshotImages images =
   return ReplayStart{genesis, std::move(snapshot), position, std::move(images)};
 }
 
-/// Verifies the parts of a snapshot that every replay needs.
+/// Verifies the shards' tables, which every replay needs.
 Result<void> verify_without_actors(SnapshotReader& snapshot) {
   std::vector<std::byte> tables;
   for (const SnapshotArena& arena : snapshot.arenas())
     if (arena.actor_type == 0) LOCKSTEP_TRY(snapshot.read_verified_image(arena, tables));
-  return snapshot.check_root();
+  return {};
 }
 
 }  // namespace

@@ -20,7 +20,7 @@ namespace lockstep {
 enum class ActorReading {
   verify,  ///< Reads and verifies them.
   keep,    ///< Also keeps them for ReplayStart::execution(), so that the file is read once.
-  defer,   ///< Does not read them. Their reader must verify them.
+  defer,   ///< Does not read them. Their reader must verify them, and check the root.
 };
 
 struct ReplayStart {

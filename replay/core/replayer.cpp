@@ -107,12 +107,15 @@ Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory,
                                                  std::uint64_t batch, ReplayerOptions options) {
   std::unique_ptr<Replayer> replayer(new Replayer(directory, application, std::move(options)));
   batch = std::min(batch, directory.last().batch);
-  LOCKSTEP_TRY(replayer->load(batch));
-  return replayer;
+  const Result<void> loaded = replayer->load(batch);
+  if (loaded) return replayer;
+  // A start after `batch` shows that no earlier one is available.
+  if (replayer->start_.batch > batch) return std::unexpected(loaded.error());
+  return replayer->open_before_damage(loaded.error());
 }
 
 ActorReading Replayer::actor_reading() const {
-  if (options_.migrates) return ActorReading::verify;
+  if (options_.migrates) return ActorReading::defer;  // migrate() reads them.
   return options_.loads_all_actors || options_.own_threads ? ActorReading::keep : ActorReading::defer;
 }
 
@@ -133,6 +136,7 @@ Result<void> Replayer::migrate(ReplayStart& start) const {
     return fail(ErrorCode::incompatible, fmt::format("cannot upgrade from release {} to release {}:\n  {}", plan.from,
                                                      plan.to, join(plan.problems, "\n  ")));
   }
+  LOCKSTEP_TRY(start.snapshot->check_root());
   LOCKSTEP_TRY(check_snapshot_structure(directory_.disk(), start.snapshot->path(), &application_));
   MemorySnapshot state = LOCKSTEP_TRY(MemorySnapshot::copy_of(*start.snapshot));
   LOCKSTEP_TRY(migrate_snapshot(state, application_, *start.genesis));
@@ -182,11 +186,14 @@ Result<void> Replayer::load(std::uint64_t batch) {
       !state.is_member() && state.durable_index >= directory_.last().batch && directory_.releases().size() == 1;
   skips_ = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips && !is_current)).all;
   if (from.snapshot && !options_.migrates) hashes_ = checkpoint_of(from.snapshot->header());
-  LOCKSTEP_TRY(restore(from, {.executors = options_.executors,
-                              .max_batch_bytes = batch_bytes_limit,
-                              .skips = skips_,
-                              .unskip = options_.unskip,
-                              .sparse_buffers = true}));
+  const Result<void> restored = restore(from, {.executors = options_.executors,
+                                               .max_batch_bytes = batch_bytes_limit,
+                                               .skips = skips_,
+                                               .unskip = options_.unskip,
+                                               .sparse_buffers = true});
+  if (!restored && restored.error().code == ErrorCode::corrupt && actor_reading() == ActorReading::defer)
+    restored_ = restored;
+  LOCKSTEP_TRY(restored);
   if (options_.migrates) return {};
   LOCKSTEP_TRY(open_hash_log());
   if (!from.snapshot) return {};

@@ -55,7 +55,7 @@ struct ReplayerOptions {
   InvocationId unskip = {};        ///< Runs this invocation even if an operator skipped it.
   std::string snapshot_file = {};  ///< Starts from this snapshot instead of one in the directory.
   /// Makes open() load and verify all actors, and skip a snapshot in which any is damaged. Queries over all actors
-  /// need this. `own_threads` and `migrates` imply it.
+  /// need this. `own_threads` implies it. `migrates` also loads all actors, but fails at a damaged one.
   bool loads_all_actors = false;
   std::function<void(std::uint64_t seq)> on_progress = {};
   /// Called for each checkpoint, after the comparison with the hash log. An error ends the replay.
@@ -125,7 +125,7 @@ class Replayer {
   [[nodiscard]] Result<void> migrate(ReplayStart& start) const;
   [[nodiscard]] ActorReading actor_reading() const;
   [[nodiscard]] Result<void> restore(ReplayStart& start, const Execution::Options& options);
-  [[nodiscard]] Result<void> load_status() const { return lazy_ ? lazy_->status() : Result<void>(); }
+  [[nodiscard]] Result<void> load_status() const { return lazy_ ? lazy_->status() : restored_; }
   [[nodiscard]] Result<void> open_hash_log();
   [[nodiscard]] Result<void> run_batches(std::uint64_t batch, const std::function<bool()>& is_done);
   [[nodiscard]] Result<void> run_inside_batch(const Position& target);
@@ -140,6 +140,7 @@ class Replayer {
   std::vector<Skip> skips_;
   std::unique_ptr<Execution> execution_;
   std::unique_ptr<LazySnapshot> lazy_;  // Null if open() has loaded all actors.
+  Result<void> restored_;               // The damage that restore() has found in the chosen snapshot.
   RecordedRoots recorded_{HashLogContent{}};
   std::string mismatch_;  // Describes the first hash that differed from the hash log.
   JournalPosition read_;  // The end of the last batch that was passed to the executors.

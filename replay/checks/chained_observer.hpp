@@ -23,7 +23,7 @@ class ChainedObserver : public InvocationObserver {
 
   /// Hooks for the derived class: enter() runs just before a handler starts or continues after an invoke(). leave()
   /// runs when it ends or invokes another. The previously installed observer is called before enter() and after
-  /// leave(), so this one does not see its activity.
+  /// leave(), so this one does not see its activity. Neither does it see the loading of an actor.
   virtual void enter(const Actor&, const Handler&, const Delivery&) {}
   virtual void leave() {}
 
@@ -46,6 +46,14 @@ class ChainedObserver : public InvocationObserver {
   }
   void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) final {
     if (next_ != nullptr) next_->settled(actor, trap, timers);
+  }
+  void before_load() final {
+    if (!running_.empty()) leave();
+    if (next_ != nullptr) next_->before_load();
+  }
+  void after_load() final {
+    if (next_ != nullptr) next_->after_load();
+    if (!running_.empty()) enter(running_.back().actor, running_.back().handler, running_.back().delivery);
   }
   void before_compaction(const Actor& actor) final {
     if (next_ != nullptr) next_->before_compaction(actor);

@@ -7,6 +7,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/json_text.hpp"
+#include "base/log.hpp"
 #include "base/text.hpp"
 #include "replay/checks/delivery_file.hpp"
 
@@ -239,8 +240,10 @@ void to_json(nlohmann::json& out, const BuildDiff& diff) {
   if (diff.failure) out["error"] = diff.failure->message;
 }
 
-Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options) {
-  auto settings = LOCKSTEP_TRY(settings_for_range(directory, options.from, options.to));
+namespace {
+
+Result<BuildDiff> diff_builds_once(const DataDirectory& directory, const BuildDiffOptions& options,
+                                   StreamSettings settings) {
   settings.describe_all = true;
   const Descriptor deliveries = LOCKSTEP_TRY(DeliveryFile::create());
   settings.delivery_file = deliveries.get();
@@ -263,6 +266,25 @@ Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOpt
   diff.same_hashes = other.same_hashes;
   diff.is_next_release = other.end && other.end->root.empty();
   return diff;
+}
+
+}  // namespace
+
+Result<BuildDiff> diff_builds(const DataDirectory& directory, const BuildDiffOptions& options) {
+  auto settings = LOCKSTEP_TRY(settings_for_range(directory, options.from, options.to));
+  for (;;) {
+    auto diff = diff_builds_once(directory, options, settings);
+    const std::optional<Error> failure = diff ? diff->failure : diff.error();
+    if (!failure || failure->code != ErrorCode::corrupt) return diff;
+    // If either replay has met a damaged actor, both start again before its snapshot.
+    const auto damaged = std::ranges::find_if(directory.snapshots(), [&](const Position& snapshot) {
+      return snapshot.batch <= settings.from_batch && failure->message.contains(snapshot_name(snapshot.batch));
+    });
+    if (damaged == directory.snapshots().end() || damaged->batch <= directory.first().batch)
+      return std::unexpected(*failure);
+    log(LogLevel::warning, "snapshot", "skipped: {}", failure->message);
+    settings.from_batch = damaged->batch - 1;
+  }
 }
 
 }  // namespace lockstep

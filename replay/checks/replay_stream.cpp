@@ -253,12 +253,13 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
   directory = LOCKSTEP_TRY(directory.only(directory.release_at(settings.last_batch)));
   const bool migrates = settings.variation == "build" && is_next_release(application, directory);
   if (migrates) directory = LOCKSTEP_TRY(directory.with_manifest(application.manifest()));
-  // Load all actors now: the varied conditions must not apply to that, and all replays must agree on their snapshot.
+  // The matrix verifies the whole snapshot, and a shadow cannot start again from an earlier one.
+  const bool loads_all_actors = !settings.describe_all || settings.last_batch == StreamSettings::endless;
   auto opened = Replayer::open(directory, application, settings.from_batch,
                                {.executors = settings.variation == "executors" ? 3U : 1U,
                                 .migrates = migrates,
                                 .snapshot_file = settings.saved_snapshot,
-                                .loads_all_actors = true});
+                                .loads_all_actors = loads_all_actors});
   if (!settings.saved_snapshot.empty() && ::unlink(settings.saved_snapshot.c_str()) == 0)
     ::rmdir(std::filesystem::path(settings.saved_snapshot).parent_path().c_str());
   const auto replayer = LOCKSTEP_TRY(std::move(opened));

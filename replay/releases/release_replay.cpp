@@ -75,7 +75,8 @@ class ReleaseRunner {
     states_ = states.path();
     const std::vector<Release> selected = LOCKSTEP_TRY(select_releases());
     for (const Release& release : selected) {
-      if (code_ == ExitCode::success || code_ == ExitCode::incomplete) LOCKSTEP_TRY(run_release(release));
+      if (code_ == ExitCode::success || code_ == ExitCode::incomplete)
+        LOCKSTEP_TRY(run_release(release, replay_.repeats_migrations));
     }
     if (replay_.json_schema != nullptr) finish_json();
     return ReleaseResult{code_, json_};
@@ -125,12 +126,12 @@ class ReleaseRunner {
   }
 
   /// Returns true if a state is available from which to replay `release` up to `batch`, so that the migration from the
-  /// previous release need not be repeated.
-  [[nodiscard]] bool has_state(const Release& release, std::uint64_t batch) const {
+  /// previous release need not be repeated. Without `verifies`, assumes that the snapshots are intact.
+  [[nodiscard]] bool has_state(const Release& release, std::uint64_t batch, bool verifies = true) const {
     if (release.first_batch() <= directory_.first().batch || !activation_file(states_, release).empty()) return true;
     return std::ranges::any_of(directory_.snapshots(), [&](const Position& at) {
       return at.batch >= release.first_batch() && at.batch <= batch &&
-             verify_snapshot(directory_.disk(), replay_.data + "/" + snapshot_name(at.batch));
+             (!verifies || verify_snapshot(directory_.disk(), replay_.data + "/" + snapshot_name(at.batch)));
     });
   }
 
@@ -146,7 +147,7 @@ class ReleaseRunner {
     return save_boundary(release, "first");
   }
 
-  Result<void> run_release(const Release& release) {
+  Result<void> run_release(const Release& release, bool verifies_start) {
     const std::uint32_t number = release.genesis.release;
     const std::uint64_t first = std::max(release.first_batch(), batches_.first);
     const std::uint64_t last = std::min(release.last_batch(), batches_.last);
@@ -155,7 +156,8 @@ class ReleaseRunner {
       return note_not_run(release, last,
                           fmt::format("its executable is missing; pass --releases DIR, where DIR contains NAME-{}",
                                       release.genesis.executable_number()));
-    const bool can_start = has_state(release, first == release.first_batch() ? first : first - 1);
+    const std::uint64_t start = first == release.first_batch() ? first : first - 1;
+    const bool can_start = has_state(release, start, verifies_start);
     const bool wants_migration = !can_start || (replay_.repeats_migrations && first == release.first_batch());
     const bool is_migrated = wants_migration && LOCKSTEP_TRY(migrate_to(release));
     if (!can_start && !is_migrated) {
@@ -173,6 +175,11 @@ class ReleaseRunner {
                       is_migrated ? "; the migrated state has the recorded hash" : ""));
     const std::string output_file = is_json ? states_ + "/result.json" : "";
     const ExitCode code = LOCKSTEP_TRY(run_child(*executable, release, own_arguments(), output_file));
+    const bool may_be_damage = code == ExitCode::corrupt || code == ExitCode::incomplete;
+    if (may_be_damage && can_start && !verifies_start && !has_state(release, start)) {
+      report_.note(fmt::format("release {} has no intact snapshot to start from; trying again without one", number));
+      return run_release(release, true);
+    }
     if (is_json) add_json(output_file, {{"release", number}, {"migration_verified", is_migrated}});
     if (code != ExitCode::success) code_ = code;
     return {};

@@ -22,7 +22,7 @@ class Inspection {
   Inspection(Disk& disk, const std::string& directory, InspectDepth depth)
       : disk_(disk), directory_(directory), depth_(depth) {}
 
-  Result<JournalInfo> run();
+  Result<JournalInfo> run(const SnapshotValidator& validator);
 
  private:
   [[nodiscard]] std::string path_of(std::uint64_t id) const { return directory_ + "/" + segment_name(id); }
@@ -37,7 +37,7 @@ class Inspection {
   Result<void> scan_after_corruption(BlockStream& segment, SegmentInfo& info, ScanContext context);
   void add(SegmentInfo& info, const SegmentScan& scan);
   void check_flags();
-  Result<void> check_snapshots();
+  Result<void> check_snapshots(const SnapshotValidator& validator);
   void corrupt(const std::string& path, std::string evidence) {
     info_.findings.push_back({path, 0, 0, info_.last.index + 1, TailClass::corrupt, std::move(evidence)});
   }
@@ -220,15 +220,15 @@ void Inspection::check_flags() {
 }
 
 /// Checks that the application state can be rebuilt, from a snapshot or by replaying the journal from batch 1.
-Result<void> Inspection::check_snapshots() {
-  const auto choice = choose_snapshot(disk_, directory_);
+Result<void> Inspection::check_snapshots(const SnapshotValidator& validator) {
+  const auto choice = choose_snapshot(disk_, directory_, UINT64_MAX, SnapshotUse::inspection, validator);
   if (choice) return {};
   if (choice.error().code != ErrorCode::corrupt) return std::unexpected(choice.error());
   corrupt(directory_, choice.error().message);
   return {};
 }
 
-Result<JournalInfo> Inspection::run() {
+Result<JournalInfo> Inspection::run(const SnapshotValidator& validator) {
   auto hard_state = LOCKSTEP_TRY(load_hard_state(disk_, directory_));
   info_.hard_state = hard_state;
   LOCKSTEP_TRY(scan_hash_log());
@@ -244,7 +244,7 @@ Result<JournalInfo> Inspection::run() {
                       std::back_inserter(info_.findings));
   add_hash_log_findings();
   check_flags();
-  if (depth_ == InspectDepth::state && info_.valid()) LOCKSTEP_TRY(check_snapshots());
+  if (depth_ == InspectDepth::state && info_.valid()) LOCKSTEP_TRY(check_snapshots(validator));
   std::ranges::sort(info_.schema_ids);
   const auto repeated = std::ranges::unique(info_.schema_ids);
   info_.schema_ids.erase(repeated.begin(), repeated.end());
@@ -257,8 +257,9 @@ bool JournalInfo::valid() const {
   return std::ranges::all_of(findings, [](const Finding& finding) { return finding.tail == TailClass::torn; });
 }
 
-Result<JournalInfo> inspect_journal(Disk& disk, const std::string& directory, InspectDepth depth) {
-  return Inspection(disk, directory, depth).run();
+Result<JournalInfo> inspect_journal(Disk& disk, const std::string& directory, InspectDepth depth,
+                                    const SnapshotValidator& validator) {
+  return Inspection(disk, directory, depth).run(validator);
 }
 
 }  // namespace lockstep

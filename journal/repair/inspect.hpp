@@ -9,6 +9,7 @@
 
 #include "journal/format/hard_state.hpp"
 #include "journal/read/tail_classification.hpp"
+#include "journal/snapshot/snapshots.hpp"
 
 namespace lockstep {
 
@@ -47,6 +48,8 @@ enum class InspectDepth {
 };
 
 /// Scans every segment. Fails if the journal is missing, has a newer format or contains another cluster's files.
-[[nodiscard]] Result<JournalInfo> inspect_journal(Disk& disk, const std::string& directory, InspectDepth depth);
+/// `validator` is as for choose_snapshot().
+[[nodiscard]] Result<JournalInfo> inspect_journal(Disk& disk, const std::string& directory, InspectDepth depth,
+                                                  const SnapshotValidator& validator = {});
 
 }  // namespace lockstep

@@ -56,9 +56,12 @@ Result<void> SliceWriter::select_snapshot() {
   const auto found = LOCKSTEP_TRY(list_snapshots(disk_, request_.from));
   for (const std::uint64_t index : found) {
     const std::string path = request_.from + "/" + snapshot_name(index);
-    auto snapshot = SnapshotReader::open(disk_, path);
-    if (!snapshot || (snapshot->header().seq >= request_.first_seq && !request_.from_newest_snapshot)) continue;
-    if (verify_snapshot(disk_, path) && start_at(std::move(*snapshot))) return {};
+    const auto summary = read_snapshot_summary(disk_, path);
+    if (!summary || (summary->header.seq >= request_.first_seq && !request_.from_newest_snapshot)) continue;
+    auto opened = SnapshotReader::open(disk_, path);
+    if (!opened) continue;
+    auto snapshot = SnapshotVerifier(std::move(*opened)).finish();
+    if (snapshot && start_at(std::move(*snapshot))) return {};
   }
   return {};
 }

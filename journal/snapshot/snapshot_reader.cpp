@@ -333,10 +333,16 @@ Result<bool> SnapshotVerifier::step() {
     const auto page = LOCKSTEP_TRY(reader_.page_at(disk_block_bytes + read_, bytes));
     indexer_.add_page(arena, arena.image_bytes - state_.left_bytes(), page);
     state_.add_pages(page);
+    if (check_) {
+      image_.reserve(arena.image_bytes);
+      image_.insert(image_.end(), page.begin(), page.end());
+    }
     read_ += bytes;
     if (state_.left_bytes() != 0) continue;
     if (state_.end_arena(arena.actor_type) != arena.digest)
       return corrupt(fmt::format("digest mismatch in arena {}", arena_));
+    if (check_) LOCKSTEP_TRY(check_(arena, image_));
+    image_.clear();
     ++arena_;
   }
   LOCKSTEP_TRY(check_table());

@@ -8,6 +8,7 @@
 /// Invalid files fail with ErrorCode::corrupt and other versions with ErrorCode::incompatible. Read-only and
 /// single-threaded; takes no lock.
 
+#include <functional>
 #include <optional>
 #include <span>
 #include <string>
@@ -135,7 +136,11 @@ class SnapshotReader {
 
 class SnapshotVerifier {
  public:
-  explicit SnapshotVerifier(SnapshotReader&& reader) : reader_(std::move(reader)) {}
+  using ImageCheck = std::function<Result<void>(const SnapshotArena&, std::span<const std::byte> image)>;
+
+  /// `check` receives each image that matches its digest. It makes the verifier hold one image in memory.
+  explicit SnapshotVerifier(SnapshotReader&& reader, ImageCheck check = {})
+      : reader_(std::move(reader)), check_(std::move(check)) {}
   /// Reads and hashes up to 1 MiB. Returns true once the whole snapshot is verified.
   [[nodiscard]] Result<bool> step();
   /// Runs all remaining steps, and returns the reader.
@@ -149,6 +154,8 @@ class SnapshotVerifier {
   [[nodiscard]] std::unexpected<Error> corrupt(const std::string& what) const;
 
   SnapshotReader reader_;
+  ImageCheck check_;
+  std::vector<std::byte> image_;
   StateDigest state_;
   ImageIndexer indexer_;
   std::uint64_t read_ = 0;

@@ -573,14 +573,16 @@ InspectedSnapshot inspect_snapshot(Disk& disk, const std::string& path, Snapshot
   if (!reader) return {.path = path, .error = reader.error()};
   InspectedSnapshot snapshot{.path = path, .header = reader->header()};
   Progress progress("verifying", "bytes", snapshot.header->image_bytes);
-  SnapshotVerifier verifier(std::move(*reader));
+  const auto structure = StructureCheck::of(*reader, nullptr);
+  if (!structure) snapshot.error = structure.error();
+  SnapshotVerifier verifier(std::move(*reader), [&](const SnapshotArena& arena, std::span<const std::byte> image) {
+    return structure->check(arena, image);
+  });
   for (bool done = false; !done && !snapshot.error; progress.update(verifier.read_bytes())) {
     const auto step = verifier.step();
     if (step) done = *step;
     if (!step) snapshot.error = step.error();
   }
-  if (snapshot.error) return snapshot;
-  if (const auto checked = check_snapshot_structure(disk, path, nullptr); !checked) snapshot.error = checked.error();
   return snapshot;
 }
 
@@ -752,8 +754,15 @@ Result<ExitCode> journal_verify_command(const JournalInspectOptions& options) {
   if (options.data.ends_with(".snp")) {
     found.snapshots = {inspect_snapshot(disk, options.data, SnapshotCheck::contents)};
   } else {
-    found.journal = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::state));
-    found.snapshots = LOCKSTEP_TRY(inspect_snapshots(disk, options.data, SnapshotCheck::contents));
+    const auto snapshots = inspect_snapshots(disk, options.data, SnapshotCheck::contents);
+    if (snapshots) found.snapshots = *snapshots;
+    const auto verify_once = [&](const SnapshotReader& snapshot) -> Result<void> {
+      const auto known = std::ranges::find(found.snapshots, snapshot.path(), &InspectedSnapshot::path);
+      if (known != found.snapshots.end() && !known->error) return {};
+      return verify_snapshot(disk, snapshot.path());
+    };
+    found.journal = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::state, verify_once));
+    if (!snapshots) return std::unexpected(snapshots.error());
   }
   options.json ? print_report_as_json(found, options.data) : print_verification(found);
   return found.exit_code();

@@ -269,6 +269,17 @@ PausedReplay::PausedReplay(StateAccess access, std::string path) : access_(std::
 
 PausedReplay::~PausedReplay() = default;
 
+/// Returns the last batch that the snapshot of a replay to target_ may include.
+std::uint64_t PausedReplay::latest_start(const DataDirectory& current) const {
+  std::uint64_t batch = target_.completed_batch();
+  for (const Position& snapshot : std::views::reverse(current.snapshots())) {
+    if (snapshot.batch > batch) continue;
+    if (!damaged_snapshots_.contains(snapshot.batch)) break;
+    batch = snapshot.batch - 1;
+  }
+  return batch;
+}
+
 /// Returns true if the paused replay can reach target_, and no snapshot in `current` is nearer to it. Gives the replay
 /// the batches and hashes that a running node has written since, if target_ needs them.
 bool PausedReplay::prepare_to_continue(const DataDirectory& current) {
@@ -280,7 +291,7 @@ bool PausedReplay::prepare_to_continue(const DataDirectory& current) {
   // Start again if a new leader has replaced the journal's last batches since the replay started.
   if (current.last() != last && current.after_batch(last.batch).value_or(Position{}) != last) return false;
   const auto is_nearer = [&](const Position& snapshot) {
-    return snapshot.batch > paused && snapshot.batch <= target_.completed_batch();
+    return snapshot.batch > paused && snapshot.batch <= latest_start(current);
   };
   if (std::ranges::any_of(current.snapshots(), is_nearer)) return false;
   const bool has_grown = current.last() != last || current.last_hashed_batch() != known.last_hashed_batch();
@@ -299,13 +310,14 @@ Result<void> PausedReplay::approach(const std::string& at) {
   if (!continues) {
     state.reset();
     state = std::make_unique<ReplayedState>(LOCKSTEP_TRY(directory.only(directory.release_at(target_.batch))));
-    LOCKSTEP_TRY(state->load(target_.completed_batch(), access_));
+    LOCKSTEP_TRY(state->load(latest_start(directory), access_));
   }
   if (target_.seq > state->position().seq + 2 * margin_records) {
     const Position pause = LOCKSTEP_TRY(directory.at_seq(target_.seq - margin_records));
     LOCKSTEP_TRY(state->run_through(pause.completed_batch()));
   }
   paused_seq_ = state->position().seq;
+  start_batch_ = state->replayer().start().batch;
   state_ = std::move(state);
   return {};
 }
@@ -329,9 +341,18 @@ Replayer& PausedReplay::replayer() {
   return state_->replayer();
 }
 
-Result<std::unique_ptr<StateSource>> PausedReplay::take() {
+Result<StateSource*> PausedReplay::run_to_target() {
   LOCKSTEP_TRY(state_->run_to(target_));
-  return std::unique_ptr<StateSource>(std::move(state_));
+  return state_.get();
+}
+
+bool PausedReplay::has_met_damage() {
+  return replayer().has_damaged_actor() || replayer().start().batch != start_batch_;
+}
+
+void PausedReplay::avoid_snapshot() {
+  damaged_snapshots_.insert(start_batch_);
+  state_.reset();
 }
 
 Result<StatePair> open_replicas(const StateAccess& access, const std::string& left, const std::string& right,

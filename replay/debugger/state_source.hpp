@@ -8,6 +8,7 @@
 #include <functional>
 #include <memory>
 #include <nlohmann/json_fwd.hpp>
+#include <set>
 #include <span>
 #include <string>
 
@@ -86,7 +87,11 @@ class PausedReplay {
   [[nodiscard]] Result<void> catch_up(bool stops_before_batch);
   /// Replays the rest up to the target, and returns the state there. Call this in a
   /// forked process, so that the parent's replay stays paused. The last approach() must have succeeded.
-  [[nodiscard]] Result<std::unique_ptr<StateSource>> take();
+  [[nodiscard]] Result<StateSource*> run_to_target();
+  /// Returns true if this process has met a damaged actor since approach().
+  [[nodiscard]] bool has_met_damage();
+  /// Ends the replay, and makes later ones start before its snapshot. Call this if a forked process has_met_damage().
+  void avoid_snapshot();
   /// Returns the paused replay. Requires a successful approach().
   [[nodiscard]] Replayer& replayer();
 
@@ -94,12 +99,15 @@ class PausedReplay {
   static constexpr std::uint64_t margin_records = 20'000;
 
   [[nodiscard]] bool prepare_to_continue(const DataDirectory& current);
+  [[nodiscard]] std::uint64_t latest_start(const DataDirectory& current) const;
 
   StateAccess access_;
   std::string path_;
   std::unique_ptr<ReplayedState> state_;
   Position target_;
-  std::uint64_t paused_seq_ = 0;  // Where approach() left the replay.
+  std::uint64_t paused_seq_ = 0;   // Where approach() left the replay.
+  std::uint64_t start_batch_ = 0;  // Where that replay had started.
+  std::set<std::uint64_t> damaged_snapshots_;
 };
 
 struct StatePair {

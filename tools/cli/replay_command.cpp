@@ -967,7 +967,7 @@ void add_replay_verify(cli::Command group, const Application& application) {
 
 Result<void> print_paused_state(const Application& application, PausedReplay& replay, const nlohmann::json& request) {
   const auto offset = parse_decimal<std::uint64_t>(request.value("offset", ""));
-  StateSource* const source = LOCKSTEP_TRY(replay.take()).release();  // The process exits without freeing the state.
+  StateSource* const source = LOCKSTEP_TRY(replay.run_to_target());
   fmt::print("{}\n",
              LOCKSTEP_TRY(show_state(*source, request.value("path", ""), {.offset = offset.value_or(0)}, &application))
                  .json());
@@ -1009,6 +1009,9 @@ Result<unsigned char> answer_in_child(const std::function<Result<void>()>& answe
   return shell_status_of(status);
 }
 
+/// The exit status of a process that has answered its request, but had to replay from before a damaged snapshot.
+constexpr unsigned char answered_despite_damage = 100;
+
 /// A fork of the paused replay that stays at the position of the latest request. It keeps the actors that it has loaded
 /// on the way, so a further page costs no replay. The paused replay itself stays behind, for a step back.
 class ForwardReplay {
@@ -1016,9 +1019,11 @@ class ForwardReplay {
   ForwardReplay() = default;
   ForwardReplay(const ForwardReplay&) = delete;
   ForwardReplay& operator=(const ForwardReplay&) = delete;
-  ~ForwardReplay() {
+  ~ForwardReplay() { stop(); }
+
+  void stop() {
     socket_ = {};  // This ends the process.
-    if (child_ > 0) ::waitpid(child_, nullptr, 0);
+    if (child_ > 0) ::waitpid(std::exchange(child_, 0), nullptr, 0);
   }
 
   /// Forks the process. `replay` must have approached the position of the next request.
@@ -1062,8 +1067,10 @@ class ForwardReplay {
       if (!is_first && !replay.retarget(request.value("at", ""))) return;
       if (!replay.catch_up(is_trace)) return;
       const auto status = answer_in_child([&] {
-        return is_trace ? print_paused_trace(replay.replayer(), request)
-                        : print_paused_state(replay.replayer().application(), replay, request);
+        auto printed = is_trace ? print_paused_trace(replay.replayer(), request)
+                                : print_paused_state(replay.replayer().application(), replay, request);
+        if (printed && replay.has_met_damage()) std::_Exit(answered_despite_damage);
+        return printed;
       });
       if (!status || ::send(socket_.get(), &*status, 1, MSG_NOSIGNAL) != 1) return;
     }
@@ -1085,6 +1092,11 @@ Result<void> serve_paused_replay(const Application& application, const std::stri
     if (!status && replay.approach(request.value("at", ""))) {
       LOCKSTEP_TRY(forward.start(replay));
       status = forward.ask(line);
+    }
+    if (status == answered_despite_damage) {
+      forward.stop();
+      replay.avoid_snapshot();
+      status = 0;
     }
     if (!status) status = LOCKSTEP_TRY(answer_in_child([&] { return exec_equivalent_command(request); }));
     if (::write(STDIN_FILENO, &*status, 1) != 1) return system_failure("write", "the socket on stdin", errno);

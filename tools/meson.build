@@ -68,5 +68,6 @@ tools_tests = files(
   'cli/example_request_test.cpp',
   'cli/doctor/host_report_test.cpp',
   'cli/doctor/host_tuning_test.cpp',
+  'console/jobs_test.cpp',
 )
 threads_tests += files('load/load_test.cpp')

@@ -29,6 +29,11 @@ constexpr auto cancelled_request_timeout = 1s;
 
 }  // namespace
 
+std::chrono::milliseconds memory_check_interval(std::uint64_t headroom_bytes) {
+  constexpr std::uint64_t max_interval_ms = 500;  // Other processes can lower the limit.
+  return std::chrono::milliseconds(std::min(headroom_bytes / fastest_growth_bytes_per_ms, max_interval_ms));
+}
+
 Jobs::~Jobs() {
   {
     const std::lock_guard lock(mutex_);
@@ -152,9 +157,7 @@ void Jobs::enforce_memory_limit() {
   const std::uint64_t limit_bytes =
       std::min(MemoryBudget{read_memory_use()}.spare_bytes() + total_bytes, host_limits().memory_bytes) / 2;
   if (total_bytes <= limit_bytes) {
-    // A check opens many files, so skip those at which the children cannot have reached the limit.
-    const std::uint64_t safe_ms = (limit_bytes - total_bytes) / fastest_growth_bytes_per_ms;
-    next_memory_check_ = now + std::chrono::milliseconds(std::min<std::uint64_t>(safe_ms, 500));
+    next_memory_check_ = now + memory_check_interval(limit_bytes - total_bytes);
     return;
   }
   if (idle_) return ended_.push_back(std::move(idle_));

@@ -6,6 +6,7 @@
 
 #include <chrono>
 #include <condition_variable>
+#include <cstdint>
 #include <list>
 #include <memory>
 #include <mutex>
@@ -32,6 +33,10 @@ struct JobStatus {
   std::string output = {};
   std::string errors = {};  ///< The end of stderr, including the progress lines (tools/cli/progress.hpp).
 };
+
+/// Returns the time until the next check of the children's memory, which is `headroom_bytes` below its limit. A check
+/// opens many files, so none is made before children that grow by 8 MiB per millisecond could reach the limit.
+[[nodiscard]] std::chrono::milliseconds memory_check_interval(std::uint64_t headroom_bytes);
 
 class Jobs {
  public:

@@ -3,7 +3,6 @@
 
 #include <algorithm>
 #include <cstring>
-#include <utility>
 
 namespace lockstep {
 namespace {
@@ -25,7 +24,8 @@ void ImageIndexer::add_page(const SnapshotArena& arena, std::uint64_t offset, st
   if (key_at_ != 0 && gather_from_page(key_, key_at_, offset, page)) add_key();
   while (timers_left_ != 0 && gather_from_page(timer_, timer_at_, offset, page)) add_timer();
   if (offset + page.size() != arena.image_bytes) return;
-  if (earliest_ns_ != INT64_MAX) wakeups_.push_back({arena_, std::exchange(earliest_ns_, INT64_MAX)});
+  if (earliest_ns_) wakeups_.push_back({arena_, *earliest_ns_});
+  earliest_ns_.reset();
   ++arena_;
 }
 
@@ -59,7 +59,7 @@ void ImageIndexer::add_timer() {
   if (timer_.period_ns < 0) {
     wakeups_.push_back({arena_, timer_.deadline_ns, -static_cast<std::uint64_t>(timer_.period_ns)});
   } else {
-    earliest_ns_ = std::min(earliest_ns_, timer_.deadline_ns);
+    earliest_ns_ = std::min(earliest_ns_.value_or(INT64_MAX), timer_.deadline_ns);
   }
 }
 

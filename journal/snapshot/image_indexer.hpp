@@ -6,6 +6,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -49,7 +50,7 @@ class ImageIndexer {
   std::uint64_t key_at_ = 0;  // 0 if no key is left to read.
   std::uint64_t timer_at_ = 0;
   std::uint64_t timers_left_ = 0;
-  std::int64_t earliest_ns_ = INT64_MAX;
+  std::optional<std::int64_t> earliest_ns_;
   char key_[stored_key_bytes] = {};
   Timer timer_ = {};
 };

@@ -9,6 +9,7 @@
 #include <charconv>
 #include <cmath>
 #include <optional>
+#include <ranges>
 #include <stdexcept>
 #include <vector>
 
@@ -536,10 +537,111 @@ std::vector<Token> tokenize(std::string_view text) {
   return tokens;
 }
 
+/// Returns a name in lower case.
+std::string folded_name(std::string_view name) {
+  std::string folded;
+  for (const char c : name) folded += static_cast<char>(std::tolower(static_cast<unsigned char>(c)));
+  return folded;
+}
+
+/// What must hold for a condition to be true. Columns are named as in the query, by folded_name().
+struct Implications {
+  static constexpr std::size_t max_sets = 32;
+
+  std::vector<std::pair<std::string, ValueSet>> sets = {};
+  std::vector<std::pair<std::string, std::string>> equal_columns = {};
+
+  static Implications of_both(Implications left, const Implications& right) {
+    for (const auto& set : right.sets)
+      if (left.sets.size() < max_sets) left.sets.push_back(set);
+    for (const auto& columns : right.equal_columns)
+      if (left.equal_columns.size() < max_sets) left.equal_columns.push_back(columns);
+    return left;
+  }
+
+  static Implications of_either(const Implications& left, const Implications& right) {
+    Implications either;
+    for (const auto& [column, one] : left.sets) {
+      for (const auto& [other_column, other] : right.sets) {
+        if (column != other_column || one.is_text != other.is_text || either.sets.size() == max_sets) continue;
+        ValueSet& united = either.sets.emplace_back(column, one).second;
+        united.values.insert(other.values.begin(), other.values.end());
+        united.ranges.insert(united.ranges.end(), other.ranges.begin(), other.ranges.end());
+      }
+    }
+    return either;
+  }
+};
+
+/// Returns the names of the tables in a FROM clause, followed by a dot, if all are joined by USING (actor, ...).
+std::vector<std::string> tables_joined_by_actor(std::span<const Token> from) {
+  std::vector<std::string> names;
+  std::size_t joins = 0;
+  for (std::size_t i = 1; i < from.size(); ++i) {
+    const std::string& key = from[i].key;
+    if (is_one_of(key, ", ( ) on natural right full outer") && from[i - 1].key != "left") return {};
+    if (key == "join") ++joins;
+    if (key == "using" || (names.empty() && is_one_of(key, "join inner left cross")))
+      names.push_back(folded_name(from[i - 1].text) + '.');
+    if (key != "using") continue;
+    if (i + 2 >= from.size() || from[i + 2].key != "actor") return {};
+    while (i < from.size() && from[i].key != ")") ++i;
+  }
+  if (names.size() != joins + 1) return {};
+  return names;
+}
+
+/// Returns true for a SELECT from one table, in which only an aggregate function could combine rows.
+bool selects_row_by_row(std::span<const Token> query) {
+  if (query.front().key != "select") return false;
+  bool is_from = false;
+  for (std::size_t i = 1; i != query.size(); ++i) {
+    const std::string& key = query[i].key;
+    if (is_one_of(key, "select values distinct group having over join")) return false;
+    if ((is_from && is_one_of(key, ", (")) || (query[i - 1].key == "in" && key != "(")) return false;
+    if (key == "(" && folded_name(query[i - 1].text).contains("random")) return false;
+    if (is_one_of(key, "from where order limit")) is_from = key == "from";
+  }
+  return true;
+}
+
+/// Returns true if the name `actor` in ORDER BY is not an alias, and the rows are exported in the order of that column.
+bool has_ordered_actor_column(std::span<const Token> query) {
+  bool is_result = true;
+  for (std::size_t i = 1; i != query.size(); ++i) {
+    const std::string name = folded_name(query[i].text);
+    if (name == "from") is_result = false;
+    if (name.contains("lockstep_timers")) return false;
+    if (is_result && name.contains("actor") && !is_one_of(query[i - 1].key, "select , . (")) return false;
+  }
+  return true;
+}
+
+std::optional<RowLimit> find_row_limit(std::span<const Token> query) {
+  while (!query.empty() && query.back().key == ";") query = query.first(query.size() - 1);
+  const std::span limit(std::ranges::find(query, "limit", &Token::key), query.end());
+  const bool has_offset = limit.size() == 4 && is_one_of(limit[2].key, "offset ,");
+  if ((limit.size() != 2 && !has_offset) || !selects_row_by_row(query)) return std::nullopt;
+  const auto first = parse_decimal<std::uint32_t>(limit[1].text);
+  const auto second = parse_decimal<std::uint32_t>(has_offset ? limit[3].text : "0");
+  if (!first || !second) return std::nullopt;
+  RowLimit found{*first, *second};
+  if (has_offset && limit[2].key == ",") std::swap(found.rows, found.offset);
+  const std::span order(std::ranges::find(query, "order", &Token::key), query.end());
+  if (order.empty()) return found;
+  const std::span term = order.subspan(order[3].key == "." ? 4 : 2);
+  if (term[0].key != "actor" || !is_one_of(term[1].key, "asc desc , limit") || !has_ordered_actor_column(query))
+    return std::nullopt;
+  found.is_descending = term[1].key == "desc";
+  return found;
+}
+
 /// Rewrites the expressions of a statement, and copies the rest.
 class Rewriter {
  public:
-  explicit Rewriter(std::string_view query) : tokens_(tokenize(query)) {
+  /// With `sets`, writes QueryOutline::text and adds its sets.
+  explicit Rewriter(std::string_view query, std::vector<ValueSet>* sets = nullptr)
+      : tokens_(tokenize(query)), sets_(sets) {
     for (const Token& token : tokens_)
       has_native_tables_ |= token.key.starts_with("pragma_") || is_one_of(token.key, "json_each json_tree dbstat");
   }
@@ -559,7 +661,17 @@ class Rewriter {
     };
     Kind kind;
     std::string text;
+    Implications implied = {};
 
+    /// Returns the value of a literal as a ValueSet holds it, or nullopt.
+    [[nodiscard]] std::optional<std::string> key() const {
+      if (!is_literal() && kind != Kind::digit_text) return std::nullopt;
+      std::string value = text.substr(1, text.size() - 2);
+      if (kind == Kind::number) return std::string(Stored::parse(value)->digits);
+      if (value.starts_with(prefix) || value.contains(prefix_in_json)) return std::nullopt;
+      for (std::size_t at = value.find("''"); at != value.npos; at = value.find("''", at + 1)) value.erase(at, 1);
+      return value;
+    }
     [[nodiscard]] bool is_literal() const { return kind == Kind::number || kind == Kind::other_text; }
     /// Returns SQL whose numbers are stored numbers.
     [[nodiscard]] std::string stored() const {
@@ -592,16 +704,84 @@ class Rewriter {
     if (!take_if(key)) throw QueryError(fmt::format("its syntax is not supported at '{}'", peek().text));
   }
 
+  struct FromClause {
+    std::size_t first_token = 0;  ///< Zero if the SELECT has no FROM.
+    /// The conditions after ON, each with its end in the output. The last comes first.
+    std::vector<std::pair<std::size_t, Implications>> joins = {};
+    std::vector<std::size_t> outer_words = {};  ///< The places of LEFT and OUTER in the output.
+  };
+
+  /// Appends the condition that follows `keyword` to `out`.
+  void add_condition(const std::string& keyword, FromClause& from, std::string& out) {
+    const std::size_t keyword_at = next_ - 1;
+    const Expression condition = expression();
+    out += condition.text + " ";
+    if (sets_ == nullptr) return;
+    const Implications& implied = condition.implied;
+    const std::size_t first_set = sets_->size();
+    for (const auto& [name, set] : implied.sets) sets_->push_back(set);
+    // Returns conditions that give the column `target` the sets of the column `source`.
+    const auto inherited = [&](const std::string& target, const std::string& source) {
+      std::string text;
+      for (std::size_t i = 0; i != implied.sets.size(); ++i)
+        if (implied.sets[i].first == source) text += fmt::format("AND {} >= {} ", target, first_set + i);
+      return text;
+    };
+    const auto through_equalities = [&](const Implications& of) {
+      return join(of.equal_columns, "", [&](const auto& pair) {
+        return inherited(pair.first, pair.second) + inherited(pair.second, pair.first);
+      });
+    };
+    for (std::size_t i = 0; i != implied.sets.size(); ++i)
+      out += fmt::format("AND {} >= {} ", implied.sets[i].first, first_set + i);
+    out += through_equalities(implied);
+    if (keyword == "on") from.joins.emplace(from.joins.begin(), out.size(), implied);
+    if (keyword != "where" || from.first_token == 0) return;
+    // These go into each ON, because an outer join keeps the rows that its ON does not match.
+    for (const auto& [end, on] : from.joins) out.insert(end, through_equalities(on));
+    const auto tables = tables_joined_by_actor(std::span(tokens_).first(keyword_at).subspan(from.first_token));
+    if (tables.empty()) return;
+    // SQLite offers no condition of WHERE to the right table of an outer join. These joins need no more rows than inner
+    // ones.
+    for (const std::size_t at : std::views::reverse(from.outer_words)) out.erase(at, out.find(' ', at) - at);
+    for (const std::string& table : tables) {
+      out += inherited(table + "actor", "actor");
+      for (const std::string& other : tables) out += inherited(table + "actor", other + "actor");
+    }
+  }
+
+  /// Returns what a comparison by `=`, `==`, `<`, `<=`, `>` or `>=` implies.
+  static Implications implied_by(const Expression& left, std::string_view op, const Expression& right) {
+    const bool is_equality = op.starts_with('=');
+    if (is_equality && left.kind == plain_column && right.kind == plain_column)
+      return {.equal_columns = {std::pair(folded_name(left.text), folded_name(right.text))}};
+    const bool is_mirrored = right.kind == plain_column;
+    const Expression& subject = is_mirrored ? right : left;
+    const Expression& value = is_mirrored ? left : right;
+    const std::optional<std::string> key = value.key();
+    if (subject.kind != plain_column || !key) return {};
+    ValueSet set{.is_text = value.kind != number};
+    if (is_equality) {
+      set.values.insert(*key);
+    } else {
+      ValueSet::Range& range = set.ranges.emplace_back();
+      (op.starts_with('<') == is_mirrored ? range.low : range.high) = ValueSet::Bound{*key, op.ends_with('=')};
+    }
+    return {.sets = {std::pair(folded_name(subject.text), set)}};
+  }
+
   /// Rewrites up to the closing parenthesis or the end. `is_from` tells whether the text starts in a FROM clause.
   std::string clauses(bool is_from) {
     std::string out;
     bool is_range = false;
+    FromClause from;
     while (peek().kind != Token::Kind::end && !is_at(")")) {
       if (is_at("(")) {
         out += parenthesized(is_from);
         continue;
       }
       const Token& token = take();
+      if (is_from && is_one_of(token.key, "left outer")) from.outer_words.push_back(out.size());
       out.append(token.text).append(" ");
       const std::string& key = token.key;
       if (is_one_of(key, "as .") && !is_at("(")) {
@@ -610,7 +790,7 @@ class Rewriter {
         if (is_at("distinct all")) out.append(take().text).append(" ");
         out += list([&] { return result_column(); });
       } else if (is_one_of(key, "where having on")) {
-        out += expression().text + " ";
+        add_condition(key, from, out);
       } else if (key == "by") {
         out += list([&] { return ordering_term(); });
       } else if (is_one_of(key, "limit offset")) {
@@ -627,7 +807,9 @@ class Rewriter {
         throw QueryError("a RANGE with an offset is not supported; use ROWS or GROUPS");
       }
       is_range |= key == "range";
-      if (is_one_of(key, "from select window")) is_from = key == "from";
+      if (!is_one_of(key, "from select window")) continue;
+      is_from = key == "from";
+      from = {is_from ? next_ : 0};
     }
     return out;
   }
@@ -711,12 +893,19 @@ class Rewriter {
     }
     if (level == of_equal) return equality(left, op);
     const Expression right = expression(level);
-    if (level == of_less) return {native, "(" + in_order(left, op, right) + ")"};
-    if (level < of_less) return {native, fmt::format("({} {} {})", left.text, op, right.text)};
+    if (level == of_less) return {native, "(" + in_order(left, op, right) + ")", implied_by(left, op, right)};
+    if (level < of_less) return logical(left, op, right);
     if (level != of_concat) return computation(left, op, right);
     if (op == "||") return {computed, fmt::format("({} || {})", left.to_native(), right.to_native())};
     return {native, fmt::format("{}(lockstep_to_document({}) {} {})", op == "->" ? "lockstep_from_json" : "", left.text,
                                 op, right.to_native())};
+  }
+
+  [[nodiscard]] Expression logical(const Expression& left, std::string_view op, const Expression& right) const {
+    const std::string text = fmt::format("({} {} {})", left.text, op, right.text);
+    if (op == "and") return {native, text, Implications::of_both(left.implied, right.implied)};
+    // An outline hides an OR behind a plus. SQLite would otherwise plan each side without the surrounding conditions.
+    return {native, sets_ != nullptr ? "+" + text : text, Implications::of_either(left.implied, right.implied)};
   }
 
   static Expression computation(const Expression& left, std::string_view op, const Expression& right) {
@@ -741,7 +930,7 @@ class Rewriter {
     }
     if (is_one_of(op, "null isnull notnull"))
       return {native, fmt::format("({} {})", left.text, op == "null" ? "isnull" : op)};
-    if (op == "in") return {native, fmt::format("({} IN {})", left.comparable(), right_of_in(left))};
+    if (op == "in") return membership(left);
     if (op == "is") {
       const bool is_not = take_if("not");
       const bool is_distinct = take_if("distinct");
@@ -753,26 +942,43 @@ class Rewriter {
     if (op == "between") {
       expect("and");
       const Expression last = expression(of_equal);
-      return {native, fmt::format("({} AND {})", in_order(left, ">=", right), in_order(left, "<=", last))};
+      return {native, fmt::format("({} AND {})", in_order(left, ">=", right), in_order(left, "<=", last)),
+              Implications::of_both(implied_by(left, ">=", right), implied_by(left, "<=", last))};
     }
+    const Implications implied = is_one_of(op, "= ==") ? implied_by(left, op, right) : Implications();
     // SQLite reports a literal to find_row_lookups() only if it has no COLLATE.
     if (left.kind == plain_column && right.is_literal() && is_one_of(op, "= =="))
-      return {native, fmt::format("({} COLLATE decimal = {})", left.text, right.text)};
+      return {native, fmt::format("({} COLLATE decimal = {})", left.text, right.text), implied};
     if (right.kind == plain_column && left.is_literal() && is_one_of(op, "= =="))
-      return {native, fmt::format("({} = {} COLLATE decimal)", left.text, right.text)};
+      return {native, fmt::format("({} = {} COLLATE decimal)", left.text, right.text), implied};
     if (!is_one_of(op, "like glob regexp match"))
-      return {native, fmt::format("({} {} {})", side(left, right), op, side(right, left))};
+      return {native, fmt::format("({} {} {})", side(left, right), op, side(right, left)), implied};
     const std::string escape = take_if("escape") ? " ESCAPE " + expression(of_equal).to_native() : "";
     return {native, fmt::format("({} {} {}{})", left.to_native(), op, right.to_native(), escape)};
   }
 
-  std::string right_of_in(const Expression& left) {
-    if (!is_at("(")) return std::string(take().text);
-    if (is_one_of(peek(1).key, "select with values )")) return parenthesized();
+  /// Rewrites IN and its right side.
+  Expression membership(const Expression& left) {
+    const auto in = [&](std::string_view right) {
+      return Expression{native, fmt::format("({} IN {})", left.comparable(), right)};
+    };
+    if (!is_at("(")) return in(take().text);
+    if (is_one_of(peek(1).key, "select with values )")) return in(parenthesized());
     expect("(");
-    const std::string items = list([&] { return side(expression(), left); });
+    ValueSet set{.is_text = peek().kind == Token::Kind::string};
+    bool has_only_keys = true;
+    const std::string items = list([&] {
+      const Expression item = expression();
+      const std::optional<std::string> key = item.key();
+      if (key) set.values.insert(*key);
+      if (!key || set.is_text == (item.kind == number)) has_only_keys = false;
+      return side(item, left);
+    });
     expect(")");
-    return "(" + items + ")";
+    Expression result = in("(" + items + ")");
+    if (left.kind == plain_column && has_only_keys)
+      result.implied.sets.emplace_back(folded_name(left.text), std::move(set));
+    return result;
   }
 
   Expression operand() {
@@ -898,6 +1104,7 @@ class Rewriter {
   }
 
   const std::vector<Token> tokens_;
+  std::vector<ValueSet>* sets_;
   std::size_t next_ = 0;
   bool has_native_tables_ = false;  // The query reads a table whose numbers are SQLite's own.
 };
@@ -946,6 +1153,12 @@ Result<std::string> rewrite(std::string_view query) {
   } catch (const QueryError& error) {
     return fail(ErrorCode::usage, fmt::format("the query cannot be run exactly: {}", error.what()));
   }
+}
+
+QueryOutline outline(std::string_view query) {
+  QueryOutline found{.limit = find_row_limit(tokenize(query))};
+  found.text = Rewriter(query, &found.sets).statement();
+  return found;
 }
 
 std::string double_quoted(std::string_view text) {

@@ -10,10 +10,12 @@
 ///
 /// Not thread-safe.
 
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "replay/export/tables.hpp"
 
@@ -31,6 +33,26 @@ void install(sqlite3* database, DecimalFields& decimals, std::string& problem);
 
 /// Rewrites one statement that SQLite has accepted. The names of its result columns may change.
 [[nodiscard]] Result<std::string> rewrite(std::string_view query);
+
+/// The LIMIT of a query that reads one table in the order of its actors. Unless the query is an aggregate, further
+/// actors cannot change a result that has reached the limit.
+struct RowLimit {
+  std::uint64_t rows = 0;
+  std::uint64_t offset = 0;
+  bool is_descending = false;
+};
+
+/// What the text of a query says about the rows that it needs.
+struct QueryOutline {
+  /// The rewritten query, for planning only. It has further conditions `COLUMN >= N`, with an integer of SQLite. Each
+  /// stands for "COLUMN is in sets[N]", and would not change the result. SQLite finds the tables that they apply to.
+  std::string text = {};
+  std::vector<ValueSet> sets = {};
+  std::optional<RowLimit> limit = {};
+};
+
+/// Requires a query that rewrite() has accepted.
+[[nodiscard]] QueryOutline outline(std::string_view query);
 
 /// Quotes a name for SQL, or a field for CSV.
 [[nodiscard]] std::string double_quoted(std::string_view text);

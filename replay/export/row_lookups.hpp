@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "replay/export/exact_sql.hpp"
 #include "replay/export/tables.hpp"
 
 namespace lockstep {
@@ -22,8 +23,9 @@ struct RowLookups {
   std::set<std::vector<std::size_t>> indexes = {};
 };
 
-/// Returns one element for each table. `query` is a result of exact_sql::rewrite().
+/// Returns one element for each table. `query` is a result of exact_sql::rewrite(). The filters point into `outline`.
 [[nodiscard]] Result<std::vector<RowLookups>> find_row_lookups(std::span<const ExportedTable> tables,
-                                                               const std::string& query);
+                                                               const std::string& query,
+                                                               const exact_sql::QueryOutline& outline);
 
 }  // namespace lockstep

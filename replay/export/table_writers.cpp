@@ -335,7 +335,13 @@ class TableQuery final : public SqliteWriter {
     // A rowid counts the rows that were loaded, so it needs all of them.
     const bool has_rowid = mentions("rowid") || mentions("oid") || mentions("_rowid_");
     lookups_.resize(tables.size());
-    if (!has_rowid) lookups_ = LOCKSTEP_TRY(find_row_lookups(tables, rewritten));
+    if (!has_rowid) {
+      outline_ = exact_sql::outline(query_);
+      lookups_ = LOCKSTEP_TRY(find_row_lookups(tables, rewritten, outline_));
+    }
+    // Only an aggregate has a result while its table is empty.
+    if (outline_.limit && count_result_rows() != 0U) outline_.limit.reset();
+    if (outline_.limit) next_trial_rows_ = outline_.limit->offset + outline_.limit->rows;
     std::vector<bool> is_wanted;
     for (std::size_t i = 0; i != tables.size(); ++i) {
       is_wanted.push_back(mentions(tables[i].name));
@@ -347,6 +353,14 @@ class TableQuery final : public SqliteWriter {
   }
 
   [[nodiscard]] std::vector<KeyFilter> key_filters(std::size_t table) const override { return lookups_[table].filters; }
+  [[nodiscard]] bool is_descending() const override { return outline_.limit && outline_.limit->is_descending; }
+
+  /// Tries a query with a limit whenever the number of loaded rows has doubled.
+  [[nodiscard]] bool has_enough_rows() override {
+    if (!outline_.limit || loaded_rows_ < next_trial_rows_) return false;
+    next_trial_rows_ = 2 * loaded_rows_;
+    return count_result_rows() == outline_.limit->rows;
+  }
 
   Result<void> add(std::size_t table, std::span<const TableCell> row) override {
     // An index would skip the comparisons that report a number which was mistaken for text.
@@ -355,6 +369,7 @@ class TableQuery final : public SqliteWriter {
     };
     for (Index& index : indexes_)
       if (index.table == table) std::erase_if(index.columns, is_ambiguous);
+    ++loaded_rows_;
     return SqliteWriter::add(table, row);
   }
 
@@ -387,6 +402,16 @@ class TableQuery final : public SqliteWriter {
     std::vector<std::size_t> columns;
     std::vector<TableColumn> all_columns;
   };
+
+  /// Runs the query on the rows so far. Returns nullopt if it fails.
+  std::optional<std::uint64_t> count_result_rows() {
+    const SpillLimit limit(database());
+    std::uint64_t rows = 0;
+    while (sqlite3_step(statement_.get()) == SQLITE_ROW) ++rows;
+    problem_.clear();
+    if (sqlite3_reset(statement_.get()) != SQLITE_OK) return std::nullopt;
+    return rows;
+  }
 
   Result<void> create_indexes() {
     for (std::size_t i = 0; i != indexes_.size(); ++i) {
@@ -427,6 +452,9 @@ class TableQuery final : public SqliteWriter {
   std::string query_;
   TableSink& result_;
   ExportedTable result_table_{"result"};
+  exact_sql::QueryOutline outline_;
+  std::uint64_t loaded_rows_ = 0;
+  std::uint64_t next_trial_rows_ = 0;
   std::vector<RowLookups> lookups_;  // For each table.
   std::vector<Index> indexes_;
   exact_sql::DecimalFields decimals_;

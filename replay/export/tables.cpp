@@ -6,7 +6,7 @@
 
 #include <algorithm>
 #include <cmath>
-#include <set>
+#include <compare>
 
 #include "actors/src/state/state_reader.hpp"
 #include "actors/src/state/state_text.hpp"
@@ -70,14 +70,45 @@ std::string_view shortest_number(std::string_view digits) {
   return digits.substr(0, digits.size() - (digits.ends_with('.') ? 1 : 0));
 }
 
-/// Returns false if `keys`, the first cells of a row, differ from the filter.
-bool may_match(const KeyFilter& filter, std::span<const TableCell> keys) {
-  return std::ranges::all_of(filter, [&](const auto& wanted) {
-    if (wanted.first >= keys.size()) return true;
-    const TableCell& cell = keys[wanted.first];
-    if (cell.kind == CellKind::number) return shortest_number(cell.text) == shortest_number(wanted.second);
-    return cell.kind != CellKind::string || cell.text == wanted.second;
+/// Compares two results of shortest_number().
+std::strong_ordering compare_key_numbers(std::string_view left, std::string_view right) {
+  const auto magnitude = [](std::string_view digits) {
+    return std::pair(std::min(digits.find('.'), digits.size()), digits);
+  };
+  if (left.starts_with('-') != right.starts_with('-')) return right.starts_with('-') <=> left.starts_with('-');
+  return left.starts_with('-') ? magnitude(right) <=> magnitude(left) : magnitude(left) <=> magnitude(right);
+}
+
+bool may_contain(const ValueSet& set, const TableCell& cell) {
+  if (cell.kind != (set.is_text ? CellKind::string : CellKind::number)) return true;
+  const std::string_view value = set.is_text ? std::string_view(cell.text) : shortest_number(cell.text);
+  if (set.values.contains(value)) return true;
+  if (set.ranges.empty()) return false;
+  // A query may not order such text by its bytes.
+  if (set.is_text && (value.contains('\0') || value.contains('\f') || value.contains('\\') || !is_utf8(value)))
+    return true;
+  const auto precedes = [&](std::string_view left, std::string_view right, bool may_equal) {
+    if (left == right) return may_equal;
+    return set.is_text ? left < right : std::is_lt(compare_key_numbers(left, right));
+  };
+  return std::ranges::any_of(set.ranges, [&](const ValueSet::Range& range) {
+    return (!range.low || precedes(range.low->value, value, range.low->is_included)) &&
+           (!range.high || precedes(value, range.high->value, range.high->is_included));
   });
+}
+
+/// Returns false if the filter excludes the rows whose first cells are `keys`.
+bool may_match(const KeyFilter& filter, std::span<const TableCell> keys) {
+  return std::ranges::all_of(filter.columns, [&](const auto& wanted) {
+    return wanted.first >= keys.size() || may_contain(*wanted.second, keys[wanted.first]);
+  });
+}
+
+/// Returns the one value that a filter allows in a column, or null.
+const std::string* only_value(const KeyFilter& filter, std::size_t column) {
+  for (const auto& [each, set] : filter.columns)
+    if (each == column && set->ranges.empty() && set->values.size() == 1) return &*set->values.begin();
+  return nullptr;
 }
 
 class StateExporter {
@@ -94,8 +125,8 @@ class StateExporter {
       for (std::size_t table = 0; table != tables_.size(); ++table)
         filters_.push_back(is_wanted_[table] ? sink_.key_filters(table) : std::vector<KeyFilter>());
       const ActorList actors = wanted_actors();
-      for (std::size_t i = 0; i != actors.size(); ++i) {
-        actor = actors[i];
+      for (std::size_t i = 0; i != actors.size() && !sink_.has_enough_rows(); ++i) {
+        actor = actors[sink_.is_descending() ? actors.size() - 1 - i : i];
         LOCKSTEP_TRY(add_actor(*actor));
       }
     } catch (const StateError& error) {
@@ -142,6 +173,7 @@ class StateExporter {
                                   {"id", ColumnType::unsigned64},
                                   {"kind"},
                                   {"details"}});
+    tables_.back().key_columns = 2;
   }
 
   std::size_t add_table(const std::string& name, const std::vector<TableColumn>& columns) {
@@ -245,10 +277,10 @@ class StateExporter {
       }
       return "{" + text + "}";
     }
-    if (mapping.to != Mapping::To::column || !filter.contains(mapping.column)) return std::nullopt;
-    const std::string& value = filter.at(mapping.column);
-    if (!detail::text_in(type, {})) return value;
-    for (const char c : value) text += fmt::format("\\x{:02x}", static_cast<std::uint8_t>(c));
+    const std::string* const value = only_value(filter, mapping.column);
+    if (mapping.to != Mapping::To::column || value == nullptr) return std::nullopt;
+    if (!detail::text_in(type, {})) return *value;
+    for (const char c : *value) text += fmt::format("\\x{:02x}", static_cast<std::uint8_t>(c));
     return '"' + text + '"';
   }
 
@@ -272,8 +304,8 @@ class StateExporter {
       }
       entry = reader.find(key);
     } else {
-      const auto wanted = filter.find(container.parent_keys);
-      const auto index = wanted == filter.end() ? std::nullopt : parse_decimal<std::uint64_t>(wanted->second);
+      const std::string* const wanted = only_value(filter, container.parent_keys);
+      const auto index = wanted == nullptr ? std::nullopt : parse_decimal<std::uint64_t>(*wanted);
       if (!index) return false;
       entry = reader.at(*index);
     }
@@ -292,46 +324,43 @@ class StateExporter {
     return found;
   }
 
-  /// Adds the actors of one type that the filters name. Returns false if a filter selects rows of any actor.
-  bool add_named_actors(std::uint32_t type, const Mapping& mapping, ActorList& actors) const {
-    const bool has_string_keys = tables_[mapping.table].columns[0].type == ColumnType::text;
-    for (std::size_t table = mapping.table; table != mapping.end_of_tables; ++table) {
-      for (const KeyFilter& filter : filters_[table]) {
-        if (!filter.contains(0)) return false;
-        if (has_string_keys) {
-          if (const StringKey text = StringKey::of(filter.at(0)); !text.empty()) actors.add(Address::of(type, text));
-        } else if (const auto number = parse_decimal<std::uint64_t>(shortest_number(filter.at(0)))) {
-          actors.add({type, 0, *number});
-        }
-      }
-    }
-    return true;
+  [[nodiscard]] bool wants_timers_of(const Address& actor) const {
+    if (filters_.back().empty()) return false;
+    const TableCell keys[] = {{CellKind::string, actor_type_name(source_.manifest(), actor.type)}, key_cell(actor)};
+    return std::ranges::any_of(filters_.back(), [&](const KeyFilter& filter) { return may_match(filter, keys); });
   }
 
-  /// Returns the sorted actors that may have wanted rows. An actor that a filter names may not exist.
+  /// Returns the sorted actors that may have wanted rows.
   ActorList wanted_actors() {
     ActorList actors;
-    std::set<std::uint32_t> complete_types;
-    const bool wants_timers = is_wanted_.back();
-    for (const auto& [type, mapping] : actors_)
-      if (!wants_timers && add_named_actors(type, mapping, actors)) complete_types.insert(type);
-    if (complete_types.size() != actors_.size())
-      source_.for_each_actor([&](const ActorSummary& actor) {
-        if (!complete_types.contains(actor.address.type)) actors.add(actor.address);
-      });
+    source_.for_each_actor([&](const ActorSummary& actor) {
+      const TableCell key = key_cell(actor.address);
+      const auto type = actors_.find(actor.address.type);  // add_actor() reports an unknown type.
+      if (type == actors_.end() || is_any_wanted(type->second, {&key, 1}) ||
+          (actor.may_have_timers && wants_timers_of(actor.address)))
+        actors.add(actor.address);
+    });
     actors.sort();
     return actors;
+  }
+
+  /// Returns true if more of an actor is wanted than its key.
+  [[nodiscard]] bool wants_state_of(const Mapping& actor, const TableCell& key) const {
+    for (std::size_t table = actor.table; table != actor.end_of_tables; ++table)
+      for (const KeyFilter& filter : filters_[table])
+        if ((table != actor.table || !filter.uses_only_actor) && may_match(filter, {&key, 1})) return true;
+    return false;
   }
 
   Result<void> add_actor(const Address& actor) {
     const StateDescriptor& descriptor = actor_descriptor(source_.manifest(), actor);
     const Mapping& mapping = actors_.at(actor.type);
-    const auto image = LOCKSTEP_TRY(source_.image(actor));
-    if (image.empty()) return {};
-    walk_ = {};
     std::vector<TableCell>& row = rows_[mapping.table];
     std::ranges::fill(row, TableCell());
     row[0] = key_cell(actor);
+    if (!wants_state_of(mapping, row[0]) && !wants_timers_of(actor)) return sink_.add(mapping.table, row);
+    const auto image = LOCKSTEP_TRY(source_.image(actor));
+    walk_ = {};
     LOCKSTEP_TRY(fill(row, mapping, StateView(descriptor, image)));
     if (is_wanted_[mapping.table]) LOCKSTEP_TRY(sink_.add(mapping.table, row));
     for (const StoredTimer& timer : is_wanted_.back() ? stored_timers(image) : std::vector<StoredTimer>()) {

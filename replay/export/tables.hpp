@@ -5,6 +5,8 @@
 /// at a time, and actors are read one at a time. Blocking; not thread-safe.
 
 #include <map>
+#include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <vector>
@@ -32,8 +34,27 @@ struct ExportedTable {
   std::size_t key_columns = 0;               ///< The number of leading columns that identify a row of the state.
 };
 
-/// Maps some key columns of a table to the text or the number that a row must have in them.
-using KeyFilter = std::map<std::size_t, std::string>;
+/// A union of values and ranges, either of text or of numbers. A number has no zeros at the end of its decimal places.
+struct ValueSet {
+  struct Bound {
+    std::string value;
+    bool is_included = true;
+  };
+  struct Range {
+    std::optional<Bound> low = {};
+    std::optional<Bound> high = {};
+  };
+  bool is_text = false;
+  std::set<std::string, std::less<>> values = {};
+  std::vector<Range> ranges = {};
+};
+
+/// Describes the rows that one use of a table needs.
+struct KeyFilter {
+  /// Maps key columns to the sets that must contain a row's values. The sink owns the sets.
+  std::multimap<std::size_t, const ValueSet*> columns = {};
+  bool uses_only_actor = false;  ///< All columns but the first may be left null.
+};
 
 struct TableCell {
   /// A `number` or a `boolean` is valid JSON. A `string` may hold any bytes.
@@ -49,6 +70,10 @@ class TableSink {
   [[nodiscard]] virtual Result<std::vector<bool>> begin(std::span<const ExportedTable> tables) = 0;
   /// Called after begin(). The rows of a wanted table that match none of the returned filters may be left out.
   [[nodiscard]] virtual std::vector<KeyFilter> key_filters(std::size_t /*table*/) const { return {KeyFilter()}; }
+  /// Called after begin(). Returns true if the actors must come in descending order of their keys.
+  [[nodiscard]] virtual bool is_descending() const { return false; }
+  /// Called before each actor of a state. Returns true if the remaining actors may be left out.
+  [[nodiscard]] virtual bool has_enough_rows() { return false; }
   /// `table` is an index into the tables. The rows of different tables are interleaved.
   [[nodiscard]] virtual Result<void> add(std::size_t table, std::span<const TableCell> row) = 0;
   /// Called by the owner of the sink after the last row.

@@ -88,6 +88,8 @@ struct RowCounter final : TableSink {
   explicit RowCounter(TableSink& counted) : sink(counted) {}
   Result<std::vector<bool>> begin(std::span<const ExportedTable> all) override { return sink.begin(all); }
   std::vector<KeyFilter> key_filters(std::size_t table) const override { return sink.key_filters(table); }
+  bool is_descending() const override { return sink.is_descending(); }
+  bool has_enough_rows() override { return sink.has_enough_rows(); }
   Result<void> add(std::size_t table, std::span<const TableCell> row) override {
     ++rows;
     return sink.add(table, row);
@@ -255,7 +257,7 @@ TEST_CASE("a query loads only the rows whose keys it names") {
        2},
       {"count(*) from Market_flags where slot = 1", "0", 0},
       {R"(value from Catalog_names where key = 'it''s "7"')", "7", 1},
-      {"value from Catalog_codes where key = '7'", "7", 100},
+      {"value from Catalog_codes where key = '7'", "7", 1},
       {"value from Catalog_prices where key = 1.5", "15", 1},
       {"value from Catalog_prices where key = 2.000", "20", 1},
       {"value from Catalog_truths where key = 1", "98", 2},
@@ -274,6 +276,54 @@ TEST_CASE("a query loads only the rows whose keys it names") {
     CHECK(state.loaded_rows == loaded);
   }
   check_error(state.query("select * from Catalog_codes where key = 7"), ErrorCode::usage, "compares the number 7");
+}
+
+TEST_CASE("lists, ranges, joins and limits save rows without changing a result") {
+  std::vector<Address> actors{ref<Catalog>(1).address()};
+  for (std::uint64_t key = 1; key <= 20; ++key) actors.push_back(ref<Market>(key).address());
+  ExportedMarket state(application<Market, Catalog>(), actors);
+  const std::pair<const char*, int> cases[] = {
+      {"actor from Market where actor in (10, 9.0, 77)", 2},
+      {"actor from Market where actor in (9, 5 + 5)", 20},
+      {"actor from Market where actor not in (9, 10)", 20},
+      {"actor from Market where actor between 9 and 11", 3},
+      {"actor from Market where actor not between 9 and 11", 20},
+      {"actor from Market where actor > -30 and 2.5 >= actor", 2},
+      {"actor from Market where actor = 1 or (actor > 8 and actor < 11) or 19 < actor", 4},
+      {"price from Market_levels where (actor = 1 and key_tier = 2) or (actor = 2 and key_tier = 2)", 2},
+      {"price from Market_levels where actor = 3 and (key_tier = 2 or price = 9.5)", 3},
+      {"actor from Market where actor < 3 or actor_ < 3", 20},
+      {"actor from Market where (actor < 3) = 0", 20},
+      {"actor from (select actor_ actor from Market) where actor < 0", 20},
+      {"actor from (select actor from Market limit 5) where actor > 3", 20},
+      {"value from Catalog_prices where key > 0.95 and key <= 1.2", 3},
+      {"value from Catalog_codes where key >= '1' and key < '2'", 11},
+      {"value market from Catalog_codes where key in ('7', 'x')", 1},
+      {"price from Market join Market_levels using (actor) where actor = 3", 4},
+      {"price from Market m left join Market_levels l using (actor) where m.actor < 3", 8},
+      {"price from Market m, Market_levels l where m.actor = l.actor and l.actor = 3", 4},
+      {"price from Market m left join Market_levels l on l.actor = m.actor where m.actor = 3", 4},
+      {"price from Market m left join Market_levels l on l.actor = m.actor and m.actor < 2", 23},
+      {"actor from Market limit 3", 3},
+      {"actor from Market limit 0", 0},
+      {"actor from Market m order by m.actor limit 2 offset 9;", 11},
+      {"actor from Market order by actor desc limit 1, 2", 3},
+      {"actor from Market where actor % 3 = 0 limit 2", 8},
+      {"price from Market_levels order by actor, price limit 4", 6},
+      {"-actor actor from Market order by actor limit 1", 20},
+      {"actor from Market order by actor % 7 limit 1", 20},
+      {"max(actor) from Market limit 1", 20},
+      {"count(*) over () from Market limit 1", 20},
+      {"b.actor from Market a, Market b limit 4", 20},
+  };
+  for (const auto& [text, loaded] : cases) {
+    CAPTURE(std::string(text));
+    // A query that mentions a rowid gets all rows.
+    const std::string expected = must(state.query(fmt::format("select /* rowid */ {}", text)));
+    CHECK(state.loaded_rows >= 20);
+    CHECK(must(state.query(fmt::format("select {}", text))) == expected);
+    CHECK(state.loaded_rows == loaded);
+  }
 }
 
 TEST_CASE("a subquery finds a row by its key through an index") {

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <set>
 #include <utility>
 
@@ -111,7 +112,9 @@ std::optional<std::size_t> StoredActors::find(const Address& actor) const {
 
 ActorSummary StoredActors::summary_of(std::size_t entry) const {
   const SnapshotArena& arena = reader_.arenas()[entry];
-  return {address_of(entry), arena.image_bytes, arena.digest};
+  const bool may_have_timers = reader_.header().version < first_snapshot_version_with_wakeups ||
+                               std::ranges::binary_search(reader_.wakeups(), entry, {}, &SnapshotWakeup::arena);
+  return {address_of(entry), arena.image_bytes, arena.digest, may_have_timers};
 }
 
 void StoredActors::for_each(const std::function<void(const ActorSummary&)>& visit) const {

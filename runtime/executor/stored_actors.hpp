@@ -21,7 +21,8 @@ namespace lockstep {
 struct ActorSummary {
   Address address;
   std::uint64_t image_bytes = 0;
-  Digest digest;  ///< arena_digest() of its image.
+  Digest digest;                ///< arena_digest() of its image.
+  bool may_have_timers = true;  ///< False if it has neither a timer nor a stored call.
 };
 
 class StoredActors {

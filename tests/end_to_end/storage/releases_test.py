@@ -116,6 +116,16 @@ def test_trace_and_blame_across_releases(work, history):
     fails(5, ["of release 1 did not run"], third, "replay", "trace", str(deposits[0]), "--data", history)
 
 
+def test_a_trace_repeats_a_migration_only_if_it_meets_damage(work, history):
+    data = copy_of_history(work, history)
+    deposit = [record["seq"] for record in records(history, "ledger.Deposit") if record["body"]["amount"] == 100][-1]
+    for snapshot in map(Path, snapshots(data)):
+        balance = (2_000_000).to_bytes(8, "little")
+        snapshot.write_bytes(snapshot.read_bytes().replace(balance, bytes(8)))
+    trace = third, "replay", "trace", str(deposit), "--data", data, *installed
+    fails(0, ["the state of ledger.Branch/0", "no intact snapshot", "2000000 -> 3000000"], *trace)
+
+
 def test_a_profile_covers_each_release(history):
     profile = run_json(third, "replay", "profile", "--data", history, *installed)
     handlers = sorted((each["release"], each["message"], each["invocations"]) for each in profile["handlers"])

@@ -61,6 +61,9 @@ class History:
             (("state", "show", "--offset", "99999", "--limit", "3"), 0, after),
             (("state", "diff", str(self.start), "end"), 1, after),
             (("state", "sql", f"select cents from Wallet where actor = {payee}"), 0, after),
+            (("state", "sql", f"select cents from Wallet where actor in (7, {payee})"), 0, after),
+            (("state", "sql", f"select cents from Wallet where actor > 200000 and actor < {bystander}"), 0, after),
+            (("replay", "diff", "--with", wallets, "--json", *later), 0, '"equal"'),
             (("replay", "trace", str(self.payment)), 0, after),
             (("replay", "blame", wallet(payer), *later), 0, str(balances[payer] - 4)),
             (("state", "export", "--requests", *later), 0, str(balances[payer] - 4)),
@@ -86,6 +89,32 @@ def test_a_question_reads_the_table_of_contents_and_few_actors(history):
         states = 2 if "diff" in command else 1
         assert answer in output and count < states * snapshot_bytes / 2, (command, count, snapshot_bytes)
     assert bytes_read(lockstep, "journal", "info", "--quick", history.cut)[0] < snapshot_bytes / 10
+
+
+def test_a_limit_a_count_and_the_timers_need_few_actors(history):
+    snapshot_bytes = Path(history.cut, history.snapshot).stat().st_size
+    for query, answer in (
+        ("count(*) from Wallet", 100_003),
+        ("count(*) from lockstep_timers", 0),
+        ("cents >= 0 from Wallet limit 5", 1),
+        ("cents from Wallet order by actor desc limit 1", balances[bystander]),
+    ):
+        count, output = bytes_read(wallets, "state", "sql", "select " + query, "--data", history.cut)
+        assert output.splitlines()[1] == str(answer) and count < snapshot_bytes / 2, (query, count, snapshot_bytes)
+
+
+def test_a_verification_reads_each_actor_once(history):
+    snapshot_bytes = Path(history.cut, history.snapshot).stat().st_size
+    for command in (lockstep, "journal"), (wallets, "replay"):
+        assert snapshot_bytes <= bytes_read(*command, "verify", "--data", history.cut)[0] < 1.6 * snapshot_bytes
+
+
+def test_a_damaged_snapshot_is_not_equal_to_an_intact_one(history):
+    good, bad = history.cut, history.damaged(history.cut, bystander)
+    files = [f"{data}/{history.snapshot}" for data in (good, bad)]
+    for sides in files, reversed(files), (good, bad):
+        fails(3, [wallet(bystander)], lockstep, "state", "diff", *sides)
+    run(lockstep, "state", "diff", *files, wallet(payee))
 
 
 def test_damage_in_an_unneeded_actor_matters_only_to_a_verification(history):
@@ -147,6 +176,13 @@ def console_replay(data):
             return json.loads(process.stdout.readline())["value"]
 
         yield balance
+
+
+def test_the_console_meets_a_damaged_actor_only_once(history, capfd):
+    with console_replay(history.damaged(history.whole, bystander)) as balance:
+        for at in "end", "end", history.payment - 1, history.start:
+            assert balance(bystander, at) == balances[bystander]
+    assert capfd.readouterr().err.count(history.snapshot) == 1
 
 
 def test_the_console_keeps_its_actors_while_the_journal_grows(history, capfd):

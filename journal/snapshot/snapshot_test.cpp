@@ -111,6 +111,20 @@ TEST_CASE("snapshots of formats 4 and 5 can be read") {
   CHECK(reader.header().root == expected.header.root);
 }
 
+TEST_CASE("an actor whose only timer never fires has a wakeup") {
+  std::vector<std::byte> image(512);
+  const auto store = [&](std::size_t at, const auto& value) { std::memcpy(&image[at], &value, sizeof value); };
+  store(ImageIndexer::timer_slots_at, std::uint32_t{256 / 16});
+  store(ImageIndexer::timer_capacity_at, std::uint32_t{1});
+  store(256, ImageIndexer::Timer{1, INT64_MAX, 0, {}});
+  SnapshotArena arena;
+  arena.actor_type = 1;
+  arena.image_bytes = image.size();
+  ImageIndexer indexer;
+  indexer.add_page(arena, 0, image);
+  CHECK(indexer.wakeups() == std::vector<SnapshotWakeup>{{0, INT64_MAX, 0}});
+}
+
 TEST_CASE("the table of contents lists keys and timers, also those that span pages") {
   ExampleSnapshot snapshot(somewhere, cluster, {{16, 200, 9000, 200}}, 1, [](std::uint64_t) { return true; });
   const auto store = [&](std::size_t at, const auto& value) {

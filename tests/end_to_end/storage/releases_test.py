@@ -126,6 +126,17 @@ def test_a_trace_repeats_a_migration_only_if_it_meets_damage(work, history):
     fails(0, ["the state of ledger.Branch/0", "no intact snapshot", "2000000 -> 3000000"], *trace)
 
 
+def test_a_query_finds_the_timers_in_a_migrated_snapshot():
+    with serve(first, "data") as node:
+        load(node, 1)
+        run(*node.client_command("send", "ledger.Branch/1", "ledger.StartTimer", '{"period_ms": 600000}'))
+        node.stop()
+    run(second, "upgrade", "--data", "data")
+    for actor_type, rows in ("ledger.Branch", ["1,timer"]), ("ledger.Other", []):
+        query = f"select actor, kind from lockstep_timers where actor_type = '{actor_type}'"
+        assert run(lockstep, "state", "sql", query, "--data", "data").splitlines()[1:] == rows
+
+
 def test_a_profile_covers_each_release(history):
     profile = run_json(third, "replay", "profile", "--data", history, *installed)
     handlers = sorted((each["release"], each["message"], each["invocations"]) for each in profile["handlers"])

@@ -3,7 +3,11 @@
 
 #include <doctest/doctest.h>
 
+#include <sys/mman.h>
+#include <cstring>
+#include <fstream>
 #include <random>
+#include <sstream>
 
 #include "base/aligned_buffer.hpp"
 #include "base/testing/results.hpp"
@@ -49,6 +53,45 @@ TEST_CASE("the read cache reads again only what exceeds its limit") {
   CHECK(reread_bytes() < file_bytes * 5 / 8);
   cache.stop();
   CHECK(reread_bytes() == file_bytes);
+}
+
+TEST_CASE("padding takes no room in the read cache") {
+  MemoryDisk disk;
+  REQUIRE(disk.make_directory("data"));
+  std::vector<std::byte> bytes(file_bytes, std::byte{0xA5});
+  for (std::size_t at = 0; at < file_bytes; at += disk_block_bytes) bytes[at + at % 251] = std::byte{1};
+  disk.put(path, bytes);
+  ReadCache cache(disk);
+  cache.start(file_bytes / 8);
+  for (int pass = 0; pass < 3; ++pass) CHECK(read_range(cache, 0, file_bytes) == bytes);
+  CHECK(disk.faults().bytes_read() == file_bytes);
+}
+
+/// Discards the read-only anonymous mappings whose first bytes are `start`, as a kernel without memory would.
+void reclaim(std::span<const std::byte> start) {
+  std::ifstream maps("/proc/self/maps");
+  for (std::string line; std::getline(maps, line);) {
+    void* begin = nullptr;
+    std::istringstream(line) >> begin;
+    const bool is_candidate = line.contains(" r--p 00000000 00:00 0") && !line.contains('[');
+    if (is_candidate && std::memcmp(begin, start.data(), start.size()) == 0)
+      REQUIRE(::madvise(begin, file_bytes, MADV_DONTNEED) == 0);
+  }
+}
+
+TEST_CASE("the read cache reads again what the kernel has taken back") {
+  std::mt19937_64 random(1);
+  MemoryDisk disk;
+  REQUIRE(disk.make_directory("data"));
+  const std::vector<std::byte> bytes = random_bytes(6U << 20U, random);
+  disk.put(path, bytes);
+  ReadCache cache(disk);
+  cache.start(UINT64_MAX, file_bytes);
+  CHECK(read_range(cache, 0, bytes.size()) == bytes);
+  reclaim(std::span(bytes).first(64));
+  CHECK(read_range(cache, 0, bytes.size()) == bytes);
+  CHECK(disk.faults().bytes_read() >= bytes.size() + file_bytes);
+  CHECK(disk.faults().bytes_read() <= bytes.size() + (4U << 20U));
 }
 
 TEST_CASE("the read cache returns what the disk holds after any change") {

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <sys/resource.h>
 #include <algorithm>
 #include <bit>
 #include <ranges>
@@ -271,6 +272,9 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Re
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
   if (fence && !has_gaps && may_retry_replay(*fence, state)) retried_fence = std::exchange(fence, std::nullopt);
   replay_start.reset();
+  // Another build loads the snapshot twice, because of its trial replay.
+  if (!fence && state.last_build.id != own_build_bytes() && state.last_build.id != LastBuild::Id{})
+    env.read_cache->include_snapshots();
   saved_index = fence ? 0 : find_saved_index(env, state);
   if (!has_gaps)
     if (auto start = LOCKSTEP_TRY(find_local_start(env, releases, fence.has_value(), saved_index)))
@@ -302,6 +306,16 @@ Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   const auto report = LOCKSTEP_TRY(repair_journal(disk, options.directory, false));
   for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", options.directory, done);
   return recover_and_log(disk, options);
+}
+
+void start_read_cache(const NodeEnvironment& env) {
+  const std::uint64_t memory_bytes = host_limits().memory_bytes;
+  const std::uint64_t pinned_bytes = memory_bytes / 16;  // Half of what the write limit leaves for the kernel.
+  // The kernel takes back memory, but not address space.
+  rlimit space{};
+  const bool has_space_limit = ::getrlimit(RLIMIT_AS, &space) != 0 || space.rlim_cur != RLIM_INFINITY;
+  env.read_cache->start(has_space_limit ? std::min<std::uint64_t>(space.rlim_cur / 16, memory_bytes) : memory_bytes,
+                        pinned_bytes);
 }
 
 /// Recovers the part of the journal that this start needs, and chooses where replay begins.
@@ -476,8 +490,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
     is_unfenced =
         LOCKSTEP_TRY(cluster::complete_unfence(env.disk(), config.data, /*saves_bundle=*/!config.is_simulated));
   }
-  // The cache takes at most half of the memory that the write limit leaves for the kernel.
-  if (!handover.state) env.read_cache->start(std::min<std::uint64_t>(host_limits().memory_bytes / 16, 1U << 30U));
+  if (!handover.state) start_read_cache(env);
   ReleaseSwitch releases(env.disk(), config, env.application, handover);
   options.is_handover = handover.state.has_value();
   Preflight preflight;

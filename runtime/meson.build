@@ -73,6 +73,7 @@ runtime_cold_sources = files(
   'cluster/snapshot/snapshot_frames.cpp',
   'cluster/snapshot/snapshot_manifest.cpp',
   'cluster/snapshot/snapshot_transfer.cpp',
+  'cluster/saved_entries.cpp',
   'cluster/stored_log.cpp',
   'cluster/transport/build_id.cpp',
   'cluster/upgrade_channel.cpp',
@@ -239,6 +240,6 @@ seccomp_tests = files(
   'io/restart_test.cpp',
   'io/uring/zero_copy_test.cpp',
 )
-runtime_tests += files('cluster/membership/force_reconfigure_test.cpp')
+runtime_tests += files('cluster/membership/force_reconfigure_test.cpp', 'cluster/saved_entries_test.cpp')
 io_test_support = files('io/testing/test_support.cpp')
 fakes += files('testing/fake_network.cpp')

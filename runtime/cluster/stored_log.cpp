@@ -8,7 +8,10 @@
 
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
+#include "journal/snapshot/snapshots.hpp"
+#include "journal/write/maintenance.hpp"
 #include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/saved_entries.hpp"
 
 namespace lockstep::cluster {
 
@@ -48,6 +51,17 @@ SnapshotMark mark_at(consensus::Index index, const SnapshotMark& base, const con
   return mark;
 }
 
+consensus::Index first_saved_entry(const HardState& hard_state) {
+  const LogBase base = log_base_of(hard_state).value_or(std::nullopt).value_or(LogBase());
+  return std::max(first_needed_entry(hard_state), base.index + 1);
+}
+
+Result<SavedRange> saved_range(Disk& disk, const std::string& directory, const HardState& hard_state,
+                               std::uint64_t index) {
+  const auto snapshot = LOCKSTEP_TRY(read_snapshot_manifest(disk, directory + "/" + snapshot_name(index)));
+  return SavedRange{first_saved_entry(hard_state), index, snapshot.chain};
+}
+
 }  // namespace
 
 static_assert(unknown_recovery_target == consensus::unknown_recovery_target);
@@ -61,9 +75,33 @@ std::uint64_t first_needed_entry(const HardState& hard_state) {
   return log_base_of(hard_state).value_or(std::nullopt).value_or(LogBase()).index;
 }
 
+Result<void> save_log(Disk& disk, const std::string& directory, const consensus::Engine& engine) {
+  const auto hard_state = LOCKSTEP_TRY(load_hard_state(disk, directory));
+  const auto snapshots = LOCKSTEP_TRY(list_snapshots(disk, directory));
+  if (snapshots.empty() || snapshots.front() <= hard_state.snapshot_index) return {};
+  const SavedRange range = LOCKSTEP_TRY(saved_range(disk, directory, hard_state, snapshots.front()));
+  if (engine.status().last_index < range.last_index || engine.entry(range.first_index) == nullptr) return {};
+  const auto segments = LOCKSTEP_TRY(read_segment_spans(disk, directory));
+  if (segments.size() < 2 || segments.back().first_index < range.first_index) return {};
+  return save_entries(disk, directory, range, [&](consensus::Index index) { return *engine.entry(index); });
+}
+
+Result<std::vector<consensus::Entry>> read_saved_log(Disk& disk, const std::string& directory,
+                                                     const HardState& hard_state, std::uint64_t index) {
+  const SavedRange range = LOCKSTEP_TRY(saved_range(disk, directory, hard_state, index));
+  return load_entries(disk, directory, range);
+}
+
 Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, const HardState& hard_state,
-                                  const std::optional<SnapshotManifest>& snapshot, std::uint64_t from_index) {
+                                  const std::optional<SnapshotManifest>& snapshot, std::uint64_t from_index,
+                                  std::vector<consensus::Entry> saved) {
   StoredLog log;
+  if (const consensus::Index first = first_saved_entry(hard_state); from_index > first) {
+    LOCKSTEP_ASSERT(from_index - first <= saved.size(), "the saved entries must reach the first batch that is read");
+    saved.resize(from_index - first);
+    log.state.entries = std::move(saved);
+    from_index = first;
+  }
   log.state.vote = vote_of(hard_state);
   if (hard_state.recovery_state != RecoveryState::normal)
     log.state.recovery_target_index = hard_state.recovery_target_index;
@@ -77,7 +115,7 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
     base = LOCKSTEP_TRY(mark_of(*newest));
     log.state.first_index = from_index;
   }
-  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, log.state.first_index));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, log.state.first_index + log.state.entries.size()));
   // A batch that has run is committed, so the replay at startup can check every recorded hash.
   const auto hashed = LOCKSTEP_TRY(last_hash_entry(disk, directory, hard_state.cluster_id, hard_state.replica_id, 0));
   for (;;) {

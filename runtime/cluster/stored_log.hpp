@@ -6,6 +6,7 @@
 
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/error.hpp"
 #include "consensus/engine.hpp"
@@ -22,11 +23,17 @@ struct StoredLog {
 };
 
 /// Reads the log after recovery. `snapshot` is Raft's snapshot, or unset if the log starts at the first batch. Fails if
-/// the journal does not cover that starting point. Omits the entries before `from_index`, which must not follow
-/// first_needed_entry().
+/// the journal does not cover that starting point. Reads no batch before `from_index`. If that follows
+/// first_needed_entry(), `saved` must be the result of read_saved_log(), and must reach it.
 [[nodiscard]] Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, const HardState& hard_state,
                                                 const std::optional<SnapshotManifest>& snapshot,
-                                                std::uint64_t from_index = 0);
+                                                std::uint64_t from_index = 0, std::vector<consensus::Entry> saved = {});
+
+/// Saves the entries up to the snapshot of a clean stop (saved_entries.hpp), if that lets a start skip a segment.
+[[nodiscard]] Result<void> save_log(Disk& disk, const std::string& directory, const consensus::Engine& engine);
+/// Returns the entries that save_log() has saved for the snapshot of batch `index`, or none.
+[[nodiscard]] Result<std::vector<consensus::Entry>> read_saved_log(Disk& disk, const std::string& directory,
+                                                                   const HardState& hard_state, std::uint64_t index);
 
 /// Returns the first batch that read_stored_log() needs with the newest snapshot that `hard_state` lists.
 [[nodiscard]] std::uint64_t first_needed_entry(const HardState& hard_state);

@@ -198,6 +198,7 @@ class ServingNode final : public Node {
   void await_first_batches(bool is_overdue);
   Result<void> stop_and_keep_sockets(std::vector<ClientSockets>& kept);
   bool must_save_state() const;
+  void save_raft_entries();
   bool poll_drain();
   void stop_threads();
   void close_journal();
@@ -503,8 +504,15 @@ Result<void> ServingNode::stop() {
     if (const auto saved = state_->save_final_snapshot(durable_index); !saved)
       log(LogLevel::warning, "node", "cannot save the state for the next start or `upgrade --data`: {}",
           saved.error().message);
+    if (env_.is_member()) save_raft_entries();
   }
   return recorded;
+}
+
+void ServingNode::save_raft_entries() {
+  if (const auto saved = cluster::save_log(env_.disk(), config_.data, member_.engine()); !saved)
+    log(LogLevel::warning, "node", "cannot save the Raft entries: {}; the next start reads them from the journal",
+        saved.error().message);
 }
 
 /// A replay cannot reproduce the state of a nondeterministic actor, so this process may hold the only copy.

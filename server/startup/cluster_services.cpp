@@ -149,7 +149,8 @@ RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) cons
 }
 
 Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered,
-                                       const std::optional<SnapshotManifest>& snapshot, bool is_unlisted) {
+                                       const std::optional<SnapshotManifest>& snapshot, bool is_unlisted,
+                                       std::vector<consensus::Entry> saved) {
   if (is_standalone_) {
     start_log_at_end(recovered);
     return Result<void>{};
@@ -159,7 +160,8 @@ Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered,
   std::optional<SnapshotManifest> listed = is_unlisted ? std::nullopt : snapshot;
   if (is_unlisted && state.snapshot_index != 0)
     listed = LOCKSTEP_TRY(read_snapshot_manifest(disk, directory + "/" + snapshot_name(state.snapshot_index)));
-  stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, state, listed, recovered.scanned_from_index));
+  stored_ =
+      LOCKSTEP_TRY(read_stored_log(disk, directory, state, listed, recovered.scanned_from_index, std::move(saved)));
   if (snapshot) stored_.commit_index = std::max(stored_.commit_index, snapshot->index);
   if (bootstrap_ && !is_initial_member())
     log(LogLevel::warning, "cluster",

@@ -42,8 +42,12 @@ class ClusterServices {
 
   /// Reads the Raft log from the journal, starting after `snapshot` if given. A standalone node needs none of it.
   /// Peers may fetch only a snapshot that the hard state lists. If `is_unlisted`, Raft gets that one instead.
+  /// `saved` is the result of read_saved_log().
   [[nodiscard]] Result<void> read_log(Disk& disk, const Recovered& recovered,
-                                      const std::optional<SnapshotManifest>& snapshot, bool is_unlisted);
+                                      const std::optional<SnapshotManifest>& snapshot, bool is_unlisted,
+                                      std::vector<consensus::Entry> saved);
+  /// Call after join(), while the node is stopped.
+  [[nodiscard]] const consensus::Engine& engine() const { return *engine_; }
   [[nodiscard]] consensus::NodeId self() const { return self_; }
   [[nodiscard]] const StoredLog& stored() const { return stored_; }
   [[nodiscard]] NoOpQueue& no_ops() { return no_ops_; }

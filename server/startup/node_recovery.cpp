@@ -70,6 +70,7 @@ struct Preflight {
   std::optional<ReplayStart>
       replay_start;               ///< Where replay begins. Unset if the journal is missing batches or a snapshot.
   std::uint64_t saved_index = 0;  ///< The result of find_saved_index().
+  std::vector<consensus::Entry> saved_entries;  ///< A member's Raft entries up to that batch, or none.
 };
 
 /// Returns the batch of the newest snapshot if the node may start from it although the hard state does not list it.
@@ -95,13 +96,24 @@ std::uint64_t find_saved_index(const NodeEnvironment& env, const HardState& stat
   return is_recorded ? indexes->front() : 0;
 }
 
+std::vector<consensus::Entry> find_saved_entries(const NodeEnvironment& env, const HardState& state) {
+  const std::uint64_t index = find_saved_index(env, state);
+  if (index == 0) return {};
+  auto entries = cluster::read_saved_log(env.disk(), env.config.data, state, index);
+  if (entries) return std::move(*entries);
+  log(LogLevel::warning, "node", "{}; reading the Raft entries from the journal instead", entries.error().message);
+  return {};
+}
+
 /// Returns the first batch that this start reads if its snapshot is usable.
-std::uint64_t first_needed_batch(const NodeEnvironment& env, const HardState& state, bool is_handover) {
+std::uint64_t first_needed_batch(const NodeEnvironment& env, const HardState& state, bool is_handover,
+                                 bool has_saved_entries) {
   const bool is_ordinary = state.is_member() == env.is_member() && state.recovery_state != RecoveryState::repairing &&
                            (is_handover || state.activation_index <= state.snapshot_index);
   if (!is_ordinary) return 0;
-  const std::uint64_t start = env.is_member() ? cluster::first_needed_entry(state)
-                                              : std::max(state.snapshot_index, find_saved_index(env, state));
+  const std::uint64_t start = env.is_member() && !has_saved_entries
+                                  ? cluster::first_needed_entry(state)
+                                  : std::max(state.snapshot_index, find_saved_index(env, state));
   return std::min(start, first_skipped_batch(env.disk(), env.config.data).value_or(0));
 }
 
@@ -265,7 +277,7 @@ bool may_retry_replay(const cluster::Fence& fence, const HardState& state) {
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
 Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, ReleaseSwitch& releases,
                                    Preflight& preflight) {
-  auto& [genesis, fence, retried_fence, replay_start, saved_index] = preflight;
+  auto& [genesis, fence, retried_fence, replay_start, saved_index, saved_entries] = preflight;
   const NodeConfig& config = env.config;
   Disk& disk = env.disk();
   fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
@@ -326,7 +338,8 @@ Result<Recovered> recover_needed_journal(const NodeEnvironment& env, RecoveryOpt
   options.old_segment_scan_bytes = env.config.old_segment_scan_bytes;
   if (options.old_segment_scan_bytes != UINT64_MAX)
     options.first_needed = [&](const HardState& state) {
-      first_needed = first_needed_batch(env, state, options.is_handover);
+      if (env.is_member() && !options.is_handover) preflight.saved_entries = find_saved_entries(env, state);
+      first_needed = first_needed_batch(env, state, options.is_handover, !preflight.saved_entries.empty());
       return first_needed;
     };
   options.before_changes = [&](bool has_gaps) -> Result<void> {
@@ -520,7 +533,7 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
   plan.is_unlisted = releases.is_handed_over();
   plan.is_saved = preflight.saved_index != 0 && preflight.saved_index == plan.start.position.index && !plan.is_unlisted;
   LOCKSTEP_TRY(member->read_log(env.disk(), journal, cluster::manifest_of(plan.start.snapshot),
-                                plan.is_unlisted || plan.is_saved));
+                                plan.is_unlisted || plan.is_saved, std::move(preflight.saved_entries)));
   plan.commit_index = member->stored().commit_index;
   if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));

@@ -4,8 +4,8 @@
 /// The first half of startup: recovers the journal, replays it and reads the Raft log. Blocking; opens no sockets.
 ///
 /// The build that last executed the journal starts from the state that it saved when it stopped. A start reads the
-/// segments from its snapshot on, and a member from its newest listed snapshot on. It reads them once if they fit the
-/// ReadCache. The running node verifies the older segments.
+/// segments from its snapshot on, and reads them once (ReadCache).
+/// The running node verifies the older segments.
 ///
 /// Recovery prevents a rebuilt program from changing results that clients have already seen. The hard state names the
 /// build that last executed the journal. Any other build must first pass a trial replay with two rules:

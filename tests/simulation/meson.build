@@ -24,7 +24,7 @@ if not sanitized
     'open_crash_file': '_ZN8lockstep9CrashFile4openERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS0_5StartE',
     'note': '_ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE',
     'position_after': '_ZN8lockstep14position_afterERKNS_11BatchHeaderE',
-    'read_stored_log': '_ZN8lockstep7cluster15read_stored_logERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS_9HardStateERKSt8optionalINS0_16SnapshotManifestEEm',
+    'read_stored_log': '_ZN8lockstep7cluster15read_stored_logERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS_9HardStateERKSt8optionalINS0_16SnapshotManifestEEmSt6vectorINS_9consensus5EntryESaISL_EE',
     'rewind_to': '_ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE',
     'step': '_ZN8lockstep8Executor4stepERKNS_9BatchViewEb',
     'work': '_ZN8lockstep7cluster9ReadIndex4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7_EEmRKSt8functionIFvmRKNS0_8TermBodyEEE',

@@ -40,8 +40,8 @@ MemoryDisk* starting_disk = nullptr;
 
 LOCKSTEP_WRAP(Result<cluster::StoredLog>, read_stored_log, Disk& disk, const std::string& directory,
               const HardState& state, const std::optional<cluster::SnapshotManifest>& snapshot,
-              std::uint64_t from_index) {
-  auto stored = real_read_stored_log(disk, directory, state, snapshot, from_index);
+              std::uint64_t from_index, std::vector<consensus::Entry> saved) {
+  auto stored = real_read_stored_log(disk, directory, state, snapshot, from_index, std::move(saved));
   if (stored && injects(NodeBug::restart_commits_all))
     stored->commit_index = stored->state.first_index - 1 + stored->state.entries.size();
   return stored;

@@ -19,8 +19,8 @@
 ///      200             201    208          216           224         228    232          2280         2312      2320
 ///
 /// The boot clock, the backup index, the witness ID, the index of a resumption and the confirmed break follow, up to
-/// offset 2384, and then the membership at the newest snapshot. The last 512 bytes hold the highest batch index that
-/// each cluster member is known to have stored.
+/// offset 2384, and then the membership at the newest snapshot and the recorded skips. The last 512 bytes hold the
+/// highest batch index that each cluster member is known to have stored.
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
@@ -35,6 +35,7 @@
 #include "journal/disk/disk.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/history_break.hpp"
+#include "journal/format/invocation_id.hpp"
 
 namespace lockstep {
 
@@ -98,6 +99,13 @@ struct SnapshotMembers {
 };
 static_assert(sizeof(SnapshotMembers) == 768 && offsetof(SnapshotMembers, members) == 24);
 
+/// What the journal records about skips. With it, a start need not read the journal from an old skip on.
+struct RecordedSkips {
+  std::uint64_t last_batch = 0;  ///< The journal has the record of each skip that begins at this batch or earlier.
+  std::array<InvocationId, 16> unbanned = {};  ///< The crashes whose bans an operator has ended, and then zeros.
+};
+static_assert(sizeof(RecordedSkips) == 264 && offsetof(RecordedSkips, unbanned) == 8);
+
 /// For each node ID, the highest committed batch that the member is known to have stored, or 0.
 using AcknowledgedIndexes = std::array<std::uint64_t, 64>;
 
@@ -142,7 +150,8 @@ struct HardState {
   /// The last break that an operator confirmed on this node. The node serves only once its journal has that break.
   HistoryBreak confirmed_break;
   SnapshotMembers snapshot_members;
-  std::uint8_t zero2[3584 - 3152] = {};
+  RecordedSkips recorded_skips;
+  std::uint8_t zero2[3584 - 3416] = {};
   AcknowledgedIndexes acknowledged = {};
 
   [[nodiscard]] bool is_member() const { return (flags & hard_state_is_member) != 0; }
@@ -151,6 +160,7 @@ struct HardState {
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
 static_assert(offsetof(HardState, snapshot_members) == 2384 && offsetof(HardState, acknowledged) == 3584);
+static_assert(offsetof(HardState, recorded_skips) == 3152);
 static_assert(offsetof(HardState, magic) == 16 && offsetof(HardState, version) == 24);
 static_assert(offsetof(HardState, copy) == 26 && offsetof(HardState, flags) == 28);
 static_assert(offsetof(HardState, cluster_id) == 32 && offsetof(HardState, replica_id) == 48);

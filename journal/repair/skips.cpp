@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <iterator>
 #include <map>
 #include <utility>
 
@@ -92,7 +93,9 @@ Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directo
   const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
   std::uint64_t first = UINT64_MAX;
   for (const auto& [path, skip] : files)
-    if (skip.end_batch() > oldest.position().index) first = std::min(first, skip.invocation.batch);
+    if (skip.end_batch() > oldest.position().index &&
+        skip.invocation.batch > oldest.hard_state().recorded_skips.last_batch)
+      first = std::min(first, skip.invocation.batch);
   return first;
 }
 
@@ -103,6 +106,10 @@ Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_sc
   for (const auto& [path, skip] : files)
     if (skip.end_batch() >= skips.first_batch) skips.unrecorded.push_back(skip);
   skips.all = skips.unrecorded;
+  std::erase_if(skips.unrecorded, [&](const Skip& skip) { return skip.invocation.batch < from_index; });
+  if (from_index != 0)
+    std::ranges::copy_if(oldest.hard_state().recorded_skips.unbanned, std::back_inserter(skips.unbanned),
+                         &InvocationId::is_valid);
   if (!force_scan && skips.all.empty() && (oldest.hard_state().flags & hard_state_has_skips) == 0) return skips;
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, from_index));
   for (;;) {
@@ -134,11 +141,11 @@ Result<void> store_skip(Disk& disk, const std::string& directory, const Skip& sk
   return disk.sync_directory(directory);
 }
 
-Result<void> remove_foreign_skips(Disk& disk, const std::string& directory) {
+Result<void> remove_foreign_skips(Disk& disk, const std::string& directory, std::uint64_t from_index) {
   const auto files = LOCKSTEP_TRY(read_skip_files(disk, directory));
   for (const auto& [path, skip] : files) {
     const auto oldest = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
-    if (skip.invocation.batch <= oldest.position().index) continue;
+    if (skip.invocation.batch <= oldest.position().index || skip.invocation.batch < from_index) continue;
     const auto chain = LOCKSTEP_TRY(find_chain(disk, directory, skip.invocation.batch));
     if (chain && (skip.chain == *chain || skip.chain == Digest{})) continue;
     LOCKSTEP_TRY(disk.remove(path));

@@ -37,15 +37,16 @@ struct Skips {
 [[nodiscard]] Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan = false,
                                        std::uint64_t from_index = 0);
 
-/// Returns the first batch that has the file of a skip which still affects the journal, or else UINT64_MAX.
+/// Returns the first batch that has the file of a skip which still affects the journal, and which
+/// HardState::recorded_skips does not cover. Returns UINT64_MAX if there is none.
 [[nodiscard]] Result<std::uint64_t> first_skipped_batch(Disk& disk, const std::string& directory);
 
 /// Creates the file of a skip, atomically and durably.
 [[nodiscard]] Result<void> store_skip(Disk& disk, const std::string& directory, const Skip& skip);
 
 /// Deletes the files of skips whose batch the journal does not have. Call when no peer can supply that batch any more,
-/// because its index will be used again.
-[[nodiscard]] Result<void> remove_foreign_skips(Disk& disk, const std::string& directory);
+/// because its index will be used again. Ignores the batches before `from_index`.
+[[nodiscard]] Result<void> remove_foreign_skips(Disk& disk, const std::string& directory, std::uint64_t from_index = 0);
 
 /// What a node knows about the crash that has halted it (runtime/crash/crash_record.hpp).
 struct CrashEvidence {

@@ -77,8 +77,9 @@ class JournalMaintenance {
   /// Resets HardState::recovery_state to normal. Call only after the leader has confirmed that this member holds every
   /// batch it may have acknowledged.
   void request_normal_state() { normal_state_pending_ = true; }
-  // These two values start no update. The next one saves them.
+  // These values start no update. The next one saves them.
   void set_boot_clock(const BootClock& clock) { boot_clock_ = clock; }
+  void set_recorded_skips(const RecordedSkips& skips) { recorded_skips_ = skips; }
   void set_backup_index(std::uint64_t index) { backup_index_ = index; }
 
   // The remaining functions are only for the writer.
@@ -123,6 +124,7 @@ class JournalMaintenance {
   std::optional<std::uint64_t> keep_from_index_;
   std::optional<Vote> pending_vote_;
   AcknowledgedIndexes acknowledged_ = state_.acknowledged;
+  RecordedSkips recorded_skips_ = state_.recorded_skips;
   BootClock boot_clock_ = state_.boot_clock;
   std::uint64_t backup_index_ = state_.backup_index;
   std::uint64_t resumed_after_index_ = state_.resumed_after_index;

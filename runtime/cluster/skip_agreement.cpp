@@ -39,6 +39,19 @@ void SkipAgreement::update_bans() {
   if (!skips_.all.empty()) context_.sequencer.set_bans(bans_.handler_bans(context_.clock.wall_ns()));
 }
 
+/// The hard state that lists a snapshot must also have the effect of the skip and unban records before that snapshot.
+void SkipAgreement::update_hard_state() {
+  if (skips_.all.empty() || reopen_at_ms_ != UINT64_MAX) return;  // `unrecorded` lacks the skips from adopt().
+  RecordedSkips recorded;
+  if (const std::vector<InvocationId> unbanned = bans_.unbanned(); unbanned.size() <= recorded.unbanned.size()) {
+    std::ranges::copy(unbanned, recorded.unbanned.begin());
+    recorded.last_batch = skips_.all.back().invocation.batch;
+  }
+  for (const Skip& skip : skips_.unrecorded)
+    recorded.last_batch = std::min(recorded.last_batch, skip.invocation.batch - 1);
+  context_.writer.maintenance().set_recorded_skips(recorded);
+}
+
 // The log.
 
 int SkipAgreement::begin_term() {
@@ -59,6 +72,7 @@ int SkipAgreement::begin_term() {
     ++sealed;
   }
   led_term_ = status.term;
+  if (context_.is_standalone) skips_.unrecorded.clear();  // Its batches may commit without note_committed().
   return sealed;
 }
 
@@ -84,6 +98,7 @@ void SkipAgreement::note_committed(std::uint64_t committed) {
 
 void SkipAgreement::poll_votes() {
   update_bans();
+  update_hard_state();
   if (context_.state.now_ms() >= reopen_at_ms_) context_.state.request_reopening();
   if (file_ == nullptr) return;
   if (losses_.has_lost_batches())

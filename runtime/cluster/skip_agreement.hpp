@@ -92,6 +92,7 @@ class SkipAgreement {
   void schedule_reopening();
   void send_votes();
   void update_bans();
+  void update_hard_state();
 
   void serve_request();
   [[nodiscard]] std::optional<Result<void>> try_request(const Request& request);

@@ -46,6 +46,14 @@ void RequestBans::unban(const InvocationId& cause) {
     if (ban.cause == cause) ban.end_ns = INT64_MIN;
 }
 
+std::vector<InvocationId> RequestBans::unbanned() const {
+  std::vector<InvocationId> causes;
+  const std::lock_guard guard(mutex_);
+  for (const auto& [target, ban] : bans_)
+    if (ban.end_ns == INT64_MIN) causes.push_back(ban.cause);
+  return causes;
+}
+
 std::vector<RequestBans::ActiveBan> RequestBans::active(std::int64_t now_ns) const {
   std::vector<ActiveBan> found;
   if (!has_bans(now_ns)) return found;

@@ -51,6 +51,8 @@ class RequestBans {
   void ban_after(std::span<const Skip> skips, std::int64_t delay_ns);
   /// Ends the bans that `cause` has started. A further ban of the same target still lasts twice as long.
   void unban(const InvocationId& cause);
+  /// Returns the causes of the bans that unban() has ended.
+  [[nodiscard]] std::vector<InvocationId> unbanned() const;
   [[nodiscard]] std::vector<ActiveBan> active(std::int64_t now_ns) const;
   /// Returns the payload of a ban record.
   [[nodiscard]] std::vector<HandlerBan> handler_bans(std::int64_t now_ns) const;

@@ -115,7 +115,7 @@ Result<void> StateMachine::review_crashes_with_peers(const ReplayPlan& plan) {
 /// A standalone node has the only vote, so it skips a handler that keeps crashing at once, if it may.
 Result<void> StateMachine::review_crashes_alone(const ReplayPlan& plan) {
   Disk& disk = env_.reactor().blocking_disk();
-  LOCKSTEP_TRY(remove_foreign_skips(env_.disk(), config_.data));
+  LOCKSTEP_TRY(remove_foreign_skips(env_.disk(), config_.data, plan.scanned_from_index));
   LOCKSTEP_TRY(read_crash_record(plan, plan.journal_end.index));
   crash_file_->note_committed_earlier(plan.journal_end.index);
   if (!halted_before_) return {};

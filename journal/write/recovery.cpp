@@ -341,12 +341,27 @@ Result<void> Recovery::find_defects() {
   return {};
 }
 
+/// Returns true if samples of a segment have only zeros. A writer fills a segment without gaps, so they find its blocks
+/// even if the disk has zeroed the first ones. They can miss an eighth of the zeroed size, and at most 256 KiB.
+Result<bool> has_blank_samples(Disk& disk, const std::string& path) {
+  constexpr std::uint64_t max_step_bytes = 256U << 10U;
+  SegmentImage image(disk);
+  LOCKSTEP_TRY(image.open(path));
+  AlignedBuffer sector(disk_block_bytes);
+  for (std::uint64_t at = sizeof(SegmentHeader); at < image.bytes();
+       at += round_up_to_block(std::min(at / 8, max_step_bytes)))
+    if (!all_zero(sector.span().first(image.read(at, sector.span())))) return false;
+  return true;
+}
+
 /// Returns true if the only defect is a torn tail, and the preallocated segments are known to be unused.
 Result<bool> Recovery::is_partial_scan_enough() {
   if (findings_.size() != (last_.tail == TailClass::torn ? 1U : 0U)) return false;
-  if (is_last_unsealed()) return true;
   for (std::size_t i = used_; i < files_.segments.size(); ++i) {
-    LOCKSTEP_TRY(segment_.open(path_of(files_.segments[i])));
+    const std::string path = path_of(files_.segments[i]);
+    if (!LOCKSTEP_TRY(has_blank_samples(disk_, path))) return false;
+    if (is_last_unsealed()) continue;
+    LOCKSTEP_TRY(segment_.open(path));
     if (!is_blank(segment_)) return false;
   }
   return true;

@@ -154,6 +154,31 @@ TEST_CASE("a partial recovery decides like a full one about damage to the needed
   }
 }
 
+TEST_CASE("a partial recovery finds the batches after a zeroed range that spans two segments") {
+  int checked = 0;
+  for (int batches = 50; batches < 60; ++batches) {
+    CAPTURE(batches);
+    Journal journal(batches);
+    MemoryDisk intact = journal.disk.copy();
+    const SegmentStart last = must(recover(intact, {.directory = directory})).segments.back();
+    if (journal.blocks(last.segment_id).size() < 4) continue;
+    {
+      // The hard state can lag by a segment.
+      auto file = must(HardStateFile::open(journal.disk, directory));
+      HardState state = file.value();
+      state.durable_index = 0;
+      state.durable_chain = {};
+      REQUIRE(file.store(state));
+    }
+    const std::uint64_t seal_offset = journal.blocks(last.segment_id - 1).back();
+    journal.zero(last.segment_id - 1, seal_offset, seal_block_bytes);
+    journal.zero(last.segment_id, sizeof(SegmentHeader), 2 * disk_block_bytes);
+    CHECK(journal.rejection(needing(last.first_index - 1)) == ErrorCode::corrupt);
+    ++checked;
+  }
+  CHECK(checked > 0);
+}
+
 TEST_CASE("a handover skips old segments, and its writer prepares one small segment before it appends") {
   MemoryDisk disk(1);
   std::vector<BatchHeader> history;

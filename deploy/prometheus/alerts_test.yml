@@ -94,6 +94,7 @@ tests:
       - {series: 'lockstep_memory_write_limit_bytes', values: '100'}
       - {series: 'lockstep_clock_alarm', values: '1'}
       - {series: 'lockstep_actor_log_failed', values: '1'}
+      - {series: 'lockstep_journal_corrupt', values: '1'}
       - {series: 'lockstep_state_corrupt_pages', values: '1'}
       - {series: 'lockstep_credentials_stale', values: '1'}
     promql_expr_test:
@@ -109,6 +110,7 @@ tests:
           - {labels: '{alertname="LockstepMemoryFull"}', value: 1}
           - {labels: '{alertname="LockstepClockWrong"}', value: 1}
           - {labels: '{alertname="LockstepActorLogFailed"}', value: 1}
+          - {labels: '{alertname="LockstepJournalCorrupt"}', value: 1}
           - {labels: '{alertname="LockstepStateCorrupt"}', value: 1}
           - {labels: '{alertname="LockstepCredentialsStale"}', value: 1}
   - name: the alert for lost data clears once the member has caught up

@@ -106,6 +106,8 @@ class JournalReader {
   [[nodiscard]] const JournalPosition& position() const { return position_; }
   /// Returns the Raft term of the last batch returned.
   [[nodiscard]] std::uint64_t term() const { return term_; }
+  /// Returns the segment of the last batch returned.
+  [[nodiscard]] const BlockStream& segment() const { return segment_; }
   /// Returns the highest commit index read so far.
   [[nodiscard]] std::uint64_t commit_index() const { return commit_index_; }
   /// Returns the binary schema of a batch that has been read, or an empty span if no segment has it. The id 0 selects

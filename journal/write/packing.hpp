@@ -46,7 +46,7 @@ struct SegmentUsage {
 
 /// PackingQueue holds the finished segments that a JournalWriter has yet to pack, that is, to rewrite without their
 /// padding. It packs one at a time, newest first. If packing fails, the error is logged and the segment stays valid.
-/// A startup that scans that segment queues it again.
+/// The next process queues it again.
 ///
 /// run() is called by the writer's background task. All other calls belong to the writer's thread.
 class PackingQueue {

@@ -52,8 +52,11 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
       durable_chain_(recovered.position.chain) {
   if (!schema.empty()) std::memcpy(schema_.data(), schema.data(), schema.size());
   pad_for_journal(schema_.span(), schema_bytes_);
-  for (const SegmentUsage& segment : recovered.unpacked)
-    if (options_.pack) packing_.add(segment);
+  for (const SegmentUsage& segment : recovered.unpacked) pack_later(segment);
+}
+
+void JournalWriter::pack_later(const SegmentUsage& segment) {
+  if (options_.pack) packing_.add(segment);
 }
 
 Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered&& recovered,
@@ -461,7 +464,7 @@ int JournalWriter::switch_segment() {
   if (closing_ && !has_waiting_blocks()) return 0;
   if (preallocator_.ready().empty() || preallocator_.is_zeroing()) return 0;
   if (segment_.file != FileId::none) disk_->close(segment_.file);
-  if (options_.pack) packing_.add(usage_);
+  pack_later(usage_);
   begin_segment(preallocator_.take());
   return 1;
 }
@@ -625,7 +628,7 @@ HardState JournalWriter::closed_hard_state(std::uint64_t newest_segment_id) cons
 }
 
 Result<void> JournalWriter::shrink(const std::function<void()>& poll_disk) {
-  // Bounds the shutdown time. The next startup queues the remaining segments that it scans.
+  // Bounds the shutdown time. The next process queues the remaining segments.
   constexpr int max_packed_segments = 3;
   LOCKSTEP_ASSERT(closing_ && all_durable(), "shrink() requires a successful close()");
   if (!options_.pack || segment_.file == FileId::none) return {};

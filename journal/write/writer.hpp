@@ -119,6 +119,8 @@ class JournalWriter {
   [[nodiscard]] JournalMaintenance& maintenance() { return maintenance_; }
   /// See Recovered::scanned_from_index.
   [[nodiscard]] std::uint64_t scanned_from_index() const { return scanned_from_index_; }
+  /// Queues a finished segment for packing, if that is enabled and worthwhile.
+  void pack_later(const SegmentUsage& segment);
   [[nodiscard]] SegmentPreallocator& preallocator() { return preallocator_; }
   /// Runs `work`, which may block, on a background thread. A later poll() calls `done`, unless the writer has failed or
   /// is closing. Tasks run one at a time, in order.

@@ -433,6 +433,7 @@ std::string status_page(const NodeView& node, bool has_token) {
                     .failed = node.log.failed(),
                     .disk_full = node.log.lacks_space(),
                     .memory_full = node.state.memory().is_full(),
+                    .journal_corrupt = node.log.replicator().is_journal_corrupt(),
                     .clock = {clock.alarm, clock.ahead_ns / 1'000'000},
                     .cluster = cluster_status(node),
                     .upgrade = upgrade_status(node.upgrades, node.state)};

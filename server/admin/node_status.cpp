@@ -39,9 +39,9 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus::Replay, seq, last_se
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(NodeStatus, data, replica, incarnation, release, durability, io,
                                                 sqpoll_cpu, registered_buffers, perimeters, executors, threads, listen,
                                                 ipc, http, resp, batch_sealed, batch_executed, live, ready, not_ready,
-                                                failed, failure, disk_full, memory_full, clock, cluster, upgrade,
-                                                fenced, last_break, halted, stuck_calls, stopped_links, replaying,
-                                                alerts, holders, redacted)
+                                                failed, failure, disk_full, memory_full, journal_corrupt, clock,
+                                                cluster, upgrade, fenced, last_break, halted, stuck_calls,
+                                                stopped_links, replaying, alerts, holders, redacted)
 
 namespace {
 

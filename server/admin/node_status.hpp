@@ -143,6 +143,7 @@ struct NodeStatus {
   std::optional<std::string> failure = {};
   bool disk_full = false;
   bool memory_full = false;
+  bool journal_corrupt = false;
   Clock clock = {};
   Cluster cluster = {};
   std::optional<Upgrade> upgrade = {};

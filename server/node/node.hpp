@@ -76,6 +76,8 @@ class Node {
   /// Returns true if the node must restart to continue, for example after a journal repair. Stop and destroy it, then
   /// open a new Node on the same directory.
   [[nodiscard]] virtual bool wants_reopening() const = 0;
+  /// Returns true if the reopening must scan all segments, because an old one may be corrupt.
+  [[nodiscard]] virtual bool needs_full_scan() const { return true; }
   /// Call instead of stop() once wants_reopening() is true. May leave the clients' sockets for the next Node.
   [[nodiscard]] virtual Result<void> stop_for_reopening(std::vector<ClientSockets>& /*kept*/) { return stop(); }
   /// Returns the NodeConfig::hash_secret with which to reopen the node. Call after stop().

@@ -172,6 +172,7 @@ class ServingNode final : public Node {
   bool failed() const override { return log_->failed(); }
   const Error& failure() const override { return log_->failure(); }
   bool wants_reopening() const override { return log_->replicator().wants_reopening() || state_->has_unfence_order(); }
+  bool needs_full_scan() const override { return log_->replicator().is_journal_corrupt(); }
   HashSecret hash_secret() const override { return member_.hash_secret(); }
   ClientEndpoints client_endpoints() const override { return endpoints_; }
   io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }

@@ -393,10 +393,12 @@ Result<void> NodeSupervisor::serve(const BlockedSignals& hangup) {
     ProcessHandover kept;
     LOCKSTEP_TRY(node_->stop_for_reopening(kept.clients));
     config_.hash_secret = node_->hash_secret();
-    config_.old_segment_scan_bytes = UINT64_MAX;  // The node may have found corruption in an old segment.
+    const std::uint64_t scan_bytes = config_.old_segment_scan_bytes;
+    if (node_->needs_full_scan()) config_.old_segment_scan_bytes = UINT64_MAX;
     node_.reset();
     LOCKSTEP_TRY(start(std::move(kept)));
     config_.admin_listener = -1;
+    config_.old_segment_scan_bytes = scan_bytes;
   }
   service_.notifier().stopping();
   return {};

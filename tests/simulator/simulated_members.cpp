@@ -283,6 +283,7 @@ bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
 }
 
 void SimulatedMembers::reopen(std::uint32_t member) {
+  const bool needs_full_scan = at(member).node().needs_full_scan();
   if (!at(member).node().is_fenced() && cluster::read_fence(at(member).disk(), "/node").value_or(std::nullopt)) {
     // The member has just diverged, and may save its state.
     stall_disk(member, false);
@@ -295,7 +296,7 @@ void SimulatedMembers::reopen(std::uint32_t member) {
     kill(member, Crash::process_crash);
   else if (const auto switched = switch_release(member); !switched)
     return oracle_.report_violation(invariant::members_stay_up, switched.error().message);
-  members_[member].scans_whole_journal = !handover_.state;
+  members_[member].scans_whole_journal = needs_full_scan && !handover_.state;
   start(member);
 }
 

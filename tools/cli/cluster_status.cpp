@@ -47,6 +47,11 @@ void add_notes(const NodeStatus& status, ClusterRow& row) {
     row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
   if (row.has_lost_data) row.notes.emplace_back("LOST acknowledged batches: its directory was erased or restored");
   if (row.notes.empty() && !row.not_ready.empty()) row.notes.push_back("NOT READY: " + row.not_ready);
+  if (row.is_journal_corrupt)
+    row.notes.push_back(
+        fmt::format("an old journal segment is CORRUPT, but the state is intact; start a new backup, and run: lockstep "
+                    "journal verify {}",
+                    status.data));
   if (cluster.resumed_after_batch != 0)
     row.notes.push_back(
         fmt::format("resumed after a possible loss of acknowledged writes; any that followed batch {} are lost; check "
@@ -150,6 +155,7 @@ std::string member_problem(const ClusterRow& row) {
   if (!row.not_ready.empty()) return row.not_ready;
   if (row.has_clock_alarm) return "the clock disagrees with cluster time";
   if (row.is_disk_full) return "the disk is full";
+  if (row.is_journal_corrupt) return "an old journal segment is corrupt";
   if (row.is_memory_full) return "the memory is full";
   if (row.resumed_after_batch != 0)
     return fmt::format("acknowledged writes after batch {} may be lost", row.resumed_after_batch);
@@ -234,6 +240,7 @@ ClusterRow make_cluster_row(const std::string& admin, const NodeStatus& status) 
   row.has_lost_data = cluster.lost_batches;
   row.has_clock_alarm = status.clock.alarm;
   row.is_disk_full = cluster.disk_full;
+  row.is_journal_corrupt = status.journal_corrupt;
   row.is_memory_full = status.memory_full;
   row.build = cluster.build;
   row.durability = status.durability;

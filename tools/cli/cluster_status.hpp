@@ -35,6 +35,7 @@ struct ClusterRow {
   bool has_lost_data = false;  ///< True if batches that the member acknowledged are missing from its disk.
   bool has_clock_alarm = false;
   bool is_disk_full = false;
+  bool is_journal_corrupt = false;
   bool is_memory_full = false;
   std::optional<std::uint64_t> fenced_at;   ///< Batch at which the member's state diverged.
   std::optional<std::uint64_t> lag;         ///< Number of the leader's batches not yet durable on this member.

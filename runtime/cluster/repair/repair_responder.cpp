@@ -111,6 +111,19 @@ void RepairResponder::note_read_error(const Error& error) {
   is_corrupt_ = true;
 }
 
+void RepairResponder::OldSegments::count(const BatchView& batch) {
+  if (batch.header->index <= current.last_index) return;  // An earlier attempt has counted it.
+  const BlockStream& segment = reader->segment();
+  if (segment.header().segment_id != current.segment_id) {
+    if (current.used_bytes != 0) unpacked.push_back(current);
+    current = {segment.header().segment_id, segment.header().segment_bytes,
+               segment.image().is_packed() ? 0 : segment.file_bytes()};
+  }
+  current.payload_bytes += batch.payload.size();
+  current.records += batch.header->record_count;
+  current.last_index = batch.header->index;
+}
+
 /// Verifies about 1 MiB. Returns true once it has reached batch `end_index`.
 Result<bool> RepairResponder::OldSegments::step(Disk& disk, const std::string& directory, std::uint64_t end_index) {
   constexpr std::uint64_t max_bytes = 1U << 20U;
@@ -124,6 +137,7 @@ Result<bool> RepairResponder::OldSegments::step(Disk& disk, const std::string& d
     }
     if (!batch) return std::unexpected(batch.error());
     if (!*batch) return true;
+    count(**batch);
     bytes += block_total_bytes((*batch)->payload.size());
   }
   return false;
@@ -145,7 +159,9 @@ void RepairResponder::finish_verification_step() {
   constexpr std::uint64_t retry_ms = 3'600'000;
   next_verification_ms_ = context_.state.now_ms() + rest_ms;
   const Result<bool> is_verified = old_segments_->is_verified;
+  for (const SegmentUsage& segment : std::exchange(old_segments_->unpacked, {})) context_.writer.pack_later(segment);
   if (is_verified && !*is_verified) return;
+  is_journal_corrupt_.store(!is_verified, std::memory_order_relaxed);
   if (is_verified) {
     log(LogLevel::info, "journal", "verified the old segments, before batch {}", context_.writer.scanned_from_index());
     return old_segments_.reset();
@@ -179,7 +195,9 @@ void RepairResponder::reopen_if_corrupt() {
         is_scanning_ = false;
         if (*is_intact) return postpone("a journal read reported corruption but a rescan found none; check the disk");
         const consensus::Status& now = context_.engine.status();
-        if (now.role != consensus::Role::leader && now.leader != 0) context_.state.request_reopening();
+        if (now.role == consensus::Role::leader || now.leader == 0) return;
+        is_journal_corrupt_.store(true, std::memory_order_relaxed);
+        context_.state.request_reopening();
       });
 }
 

@@ -7,11 +7,13 @@
 ///
 /// Runs on the replicator's thread.
 
+#include <atomic>
 #include <cstdint>
 #include <map>
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "consensus/entry.hpp"
 #include "journal/disk/disk.hpp"
@@ -58,10 +60,13 @@ class RepairResponder {
   void note_truncation() { source_ = make_source(); }
   /// Records a failed journal read. Ignores errors other than corruption.
   void note_read_error(const Error& error);
-  /// Verifies the next part of the old segments that recovery has skipped, in the background.
+  /// Verifies the next part of the old segments that recovery has skipped, in the background. Queues them for packing.
   void verify_old_segments() {
     if (old_segments_ != nullptr) start_verification_step();
   }
+  /// Returns true if an old segment has failed its last verification, or the node is reopening for a repair.
+  /// Thread-safe.
+  [[nodiscard]] bool is_journal_corrupt() const { return is_journal_corrupt_.load(std::memory_order_relaxed); }
   /// If a journal read has reported corruption, rescans the journal. If the scan confirms the corruption, restarts the
   /// node for repair. Does so only while another member is the leader, because a node under repair cannot vote.
   void reopen_if_corrupt();
@@ -77,7 +82,10 @@ class RepairResponder {
   struct OldSegments {
     std::optional<JournalReader> reader;
     Result<bool> is_verified;
+    SegmentUsage current;  ///< The newest segment that the reader has reached. It has no size if it is packed.
+    std::vector<SegmentUsage> unpacked;  ///< The segments that the last step has finished.
 
+    void count(const BatchView& batch);
     [[nodiscard]] Result<bool> step(Disk& disk, const std::string& directory, std::uint64_t end_index);
   };
 
@@ -95,6 +103,7 @@ class RepairResponder {
   std::shared_ptr<OldSegments> old_segments_ =
       context_.writer.scanned_from_index() != 0 ? std::make_shared<OldSegments>() : nullptr;
   std::optional<std::uint64_t> next_verification_ms_;
+  std::atomic<bool> is_journal_corrupt_{false};  // Relaxed: it publishes no data.
   bool is_scanning_ = false;
   bool is_corrupt_ = false;                     ///< A read of the journal has found corruption.
   std::uint64_t next_corruption_check_ms_ = 0;  ///< Earliest time for the next attempt to start a journal repair.

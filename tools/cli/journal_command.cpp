@@ -257,6 +257,25 @@ Result<SeqRange> range_of_newest(Disk& disk, const JournalDumpOptions& options, 
   }
 }
 
+/// Makes a listing from the start omit the records that precede the oldest snapshot of a pruned journal. They remain
+/// only because they share its segment, and cannot be replayed. A search or a range of numbers still finds them.
+SeqRange limit_to_replayable(Disk& disk, const JournalDumpOptions& options, SeqRange range) {
+  const bool is_search = options.filters_content() || !options.since.empty() || !options.until.empty();
+  if (is_search || !(options.range.empty() || options.range.starts_with("start.."))) return range;
+  const auto oldest = JournalReader::open(disk, options.data, 0);
+  if (!oldest || oldest->position().index == 0) return range;
+  const auto directory = DataDirectory::open(disk, options.data);
+  if (!directory) return range;
+  const std::uint64_t stored = std::max(range.first, oldest->position().seq + 1);
+  const std::uint64_t replayable = directory->first().seq + 1;
+  if (replayable <= stored || replayable > std::min(range.last, directory->last().seq)) return range;
+  fmt::print(stderr,
+             "note: the retained journal starts at seq {0}; the range {1}..{0} shows earlier records, which cannot be "
+             "replayed\n",
+             replayable, stored);
+  return {replayable, range.last};
+}
+
 Result<ExitCode> dump(const JournalDumpOptions& options) {
   // Finding the journal's last sequence number takes a scan. Use this placeholder instead, unless the range counts from
   // the end.
@@ -268,6 +287,7 @@ Result<ExitCode> dump(const JournalDumpOptions& options) {
   range = LOCKSTEP_TRY(limit_to_times(range, options.since, options.until, disk, options.data));
   const auto filter = LOCKSTEP_TRY(filter_of(disk, options));
   if (options.last) range = LOCKSTEP_TRY(range_of_newest(disk, options, filter, range));
+  range = limit_to_replayable(disk, options, range);
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, range)));
   RecordLines lines(options, filter, range);
   SkippingReader batches(reader);
@@ -717,6 +737,10 @@ Result<ExitCode> journal_info_command(const JournalInspectOptions& options) {
   // A journal that is too corrupt to replay still has findings to show.
   auto directory = DataDirectory::open(disk, options.data);
   if (directory || options.quick) found.directory = LOCKSTEP_TRY(std::move(directory));
+  if (found.journal && found.directory && found.directory->first().batch >= found.journal->first_index) {
+    found.journal->first_index = found.directory->first().batch + 1;
+    found.journal->first_seq = found.directory->first().seq + 1;
+  }
   found.snapshots = LOCKSTEP_TRY(inspect_snapshots(disk, options.data, SnapshotCheck::header));
   if (options.json) {
     print_report_as_json(found, options.data);

@@ -11,6 +11,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
+#include "runtime/cluster/stored_log.hpp"
 #include "runtime/storage/stored_history.hpp"
 #include "server/admin/admin_server.hpp"
 #include "tests/simulation/cluster_checks.hpp"
@@ -207,6 +208,39 @@ TEST_CASE("a member starts from the state of its clean stop, and lists it only a
   members.fabric().heal();
   cluster.run_until([&] { return hard_state_of(members, 0).snapshot_index == saved; });
   require_convergence(members, *cluster.clients);
+}
+
+TEST_CASE("a member that has stopped cleanly can send the log before its unconfirmed snapshot") {
+  ClusterWithHistory cluster(0, 0);
+  SimulatedMembers& members = cluster.members;
+  cluster.run_until([&] { return cluster.clients->replied() > 20; });
+  cluster.clients->kill(2);
+  cluster.run_until([&] { return hard_state_of(members, 0).newest_segment_id >= 7; });
+  cluster.clients->kill(1);
+  REQUIRE(members.wait([&] { return members.poll_shutdown(0); }));
+  cluster.clients->on_member_crash(0);
+  members.stop(0);
+  members.start(0);
+  const std::uint64_t saved = must(list_snapshots(members.at(0).disk(), "/node")).at(0);
+  CHECK(must(cluster::read_saved_log(members.at(0).disk(), "/node", hard_state_of(members, 0), saved)).size() == saved);
+  members.start(2);
+  CHECK(cluster.run_until([&] { return hard_state_of(members, 0).snapshot_index == saved; }) == 0);
+  members.start(1);
+  require_convergence(members, *cluster.clients);
+}
+
+TEST_CASE("frequent snapshots leave the log that a follower needs") {
+  ClusterWithHistory cluster(20'000, 1U << 30U);
+  SimulatedMembers& members = cluster.members;
+  cluster.run_until([&] { return cluster.clients->replied() > 20; });
+  cluster.clients->kill(2);
+  for (int i = 0; i < 5; ++i) {
+    const std::uint64_t before = hard_state_of(members, 0).snapshot_index;
+    cluster.run_until([&] { return hard_state_of(members, 0).snapshot_index > before; });
+  }
+  members.start(2);
+  require_convergence(members, *cluster.clients);
+  CHECK(hard_state_of(members, 2).oldest_segment_id == 1);  // An installed snapshot would have replaced the journal.
 }
 
 TEST_CASE("a member repairs an old segment that its start has skipped") {

@@ -125,6 +125,20 @@ def test_a_stopped_standalone_node_keeps_its_state(reads_clock):
 
 
 @causes
+def test_a_node_whose_replay_differs_starts_from_the_state_of_its_stop(reads_clock):
+    """The node replays its journal because the snapshot in its hard state is damaged."""
+    node, told = run_standalone(reads_clock)
+    run(lockstep, "snapshot", "take", node.addresses["admin"])
+    listed = max(glob.glob("data/snap-*.snp"))
+    ask(node, "SetToll", cents=9)
+    node.stop()
+    os.truncate(listed, 100)
+    with serve(cards, "data") as node:
+        node.wait_log("differs from this node's own hash log")
+        assert total(node) == told
+
+
+@causes
 def test_a_killed_standalone_node(reads_clock, work):
     node, told = run_standalone(reads_clock)
     node.kill()

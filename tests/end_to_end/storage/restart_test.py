@@ -3,12 +3,14 @@
 
 import re
 from pathlib import Path
+from signal import SIGABRT
 
 import pytest
 
-from node import Redis, run
-from programs import kv, lockstep
-from support import flip_bit, journal_records, run_json, serve, with_resp
+from node import Redis, capture, run
+from poison_node import crash_twice
+from programs import kv, lockstep, poison
+from support import flip_bit, journal_records, patched_build, run_json, serve, with_resp
 
 value = "x" * 250_000
 
@@ -23,9 +25,9 @@ def take_snapshot(node):
     return run_json(lockstep, "snapshot", "take", node.addresses["admin"])
 
 
-def needed_bytes(data):
-    """Returns the size of the newest snapshot, and of the used segments from the one that holds its batch."""
-    snapshot = max(Path(data).glob("snap-*.snp"))
+def needed_bytes(data, snapshot=None):
+    """Returns the size of a snapshot (the newest), and of the used segments from the one that holds its batch."""
+    snapshot = snapshot or max(Path(data).glob("snap-*.snp"))
     segments = run_json(lockstep, "journal", "info", data)["segments"]
     later = [
         each["file"] for each in segments if each["batches"] and each["last_batch"] >= int(snapshot.stem[5:], 16) - 1
@@ -53,9 +55,85 @@ def test_a_standalone_node_reads_only_what_it_needs(ending):
         assert Redis(node.port("resp")).ask("GET", "key:159") == value.encode()
         node.wait_log("cannot verify an old segment")
         assert snapshot.exists()
+        assert node.metrics()["lockstep_journal_corrupt"] == 1 and node.status()["journal_corrupt"]
+        status = run(lockstep, "cluster", "status", "--strict", "--admin", node.addresses["admin"], status=5)
+        assert "CORRUPT" in status and "journal verify" in status
 
 
-def test_a_member_reads_only_what_it_needs(new_cluster):
+def test_the_guides_remedy_removes_a_corrupt_old_segment():
+    with serve(kv, "data", *with_resp) as node:
+        write(node, 20, keys=2)
+    flip_bit("data/seg-0000000000000001.jnl", 200_000)
+    with serve(kv, "data", *with_resp, settings={"snapshots.journal_bytes": 0}) as node:
+        take_snapshot(node)
+        take_snapshot(node)
+    run(lockstep, "journal", "verify", "data")
+
+
+def test_a_journal_of_a_sixth_of_the_memory_is_read_once():
+    launcher = "prlimit", f"--data={720 << 20}"
+    if capture(*launcher, kv, "--version").returncode != 0:
+        pytest.skip("sanitizers need more address space")
+    with serve(kv, "data", *with_resp, launcher=launcher) as node:
+        take_snapshot(node)
+        write(node, 120, keys=2)
+        node.kill()
+    needed = needed_bytes("data")
+    with serve(kv, "data", *with_resp, launcher=launcher) as node:
+        assert read_bytes(node) <= 1.1 * needed
+
+
+def test_another_build_reads_the_listed_snapshot_and_the_later_journal_once(work):
+    with serve(kv, "data", *with_resp) as node:
+        write(node, 40)
+        take_snapshot(node)
+        listed = max(Path("data").glob("snap-*.snp"))
+        write(node, 10)
+        node.stop()
+    needed = needed_bytes("data", listed)
+    rebuilt = patched_build(kv, re.search(r"Build ID: (\w+)", run("readelf", "-n", kv))[1], work + "/rebuilt")
+    with serve(rebuilt, "data", *with_resp) as node:
+        assert read_bytes(node) <= 1.1 * needed
+        node.wait_log("checking that this build")
+
+
+def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later(work):
+    invocation = crash_twice(work + "/data", "calling_beat", "abort", SIGABRT)
+
+    def start(packs):
+        settings = {"node.on_crash": "skip", "journal.pack": packs, "journal.segment_bytes": 64 << 20}
+        return serve(
+            poison,
+            "data",
+            *with_resp,
+            settings=settings | {"threads.handler_timeout_ms": 100_000},
+            env={"POISON_FIXED": "1"},
+        )
+
+    with start(packs=False) as node:
+        capture(lockstep, "unban", invocation, "--admin", node.addresses["admin"])
+        node.wait("the ban ends", lambda: len(node.status()["alerts"]) == 1)
+        redis = Redis(node.port("resp"))
+        for _ in range(2500):
+            redis.ask("ADD", 1)
+    with start(packs=False) as node:
+        take_snapshot(node)
+        node.kill()
+    needed = needed_bytes("data")
+    segments = run_json(lockstep, "journal", "info", "data")["segments"]
+    padded = max(segments, key=lambda each: each["batches"])
+    with start(packs=True) as node:
+        assert read_bytes(node) <= 1.1 * needed
+        assert len(node.status()["alerts"]) == 1
+        node.wait(
+            "the old segment is packed", lambda: Path("data", padded["file"]).stat().st_size < padded["used_bytes"] / 2
+        )
+    assert len(journal_records(lockstep, "data", "--type", "skip")) == 1
+    run(lockstep, "journal", "verify", "data")
+
+
+@pytest.mark.parametrize("ending", ["kill", "stop"])
+def test_a_member_reads_only_what_it_needs(new_cluster, ending):
     with new_cluster(kv, resp=True) as cluster:
         follower = (cluster.leader() + 1) % 3
         write(cluster.nodes[cluster.leader()], 40)
@@ -63,7 +141,7 @@ def test_a_member_reads_only_what_it_needs(new_cluster):
         take_snapshot(cluster.nodes[follower])
         write(cluster.nodes[cluster.leader()], 20)
         cluster.wait_converged()
-        cluster.kill(follower)
+        getattr(cluster, ending)(follower)
         needed = needed_bytes(cluster.data(follower))
         cluster.start(follower)
         assert read_bytes(cluster.nodes[follower]) <= 1.1 * needed
@@ -81,6 +159,10 @@ def test_the_oldest_segment_can_be_replayed_without_a_budget_for_snapshots():
     assert len(segments) >= 3 and journal_records(lockstep, "data", "--limit", "1")[0]["batch"] > 1
     verified = run_json(kv, "replay", "verify", "--data", "data")
     assert verified["verdict"] == "equal" and verified["from_batch"] <= segments[0]["last_batch"], verified
+    first = journal_records(lockstep, "data", "--limit", "1")[0]["seq"]
+    assert first == run_json(lockstep, "journal", "info", "data")["first_seq"]
+    assert first > journal_records(lockstep, "data", "1..end", "--limit", "1")[0]["seq"]
+    run(kv, "state", "show", "--limit", "1", "--at", str(first), "--data", "data")
 
 
 def test_padding_causes_no_snapshot():

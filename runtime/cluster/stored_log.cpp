@@ -10,6 +10,7 @@
 #include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/write/maintenance.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/saved_entries.hpp"
 

@@ -9,6 +9,7 @@
 #include <csignal>
 #include <ctime>
 #include <fstream>
+#include <string>
 #include <vector>
 
 #include "base/host_limits.hpp"
@@ -24,6 +25,15 @@ std::chrono::microseconds time_on(clockid_t clock) {
   timespec now{};
   ::clock_gettime(clock, &now);
   return std::chrono::seconds(now.tv_sec) + std::chrono::microseconds(now.tv_nsec / 1000);
+}
+
+/// Returns the resident memory that the kernel can take back after MADV_FREE. Walks all page tables.
+std::uint64_t lazily_freed_bytes() {
+  std::ifstream totals("/proc/self/smaps_rollup");
+  std::uint64_t kib = 0;
+  for (std::string word; totals >> word;)
+    if (word == "LazyFree:") totals >> kib;
+  return kib << 10U;
 }
 
 /// Lets the process allocate until its resident anonymous memory reaches `resident_bytes`.
@@ -140,8 +150,9 @@ void DataLimit::check() {
     is_set_ = true;
     HostLimits current;  // The operator may have raised the limit.
     apply_cgroup_limits("/proc/self", current);
-    if (current.cgroup_memory_bytes != HostLimits::unlimited)
-      limit_data(MemoryUse{.limit_bytes = current.cgroup_memory_bytes}.safe_bytes());
+    if (current.cgroup_memory_bytes == HostLimits::unlimited) return;
+    const std::uint64_t reclaimable_bytes = is_starting_.load(std::memory_order_relaxed) ? lazily_freed_bytes() : 0;
+    limit_data(MemoryUse{.limit_bytes = current.cgroup_memory_bytes}.safe_bytes() + reclaimable_bytes);
   }
 }
 

@@ -8,6 +8,7 @@
 /// to the CPU time of its thread, because a starved host is not the request's fault. A query's limit applies to the sum
 /// of the watchdog's sleeps, which leaves out the time for which the process is suspended.
 
+#include <atomic>
 #include <chrono>
 #include <condition_variable>
 #include <cstdint>
@@ -63,6 +64,9 @@ class DataLimit {
   /// set RLIMIT_DATA.
   explicit DataLimit(std::span<const CrashMarker> executors);
   ~DataLimit();
+
+  /// Call once the ReadCache is freed. Until then, each limit needs a slow measurement of the reclaimable memory.
+  void end_startup() { is_starting_.store(false, std::memory_order_relaxed); }
   DataLimit(const DataLimit&) = delete;
   DataLimit& operator=(const DataLimit&) = delete;
 
@@ -72,6 +76,7 @@ class DataLimit {
 
   std::span<const CrashMarker> executors_;
   std::vector<std::uint64_t> seen_steps_;
+  std::atomic<bool> is_starting_{true};  // Relaxed: it publishes no data.
   bool is_set_ = false;
   std::optional<PeriodicThread> thread_;
 };

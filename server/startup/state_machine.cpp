@@ -509,6 +509,7 @@ void StateMachine::enable_hash_log_pruning() {
 Agent& StateMachine::start_monitoring() {
   for (std::uint32_t i = 0; i < execution_->executors(); ++i) execution_->host(i).metrics().start_serving();
   slow_handlers_.start_serving();
+  if (data_limit_) data_limit_->end_startup();
   batch_timer_ = std::make_unique<BatchTimer>(execution_->pool());
   return *batch_timer_;
 }

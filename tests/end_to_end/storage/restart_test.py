@@ -99,31 +99,25 @@ def test_another_build_reads_the_listed_snapshot_and_the_later_journal_once(work
 
 def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later(work):
     invocation = crash_twice(work + "/data", "calling_beat", "abort", SIGABRT)
-
-    def start(packs):
-        settings = {"node.on_crash": "skip", "journal.pack": packs, "journal.segment_bytes": 64 << 20}
-        return serve(
-            poison,
-            "data",
-            *with_resp,
-            settings=settings | {"threads.handler_timeout_ms": 100_000},
-            env={"POISON_FIXED": "1"},
-        )
-
-    with start(packs=False) as node:
+    options = {"settings": {"node.on_crash": "skip"}, "env": {"POISON_FIXED": "1"}}
+    with serve(poison, "data", *with_resp, **options) as node:
+        obstacles = [Path(f"{each}.tmp") for each in Path("data").glob("seg-*.jnl")]
+        for each in obstacles:
+            each.mkdir()  # Keeps this process from packing the segment.
         capture(lockstep, "unban", invocation, "--admin", node.addresses["admin"])
         node.wait("the ban ends", lambda: len(node.status()["alerts"]) == 1)
         redis = Redis(node.port("resp"))
-        for _ in range(2500):
+        for _ in range(4200):
             redis.ask("ADD", 1)
-    with start(packs=False) as node:
         take_snapshot(node)
         node.kill()
+    for each in obstacles:
+        each.rmdir()
     needed = needed_bytes("data")
     segments = run_json(lockstep, "journal", "info", "data")["segments"]
     padded = max(segments, key=lambda each: each["batches"])
-    with start(packs=True) as node:
-        assert read_bytes(node) <= 1.1 * needed
+    with serve(poison, "data", *with_resp, **options) as node:
+        assert read_bytes(node) <= needed + padded["used_bytes"] / 4
         assert len(node.status()["alerts"]) == 1
         node.wait(
             "the old segment is packed", lambda: Path("data", padded["file"]).stat().st_size < padded["used_bytes"] / 2

@@ -24,7 +24,7 @@ Result<std::uint64_t> copy_whole_image(std::span<const std::byte> bytes, MemoryS
   return bytes.size() < sizeof(ArenaHeader) + sizeof(ActorHeader) ? 0 : hash_actor_header(bytes.data());
 }
 
-bool has_live_actor(const ShardMemory& memory, std::uint32_t index, const Digest& digest, std::uint64_t header_hash) {
+bool is_unchanged(const ShardMemory& memory, std::uint32_t index, const Digest& digest, std::uint64_t header_hash) {
   constexpr std::uint32_t lookahead = 8;
   if (index + lookahead < memory.arena_count()) {
     const std::byte* const later = memory.buffer_of(index + lookahead).data() + sizeof(ArenaHeader);
@@ -102,7 +102,7 @@ Result<void> StateCopy::update(Execution& execution, const SnapshotHeader& heade
       return i == 0 ? of_tables : memory->digest_of(static_cast<std::uint32_t>(i - 1));
     };
     const auto is_source_of = [memory](std::size_t i, const Entry& entry) {
-      return has_live_actor(*memory, static_cast<std::uint32_t>(i - 1), entry.source, entry.header_hash);
+      return is_unchanged(*memory, static_cast<std::uint32_t>(i - 1), entry.source, entry.header_hash);
     };
     const auto describe = [=](std::size_t i) {
       const ShortAddress owner = i == 0 ? ShortAddress{} : memory->short_owner_of(static_cast<std::uint32_t>(i - 1));

@@ -530,10 +530,11 @@ Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& direct
                                 .progress = progress,
                                 .scanned_from_index = journal.scanned_from_index};
   LOCKSTEP_TRY(releases.record_start(plan.start, journal.hard_state));
-  plan.is_unlisted = releases.is_handed_over();
-  plan.is_saved = preflight.saved_index != 0 && preflight.saved_index == plan.start.position.index && !plan.is_unlisted;
+  plan.needs_snapshot = releases.is_handed_over();
+  plan.is_saved =
+      preflight.saved_index != 0 && preflight.saved_index == plan.start.position.index && !plan.needs_snapshot;
   LOCKSTEP_TRY(member->read_log(env.disk(), journal, cluster::manifest_of(plan.start.snapshot),
-                                plan.is_unlisted || plan.is_saved, std::move(preflight.saved_entries)));
+                                plan.needs_snapshot || plan.is_saved, std::move(preflight.saved_entries)));
   plan.commit_index = member->stored().commit_index;
   if (!releases.is_superseded()) LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));

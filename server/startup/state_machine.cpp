@@ -67,7 +67,7 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (replayed_.activation) return save_state(replayed_.final_state);
   if (halted_before_) return {};
   make_snapshots(plan, env_.clock.steady_ns() - began_ns);
-  if (plan.is_unlisted) execution_->snapshots()->require_snapshot(plan.start.position.index);
+  if (plan.needs_snapshot) execution_->snapshots()->require_snapshot(plan.start.position.index);
   if (const HistoryBreak last = execution_->snapshots()->last_break(); last.exists())
     log(LogLevel::info, "node", "the history has a break: {}", last.text());
   return open_actor_log();
@@ -389,7 +389,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
 }
 
 /// Returns the newest snapshot after the start of `plan` that holds a state which the hash log records.
-Result<std::optional<ReplayStart>> StateMachine::find_saved_state(const ReplayPlan& plan) {
+Result<std::optional<ReplayStart>> StateMachine::find_snapshot_after_mismatch(const ReplayPlan& plan) {
   const auto indexes = LOCKSTEP_TRY(list_snapshots(env_.disk(), config_.data));
   for (const std::uint64_t index : indexes) {
     if (index <= plan.start.position.index || index > plan.commit_index) continue;
@@ -405,7 +405,7 @@ Result<std::optional<ReplayStart>> StateMachine::find_saved_state(const ReplayPl
 
 /// Handles a replay that differs from the hash log. Repeats startup from a later snapshot, or else as a fenced member.
 Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error& difference) {
-  if (auto saved = LOCKSTEP_TRY(find_saved_state(plan))) {
+  if (auto saved = LOCKSTEP_TRY(find_snapshot_after_mismatch(plan))) {
     log(LogLevel::error, "node",
         "{0}: the replay differs from this node's own hash log: {1}. Starting from {2} instead, which has the state "
         "that the node had. A crash could change later results, so find the cause with `{3} replay verify --matrix "
@@ -416,7 +416,7 @@ Result<void> StateMachine::restore_after_mismatch(ReplayPlan& plan, const Error&
     fence_.reset();
     plan.start.snapshot.emplace(std::move(*saved->snapshot));
     plan.start.position = saved->position;
-    plan.is_unlisted = true;
+    plan.needs_snapshot = true;
     plan.is_saved = false;
   } else if (env_.is_member()) {
     log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
@@ -486,7 +486,7 @@ void StateMachine::make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns
   options.triggers.batch_overhead_bytes = config_.durability == Durability::none ? sizeof(GroupItem) : disk_block_bytes;
   options.triggers.keeps_log_entries = env_.is_member();
   options.history = history_settings(config_);
-  options.newest_index = plan.is_unlisted || plan.is_saved ? identity_.snapshot_index : plan.start.position.index;
+  options.newest_index = plan.needs_snapshot || plan.is_saved ? identity_.snapshot_index : plan.start.position.index;
   if (plan.is_saved) {
     const SnapshotReader& saved = *plan.start.snapshot;
     options.saved = WrittenSnapshot{checkpoint_of(saved.header()), saved.digest(), saved.header().total_bytes};

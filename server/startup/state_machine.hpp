@@ -54,7 +54,7 @@ class StateMachine {
     StartProgress progress;                   ///< Optional progress callback.
     /// True if the hard state does not list the state from which replay starts, so a snapshot is taken at once. An
     /// upgrade hands over such a state in memory.
-    bool is_unlisted = false;
+    bool needs_snapshot = false;
     /// True if replay starts from a file that the previous process saved, which the hard state will list later.
     bool is_saved = false;
     std::uint64_t scanned_from_index = 0;  ///< See Recovered::scanned_from_index.
@@ -150,7 +150,7 @@ class StateMachine {
   void note_recorded(const HashLogContent& recorded);
   Result<ReplayResult> replay(const ReplayPlan& plan);
   Result<void> restore_after_mismatch(ReplayPlan& plan, const Error& difference);
-  Result<std::optional<ReplayStart>> find_saved_state(const ReplayPlan& plan);
+  Result<std::optional<ReplayStart>> find_snapshot_after_mismatch(const ReplayPlan& plan);
   Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
   void remember_start(const ReplayPlan& plan, const HashLogContent& recorded);
   void make_snapshots(const ReplayPlan& plan, std::int64_t replay_ns);

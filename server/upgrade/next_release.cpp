@@ -135,8 +135,8 @@ Result<UpgradeMessage> migrate_copy(const Application& application, NodeConfig c
 
 /// Checks that the upgrade fits beside the running node. Only a migration can tell the sizes of converted actors.
 /// Returns the root hash of that migration, or zeros if the upgrade converts no actor.
-Result<Digest> require_memory_for(const PlannedUpgrade& upgrade, const Application& application, NodeConfig config,
-                                  const MigrationTask& task, SnapshotReader& old) {
+Result<Digest> measure_upgrade(const PlannedUpgrade& upgrade, const Application& application, NodeConfig config,
+                               const MigrationTask& task, SnapshotReader& old) {
   constexpr std::uint64_t process_bytes = 16U << 20U;
   config.executors = LOCKSTEP_TRY(resolve_executors(application, config.executors));
   derive_sizes(config, upgrade.record.to, application.schema().size());
@@ -175,7 +175,7 @@ Result<UpgradeMessage> check_upgrade(const Application& application, const NodeC
     return fail(ErrorCode::usage,
                 fmt::format("the next release is {0}; install the executable as NAME-{0} and run `upgrade {0}`",
                             record.to.release));
-  record.new_root = LOCKSTEP_TRY(require_memory_for(upgrade, application, config, task, old));
+  record.new_root = LOCKSTEP_TRY(measure_upgrade(upgrade, application, config, task, old));
   if (!task.is_from_old_node) return UpgradeMessage{{.step = UpgradeStep::rehearsed}, record};
   StateCopy copy(LOCKSTEP_TRY(MemorySnapshot::create()));
   LOCKSTEP_TRY(copy.update(old));

@@ -132,7 +132,7 @@ SnapshotTransfer::SnapshotTransfer(Context& context, DivergenceMonitor& divergen
 
 Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update) {
   ask_for_checkpoint();
-  if (control_ != nullptr && !context_.is_standalone) replace_log_of_learners();
+  if (control_ != nullptr && !context_.is_standalone) request_snapshot_for_learners();
   // A peer that is downloading a snapshot needs that file and the log after it, so prune only if the disk is full.
   const bool waits = awaits_receiver() && !lacks_space;
   const std::uint64_t agreed = context_.is_sole_voter() ? UINT64_MAX : divergence_.agreed_batch();
@@ -166,7 +166,7 @@ bool SnapshotTransfer::awaits_receiver() {
 
 /// Takes a snapshot for a learner that is far behind in the log. Raft sends it once the learner's next entry is gone.
 /// A learner that has fetched a snapshot is left alone, because it would be as far behind after the next one.
-void SnapshotTransfer::replace_log_of_learners() {
+void SnapshotTransfer::request_snapshot_for_learners() {
   for (const consensus::Member& member : context_.engine.membership()) {
     if (member.role != consensus::MemberRole::learner || !context_.peers.connection_to(member.id)) continue;
     const consensus::Index far_behind = control_->far_behind_index.load(std::memory_order_relaxed);

@@ -97,7 +97,7 @@ class SnapshotTransfer {
 
   [[nodiscard]] bool has_agreed_snapshot() const;
   [[nodiscard]] bool awaits_receiver();
-  void replace_log_of_learners();
+  void request_snapshot_for_learners();
   void ask_for_checkpoint();
   void ask_for_state();
   void replace(std::uint64_t index, consensus::NodeId peer);

@@ -7,9 +7,9 @@ from signal import SIGABRT
 
 import pytest
 
+import poison_node
 from node import Redis, capture, run
-from poison_node import crash_twice
-from programs import kv, lockstep, poison
+from programs import kv, lockstep
 from support import flip_bit, journal_records, patched_build, run_json, serve, with_resp
 
 value = "x" * 250_000
@@ -63,6 +63,7 @@ def test_a_standalone_node_reads_only_what_it_needs(ending):
 def test_the_guides_remedy_removes_a_corrupt_old_segment():
     with serve(kv, "data", *with_resp) as node:
         write(node, 20, keys=2)
+        node.stop()
     flip_bit("data/seg-0000000000000001.jnl", 200_000)
     with serve(kv, "data", *with_resp, settings={"snapshots.journal_bytes": 0}) as node:
         take_snapshot(node)
@@ -97,10 +98,12 @@ def test_another_build_reads_the_listed_snapshot_and_the_later_journal_once(work
         node.wait_log("checking that this build")
 
 
-def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later(work):
-    invocation = crash_twice(work + "/data", "calling_beat", "abort", SIGABRT)
-    options = {"settings": {"node.on_crash": "skip"}, "env": {"POISON_FIXED": "1"}}
-    with serve(poison, "data", *with_resp, **options) as node:
+def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later():
+    invocation = poison_node.crash_twice("data", "calling_beat", "abort", SIGABRT)
+    with poison_node.serve("data", on_crash="skip") as node:
+        node.stop()
+    options = {"on_crash": "skip", "env": {"POISON_FIXED": "1"}}
+    with poison_node.serve("data", **options) as node:
         obstacles = [Path(f"{each}.tmp") for each in Path("data").glob("seg-*.jnl")]
         for each in obstacles:
             each.mkdir()  # Keeps this process from packing the segment.
@@ -116,7 +119,7 @@ def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later(
     needed = needed_bytes("data")
     segments = run_json(lockstep, "journal", "info", "data")["segments"]
     padded = max(segments, key=lambda each: each["batches"])
-    with serve(poison, "data", *with_resp, **options) as node:
+    with poison_node.serve("data", **options) as node:
         assert read_bytes(node) <= needed + padded["used_bytes"] / 4
         assert len(node.status()["alerts"]) == 1
         node.wait(

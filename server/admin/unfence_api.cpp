@@ -268,6 +268,9 @@ Result<MemberReport> Unfencer::find_equal_hash(const MemberReport& member, const
   for (std::uint64_t distance = 0; distance < newest; distance = 2 * distance + 1) {
     MemberReport own = LOCKSTEP_TRY(report_at(member, newest - distance));
     const MemberReport other = LOCKSTEP_TRY(report_at(source, own.hashed_batch));
+    // Only the member may have the hash of a clean stop. Effects are cumulative, so the next hash serves as well.
+    if (own.hashed_batch != 0 && other.hashed_batch > own.hashed_batch && other.hashed_batch < member.served_batch)
+      own = LOCKSTEP_TRY(report_at(member, other.hashed_batch));
     if (own.hashed_batch == other.hashed_batch && own.effects == other.effects) return own;
   }
   return MemberReport();

@@ -447,7 +447,14 @@ Result<void> StateMachine::open_fenced(const JournalPosition& end, const Executi
   execution_ = std::make_unique<Execution>(env_.application, genesis_, options);
   LOCKSTEP_TRY(open_hash_log(end.index));
   const auto recorded = LOCKSTEP_TRY(read_hash_log(env_.disk(), config_.data));
-  for (const HashEntry& entry : recorded.entries) checkpoints_->remember(checkpoint_of(entry));
+  // A comparison with peers would take a gap, or the hash of an earlier stop, for a difference.
+  std::uint64_t resumed_index = 0;
+  for (const HashEntry& entry : recorded.entries)
+    if (entry.kind == HashKind::resumed) resumed_index = entry.index;
+  for (const HashEntry& entry : recorded.entries) {
+    const bool is_earlier_stop = entry.kind == HashKind::closing && entry.index != recorded.entries.back().index;
+    if (entry.index >= resumed_index && !is_earlier_stop) checkpoints_->remember(checkpoint_of(entry));
+  }
   note_recorded(recorded);
   if (fence_->next == cluster::Fence::Next::fetch)
     log(LogLevel::warning, "cluster",

@@ -377,6 +377,7 @@ Result<std::unique_ptr<Execution>> trial_execution(const NodeEnvironment& env, c
 struct TrialResult {
   std::uint64_t verified_index = 0;       ///< Last batch whose hashes were compared.
   std::uint64_t unverified_handlers = 0;  ///< Handler calls after that batch, which no hash covers.
+  std::uint64_t verified_handlers = 0;
 };
 
 /// Replays the journal with this build and compares the state with the hash log. If `tail_index` is not 0, continues up
@@ -398,11 +399,11 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
   const ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
   if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));
-  if (tail_index == 0 || run.activation) return TrialResult{run.end.index};
+  if (tail_index == 0 || run.activation) return TrialResult{run.end.index, 0, run.handlers};
   settings.from = run.end;
   settings.last_index = tail_index;
   const ReplayResult tail = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
-  return TrialResult{run.end.index, tail.handlers - run.handlers};
+  return TrialResult{run.end.index, tail.handlers - run.handlers, run.handlers};
 }
 
 Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis, StateMachine::ReplayPlan& plan,
@@ -438,6 +439,11 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
                     "build {1} is lost, pass `--trust-build {5}`; results that clients have seen may then change",
                     config.data, previous, trial->verified_index + 1, plan.journal_end.index,
                     env.is_member() ? "it crashed or had not yet applied them" : "it did not shut down cleanly", own));
+  if (trial->verified_handlers == 0)
+    log(LogLevel::warning, "node",
+        "{0}: no handler has run since the snapshot of batch {1}, so the check compared no results; to compare earlier "
+        "ones, run `replay verify --data {0}` with this build",
+        config.data, plan.start.position.index);
   if (trial->verified_index < plan.journal_end.index && tail_index == 0)
     log(LogLevel::warning, "node", "{}: executing batches {} to {} without verification, because {}", config.data,
         trial->verified_index + 1, plan.journal_end.index,

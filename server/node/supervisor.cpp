@@ -18,6 +18,7 @@
 #include <cstdlib>
 #include <ctime>
 #include <filesystem>
+#include <fstream>
 #include <functional>
 #include <memory>
 #include <mutex>
@@ -83,6 +84,14 @@ class ServiceNotifier {
 };
 
 namespace {
+
+/// Returns `rchar` of proc_pid_io(5), or 0 if it is unknown.
+std::uint64_t process_read_bytes() {
+  std::string name;
+  std::uint64_t bytes = 0;
+  std::ifstream("/proc/self/io") >> name >> bytes;
+  return bytes;
+}
 
 std::string variable_or_empty(const char* name) {
   const char* const value = std::getenv(name);
@@ -358,12 +367,15 @@ Result<void> NodeSupervisor::start(ProcessHandover inherited) {
   };
   ReleaseHandover handover{.frozen_at_ns = inherited.frozen_at_ns, .clients = std::move(inherited.clients)};
   if (inherited.state) handover.state.emplace(LOCKSTEP_TRY(inherited.state->reader()));
+  const std::uint64_t earlier_bytes = process_read_bytes();
   auto opened = Node::open(application_, config_, clock_, make_reactor, show, &handover);
   if (!opened && stopped_at_start_) return std::unexpected(opened.error());  // The signal is no longer pending.
   if (handover.needed_release != 0) LOCKSTEP_TRY(exec_release(handover.needed_release));
   if (handover.is_same_program) return start();
   node_ = LOCKSTEP_TRY(std::move(opened));
   log(LogLevel::info, "node", "{}", node_->summary());
+  if (const std::uint64_t bytes = process_read_bytes(); bytes > earlier_bytes)
+    log(LogLevel::info, "node", "the start has read {} KiB", (bytes - earlier_bytes) >> 10U);
   node_->start();
   LOCKSTEP_TRY(require_spare_memory());
   service_.attach(*node_);

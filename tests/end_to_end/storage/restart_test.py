@@ -2,6 +2,7 @@
 """A restart reads its snapshot and the later journal once, and the retained journal can be replayed."""
 
 import re
+import shutil
 from pathlib import Path
 from signal import SIGABRT
 
@@ -36,7 +37,8 @@ def needed_bytes(data, snapshot=None):
 
 
 def read_bytes(node):
-    return int(re.search(r"rchar: (\d+)", Path(f"/proc/{node.process.pid}/io").read_text())[1])
+    node.wait_log("the start has read")
+    return int(re.findall(r"the start has read (\d+) KiB", node.log_text())[-1]) << 10
 
 
 @pytest.mark.parametrize("ending", ["kill", "stop"])
@@ -104,9 +106,10 @@ def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later(
         node.stop()
     options = {"on_crash": "skip", "env": {"POISON_FIXED": "1"}}
     with poison_node.serve("data", **options) as node:
-        obstacles = [Path(f"{each}.tmp") for each in Path("data").glob("seg-*.jnl")]
-        for each in obstacles:
-            each.mkdir()  # Keeps this process from packing the segment.
+        segments = run_json(lockstep, "journal", "info", "data")["segments"]
+        padded = Path("data", [each["file"] for each in segments if each["batches"]][-1])
+        obstacle = Path(f"{padded}.tmp/obstacle")
+        obstacle.mkdir(parents=True)  # Keeps this process from packing the segment.
         capture(lockstep, "unban", invocation, "--admin", node.addresses["admin"])
         node.wait("the ban ends", lambda: len(node.status()["alerts"]) == 1)
         redis = Redis(node.port("resp"))
@@ -114,17 +117,13 @@ def test_a_start_skips_the_segments_of_a_skip_and_an_unban_and_packs_them_later(
             redis.ask("ADD", 1)
         take_snapshot(node)
         node.kill()
-    for each in obstacles:
-        each.rmdir()
+    shutil.rmtree(obstacle.parent)
     needed = needed_bytes("data")
-    segments = run_json(lockstep, "journal", "info", "data")["segments"]
-    padded = max(segments, key=lambda each: each["batches"])
+    padded_bytes = padded.stat().st_size
     with poison_node.serve("data", **options) as node:
-        assert read_bytes(node) <= needed + padded["used_bytes"] / 4
+        assert read_bytes(node) <= needed + padded_bytes / 4
         assert len(node.status()["alerts"]) == 1
-        node.wait(
-            "the old segment is packed", lambda: Path("data", padded["file"]).stat().st_size < padded["used_bytes"] / 2
-        )
+        node.wait("the old segment is packed", lambda: padded.stat().st_size < padded_bytes / 2)
     assert len(journal_records(lockstep, "data", "--type", "skip")) == 1
     run(lockstep, "journal", "verify", "data")
 

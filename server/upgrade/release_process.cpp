@@ -80,11 +80,14 @@ Result<void> ReleaseProcess::require_installed(std::uint32_t release) {
 }
 
 Result<UpgradeMessage> ReleaseProcess::migrate(const MigrationTask& task) {
-  LOCKSTEP_TRY(require_installed(task.release));
-  if (task.state != nullptr) return run_child(task, task.state->descriptor());
+  if (task.state != nullptr) {
+    LOCKSTEP_TRY(require_installed(task.release));
+    return run_child(task, task.state->descriptor());
+  }
   // Pass the open file, because the node may delete it before the child has started.
   const Descriptor snapshot(::open(task.snapshot_path.c_str(), O_RDONLY | O_CLOEXEC));
   if (!snapshot.is_open()) return system_failure("open", task.snapshot_path, errno);
+  LOCKSTEP_TRY(require_installed(task.release));
   MigrationTask check = task;
   check.snapshot_path = fmt::format("/proc/self/fd/{}", migration_state_descriptor);
   return run_child(check, snapshot.get());

@@ -52,7 +52,9 @@ class Compactor::Copier final : private ArenaOwner {
     const Result<std::vector<bool>> read_pages = fill(actor, max_bytes);
     GrowingBuffer buffer = std::exchange(buffer_, {});
     unused_pages_ = {};
-    if (!read_pages && !has_failed_) {  // Corruption may be the cause. Only the first failure is worth a full scan.
+    copied_bytes_ = image_at(buffer.data()).size();
+    // Corruption may be the cause, unless the copy has only exceeded its limit. Only the first failure is worth a scan.
+    if (!read_pages && read_pages.error().code != ErrorCode::full && !has_failed_) {
       has_failed_ = true;
       LOCKSTEP_TRY(
           verify(memory, actor.arena->index(), std::vector<bool>(page_count(actor.arena->image().size()), true)));
@@ -66,6 +68,8 @@ class Compactor::Copier final : private ArenaOwner {
     std::ranges::copy(image, smaller.data());
     return smaller;
   }
+  /// Returns the size that the latest copy has reached, even if it failed.
+  [[nodiscard]] std::uint64_t copied_bytes() const { return copied_bytes_; }
 
  private:
   static Result<void> verify(ShardMemory& memory, std::uint32_t index, const std::vector<bool>& pages) {
@@ -100,6 +104,7 @@ class Compactor::Copier final : private ArenaOwner {
 
   std::map<std::uint32_t, std::vector<detail::Conversion>> conversions_;  // By actor type.
   bool has_failed_ = false;
+  std::uint64_t copied_bytes_ = 0;
   GrowingBuffer buffer_;
   HashSum unused_sum_ = 0;
   GrowingArray<PageHash> unused_pages_;
@@ -165,7 +170,7 @@ bool Compactor::try_within(std::uint64_t& budget_bytes, const Actor& actor, cons
   if (live_bytes_of(actor.arena->header(), candidate.spare_bytes) > budget_bytes) return false;
   const bool has_largest_budget = budget_bytes == max_live_bytes;
   const Result<Receipt> result = compact(actor, candidate, budget_bytes, observer);
-  budget_bytes -= result ? std::min(budget_bytes, result->bytes_after) : budget_bytes;
+  budget_bytes -= std::min(budget_bytes, copier_->copied_bytes());
   // The estimate is too low if a container has grown again since its report.
   return result.has_value() || result.error().code != ErrorCode::full || has_largest_budget;
 }

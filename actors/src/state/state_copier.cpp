@@ -233,6 +233,7 @@ class StateCopier {
     const std::uint32_t old_slots = pool.slots;
     if (is_compacting()) drop_last_free_slots(pool, layout.bytes);
     const bool needs_free_list = pool.slots != old_slots;
+    // A pool that keeps reusing its last slot must not report it again, or each batch would copy the actor.
     if (needs_free_list) pool.scanned_slots = 0;
     std::uint32_t* list_end = &pool.free;
     std::uint32_t number = 0;

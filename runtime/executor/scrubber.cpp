@@ -22,9 +22,13 @@ void Scrubber::step(std::int64_t now_ns) {
   // Each step checks about step_bytes of memory. A smaller page is charged as this many bytes, because checking even a
   // tiny arena costs a few cache misses.
   constexpr std::uint64_t min_cost_bytes = 1024;
+  const bool is_first = next_step_ns_ == 0;
   next_step_ns_ = now_ns + step_interval_ns;
   const bool is_ranking = sessions_.publish_usage(now_ns);
-  if (collapser_ && collapser_->step()) return;
+  if (collapser_ && collapser_->step()) {
+    if (is_first) next_step_ns_ = now_ns + rest_ns;  // The requests that have waited for the upgrade come first.
+    return;
+  }
   for (std::uint64_t bytes = 0; bytes < step_bytes; ++next_.page) {
     if (!find_next_page()) {
       next_ = {};

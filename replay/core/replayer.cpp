@@ -38,7 +38,10 @@ Result<ReplayStart> start_in_release(const DataDirectory& directory, std::uint64
   if (release.start) batch = std::max(batch, directory.first().batch);
   auto start =
       LOCKSTEP_TRY(find_replay_start(directory.disk(), directory.path(), batch, SnapshotUse::inspection, reading));
-  if (start.position.index >= release.first_batch() && start.position.index <= release.last_batch()) return start;
+  // The start file may have been computed because the release's first snapshot has a damaged actor.
+  const bool replaces_first = reading == ActorReading::defer && !directory.start_file().empty();
+  const std::uint64_t earliest = release.first_batch() + (replaces_first ? 1 : 0);
+  if (start.position.index >= earliest && start.position.index <= release.last_batch()) return start;
   if (!directory.start_file().empty()) return start_from_snapshot(directory.disk(), directory.start_file());
   return fail(
       ErrorCode::incomplete,

@@ -72,6 +72,8 @@ class Disk {
   [[nodiscard]] virtual Result<void> write_zeros(FileId file, std::uint64_t offset, std::uint64_t bytes) = 0;
   /// Makes later reads come from the device. After a failed sync, the page cache can hold data that the device lacks.
   virtual void drop_cache(FileId /*file*/) {}
+  /// Returns an offset from which a synced file is a hole, and so reads as zeros (SEEK_DATA in lseek(2)).
+  [[nodiscard]] virtual Result<std::uint64_t> data_end(FileId file) { return size(file); }
   [[nodiscard]] virtual Result<void> truncate(FileId file, std::uint64_t bytes) = 0;
   [[nodiscard]] virtual Result<void> rename(const std::string& from, const std::string& to) = 0;
   [[nodiscard]] virtual Result<void> remove(const std::string& path) = 0;

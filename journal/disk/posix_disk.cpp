@@ -165,6 +165,17 @@ void PosixFiles::drop_cache(FileId file) {
   ::posix_fadvise(descriptor_of(file), 0, 0, POSIX_FADV_DONTNEED);
 }
 
+Result<std::uint64_t> PosixFiles::data_end(FileId file) {
+  drop_cache(file);  // The cached pages of an unwritten range count as data.
+  for (off_t end = 0; end >= 0;) {
+    const off_t data = ::lseek(descriptor_of(file), end, SEEK_DATA);
+    if (data < 0 && errno == ENXIO) return static_cast<std::uint64_t>(end);
+    if (data < 0) break;
+    end = ::lseek(descriptor_of(file), data, SEEK_HOLE);
+  }
+  return size(file);
+}
+
 Result<void> PosixFiles::truncate(FileId file, std::uint64_t bytes) {
   const int done = retry_on_eintr([&] { return ::ftruncate(descriptor_of(file), static_cast<off_t>(bytes)); });
   if (done != 0) return failure(fmt::format("truncate to {}", bytes), file);

@@ -26,6 +26,7 @@ class PosixFiles : public Disk {
   Result<void> allocate(FileId file, std::uint64_t bytes) override;
   Result<void> write_zeros(FileId file, std::uint64_t offset, std::uint64_t bytes) override;
   void drop_cache(FileId file) override;
+  Result<std::uint64_t> data_end(FileId file) override;
   Result<void> truncate(FileId file, std::uint64_t bytes) override;
   Result<void> rename(const std::string& from, const std::string& to) override;
   Result<void> remove(const std::string& path) override;

@@ -53,6 +53,7 @@ class ReadCache final : public Disk {
   Result<void> sync_directory(const std::string& path) override { return disk_.sync_directory(path); }
   Result<void> allocate(FileId file, std::uint64_t bytes) override { return disk_.allocate(file, bytes); }
   void drop_cache(FileId file) override { disk_.drop_cache(file); }
+  Result<std::uint64_t> data_end(FileId file) override { return disk_.data_end(file); }
   Result<void> make_directory(const std::string& path) override { return disk_.make_directory(path); }
   Result<std::vector<std::string>> list(const std::string& path) override { return disk_.list(path); }
   Result<std::shared_ptr<std::byte[]>> map_shared(const std::string& path, std::size_t bytes) override {

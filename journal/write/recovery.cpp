@@ -341,29 +341,23 @@ Result<void> Recovery::find_defects() {
   return {};
 }
 
-/// Returns true if samples of a segment have only zeros. A writer fills a segment without gaps, so they find its blocks
-/// even if the disk has zeroed the first ones. They can miss an eighth of the zeroed size, and at most 256 KiB.
-Result<bool> has_blank_samples(Disk& disk, const std::string& path) {
-  constexpr std::uint64_t max_step_bytes = 256U << 10U;
-  SegmentImage image(disk);
-  LOCKSTEP_TRY(image.open(path));
-  AlignedBuffer sector(disk_block_bytes);
-  for (std::uint64_t at = sizeof(SegmentHeader); at < image.bytes();
-       at += round_up_to_block(std::min(at / 8, max_step_bytes)))
-    if (!all_zero(sector.span().first(image.read(at, sector.span())))) return false;
+/// Returns true if a segment reads as zeros after its header. Like is_blank(), but skips a hole at its end.
+Result<bool> has_only_header(Disk& disk, const std::string& path) {
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+  const std::uint64_t end = LOCKSTEP_TRY(disk.data_end(file.id()));
+  std::vector<std::byte> chunk(64U << 10U);
+  for (std::uint64_t at = sizeof(SegmentHeader); at < end; at += chunk.size()) {
+    const auto got = disk.read(file.id(), at, chunk);
+    if (!got || !all_zero(std::span(chunk).first(*got))) return false;
+  }
   return true;
 }
 
 /// Returns true if the only defect is a torn tail, and the preallocated segments are known to be unused.
 Result<bool> Recovery::is_partial_scan_enough() {
   if (findings_.size() != (last_.tail == TailClass::torn ? 1U : 0U)) return false;
-  for (std::size_t i = used_; i < files_.segments.size(); ++i) {
-    const std::string path = path_of(files_.segments[i]);
-    if (!LOCKSTEP_TRY(has_blank_samples(disk_, path))) return false;
-    if (is_last_unsealed()) continue;
-    LOCKSTEP_TRY(segment_.open(path));
-    if (!is_blank(segment_)) return false;
-  }
+  for (std::size_t i = used_; i < files_.segments.size(); ++i)
+    if (!LOCKSTEP_TRY(has_only_header(disk_, path_of(files_.segments[i])))) return false;
   return true;
 }
 

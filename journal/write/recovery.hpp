@@ -56,8 +56,8 @@ struct RecoveryOptions {
   /// that is quick to preallocate.
   bool is_handover = false;
   /// Optional. Returns the first batch that the caller will read, and is called with the directory locked. Recovery
-  /// then checks only the start of the earlier segments, and samples of the preallocated segments that the writer
-  /// cannot have reached. If it finds any defect other than a torn tail, it scans everything.
+  /// then checks only the start of the earlier segments. If it finds any defect other than a torn tail, it scans
+  /// everything.
   std::function<std::uint64_t(const HardState&)> first_needed = {};
   std::uint64_t old_segment_scan_bytes = 0;  ///< Those earlier segments are scanned anyway up to this total size.
 };

@@ -161,7 +161,8 @@ TEST_CASE("a partial recovery finds the batches after a zeroed range that spans 
     Journal journal(batches);
     MemoryDisk intact = journal.disk.copy();
     const SegmentStart last = must(recover(intact, {.directory = directory})).segments.back();
-    if (journal.blocks(last.segment_id).size() < 4) continue;
+    const auto blocks = journal.blocks(last.segment_id);
+    if (blocks.size() < 4) continue;
     {
       // The hard state can lag by a segment.
       auto file = must(HardStateFile::open(journal.disk, directory));
@@ -173,6 +174,8 @@ TEST_CASE("a partial recovery finds the batches after a zeroed range that spans 
     const std::uint64_t seal_offset = journal.blocks(last.segment_id - 1).back();
     journal.zero(last.segment_id - 1, seal_offset, seal_block_bytes);
     journal.zero(last.segment_id, sizeof(SegmentHeader), 2 * disk_block_bytes);
+    CHECK(journal.rejection(needing(last.first_index - 1)) == ErrorCode::corrupt);
+    journal.zero(last.segment_id, sizeof(SegmentHeader), blocks.back() - sizeof(SegmentHeader));
     CHECK(journal.rejection(needing(last.first_index - 1)) == ErrorCode::corrupt);
     ++checked;
   }

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A restart reads its snapshot and the later journal once, and the retained journal can be replayed."""
 
+import os
 import re
 import shutil
 from pathlib import Path
@@ -26,14 +27,23 @@ def take_snapshot(node):
     return run_json(lockstep, "snapshot", "take", node.addresses["admin"])
 
 
+def written_bytes(path):
+    """Returns the size of a file without its unwritten end."""
+    with open(path, "rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return os.lseek(file.fileno(), 0, os.SEEK_HOLE)
+
+
 def needed_bytes(data, snapshot=None):
-    """Returns the size of a snapshot (the newest), and of the used segments from the one that holds its batch."""
+    """Returns the size of a snapshot (the newest), and of the written segments from the one that holds its batch."""
     snapshot = snapshot or max(Path(data).glob("snap-*.snp"))
     segments = run_json(lockstep, "journal", "info", data)["segments"]
     later = [
         each["file"] for each in segments if each["batches"] and each["last_batch"] >= int(snapshot.stem[5:], 16) - 1
     ]
-    return snapshot.stat().st_size + sum(Path(data, name).stat().st_size for name in later)
+    # The node may have filled its next segment with zeros.
+    spare = sum(written_bytes(path) for path in Path(data).glob("seg-*.jnl") if path.name > max(later))
+    return snapshot.stat().st_size + spare + sum(Path(data, name).stat().st_size for name in later)
 
 
 def read_bytes(node):

@@ -188,9 +188,8 @@ def test_a_removed_member_gives_up_its_repair(new_cluster):
 
 
 def test_a_confirmed_skip_replaces_the_recorded_hashes(new_cluster):
-    cluster = new_cluster(
-        poison, {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1}, resp=True, start=False
-    )
+    settings = {"cluster.election_ms": 500, "genesis.checkpoint_interval": 1, "snapshots.on_shutdown": False}
+    cluster = new_cluster(poison, settings, resp=True, start=False)
     cluster.env = dict.fromkeys(range(3), fixed)
     cluster.start(0, 1, 2)
     assert poison_add(cluster, crash_value) == crash_value

@@ -82,7 +82,7 @@ def test_copies_of_a_directory_give_their_connections_different_ids():
 def test_sigterm_interrupts_recovery(work):
     data, ready_file, requests = work + "/long", work + "/never-ready", 600000
     no_sync = ["--durability", "none", "--executors", "1"]
-    with Node(bank, data, *no_sync) as node:
+    with Node(bank, data, *no_sync, env={"LOCKSTEP_SNAPSHOTS_ON_SHUTDOWN": "false"}) as node:
         load(node, requests)
         node.stop()
     # The child inherits the signal mask, so SIGTERM stays pending until recovery checks for it.

@@ -32,7 +32,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
                            .cluster_id = cluster,
                            .genesis = encode(LedgerNode::genesis()),
                            .shards = LedgerNode::genesis().shards,
-                           .retention = {.max_bytes = UINT64_MAX, .max_age_ns = 0}});
+                           .history = {.journal_bytes = UINT64_MAX}});
   std::uint64_t snapshot_request = 0;
   std::uint64_t bytes_at_snapshot = UINT64_MAX;
   SystemClock clock;

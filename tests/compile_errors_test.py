@@ -22,7 +22,6 @@ NAME, ACCEPTS, HANDLER = (
     "void on(const Deposit&, Context&) {}",
 )
 FEED = f"{NAME} {ACCEPTS} {HANDLER} Stream<4096, Balance> feed;"
-FLOAT = "float or double, whose results differ .* use lockstep::Fixed"
 POINTER = "contains a pointer, .* a key, an index or a lockstep::Pool handle"
 
 
@@ -75,8 +74,6 @@ CASES = {
                          bool is_empty() { return seats().empty(); }""",
     ),
     "long_fixed_string": ("use lockstep::String for a longer text", state("FixedString<«256|255»> note;")),
-    "float": (FLOAT, state("«double rate = 0;|»")),
-    "float_in_container": (FLOAT, state("Map<std::uint64_t, Vector<«double|std::int64_t»>> rates;")),
     "long_double": ("long double, .* use lockstep::Fixed", state("«std::uint64_t zero = 0; long double rate = 0;|»")),
     "plain_char": ("plain char .* use std::int8_t or std::uint8_t", state("«char currency[8] = {};|»")),
     "pointer": (POINTER, state("«const std::uint64_t* best = nullptr;|»")),

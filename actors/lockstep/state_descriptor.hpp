@@ -188,7 +188,7 @@ template <class T>
 
 }  // namespace detail
 
-template <PersistentElement T>
+template <Persistent T>
 [[nodiscard]] StateDescriptor describe_state() {
   return StateDescriptor(detail::state_table<T>().types());
 }

@@ -103,7 +103,7 @@ class StateView {
   /// Stores the value in `target`, which may be any state type. The value is converted in the same way as a field in an
   /// upgrade, which runs the migrate() hooks of any structs in `target`. Call only in a migrate() hook. An impossible
   /// conversion cancels the upgrade.
-  template <PersistentElement T>
+  template <Persistent T>
   void copy_to(T& target) const {
     detail::copy_state(*this, detail::state_table<T>(), reinterpret_cast<std::byte*>(&target));
   }

@@ -59,13 +59,6 @@ struct SampleState {
   }
 };
 
-}  // namespace lockstep::testing
-
-template <>
-inline constexpr bool lockstep::allow_floating_point<lockstep::testing::SampleState> = true;
-
-namespace lockstep::testing {
-
 inline const StateDescriptor& sample_descriptor() {
   static const StateDescriptor descriptor = describe_state<SampleState>();
   return descriptor;

@@ -16,13 +16,6 @@
 #include "runtime/testing/purse.hpp"
 
 namespace lockstep::tables_test {
-struct Gauge;
-}
-
-template <>
-inline constexpr bool lockstep::allow_floating_point<lockstep::tables_test::Gauge> = true;
-
-namespace lockstep::tables_test {
 
 using namespace testing;
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Compile-time checks of actor state types. State is hashed and snapshotted as raw bytes, so its representation must
-/// be deterministic. Integers, enums, bool, fixed arrays, lockstep containers and aggregates of these qualify.
+/// be deterministic. Numbers, enums, bool, fixed arrays, lockstep containers and aggregates of these qualify.
 /// `check_state<T>()` enforces the rules.
 ///
 /// The checks cannot detect an address that is stored in an integer. That mistake shows up as a hash mismatch when the
@@ -24,14 +24,10 @@ namespace lockstep {
 __extension__ using Int128 = __int128;
 __extension__ using UInt128 = unsigned __int128;
 
-/// Allows float and double in T and its members:
-///
-///     template <> inline constexpr bool lockstep::allow_floating_point<Pricing> = true;
-///
-/// Every replica must then run the same binary, built with -ffp-contract=off. Handlers must avoid libm, whose results
-/// depend on the CPU. long double is never allowed.
+/// Has no effect. It lets the source of a program for version 0.4.0 compile.
 template <class T>
-inline constexpr bool allow_floating_point = false;
+[[deprecated("float and double are ordinary state; delete this line")]] inline constexpr bool allow_floating_point =
+    true;
 
 /// Describes a container that may be used in actor state. Each container specialises it with `kind` (its name and
 /// layout version), `parameter` (its numeric template argument, if any) and `Elements` (its element types).
@@ -67,7 +63,6 @@ struct ContainerTraits<std::chrono::time_point<Clock, Duration>> {
 /// The reason a type is not valid actor state.
 enum class StateFault {
   none,
-  floating_point,
   long_double,
   plain_char,
   pointer,
@@ -104,10 +99,8 @@ template <class T>
 consteval StateFault scalar_fault() {
   if constexpr (std::is_enum_v<T>) {
     return scalar_fault<std::underlying_type_t<T>>();
-  } else if constexpr (std::is_same_v<T, long double>) {
-    return StateFault::long_double;
   } else if constexpr (std::is_floating_point_v<T>) {
-    return StateFault::floating_point;
+    return is_one_of<T, float, double> ? StateFault::none : StateFault::long_double;
   } else if constexpr (std::is_same_v<T, char> || std::is_same_v<T, wchar_t>) {
     return StateFault::plain_char;
   } else {
@@ -163,26 +156,25 @@ consteval auto parts_of() {
 }
 
 /// Returns the first reason why T is not valid actor state. `Seen` lists the enclosing types, to stop recursion.
-template <class T, bool Floats, class... Seen>
+template <class T, class... Seen>
 consteval StateFault fault_of();
 
-template <bool Floats, class... Seen, class... Parts>
+template <class... Seen, class... Parts>
 consteval StateFault fault_of_parts(TypeList<Parts...>) {
   StateFault fault = StateFault::none;
-  static_cast<void>(
-      ((fault = fault_of<std::remove_cv_t<Parts>, Floats, Seen...>(), fault == StateFault::none) && ... && true));
+  static_cast<void>(((fault = fault_of<std::remove_cv_t<Parts>, Seen...>(), fault == StateFault::none) && ... && true));
   return fault;
 }
 
-template <class T, bool Floats, class... Seen>
+template <class T, class... Seen>
 consteval StateFault fault_of() {
   constexpr StateFault own = own_fault<T>();
-  if constexpr (is_one_of<T, Seen...> || (own == StateFault::floating_point && Floats)) {
+  if constexpr (is_one_of<T, Seen...>) {
     return StateFault::none;
   } else if constexpr (own != StateFault::none) {
     return own;
   } else {
-    return fault_of_parts<(Floats || allow_floating_point<T>), T, Seen...>(parts_of<T>());
+    return fault_of_parts<T, Seen...>(parts_of<T>());
   }
 }
 
@@ -215,12 +207,7 @@ consteval bool has_mutable_member() {
 
 /// A type that is valid actor state.
 template <class T>
-concept Persistent = detail::fault_of<T, false>() == StateFault::none;
-
-/// A type that a lockstep container can hold. Floating-point types are accepted here, because whether they are allowed
-/// is decided later, when the whole actor type is checked.
-template <class T>
-concept PersistentElement = detail::fault_of<T, true>() == StateFault::none;
+concept Persistent = detail::fault_of<T>() == StateFault::none;
 
 namespace detail {
 
@@ -228,12 +215,9 @@ namespace detail {
 /// instantiation, so that the compiler reports them all.
 template <class T, StateFault Fault>
 consteval bool explain() {
-  static_assert(Fault != StateFault::floating_point,
-                "lockstep: state contains a float or double, whose results differ between CPUs and compilers; use "
-                "lockstep::Fixed or a scaled integer, or opt in with lockstep::allow_floating_point");
   static_assert(Fault != StateFault::long_double,
                 "lockstep: state contains a long double, whose size, padding and results differ between machines; use "
-                "lockstep::Fixed or a scaled integer");
+                "lockstep::Fixed or double");
   static_assert(Fault != StateFault::plain_char,
                 "lockstep: state contains a plain char or wchar_t, whose sign or size differs between machines; use "
                 "std::int8_t or std::uint8_t for numbers and lockstep::String or FixedString for text");
@@ -267,27 +251,26 @@ consteval bool explain() {
 }
 
 /// Checks one field or element type. `Owner` and `Index` identify it in the compiler's diagnostics.
-template <class Owner, std::size_t Index, class T, bool Floats, class... Seen>
+template <class Owner, std::size_t Index, class T, class... Seen>
 consteval bool check_part();
 
-template <class Owner, bool Floats, class... Seen, class... Parts, std::size_t... Index>
+template <class Owner, class... Seen, class... Parts, std::size_t... Index>
 consteval bool check_parts(TypeList<Parts...>, std::index_sequence<Index...>) {
-  return (check_part<Owner, Index, std::remove_cv_t<Parts>, Floats, Seen...>() && ... && true);
+  return (check_part<Owner, Index, std::remove_cv_t<Parts>, Seen...>() && ... && true);
 }
 
-template <class Owner, std::size_t Index, class T, bool Floats, class... Seen>
+template <class Owner, std::size_t Index, class T, class... Seen>
 consteval bool check_part() {
   static_assert(!IsStream<T> || !(Container<Seen> || ...),
                 "lockstep: a stream is inside a container; make it a field of the actor, or use one actor per stream");
   constexpr StateFault own = own_fault<T>();
-  if constexpr (is_one_of<T, Seen...> || (own == StateFault::floating_point && Floats)) {
+  if constexpr (is_one_of<T, Seen...>) {
     return true;
   } else if constexpr (own != StateFault::none) {
     return explain<T, own>();
   } else {
     constexpr auto parts = parts_of<T>();
-    return check_parts<T, (Floats || allow_floating_point<T>), T, Seen...>(parts,
-                                                                           std::make_index_sequence<parts.size>{});
+    return check_parts<T, T, Seen...>(parts, std::make_index_sequence<parts.size>{});
   }
 }
 
@@ -296,14 +279,13 @@ consteval bool check_part() {
 /// Fails to compile, with an explanation, unless T is valid actor state.
 template <class T>
 consteval bool check_state() {
-  return detail::check_part<T, 0, T, false>();
+  return detail::check_part<T, 0, T>();
 }
 
-/// Fails to compile unless a container can hold T. Floating-point types are accepted here, because the container may be
-/// a local variable. If it is part of an actor's state, check_state() decides whether they are allowed.
+/// Fails to compile unless a container can hold T.
 template <class T>
 consteval bool check_element() {
-  detail::check_part<T, 0, T, true>();
+  detail::check_part<T, 0, T>();
   return true;  // check_part() has already reported any fault, so avoid a second error in the caller.
 }
 

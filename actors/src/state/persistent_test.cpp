@@ -16,7 +16,7 @@ namespace lockstep::persistent_test {
 // Tests the detection of invalid state types. tests/compile_errors_test.py checks the compiler messages.
 
 template <class T>
-constexpr StateFault fault = lockstep::detail::fault_of<T, false>();
+constexpr StateFault fault = lockstep::detail::fault_of<T>();
 
 struct Pair {
   std::uint32_t a = 0, b = 0;
@@ -77,7 +77,7 @@ struct Flags {
 struct Double {
   double a;
 };
-struct OptedIn {
+struct Doubles {
   std::array<Double, 2> a;
 };
 struct LongDouble {
@@ -118,13 +118,6 @@ struct alignas(64) Aligned {
   std::uint64_t a[8];
 };
 
-}  // namespace lockstep::persistent_test
-
-template <>
-inline constexpr bool lockstep::allow_floating_point<lockstep::persistent_test::OptedIn> = true;
-
-namespace lockstep::persistent_test {
-
 TEST_SUITE("persistent") {
   TEST_CASE("field_count counts a nested struct, an array or a move-only member as one field") {
     CHECK(lockstep::field_count<Pair> == 2);
@@ -162,13 +155,12 @@ TEST_SUITE("persistent") {
     CHECK(Persistent<Empty>);
     CHECK(Persistent<Nested>);
     CHECK(Persistent<UInt128>);
-    CHECK(Persistent<OptedIn>);
+    CHECK(Persistent<Doubles>);
     CHECK(lockstep::check_state<Arrays>());
   }
 
   TEST_CASE("each kind of invalid actor state is detected, including in nested types") {
     CHECK(fault<Flags> == StateFault::bit_field);
-    CHECK(fault<Double> == StateFault::floating_point);
     CHECK(fault<LongDouble> == StateFault::long_double);
     CHECK(fault<Char> == StateFault::plain_char);
     CHECK(fault<Letter> == StateFault::plain_char);

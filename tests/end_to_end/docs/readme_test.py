@@ -118,7 +118,7 @@ def test_the_actor_compiles():
 
 
 def test_state_that_would_break_determinism_does_not_compile():
-    assert "use lockstep::Fixed" in compile_actor("double rate = 0;", status=1)
+    assert "contains a pointer" in compile_actor("int* rate = nullptr;", status=1)
 
 
 def test_the_curl_commands_work():

@@ -2,6 +2,7 @@
 subdir('lockstep/detail')
 actors_sources = files(
   'src/context.cpp',
+  'src/hosted.cpp',
   'src/log_sink.cpp',
   'src/sort_key.cpp',
   'src/containers/elements.cpp',

@@ -91,6 +91,7 @@ runtime_cold_sources = files(
   'crash/watchdog.cpp',
   'executor/actor_metrics.cpp',
   'executor/compactor.cpp',
+  'executor/hosted_objects.cpp',
   'executor/snapshot_load.cpp',
   'executor/trap_reporter.cpp',
   'io/io_caps.cpp',

@@ -18,6 +18,7 @@
 #include "lockstep/fixed.hpp"
 #include "lockstep/fixed_string.hpp"
 #include "lockstep/hash_map.hpp"
+#include "lockstep/hosted.hpp"
 #include "lockstep/invariants.hpp"
 #include "lockstep/map.hpp"
 #include "lockstep/migrate.hpp"

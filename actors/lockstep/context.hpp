@@ -349,6 +349,8 @@ class Context {
  private:
   friend class ActorHost;
   friend class Transaction;
+  template <class>
+  friend class Hosted;
   friend struct detail::HandlerEnd;
   friend struct detail::LinkState;
   friend struct detail::ReplyCheck;

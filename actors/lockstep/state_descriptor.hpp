@@ -53,6 +53,10 @@ struct StateType {
   [[nodiscard]] bool is_fixed_string() const { return kind == "fixed_string/1"; }
   /// Returns true for a String or a FixedString.
   [[nodiscard]] bool is_string() const { return kind.starts_with("string") || is_fixed_string(); }
+  /// Returns true for a Hosted. It has the fields of its saved form, and then `change_log_field`. A saved form that is
+  /// no struct is one field, named `saved`. The parameter is a hash of the kinds of change.
+  [[nodiscard]] bool is_hosted() const { return parameter != 0 && kind == "struct"; }
+  static constexpr std::string_view change_log_field = "unsaved_changes";
   /// Returns true for a Table with a primary_key<>. An entry is then only the row, whose first fields are the key.
   [[nodiscard]] bool has_keys_in_rows() const { return kind == "table/2"; }
 
@@ -139,6 +143,23 @@ class StateTable {
       add_parts<T>(index, parts, std::make_index_sequence<parts.size>{});
     return index;
   }
+  template <IsHosted T>
+  std::uint32_t add() {
+    using Saved = typename ContainerTraits<T>::SavedStruct;
+    constexpr auto fields = parts_of<Saved>();
+    static_assert(has_room_for_change_log<Saved>(std::make_index_sequence<fields.size>{}),
+                  "lockstep: a saved form has 32 fields, or one that is named unsaved_changes; move some fields to a "
+                  "nested struct, or rename that one");
+    static char identity;
+    const auto [index, is_new] = find_or_add(&identity, "struct", sizeof(T), alignof(T));
+    if (!is_new) return index;
+    fill_type_code<Saved>(code_[index]);
+    const auto& hosted = ContainerTraits<T>::hosted_type();
+    types_[index].parameter = hosted.digest_of_changes();
+    if constexpr (fields.size != 0) add_parts<Saved>(index, fields, std::make_index_sequence<fields.size>{});
+    add_part(index, StateType::change_log_field, hosted.log_offset, add<typename ContainerTraits<T>::ChangeLog>());
+    return index;
+  }
   [[nodiscard]] const std::vector<StateType>& types() const { return types_; }
   [[nodiscard]] const TypeCode& code(std::uint32_t index) const { return code_[index]; }
   [[nodiscard]] std::string name_of(std::uint32_t index) const;
@@ -157,6 +178,10 @@ class StateTable {
       if (std::is_floating_point_v<T>) return "float";
       return std::is_signed_v<T> || std::is_same_v<T, Int128> ? "int" : "uint";
     }
+  }
+  template <class Saved, std::size_t... Index>
+  static consteval bool has_room_for_change_log(std::index_sequence<Index...>) {
+    return sizeof...(Index) < max_fields && ((field_name<Saved, Index> != StateType::change_log_field) && ...);
   }
   template <class T, class... Parts, std::size_t... Index>
   void add_parts(std::uint32_t owner, TypeList<Parts...>, std::index_sequence<Index...>) {

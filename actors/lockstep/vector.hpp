@@ -20,6 +20,10 @@
 
 namespace lockstep {
 
+namespace detail {
+class RunningChange;
+}  // namespace detail
+
 /// A growable array in the actor's arena, with the interface of std::vector. Use it only inside a handler. An index
 /// that is out of range traps with TrapKind::misuse. Growing or erasing invalidates references, iterators and views.
 template <class T>
@@ -176,6 +180,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
  private:
   template <class, class>
   friend class detail::SequenceIterator;
+  friend class detail::RunningChange;
 
   [[nodiscard]] detail::SequenceOrigin origin() const { return {data_, 0}; }
   [[nodiscard]] T* elements() const { return data_.is_null() ? nullptr : detail::block_at<T>(data_); }

@@ -325,8 +325,17 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
   if (delivery.role == MessageRole::retry) derived_.stuck_calls().erase(delivery.target, delivery.timer);
   random_.end_transaction();
   if (stage_.has_invoked()) commit_participants(delivery);
-  if (stage_.has_link_state()) derived_.update_link(first_.actor);
+  if (stage_.has_link_state_or_due_save()) [[unlikely]] {
+    if (stage_.has_link_state()) derived_.update_link(first_.actor);
+    if (stage_.has_due_save()) save_due_objects();
+  }
   note_committed(first_, stage_.has_events(), stage_.timers());
+}
+
+[[gnu::noinline]] void ActorHost::save_due_objects() {
+  static_cast<void>(hosted_.save(first_.actor, HostedObjects::Selection::due));
+  for (const Participant* const each : participants())
+    static_cast<void>(hosted_.save(each->actor, HostedObjects::Selection::due));
 }
 
 /// Discards a failed handler's replies and messages, and stages a failure report instead. The report goes to the actor

@@ -36,6 +36,7 @@
 #include "runtime/executor/compactor.hpp"
 #include "runtime/executor/derived_state.hpp"
 #include "runtime/executor/handler_environment.hpp"
+#include "runtime/executor/hosted_objects.hpp"
 #include "runtime/executor/observers.hpp"
 #include "runtime/executor/participants.hpp"
 #include "runtime/executor/random_numbers.hpp"
@@ -119,6 +120,7 @@ class ActorHost final : private detail::Invoker {
   [[nodiscard]] DerivedState& derived() { return derived_; }
   [[nodiscard]] ChangeWatch& changes() { return changes_; }
   [[nodiscard]] Compactor& compactor() { return compactor_; }
+  [[nodiscard]] HostedObjects& hosted() { return hosted_; }
   [[nodiscard]] EffectStage& stage() { return stage_; }
 
   /// Removes a due timer of an actor in `shard`, or reschedules it if it is periodic. Returns the timer's message,
@@ -208,6 +210,7 @@ class ActorHost final : private detail::Invoker {
   void prepare_commit(const Delivery& delivery);
   void check_runaway(const Delivery& delivery);
   void finish_commit(const Delivery& delivery);
+  void save_due_objects();
   void roll_back(TrapKind trap, Shard& shard);
   [[nodiscard]] std::span<const std::byte> end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap);
   void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
@@ -280,6 +283,7 @@ class ActorHost final : private detail::Invoker {
   ActorMetrics metrics_{application_};
   ChangeWatch changes_;
   Compactor compactor_{*this, genesis_.shards};
+  HostedObjects hosted_{*this};
   // find() uses these while a handler runs.
   Arena bystander_arena_{UndoLog::min_budget_bytes};
   Actor bystander_{.arena = &bystander_arena_};

@@ -23,6 +23,8 @@ struct alignas(64) ActorTypeMetrics {
   Counter unhandled_total;  ///< Messages for which the type has no handler.
   Counter traps_total;
   Counter compactions_total;
+  Counter saves_total;  ///< Of hosted objects.
+  Counter failed_saves_total;
   Counter actors;
   Counter used_bytes;  ///< Total size of the arenas, including freed blocks.
   Counter live_bytes;  ///< Total size of the blocks in use.

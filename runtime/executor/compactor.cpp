@@ -123,7 +123,7 @@ Compactor::~Compactor() = default;
 
 [[gnu::noinline]] void Compactor::add_candidate(const Arena& arena, std::int64_t spare_bytes) {
   if (spare_bytes == Arena::compaction_request) {
-    candidates_[address_in(arena.image())].is_requested = true;
+    request(address_in(arena.image()));
   } else {
     resume(address_in(arena.image()), static_cast<std::uint64_t>(spare_bytes));
   }

@@ -56,6 +56,8 @@ class Compactor {
   void note_commit(Arena& arena, const ArenaHeader& before) {
     if (arena.header().allocated_bytes < before.allocated_bytes || arena.spare_bytes() != 0) note_freed(arena);
   }
+  /// Makes an actor due, as Context::compact() does.
+  void request(const Address& actor) { candidates_[actor].is_requested = true; }
   /// Executes an operator's record for an actor of this executor. `attempt` identifies its receipt.
   void request(const Address& actor, std::uint64_t attempt);
   /// Considers an actor again, when the timer of ActorHost::postpone_compaction() fires.

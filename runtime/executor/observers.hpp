@@ -45,6 +45,13 @@ class InvocationObserver : public WriteObserver {
   virtual void settled(const Actor& /*actor*/, TrapKind /*trap*/, std::span<const StagedTimer> /*timers*/) {}
   /// Called between handlers, before an attempt to compact an actor. All its offsets may then change.
   virtual void before_compaction(const Actor& /*actor*/) {}
+  /// Called between handlers, around an attempt to save a hosted object and to construct it again. The writes of a save
+  /// are not reported, and the arena may move.
+  virtual void before_save(const Actor& /*actor*/, const detail::HostedField& /*field*/) {}
+  virtual void after_save(const Actor& /*actor*/, const detail::HostedField& /*field*/) {}
+  /// Called around the rebuild of a hosted object, inside a handler, a query or a save.
+  virtual void before_rebuild(const detail::Rebuild& /*rebuild*/) {}
+  virtual void after_rebuild(const detail::Rebuild& /*rebuild*/) {}
   /// Called around the loading of an actor from a snapshot, which a replay may do inside a handler.
   virtual void before_load() {}
   virtual void after_load() {}

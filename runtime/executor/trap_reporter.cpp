@@ -40,6 +40,7 @@ constexpr LimitRemedy limit_remedies[] = {
     {"temporary containers of a query", "query less data at a time, or declare a larger arena_bytes", false},
     {"answer_bytes", "send a smaller answer, or raise the third argument of the caller's Call", false},
     {"bytes in one container block", "split the container", false},
+    {"bytes in a saved form", "declare a larger arena_bytes in the actor, at least eight times that size", false},
     {"timers per actor", "spread the timers and calls over several actors", false},
 };
 

@@ -18,6 +18,7 @@ KeyedHash::KeyedHash(const HashSecret& secret) {
 
 ShardMemory::ShardMemory(std::uint64_t max_bytes, const HashSecret& secret) : hash_(secret) {
   limit_bytes = max_bytes;
+  objects = &live_objects_;
   buckets_.reserve(1);
   buckets_[0] = none;
 }
@@ -126,6 +127,7 @@ void ShardMemory::remove(std::uint32_t index) {
   LOCKSTEP_ASSERT(!is_stored(count_ - 1), "a stored arena must keep its number");
   digest();
   const std::uint32_t last = --count_;
+  live_objects_.remove(index, last);
   used_bytes -= image(index).size();
   sum_ -= shard_term(index, digest_of(index));
   link_to(index) = slot(index).next;

@@ -27,6 +27,7 @@
 #include "base/state_digest.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/hosted_type.hpp"
 #include "lockstep/detail/siphash.hpp"
 #include "runtime/memory/growing_buffer.hpp"
 
@@ -178,6 +179,8 @@ class ShardMemory final : private ArenaOwner {
   [[nodiscard]] const GrowingBuffer& buffer_of(std::uint32_t index) const { return slot(index).buffer; }
   /// Moves an arena out of a borrowed buffer, which invalidates its handles. Call only between steps.
   void end_borrowing(std::uint32_t index) { slot(index).buffer.end_borrowing(); }
+  /// Returns the hosted objects. Removing an arena frees its objects, and replacing it keeps them.
+  [[nodiscard]] detail::LiveObjects& live_objects() { return live_objects_; }
   /// Returns the total size of the images.
   [[nodiscard]] std::uint64_t total_bytes() const { return used_bytes; }
 
@@ -254,6 +257,7 @@ class ShardMemory final : private ArenaOwner {
   PageHash only_page_;  // Shared by the arenas of one page. Its sum is unused, because it would equal the arena's.
   MemoryObserver* observer_ = nullptr;
   HashObserver* hash_observer_ = nullptr;
+  detail::LiveObjects live_objects_;
 };
 
 }  // namespace lockstep

@@ -16,6 +16,7 @@
 #include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/declares.hpp"
+#include "lockstep/detail/hosted_type.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/padding.hpp"
 #include "lockstep/detail/stream_type.hpp"
@@ -93,6 +94,7 @@ struct ActorType {
   InvariantFunctions idle_invariants = {};
   const char* printed_type = nullptr;  ///< A function signature that ends in "A = C++ name]".
   Principal relay = anonymous;         ///< Of a GroupLink.
+  std::span<const detail::HostedField> hosted = {};
 
   [[nodiscard]] bool is_link() const { return id == detail::link_type; }
   [[nodiscard]] StateDescriptor describe() const { return StateDescriptor(table().types()); }
@@ -116,6 +118,9 @@ struct ActorType {
 };
 
 inline constexpr std::uint64_t default_arena_bytes = 16U << 20U;
+/// The default for an actor with a Hosted. It is large, because a full object also rejects changes that would shrink
+/// it.
+inline constexpr std::uint64_t default_hosted_arena_bytes = std::uint64_t{4} << 30U;
 
 namespace detail {
 
@@ -420,7 +425,7 @@ consteval std::uint64_t arena_bytes_of() {
                   "lockstep: arena_bytes must be a multiple of 4096 between 4 KiB and 64 GiB");
     return A::arena_bytes;
   } else {
-    return default_arena_bytes;
+    return HostedSearch{}.add<A>() == 0 ? default_arena_bytes : default_hosted_arena_bytes;
   }
 }
 
@@ -474,6 +479,7 @@ consteval ActorType make_actor_type() {
     result.is_listable = Listable<A>;
     if constexpr (check_state<A>()) {
       result.table = state_table<A>;
+      result.hosted = hosted_fields<A>;
       result.streams = StreamTable<A, arena_bytes_of<A>()>::value;
     }
     result.construct = construct<A>;

@@ -139,6 +139,10 @@ struct ArenaMemory {
   std::uint32_t index = 0;     ///< Identifies the arena to its ArenaOwner.
 };
 
+namespace detail {
+class LiveObjects;
+}  // namespace detail
+
 /// Provides the memory of arenas.
 class ArenaOwner {
  public:
@@ -150,6 +154,7 @@ class ArenaOwner {
   std::uint64_t limit_bytes = UINT64_MAX;  ///< Limit on `used_bytes`.
   std::uint64_t used_bytes = 0;            ///< Total size of the owner's arenas.
   bool watches_writes = false;
+  detail::LiveObjects* objects = nullptr;  ///< The hosted objects of the arenas. Null if they cannot be used.
 
  protected:
   ~ArenaOwner() = default;
@@ -158,6 +163,8 @@ class ArenaOwner {
 class Arena {
  public:
   static constexpr std::uint64_t max_capacity_bytes = std::uint64_t{1} << 36;
+  /// An undo budget that no step can reach.
+  static constexpr std::size_t unlimited_undo_bytes = 32 * max_capacity_bytes;
   /// The block that holds the ActorHeader and the actor struct.
   static constexpr BlockRef first_block{sizeof(ArenaHeader) / 16};
 
@@ -190,6 +197,7 @@ class Arena {
 
   /// Returns ArenaMemory::index.
   [[nodiscard]] std::uint32_t index() const { return index_; }
+  [[nodiscard]] ArenaOwner& owner() const { return *owner_; }
   /// Tells this handle that ArenaMemory::sum has moved. May be called during a step.
   void move_sum(HashSum& sum) { sum_ = &sum; }
 
@@ -279,6 +287,8 @@ class Arena {
   /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
   /// the most recent such blocks keep their contents until commit. Writing to one fails the handler (TrapKind::misuse).
   void free_outgrown(BlockRef ref, std::uint32_t bytes) noexcept;
+  /// Returns the total size of those blocks that are still allocated.
+  [[nodiscard]] std::uint64_t outgrown_bytes() const;
 
   /// Zeroes the padding of consecutive objects of one type (padding.hpp).
   using ClearPadding = void (*)(std::byte* first, std::size_t count);
@@ -401,6 +411,7 @@ class Arena {
  private:
   friend class FinalStep;
   friend class QueryStep;
+  friend class SealedArena;
 
   static constexpr std::uint64_t large_block_bytes = 4096;
   static constexpr std::uint32_t small_classes = sizeof(ArenaHeader::small_blocks) / sizeof(BlockRef);
@@ -410,9 +421,10 @@ class Arena {
 
   enum class Mode : std::uint8_t {
     handler,
-    query,
     final,     ///< The step cannot be undone, and has no budget.
     disposal,  ///< commit() is freeing postponed blocks.
+    query,
+    sealed,  ///< See SealedArena.
   };
   /// A copy of the fields that current_at() needs, which saves it a dependent load.
   struct Current {
@@ -616,6 +628,24 @@ class CurrentArena {
 
  private:
   Arena* before_;
+};
+
+/// Lets containers only read the current arena until the end of the scope. An allocation traps with `misuse`. Only some
+/// nodes rebuild a hosted object, so its code must leave no trace in the arena or in the undo log.
+class SealedArena {
+ public:
+  SealedArena() = default;
+  ~SealedArena() {
+    arena_.mode_ = mode_;
+    arena_.unwatched_bytes_ = unwatched_bytes_;
+  }
+  SealedArena(const SealedArena&) = delete;
+  SealedArena& operator=(const SealedArena&) = delete;
+
+ private:
+  Arena& arena_ = Arena::current_unchecked();
+  Arena::Mode mode_ = std::exchange(arena_.mode_, Arena::Mode::sealed);
+  std::uint64_t unwatched_bytes_ = std::exchange(arena_.unwatched_bytes_, 0);
 };
 
 /// A step that is never rolled back and has no undo budget. It commits at the end of the scope. The executor uses it

@@ -236,7 +236,11 @@ class EffectStage {
   /// Records that a GroupLink has changed its link::State.
   void note_link_state() { use_.notes |= link_changed; }
   [[nodiscard]] bool has_link_state() const { return (use_.notes & link_changed) != 0; }
-  /// Returns true if any of the six note functions above has been called.
+  /// Records that a hosted object of any actor in the transaction must be saved after the commit.
+  void note_due_save() { use_.notes |= save_due; }
+  [[nodiscard]] bool has_due_save() const { return (use_.notes & save_due) != 0; }
+  [[nodiscard]] bool has_link_state_or_due_save() const { return (use_.notes & (link_changed | save_due)) != 0; }
+  /// Returns true if any of the seven note functions above has been called.
   [[nodiscard]] bool has_notes() const { return use_.notes != 0; }
   [[nodiscard]] bool has_stopped_or_indexed() const { return (use_.notes & (stopped | indexed)) != 0; }
 
@@ -254,7 +258,7 @@ class EffectStage {
   [[nodiscard]] Mark mark() const { return use_; }
   /// Returns true if a handler since `mark` has left nothing that rewind() would lose, except a reply.
   [[nodiscard]] bool has_at_most_a_reply_since(const Mark& mark) const {
-    if (use_.has_events || (use_.notes & (stopped | participant_sent)) != 0 || use_.timers != mark.timers) return false;
+    if (use_.has_events || (use_.notes & (stopped | of_transaction)) != 0 || use_.timers != mark.timers) return false;
     return use_.effects == mark.effects ||
            (use_.effects == mark.effects + 1 && use_.bytes != mark.bytes &&
             reinterpret_cast<const EffectHeader*>(block_.get() + mark.bytes)->kind == EffectKind::reply);
@@ -273,11 +277,11 @@ class EffectStage {
   /// These two functions enclose the handler of another actor, whose events and stop are its own.
   void clear_notes() {
     use_.has_events = false;
-    use_.notes &= invoked | participant_sent;
+    use_.notes &= invoked | of_transaction;
   }
   void restore_notes(const Mark& mark) {
     use_.has_events = mark.has_events;
-    use_.notes = mark.notes | (use_.notes & participant_sent);
+    use_.notes = mark.notes | (use_.notes & of_transaction);
   }
 
   /// Discards the buffered output, and buffers an effect of the executor instead. Returns the space for its payload,
@@ -309,7 +313,9 @@ class EffectStage {
     invoked = 4,
     participant_sent = 8,
     drawn = 16,
-    link_changed = 32
+    link_changed = 32,
+    save_due = 64,
+    of_transaction = participant_sent | save_due,  ///< These notes outlast an invoked handler.
   };
 
   /// Adds the header of a reply, and returns the space for its payload.

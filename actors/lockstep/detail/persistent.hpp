@@ -82,10 +82,13 @@ namespace detail {
 template <class T>
 concept IsStream = Container<T> && requires { T::retention; };
 
+template <class T>
+concept IsHosted = Container<T> && ContainerTraits<T>::kind == "hosted";
+
 /// True if the elements of the container T are part of its own bytes.
 template <Container T>
 inline constexpr bool stores_inline =
-    ContainerTraits<T>::kind == "array" || ContainerTraits<T>::kind.starts_with("optional");
+    ContainerTraits<T>::kind == "array" || ContainerTraits<T>::kind.starts_with("optional") || IsHosted<T>;
 
 template <class T, class... Seen>
 inline constexpr bool is_one_of = (std::is_same_v<T, Seen> || ...);
@@ -263,6 +266,9 @@ template <class Owner, std::size_t Index, class T, class... Seen>
 consteval bool check_part() {
   static_assert(!IsStream<T> || !(Container<Seen> || ...),
                 "lockstep: a stream is inside a container; make it a field of the actor, or use one actor per stream");
+  static_assert(!IsHosted<T> || !(Container<Seen> || ...),
+                "lockstep: a Hosted is inside a container or a saved form; use one actor for each object, or host one "
+                "class that contains them all");
   constexpr StateFault own = own_fault<T>();
   if constexpr (is_one_of<T, Seen...>) {
     return true;

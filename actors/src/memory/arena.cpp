@@ -158,6 +158,7 @@ void Arena::notify_observer(WriteEvent event, const void* address, std::size_t b
 }
 
 void Arena::preserve(const void* address, std::size_t bytes) {
+  if (mode_ == Mode::sealed) return;
   const detail::Uninterruptible section;
   notify(WriteEvent::preserve, address, bytes);
   if (!save(address, bytes)) trap_full_log();
@@ -207,7 +208,7 @@ void Arena::note_full_log() const {
 // Padding.
 
 void Arena::note_padded(const void* first, std::size_t count, ClearPadding clear) noexcept {
-  if (count == 0 || mode_ == Mode::query || !contains(first)) return;
+  if (count == 0 || mode_ == Mode::query || mode_ == Mode::sealed || !contains(first)) return;
   needs_finish_ = true;
   add_padding_note({offset_of(first), count, clear});
 }
@@ -356,7 +357,10 @@ inline void Arena::end_allocations() {
 }
 
 void Arena::undo() {
-  LOCKSTEP_ASSERT(mode_ == Mode::handler, "a FinalStep or QueryStep must end before undo()");
+  if (mode_ != Mode::handler) [[unlikely]] {  // A null dereference has skipped the destructor of a SealedArena.
+    LOCKSTEP_ASSERT(mode_ == Mode::sealed, "a FinalStep or QueryStep must end before undo()");
+    mode_ = Mode::handler;
+  }
   padding_notes_.clear();
   std::copy_n(log_.root().data(), log_.root().size(), first_block_data());  // ranges::copy() is slower in g++ 12.
   log_.for_each([this](const UndoLog::Entry& entry) {
@@ -485,6 +489,8 @@ BlockRef Arena::allocate(std::uint32_t bytes, std::uint32_t written_bytes) {
 }
 
 [[gnu::noinline]] BlockRef Arena::allocate_other(std::uint32_t bytes, std::uint32_t written_bytes) {
+  if (mode_ == Mode::sealed) [[unlikely]]
+    detail::trap(TrapKind::misuse, "a hosted object may fill lockstep containers only in save(); use std containers");
   const std::uint32_t list = size_class(bytes);
   const std::uint64_t size = class_bytes(list);
   if (outgrown_count_ != 0) release_outgrown_for(list);
@@ -636,6 +642,12 @@ void Arena::free_outgrown(BlockRef ref, std::uint32_t bytes) noexcept {
   notify(WriteEvent::inspect, at(ref), bytes);
   notify(WriteEvent::release, at(ref), bytes);
   slot = {ref, bytes, xxh3_64({at(ref), bytes})};
+}
+
+std::uint64_t Arena::outgrown_bytes() const {
+  std::uint64_t total = 0;
+  for (const Outgrown& block : outgrown_) total += block.ref.is_null() ? 0 : block_bytes_for(block.bytes);
+  return total;
 }
 
 void Arena::check_unchanged(const Outgrown& block) const {

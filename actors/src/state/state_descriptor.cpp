@@ -83,6 +83,7 @@ bool is_valid_type(const StateType& type, const std::vector<StateType>& types) {
   const std::string_view kind = type.kind;
   const std::string_view family = family_of(type);
   const std::size_t parts = type.parts.size();
+  if (type.is_hosted() && (parts == 0 || type.parts.back().name != StateType::change_log_field)) return false;
   if (kind == "struct") return has_valid_fields(type, types);
   if (kind == "bool") return parts == 0 && type.bytes == 1;
   if (kind == "actor_key") return parts == 0 && type.bytes == sizeof(StringKey);
@@ -119,6 +120,7 @@ std::string type_name(const std::vector<StateType>& types, const StateType& type
   if (type.kind == "int" || type.kind == "uint" || type.kind == "float")
     return fmt::format("{}{}", type.kind, type.bytes * 8);
   if (type.kind == "fixed") return fmt::format("fixed<{}>", type.parameter);
+  if (type.is_hosted()) return "hosted";
   std::string name(family_of(type));
   if (name.ends_with("stream") || type.is_fixed_string()) return fmt::format("{}<{}>", name, type.parameter);
   if (type.kind == "struct" || type.parts.empty() || levels == 0) return name;
@@ -153,6 +155,9 @@ class LayoutComparison {
     const bool resized = was.parts.empty() && is.parts.empty() && was.bytes != is.bytes;
     if (family_of(was) == "table" && family_of(is) == "table" && was.parameter != is.parameter) {
       changes_.push_back({path, "changed its primary key or indexes"});
+    } else if (was.is_hosted() && is.is_hosted() && was.parameter != is.parameter) {
+      changes_.push_back({path, "has other Changes"});
+      compare_fields(pair);
     } else if (family_of(was) != family_of(is) || was.parameter != is.parameter || resized) {
       changes_.push_back({path, fmt::format("changed type from {} to {}", before_.name_of(was), after_.name_of(is))});
     } else if (was.kind != is.kind) {

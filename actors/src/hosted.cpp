@@ -1,0 +1,246 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cfenv>
+#include <exception>
+#include <new>
+#include <utility>
+
+#include "actors/src/trap_landing.hpp"
+#include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/hosted_type.hpp"
+#include "lockstep/detail/saved_errno.hpp"
+#include "lockstep/detail/uninterruptible.hpp"
+
+namespace lockstep::detail {
+namespace {
+
+/// Hides code that only some nodes run from the handler or query around it.
+class HiddenFromHandler {
+ public:
+  HiddenFromHandler() {
+    std::fegetenv(&floating_point_);
+    std::fesetenv(FE_DFL_ENV);
+    errno = 0;
+    clear_trap();
+  }
+  ~HiddenFromHandler() {
+    std::fesetenv(&floating_point_);
+    first_trap = trap_;
+    TrapLanding::set(landing_);
+  }
+  HiddenFromHandler(const HiddenFromHandler&) = delete;
+  HiddenFromHandler& operator=(const HiddenFromHandler&) = delete;
+
+ private:
+  SavedErrno errno_;
+  std::fenv_t floating_point_{};
+  TrapError trap_ = first_trap;
+  sigjmp_buf* landing_ = TrapLanding::current;
+};
+
+/// Runs a part of a rebuild. Returns how it has failed, or an empty string.
+std::string failure_of(const auto& code) {
+  try {
+    static_cast<void>(run_with_landing(code));
+  } catch (const std::bad_alloc&) {
+    LOCKSTEP_ASSERT(false, "the host must have enough memory to rebuild a hosted object");
+  } catch (const std::exception& error) {
+    return fmt::format("threw an exception: {:.256}", error.what());
+  } catch (...) {
+    note_trap(TrapKind::exception, "");
+  }
+  if (pending_trap() == TrapKind::none) return {};
+  return fmt::format("trapped with {}{}{}", trap_name(pending_trap()), *first_trap.what == 0 ? "" : ": ",
+                     first_trap.what);
+}
+
+/// Applies the changes of `log` to a newly constructed object. Returns the first difference from their original run.
+std::optional<Rebuild::Difference> repeat_changes(const LiveObject& live, const ChangeLog& log) {
+  constexpr const char* other_checksum = "gave another checksum";
+  std::optional<Rebuild::Difference> first;
+  Rebuild::Difference latest;
+  std::uint64_t checksum = 0;
+  latest.what = failure_of([&] {
+    log.for_each([&](const StoredChange& stored) {
+      require(stored.kind() < live.type.changes.size(), "a stored change has an invalid kind");
+      latest.seq = stored.seq;
+      latest.change = &live.type.changes[stored.kind()];
+      std::atomic_signal_fence(std::memory_order_seq_cst);  // A null dereference can end the change.
+      checksum = latest.change->apply(live.object, stored.change().data());
+      if (StoredChange::shorten(checksum) != stored.checksum && !first)
+        first = Rebuild::Difference{latest.seq, latest.change, other_checksum};
+    });
+  });
+  if (latest.what.empty() && checksum != log.checksum) latest.what = other_checksum;
+  if (!first && !latest.what.empty()) return latest;
+  return first;
+}
+
+}  // namespace
+
+void ChangeLog::restart() {
+  *this = {.full_chunks = {}, .last_chunk = {}, .version = version + 1};
+}
+
+std::string_view ChangeType::name() const {
+  constexpr std::string_view prefix = "C = ";
+  std::string_view text = printed_type;
+  text.remove_prefix(text.find(prefix) + prefix.size());
+  text.remove_suffix(1);
+  return text;
+}
+
+/// A save costs about as much as a few changes for each element of the saved form. It therefore waits until the changes
+/// are several times as large as that form.
+bool HostedType::is_due(const ChangeLog& log, std::uint64_t arena_bytes) const {
+  constexpr std::uint64_t change_bytes_per_saved_byte = 6;
+  constexpr std::uint64_t min_count = 256;
+  constexpr std::uint64_t min_bytes_of_few_changes = 1U << 20U;
+  const std::uint64_t bytes = log.bytes >> log.failed_saves;
+  const std::uint64_t count = std::uint64_t{log.count} >> log.failed_saves;
+  if (bytes >= arena_bytes / saved_forms_per_arena / 2) return true;
+  if (changes_per_save != 0) return count >= changes_per_save;
+  return bytes >= change_bytes_per_saved_byte * log.saved_bytes &&
+         (count >= min_count || bytes >= min_bytes_of_few_changes);
+}
+
+[[gnu::cold]] std::uint64_t HostedType::digest_of_changes() const {
+  std::vector<std::uint64_t> digests;
+  for (const ChangeType& change : changes)
+    digests.push_back(change.table == nullptr ? change.message_type : StateDescriptor(change.table().types()).digest());
+  return xxh3_64(std::as_bytes(std::span(digests))) | 1U;
+}
+
+void LiveObject::construct(const std::byte* field) {
+  discard();
+  const SealedArena sealed;
+  object = type.construct(field);
+}
+
+void LiveObject::discard() noexcept {
+  version = no_version;
+  if (object == nullptr) return;
+  const HiddenFromHandler hidden;
+  static_cast<void>(run_with_landing([this] { type.destroy(std::exchange(object, nullptr)); }));
+}
+
+[[gnu::always_inline]] inline LiveObject& LiveObjects::find_or_add(const HostedType& type, const std::byte* field) {
+  const Arena& arena = Arena::current();
+  const std::uint64_t offset = arena.offset_of(field);
+  const LiveObjects* const objects = arena.owner().objects;
+  if (objects != nullptr && arena.index() < objects->by_arena_.size()) {
+    for (LiveObject* live = objects->by_arena_[arena.index()].get(); live != nullptr; live = live->next.get())
+      if (live->offset == offset && &live->type == &type) return *live;
+  }
+  return add(type, offset);
+}
+
+[[gnu::noinline]] LiveObject& LiveObjects::add(const HostedType& type, std::uint64_t offset) {
+  const Arena& arena = Arena::current();
+  LiveObjects* const objects = arena.owner().objects;
+  require(objects != nullptr, "a hosted object exists only in a handler or a query; in migrate(), call assign()");
+  require(offset != UINT64_MAX, "a Hosted must be a field of the actor that is running or being read");
+  const SavedErrno saved;
+  const Uninterruptible section;
+  if (arena.index() >= objects->by_arena_.size()) objects->by_arena_.resize(std::size_t{arena.index()} + 1);
+  std::unique_ptr<LiveObject>& first = objects->by_arena_[arena.index()];
+  auto added = std::make_unique<LiveObject>(type, offset);
+  added->next = std::move(first);
+  first = std::move(added);
+  return *first;
+}
+
+LiveObject& LiveObjects::current(const HostedType& type, const std::byte* field) {
+  LiveObject& live = find_or_add(type, field);
+  if (live.version != type.log_in(field).version) [[unlikely]]
+    Arena::current().owner().objects->rebuild(live, field);
+  return live;
+}
+
+void LiveObjects::reload(const HostedType& type, const std::byte* field) {
+  if (Arena::current().owner().objects == nullptr) return;
+  Arena::current().clear_noted_padding();  // The constructor must read the same bytes as in a later rebuild.
+  LiveObject& live = find_or_add(type, field);
+  live.construct(field);
+  live.version = type.log_in(field).version;
+}
+
+[[gnu::noinline]] void LiveObjects::rebuild(LiveObject& live, const std::byte* field) const {
+  const ChangeLog& log = live.type.log_in(field);
+  // The very first construction is the handler's own code, so that a crash in it can be skipped.
+  if (log.version != 0 || live.object != nullptr) {
+    const HiddenFromHandler hidden;
+    const SealedArena sealed;
+    const Rebuild::Cause cause = live.object == nullptr ? Rebuild::Cause::load : Rebuild::Cause::undo;
+    Rebuild rebuild{address_in(Arena::current().image()), live, cause, log.count};
+    if (observer_ != nullptr) observer_->before_rebuild(rebuild);
+    if (std::string failure = failure_of([&] { live.construct(field); }); failure.empty()) {
+      rebuild.difference = repeat_changes(live, log);
+    } else {
+      live.discard();
+      // Without a change, the saved form may come from a migration. The constructor then fails on every node.
+      if (log.count != 0) rebuild.difference = Rebuild::Difference{.what = std::move(failure)};
+    }
+    if (observer_ != nullptr) observer_->after_rebuild(rebuild);
+  }
+  if (live.object == nullptr) {
+    require(log.count == 0, "the constructor of a hosted object has failed on a saved form that it accepted before");
+    live.construct(field);
+    if (pending_trap() != TrapKind::none) return;  // The constructor may have caught a TrapError.
+  }
+  live.version = log.version;
+}
+
+void LiveObjects::replace_by_last(std::uint32_t index, std::uint32_t last) {
+  by_arena_[index].reset();
+  if (last < by_arena_.size()) std::swap(by_arena_[index], by_arena_[last]);
+}
+
+[[gnu::flatten]] RunningChange::RunningChange(const HostedType& type, std::byte* field,
+                                              std::span<const std::byte> change)
+    : live_(LiveObjects::current(type, field)), log_(type.log_in(field)), change_(change) {
+  if (units() > log_.last_chunk.capacity() - log_.last_chunk.size()) [[unlikely]]
+    add_chunk();
+  live_.version = LiveObject::no_version;
+  sealed_.emplace();
+  std::atomic_signal_fence(std::memory_order_seq_cst);  // A null dereference can end the change.
+}
+
+[[gnu::noinline]] void RunningChange::add_chunk() {
+  constexpr std::size_t min_units = 8;
+  constexpr std::size_t max_units = 4096;
+  require(units() <= StoredChange::max_units, "a change must be smaller than 256 MiB");
+  // An upgrade needs a save. The object must therefore stop growing while its next save is still likely to fit.
+  const ArenaHeader& arena = Arena::current().header();
+  if (std::min(log_.saved_bytes, arena.allocated_bytes) > arena.capacity_bytes() / HostedType::saved_forms_per_arena)
+    trap(TrapKind::arena_exhausted, "bytes in a saved form",
+         arena.capacity_bytes() / HostedType::saved_forms_per_arena);
+  Vector<UInt128> chunk;
+  chunk.reserve(std::max(units(), std::clamp<std::size_t>(std::bit_floor(log_.bytes / 16), min_units, max_units)));
+  chunk.swap(log_.last_chunk);
+  if (!chunk.empty()) log_.full_chunks.push_back(std::move(chunk));
+}
+
+bool RunningChange::finish(std::uint32_t kind, std::uint64_t seq, std::uint64_t checksum) {
+  sealed_.reset();
+  Arena& arena = Arena::current_unchecked();
+  Vector<UInt128>& chunk = log_.last_chunk;
+  const auto size = static_cast<std::uint32_t>(units());
+  auto* const place = reinterpret_cast<std::byte*>(block_at<UInt128>(chunk.data_) + chunk.size_);
+  arena.before_aligned_write(place, 16 * std::size_t{size});
+  ::new (place)
+      StoredChange{size * std::uint32_t{StoredChange::max_kinds} + kind, StoredChange::shorten(checksum), seq};
+  std::memcpy(place + sizeof(StoredChange), change_.data(), change_.size());
+  chunk.size_ += size;
+  log_.bytes += 16 * std::uint64_t{size};
+  log_.count += 1;
+  log_.checksum = checksum;
+  log_.version += 1;
+  live_.version = log_.version;
+  return live_.type.is_due(log_, arena.capacity_bytes());
+}
+
+}  // namespace lockstep::detail

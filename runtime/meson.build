@@ -178,6 +178,7 @@ runtime_tests = files(
   'crash/query_bans_test.cpp',
   'crash/slow_handlers_test.cpp',
   'executor/actor_metrics_test.cpp',
+  'executor/hosted_test.cpp',
   'executor/bank_test.cpp',
   'executor/calls_test.cpp',
   'executor/effect_router_test.cpp',

@@ -188,8 +188,9 @@ void LiveObjects::reload(const HostedType& type, const std::byte* field) {
   }
   if (live.object == nullptr) {
     require(log.count == 0, "the constructor of a hosted object has failed on a saved form that it accepted before");
+    const TrapKind earlier_trap = pending_trap();
     live.construct(field);
-    if (pending_trap() != TrapKind::none) return;  // The constructor may have caught a TrapError.
+    if (pending_trap() != earlier_trap) return;  // The constructor may have caught a TrapError.
   }
   live.version = log.version;
 }

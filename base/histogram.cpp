@@ -44,8 +44,8 @@ std::string Histogram::hgrm(double unit) const {
     const double reached = static_cast<double>(seen) / total;
     while (reached >= next_percentile && next_percentile < 1 && seen < count_) {
       text += fmt::format("{:12.3f} {:.12f} {:10} {:14.2f}\n", value, next_percentile, seen, 1 / (1 - next_percentile));
-      const double halves = std::floor(std::log2(1 / (1 - next_percentile))) + 1;
-      next_percentile += 1 / (lines_per_half * std::exp2(halves));
+      const int halves = std::ilogb(1 / (1 - next_percentile)) + 1;
+      next_percentile += 1 / std::ldexp(lines_per_half, halves);
     }
   }
   text += fmt::format("{:12.3f} {:.12f} {:10}\n", static_cast<double>(max_) / unit, 1.0, count_);

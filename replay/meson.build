@@ -33,6 +33,7 @@ replay_tools_sources = files(
   'checks/handler_heap.cpp',
   'checks/imports.cpp',
   'checks/invariant_checker.cpp',
+  'checks/libm_fingerprint.cpp',
   'checks/lint/executable.cpp',
   'checks/lint/lint.cpp',
   'checks/lint/rules.cpp',

@@ -39,6 +39,16 @@ class LoadedObject {
     return true;
   }
 
+  /// Appends the undefined symbols of one relocation table.
+  void list_imports(int table, int table_bytes, std::vector<std::string_view>& imports) const {
+    const auto* const symbols = pointer<Elf64_Sym>(DT_SYMTAB);
+    const char* const names = pointer<char>(DT_STRTAB);
+    for (const Elf64_Rela& slot : std::span(pointer<Elf64_Rela>(table), value(table_bytes) / sizeof(Elf64_Rela))) {
+      const Elf64_Sym& symbol = symbols[ELF64_R_SYM(slot.r_info)];
+      if (symbol.st_name != 0 && symbol.st_shndx == SHN_UNDEF) imports.emplace_back(names + symbol.st_name);
+    }
+  }
+
  private:
   static std::uintptr_t page_of(std::uintptr_t address) { return address & ~(getauxval(AT_PAGESZ) - 1); }
 
@@ -80,6 +90,24 @@ void* find_import(const char* symbol) {
   static const void* const executable = object_containing(reinterpret_cast<const void*>(getauxval(AT_ENTRY)));
   void* const function = dlsym(RTLD_DEFAULT, symbol);
   return object_containing(function) == executable ? nullptr : function;
+}
+
+std::vector<std::string_view> imported_symbols(std::span<const std::string_view> omitted_libraries) {
+  struct Search {
+    std::span<const std::string_view> omitted_libraries;
+    std::vector<std::string_view> imports;
+  } search{omitted_libraries, {}};
+  const auto visit = [](dl_phdr_info* info, std::size_t, void* argument) {
+    auto& [omitted, imports] = *static_cast<Search*>(argument);
+    const std::string_view path = info->dlpi_name;
+    if (std::ranges::any_of(omitted, [path](std::string_view name) { return path.contains(name); })) return 0;
+    const LoadedObject object(*info);
+    object.list_imports(DT_RELA, DT_RELASZ, imports);
+    object.list_imports(DT_JMPREL, DT_PLTRELSZ, imports);
+    return 0;
+  };
+  dl_iterate_phdr(visit, &search);
+  return search.imports;
 }
 
 bool redirect_imports(std::span<const Redirection> redirections) {

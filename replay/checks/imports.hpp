@@ -7,6 +7,8 @@
 
 #include <initializer_list>
 #include <span>
+#include <string_view>
+#include <vector>
 
 namespace lockstep {
 
@@ -18,6 +20,10 @@ struct Redirection {
 /// Returns the function that `symbol` resolves to. Returns null if the executable itself defines the symbol, because
 /// calls to such a function cannot be redirected.
 [[nodiscard]] void* find_import(const char* symbol);
+
+/// Returns the symbols that the loaded objects import, with duplicates. Omits each object whose path contains
+/// one of `omitted_libraries`.
+[[nodiscard]] std::vector<std::string_view> imported_symbols(std::span<const std::string_view> omitted_libraries);
 
 /// Makes the executable and all loaded libraries call each `replacement` instead of its `symbol`, until the process
 /// ends. A library's calls to its own functions are usually not affected. Returns false if a global offset table is not

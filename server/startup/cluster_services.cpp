@@ -17,6 +17,7 @@
 #include "consensus/raft_engine.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "replay/checks/libm_fingerprint.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/io/sockets.hpp"
 
@@ -248,6 +249,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.hello.cluster_id = cluster_id_;
   options.hello.node = self_;
   options.hello.build = own_build();
+  options.hello.libm = libm_fingerprint();
   options.hello.upgrades = config.cluster_upgrade ? 1 : 0;
   options.hello.durability = std::to_underlying(config.durability);
   options.hello.batch_buffers = config.batch_buffers;

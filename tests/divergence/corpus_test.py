@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster import Cluster
 from node import capture, run
 from programs import bank, corpus, corpus_second as second, kv, matching_engine
 from support import contents, fails, load, record_corpus, run_json, serve, with_resp
@@ -163,3 +164,17 @@ def test_lint_names_the_remaining_causes():
     findings = run_json(corpus, "lint", status=1)["findings"]
     found = {(handler.rpartition(".")[2], finding["rule"]) for finding in findings for handler in finding["handlers"]}
     assert LINT_RULES.items() <= found, found
+
+
+@pytest.mark.parametrize("program", [corpus, bank], ids=["with_libm", "without_libm"])
+def test_members_warn_if_the_program_uses_libm_and_its_results_differ(program, tmp_path):
+    with Cluster(program, str(tmp_path), start=False) as cluster:
+        cluster.env[2] = {"GLIBC_TUNABLES": "glibc.cpu.hwcaps=-FMA,-FMA4,-AVX,-AVX2,-AVX512F"}
+        cluster.start(0, 1, 2)
+        cluster.leader()
+        if program == corpus:
+            cluster.nodes[0].wait_log("libm gives other results on node 3")
+            cluster.nodes[2].wait_log("libm gives other results on node 1")
+            assert "libm gives other results on node 2" not in cluster.nodes[0].log()
+        else:
+            assert not any("libm gives" in node.log() for node in cluster.nodes)

@@ -90,6 +90,11 @@ class PeerChannel {
   /// Returns the peer's build ID. Valid once its first handshake message is accepted.
   [[nodiscard]] const BuildId& build() const { return peer_.build; }
   [[nodiscard]] bool is_log_only() const { return peer_.is_log_only != 0; }
+  /// Returns true if both nodes run handlers and use the same functions of libm, but get different results.
+  [[nodiscard]] bool has_other_libm() const {
+    return !is_log_only() && hello_.is_log_only == 0 && peer_.libm.functions == hello_.libm.functions &&
+           peer_.libm.results != hello_.libm.results;
+  }
   [[nodiscard]] bool lacks_hash_secret() const { return peer_.hash_secret_id == 0; }
   /// Returns the size limit for outgoing frames. A peer of an earlier release may have a lower limit than this node.
   [[nodiscard]] std::size_t max_sent_body() const;

@@ -115,6 +115,12 @@ struct PeerFrameHeader {
 static_assert(sizeof(PeerFrameHeader) == 16 && alignof(PeerFrameHeader) == 8);
 static_assert(offsetof(PeerFrameHeader, kind) == 4 && offsetof(PeerFrameHeader, check) == 8);
 
+/// Identifies the behaviour of the inexact libm functions that a program uses. It is zero if the program uses none.
+struct LibmFingerprint {
+  std::uint64_t functions = 0;  ///< A hash of their names.
+  std::uint64_t results = 0;    ///< A hash of their results for fixed arguments.
+};
+
 /// The first handshake message. Both sides must belong to the same cluster. If they run the same release of the
 /// application, they must also have the same application, schema, genesis record and batch sizes.
 struct PeerHello {
@@ -138,8 +144,9 @@ struct PeerHello {
   std::uint64_t frozen_batch = 0;
   /// Identifies the sender's hash secret without revealing it. 0 if the sender has none yet.
   std::uint64_t hash_secret_id = 0;
+  LibmFingerprint libm;
 };
-static_assert(sizeof(PeerHello) == 144 && std::has_unique_object_representations_v<PeerHello>);
+static_assert(sizeof(PeerHello) == 160 && std::has_unique_object_representations_v<PeerHello>);
 static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
 static_assert(offsetof(PeerHello, upgrades) == 13 && offsetof(PeerHello, is_log_only) == 14);
 static_assert(offsetof(PeerHello, cluster_id) == 16 && offsetof(PeerHello, batch_buffers) == 120);
@@ -147,6 +154,7 @@ static_assert(offsetof(PeerHello, node) == 32 && offsetof(PeerHello, application
 static_assert(offsetof(PeerHello, schema_id) == 48 && offsetof(PeerHello, genesis) == 56);
 static_assert(offsetof(PeerHello, build) == 72 && offsetof(PeerHello, nonce) == 88);
 static_assert(offsetof(PeerHello, frozen_batch) == 128 && offsetof(PeerHello, hash_secret_id) == 136);
+static_assert(offsetof(PeerHello, libm) == 144);
 
 struct ClockBody {
   static constexpr std::int64_t none = -1;

@@ -151,6 +151,7 @@ TEST_CASE("frames match the golden file") {
   hello.is_log_only = 1;
   hello.frozen_batch = 0xAA;
   hello.hash_secret_id = 0xBB;
+  hello.libm = {0xCC, 0xDD};
   hello.build = {{0x88, 0x99}};
   for (std::uint8_t i = 0; i < 32; ++i) hello.nonce[i] = i;
   write_frame(PeerFrameKind::hello, object_bytes(hello), frames);

@@ -345,6 +345,12 @@ void PeerMesh::finish_handshake(Peer& peer) {
     send(peer.address.node, PeerFrameKind::client_addresses, std::as_bytes(std::span(text)));
   }
   peer.logged.fault.clear();
+  const bool had_other_libm = std::exchange(peer.has_other_libm, peer.connection->channel->has_other_libm());
+  if (peer.has_other_libm && !had_other_libm)
+    log(LogLevel::warning, "cluster",
+        "libm gives other results on node {} than on this node, so a handler that calls it may diverge; use the same C "
+        "library and CPU features on all members (docs/guides/floating-point.md)",
+        peer.address.node);
   const BuildId& build = peer.connection->channel->build();
   if (build == self_.hello.build || peer.logged_build == build) return;
   peer.logged_build = build;

@@ -206,7 +206,8 @@ class PeerMesh {
     std::int64_t lost_ns = 0;    ///< Time of the last disconnect.
     bool is_non_member = false;  ///< Not a known member; erased on disconnect.
     LoggedFault logged;
-    BuildId logged_build;  ///< The peer's build ID when a build mismatch was last logged.
+    bool has_other_libm = false;  ///< As of the last connection.
+    BuildId logged_build;         ///< The peer's build ID when a build mismatch was last logged.
   };
 
   [[nodiscard]] Peer* find_node(consensus::NodeId node);

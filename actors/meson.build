@@ -4,6 +4,7 @@ actors_sources = files(
   'src/context.cpp',
   'src/hosted.cpp',
   'src/log_sink.cpp',
+  'src/min_max.cpp',
   'src/sort_key.cpp',
   'src/containers/elements.cpp',
   'src/containers/event_log.cpp',
@@ -16,6 +17,7 @@ actors_sources = files(
   'src/messages/calls.cpp',
   'src/messages/flat_writer.cpp',
   'src/messages/message_copier.cpp',
+  'src/messages/message_nans.cpp',
   'src/messages/message_types.cpp',
   'src/messages/timers.cpp',
   'src/state/arena_check.cpp',
@@ -49,6 +51,7 @@ actors_tests = files(
   'src/containers/event_log_test.cpp',
   'src/containers/fixed_string_test.cpp',
   'src/containers/fixed_test.cpp',
+  'src/containers/floats_test.cpp',
   'src/containers/hash_map_test.cpp',
   'src/containers/map_test.cpp',
   'src/containers/optional_test.cpp',
@@ -68,3 +71,4 @@ actors_tests = files(
   'src/state/state_view_test.cpp',
 )
 test_messages = custom_target('test_messages', input: 'testing/test_messages.fbs', kwargs: compile_schema)
+actors_tests += custom_target('float_messages', input: 'testing/float_messages.fbs', kwargs: compile_schema)

@@ -10,14 +10,15 @@
 ///     for (const std::uint64_t key : q.by<Player, "score">() | std::views::take(10)) ...
 ///
 /// An index sorts the actors by the given fields of their struct, and then by key. A field is an integer of up to 64
-/// bits, a bool, an enum, a Fixed, a Time, a Duration, a String, a FixedString or a StringKey. Strings compare as
-/// unsigned bytes.
+/// bits, a float, a double, a bool, an enum, a Fixed, a Time, a Duration, a String, a FixedString or a StringKey.
+/// Strings compare as unsigned bytes. NaN is greater than infinity.
 ///
 /// Indexes are derived from the state. They are not hashed, saved or part of the manifest. Each holds a copy of its
 /// fields and of the key for each actor, and takes O(log n) time when one of its fields changes.
 
 #include <algorithm>
 #include <array>
+#include <bit>
 #include <concepts>
 #include <cstddef>
 #include <cstdint>
@@ -31,6 +32,7 @@
 #include <utility>
 
 #include "lockstep/address.hpp"
+#include "lockstep/detail/canonical_nan.hpp"
 #include "lockstep/detail/sort_key.hpp"
 #include "lockstep/detail/stored_containers.hpp"
 #include "lockstep/fixed_string.hpp"
@@ -80,12 +82,16 @@ template <class Field>
     return sortable(value.time_since_epoch().count());
   } else if constexpr (requires { value.count(); }) {
     return sortable(value.count());
+  } else if constexpr (std::floating_point<Field>) {
+    constexpr std::uint64_t sign = std::uint64_t{1} << 63U;
+    const auto bits = std::bit_cast<std::uint64_t>(value == 0 ? 0.0 : with_canonical_nan(static_cast<double>(value)));
+    return (bits & sign) != 0 ? ~bits : bits | sign;
   } else if constexpr (std::integral<Field> && sizeof(Field) <= sizeof(std::uint64_t)) {
     return static_cast<std::uint64_t>(value) + (std::is_signed_v<Field> ? std::uint64_t{1} << 63U : 0);
   } else {
     static_assert(sizeof(Field) == 0,
                   "lockstep: a field in an actor's Indexes must be an integer of up to 64 bits, a bool, an enum, a "
-                  "Fixed, a Time, a Duration, a String, a FixedString or a StringKey");
+                  "float, a double, a Fixed, a Time, a Duration, a String, a FixedString or a StringKey");
     return 0;
   }
 }

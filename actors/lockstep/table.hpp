@@ -117,7 +117,7 @@ template <auto first, auto... more>
 struct CompoundColumn {
   static_assert(sizeof...(more) >= 1 && sizeof...(more) <= 3, "lockstep: a primary_key<> has two to four members");
   static_assert(PlainKeyField<typename Column<first>::Type> && (PlainKeyField<typename Column<more>::Type> && ...),
-                "lockstep: each member of a primary_key<> must be an integer, an enum, a Fixed, a time or a "
+                "lockstep: each member of a primary_key<> must be a number, an enum, a Fixed, a time or a "
                 "FixedString; for other types, use one member that is a struct");
   using Row = typename Column<first>::Row;
   using Type = CompoundKey<Column<first>, Column<more>...>;
@@ -134,7 +134,13 @@ struct CompoundColumn {
                 "lockstep: the members of a primary_key<> must be the first members of the row, in the same order");
 
   [[nodiscard]] static Type of(const Row& row) { return {row.*first, row.*more...}; }
-  [[nodiscard]] static std::weak_ordering compare(KeyArg<Type> a, KeyArg<Type> b) { return a <=> b; }
+  [[nodiscard]] static std::weak_ordering compare(KeyArg<Type> a, KeyArg<Type> b) {
+    if constexpr (has_floats<Type>) {
+      return order_of_keys<Type>(a, b);
+    } else {
+      return a <=> b;
+    }
+  }
   [[nodiscard]] static consteval std::uint64_t id() {
     std::uint64_t hash = Column<first>::id();
     ((hash = hash_word(Column<more>::id(), hash)), ...);

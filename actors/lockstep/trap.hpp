@@ -42,6 +42,7 @@ enum class TrapKind : std::uint8_t {
   refused = 26,           ///< The handler called refuse().
   in_doubt = 27,          ///< A linked group lost the outcome of a call. The call is stuck, so no handler gets this.
   division_by_zero = 28,  ///< The handler divided an integer by zero.
+  float_conversion = 29,  ///< The handler converted NaN, or a number that does not fit, to an integer.
 };
 
 /// The result of trap_info(). Its strings are static.
@@ -79,6 +80,7 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::refused, "refused", "the handler refused the message"},
     {TrapKind::in_doubt, "in_doubt", "the outcome of a call to another group was lost"},
     {TrapKind::division_by_zero, "division_by_zero", "integer division by zero"},
+    {TrapKind::float_conversion, "float_conversion", "floating-point number does not fit in the integer type"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.

@@ -10,6 +10,15 @@ null_args = {
     '-Dno_sanitize_undefined=',  # That attribute would keep the accessors of FlatBuffers from being inlined.
     '-fno-ipa-icf'],  # If two handlers shared their code, the debugger would name the wrong one.
 }
+# Both check each conversion of a float to an integer. clang must call the SDK's fmin() and fmax(), because its inline
+# versions return either zero. g++ calls them anyway, so it undoes the macros, which lockstep.pc gives to both.
+float_args = {
+  'clang': ['-fsanitize=float-cast-overflow'],
+  'gcc': ['-fsanitize=float-cast-overflow', '-fno-sanitize-recover=float-cast-overflow', '-U__builtin_fminf', '-U__builtin_fmaxf'],
+}
+min_max_args = ['-fno-builtin-fmin', '-fno-builtin-fminf', '-fno-builtin-fmax', '-fno-builtin-fmaxf',
+  '-D__builtin_fminf=fminf', '-D__builtin_fmaxf=fmaxf']
+null_args = {'clang': null_args['clang'] + float_args['clang'] + min_max_args, 'gcc': null_args['gcc'] + float_args['gcc']}
 own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? null_args[cpp.get_id()] : [])
 actor_code_dep = declare_dependency(compile_args: own_actor_args)
 

@@ -138,7 +138,10 @@ TEST_CASE("data that the schema does not describe is preserved in $raw") {
   CHECK(must(parsed<Entry>(printed<Entry>(newer))) == newer);
   const auto member = [](flatbuffers::FlatBufferBuilder& fbb) { return CreateCircle(fbb, 1).Union(); };
   CHECK(built<Figure>(Shape{99}, member, absent, absent).starts_with(R"({"shape_type": 99,"shape": null,"$raw": ")"));
-  CHECK(built<Numbers>(absent, std::nan("7"), 0U, Style{5}, absent).contains(R"("style": 5,"$raw")"));
+  flatbuffers::FlatBufferBuilder fbb;
+  fbb.Finish(CreateNumbers(fbb, 0, std::nan("7"), 0U, Style{5}));
+  const auto with_payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
+  CHECK(printed<Numbers>(Bytes(with_payload.begin(), with_payload.end())).contains(R"("style": 5,"$raw")"));
 }
 
 TEST_CASE("nested buffers and FlexBuffers are verified") {

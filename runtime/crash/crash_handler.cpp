@@ -240,19 +240,25 @@ bool is_null_check([[maybe_unused]] int signal, [[maybe_unused]] const void* ins
 #endif
 }
 
-/// Returns true for the fault of a division on x86, and for the instruction that ends clang's failed check of a
-/// divisor.
-bool is_division_by_zero(int signal, const siginfo_t& info) {
+/// The numbers that clang encodes in the instruction that ends a failed check.
+enum class ClangCheck : std::uint8_t { divisor = 3, float_conversion = 5 };
+
+bool is_failed_check([[maybe_unused]] ClangCheck check, [[maybe_unused]] int signal, const siginfo_t& info) {
   if (info.si_code <= 0 || info.si_code == SI_KERNEL) return false;
-  if (signal == SIGFPE) return info.si_code == FPE_INTDIV;
 #if defined(__x86_64__)
-  const auto* const code = static_cast<const std::uint8_t*>(info.si_addr);
-  return signal == SIGILL && code[0] == 0x67 && code[1] == 0x0F && code[2] == 0xB9 && code[4] == 0x03;  // ud1 3(%eax)
+  const auto* const code = static_cast<const std::uint8_t*>(info.si_addr);  // ud1 CHECK(%eax), %eax
+  return signal == SIGILL && code[0] == 0x67 && code[1] == 0x0F && code[2] == 0xB9 &&
+         code[4] == std::to_underlying(check);
 #elif defined(__aarch64__)
-  return signal == SIGTRAP && *static_cast<const std::uint32_t*>(info.si_addr) == 0xD42AA060;  // brk #0x5503
+  const std::uint32_t expected = 0xD42AA000 + 32U * std::to_underlying(check);  // brk #(0x5500 + CHECK)
+  return signal == SIGTRAP && *static_cast<const std::uint32_t*>(info.si_addr) == expected;
 #else
   return false;
 #endif
+}
+
+bool is_division_by_zero(int signal, const siginfo_t& info) {
+  return signal == SIGFPE ? info.si_code == FPE_INTDIV : is_failed_check(ClangCheck::divisor, signal, info);
 }
 
 /// Returns true if a signal reports a null dereference, and nothing suggests that memory is corrupt.
@@ -270,14 +276,14 @@ bool is_null_dereference(int signal, const siginfo_t& info, [[maybe_unused]] con
   return run_despite_faults([&] { stack.capture(); }) && !stack.is_in_allocator();
 }
 
-/// Makes a failed assertion a trap. Returns if no application code is running.
-void trap_assertion(const char* condition, const char* file, unsigned line) {
+/// Makes a failed check a trap. Returns if no application code is running.
+void trap_at(TrapKind kind, const char* condition, const char* file, unsigned line) {
   if (!can_trap()) return;
   static constinit thread_local std::array<char, TrapReport::max_what_bytes> text{};
   const std::string_view path(file);
   const std::string_view name = path.substr(path.rfind('/') + 1);
   format_c_string(text, "{}:{}: {}", name, line, condition);
-  jump_to_landing(TrapKind::assertion, text.data());
+  jump_to_landing(kind, text.data());
 }
 
 void on_crash_signal(int signal, siginfo_t* info, void* registers) {
@@ -289,6 +295,8 @@ void on_crash_signal(int signal, siginfo_t* info, void* registers) {
     if (can_trap() && is_null_dereference(signal, *info, *static_cast<ucontext_t*>(registers)))
       jump_to_landing(TrapKind::null_pointer, "");
     if (can_trap() && is_division_by_zero(signal, *info)) jump_to_landing(TrapKind::division_by_zero, "");
+    if (can_trap() && is_failed_check(ClangCheck::float_conversion, signal, *info))
+      jump_to_landing(TrapKind::float_conversion, "");
     const bool is_external = info->si_code <= 0 && info->si_pid != getpid();
     if (context == nullptr || is_handling_signal || is_external)
       return pass_to_previous_handler(signal, info, registers);
@@ -433,9 +441,24 @@ extern "C" [[gnu::weak]] void __ubsan_handle_divrem_overflow_abort(void*, void*,
   std::abort();
 }
 
+// Code from g++ calls this function when a floating-point number does not fit in an integer.
+extern "C" [[gnu::weak]] void __ubsan_handle_float_cast_overflow_abort(void* check, void*) {
+  using namespace lockstep;
+  struct SourceLocation {  // The start of FloatCastOverflowDataV2 in LLVM's ubsan_handlers.h.
+    const char* file;
+    std::uint32_t line;
+  };
+  const auto& place = *static_cast<const SourceLocation*>(check);
+  const char* const file = place.file != nullptr ? place.file : "?";
+  trap_at(TrapKind::float_conversion, "check the range before the conversion", file, place.line);
+  log(LogLevel::error, "program", "{}:{}: {}", file, place.line, trap_text(TrapKind::float_conversion));
+  flush_log();
+  std::abort();
+}
+
 // Override the functions behind assert() and the assertions of libstdc++.
 extern "C" void __assert_fail(const char* condition, const char* file, unsigned line, const char* function) noexcept {
-  lockstep::trap_assertion(condition, file, line);
+  lockstep::trap_at(lockstep::TrapKind::assertion, condition, file, line);
   reinterpret_cast<decltype(&__assert_fail)>(dlsym(RTLD_NEXT, "__assert_fail"))(condition, file, line, function);
   std::abort();
 }

@@ -27,6 +27,8 @@ enum class Slip : std::uint32_t {
   function,
   division,
   unused_remainder,
+  negative_to_unsigned,
+  unused_nan_to_int,
   assertion,
   none
 };
@@ -64,6 +66,12 @@ std::uint64_t slip(const Do& m) {
       return 100 / m.b();
     case Slip::unused_remainder: {
       [[maybe_unused]] const std::uint64_t remainder = 100 % m.b();
+      return 0;
+    }
+    case Slip::negative_to_unsigned:
+      return static_cast<std::uint64_t>(-1 - static_cast<double>(m.b()));
+    case Slip::unused_nan_to_int: {
+      [[maybe_unused]] const auto number = static_cast<int>(0 / static_cast<float>(m.b()));
       return 0;
     }
     case Slip::assertion:
@@ -111,10 +119,11 @@ struct Viewer {
 
 TrapKind trap_of(Slip slip) {
   if (slip == Slip::division || slip == Slip::unused_remainder) return TrapKind::division_by_zero;
+  if (slip == Slip::negative_to_unsigned || slip == Slip::unused_nan_to_int) return TrapKind::float_conversion;
   return slip == Slip::assertion ? TrapKind::assertion : TrapKind::null_pointer;
 }
 
-TEST_CASE("a null dereference, zero divisor or failed assertion rolls back its handler and no other in the batch") {
+TEST_CASE("a null dereference, arithmetic fault or failed assertion rolls back its handler and no other in the batch") {
   TestKit<Careless, Viewer> kit;
   const auto send = [&](Slip slip) { kit.send<Do>(ref<Careless>(1), std::to_underlying(slip), 0U, 0U, absent); };
   for (std::uint32_t i = 0; Slip{i} != Slip::none; ++i) {

@@ -310,7 +310,8 @@ class alignas(8) BasicMap {
   }
   /// Allocates an entry. The key and value are constructed separately, so that any padding between them stays zero.
   template <class... Value>
-  [[gnu::always_inline]] static BlockRef make_entry([[maybe_unused]] Key key, Value&&... value) {
+  [[gnu::always_inline]] static BlockRef make_entry(Key key, Value&&... value) {
+    require_no_nan(key);
     // The debugger recognises a new entry as a write of exactly its size (replay/debugger/change_tracker.cpp).
     constexpr bool fills_block = Index::block_bytes() == sizeof(value_type);
     const BlockRef ref = Arena::current().allocate_inline(Index::block_bytes(), fills_block ? sizeof(value_type) : 0);

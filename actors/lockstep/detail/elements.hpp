@@ -88,13 +88,13 @@ void record_write(T* object) {
 /// Has the padding of elements cleared when the handler returns. Call it after saving them in the undo log.
 template <class T>
 void note_padding([[maybe_unused]] const T* first, [[maybe_unused]] std::size_t count) noexcept {
-  if constexpr (has_padding<T>) Arena::current().note_padded(first, count, clear_padding<T>);
+  if constexpr (needs_clearing<T>) Arena::current().note_padded(first, count, clear_padding<T>);
 }
 
 /// Call before freeing a block whose elements may have been passed to note_padding().
 template <class T>
 void forget_padding([[maybe_unused]] BlockRef ref, [[maybe_unused]] std::uint64_t bytes) noexcept {
-  if constexpr (has_padding<T>) Arena::current().forget_padded(ref, static_cast<std::uint32_t>(bytes));
+  if constexpr (needs_clearing<T>) Arena::current().forget_padded(ref, static_cast<std::uint32_t>(bytes));
 }
 
 /// Prepares `count` elements of an application's type for writing.

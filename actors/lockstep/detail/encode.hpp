@@ -86,7 +86,7 @@ class StringTable<M, std::tuple<Fields...>> {
   /// Converts the arguments from left to right, because a conversion may run application code.
   template <class... Args>
   [[nodiscard]] static std::tuple<Value<Fields>...> values_of(const Args&... args) {
-    return {static_cast<Value<Fields>>(args)...};
+    return {with_canonical_nan(static_cast<Value<Fields>>(args))...};
   }
 
  private:
@@ -175,7 +175,7 @@ struct StructLayout {
   [[nodiscard]] static constexpr std::size_t bytes() { return sizeof(M); }
   template <class... Args>
   static void write(std::byte* to, const Args&... args) {
-    ::new (static_cast<void*>(to)) M(args...);
+    canonicalise_message(::new (static_cast<void*>(to)) M(args...));
     std::memset(to + sizeof(M), 0, -sizeof(M) & 15U);
   }
 };

@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Key traits for Map and HashMap. A key is an integer, an enum, a Fixed, a String or FixedString (looked up by
+/// Key traits for Map and HashMap. A key is a number, an enum, a Fixed, a String or FixedString (looked up by
 /// std::string_view), or an aggregate of these with operator<=>. Unlike std::hash, the hashes are the same in every
 /// process and build.
+///
+/// The keys -0.0 and 0.0 are equal. NaN has no order and equals nothing, so it is not a valid key.
 ///
 /// A client can choose keys whose hash() collides. Use it only where that has a bounded cost, as in one leaf of a Map.
 /// A hash table must use keyed_hash().
 
+#include <array>
 #include <compare>
 #include <concepts>
 #include <cstdint>
@@ -44,21 +47,60 @@ namespace lockstep::detail {
   return hash;
 }
 
+/// Traps if `key` contains a NaN.
+template <class K>
+[[gnu::always_inline]] inline void require_no_nan([[maybe_unused]] const K& key) {
+  if constexpr (has_floats<K>) {
+    for_each_float<K>([&key](auto number, std::size_t offset) {
+      std::memcpy(&number, reinterpret_cast<const std::byte*>(&key) + offset, sizeof number);
+      require(!__builtin_isnan(number), "a key or an indexed field of a Table is NaN; test it with std::isnan() first");
+    });
+  }
+}
+
+/// Returns an object whose bytes are the same for all equal keys: `key` itself, or a copy with 0.0 for each -0.0.
+template <class K>
+[[nodiscard, gnu::always_inline]] inline decltype(auto) identity_of(const K& key) {
+  if constexpr (has_floats<K>) {
+    std::array<std::byte, sizeof(K)> bytes;
+    std::memcpy(bytes.data(), &key, sizeof(K));
+    for_each_float<K>([&bytes](auto number, std::size_t offset) {
+      std::memcpy(&number, &bytes[offset], sizeof number);
+      number = number == 0 ? 0 : with_canonical_nan(number);
+      std::memcpy(&bytes[offset], &number, sizeof number);
+    });
+    return bytes;
+  } else {
+    return key;
+  }
+}
+
 template <class K>
 struct KeyTraits {
   static_assert(std::is_trivially_copyable_v<K> && Persistent<K>,
-                "lockstep: a key must be an integer, an enum, a Fixed, a String, or an aggregate of these");
+                "lockstep: a key must be a number, an enum, a Fixed, a String, or an aggregate of these");
   /// A key with a `mutable` member is copied, so that its comparisons cannot write to the state.
   using Arg = std::conditional_t<sizeof(K) <= 16 || has_mutable_member<K>(), K, const K&>;
 
   [[nodiscard]] static Arg view(const K& key) { return key; }
   [[nodiscard]] static K make(Arg key) { return key; }
-  [[nodiscard]] static bool less(Arg a, Arg b) { return a < b; }
+  [[nodiscard]] static bool less(Arg a, Arg b) {
+    require_no_nan(a);
+    require_no_nan(b);
+    return a < b;
+  }
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
-  [[nodiscard]] static bool bytes_less(Arg a, Arg b) { return std::memcmp(&a, &b, sizeof(K)) < 0; }
-  [[nodiscard]] static std::uint64_t hash(Arg key) { return hash_fixed_key(&key, sizeof(K)); }
+  [[nodiscard]] static bool bytes_less(Arg a, Arg b) {
+    const auto &left = identity_of(a), &right = identity_of(b);
+    return std::memcmp(&left, &right, sizeof(K)) < 0;
+  }
+  [[nodiscard]] static std::uint64_t hash(Arg key) {
+    const auto& identity = identity_of(key);
+    return hash_fixed_key(&identity, sizeof(K));
+  }
   [[nodiscard]] static std::uint64_t keyed_hash(const HashSecret& secret, Arg key) {
-    return siphash13(secret, std::as_bytes(std::span(&key, 1)));
+    const auto& identity = identity_of(key);
+    return siphash13(secret, std::as_bytes(std::span(&identity, 1)));
   }
 };
 
@@ -90,7 +132,11 @@ struct KeyTraits<K> {
 
   [[nodiscard]] static Arg view(const K& key) { return key; }
   [[nodiscard]] static K make(Arg key) { return clone_of(key); }
-  [[nodiscard]] static bool less(Arg a, Arg b) { return a < b; }
+  [[nodiscard]] static bool less(Arg a, Arg b) {
+    require_no_nan(a);
+    require_no_nan(b);
+    return a < b;
+  }
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
   [[nodiscard]] static bool bytes_less(Arg a, Arg b) {
     int order = 0;

@@ -123,7 +123,7 @@ using MapInner = MapNode<K, map_inner_capacity(sizeof(K))>;
 
 /// True for an integer or enum of at most 64 bits. std::is_scalar would depend on the compiler's options for Int128.
 template <class K>
-inline constexpr bool is_word_key = std::is_scalar_v<K> && sizeof(K) <= 8;
+inline constexpr bool is_word_key = std::is_scalar_v<K> && !std::is_floating_point_v<K> && sizeof(K) <= 8;
 
 /// The traits of a key in a Map that is sorted in descending order.
 template <class K>

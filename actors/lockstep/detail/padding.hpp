@@ -2,12 +2,13 @@
 #pragma once
 /// The padding of actor state must be zero when it is hashed, but a compiler may write anything to it, as in a struct
 /// assignment. The SDK therefore clears the padding of every object that a handler could write, when it returns.
-/// Types without padding cost nothing.
+/// The sign and payload of a NaN are treated as padding too. Types without padding or floats cost nothing.
 
 #include <algorithm>
 #include <cstring>
 #include <memory>
 
+#include "lockstep/detail/canonical_nan.hpp"
 #include "lockstep/detail/persistent.hpp"
 
 namespace lockstep::detail {
@@ -34,7 +35,52 @@ consteval bool find_padding() {
   return false;
 }
 
-/// Zeroes the padding of `count` consecutive objects of type T.
+template <class T>
+consteval bool find_floats();
+
+/// True if T is a float or a double, or stores one inline.
+template <class T>
+inline constexpr bool has_floats = find_floats<std::remove_cv_t<T>>();
+
+template <class... Parts>
+consteval bool any_has_floats(TypeList<Parts...>) {
+  return (has_floats<Parts> || ...);
+}
+
+template <class T>
+consteval bool find_floats() {
+  if constexpr (Container<T>) {
+    constexpr std::string_view kind = ContainerTraits<T>::kind;
+    if constexpr (stores_inline<T> || kind == "duration" || kind == "time_point") return any_has_floats(parts_of<T>());
+  } else if constexpr (std::is_class_v<T> && own_fault<T>() == StateFault::none) {
+    return any_has_floats(FieldTypes<T>{});
+  }
+  return is_one_of<T, float, double>;
+}
+
+/// Calls `visit(Real{}, offset)` for each float or double that is stored inline in a T at `offset`.
+template <class T, class Visit>
+void for_each_float([[maybe_unused]] const Visit& visit, [[maybe_unused]] std::size_t offset = 0) {
+  if constexpr (std::is_floating_point_v<T>) {
+    visit(T{}, offset);
+  } else if constexpr (has_floats<T> && Container<T>) {
+    [&]<class Element>(TypeList<Element>) {
+      constexpr std::size_t count = ContainerTraits<T>::kind == "array" ? ContainerTraits<T>::parameter : 1;
+      for (std::size_t i = 0; i != count; ++i)
+        for_each_float<std::remove_cv_t<Element>>(visit, offset + i * sizeof(Element));
+    }(parts_of<T>());
+  } else if constexpr (has_floats<T>) {
+    [&]<class... Fields, std::size_t... Index>(TypeList<Fields...>, std::index_sequence<Index...>) {
+      (for_each_float<std::remove_cv_t<Fields>>(visit, offset + field_offsets<T>[Index]), ...);
+    }(FieldTypes<T>{}, std::make_index_sequence<FieldTypes<T>::size>{});
+  }
+}
+
+/// True if clear_padding() can change a T.
+template <class T>
+inline constexpr bool needs_clearing = has_padding<T> || has_floats<T>;
+
+/// Zeroes the padding of `count` consecutive objects of type T, and makes their NaNs canonical.
 template <class T>
 void clear_padding(std::byte* first, std::size_t count);
 
@@ -61,12 +107,15 @@ void clear_padding([[maybe_unused]] std::byte* first, [[maybe_unused]] std::size
         clear_gaps<T>(first, FieldTypes<T>{}, std::make_index_sequence<field_count<T>>{});
       }
     }
+  } else if constexpr (has_floats<T>) {
+    const auto clear = [first]<class Real>(Real, std::size_t offset) { canonicalise_nan<Real>(first + offset); };
+    for (std::size_t i = 0; i != count; ++i) for_each_float<std::remove_cv_t<T>>(clear, i * sizeof(T));
   }
 }
 
 template <class T>
 void clear_padding_of(T& object) {
-  if constexpr (has_padding<T>) clear_padding<T>(reinterpret_cast<std::byte*>(std::addressof(object)), 1);
+  if constexpr (needs_clearing<T>) clear_padding<T>(reinterpret_cast<std::byte*>(std::addressof(object)), 1);
 }
 
 }  // namespace lockstep::detail

@@ -14,6 +14,7 @@
 #include <type_traits>
 
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/canonical_nan.hpp"
 #include "lockstep/detail/units.hpp"
 
 namespace lockstep::detail {
@@ -43,7 +44,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
   void write(std::byte* to, const Args&... values) const {
     copy_units(to, image_.data(), padded_bytes_);
     [[maybe_unused]] const std::uint16_t* offset = offsets_.data();
-    (put(to + *offset++, static_cast<Fields>(values)), ...);
+    (put(to + *offset++, with_canonical_nan(static_cast<Fields>(values))), ...);
   }
 
   /// Upper bound on the encoded size, with vtable space for about 200 deprecated fields.

@@ -20,6 +20,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/field_arguments.hpp"
 #include "lockstep/detail/message_copier.hpp"
+#include "lockstep/detail/message_nans.hpp"
 #include "lockstep/trap.hpp"
 
 namespace lockstep::detail {
@@ -131,7 +132,7 @@ class TableEncoder {
   /// Writes an M and finishes the buffer. Traps if the message is invalid or too large.
   template <class M, class... Args>
   void finish(const Args&... args) {
-    writer_.Finish(flatbuffers::Offset<M>(checked<M>(write_table<M>(args...))));
+    writer_.Finish(flatbuffers::Offset<M>(as_root<M>(write_table<M>(args...))));
   }
 
   template <class T>
@@ -294,7 +295,7 @@ class TableEncoder {
   Position write_vector(const Arg& value, const UnionField& context) {
     using Plain = std::remove_const_t<std::remove_pointer_t<Element>>;
     if constexpr (TableArgument<Arg>) {
-      return writer_.write_nested([&] { return checked<typename TableOf<Arg>::type>(write_object(value)); });
+      return writer_.write_nested([&] { return as_root<typename TableOf<Arg>::type>(write_object(value)); });
     } else if constexpr (StringArgument<Arg>) {
       return writer_.write_vector(text_of(value).data(), text_of(value).size(), 1);
     } else if constexpr (instance_of<Element, flatbuffers::Offset>) {
@@ -380,6 +381,7 @@ class TableEncoder {
   }
   template <class T>
   static void sort_structs(std::span<T> structs) {
+    for (const T& each : structs) canonicalise_message(&each);  // Their bytes decide ties.
     sort(structs, [](const T& a, const T& b) { return key_less(&a, &b, std::memcmp(&a, &b, sizeof a) < 0); });
   }
   template <class T>
@@ -391,6 +393,14 @@ class TableEncoder {
   template <class T>
   [[nodiscard]] const T* table_at(Position position) const {
     return reinterpret_cast<const T*>(writer_.address(position));
+  }
+
+  /// Completes the root table of a message or of a nested buffer, and returns its `position`.
+  template <class T>
+  [[gnu::always_inline]] Position as_root(Position position) {
+    checked<T>(position);
+    if constexpr (!FreeOfFloats<T>) canonicalise_message(table_at<T>(position));
+    return position;
   }
 
   /// Returns `position`, or traps if the table there is invalid. Uses the generated verifier, because nothing else here

@@ -11,6 +11,7 @@
 #include "actors/src/state/container_layout.hpp"
 #include "actors/src/state/state_copier.hpp"
 #include "actors/src/state/state_text.hpp"
+#include "lockstep/detail/canonical_nan.hpp"
 #include "lockstep/string.hpp"
 
 namespace lockstep::detail {
@@ -120,7 +121,7 @@ void StateConverter::convert(const Conversion& how, std::uint64_t at, std::byte*
   } else if (how.step == Conversion::Step::integer) {
     convert_integer(how, at, to);
   } else if (how.step == Conversion::Step::real) {
-    const double value = load_real(bytes(at, how.was->bytes));
+    const double value = with_canonical_nan(load_real(bytes(at, how.was->bytes)));
     std::memcpy(to, &value, sizeof value);
   } else {
     require_nesting_limit(++depth_);

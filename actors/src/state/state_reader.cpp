@@ -19,7 +19,11 @@ void append_key(const StateView& key, bool is_nested, std::string& bytes) {
   if (!reader.is_scalar() && reader.size() != 0)
     return reader.for_each([&](const StateEntry& part) { return append_key(part.value, true, bytes), true; });
   if (is_nested && reader.kind() == StateReader::Kind::string) return append_nested_string(reader.bytes(), bytes);
-  bytes += reader.bytes();
+  if (reader.type().kind == "float" && load_real(reader.bytes()) == 0) {
+    bytes.append(reader.bytes().size(), '\0');  // The key -0.0 equals 0.0.
+  } else {
+    bytes += reader.bytes();
+  }
 }
 
 std::string key_bytes(const StateView& key) {

@@ -11,6 +11,7 @@
 
 #include "base/json_writer.hpp"
 #include "base/text.hpp"
+#include "lockstep/actor_index.hpp"
 
 namespace lockstep::detail {
 namespace {
@@ -93,6 +94,18 @@ std::string take_integer(const StateDescriptor& descriptor, const StateType& typ
   return bytes;
 }
 
+template <class Real>
+std::string take_real(std::string_view& text) {
+  const std::string_view word = take_before(text, " ,}]");
+  const char* const end = std::to_address(word.end());
+  Real value = 0;
+  const auto parsed = std::from_chars(std::to_address(word.begin()), end, value);
+  if (parsed.ec != std::errc{} || parsed.ptr != end)
+    throw StateError(fmt::format("'{}' is not a valid {}-bit floating-point number", word, 8 * sizeof value));
+  if (value == 0) return std::string(sizeof value, '\0');  // The key -0.0 equals 0.0.
+  return {reinterpret_cast<const char*>(&value), sizeof value};
+}
+
 constexpr std::int64_t ns_per_second = 1'000'000'000;
 constexpr std::int64_t ns_per_day = 86'400 * ns_per_second;
 
@@ -154,6 +167,7 @@ std::strong_ordering compare_next_parts(const StateDescriptor& descriptor, const
   const StateType& stored = stored_type(descriptor, type);
   if ((stored.kind != "struct" && stored.kind != "array") || stored.parts.empty()) {
     const std::string_view left = take_scalar(stored, a), right = take_scalar(stored, b);
+    if (stored.kind == "float") return sortable(load_real(left)) <=> sortable(load_real(right));
     if (!is_integer(stored)) return left <=> right;
     const Int128 x = load_integer(stored, left), y = load_integer(stored, right);
     return stored.kind == "uint" ? static_cast<UInt128>(x) <=> static_cast<UInt128>(y) : x <=> y;
@@ -199,7 +213,10 @@ std::optional<std::string_view> text_in(const StateType& type, std::string_view 
 }
 
 std::string scalar_text(const StateType& type, std::string_view bytes) {
-  if (type.kind == "float") return fmt::format("{}", load_real(bytes));
+  if (type.kind == "float") {
+    const double value = load_real(bytes);
+    return bytes.size() == sizeof(float) ? fmt::format("{}", static_cast<float>(value)) : fmt::format("{}", value);
+  }
   if (!is_integer(type)) return quoted_text(text_in(type, bytes).value_or(bytes));
   const Int128 value = load_integer(type, bytes);
   for (const auto& [name, number] : type.enumerators) {
@@ -273,6 +290,7 @@ std::string take_key(const StateDescriptor& descriptor, const StateType& type, s
   skip_spaces(text);
   if (is_integer(stored) && type.kind == "time_point") return take_time_point(descriptor, type, text);
   if (is_integer(stored)) return take_integer(descriptor, stored, text);
+  if (stored.kind == "float") return stored.bytes == sizeof(float) ? take_real<float>(text) : take_real<double>(text);
   if (stored.is_string()) return take_string(text, "]");
   if (stored.kind == "actor_key") {
     const StringKey key = StringKey::of(take_string(text, ",}]"));

@@ -23,7 +23,7 @@ inline constexpr const char* full_drawing =
     R"("parts_type": ["Circle","Point","Caption","NONE"],"parts": [{"radius": 0},{"x": 1,"y": 2},"c",null]},)"
     R"("lists": {"circles": [{}],"names": ["",{"base64": "/w=="}],"points": [{"x": 3,"y": 4}],)"
     R"("flags": [true,false,2],"colors": ["Blue",-7]},)"
-    R"("numbers": {"floats": [0.1,-0.0,1e-45,3.4028235e+38,7.038530691851209e-26,"nan","-nan","-inf"],)"
+    R"("numbers": {"floats": [0.1,-0.0,1e-45,3.4028235e+38,7.038530691851209e-26,"nan","-inf"],)"
     R"("precise": 0.30000000000000004,"large": 18446744073709551615,"style": "Bold Hidden",)"
     R"("matrix": {"cells": [1.0,2.5],"corners": [{"x": 5,"y": 6}]}},)"
     R"("envelope": {"inner": {"options": {"limit": 1}},"extra": {"a": [-1,2.0,null,true],"b": {"c": "d"}}}})";

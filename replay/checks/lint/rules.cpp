@@ -43,10 +43,10 @@ constexpr NameGroup import_groups[] = {
      "str?(r)chr strstr str?(c)spn strpbrk strtok_r wcslen ?(__isoc23_)strto@(?(u)l?(l)|d|f) ato@(i|l|ll|f) "
      "?(__)?(v)s?(n)printf?(_chk) *sscanf is@(alnum|alpha|blank|cntrl|?(x)digit|graph|lower|print|punct|space|upper) "
      "tolower toupper __ctype_* __errno_location ?(l|ll)@(abs|div) hton? ntoh? gmtime_r timegm strftime"},
-    // IEEE 754 defines these results exactly.
+    // IEEE 754 defines these results exactly. The SDK replaces fmin and fmax, and SourceFile reports the special cases.
     {nullptr,
      "@(sqrt|fabs|floor|ceil|trunc|?(l|ll)@(round|rint)|nearbyint|fmod|remainder|fmin|fmax|fma|frexp|ldexp|scalbn|"
-     "modf|copysign|nextafter|?(i)logb)?(f) frexpl"},
+     "nan|fdim|modf|copysign|nextafter|?(i)logb)?(f) frexpl"},
     // The language runtime, failed assertions and sanitizers.
     {nullptr,
      "__cxa_* __cxxabiv1::* _Unwind_* __gxx_personality_v0 __dynamic_cast __*[dst][cif][234] __float* __fix* abort "

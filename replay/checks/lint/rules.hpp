@@ -23,7 +23,12 @@ inline constexpr Rule environment{"environment",
                                   "The result depends on the host or process. Send the value in a message."};
 inline constexpr Rule threads{"threads", "Thread scheduling differs on each run. Divide the work among actors."};
 inline constexpr Rule io{"io", "I/O is not journaled, and every replay repeats it. Use cx.log() or a client."};
-inline constexpr Rule libm{"libm", "The result depends on the CPU and the libm version. Use lockstep::Fixed."};
+inline constexpr Rule libm{
+    "libm", "The result depends on the CPU and the libm version. Pin libm, or use only arithmetic and sqrt()."};
+inline constexpr Rule nan_sign{"float", "The sign of a computed NaN depends on the build. Compare with 0 instead."};
+inline constexpr Rule unchecked_rounding{"float",
+                                         "The result for NaN or out of range depends on the build. Cast the result of "
+                                         "round(), rint() or logb(), which traps."};
 inline constexpr Rule unknown_import{
     "import", "The symbol is not known to be deterministic. Avoid it, or link its library statically."};
 inline constexpr Rule instruction{"instruction", "The result of the instruction depends on the host."};

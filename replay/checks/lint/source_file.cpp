@@ -91,6 +91,10 @@ bool is_diagnostic(Tokens code, std::size_t at) {
 const Rule* token_rule(Tokens code, std::size_t at) {
   if (matches(code[at].text, "__@(PRETTY_FUNCTION|FILE|LINE|DATE|TIME|TIMESTAMP|VERSION)__ source_location"))
     return &rules::compiler_text;
+  if (at + 1 < code.size() && code[at + 1].text == "(") {
+    if (matches(code[at].text, "signbit copysign?(f)")) return &rules::nan_sign;
+    if (matches(code[at].text, "l?(l)@(round|rint)?(f) ilogb?(f)")) return &rules::unchecked_rounding;
+  }
   if (code[at].text != "reinterpret_cast") return nullptr;
   while (at + 1 < code.size() && code[at + 1].text != ">") ++at;
   return matches(code[at].text, "?(u)int@(ptr|64)_t [iu]64 size_t long") ? &rules::address_order : nullptr;

@@ -93,7 +93,10 @@ struct Linted {
     std::this_thread::yield();                                          // findings: threads
     std::cerr << x;                                                     // findings: io
     fold(std::exp(x));                                                  // findings: libm
-    fold(getpriority(PRIO_PROCESS, 0));                                 // findings: import
+    fold(std::signbit(x));                                              // findings: float
+    fold(std::lround(x));                                               // findings: float
+    fold(std::fmax(std::round(x), 0.0));
+    fold(getpriority(PRIO_PROCESS, 0));  // findings: import
 #ifdef __x86_64__
     fold(__builtin_ia32_rdtsc());                      // findings: instruction
     asm volatile("vfmadd132sd %0, %0, %0" : "+x"(x));  // findings: instruction

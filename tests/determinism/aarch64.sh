@@ -10,7 +10,7 @@ cd "$(dirname "$(readlink -f "$0")")/../.."
 [[ $(uname -m) == x86_64 ]] || { echo "skipped: the host is not x86-64"; exit 77; }
 cross=$build/aarch64
 probe=$cross/tests/determinism/replay_probe
-objects=()
+objects=() options=()
 mkdir -p "$(dirname "$probe")"
 
 # unit NAME SOURCE...: compiles the sources as one translation unit, except tests and the code that needs libdw.
@@ -20,7 +20,7 @@ unit() {
     aarch64-linux-gnu-g++ -x c++ -std=c++23 -O2 -ffp-contract=off -fsigned-char -ffunction-sections -fdata-sections \
       -Wno-psabi -Wno-subobject-linkage -DFMT_HEADER_ONLY -DFLATBUFFERS_LOCALE_INDEPENDENT=0 \
       -I. -Ibase/include -Iactors -Iexamples/bank -I"$build/actors" -I"$build/schemas" -I"$build/examples/bank" \
-      -idirafter /usr/include -c - -o "$cross/$1.o"
+      "${options[@]}" -idirafter /usr/include -c - -o "$cross/$1.o"
   objects+=("$cross/$1.o")
 }
 
@@ -31,10 +31,20 @@ mapfile -t flattened < <(grep -l gnu::flatten runtime/{execution,executor,querie
 mapfile -t others < <(grep -L gnu::flatten runtime/{execution,executor,queries}/*.cpp)
 for source in "${flattened[@]}"; do unit "$(basename "$source" .cpp)" "$source"; done
 unit runtime runtime/{core,crash,memory}/*.cpp "${others[@]}" \
-  replay/core/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
-# Unused functions refer to sources that were not compiled, so the linker must discard them.
-aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "${objects[@]}" -o "$probe.aarch64"
+  replay/core/replay.cpp tests/determinism/no_symbolizer.cpp
 
-printf '#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "$0.aarch64" "$@"\n' >"$probe"
-chmod +x "$probe"
+# link_probe PATH: builds the probe, and a script at PATH that runs it.
+link_probe() {
+  local objects=("${objects[@]}")
+  unit "$(basename "$1")" tests/determinism/replay_probe.cpp
+  # Unused functions refer to sources that were not compiled, so the linker must discard them.
+  aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "${objects[@]}" -o "$1.aarch64"
+  printf '#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "$0.aarch64" "$@"\n' >"$1"
+  chmod +x "$1"
+}
+
+link_probe "$probe"
+options=(-DPROBE_PARTICLES -I"$build/tests/determinism" -fsanitize=float-cast-overflow -fno-sanitize-recover=float-cast-overflow)
+link_probe "$cross/particles_probe"
+tests/determinism/floats.sh "$build" "$cross/particles_probe"
 exec tests/determinism/compilers.sh "$build" "$build" "$cross"

@@ -11,9 +11,16 @@
 #include <cstdio>
 #include <string_view>
 
-#include "bank.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/core/replay.hpp"
+
+#ifdef PROBE_PARTICLES  // For floats.sh.
+#include "particles.hpp"
+using ProbedActor = particles::Cloud;
+#else
+#include "bank.hpp"
+using ProbedActor = bank::Branch;
+#endif
 
 namespace {
 
@@ -23,7 +30,7 @@ Result<ReplayResult> replay(const char* directory, std::uint32_t executors, bool
   PosixDisk disk;
   const auto genesis = LOCKSTEP_TRY(read_genesis(disk, directory));
   if (!genesis) return fail(ErrorCode::incomplete, "the journal is empty");
-  const Application& actors = application<bank::Branch>();
+  const Application& actors = application<ProbedActor>();
   if (genesis->application != actors.digest())
     return fail(ErrorCode::incompatible, "actor layout differs from the build that wrote the journal");
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory));

@@ -14,6 +14,8 @@ bank, kv, matching_engine, outbox, tpcc = (
 )
 wallets, regions = f"{build}/examples/bank/wallets", f"{build}/examples/bank/regions"
 accounts = f"{build}/examples/accounts/accounts"
+venue = f"{build}/examples/venue/venue"
+hosted = [f"{build}/tests/programs/hosted/hosted-{release}" for release in (1, 2)]
 canvas, cards, echo, market, poison = (
     f"{build}/tests/programs/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison")
 )

@@ -1,0 +1,10 @@
+# SPDX-License-Identifier: Apache-2.0
+# Makes the tests' copies of book.hpp and engine.hpp in examples/venue. Each line keeps its number.
+s|#include "book.hpp"|#include "planted_book.hpp"|
+s|#include <vector>|#include "faults.hpp"|
+
+# Release 2 fills the newest order of a price first.
+s|best->second.queue.front()|(HOSTED_RELEASE == 1 ? & : best->second.queue.back())|
+
+s|maker.level->quantity -= quantity;|if (hosted::fault != "stale_level" \|\| maker.other == nullptr) &|
+s|for (const std::uint64_t id : ids) cancel(id);|if (hosted::fault == "pointer_order") ids = hosted::by_address(ids, orders_); &|

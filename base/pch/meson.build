@@ -7,7 +7,9 @@ null_args = {
   'clang': ['-fsanitize=null', '-fsanitize=integer-divide-by-zero', '-fsanitize-undefined-trap-on-error'],
   'gcc': ['-fno-delete-null-pointer-checks', '-fnon-call-exceptions', '-fno-delete-dead-exceptions', '-fno-tree-sink',
     '-fsanitize=integer-divide-by-zero', '-fno-sanitize-recover=integer-divide-by-zero',
-    '-Dno_sanitize_undefined=',  # That attribute would keep the accessors of FlatBuffers from being inlined.
+    # That attribute would keep the accessors of FlatBuffers from being inlined. Its replacement must also be an
+    # attribute, because libraries pass the name to __has_attribute.
+    '-Dno_sanitize_undefined=__unused__',
     '-fno-ipa-icf'],  # If two handlers shared their code, the debugger would name the wrong one.
 }
 # Both check each conversion of a float to an integer. clang must call the SDK's fmin() and fmax(), because its inline

@@ -65,6 +65,7 @@ actors_tests = files(
   'src/messages/address_test.cpp',
   'src/messages/encode_test.cpp',
   'src/state/arena_check_test.cpp',
+  'src/state/fields_test.cpp',
   'src/state/migrate_test.cpp',
   'src/state/persistent_test.cpp',
   'src/state/state_descriptor_test.cpp',

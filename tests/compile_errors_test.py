@@ -45,6 +45,10 @@ CASES = {
     "private_event_hook": ("would never be called", actor(f"{FEED} {STREAM_HOOK} «private:|» {EVENT_HOOK}")),
     "private_start": ("start.. would never be called", actor(f"{FEED} «private:|» void start(Context&) {{}}")),
     "private_keys": ("Keys would be ignored", actor(f"{FEED} «private:|» using Keys = lockstep::Keys<0, 1>;")),
+    "exemption_without_reason": (
+        "an exemption has no reason",
+        actor(FEED + 'static constexpr Exemption exemptions[] = {allow_library("z", "«|it is pinned»")};'),
+    ),
     "private_invariants": (
         "is private",
         actor(
@@ -255,6 +259,7 @@ def compile_source(module_work):
         *compiler.split(),
         "-std=c++23",
         "-fsigned-char",
+        *(["-ferror-limit=0"] if "clang" in compiler else []),
         f"-I{root}/base/include",
         f"-I{root}/actors",
         f"-I{build}/actors",
@@ -284,3 +289,56 @@ def test_wrong_version_names_the_remedy(compile_source, name):
     message, source = CASES[name]
     done = compile_source(version(source, True))
     assert done.returncode != 0 and re.search(message, done.stderr), done.stderr
+
+
+# The fields of a struct, and a part of the one message that each must cause.
+FAULTY_FIELDS = {
+    "std::string a;": "a std::string .* lockstep::Hosted<T>",
+    "std::array<std::vector<int>, 2> a;": "std container",
+    "std::optional<int> a;": "use lockstep::Optional",
+    "std::variant<int, long> a;": "std::variant",
+    "std::expected<int, int> a;": "std::expected",
+    "std::pair<int, int> a;": "use a struct with named fields",
+    "std::tuple<int, long> a;": "use a struct with named fields",
+    "std::string_view a;": "holds an address",
+    "std::span<int> a;": "holds an address",
+    "std::unique_ptr<int> a;": "smart pointer",
+    "std::weak_ptr<int> a;": "smart pointer",
+    "std::map<int, int>::iterator a;": "contains a pointer",
+    "std::function<void()> a;": "has a destructor.* lockstep::Hosted<T>",
+    "std::any a;": "has a destructor",
+    "std::atomic<int> a;": "an atomic or a lock",
+    "std::mutex a;": "an atomic or a lock",
+    "std::complex<double> a;": "LOCKSTEP_FIELDS",
+    "std::bitset<8> a;": "private fields.* lockstep::Hosted<T>",
+    "__attribute__((vector_size(16))) float a;": "SIMD vector",
+    "const int& a = first;": "a reference",
+    "int& a = first;": "a reference",
+    "union { int a; float b; };": "anonymous union.* LOCKSTEP_FIELDS",
+    "struct Id { explicit Id(int); int n; } a;": "without a default constructor",
+    "class Book { std::map<int, int> levels; } a;": "keep it in a lockstep::Hosted<T>",
+}
+# The members of a class with a constructor, the list in its LOCKSTEP_FIELDS, and a part of the message.
+FAULTY_DECLARATIONS = [
+    ("float x, y, z;", "x, y", "does not account for the bytes"),
+    ("float x, y;", "x, y, y", "does not account for the bytes"),
+    ("long x; int y; bool in_the_gap;", "x, y", "does not account for the bytes"),
+    ("long x; int y; private: bool in_the_gap;", "x, y", "does not account for the bytes"),
+    ("short* x;", "x", "contains a pointer"),
+    ("int file; std::string path;", "file, path", "not a plain value"),
+]
+
+
+def test_each_faulty_type_gets_its_own_reason(compile_source):
+    cases = [(f"struct @ {{ int first; {fields} int last; }};", reason) for fields, reason in FAULTY_FIELDS.items()]
+    for members, listed, reason in FAULTY_DECLARATIONS:
+        cases.append((f"struct @ {{ @(); {members} }}; LOCKSTEP_FIELDS(@, {listed});", reason))
+    source = "".join(f"#include <{name}>\n" for name in "any atomic bitset complex mutex variant".split())
+    for number, (code, _) in enumerate(cases):
+        source += f'{code} static_assert(check_state<@>());\nstatic_assert(false, "end of case");\n'.replace(
+            "@", f"Case{number}"
+        )
+    reports = re.split("error: .*end of case", compile_source(source).stderr)
+    for (code, reason), report in zip(cases, reports[:-1], strict=True):
+        messages = re.findall("error: .*lockstep: (.*)", report)
+        assert len(messages) == 1 and re.search(reason, messages[0]), f"{code}\n{report}"

@@ -15,6 +15,8 @@
 #include "lockstep/address.hpp"
 #include "lockstep/array.hpp"
 #include "lockstep/context.hpp"
+#include "lockstep/exemption.hpp"
+#include "lockstep/fields.hpp"
 #include "lockstep/fixed.hpp"
 #include "lockstep/fixed_string.hpp"
 #include "lockstep/hash_map.hpp"

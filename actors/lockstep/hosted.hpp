@@ -99,7 +99,7 @@ std::uint64_t save_hosted(const void* object, std::byte* field) {
   std::destroy_at(std::launder(reinterpret_cast<Saved*>(field)));
   std::memset(field, 0, sizeof(Saved));
   const std::uint64_t bytes_before = Arena::current().header().allocated_bytes;
-  static_cast<const T*>(object)->save(*::new (static_cast<void*>(field)) Saved{});
+  static_cast<const T*>(object)->save(*construct_in_zeros<Saved>(field));
   clear_padding<HostedState<Saved>>(field, 1);
   return Arena::current().header().allocated_bytes - bytes_before - Arena::current().outgrown_bytes();
 }
@@ -117,7 +117,7 @@ consteval ChangeType change_type() {
   if constexpr (has_apply) type.apply = repeat_change<T, C>;
   if constexpr (Message<C>) {
     type.message_type = message_id<C>;
-  } else if constexpr (!std::is_trivially_copyable_v<C>) {
+  } else if constexpr (!BytewiseCopyable<C>) {
     static_assert(Message<C>,
                   "lockstep: a change contains a container or a string, so its bytes cannot be stored; make it a "
                   "message of the schema, or use lockstep::FixedString and lockstep::Array");

@@ -60,7 +60,7 @@ class Optional {
 
   template <class... Args>
   T& emplace(Args&&... args) {
-    T value(std::forward<Args>(args)...);
+    T value = detail::make_element<T>(std::forward<Args>(args)...);
     reset();
     T* const result = ::new (static_cast<void*>(storage_)) T(std::move(value));
     engaged_[0] = 1;

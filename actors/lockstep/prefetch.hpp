@@ -136,7 +136,7 @@ struct Hint<Prefetch<selectors...>> {
   template <class Key, std::size_t... part>
   static Key key_of(const Message& message, const auto& element, std::index_sequence<part...>) {
     constexpr bool is_complete = [] {
-      if constexpr (std::is_aggregate_v<Key>) return field_count<Key> == key_parts;
+      if constexpr (std::is_aggregate_v<Key> || HasDeclaredFields<Key>) return field_count<Key> == key_parts;
       return key_parts == 1;
     }();
     constexpr bool fits = is_complete && requires { Key{get<part>(message, element)...}; };

@@ -68,7 +68,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
   }
   template <class... Args>
   T& emplace_back(Args&&... args) {
-    push_back(T(std::forward<Args>(args)...));
+    push_back(detail::make_element<T>(std::forward<Args>(args)...));
     return this->back();
   }
   /// Traps with TrapKind::misuse if the ring is empty.

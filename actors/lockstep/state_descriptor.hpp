@@ -173,7 +173,7 @@ class StateTable {
       return kind_of<std::underlying_type_t<T>>();
     } else {
       if (std::is_same_v<T, StringKey>) return "actor_key";
-      if (std::is_class_v<T>) return "struct";
+      if (ClassOrUnion<T>) return "struct";
       if (std::is_same_v<T, bool>) return "bool";
       if (std::is_floating_point_v<T>) return "float";
       return std::is_signed_v<T> || std::is_same_v<T, Int128> ? "int" : "uint";

@@ -111,7 +111,7 @@ inline constexpr std::string_view field_name<detail::CompoundKey<Columns...>, in
 namespace detail {
 
 template <class Field>
-concept PlainKeyField = std::is_trivially_copyable_v<Field> && !std::is_aggregate_v<Field>;
+concept PlainKeyField = std::is_trivially_copyable_v<Field> && !std::is_aggregate_v<Field> && !HasDeclaredFields<Field>;
 
 template <auto first, auto... more>
 struct CompoundColumn {

@@ -89,7 +89,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   void push_back(T value) { append(std::move(value)); }
   template <class... Args>
   T& emplace_back(Args&&... args) {
-    return append(T(std::forward<Args>(args)...));
+    return append(detail::make_element<T>(std::forward<Args>(args)...));
   }
   /// Traps with TrapKind::misuse if the vector is empty.
   void pop_back() { erase(std::size_t{size_} - 1); }
@@ -142,7 +142,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   }
 
   void resize(std::size_t size) {
-    for (prepare_resize(size); size_ < size; ++size_) ::new (static_cast<void*>(elements() + size_)) T();
+    for (prepare_resize(size); size_ < size; ++size_) detail::construct_in_zeros<T>(elements() + size_);
   }
   void resize(std::size_t size, T value) {
     for (prepare_resize(size); size_ < size;) append(detail::clone_of(value));

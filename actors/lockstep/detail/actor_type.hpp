@@ -16,10 +16,12 @@
 #include "lockstep/actor_index.hpp"
 #include "lockstep/context.hpp"
 #include "lockstep/detail/declares.hpp"
+#include "lockstep/detail/elements.hpp"
 #include "lockstep/detail/hosted_type.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/padding.hpp"
 #include "lockstep/detail/stream_type.hpp"
+#include "lockstep/exemption.hpp"
 #include "lockstep/invariants.hpp"
 #include "lockstep/prefetch.hpp"
 #include "lockstep/query.hpp"
@@ -92,6 +94,7 @@ struct ActorType {
   std::span<const StreamType> streams;
   InvariantFunctions invariants = {};
   InvariantFunctions idle_invariants = {};
+  std::span<const Exemption> exemptions = {};
   const char* printed_type = nullptr;  ///< A function signature that ends in "A = C++ name]".
   Principal relay = anonymous;         ///< Of a GroupLink.
   std::span<const detail::HostedField> hosted = {};
@@ -222,6 +225,7 @@ template <bool accepts_context>
 template <class A>
 void construct(std::byte* root) {
   ::new (static_cast<void*>(root)) A{};
+  keep_zeros<A>(root);
   clear_padding<A>(root, 1);
 }
 
@@ -381,6 +385,7 @@ LOCKSTEP_DECLARES(Prefetches);
 LOCKSTEP_DECLARES(PublicStreams);
 LOCKSTEP_DECLARES(arena_bytes);
 LOCKSTEP_DECLARES(listable);
+LOCKSTEP_DECLARES(exemptions);
 LOCKSTEP_DECLARES(queries_initial_state);
 LOCKSTEP_DECLARES(start);
 LOCKSTEP_DECLARES(invariants);
@@ -408,6 +413,7 @@ consteval void check_hooks() {
   LOCKSTEP_REQUIRE_PUBLIC(PublicStreams, typename A::PublicStreams);
   LOCKSTEP_REQUIRE_PUBLIC(arena_bytes, A::arena_bytes);
   LOCKSTEP_REQUIRE_PUBLIC(listable, A::listable);
+  LOCKSTEP_REQUIRE_PUBLIC(exemptions, A::exemptions);
   LOCKSTEP_REQUIRE_PUBLIC(queries_initial_state, A::queries_initial_state);
 #undef LOCKSTEP_REQUIRE_PUBLIC
 }
@@ -462,6 +468,17 @@ consteval void find_invariants(ActorType& type) {
 }
 
 template <class A>
+consteval std::span<const Exemption> exemptions_of() {
+  if constexpr (requires { std::span<const Exemption>(A::exemptions); }) {
+    static_assert(std::ranges::none_of(A::exemptions, [](const Exemption& each) { return each.reason.empty(); }),
+                  "lockstep: an exemption has no reason; say why the code cannot change a handler's result");
+    return A::exemptions;
+  } else {
+    return {};
+  }
+}
+
+template <class A>
 consteval const char* print_type() {
   return __PRETTY_FUNCTION__;
 }
@@ -496,6 +513,7 @@ consteval ActorType make_actor_type() {
     if constexpr (requires { typename A::Calls; }) result.calls = CallTable<A, typename A::Calls>::value;
     if constexpr (HasCreates<A>) check_creates<A>(typename A::Creates{});
     find_invariants<A>(result);
+    result.exemptions = exemptions_of<A>();
     result.printed_type = print_type<A>();
     if constexpr (name_id(A::name) == link_type) result.relay = A::relay;
   }

@@ -205,7 +205,7 @@ class alignas(8) BasicMap {
   std::pair<iterator, bool> try_emplace(Key key, Args&&... args) {
     const Place place = index_.find_place(key);
     if (!place.ref.is_null()) return {{index_, Index::position_of(place)}, false};
-    return {{index_, add(key, place, V(std::forward<Args>(args)...))}, true};
+    return {{index_, add(key, place, make_element<V>(std::forward<Args>(args)...))}, true};
   }
   template <class Value = V>
   std::pair<iterator, bool> emplace(Key key, Value&& value) {
@@ -318,7 +318,7 @@ class alignas(8) BasicMap {
     value_type& entry = fills_block ? Index::entry(ref) : writable(Index::entry(ref));
     if constexpr (HasOwnKey<value_type>)
       clear_padding_of(*::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key)));
-    note_padding(::new (static_cast<void*>(&entry.second)) V(std::forward<Value>(value)...), 1);
+    note_padding(construct_in_zeros<V>(&entry.second, std::forward<Value>(value)...), 1);
     return ref;
   }
   void remove(Position position) {

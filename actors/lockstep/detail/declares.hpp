@@ -7,12 +7,13 @@
 
 #include <type_traits>
 
-#define LOCKSTEP_DECLARES(Name)                                                                            \
-  struct Has_##Name {                                                                                      \
-    int Name;                                                                                              \
-  };                                                                                                       \
-  template <class T>                                                                                       \
-  struct Probe_##Name : T, Has_##Name {};                                                                  \
-  template <class T>                                                                                       \
-  concept Declares_##Name = !requires { requires std::is_member_object_pointer_v<decltype(&T::Name)>; } && \
-                            (requires { &T::Name; } || (!std::is_final_v<T> && !requires { &Probe_##Name<T>::Name; }))
+#define LOCKSTEP_DECLARES(Name)                                                      \
+  struct Has_##Name {                                                                \
+    int Name;                                                                        \
+  };                                                                                 \
+  template <class T>                                                                 \
+  struct Probe_##Name : T, Has_##Name {};                                            \
+  template <class T>                                                                 \
+  concept Declares_##Name =                                                          \
+      !requires { requires std::is_member_object_pointer_v<decltype(&T::Name)>; } && \
+      (requires { &T::Name; } || (std::is_class_v<T> && !std::is_final_v<T> && !requires { &Probe_##Name<T>::Name; }))

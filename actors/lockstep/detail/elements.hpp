@@ -208,6 +208,36 @@ void destroy(T* first, std::size_t count) noexcept {
   if constexpr (!std::is_trivially_destructible_v<T>) std::destroy_n(first, count);
 }
 
+/// The constructor of a library's value type often leaves its fields uninitialised, as in Eigen and Box2D. A call
+/// before and after a construction in zeroed memory makes the compiler write those zeros, and read them afterwards.
+template <class T>
+[[gnu::always_inline]] inline void keep_zeros([[maybe_unused]] void* object) {
+  if constexpr (has_declared_part<T>()) asm volatile("" : : "r"(object) : "memory");
+}
+
+/// Constructs a T in zeroed memory. The fields that its constructor skips stay zero.
+template <class T, class... Args>
+[[gnu::always_inline]] inline T* construct_in_zeros(void* zeros, Args&&... args) {
+  keep_zeros<T>(zeros);
+  T* const object = ::new (zeros) T(std::forward<Args>(args)...);
+  keep_zeros<T>(zeros);
+  return object;
+}
+
+/// Returns T(args...). The fields that its constructor skips are zero.
+template <class T, class... Args>
+[[nodiscard, gnu::always_inline]] inline T make_element(Args&&... args) {
+  if constexpr (has_declared_part<T>()) {
+    alignas(T) std::byte zeros[sizeof(T)] = {};
+    T* const object = construct_in_zeros<T>(zeros, std::forward<Args>(args)...);
+    T result(std::move(*object));
+    destroy(object, 1);
+    return result;
+  } else {
+    return T(std::forward<Args>(args)...);
+  }
+}
+
 /// Returns a deep copy, using clone() for containers.
 template <class T>
 [[nodiscard]] T clone_of(const T& value) {

@@ -4,10 +4,11 @@
 /// Compile-time reflection over an aggregate's fields, using the Boost.PFR technique: count the brace initialisers,
 /// then apply structured bindings. Supports up to `max_fields` fields, without base classes or bit-fields. A C array is
 /// one field, but each element counts towards `max_initialisers`; lockstep::Array avoids that limit. persistent.hpp
-/// reports unsupported types.
+/// reports unsupported types. For a type with a LOCKSTEP_FIELDS declaration, all results come from that declaration.
 
 #include <array>
 #include <cstddef>
+#include <iterator>
 #include <string_view>
 #include <type_traits>
 #include <utility>
@@ -24,9 +25,24 @@ struct TypeList {
 
 namespace detail {
 
-struct AnyField {  // Converts to any type; never evaluated.
+/// LOCKSTEP_FIELDS specialises it with `texts`, the entries as written, and `read(object, use)`, which returns
+/// `use(fields...)`.
+template <class T>
+struct DeclaredFields {};
+
+template <class T>
+concept HasDeclaredFields = requires { DeclaredFields<std::remove_cv_t<T>>::texts; };
+
+/// A type that has fields, unless it is a container. A declared type can be a union.
+template <class T>
+concept ClassOrUnion = std::is_class_v<T> || std::is_union_v<T>;
+
+/// Converts to any type. It is never evaluated, but a field's constexpr constructor template needs the definition.
+struct AnyField {
   template <class T>
-  constexpr operator T() const noexcept;
+  operator T() const noexcept {
+    std::unreachable();
+  }
 };
 
 template <class Derived>
@@ -108,10 +124,14 @@ inline constexpr std::size_t field_count = [] {
   }
 }();
 
-/// Returns `visit(fields...)`, passing the fields by reference in declaration order.
-template <class T, class Visit>
-constexpr decltype(auto) with_fields(T& object, Visit&& visit) {
-  constexpr std::size_t n = field_count<T>;
+template <detail::HasDeclaredFields T>
+inline constexpr std::size_t field_count<T> = std::size(detail::DeclaredFields<std::remove_cv_t<T>>::texts);
+
+namespace detail {
+
+/// Does not compile unless `object` has exactly `n` members, all of them public.
+template <std::size_t n, class T, class Visit>
+constexpr decltype(auto) bind_fields(T& object, Visit&& visit) {
   static_assert(n <= max_fields);
   // clang-format off
   if constexpr (n == 0) return visit();
@@ -150,14 +170,59 @@ constexpr decltype(auto) with_fields(T& object, Visit&& visit) {
   // clang-format on
 }
 
-namespace detail {
 struct ListFields {
   template <class... Fs>
   constexpr TypeList<Fs...> operator()(Fs&...) const noexcept {
     return {};
   }
 };
+
+struct ListValues {
+  template <class... Fs>
+  TypeList<Fs...> operator()(const Fs&...) const noexcept {
+    return {};
+  }
+};
+
+template <class T>
+using DeclaredTypes = decltype(DeclaredFields<T>::read(std::declval<T&>(), ListValues{}));
+
+/// Returns the offsets of `Fs` in a struct of that alignment, and then the size of the struct.
+template <class... Fs>
+consteval std::array<std::size_t, sizeof...(Fs) + 1> lay_out(TypeList<Fs...>, std::size_t struct_alignment) {
+  std::size_t end = 0;
+  const auto place = [&end](std::size_t bytes, std::size_t alignment) {
+    const std::size_t offset = (end + alignment - 1) / alignment * alignment;
+    end = offset + bytes;
+    return offset;
+  };
+  return {place(sizeof(Fs), alignof(Fs))..., place(0, struct_alignment)};
+}
+
+template <class T>
+inline constexpr auto declared_offsets = lay_out(DeclaredTypes<T>{}, alignof(T));
+
+/// Finds the fields by their offsets, because an accessor may return a copy.
+template <class T, class Visit, class... Fs, std::size_t... Index>
+decltype(auto) visit_declared(T& object, Visit& visit, TypeList<Fs...>, std::index_sequence<Index...>) {
+  constexpr bool is_const = std::is_const_v<T>;
+  constexpr auto offsets = declared_offsets<std::remove_cv_t<T>>;
+  auto* const bytes = reinterpret_cast<std::conditional_t<is_const, const char, char>*>(__builtin_addressof(object));
+  return visit(*reinterpret_cast<std::conditional_t<is_const, const Fs, Fs>*>(bytes + offsets[Index])...);
+}
+
 }  // namespace detail
+
+/// Returns `visit(fields...)`, passing the fields by reference in declaration order.
+template <class T, class Visit>
+constexpr decltype(auto) with_fields(T& object, Visit&& visit) {
+  if constexpr (detail::HasDeclaredFields<T>) {
+    return detail::visit_declared(object, visit, detail::DeclaredTypes<std::remove_cv_t<T>>{},
+                                  std::make_index_sequence<field_count<T>>{});
+  } else {
+    return detail::bind_fields<field_count<T>>(object, visit);
+  }
+}
 
 /// TypeList of the fields' types.
 template <class T>
@@ -212,6 +277,8 @@ concept HasAddressableFields = requires { typename std::bool_constant<find_field
 
 template <class T>
 inline constexpr auto field_offsets = find_field_offsets<T>();
+template <HasDeclaredFields T>
+inline constexpr auto field_offsets<T> = declared_offsets<T>;
 
 constexpr bool is_identifier_char(char c) {
   return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' || c == '$' ||
@@ -230,11 +297,27 @@ consteval std::string_view name_in_signature() {
   return signature.substr(begin, end - begin);
 }
 
+/// The words of one entry of a declaration, joined by underscores: `x()` gives "x", and `at(0, 1)` gives "at_0_1".
+template <class T, std::size_t Index>
+inline constexpr auto declared_name = [] {
+  constexpr std::string_view text = DeclaredFields<T>::texts[Index];
+  std::array<char, text.size() + 1> name{};
+  std::size_t length = 0;
+  for (std::size_t i = 0; i < text.size(); ++i) {
+    if (!is_identifier_char(text[i])) continue;
+    if (length != 0 && !is_identifier_char(text[i - 1])) name[length++] = '_';
+    name[length++] = text[i];
+  }
+  return name;
+}();
+
 }  // namespace detail
 
 /// The name of field number `Index` of T, as written in the source.
 template <class T, std::size_t Index>
 inline constexpr std::string_view field_name =
     detail::name_in_signature<T, with_fields(detail::unconstructed<T>.value, detail::SelectField<Index>{})>();
+template <detail::HasDeclaredFields T, std::size_t Index>
+inline constexpr std::string_view field_name<T, Index> = detail::declared_name<T, Index>.data();
 
 }  // namespace lockstep

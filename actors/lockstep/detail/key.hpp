@@ -19,6 +19,7 @@
 #include <type_traits>
 
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/detail/probe.hpp"
 #include "lockstep/detail/siphash.hpp"
 #include "lockstep/fixed_string.hpp"
 #include "lockstep/string.hpp"
@@ -75,9 +76,34 @@ template <class K>
   }
 }
 
+// A library's value type often has no comparison, or one that returns a vector. Its fields are then compared in order.
+
+template <class K>
+[[nodiscard, gnu::always_inline]] inline bool is_less_key(const K& a, const K& b) {
+  if constexpr (has_declared_part<K>() && !requires {
+                  { a < b } -> std::same_as<bool>;
+                }) {
+    return compare_fields(a, b) < 0;
+  } else {
+    return a < b;
+  }
+}
+
+template <class K>
+[[nodiscard, gnu::always_inline]] inline bool is_equal_key(const K& a, const K& b) {
+  if constexpr (has_declared_part<K>() && !requires {
+                  { a == b } -> std::same_as<bool>;
+                }) {
+    return compare_fields(a, b) == 0;
+  } else {
+    return a == b;
+  }
+}
+
 template <class K>
 struct KeyTraits {
-  static_assert(std::is_trivially_copyable_v<K> && Persistent<K>,
+  static_assert(check_element<K>());
+  static_assert(BytewiseCopyable<K> || !Persistent<K>,
                 "lockstep: a key must be a number, an enum, a Fixed, a String, or an aggregate of these");
   /// A key with a `mutable` member is copied, so that its comparisons cannot write to the state.
   using Arg = std::conditional_t<sizeof(K) <= 16 || has_mutable_member<K>(), K, const K&>;
@@ -87,9 +113,9 @@ struct KeyTraits {
   [[nodiscard]] static bool less(Arg a, Arg b) {
     require_no_nan(a);
     require_no_nan(b);
-    return a < b;
+    return is_less_key(a, b);
   }
-  [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
+  [[nodiscard]] static bool equal(Arg a, Arg b) { return is_equal_key(a, b); }
   [[nodiscard]] static bool bytes_less(Arg a, Arg b) {
     const auto &left = identity_of(a), &right = identity_of(b);
     return std::memcmp(&left, &right, sizeof(K)) < 0;
@@ -126,7 +152,8 @@ struct KeyTraits<FixedString<Capacity>> : TextKeyTraits<FixedString<Capacity>> {
 
 /// A key whose bytes do not identify it, because it has padding or a String. It is hashed field by field.
 template <class K>
-  requires(std::is_aggregate_v<K> && Persistent<K> && (has_padding<K> || !std::is_trivially_copyable_v<K>))
+  requires((std::is_aggregate_v<K> || HasDeclaredFields<K>) && Persistent<K> &&
+           (has_padding<K> || !BytewiseCopyable<K>))
 struct KeyTraits<K> {
   using Arg = const K&;
 
@@ -135,9 +162,9 @@ struct KeyTraits<K> {
   [[nodiscard]] static bool less(Arg a, Arg b) {
     require_no_nan(a);
     require_no_nan(b);
-    return a < b;
+    return is_less_key(a, b);
   }
-  [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
+  [[nodiscard]] static bool equal(Arg a, Arg b) { return is_equal_key(a, b); }
   [[nodiscard]] static bool bytes_less(Arg a, Arg b) {
     int order = 0;
     for_each_part(a, b, [&]<class Traits>(Traits, const auto& left, const auto& right) {

@@ -575,7 +575,7 @@ class MapTree {
     LOCKSTEP_ASSERT(level_of(root_) < std::size(path.steps), "a Map's tree must not be deeper than Path::steps allows");
     const BlockRef ref = allocate_block(sizeof(Inner));
     Inner& root = inner_at(ref);
-    root.insert(0, K{}, root_);
+    root.insert(0, make_element<K>(), root_);
     root.insert(1, std::move(bound), right);
     root.level = level_of(root_) + 1;
     root_ = ref;

@@ -29,7 +29,7 @@ template <class T>
 consteval bool find_padding() {
   if constexpr (Container<T>) {
     if constexpr (stores_inline<T>) return any_has_padding(parts_of<T>());
-  } else if constexpr (std::is_class_v<T> && own_fault<T>() == StateFault::none) {
+  } else if constexpr (ClassOrUnion<T> && own_fault<T>() == StateFault::none) {
     return sum_of_sizes(FieldTypes<T>{}) != sizeof(T) || any_has_padding(FieldTypes<T>{});
   }
   return false;
@@ -52,7 +52,7 @@ consteval bool find_floats() {
   if constexpr (Container<T>) {
     constexpr std::string_view kind = ContainerTraits<T>::kind;
     if constexpr (stores_inline<T> || kind == "duration" || kind == "time_point") return any_has_floats(parts_of<T>());
-  } else if constexpr (std::is_class_v<T> && own_fault<T>() == StateFault::none) {
+  } else if constexpr (ClassOrUnion<T> && own_fault<T>() == StateFault::none) {
     return any_has_floats(FieldTypes<T>{});
   }
   return is_one_of<T, float, double>;

@@ -3,7 +3,7 @@
 
 /// Compile-time checks of actor state types. State is hashed and snapshotted as raw bytes, so its representation must
 /// be deterministic. Numbers, enums, bool, fixed arrays, lockstep containers and aggregates of these qualify.
-/// `check_state<T>()` enforces the rules.
+/// So does a type with a LOCKSTEP_FIELDS declaration. `check_state<T>()` enforces the rules.
 ///
 /// The checks cannot detect an address that is stored in an integer. That mistake shows up as a hash mismatch when the
 /// journal is replayed with the arenas at different addresses.
@@ -64,17 +64,29 @@ struct ContainerTraits<std::chrono::time_point<Clock, Duration>> {
 enum class StateFault {
   none,
   long_double,
+  extended_number,
   plain_char,
   pointer,
+  smart_pointer,
+  view,
   reference,
+  no_default,
   virtual_function,
   std_container,
+  std_optional,
+  std_variant,
+  std_tuple,
+  synchronisation,
+  owning_class,
   opaque_class,
   base_class,
   union_type,
+  anonymous_member,
   too_many_fields,
   bit_field,
   alignment,
+  declared_resource,
+  undeclared_bytes,
 };
 
 namespace detail {
@@ -102,33 +114,100 @@ template <class T>
 consteval StateFault scalar_fault() {
   if constexpr (std::is_enum_v<T>) {
     return scalar_fault<std::underlying_type_t<T>>();
-  } else if constexpr (std::is_floating_point_v<T>) {
-    return is_one_of<T, float, double> ? StateFault::none : StateFault::long_double;
+  } else if constexpr (std::is_same_v<T, long double>) {
+    return StateFault::long_double;
   } else if constexpr (std::is_same_v<T, char> || std::is_same_v<T, wchar_t>) {
     return StateFault::plain_char;
+  } else if constexpr (std::is_pointer_v<T> || std::is_member_pointer_v<T> || std::is_null_pointer_v<T>) {
+    return StateFault::pointer;
   } else {
-    return std::is_integral_v<T> || is_one_of<T, Int128, UInt128> ? StateFault::none : StateFault::pointer;
+    constexpr bool is_portable = std::is_integral_v<T> || is_one_of<T, Int128, UInt128, float, double>;
+    return is_portable ? StateFault::none : StateFault::extended_number;
+  }
+}
+
+/// Classifies a class with constructors or private fields by its interface, which also finds the equivalents of the
+/// standard types in other libraries.
+template <class T>
+consteval StateFault opaque_fault() {
+  constexpr bool has_destructor = !std::is_trivially_destructible_v<T>;
+  if (requires(T& object) { object.remove_prefix(1); } || requires(T& object) { object.subspan(1); })
+    return StateFault::view;
+  if (requires(T& object) {
+        typename T::element_type;
+        object.reset();
+      })
+    return StateFault::smart_pointer;
+  if (requires { typename T::iterator_category; }) return StateFault::pointer;
+  if (!std::is_same_v<std::unwrap_reference_t<T>, T>) return StateFault::reference;
+  if (requires(T& object) { object.valueless_by_exception(); } || requires { typename T::unexpected_type; })
+    return StateFault::std_variant;
+  if (requires(T& object) {
+        typename T::value_type;
+        object.has_value();
+      })
+    return StateFault::std_optional;
+  if (requires { std::tuple_size<T>::value; }) return StateFault::std_tuple;
+  if (requires(T& object) { object.try_lock(); } || requires(T& object) { object.notify_all(); })
+    return StateFault::synchronisation;
+  if (!has_destructor) return StateFault::opaque_class;
+  return requires { typename T::value_type; } ? StateFault::std_container : StateFault::owning_class;
+}
+
+/// If this is false, the compiler has also reported why the structured binding failed.
+template <class T>
+concept Decomposes = requires(T& object, ListValues& list) { bind_fields<field_count<T>>(object, list); };
+
+template <class T>
+consteval StateFault aggregate_fault() {
+  if constexpr (HasBase<T>) {
+    return StateFault::base_class;
+  } else if constexpr (!BraceDefault<T>) {
+    return std::is_move_assignable_v<T> || std::is_standard_layout_v<T> ? StateFault::no_default
+                                                                        : StateFault::reference;
+  } else if constexpr (field_count<T> > max_fields) {
+    return StateFault::too_many_fields;
+  } else if constexpr (!Decomposes<T>) {
+    return StateFault::anonymous_member;
+  } else if constexpr (!HasAddressableFields<T>) {
+    return std::is_move_assignable_v<T> || std::is_standard_layout_v<T> ? StateFault::bit_field : StateFault::reference;
+  } else {
+    return StateFault::none;
+  }
+}
+
+template <class T, class... Fields>
+consteval StateFault declared_fault(TypeList<Fields...>) {
+  if constexpr (!std::is_trivially_destructible_v<T> || !std::is_copy_constructible_v<T>) {
+    return StateFault::declared_resource;
+  } else if constexpr (!BraceDefault<T>) {
+    return StateFault::no_default;
+  } else if constexpr (sizeof...(Fields) > max_fields) {
+    return StateFault::too_many_fields;
+  } else if constexpr (declared_offsets<T>.back() != sizeof(T) || ((alignof(Fields) > alignof(T)) || ...)) {
+    return StateFault::undeclared_bytes;
+  } else if constexpr ((sizeof(Fields) + ...) != sizeof(T)) {
+    // A gap is zeroed as padding, so the compiler must confirm that no member is in it.
+    return Decomposes<T> ? StateFault::none : StateFault::undeclared_bytes;
+  } else {
+    return StateFault::none;
   }
 }
 
 template <class T>
 consteval StateFault class_fault() {
-  if constexpr (std::is_union_v<T>) {
-    return StateFault::union_type;
-  } else if constexpr (std::is_polymorphic_v<T>) {
+  if constexpr (std::is_polymorphic_v<T>) {
     return StateFault::virtual_function;
-  } else if constexpr (!std::is_aggregate_v<T>) {
-    return requires { typename T::value_type; } ? StateFault::std_container : StateFault::opaque_class;
-  } else if constexpr (!BraceDefault<T>) {
-    return StateFault::reference;
-  } else if constexpr (HasBase<T>) {
-    return StateFault::base_class;
+  } else if constexpr (!HasDeclaredFields<T> && std::is_union_v<T>) {
+    return StateFault::union_type;
+  } else if constexpr (!HasDeclaredFields<T> && !std::is_aggregate_v<T>) {
+    return opaque_fault<T>();
   } else if constexpr (alignof(T) > 16) {
     return StateFault::alignment;
-  } else if constexpr (field_count<T> > max_fields) {
-    return StateFault::too_many_fields;
+  } else if constexpr (HasDeclaredFields<T>) {
+    return declared_fault<T>(DeclaredTypes<T>{});
   } else {
-    return HasAddressableFields<T> ? StateFault::none : StateFault::bit_field;
+    return aggregate_fault<T>();
   }
 }
 
@@ -140,7 +219,7 @@ consteval StateFault own_fault() {
     return StateFault::reference;
   } else if constexpr (Container<Value>) {
     return StateFault::none;
-  } else if constexpr (std::is_class_v<Value> || std::is_union_v<Value>) {
+  } else if constexpr (ClassOrUnion<Value>) {
     return class_fault<Value>();
   } else {
     return scalar_fault<Value>();
@@ -151,7 +230,7 @@ template <class T>
 consteval auto parts_of() {
   if constexpr (Container<T>) {
     return typename ContainerTraits<T>::Elements{};
-  } else if constexpr (std::is_class_v<T>) {
+  } else if constexpr (ClassOrUnion<T>) {
     return FieldTypes<T>{};
   } else {
     return TypeList<>{};
@@ -206,6 +285,30 @@ consteval bool has_mutable_member() {
   return false;
 }
 
+/// Returns true if T, or anything stored inline in T, has a LOCKSTEP_FIELDS declaration.
+template <class T>
+consteval bool has_declared_part();
+
+template <class... Parts>
+consteval bool any_has_declared_part(TypeList<Parts...>) {
+  return (has_declared_part<std::remove_cv_t<Parts>>() || ...);
+}
+
+template <class T>
+consteval bool has_declared_part() {
+  if constexpr (Container<T>) {
+    if constexpr (stores_inline<T>) return any_has_declared_part(parts_of<T>());
+  } else if constexpr (own_fault<T>() == StateFault::none) {
+    return HasDeclaredFields<T> || any_has_declared_part(parts_of<T>());
+  }
+  return false;
+}
+
+/// A state type that a copy of its bytes duplicates. A declared type qualifies even if it has a copy constructor.
+template <class T>
+concept BytewiseCopyable =
+    std::is_trivially_copyable_v<T> || (std::is_trivially_destructible_v<T> && has_declared_part<T>());
+
 }  // namespace detail
 
 /// A type that is valid actor state.
@@ -224,32 +327,77 @@ consteval bool explain() {
   static_assert(Fault != StateFault::plain_char,
                 "lockstep: state contains a plain char or wchar_t, whose sign or size differs between machines; use "
                 "std::int8_t or std::uint8_t for numbers and lockstep::String or FixedString for text");
+  static_assert(Fault != StateFault::extended_number,
+                "lockstep: state contains a SIMD vector or a number type that only some compilers have; use float, "
+                "double, an integer or a lockstep::Array of them");
   static_assert(Fault != StateFault::pointer,
                 "lockstep: state contains a pointer, but addresses differ between replicas; store a key, an index or a "
-                "lockstep::Pool handle instead");
+                "lockstep::Pool handle instead, or keep the object that has the pointer in a lockstep::Hosted<T>");
+  static_assert(Fault != StateFault::smart_pointer,
+                "lockstep: state contains a smart pointer, whose object is outside the arena; use lockstep::Optional "
+                "or a lockstep::Pool handle, or keep the object in a lockstep::Hosted<T>");
+  static_assert(Fault != StateFault::view,
+                "lockstep: state contains a string_view or a span, which holds an address; copy the data into a "
+                "lockstep::String or Vector");
   static_assert(Fault != StateFault::reference,
-                "lockstep: state contains a reference, or a field that is not default-constructible; store a key, an "
-                "index or a lockstep::Pool handle instead");
+                "lockstep: state contains a reference, but addresses differ between replicas; store a key, an index or "
+                "a lockstep::Pool handle instead");
+  static_assert(Fault != StateFault::no_default,
+                "lockstep: state contains a class without a default constructor; add one and list the fields with "
+                "LOCKSTEP_FIELDS, store the values in a plain struct, or keep the object in a lockstep::Hosted<T>");
   static_assert(Fault != StateFault::virtual_function,
-                "lockstep: state has virtual functions, which add a vtable pointer; use an enum field and a switch");
+                "lockstep: state has virtual functions, which add a vtable pointer; use an enum field and a switch, or "
+                "keep the object in a lockstep::Hosted<T>");
   static_assert(Fault != StateFault::std_container,
-                "lockstep: state contains a std container, which stores pointers and allocates outside the arena; use "
-                "lockstep::Vector, String, Map, HashMap, Set, Table, Ring, Pool, Optional or Array");
-  static_assert(Fault != StateFault::opaque_class,
-                "lockstep: state contains a class with constructors or private fields, which cannot be inspected; make "
-                "it a plain aggregate, or use a lockstep container");
+                "lockstep: state contains a std container, a std::string or a similar class, which allocates outside "
+                "the arena; use lockstep::Vector, String, Map, HashMap, Set, Table, Ring or Pool, or keep the object "
+                "that has it in a lockstep::Hosted<T>");
+  static_assert(Fault != StateFault::std_optional,
+                "lockstep: state contains a std::optional or a similar class, whose bytes are undefined while it is "
+                "empty; use lockstep::Optional");
+  static_assert(Fault != StateFault::std_variant,
+                "lockstep: state contains a std::variant or a std::expected, whose unused bytes are undefined; use a "
+                "lockstep::Optional for each alternative");
+  static_assert(Fault != StateFault::std_tuple,
+                "lockstep: state contains a std::pair or a std::tuple, whose layout depends on the standard library; "
+                "use a struct with named fields");
+  static_assert(Fault != StateFault::synchronisation,
+                "lockstep: state contains an atomic or a lock, but only one thread at a time runs an actor; use a "
+                "plain value, and remove the lock");
+  static_assert(Fault != StateFault::owning_class,
+                "lockstep: state contains a class that is not an aggregate and has a destructor, so it may own memory "
+                "outside the arena; keep it in a lockstep::Hosted<T>, or make it a plain aggregate, without "
+                "constructors and private fields");
+  static_assert(
+      Fault != StateFault::opaque_class,
+      "lockstep: state contains a class with constructors or private fields, which cannot be inspected; list its "
+      "fields with LOCKSTEP_FIELDS(Type, a, b), make it a plain aggregate, or keep it in a lockstep::Hosted<T>");
   static_assert(Fault != StateFault::base_class,
-                "lockstep: state has a base class, so its fields cannot be inspected; make the base a field");
+                "lockstep: state has a base class, so its fields cannot be inspected; make the base a field, or list "
+                "all fields of a value type with LOCKSTEP_FIELDS(Type, a, b)");
   static_assert(Fault != StateFault::union_type,
                 "lockstep: state contains a union, whose unused bytes make the state hash nondeterministic; use an "
-                "enum and separate fields");
+                "enum and separate fields, or list members that fill it with LOCKSTEP_FIELDS(Type, a, b)");
+  static_assert(
+      Fault != StateFault::anonymous_member,
+      "lockstep: state contains a struct whose fields cannot be counted, as with an anonymous union or a reference; "
+      "use separate fields that hold values, or list members that fill it with LOCKSTEP_FIELDS(Type, a, b)");
   static_assert(Fault != StateFault::too_many_fields,
                 "lockstep: state has more than 32 fields in one struct (or long C arrays); group them into nested "
                 "structs and use lockstep::Array for fixed arrays");
   static_assert(Fault != StateFault::bit_field,
-                "lockstep: state contains a bit-field or a packed struct; use whole integers or bool");
+                "lockstep: state contains a bit-field or a packed struct, or uses [[no_unique_address]]; use whole "
+                "integers or bool, and remove the attribute");
   static_assert(Fault != StateFault::alignment,
-                "lockstep: state requires more than the arena's 16-byte alignment; remove the alignas");
+                "lockstep: state requires more than the arena's 16-byte alignment; remove the alignas, use the "
+                "library's unaligned type, or keep the object in a lockstep::Hosted<T>");
+  static_assert(Fault != StateFault::declared_resource,
+                "lockstep: LOCKSTEP_FIELDS names a type that has a destructor or cannot be copied, so it is not a "
+                "plain value; keep it in a lockstep::Hosted<T>");
+  static_assert(
+      Fault != StateFault::undeclared_bytes,
+      "lockstep: LOCKSTEP_FIELDS does not account for the bytes of its type; list each stored field once, in order; a "
+      "type that is packed, or has both padding and hidden members, needs a plain struct or a lockstep::Hosted<T>");
   return Fault == StateFault::none;
 }
 

@@ -29,7 +29,7 @@ struct Probe {
 
   template <class Key>
   void set_key(const Key& value) {
-    static_assert(std::is_trivially_copyable_v<Key> && sizeof(Key) <= max_key_bytes,
+    static_assert(BytewiseCopyable<Key> && sizeof(Key) <= max_key_bytes,
                   "lockstep: Prefetch needs a String key, or a key of at most 32 bytes that contains no String");
     std::memcpy(key_bytes, &value, sizeof value);
   }
@@ -51,7 +51,7 @@ template <class T>
     int order = 0;
     for (std::size_t i = 0; i < std::size(a) && order == 0; ++i) order = compare_fields(a[i], b[i]);
     return order;
-  } else if constexpr (std::is_aggregate_v<T>) {
+  } else if constexpr (std::is_aggregate_v<T> || HasDeclaredFields<T>) {
     int order = 0;
     with_fields(a, [&](const auto&... left) {
       with_fields(b, [&](const auto&... right) { ((order = order != 0 ? order : compare_fields(left, right)), ...); });

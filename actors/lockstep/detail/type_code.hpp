@@ -11,6 +11,8 @@
 #include <vector>
 
 #include "lockstep/detail/declares.hpp"
+#include "lockstep/detail/elements.hpp"
+#include "lockstep/detail/key.hpp"
 #include "lockstep/detail/padding.hpp"
 #include "lockstep/migrate.hpp"
 
@@ -78,7 +80,7 @@ template <class T>
 bool has_stored_key(const std::byte* row, std::string_view stored) {
   return with_stored_key<T>(stored, [row](typename T::Key key) {
     const typename T::Key own = T::key_of(*std::launder(reinterpret_cast<const typename T::Row*>(row)));
-    return !(key < own) && !(own < key);
+    return !is_less_key(key, own) && !is_less_key(own, key);
   });
 }
 
@@ -142,8 +144,12 @@ void fill_type_code(TypeCode& code) {
       code.insert_row = insert_stored_row<T>;
       code.has_key = has_stored_key<T>;
     }
-  } else if constexpr (std::is_class_v<T>) {
-    code.construct = [](std::byte* zeros) { clear_padding_of(*::new (static_cast<void*>(zeros)) T{}); };
+  } else if constexpr (ClassOrUnion<T>) {
+    code.construct = [](std::byte* zeros) {
+      T* const object = ::new (static_cast<void*>(zeros)) T{};
+      keep_zeros<T>(zeros);
+      clear_padding_of(*object);
+    };
     code.is_cursor = is_cursor_type<T>;
     static_assert((requires { typename T::Retires; } || !Declares_Retires<T>) && (requires {
                     typename T::Renames;

@@ -7,6 +7,7 @@
 
 #include "actors/src/state/arena_check.hpp"
 #include "actors/src/state/state_converter.hpp"
+#include "actors/testing/library_values.hpp"
 #include "actors/testing/sample_state.hpp"
 #include "lockstep/set.hpp"
 #include "lockstep/table.hpp"
@@ -85,6 +86,20 @@ TEST_CASE("an upgrade converts between String and FixedString, and fails if a te
   const auto add = [](Names& names) { names.value["ann"] = 1; };
   CHECK(migrated<Names, Box<Map<FixedString<4>, int64_t>>>(add) == R"({value: {"ann": 1}})");
   CHECK(migrated<Names, Box<Map<String, int>>>(add) == R"({value: {"ann": 1}})");
+}
+
+TEST_CASE("an upgrade converts a library's value type by the names of its fields") {
+  struct Point {
+    double y = 0, x = 0, z = 3;
+  };
+  struct Height {
+    float y = 0;
+  };
+  CHECK(converted<Point>(testing::LibraryVector(1.5, 2.5)).starts_with("{value: {y: 2.5, x: 1.5, z: 3"));
+  CHECK(converted<testing::LibraryVector>(Height{2.5}) == "{value: {x: 0, y: 2.5}}");
+  using Cells = Box<HashSet<testing::LibraryCell>>;
+  const auto fill = [](Cells& cells) { cells.value.insert({1, 2}); };
+  CHECK(migrated<Cells, Box<Set<testing::LibraryCell>>>(fill) == "{value: {{row: 1, at_1: 2}}}");
 }
 
 TEST_CASE("an upgrade changes between a primary key of one member and one of several") {

@@ -169,7 +169,7 @@ TEST_SUITE("persistent") {
     CHECK(fault<Virtual> == StateFault::virtual_function);
     CHECK(fault<StdMap> == StateFault::std_container);
     CHECK(fault<StdString> == StateFault::std_container);
-    CHECK(fault<Unique> == StateFault::opaque_class);
+    CHECK(fault<Unique> == StateFault::smart_pointer);
     CHECK(fault<Derived> == StateFault::base_class);
     CHECK(fault<Union> == StateFault::union_type);
     CHECK(fault<TooWide> == StateFault::too_many_fields);

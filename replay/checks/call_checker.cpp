@@ -6,6 +6,8 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
+#include "replay/checks/lint/rules.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -35,6 +37,12 @@ bool is_allocator_library(std::string_view path) {
   return file.contains("malloc") && file.contains(".so");
 }
 
+/// Returns true for a function that makes a call only on behalf of its caller.
+bool is_runtime_function(const std::string& name, const std::string& object) {
+  return lint::matches(name, "std::* __* *log_and_forward") ||
+         lint::matches(object, "*/lib@(c|stdc++|c++|?san).so* *vdso*");
+}
+
 /// Returns the text that follows "forbidden call in ACTOR: the handler of MESSAGE at seq N ".
 std::string explain_call(const LoggedCall& call) {
   switch (call.kind) {
@@ -58,7 +66,9 @@ std::string explain_call(const LoggedCall& call) {
 
 std::string ForbiddenCall::text() const {
   const std::string caller = seq ? fmt::format("the handler of {} at seq {}", message, *seq) : "the query " + message;
-  return fmt::format("forbidden call in {}: {} {}{}", actor, caller, what, backtrace_text());
+  const std::string hint =
+      exemption.empty() ? "" : "\n    if the call cannot affect a result, add to the actor's exemptions: " + exemption;
+  return fmt::format("forbidden call in {}: {} {}{}{}", actor, caller, what, backtrace_text(), hint);
 }
 
 std::string ForbiddenCall::backtrace_text() const {
@@ -69,6 +79,7 @@ std::string ForbiddenCall::backtrace_text() const {
 
 void to_json(nlohmann::json& out, const ForbiddenCall& call) {
   out = {{"actor", call.actor}, {"message", call.message}, {"what", call.what}, {"backtrace", call.backtrace}};
+  if (!call.exemption.empty()) out["exemption"] = call.exemption;
   if (call.seq) out["seq"] = *call.seq;
 }
 
@@ -92,20 +103,48 @@ void CallChecker::leave() {
   for (const bool is_named : {true, false})
     for (const LoggedCall& call : calls)
       if (!finding_ && (call.name != nullptr) == is_named) finding_ = check(call);
+  if (!finding_ && calls.size() == CallLog::capacity)
+    finding_ = describe("made allowed calls from too many places to check the rest; divide the work among messages");
 }
 
 std::optional<ForbiddenCall> CallChecker::check(const LoggedCall& call) {
+  const std::string name = call.name != nullptr ? call.name : std::to_string(call.number);
   std::vector<std::string> backtrace;
+  const Site* origin = nullptr;
   for (const std::uintptr_t address : call.stack) {
     if (address == 0) break;
     const Site& site = site_at(address);
     if (site.is_exempt) return std::nullopt;
+    if (origin == nullptr && site.caller) {
+      if (is_allowed(name, site)) return std::nullopt;
+      origin = &site;
+    }
     backtrace.insert(backtrace.end(), site.lines.begin(), site.lines.end());
     if (site.is_host) break;
   }
-  return ForbiddenCall{detail::actor_name(actor_->type->name, actor_->address()), handler_->message_name,
-                       handler_->is_query() ? std::nullopt : std::optional(seq_), explain_call(call),
-                       std::move(backtrace)};
+  ForbiddenCall found = describe(explain_call(call));
+  found.backtrace = std::move(backtrace);
+  if (origin != nullptr && origin->object.contains(".so")) {
+    const std::string file = origin->object.substr(origin->object.rfind('/') + 1);
+    found.exemption =
+        fmt::format(R"(lockstep::allow_call("{}", "{}", "REASON"))", name, file.substr(0, file.find(".so")));
+  }
+  return found;
+}
+
+bool CallChecker::is_allowed(const std::string& call, const Site& site) const {
+  return std::ranges::any_of(actor_->type->exemptions, [&](const Exemption& each) {
+    return each.call == call && site.caller &&
+           lint::selects(each.code, site.caller->function, site.caller->file, site.object);
+  });
+}
+
+ForbiddenCall CallChecker::describe(std::string what) const {
+  return {detail::actor_name(actor_->type->name, actor_->address()),
+          handler_->message_name,
+          handler_->is_query() ? std::nullopt : std::optional(seq_),
+          std::move(what),
+          {}};
 }
 
 const CallChecker::Site& CallChecker::site_at(std::uintptr_t address) {
@@ -114,6 +153,7 @@ const CallChecker::Site& CallChecker::site_at(std::uintptr_t address) {
   if (!is_new) return site;
   if (!symbolizer_) symbolizer_.emplace();
   const std::string object = symbolizer_->object_position(address);
+  site.object = object;
   site.is_exempt = is_allocator_library(object);
   for (const SourceFrame& frame : symbolizer_->frames(address)) {
     // Without debug information, ActorHost may have been inlined into Executor and have no frame.
@@ -123,6 +163,7 @@ const CallChecker::Site& CallChecker::site_at(std::uintptr_t address) {
     if (site.is_host) break;
     const std::string name = qualified_name(frame.function);
     site.is_exempt = site.is_exempt || is_exempt_function(name);
+    if (!site.caller && !is_runtime_function(name, object)) site.caller = SourceFrame{name, frame.file};
     // Hide lockstep's internal frames, unless there is no debug information. In that case, the handler may have been
     // inlined into such a frame and have no frame of its own.
     if (frame.file.empty()) {

@@ -3,7 +3,7 @@
 
 /// CallChecker is the part of checked mode that reports a handler which reads the clock, entropy, the environment or a
 /// file, starts a thread or makes another system call. It ignores the calls of allocators, sanitizers and test
-/// frameworks. It does not change what the handler computes.
+/// frameworks, and those in the actor type's exemptions. It does not change what the handler computes.
 ///
 /// Run the handlers while a CallTraps object exists. Otherwise, only calls to a fixed list of library functions are
 /// detected. Not thread-safe.
@@ -28,6 +28,7 @@ struct ForbiddenCall {
   std::optional<std::uint64_t> seq;    ///< Journal record that caused the invocation. Empty for a query.
   std::string what;                    ///< Such as "read the clock (time); use cx.now()".
   std::vector<std::string> backtrace;  ///< Innermost frame first.
+  std::string exemption = {};          ///< The declaration that would allow the call, if a library made it.
 
   /// Returns a summary line, followed by one line for each stack frame.
   [[nodiscard]] std::string text() const;
@@ -49,6 +50,9 @@ class CallChecker final : ChainedObserver {
   /// Describes one address in a call stack. With inlining, an address can belong to several functions.
   struct Site {
     std::vector<std::string> lines;
+    std::string object;
+    /// The innermost function outside the C and C++ runtime libraries, with its qualified name.
+    std::optional<SourceFrame> caller;
     bool is_exempt = false;  ///< Calls made from this frame, directly or indirectly, are allowed.
     bool is_host = false;    ///< The frame is the framework's call of the handler, so the backtrace ends here.
   };
@@ -57,6 +61,8 @@ class CallChecker final : ChainedObserver {
   void leave() override;
   [[nodiscard]] const Site& site_at(std::uintptr_t address);
   [[nodiscard]] std::optional<ForbiddenCall> check(const LoggedCall& call);
+  [[nodiscard]] bool is_allowed(const std::string& call, const Site& site) const;
+  [[nodiscard]] ForbiddenCall describe(std::string what) const;
 
   CallLog log_;
   std::optional<Symbolizer> symbolizer_;  // Created for the first logged call.

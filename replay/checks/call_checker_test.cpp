@@ -7,6 +7,7 @@
 #include <sys/single_threaded.h>
 #include <unistd.h>
 
+#include <chrono>
 #include <cstring>
 #include <ctime>
 #include <random>
@@ -26,6 +27,27 @@ namespace doctest {
 
 }  // namespace doctest
 
+namespace timed_library {
+
+/// Reads the clock with 2^depth different backtraces.
+[[gnu::noinline]] void profile(int depth) {
+  if (depth != 0) {
+    profile(depth - 1);
+    profile(depth - 1);
+  }
+  CHECK(std::chrono::steady_clock::now().time_since_epoch().count() != 0);
+}
+
+[[gnu::noinline]] void read_calendar() {
+  CHECK(std::time(nullptr) != 0);
+}
+
+[[gnu::noinline]] void call_back(bool (*callback)()) {
+  CHECK(callback());
+}
+
+}  // namespace timed_library
+
 namespace lockstep::call_checker_test {
 
 using namespace testing;
@@ -35,6 +57,7 @@ thread_local void (*action)() = nullptr;
 struct Caller {
   static constexpr auto name = "caller";
   using Accepts = lockstep::Accepts<Deposit, GetBalance>;
+  static constexpr Exemption exemptions[] = {allow_call("clock_gettime", "timed_library", "only a profile has it")};
 
   std::uint64_t unused = 0;
 
@@ -97,6 +120,20 @@ TEST_CASE("checked mode allows allocation, exceptions, printing and assertions")
   require_failure("read the clock", [] {
     harmless();
     static_cast<void>(std::chrono::steady_clock::now());
+  });
+}
+
+[[gnu::noinline]] bool reads_steady_clock() {
+  return std::chrono::steady_clock::now().time_since_epoch().count() != 0;
+}
+
+TEST_CASE("an exemption allows one call of one library, and hides no other") {
+  CHECK(failures_of([] { timed_library::profile(8); }) == "");
+  require_failure("(time)", timed_library::read_calendar);
+  require_failure("(clock_gettime)", [] { timed_library::call_back(reads_steady_clock); });
+  require_failure("(clock_gettime)", [] {
+    timed_library::profile(8);
+    CHECK(reads_steady_clock());
   });
 }
 

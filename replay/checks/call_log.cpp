@@ -50,11 +50,24 @@ constexpr LoggedFunction logged_functions[] = {
 };
 std::array<void*, std::size(logged_functions)> logged_originals;
 
+/// Turns this thread's log off while it exists.
+class CallLogPause {
+ public:
+  CallLogPause() = default;
+  ~CallLogPause() { started_call_log = log_; }
+  CallLogPause(const CallLogPause&) = delete;
+  CallLogPause& operator=(const CallLogPause&) = delete;
+
+ private:
+  CallLog* log_ = std::exchange(started_call_log, nullptr);
+};
+
 template <std::size_t row>
 long log_and_forward(long a, long b, long c, long d) {
   if (started_call_log != nullptr)
     CallLog::add({.kind = logged_functions[row].kind, .name = logged_functions[row].name},
                  reinterpret_cast<std::uintptr_t>(__builtin_return_address(0)));
+  const CallLogPause pause;  // The function's own system calls are a part of the logged call.
   return reinterpret_cast<long (*)(long, long, long, long)>(logged_originals[row])(a, b, c, d);
 }
 
@@ -103,8 +116,13 @@ void CallLog::add(LoggedCall call, std::uintptr_t resume_at) {
   CallLog* const self = std::exchange(started_call_log, nullptr);
   if (self == nullptr || self->count_ == self->calls_.size()) return;
   capture_stack(call.stack, resume_at);
-  if (std::ranges::count(std::span(self->calls_).first(self->count_), call.stack, &LoggedCall::stack) == 0)
-    self->calls_[self->count_++] = call;
+  // An allowed call can be reached on any number of paths, which must leave room for a forbidden one.
+  const std::size_t depth = self->count_ < capacity / 3 ? call.stack.size() : 2;
+  const auto is_same = [&](const LoggedCall& other) {
+    return other.name == call.name && other.number == call.number &&
+           std::ranges::equal(std::span(other.stack).first(depth), std::span(call.stack).first(depth));
+  };
+  if (std::ranges::none_of(std::span(self->calls_).first(self->count_), is_same)) self->calls_[self->count_++] = call;
   started_call_log = self;
 }
 

@@ -21,9 +21,12 @@ struct LoggedCall {
 
 class CallLog {
  public:
+  static constexpr std::size_t capacity = 192;
+
   /// Starts an empty log for the calling thread.
   void start();
-  /// Returns the calls since start(). Repeated calls with the same stack appear once.
+  /// Returns the calls since start(). Repeated calls with the same stack appear once. In a long log, so do calls
+  /// with the same two innermost frames. A log of `capacity` calls may be incomplete.
   std::span<const LoggedCall> stop();
 
   /// Adds `call` to the thread's log, if one is started. The recorded backtrace starts at the frame whose return
@@ -31,7 +34,7 @@ class CallLog {
   static void add(LoggedCall call, std::uintptr_t resume_at);
 
  private:
-  std::array<LoggedCall, 64> calls_;
+  std::array<LoggedCall, capacity> calls_;
   std::size_t count_ = 0;
 };
 

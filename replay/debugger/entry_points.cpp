@@ -10,7 +10,8 @@ std::vector<EntryPoint> entry_points(const Application& application) {
   for (const ActorType& type : application.actors()) {
     const auto add = [&](auto* function, const char* role, const char* message) {
       if (function != nullptr)
-        found.push_back({fmt::format("{} {}{}", type.name, role, message), reinterpret_cast<std::uintptr_t>(function)});
+        found.push_back({fmt::format("{} {}{}", type.name, role, message), reinterpret_cast<std::uintptr_t>(function),
+                         type.exemptions});
     };
     for (const Handler& handler : type.handlers) add(handler.handle, "on ", handler.message_name);
     for (const CallType& call : type.calls) add(call.outcome.handle, "on the outcome of ", call.request_name);

@@ -4,6 +4,7 @@
 /// Finds the entry points of user code: the functions that the runtime calls and that can change an actor's state.
 
 #include <cstdint>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -16,6 +17,7 @@ namespace lockstep {
 struct EntryPoint {
   std::string name;  ///< Such as "bank.Branch on bank.Deposit".
   std::uintptr_t address;
+  std::span<const Exemption> exemptions = {};  ///< Those of the actor type.
 };
 
 [[nodiscard]] std::vector<EntryPoint> entry_points(const Application& application);

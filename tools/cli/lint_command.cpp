@@ -58,6 +58,7 @@ void add_lint(cli::Command parent, const Application& application) {
   command.json_flag(json.get());
   command.set_footer(
       "To accept a finding, add this comment above its line: // lockstep-lint: allow RULE: REASON\n"
+      "To accept a library, add lockstep::allow_library(NAME, REASON) to the actor's exemptions.\n"
       "Exit status: 0 no findings; 1 findings; 5 debug information, source files or objdump are missing.");
 }
 

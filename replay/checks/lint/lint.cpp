@@ -4,6 +4,7 @@
 #include <dlfcn.h>
 
 #include <algorithm>
+#include <array>
 #include <cstdint>
 #include <deque>
 #include <fstream>
@@ -37,6 +38,7 @@ struct Hazard {
   /// forbidden.
   CallChain position = {};
   SourceLine definition = {};  ///< Set for a variable.
+  std::string object = {};     ///< The shared library that defines an import.
 };
 
 struct Reference {
@@ -77,7 +79,7 @@ class ReferenceGraph {
   [[nodiscard]] std::uintptr_t node_address(std::uintptr_t target) const;
   void add_reference(std::uintptr_t from, std::uintptr_t instruction, std::uintptr_t target);
   void scan(std::uintptr_t address);
-  void scan_import(std::uintptr_t address, const std::string& name);
+  void scan_import(std::uintptr_t address, const std::string& symbol);
   void scan_function(const Extent& function, const std::string& name);
   void scan_inlined(std::uintptr_t address, std::uintptr_t instruction);
   void scan_instruction(std::uintptr_t address, const Instructions::value_type& entry);
@@ -197,7 +199,7 @@ void ReferenceGraph::scan(std::uintptr_t address) {
   if (dlsym(RTLD_NEXT, symbol->name.c_str()) != nullptr) {
     const bool is_instantiation = symbol->kind == SectionKind::code && name.contains("::") &&
                                   !symbolizer_.inline_boundaries(address, address + 1).empty();
-    if (!is_instantiation || import_rule(name) != &rules::unknown_import) return scan_import(address, name);
+    if (!is_instantiation || import_rule(name) != &rules::unknown_import) return scan_import(address, symbol->name);
   }
   if (symbol->kind == SectionKind::code) return scan_function(*symbol, name);
   if (symbol->kind == SectionKind::writable) {
@@ -207,8 +209,14 @@ void ReferenceGraph::scan(std::uintptr_t address) {
   if (extent_at(program_.sections, address) != nullptr) scan_pointers(address, address + symbol->bytes);
 }
 
-void ReferenceGraph::scan_import(std::uintptr_t address, const std::string& name) {
-  if (const Rule* rule = import_rule(name)) nodes_[address].hazards.push_back({rule, qualified_name(name)});
+void ReferenceGraph::scan_import(std::uintptr_t address, const std::string& symbol) {
+  const std::string name = demangled(symbol.c_str());
+  const Rule* const rule = import_rule(name);
+  if (rule == nullptr) return;
+  Dl_info library{};
+  const bool is_found = dladdr(dlsym(RTLD_NEXT, symbol.c_str()), &library) != 0;
+  nodes_[address].hazards.push_back(
+      {.rule = rule, .subject = qualified_name(name), .object = is_found ? library.dli_fname : ""});
 }
 
 void ReferenceGraph::scan_function(const Extent& function, const std::string& name) {
@@ -278,7 +286,7 @@ void ReferenceGraph::scan_pointers(std::uintptr_t begin, std::uintptr_t end) {
   if (extent_at(program_.sections, begin)->name.starts_with(".got")) end = begin + word_bytes;
   for (std::uintptr_t at = round_up(begin, word_bytes); at + word_bytes <= end; at += word_bytes) {
     if (const auto imported = program_.imports.find(at); imported != program_.imports.end()) {
-      scan_import(begin, demangled(imported->second.c_str()));
+      scan_import(begin, imported->second);
     } else if (const Extent* section = extent_at(program_.sections, word_at(at))) {
       if (section->kind != SectionKind::code || program_.symbols.contains(word_at(at)))
         add_reference(begin, 0, word_at(at));
@@ -319,15 +327,37 @@ struct Route {
   CallChain user_frames = {};
   bool ends_in_user_code = false;
   bool has_line = false;  ///< False if the last frame has no line number. The function's first line is then used.
+  /// Set if the path has entered an accepted library, and has not returned to user code.
+  const Exemption* exemption = nullptr;
 
   [[nodiscard]] SourceLine last_line() const {
     return user_frames.empty() ? SourceLine{} : SourceLine{user_frames.back().file, user_frames.back().line};
   }
 };
 
-Route extended(Route route, const CallChain& frames) {
+using Exemptions = std::span<const Exemption>;
+
+const Exemption* find_library(Exemptions exemptions, const std::string& name, const std::string& source,
+                              const std::string& object = {}) {
+  const auto found = std::ranges::find_if(
+      exemptions, [&](const Exemption& each) { return each.call.empty() && selects(each.code, name, source, object); });
+  return found == exemptions.end() ? nullptr : &*found;
+}
+
+/// Returns the exemption that accepts `hazard` at the end of `route`, or null. A function that is known to be
+/// nondeterministic is accepted only if the library calls it.
+const Exemption* find_exemption(Exemptions exemptions, const Hazard& hazard, const Route& route) {
+  if (route.exemption != nullptr) return route.exemption;
+  constexpr std::array unproven{&rules::unknown_import, &rules::libm, &rules::writable_static, &rules::no_debug_info};
+  if (std::ranges::count(unproven, hazard.rule) == 0) return nullptr;
+  return find_library(exemptions, hazard.subject, hazard.definition.file, hazard.object);
+}
+
+Route extended(Route route, const CallChain& frames, Exemptions exemptions) {
   for (const SourceFrame& frame : frames) {
     route.ends_in_user_code = !frame.file.empty() && !frame.is_library();
+    const Exemption* const exemption = find_library(exemptions, qualified_name(frame.function), frame.file);
+    if (exemption != nullptr || route.ends_in_user_code) route.exemption = exemption;
     if (!route.ends_in_user_code) continue;
     route.has_line = frame.line != 0;
     route.user_frames.push_back(
@@ -344,16 +374,18 @@ class FindingCollector {
 
   /// Searches breadth first, so that each finding is reported with its shortest call chain.
   void search(const EntryPoint& handler) {
-    std::set<std::tuple<std::uintptr_t, SourceLine, bool>> visited;
+    if (exemptions_.data() != handler.exemptions.data()) steps_.clear();
+    exemptions_ = handler.exemptions;
+    std::set<std::tuple<std::uintptr_t, SourceLine, bool, const Exemption*>> visited;
     std::vector<std::pair<const Hazard*, Route>> reached;
     for (std::deque queue{std::pair(handler.address, Route{})}; !queue.empty(); queue.pop_front()) {
       const auto& [address, route] = queue.front();
       for (const Hazard& hazard : graph_.node(address).hazards)
-        reached.emplace_back(&hazard, extended(route, hazard.position));
+        reached.emplace_back(&hazard, extended(route, hazard.position, exemptions_));
       for (const Reference& reference : graph_.node(address).references) {
         if (!graph_.node(reference.node).reaches_hazard) continue;
         Route next = follow(route, reference.instruction);
-        if (visited.emplace(reference.node, next.last_line(), next.ends_in_user_code).second)
+        if (visited.emplace(reference.node, next.last_line(), next.ends_in_user_code, next.exemption).second)
           queue.emplace_back(reference.node, std::move(next));
       }
     }
@@ -362,7 +394,7 @@ class FindingCollector {
     });
     std::set<std::string> located;
     for (const auto& [hazard, route] : reached) {
-      if (route.has_line) located.insert(hazard->subject);
+      if (route.has_line && route.exemption == nullptr) located.insert(hazard->subject);
     }
     for (const auto& [hazard, route] : reached) {
       if (route.has_line || !located.contains(hazard->subject)) add(handler, *hazard, route);
@@ -379,10 +411,11 @@ class FindingCollector {
  private:
   Route follow(Route route, std::uintptr_t instruction) {
     if (instruction == 0) return route;
-    if (!steps_.contains(instruction)) steps_[instruction] = extended({}, graph_.position_of(instruction));
+    if (!steps_.contains(instruction)) steps_[instruction] = extended({}, graph_.position_of(instruction), exemptions_);
     const Route& step = steps_[instruction];
     route.user_frames.insert(route.user_frames.end(), step.user_frames.begin(), step.user_frames.end());
     if (!step.user_frames.empty()) route.has_line = step.has_line;
+    if (!step.user_frames.empty() || step.exemption != nullptr) route.exemption = step.exemption;
     route.ends_in_user_code = step.ends_in_user_code;
     return route;
   }
@@ -394,6 +427,7 @@ class FindingCollector {
     std::string reason = source.acceptance(place.line, hazard.rule->name);
     if (reason.empty())
       reason = graph_.source(hazard.definition.file).acceptance(hazard.definition.line, hazard.rule->name);
+    if (const Exemption* exemption = find_exemption(exemptions_, hazard, route)) reason = exemption->reason;
     Finding& finding = findings_[{place, hazard.rule->name, reason}];
     if (finding.rule == nullptr)
       finding = {.rule = hazard.rule,
@@ -406,6 +440,7 @@ class FindingCollector {
   }
 
   ReferenceGraph& graph_;
+  Exemptions exemptions_;  // Those of the current handler.
   // Caches each instruction's source locations in application code. An instruction has several if it was inlined.
   std::map<std::uintptr_t, Route> steps_;
   std::map<std::tuple<SourceLine, std::string_view, std::string>, Finding> findings_;

@@ -25,7 +25,7 @@ struct Finding {
   std::set<std::string> subjects = {};     ///< The functions, variables or instructions that break the rule.
   std::vector<std::string> handlers = {};  ///< Such as "bank.Branch on bank.Deposit".
   std::vector<SourceFrame> chain = {};     ///< The user's functions from the first handler to `place`.
-  std::string reason = {};                 ///< The reason in a `lockstep-lint: allow` comment, if any.
+  std::string reason = {};                 ///< The reason in a `lockstep-lint: allow` comment or an Exemption.
 
   /// Returns the subjects, separated by commas.
   [[nodiscard]] std::string subject() const;

@@ -21,7 +21,9 @@ struct NameGroup {
 /// applies. A group with a null rule allows the symbol. Any other group reports it, with that rule's advice. A symbol
 /// that matches no group is reported too.
 constexpr NameGroup import_groups[] = {
-    {&rules::clock, "time times clock clock_* gettimeofday timespec_get *sleep std::chrono::*::now"},
+    {&rules::clock,
+     "time times clock clock_* gettimeofday timespec_get *sleep std::chrono::*::now "
+     "absl::?(*::)@(Now|GetCurrentTimeNanos)"},
     {&rules::entropy, "rand srand random srandom ?rand48 getrandom getentropy arc4random* std::random_device::*"},
     {&rules::environment,
      "*getenv ?(un)setenv putenv *environ localtime* mktime ctime* tzset @(set|use|new)locale strcoll get*id "
@@ -139,6 +141,16 @@ bool matches(const std::string& name, std::string_view patterns) {
   return false;
 }
 
+bool selects(std::string_view code, const std::string& name, const std::string& source, const std::string& object) {
+  const auto fits = [&](const std::string& text, const std::string& before, const char* after) {
+    return !text.empty() && fnmatch((before + std::string(code) + after).c_str(), text.c_str(), FNM_EXTMATCH) == 0;
+  };
+  // A pattern for names must not match the directory of the application by accident.
+  if (code.contains('/')) return fits(source, "", "");
+  return fits(name, "", "?(::*)") || fits(source, "*/include/?(*/)", "/*") ||
+         fits(object.substr(object.rfind('/') + 1), "?(lib)", "?([-_]*).so*");
+}
+
 const Rule* import_rule(std::string_view symbol) {
   if (symbol.starts_with("typeinfo ")) return nullptr;
   if (symbol == "std::locale::locale(char const*)") return &rules::environment;
@@ -147,6 +159,9 @@ const Rule* import_rule(std::string_view symbol) {
 
 const Rule* function_rule(std::string_view function) {
   const std::string name = qualified_name(function);
+  if (name.starts_with("absl::"))
+    return matches(name, "*::raw_hash_set::?(c)begin *::raw_hash_set::*iterator::operator++") ? &rules::seeded_hash
+                                                                                              : nullptr;
   if (!name.starts_with("std::")) return nullptr;
   if (matches(name, ordered_inserts)) {
     const std::size_t container = function.find(name.substr(0, name.rfind("::")) + '<');

@@ -29,8 +29,9 @@ inline constexpr Rule nan_sign{"float", "The sign of a computed NaN depends on t
 inline constexpr Rule unchecked_rounding{"float",
                                          "The result for NaN or out of range depends on the build. Cast the result of "
                                          "round(), rint() or logb(), which traps."};
-inline constexpr Rule unknown_import{
-    "import", "The symbol is not known to be deterministic. Avoid it, or link its library statically."};
+inline constexpr Rule unknown_import{"import",
+                                     "The symbol is not known to be deterministic. Avoid it, link its library "
+                                     "statically, or add lockstep::allow_library() to the actor's exemptions."};
 inline constexpr Rule instruction{"instruction", "The result of the instruction depends on the host."};
 inline constexpr Rule fused{"instruction", "A fused multiply-add changes rounding. Compile with -ffp-contract=off."};
 inline constexpr Rule x87{"instruction", "Other architectures have no x87 arithmetic. Avoid long double.", true};
@@ -41,6 +42,8 @@ inline constexpr Rule hash_order{
 // Reports iteration over an unordered container. It applies only to user code, because the standard library itself
 // iterates when it looks up a key in a small hash table.
 inline constexpr Rule hash_iterator{hash_order.name, hash_order.advice, true};
+inline constexpr Rule seeded_hash{"hash-order", "The iteration order differs in each process. Use absl::btree_map.",
+                                  true};
 inline constexpr Rule hash_value{"hash-order", "The hash value depends on the standard library. Use a fixed algorithm.",
                                  true};
 inline constexpr Rule address_order{"address-order", "Addresses differ between processes. Use an ID or an index.",
@@ -76,5 +79,10 @@ inline constexpr Rule no_source{"no-source", "The source file is unreadable. Run
 
 /// Returns true if `name` matches one of the space-separated shell `patterns`.
 [[nodiscard]] bool matches(const std::string& name, std::string_view patterns);
+
+/// Returns true if `code`, from an Exemption, selects the function or variable with this qualified name. `source` and
+/// `object` are the paths of its source file and of its shared library. Either may be empty.
+[[nodiscard]] bool selects(std::string_view code, const std::string& name, const std::string& source,
+                           const std::string& object);
 
 }  // namespace lockstep::lint

@@ -23,6 +23,18 @@
 #include "inspected_bfbs_generated.h"
 #include "inspected_generated.h"
 
+namespace vendored {
+
+inline long steps = 0;
+
+template <class Callback>
+[[gnu::noinline]] long step(Callback callback) {
+  const long before = std::clock();  // accepted: clock
+  return before + callback();
+}
+
+}  // namespace vendored
+
 namespace inspected {
 
 inline const std::string greeting = "a constant that is built before main()";
@@ -51,6 +63,7 @@ struct Linted {
   static constexpr auto name = "linted";
   using Accepts = lockstep::Accepts<Run, Done>;
   using Schema = PutBinarySchema;
+  static constexpr lockstep::Exemption exemptions[] = {lockstep::allow_library("vendored", "it only profiles itself")};
 
   std::uint64_t sum = 0;
 
@@ -62,6 +75,8 @@ struct Linted {
     statics(m.n());
     indirect(m.n());
     library_defined(m.n(), cx);
+    fold(vendored::step([] { return getuid(); }));  // findings: environment
+    fold(vendored::steps++);                        // accepted: static
   }
   void on(const Done&, lockstep::Query&) const { ++counter; }
 

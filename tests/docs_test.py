@@ -125,6 +125,7 @@ QUOTABLE = [
     "tools/new/template/*",
     "tests/samples/*",
     "tests/explore/*",
+    "tests/programs/libraries/*",
     "clients/*/test/*",
     "tests/end_to_end/examples/history_test.py",
     "tests/end_to_end/clients/redis_test.py",

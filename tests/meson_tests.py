@@ -29,6 +29,7 @@ NEEDS = {
     "gdb": "corpus debugging_guide gdb readme sdk transactions",
     "iproute2": "admin_access cluster_rounds_bank cluster_rounds_kv dev",
     "libfaketime": "clock golden personal_data",
+    "libraries": "libraries",
     "mount": "addresses backup cluster_rounds_bank cluster_rounds_kv full_disk health poison power_cut",
     "mypy": "typed_python",
     "nginx-light python3-websockets": "websocket",

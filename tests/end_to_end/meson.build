@@ -51,6 +51,7 @@ end_to_end = {
   'docs/debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, cards],
   'docs/divergence_recovery': [cards, cards_fixed, lockstep],
   'docs/docs_commands': [bank, kv, lockstep, tpcc],
+  'docs/libraries': [sdk],
   'docs/limits': [echo],
   'docs/procedures': [poison, lockstep],
   'docs/samples': [bank, matching_engine, sdk, typescript],
@@ -101,7 +102,7 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'divergence_recovery', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
-campaigns = ['client_packages', 'go_and_java', 'hostile_clients', 'kv_commands', 'memory', 'samples']
+campaigns = ['client_packages', 'go_and_java', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
 foreach path, programs : end_to_end
   name = path.split('/')[1]
   test(name, python, args: [pytest, files(path + '_test.py')], env: pytest_env, depends: programs,

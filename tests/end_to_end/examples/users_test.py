@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from node import run, timeout_s
-from programs import accounts, bank, matching_engine, outbox, regions, tpcc, wallets
+from programs import accounts, bank, matching_engine, outbox, regions, tpcc, venue, wallets
 from raw_session import RawSession, frame, request
 from support import serve
 from tokens import Issuer, first_user, require_signed_tokens
@@ -35,7 +35,9 @@ class Example:
         return response.status
 
 
-@pytest.mark.parametrize("program", [accounts, outbox, regions, tpcc, wallets], ids=lambda path: path.split("/")[-1])
+@pytest.mark.parametrize(
+    "program", [accounts, outbox, regions, tpcc, venue, wallets], ids=lambda path: path.split("/")[-1]
+)
 def test_a_user_can_do_nothing_with_the_actors_of_others(program):
     example, document = Example(program), json.loads(run(program, "openapi"))
 
@@ -43,6 +45,8 @@ def test_a_user_can_do_nothing_with_the_actors_of_others(program):
     creator = {accounts: "Ledger/0/Post", outbox: "Payments/0/Pay", regions: "Branch/0/Deposit"}.get(program)
     if creator:
         assert example.status(None, "/v1/" + creator, **{"cents" if program == regions else "amount": 1}) == 200
+    if program == venue:
+        assert example.status(None, "/v1/Book/0/CancelAll", account="a") == 204
 
     def smallest(schema):
         if "$ref" in schema:
@@ -60,7 +64,7 @@ def test_a_user_can_do_nothing_with_the_actors_of_others(program):
         elif "post" in methods:
             fields = smallest(methods["post"]["requestBody"]["content"]["application/json"]["schema"])
             assert example.status(alice, path, **fields) in (404, 409), path
-            assert any(word in example.error for word in ("no_actor", "NotAllowed", "NotWorker")), path
+            assert any(word in example.error for word in ("no_actor", "NotAllowed", "NotWorker", "not allowed")), path
 
 
 def test_a_user_pays_from_its_own_wallet_into_an_existing_one():

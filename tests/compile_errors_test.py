@@ -38,6 +38,21 @@ def hinted(container, getters):
                      using Prefetches = lockstep::Prefetches<Prefetch<&Bank::accounts, {getters}>>;""")
 
 
+def hosted(right, wrong=""):
+    """Returns an actor with a hosted class. The wrong version replaces the first `right` by `wrong`."""
+    source = """struct Form { int total = 0; }; struct Step { FixedString<8> text; };
+        struct Engine {
+          using Saved = Form; using Changes = lockstep::Changes<Step, Deposit>;
+          explicit Engine(const Form&); void save(Form&) const; void apply(const Step&); void apply(const Deposit&);
+          std::uint64_t checksum() const; static constexpr int changes_per_save = 1;
+        };"""
+    source += actor(
+        f"{NAME} {ACCEPTS} Hosted<Engine> engine; void on(const Deposit& m, Context& cx) {{ engine.apply(cx, m); }}"
+    )
+    assert right in source
+    return source.replace(right, f"«{wrong}|{right}»", 1)
+
+
 STREAM_HOOK = "bool may_read(std::string_view, const Query&) const { return false; }"
 EVENT_HOOK = "bool may_read(const Balance&, const Query&) const { return true; }"
 CASES = {
@@ -245,6 +260,22 @@ CASES = {
         "Indexes have no index with this name",
         actor(f"""{NAME} {ACCEPTS} int best; using Indexes = lockstep::Indexes<Index<"best", &Bank::best>>;
                                 void on(const Deposit&, GlobalQuery& q) const {{ std::ignore = q.by<Bank, «"bets"|"best"»>(); }}"""),
+    ),
+    "hosted_saved": ("needs a saved form", hosted("using Saved = Form;")),
+    "hosted_changes": ("must list its changes", hosted("using Changes", "using Other")),
+    "hosted_constructor": ("needs a public constructor", hosted("const Form&", "Form&")),
+    "hosted_save_by_value": ("needs a public `void save", hosted("save(Form&)", "save(Form)")),
+    "hosted_apply": ("a type in Changes has no apply", hosted("void apply(const Step&);")),
+    "hosted_unlisted_change": ("does not list this change", hosted(", Deposit")),
+    "hosted_many_changes": ("at most 256 types", hosted("Step, ", "Step, " * 256)),
+    "hosted_change_with_string": ("make it a message of the schema", hosted("FixedString<8>", "String")),
+    "hosted_checksum": ("checksum.. would never be called", hosted("checksum() const", "checksum()")),
+    "hosted_private_period": ("changes_per_save would be ignored", hosted("static", "private: static")),
+    "hosted_zero_period": ("must be at least 1", hosted("save = 1", "save = 0")),
+    "hosted_reserved_name": ("named unsaved_changes", hosted("total", "unsaved_changes")),
+    "hosted_in_container": (
+        "use one actor for each object",
+        hosted("engine;", "engine; Array<Hosted<Engine>, 2> all;"),
     ),
     "no_name": (
         "actor type has no name; add `static constexpr auto name",

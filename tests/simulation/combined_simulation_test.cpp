@@ -50,6 +50,7 @@ enum Feature : std::size_t {
   raft_thread,
   compaction,
   upgrades,
+  hosted_objects,
   feature_count
 };
 constexpr const char* feature_names[feature_count] = {
@@ -57,7 +58,7 @@ constexpr const char* feature_names[feature_count] = {
     "snapshots",     "late_syncs",   "standalone",      "sleeping",         "kills",          "network_faults",
     "disk_faults",   "clock_faults", "volume_failures", "site_power_cuts",  "maintenance",    "crashing_handler",
     "websockets",    "rate_limits",  "live_queries",    "signed_tokens",    "nondeterminism", "greedy_user",
-    "blocked_users", "tight_budget", "raft_thread",     "compaction",       "upgrades"};
+    "blocked_users", "tight_budget", "raft_thread",     "compaction",       "upgrades",       "hosted_objects"};
 using Features = std::bitset<feature_count>;
 
 void inject_relay_fault(LinkedGroups& linked) {
@@ -170,6 +171,7 @@ Setup setup_of(const Features& has, std::uint64_t seed) {
   for (const auto& [feature, payment] : {std::pair(transactions, "invoke"), {calls, "call"}, {timers, "timer"}})
     if (has[feature]) setup.payments.push_back(payment);
   if (has[compaction]) setup.payments.push_back("draft");
+  if (has[hosted_objects]) setup.payments.push_back("hosted");
   if (has[links]) setup.payments.resize(3 * setup.payments.size(), "link");
   for (GroupSetup& group : setup.groups) {
     group.durability = has[late_syncs] ? Durability::write : Durability::fsync;
@@ -277,6 +279,7 @@ class Site {
       totals["spent_budgets"] += linked_.leader_metric(group_, "lockstep_poll_budgets_spent_total");
     if (has_[compaction]) {
       totals["compacted_offices"] += compactions_of(Office::name);
+      if (has_[hosted_objects]) totals["tallies_compacted"] += compactions_of(Office::name);
       totals["compacted_links"] += compactions_of(link_name());
     }
     check_blocks(totals);
@@ -380,6 +383,7 @@ class Site {
 std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bool repeats_connection_ids = false) {
   constexpr std::chrono::nanoseconds skews[] = {0ms, 3ms, -3ms, 60ms, -200ms};
   constexpr std::uint64_t steps = 8000;
+  tally_coverage.clear();
   Setup setup = setup_of(has, seed);
   setup.repeats_connection_ids = repeats_connection_ids;
   LinkedGroups linked(seed, skews[seed % std::size(skews)], has[links] ? 1 + seed % 3 : 0, setup);
@@ -405,6 +409,7 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
     if (step == poison_step) linked.send_transfer(linked.below(2), "poison");
     linked.step();
   }
+  totals["tallies_loaded_after_faults"] += tally_coverage["tallies_loaded"];
   linked.has_load = false;
   std::ranges::for_each(sites, &Site::stop_faults);
   linked.align_clocks();
@@ -433,6 +438,7 @@ std::string run_seed(std::uint64_t seed, const Features& has, Totals& totals, bo
     linked.before_step = [&] { std::ranges::for_each(sites, &Site::step_operator); };
     UpgradeIncidents(linked, linked.below(2), totals).run();
   }
+  for (const auto& [event, count] : tally_coverage) totals[event] += count;
   return linked.violation();
 }
 
@@ -491,6 +497,15 @@ TEST_CASE("the guarantees hold when features meet") {
                             "disconnected_users",
                             "compacted_offices",
                             "compacted_links",
+                            "tallies_saved",
+                            "tallies_undone",
+                            "tallies_in_traps",
+                            "tallies_in_failed_transactions",
+                            "tallies_in_linked_calls",
+                            "tallies_compacted",
+                            "tallies_loaded_after_faults",
+                            "tallies_loaded_lazily",
+                            "tallies_upgraded",
                             "spent_budgets"})
     CHECK_MESSAGE(totals[count] > 0, std::string(count));
   if (require_signed_tokens()) CHECK(totals["resumed_with_new_token"] > seeds);

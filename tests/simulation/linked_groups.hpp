@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runs two groups and their relays, with one application that uses transactions, calls, timers, session ends, streams
-/// and links. Once the faults stop, all work must complete. A replay of each group must then show that every request
-/// and call ran once, that no money was lost, and that each result that a client saw is in the history.
+/// Runs two groups and their relays, with one application that uses transactions, calls, timers, session ends, streams,
+/// links and a hosted object. Once the faults stop, all work must complete. A replay of each group must then show that
+/// every request and call ran once, that no money was lost, and that each result that a client saw is in the history.
 
 #include <doctest/doctest.h>
 
 #include <deque>
 #include <filesystem>
 #include <set>
+#include <stdexcept>
 
 #include "backup/restore.hpp"
 #include "base/temporary_directory.hpp"
@@ -29,6 +30,7 @@
 #include "runtime/testing/token_issuer.hpp"
 #include "tests/simulation/blocked_users.hpp"
 #include "tests/simulation/cluster_checks.hpp"
+#include "tests/simulation/hosted_tally.hpp"
 #include "tests/simulator/fault_injector.hpp"
 
 namespace lockstep::linked_groups {
@@ -65,6 +67,7 @@ constexpr std::uint32_t poison_cents = 5000;
 template <class Cx, std::uint32_t Release = 1>
 struct OfficeWith {
   static constexpr auto name = "office";
+  static constexpr std::uint64_t arena_bytes = default_arena_bytes;
   static constexpr bool queries_initial_state = true;
   using Accepts = lockstep::Accepts<regions::Transfer, regions::GetTotal, regions::GetBalance>;
   using Receives = lockstep::Receives<regions::Credit, regions::Deposit, regions::Settled>;
@@ -87,19 +90,28 @@ struct OfficeWith {
   Vector<std::uint64_t> digests;
   Stream<4096, regions::Credited> feed;
   HeldStream<1U << 20U, regions::Credited> outbox;
+  CheckedTally<Release> tally;  // Unused until the first "hosted" Transfer.
 
   void on(const regions::Transfer& m, Cx& cx) {
     if (transfers.contains(m.to())) ++repeated_calls;
     transfers.insert(m.to());
+    tally.is_used |= m.region()->string_view() == "hosted";
+    tally.add(cx, m.to());
     if constexpr (std::is_same_v<Cx, Transaction>) {
       if (m.region()->string_view() == "invoke") {
         cents -= m.cents();
-        if (cx.template invoke<regions::Deposit>(ref<OfficeWith>(m.to() % offices), 0U, m.cents())) report(m, cx);
-        return;
+        if (!cx.template invoke<regions::Deposit>(ref<OfficeWith>(m.to() % offices), 0U, m.cents())) return;
+        trap_sometimes(m, "tallies_in_failed_transactions");
+        return report(m, cx);
       }
     }
     pay(m, cx);
     report(m, cx);
+  }
+  void trap_sometimes(const regions::Transfer& m, const char* event) const {
+    if (!tally.is_used || m.cents() % 8 != 0) return;
+    tally.cover(event);
+    throw std::runtime_error("the tally has changed");
   }
   void pay(const regions::Transfer& m, Context& cx) {
     const std::string_view how = m.region()->string_view();
@@ -115,6 +127,8 @@ struct OfficeWith {
     } else if (how == "draft") {
       draft = std::string(draft.empty() && m.cents() % 4 == 0 ? 150'000 : 0, 'x');
       if (m.cents() % 16 == 1) cx.compact();
+    } else if (how == "hosted") {
+      trap_sometimes(m, "tallies_in_traps");
     } else if (how == "call") {
       call(payee, 100 + m.from(), m.cents(), cx);
     } else if (how != "note") {
@@ -148,6 +162,8 @@ struct OfficeWith {
     query.reply<regions::Total>(digests.empty() ? 0 : digests.back(), 0U, digests.size(), 0U);
   }
   void on(const regions::Credit& m, Context& cx) {
+    tally.add(cx, m.to());
+    if (m.from() < 100) tally.cover("tallies_in_linked_calls");
     if (before_credit) before_credit(m, cx);
     if (m.cents() % 10 == 0) return cx.refuse<regions::Refused>(regions::Reason::TooRich);
     if (std::exchange(last_call_of[m.from()], m.to()) >= m.to()) ++repeated_calls;
@@ -156,7 +172,10 @@ struct OfficeWith {
     cx.send<regions::Deposit>(ref<OfficeWith>(m.to() % offices), 0U, m.cents());
     cx.answer<regions::Credited>(m.to());
   }
-  void on(const regions::Deposit& m, Context&) { cents += m.cents(); }
+  void on(const regions::Deposit& m, Context& cx) {
+    cents += m.cents();
+    tally.add(cx, m.cents());
+  }
   void answered(const regions::Credit& m, const regions::Credited& answer, Context& cx) {
     if (open_calls.erase(m.to()) == 0 || answer.balance() != m.to() || cx.principal() != anonymous) ++wrong_outcomes;
     ++answers;
@@ -549,7 +568,9 @@ class LinkedGroups {
       const std::uint64_t start = std::max(replayer->start().batch, directory.snapshots().front().batch);
       const auto lazy = must(Replayer::open(directory, current, start, {.stop_at_mismatch = true}));
       const bool is_lazy = lazy->execution().host(0).loader() != nullptr;
+      const std::int64_t loaded = tally_coverage["tallies_loaded"];
       REQUIRE(lazy->run_through(UINT64_MAX));
+      if (is_lazy) totals["tallies_loaded_lazily"] += tally_coverage["tallies_loaded"] - loaded;
       CHECK(lazy->hashes() == replayer->hashes());
       totals["lazily_loaded_actors"] +=
           is_lazy ? static_cast<std::int64_t>(lazy->execution().host(0).actor_count()) : 0;
@@ -561,6 +582,8 @@ class LinkedGroups {
       for (const char* field : {"cents", "calls", "credited", "answers", "refunds", "full_links", "skips",
                                 "repeated_calls", "wrong_outcomes"})
         totals[field] += state[field].as<std::int64_t>();
+      for (const char* field : {"wrong_tallies", "early_saves"})
+        totals[field] += state["tally"][field].as<std::int64_t>();
       totals["open_calls"] += static_cast<std::int64_t>(state["open_calls"].size());
       for (const StateEntry& transfer : state["transfers"].entries())
         totals["limited_but_run"] += limited.contains(transfer.key->as<std::uint64_t>()) ? 1 : 0;
@@ -674,6 +697,8 @@ class LinkedGroups {
       const std::set<std::uint64_t> history = add_totals(leader_disk(group), totals, results[group].limited);
       ClusterOracle& oracle = groups[group].oracle();
       if (totals["limited_but_run"] != 0) oracle.report_violation(invariant::limited_never_ran, text_of(totals));
+      if (totals["wrong_tallies"] != 0 || (totals["early_saves"] != 0 && next_release == nullptr))
+        oracle.report_violation(invariant::hosted_objects_follow, text_of(totals));
       if (results[group].has_gone_back && !may_have_undone(group))
         oracle.report_violation(invariant::live_queries_follow, "a result went back, and no node has reported a loss");
       if (!std::ranges::includes(history, results[group].held))

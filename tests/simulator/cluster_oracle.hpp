@@ -40,6 +40,7 @@ inline constexpr std::string_view losses_are_known = "a node that has lost ackno
 inline constexpr std::string_view sessions_end = "the session of a dead client ends";
 inline constexpr std::string_view live_queries_follow =
     "a live query's results are true, in order, and end with the last";
+inline constexpr std::string_view hosted_objects_follow = "a hosted object has exactly the changes that were committed";
 inline constexpr std::string_view limited_never_ran = "a request that a client reports as limited has not run";
 inline constexpr std::string_view fair_shares = "one principal cannot take the service from another";
 inline constexpr std::string_view blocks_hold = "members admit exactly the principals that are not blocked";

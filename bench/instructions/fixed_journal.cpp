@@ -221,6 +221,7 @@ CountedWorkload workload_named(std::string_view name) {
   if (name == "bank") return bank_workload();
   if (name == "kv") return kv_workload();
   if (name == "exchange") return exchange_workload();
+  if (name == "hosted") return hosted_workload();
   if (name == "transaction" || name == "call") return transfer_workload(name == "transaction", false);
   if (name == "refused-transaction" || name == "refused-call")
     return transfer_workload(name == "refused-transaction", true);

@@ -24,6 +24,7 @@ WORKLOADS = {
     "bank-evidence": ("bank", "replay-with-evidence", "the same, with a cluster member's divergence evidence"),
     "kv": ("kv", "replay", "SET of 64 bytes over a million keys"),
     "exchange": ("exchange", "replay", "orders and cancellations for 20,000 accounts and 16 order books"),
+    "hosted": ("hosted", "replay", "an order for a hosted book with 10,000 resting orders, with its saves"),
     "transaction": ("transaction", "replay", "a transfer between two of 2,000 actors, by transaction"),
     "transaction-evidence": ("transaction", "replay-with-evidence", "the same, with divergence evidence"),
     "refused-transaction": ("refused-transaction", "replay", "the same transfer, refused by the payee"),
@@ -67,7 +68,8 @@ COMPONENTS = {
     "timers and calls": r"timers\.|calls\.|LinkState|Timer|_timer|Call|_call$",
     "effects": r"effects\.|encode|flat_writer|event_log|Effect|EventLog|FlatWriter|Context::(publish|reply|send)",
     "allocator": r"Arena::",
-    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|tpcc|wallets)::|detail::handle",
+    "containers and handlers": r"Prefetcher|[Pp]robe|Map|HashTable|HashBuckets|^String::|^(bank|kv|exchange|regions|tpcc|venue|firm|wallets)::|detail::handle"
+    r"|Hosted",
     "dispatch": r"Executor|Actor(Host|Metrics|Step)|DerivedState|Query(Runner|Server)|Mailbox|Backlog"
     r"|InvocationMonitor",
 }
@@ -81,6 +83,7 @@ LIMITS = [
     ("transaction", 0.7, "call"),
     ("refused-transaction", 1.3, "transaction"),
     ("refused-call", 1.3, "call"),
+    ("hosted", 3_100, None),
     ("top-ten", 50_000, None),
     ("tpcc", 32_000, None),
 ]

@@ -35,6 +35,7 @@ inline constexpr std::uint64_t trailing_requests = 8'000;
 [[nodiscard]] CountedWorkload bank_workload();
 [[nodiscard]] CountedWorkload kv_workload();
 [[nodiscard]] CountedWorkload exchange_workload();
+[[nodiscard]] CountedWorkload hosted_workload();
 [[nodiscard]] CountedWorkload transfer_workload(bool is_transaction, bool is_refused);
 [[nodiscard]] CountedWorkload remote_call_workload();
 [[nodiscard]] CountedWorkload top_ten_workload();

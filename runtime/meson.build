@@ -90,6 +90,7 @@ runtime_cold_sources = files(
   'crash/symbolizer.cpp',
   'crash/watchdog.cpp',
   'executor/actor_metrics.cpp',
+  'executor/aside_saver.cpp',
   'executor/compactor.cpp',
   'executor/hosted_objects.cpp',
   'executor/snapshot_load.cpp',

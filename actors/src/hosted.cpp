@@ -81,6 +81,11 @@ std::optional<Rebuild::Difference> repeat_changes(const LiveObject& live, const 
 
 }  // namespace
 
+std::string run_hidden(const std::function<void()>& code) {
+  const HiddenFromHandler hidden;
+  return failure_of(code);
+}
+
 void ChangeLog::restart() {
   *this = {.full_chunks = {}, .last_chunk = {}, .version = version + 1};
 }
@@ -193,6 +198,12 @@ void LiveObjects::reload(const HostedType& type, const std::byte* field) {
     if (pending_trap() != earlier_trap) return;  // The constructor may have caught a TrapError.
   }
   live.version = log.version;
+}
+
+const LiveObject* LiveObjects::find(std::uint32_t index, std::uint64_t offset) const {
+  const LiveObject* live = index < by_arena_.size() ? by_arena_[index].get() : nullptr;
+  while (live != nullptr && live->offset != offset) live = live->next.get();
+  return live;
 }
 
 void LiveObjects::replace_by_last(std::uint32_t index, std::uint32_t last) {

@@ -11,6 +11,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <span>
@@ -178,6 +179,9 @@ class LiveObjects {
   /// the arena has no live objects, as in a migration. Passes on the exceptions of the constructor.
   static void reload(const HostedType& type, const std::byte* field);
 
+  /// Returns the entry for the field at `offset` in arena `index`, or null. Its object may be out of date.
+  [[nodiscard]] const LiveObject* find(std::uint32_t index, std::uint64_t offset) const;
+
   /// Frees the objects of arena `index`. Arena `last` then gets that number.
   void remove(std::uint32_t index, std::uint32_t last) {
     if (index < by_arena_.size()) replace_by_last(index, last);
@@ -196,6 +200,9 @@ class LiveObjects {
   std::vector<std::unique_ptr<LiveObject>> by_arena_;
   RebuildObserver* observer_ = nullptr;
 };
+
+/// Runs hosted code for a tool, without an effect on a running handler. Returns how it has failed, or an empty string.
+[[nodiscard]] std::string run_hidden(const std::function<void()>& code);
 
 /// The scope in which a handler applies one change. Unless finish() is called, the change is undone.
 class RunningChange {

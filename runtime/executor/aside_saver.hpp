@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The state of a Hosted holds an old saved form. To show the current object, a tool saves it *aside*: into a copy of
+/// the actor's image, in which the change log is empty. The actor, its hash and its live objects do not change, and no
+/// observer is called. A copy is only for a StateView, because it has leaked blocks.
+
+#include <span>
+#include <string>
+
+#include "base/error.hpp"
+#include "runtime/executor/shard.hpp"
+#include "runtime/memory/growing_buffer.hpp"
+
+namespace lockstep {
+
+/// Each function returns an image that is valid until the next call, or the original image if the actor has no Hosted.
+/// It fails if the hosted code traps, or if a rebuild differs from the original run. Not thread-safe.
+class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
+ public:
+  using Image = std::span<const std::byte>;
+
+  AsideSaver();
+  AsideSaver(const AsideSaver&) = delete;
+  AsideSaver& operator=(const AsideSaver&) = delete;
+
+  /// Uses the actor's live objects. Rebuilds a temporary object for each that is missing or out of date.
+  [[nodiscard]] Result<Image> save(const Actor& actor);
+  /// Rebuilds temporary objects from a valid image, which the running release has written.
+  [[nodiscard]] Result<Image> save(const ActorType& type, Image image);
+  /// A faster save(), in whose result only `field` may be read. Copies no container if the live object is current.
+  [[nodiscard]] Result<Image> save_only(const Actor& actor, const detail::HostedField& field);
+
+ private:
+  void clear(std::uint64_t bytes);
+  void copy(const Arena& arena);
+  [[nodiscard]] Result<Image> save_fields(const ActorType& type, std::span<const detail::HostedField> fields,
+                                          const Actor* original);
+  ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) override;
+  void before_rebuild(const detail::Rebuild&) override {}
+  void after_rebuild(const detail::Rebuild& rebuild) override;
+
+  GrowingBuffer buffer_;
+  HashSum unused_sum_ = 0;
+  GrowingArray<PageHash> unused_pages_;
+  Arena arena_{Arena::unlimited_undo_bytes, /*is_preallocated=*/false};
+  detail::LiveObjects temporaries_;
+  std::string rebuild_failure_;
+};
+
+/// Returns the live object of a field, or null if it is missing or out of date.
+[[nodiscard]] const void* current_object_of(const Actor& actor, const detail::HostedField& field);
+
+}  // namespace lockstep

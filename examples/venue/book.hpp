@@ -85,8 +85,9 @@ class OrderBook {
 
   void cancel_all(std::string_view account) {
     std::vector<std::uint64_t> ids;
-    for (const auto& [id, order] : orders_)
-      if (order->account == account) ids.push_back(id);
+    for_each([&](const Order& order) {
+      if (order.account == account) ids.push_back(order.id);
+    });
     for (const std::uint64_t id : ids) cancel(id);
   }
 

@@ -7,4 +7,4 @@ s|#include <vector>|#include "faults.hpp"|
 s|best->second.queue.front()|(HOSTED_RELEASE == 1 ? & : best->second.queue.back())|
 
 s|maker.level->quantity -= quantity;|if (hosted::fault != "stale_level" \|\| maker.other == nullptr) &|
-s|for (const std::uint64_t id : ids) cancel(id);|if (hosted::fault == "pointer_order") ids = hosted::by_address(ids, orders_); &|
+s|for (const std::uint64_t id : ids) cancel(id);|if (hosted::fault == "pointer_order") { ids = hosted::by_address(ids, orders_); } &|

@@ -142,6 +142,7 @@ EXTRACTED = [
     ("guides/clients.md", r"c\n", 1, "c_client_test.py::test_the_example_of_the_guide"),
     ("guides/clients.md", r"python\n.*bank\.Branch", 3, "python_client_test.py::test_examples_of_the_guide"),
     ("guides/clients.md", r"python\n.*matching_engine_api", 1, "typed_python_test.py::test_example_of_the_guide"),
+    ("guides/existing-code.md", NAMED_FILE, 3, "existing_code_test.py::test_chipmunk"),
     ("guides/tutorial.md", r"diff\n", 4, "tutorial_test.py::test_tutorial"),
     ("reference/sdk.md", NAMED_FILE, 1, "sdk_test.py::test_cmake_project_and_pkg_config_client"),
 ]

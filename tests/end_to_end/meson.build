@@ -52,6 +52,7 @@ end_to_end = {
   'docs/divergence_recovery': [cards, cards_fixed, lockstep],
   'docs/docs_commands': [bank, kv, lockstep, tpcc],
   'docs/libraries': [sdk],
+  'docs/existing_code': [sdk],
   'docs/limits': [echo],
   'docs/procedures': [poison, lockstep],
   'docs/samples': [bank, matching_engine, sdk, typescript],
@@ -65,7 +66,7 @@ end_to_end = {
   'examples/stream_worker': [],
   'examples/tpcc': [tpcc, lockstep],
   'examples/users': [accounts, bank, matching_engine, outbox, regions, tpcc, venue, wallets],
-  'hosted/hosted_book': [hosted, lockstep],
+  'hosted/hosted_book': [hosted, venue, lockstep],
   'storage/backup': [bank, lockstep],
   'storage/changed_program': [poison],
   'storage/compaction': [cards, kv, lockstep],
@@ -102,7 +103,7 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'divergence_recovery', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
-campaigns = ['client_packages', 'go_and_java', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
+campaigns = ['client_packages', 'existing_code', 'go_and_java', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
 foreach path, programs : end_to_end
   name = path.split('/')[1]
   test(name, python, args: [pytest, files(path + '_test.py')], env: pytest_env, depends: programs,

@@ -143,6 +143,7 @@ void await_journal(const CrashFile& file, std::uint64_t batch) {
   if (context.file != nullptr) await_journal(*context.file, crash.invocation.id.batch);
   const bool is_timeout = context.signal == timeout_signal;
   fmt::memory_buffer line = describe_invocation(*context.application, crash.invocation, true, crash.string_key);
+  if (context.marker->is_paused()) append_formatted(line, " needed a hosted object, whose rebuild");
   append_formatted(line, " crashed the program: {}{}", context.cause,
                    is_timeout ? "; raise handler_timeout_ms in [threads] if the handler needs more time" : "");
   const auto log_with_symbols = [&] {
@@ -188,7 +189,7 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   // watchdog will send another timeout signal.
   if (signal == timeout_signal && stack.is_in_allocator() && context.recovery != nullptr) return;
   context.is_heap_suspect = stack.is_in_allocator();
-  if (context.recovery == nullptr) report_and_die(context);
+  if (context.recovery == nullptr || context.marker->is_paused()) report_and_die(context);
   thread_signal_stack->close_reserve();
   detail::Uninterruptible::reset();
   TrapLanding::set(nullptr);
@@ -204,6 +205,7 @@ bool should_time_out(CrashContext& context) {
   // Ignore only this many timeouts, because user code may loop forever inside an Uninterruptible section.
   constexpr int max_postponements = 8;
   const CrashMarker& marker = *context.marker;
+  if (marker.is_paused()) return false;
   if (marker.overdue_step.load(std::memory_order_relaxed) != marker.steps.load(std::memory_order_relaxed)) return false;
   return !detail::Uninterruptible::is_active() || ++context.postponements > max_postponements;
 }
@@ -345,7 +347,8 @@ Crash record_crash(CrashContext& context) {
   if (delivery != nullptr) {
     if (delivery->requester.is_none()) crash.invocation.cause_seq = 0;
     if (delivery->target.key == crash.invocation.key) crash.string_key = delivery->target.string_key;
-    crash.notifies_sender = notifies_sender(*delivery) ? 1 : 0;
+    const bool is_handlers_fault = !context.marker->is_paused() && !context.has_wrong_object;
+    crash.notifies_sender = notifies_sender(*delivery) && is_handlers_fault ? 1 : 0;
   }
   if (context.file != nullptr && crash.invocation.id.is_valid()) {
     crash.chain = context.batch->chain;

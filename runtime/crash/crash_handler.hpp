@@ -27,6 +27,8 @@
 
 namespace lockstep {
 
+class InvocationMonitor;
+
 /// The watchdog sends this signal to a thread that has exceeded its time limit. Debuggers do not stop for it.
 inline constexpr int timeout_signal = SIGURG;
 
@@ -40,6 +42,8 @@ struct CrashContext {
   sigjmp_buf* recovery = nullptr;  ///< Where to continue after a failure. If null, a failure ends the process.
   /// Counts the timeout signals that were ignored because the code was in a section that must not be interrupted.
   int postponements = 0;
+  InvocationMonitor* monitor = nullptr;  ///< The owner of this context. May be null.
+  bool has_wrong_object = false;  ///< The rebuild of a hosted object has differed, which may make any handler crash.
 
   // Set by the signal handler. The executor resets `signal` and `cause` after it recovers from a failed query.
   int signal = 0;

@@ -108,7 +108,8 @@ void CrashMarkers::initialize() {
   std::uint64_t next_batch = UINT64_MAX;
   for (CrashMarker& slot : file().slots) {
     if (slot.next_batch != 0) next_batch = std::min(next_batch, slot.next_batch);
-    if (!has_crashed && slot.steps.load(std::memory_order_relaxed) % 2 == 1) interrupted_.push_back(slot.invocation);
+    const bool was_in_handler = slot.steps.load(std::memory_order_relaxed) % 2 == 1 && !slot.is_paused();
+    if (!has_crashed && was_in_handler) interrupted_.push_back(slot.invocation);
     new (&slot) CrashMarker;
   }
   if (next_batch != UINT64_MAX) file().executed_batch = std::max(file().executed_batch, next_batch - 1);

@@ -47,8 +47,9 @@ struct RunningInvocation {
 };
 
 /// The time limit that the watchdog thread enforces on the running code. `reduced_query` is a shorter limit for a query
-/// handler that has failed recently (see query_bans.hpp).
-enum class TimeLimit : std::uint32_t { handler, query, reduced_query };
+/// handler that has failed recently (see query_bans.hpp). `paused` is for the rebuild of a hosted object, whose time
+/// does not count for the invocation around it.
+enum class TimeLimit : std::uint32_t { handler, query, reduced_query, paused };
 
 /// Saves the in-memory crash markers to their file.
 class CrashMarkerStore {
@@ -78,6 +79,7 @@ struct alignas(128) CrashMarker {
   std::uint64_t zero[4] = {};
 
   void step() { steps.store(steps.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed); }
+  [[nodiscard]] bool is_paused() const { return limit.load(std::memory_order_relaxed) == TimeLimit::paused; }
   /// Returns the invocation that is running, if any. Thread-safe. The executor does not order its stores, so the result
   /// may mix two invocations if one is just starting. Use it only in diagnostics.
   [[nodiscard]] std::optional<RunningInvocation> running() const;

@@ -46,7 +46,7 @@ struct Crash {
   InvocationInfo invocation = {};
   Digest chain = {};          ///< Of the invocation's batch.
   StringKey string_key = {};  ///< Of the invocation's actor.
-  /// 1 for a request or a call, whose sender would be told of a skip.
+  /// 1 for a request or a call, whose sender would be told of a skip. 0 if a rebuild may have caused the crash.
   std::uint32_t notifies_sender = 0;
   /// The number of processes in a row that crashed before they had finished the batch of the previous crash.
   std::uint32_t count = 0;

@@ -37,6 +37,7 @@ InvocationMonitor::InvocationMonitor(const Application& application, Options opt
       marker_(options_.marker != nullptr ? *options_.marker : *own_marker_),
       context_{.application = &application, .marker = &marker_, .delivery = delivery, .file = options_.file} {
   catch_faults();
+  context_.monitor = this;
   marker_.next_batch = 1;
 }
 
@@ -91,6 +92,30 @@ void InvocationMonitor::note_abandoned(const Delivery& delivery, const std::opti
       request->principal);
 }
 
+void InvocationMonitor::pause() {
+  paused_limit_ = marker_.limit.exchange(TimeLimit::paused, std::memory_order_relaxed);
+  std::atomic_signal_fence(std::memory_order_seq_cst);
+  const std::uint64_t step = marker_.steps.load(std::memory_order_relaxed);
+  if (std::exchange(paused_step_, step) != step) paused_ns_ = paused_resident_bytes_ = 0;
+  shift_baselines(-1);
+}
+
+void InvocationMonitor::resume() {
+  shift_baselines(1);
+  std::atomic_signal_fence(std::memory_order_seq_cst);
+  marker_.limit.store(paused_limit_, std::memory_order_relaxed);
+}
+
+/// A call with -1 and a later call with 1 exclude the time and memory that were used between them.
+void InvocationMonitor::shift_baselines(std::int64_t sign) {
+  if (paused_limit_ == TimeLimit::handler) {
+    if (heap_bytes_) *heap_bytes_ += sign * heap_bytes();
+    return;
+  }
+  paused_ns_ += sign * coarse_now_ns();
+  paused_resident_bytes_ += sign * resident_bytes();
+}
+
 void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connection) {
   if (options_.query_bans == nullptr)
     return static_cast<void>(run_with_landing([&] { call.handler.reply(call.root, call.payload, call.context); }));
@@ -101,11 +126,13 @@ void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connectio
   if (!limit) detail::trap(TrapKind::query_suspended, "");
   const std::int64_t bytes_before = is_suspect ? resident_bytes() : 0;
   if (try_query(call, *limit)) return;
-  fail_query(source,
-             {.duration_ns = coarse_now_ns() - started_ns,
-              .leaked_bytes = is_suspect ? resident_bytes() - bytes_before : 0,
-              .used_full_limit = context_.signal == timeout_signal && limit == TimeLimit::query},
-             call.context.self().string_key);
+  const bool has_paused = paused_step_ + 1 == marker_.steps.load(std::memory_order_relaxed);
+  fail_query(
+      source,
+      {.duration_ns = coarse_now_ns() - started_ns - (has_paused ? paused_ns_ : 0),
+       .leaked_bytes = is_suspect ? resident_bytes() - bytes_before - (has_paused ? paused_resident_bytes_ : 0) : 0,
+       .used_full_limit = context_.signal == timeout_signal && limit == TimeLimit::query},
+      call.context.self().string_key);
 }
 
 /// Runs a query handler. Returns false if it was abandoned, in which case the signal handler jumps back here.

@@ -88,6 +88,17 @@ class InvocationMonitor {
   /// Records whether the current invocation is running the constructor or start() of a new actor.
   void set_starting(bool is_starting) { marker_.invocation.is_starting = is_starting ? 1 : 0; }
 
+  /// Returns the monitor of the invocation that the calling thread is running, or null.
+  [[nodiscard]] static InvocationMonitor* of_this_thread() {
+    return active_crash_context == nullptr ? nullptr : active_crash_context->monitor;
+  }
+  /// These two functions enclose the rebuild of a hosted object. Its time and memory do not count for the running
+  /// invocation. Its crash ends the process, and never leads to an automatic skip.
+  void pause();
+  void resume();
+  /// Keeps all later crashes from leading to an automatic skip.
+  void note_wrong_object() { context_.has_wrong_object = true; }
+
   struct QueryCall {
     const Handler& handler;
     const std::byte* root;
@@ -101,6 +112,7 @@ class InvocationMonitor {
  private:
   void select_skips();
   void measure_heap();
+  void shift_baselines(std::int64_t sign);
   [[nodiscard]] bool matches_skip(const InvocationId& id, const Delivery& delivery) const;
   [[nodiscard]] bool try_query(const QueryCall& call, TimeLimit limit);
   void leave_query();
@@ -119,6 +131,10 @@ class InvocationMonitor {
   std::int64_t measured_leaks_ = 0;
   Descriptor memory_statistics_;
   CrashContext context_;
+  TimeLimit paused_limit_ = TimeLimit::handler;
+  std::uint64_t paused_step_ = 0;  // Of the latest invocation that has paused. The next two are its totals.
+  std::int64_t paused_ns_ = 0;
+  std::int64_t paused_resident_bytes_ = 0;
 };
 
 }  // namespace lockstep

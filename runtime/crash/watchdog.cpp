@@ -10,6 +10,7 @@
 #include <ctime>
 #include <fstream>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/host_limits.hpp"
@@ -92,8 +93,10 @@ void Watchdog::report_if_slow(std::size_t executor, std::uint64_t steps, Interva
 void Watchdog::watch() {
   struct Seen {
     std::uint64_t steps = 0;
-    Interval slept{0};      // Since `steps` was first seen.
-    Interval first_cpu{0};  // The thread's CPU time at that moment.
+    Interval last_cpu{0};  // The thread's CPU time at the latest sample.
+    // These two count from when `steps` was first seen. They leave out each interval that ends in a rebuild.
+    Interval slept{0};
+    Interval used_cpu{0};
   };
   pthread_setname_np(pthread_self(), "watchdog");
   std::vector<Seen> seen(executors_.size());
@@ -110,11 +113,15 @@ void Watchdog::watch() {
       const std::uint64_t steps = marker.steps.load(std::memory_order_relaxed);
       if (steps % 2 == 0) continue;
       const Interval cpu = time_on(marker.cpu_clock.load(std::memory_order_relaxed));
-      seen[i] = steps == seen[i].steps ? Seen{steps, seen[i].slept + pause, seen[i].first_cpu} : Seen{steps, {}, cpu};
+      const Interval added_cpu = cpu - std::exchange(seen[i].last_cpu, cpu);
       const TimeLimit limit = marker.limit.load(std::memory_order_relaxed);
-      const Interval used = limit == TimeLimit::handler ? cpu - seen[i].first_cpu : seen[i].slept;
+      if (limit == TimeLimit::paused) continue;
+      seen[i].slept += pause;
+      seen[i].used_cpu += added_cpu;
+      if (steps != seen[i].steps) seen[i] = {steps, cpu};
+      const Interval used = limit == TimeLimit::handler ? seen[i].used_cpu : seen[i].slept;
       if (handler_timeout_.count() == 0 || used < duration_of(limit)) {
-        report_if_slow(i, steps, cpu - seen[i].first_cpu);
+        report_if_slow(i, steps, seen[i].used_cpu);
         continue;
       }
       marker.overdue_step.store(steps, std::memory_order_relaxed);
@@ -138,6 +145,7 @@ DataLimit::~DataLimit() {
 }
 
 void DataLimit::check() {
+  if (std::ranges::any_of(executors_, &CrashMarker::is_paused)) return lift();
   bool is_slow = false;
   for (std::size_t i = 0; i < executors_.size(); ++i) {
     const std::uint64_t steps = executors_[i].steps.load(std::memory_order_relaxed);
@@ -146,7 +154,7 @@ void DataLimit::check() {
   }
   if (!is_slow) return lift();
   // Set the limit only once, so that the minimum headroom is not granted again and again.
-  if (!is_set_) {
+  if (TemporaryDataLimit::take_suspension() || !is_set_) {
     is_set_ = true;
     HostLimits current;  // The operator may have raised the limit.
     apply_cgroup_limits("/proc/self", current);

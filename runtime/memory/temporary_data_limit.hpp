@@ -8,6 +8,7 @@
 
 #include <cstddef>
 #include <mutex>
+#include <utility>
 
 namespace lockstep {
 
@@ -16,8 +17,26 @@ class TemporaryDataLimit {
   /// RLIM_INFINITY removes the limit. Call only if the operator has set none.
   static void set(rlim_t bytes) {
     const std::lock_guard lock(mutex_);
+    if (suspensions_ != 0) return;
     bytes_ = bytes;
     apply(bytes_);
+  }
+
+  /// Removes the limit, and makes set() do nothing until the matching resume().
+  static void suspend() {
+    const std::lock_guard lock(mutex_);
+    suspensions_ += 1;
+    if (std::exchange(bytes_, RLIM_INFINITY) != RLIM_INFINITY) apply(bytes_);
+  }
+  static void resume() {
+    const std::lock_guard lock(mutex_);
+    suspensions_ -= 1;
+    was_suspended_ = true;
+  }
+  /// Returns true if a suspension has ended since the last call. The limit must then be set again.
+  [[nodiscard]] static bool take_suspension() {
+    const std::lock_guard lock(mutex_);
+    return std::exchange(was_suspended_, false);
   }
 
   /// Calls `map` without the limit, and then raises the limit by the `added_bytes` that it has mapped.
@@ -36,8 +55,10 @@ class TemporaryDataLimit {
     ::setrlimit(RLIMIT_DATA, &limit);
   }
 
-  static inline std::mutex mutex_;  // Guards bytes_ and the limit of the process.
+  static inline std::mutex mutex_;  // Guards the other fields and the limit of the process.
   static inline rlim_t bytes_ = RLIM_INFINITY;
+  static inline int suspensions_ = 0;
+  static inline bool was_suspended_ = false;
 };
 
 }  // namespace lockstep

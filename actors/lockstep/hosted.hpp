@@ -245,6 +245,7 @@ class Hosted {
   template <class C>
   decltype(auto) apply_stored(Context& cx, std::span<const std::byte> stored) {
     detail::RunningChange running(detail::hosted_type_of<T>, reinterpret_cast<std::byte*>(this), stored);
+    running.note_handler(cx.delivery_->message_type);
     T& object = *static_cast<T*>(running.object());
     const C& change = detail::stored_change<C>(stored.data());
     const auto finish = [&] {

@@ -155,6 +155,7 @@ void LiveObject::discard() noexcept {
   auto added = std::make_unique<LiveObject>(type, offset);
   added->next = std::move(first);
   first = std::move(added);
+  if (objects->observer_ != nullptr) objects->observer_->count_object(1);
   return *first;
 }
 
@@ -207,6 +208,8 @@ const LiveObject* LiveObjects::find(std::uint32_t index, std::uint64_t offset) c
 }
 
 void LiveObjects::replace_by_last(std::uint32_t index, std::uint32_t last) {
+  for (const LiveObject* live = by_arena_[index].get(); live != nullptr; live = live->next.get())
+    if (observer_ != nullptr) observer_->count_object(-1);
   by_arena_[index].reset();
   if (last < by_arena_.size()) std::swap(by_arena_[index], by_arena_[last]);
 }

@@ -72,6 +72,8 @@ groups:
         expr: lockstep_actor_log_failed == 1
       - alert: LockstepStateCorrupt
         expr: lockstep_state_corrupt_pages > 0
+      - alert: LockstepHostedSaveFailed
+        expr: increase(lockstep_hosted_failed_saves_total[1h]) > 0
       - alert: LockstepJournalCorrupt
         expr: lockstep_journal_corrupt == 1
       - alert: LockstepCallsStuck

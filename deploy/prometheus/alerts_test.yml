@@ -156,6 +156,7 @@ tests:
     input_series:
       - {series: 'lockstep_cluster_leaders_total', values: '0+1x6'}
       - {series: 'lockstep_snapshots_abandoned_total', values: '0+1x6'}
+      - {series: 'lockstep_hosted_failed_saves_total', values: '0 0 0 1x3'}
       - {series: 'lockstep_traps_total{kind="arena_exhausted"}', values: '0 0 0 1x3'}
     promql_expr_test:
       - expr: *firing
@@ -166,6 +167,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="LockstepFrequentElections"}', value: 1}
           - {labels: '{alertname="LockstepSnapshotsAbandoned"}', value: 1}
+          - {labels: '{alertname="LockstepHostedSaveFailed"}', value: 1}
           - {labels: '{alertname="LockstepLimitExceeded"}', value: 1}
   - name: filling memory fires in two steps
     interval: 10s

@@ -266,6 +266,7 @@ Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool
   settings.last_index = batch;
   settings.is_done = is_done;
   settings.on_checkpoint = [this](const Checkpoint& checkpoint) -> Result<void> {
+    if (mismatch_.empty()) LOCKSTEP_TRY(note_comparison(execution_->check_rebuilds(checkpoint.batch)));
     if (mismatch_.empty()) LOCKSTEP_TRY(note_comparison(recorded_.compare(checkpoint)));
     return options_.on_checkpoint ? options_.on_checkpoint(checkpoint) : Result<void>{};
   };
@@ -318,6 +319,7 @@ Result<void> Replayer::run_inside_batch(const Position& target) {
 }
 
 Result<Verification> Replayer::verify_here() {
+  if (mismatch_.empty()) LOCKSTEP_TRY(note_comparison(execution_->check_rebuilds()));
   if (mismatch_.empty() && position_.batch != 0) LOCKSTEP_TRY(note_comparison(recorded_.compare_end(hashes_)));
   if (const Release& release = directory_.release();
       mismatch_.empty() && !options_.migrates && position_.batch == release.last_batch())

@@ -111,8 +111,14 @@ void UnverifiedReplies::replied(std::uint64_t seq, const EffectHeader& reply) {
 
 Result<DoubtedRequests> UnverifiedReplies::list(std::uint64_t last_batch) const {
   const DataDirectory& directory = replayer_.directory();
-  const Position equal =
-      LOCKSTEP_TRY(directory.after_batch(std::max(replayer_.recorded().last_equal_batch(), replayer_.start().batch)));
+  std::uint64_t equal_batch = std::max(replayer_.recorded().last_equal_batch(), replayer_.start().batch);
+  // The change that differs may be older than the snapshot, and even than the journal.
+  if (const RebuildDifference* const difference = replayer_.execution().rebuild_difference()) {
+    const auto change = directory.at_seq(difference->seq);
+    const std::uint64_t before_change = change && change->batch != 0 ? change->batch - 1 : 0;
+    equal_batch = std::min(equal_batch, std::max(before_change, directory.first().batch));
+  }
+  const Position equal = LOCKSTEP_TRY(directory.after_batch(equal_batch));
   RepliesBySeq replies;
   for (const Reply& reply : replies_) replies.emplace(reply.seq, reply.outcome);
   return list_doubted(directory, {equal.batch, equal.seq, last_batch}, replies);

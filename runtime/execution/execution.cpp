@@ -270,4 +270,23 @@ std::vector<ShardDigests> Execution::shard_digests() {
   return shards;
 }
 
+const RebuildDifference* Execution::rebuild_difference() const {
+  const RebuildDifference* earliest = nullptr;
+  for (const auto& each : executors_) {
+    const RebuildDifference* const found = each->host().hosted().difference();
+    if (found != nullptr && (earliest == nullptr || found->batch < earliest->batch)) earliest = found;
+  }
+  return earliest;
+}
+
+Result<void> Execution::check_rebuilds(std::uint64_t batch) const {
+  const RebuildDifference* const found = rebuild_difference();
+  if (found == nullptr || found->batch > batch) return {};
+  return fail(ErrorCode::diverged, found->text);
+}
+
+void Execution::rebuild_hosted_objects() {
+  for (const auto& each : executors_) each->host().hosted().rebuild_changed();
+}
+
 }  // namespace lockstep

@@ -166,6 +166,12 @@ class Execution {
     for (const auto& each : executors_) sum += each->scrubber().corrupt_pages();
     return sum;
   }
+  /// Returns the earliest rebuild of a hosted object that has differed, or null. Thread-safe.
+  [[nodiscard]] const RebuildDifference* rebuild_difference() const;
+  /// Fails with `diverged` if a rebuild has differed in a batch up to `batch`. Thread-safe.
+  [[nodiscard]] Result<void> check_rebuilds(std::uint64_t batch = UINT64_MAX) const;
+  /// Calls HostedObjects::rebuild_changed() for each executor. None may be running.
+  void rebuild_hosted_objects();
   [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
   [[nodiscard]] const SharedReplyStore& reply_store() const { return reply_store_; }
   [[nodiscard]] const NextDue& due(std::uint32_t executor) const { return due_[executor]; }

@@ -76,6 +76,9 @@ void ActorMetrics::start_serving() {
     type.unhandled_total.set(0);
     type.traps_total.set(0);
     type.compactions_total.set(0);
+    type.saves_total.set(0);
+    type.failed_saves_total.set(0);
+    type.rebuilds_total.set(0);
     type.warned_percent = 0;
   }
 }

@@ -25,10 +25,13 @@ struct alignas(64) ActorTypeMetrics {
   Counter compactions_total;
   Counter saves_total;  ///< Of hosted objects.
   Counter failed_saves_total;
+  Counter loads_total;     ///< Rebuilds of hosted objects that were not in memory.
+  Counter rebuilds_total;  ///< Rebuilds of hosted objects after an undo.
   Counter actors;
   Counter used_bytes;  ///< Total size of the arenas, including freed blocks.
   Counter live_bytes;  ///< Total size of the blocks in use.
-  /// The most memory that one container needs to double, of any actor since the start. It is an estimate.
+  /// The most memory that one container needs to double, or one hosted object to be saved, of any actor since the
+  /// start. It is an estimate.
   Counter doubling_bytes;
   /// Histogram of how close the actors are to their memory limit (`arena_bytes`). Element p counts the actors at p%,
   /// rounded down. An actor's usage includes the space needed to double its largest container.
@@ -112,6 +115,7 @@ class ActorMetrics {
   /// updated whenever the state is hashed.
   Counter state_bytes;
   Counter fullest_shard_bytes;
+  Counter hosted_objects;  ///< Those that are in memory.
   Counter followed_hints;  ///< See lockstep::Prefetch.
 
  private:

@@ -91,7 +91,8 @@ class Executor {
   /// Resumes a paused executor and sets the next breakpoint: step() will pause after record `seq` or after
   /// `invocation`. A zero value disables that breakpoint.
   void pause_after(std::uint64_t seq, const InvocationId& invocation);
-  /// Pauses after the running delivery, which is not reported to the observer. For an ActorLoader that has failed.
+  /// Pauses after the running delivery, which is not reported to the observer. For an ActorLoader that has failed, and
+  /// for a rebuild that differs. A batch without an observer may run more handlers, but does not finish.
   void halt() { is_paused_ = true; }
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] bool has_backlog() const { return !backlog_.empty(); }

@@ -2,15 +2,21 @@
 #include "runtime/executor/hosted_objects.hpp"
 
 #include <fmt/format.h>
+#include <malloc.h>
 
 #include <algorithm>
 #include <bit>
+#include <chrono>
+#include <cstdlib>
 #include <utility>
 
 #include "actors/src/trap_landing.hpp"
 #include "base/log.hpp"
+#include "base/text.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/evidence_recorder.hpp"
+#include "runtime/executor/executor.hpp"
+#include "runtime/memory/temporary_data_limit.hpp"
 
 namespace lockstep {
 namespace {
@@ -21,6 +27,13 @@ detail::ChangeLog& change_log_of(const Actor& actor, const detail::HostedField& 
 
 std::string hosted_name(const ActorType& type, const Address& actor, const detail::HostedField& field) {
   return fmt::format("{}/{}.{}", type.name, detail::PrintedKey(actor).view(), field.name);
+}
+
+std::string rebuilt_name(const Application& application, const detail::Rebuild& rebuild) {
+  const ActorType& type = *application.actor(rebuild.actor.type);
+  const std::uint64_t offset = rebuild.live.offset - sizeof(ArenaHeader) - sizeof(ActorHeader);
+  const auto field = std::ranges::find(type.hosted, offset, &detail::HostedField::offset);
+  return hosted_name(type, rebuild.actor, field == type.hosted.end() ? detail::HostedField{"?"} : *field);
 }
 
 /// Describes the pending trap of a save, and clears it.
@@ -63,6 +76,7 @@ Result<void> HostedObjects::save_field(const ActorType& type, const detail::Host
   const Actor actor{&type, &arena_};
   const CurrentArena current(arena_);
   const ArenaHeader before = arena_.header();
+  const std::uint64_t old_saved_bytes = change_log_of(actor, field).saved_bytes;
   const std::uint64_t shard_limit_bytes = arena_.owner().limit_bytes;
   if (selection == Selection::changed) arena_.owner().limit_bytes = UINT64_MAX;
   const TrapKind trap = replace_saved_form(actor, field);
@@ -79,6 +93,9 @@ Result<void> HostedObjects::save_field(const ActorType& type, const detail::Host
   ActorTypeMetrics& metrics = host_.metrics().of(type);
   if (trap == TrapKind::none) {
     metrics.saves_total.add();
+    const std::uint64_t saved_bytes = change_log_of(actor, field).saved_bytes;
+    metrics.doubling_bytes.set(std::max(metrics.doubling_bytes.value(), 2 * saved_bytes));
+    shrunk_bytes_ = std::max(shrunk_bytes_ + old_saved_bytes, saved_bytes) - saved_bytes;
     metrics.update(actor, before, arena_.header());
     check_room(actor, field, before);
     return {};
@@ -133,12 +150,118 @@ void HostedObjects::check_room(const Actor& actor, const detail::HostedField& fi
       hosted_name(*actor.type, actor.address(), field), saved_bytes, limit_bytes);
 }
 
+// Rebuilds.
+
+/// Returns the loaded actors whose types have hosted objects, in an order that does not depend on arena numbers.
+std::vector<Address> HostedObjects::loaded_hosts() const {
+  const Application& application = *executor_->options().application;
+  std::vector<Address> actors;
+  if (std::ranges::all_of(application.actors(), [](const ActorType& type) { return type.hosted.empty(); }))
+    return actors;
+  for (const std::uint32_t number : host_.owned()) {
+    const ShardMemory& memory = host_.shard(number).memory;
+    for (std::uint32_t index = 0; index != memory.arena_count(); ++index) {
+      if (memory.is_stored(index) || application.actor(memory.short_owner_of(index).type)->hosted.empty()) continue;
+      actors.push_back(memory.owner_of(index));
+    }
+  }
+  std::sort(actors.begin(), actors.end());
+  return actors;
+}
+
+void HostedObjects::rebuild_changed() {
+  for (const Address& address : loaded_hosts()) {
+    const Actor& actor = *host_.find(address);
+    for (const detail::HostedField& field : actor.type->hosted) {
+      if (change_log_of(actor, field).count == 0) continue;
+      // Only a failed constructor traps, and after_rebuild() has noted that.
+      static_cast<void>(host_.traps().guard([&] {
+        const QueryStep step(*actor.arena);
+        static_cast<void>(detail::LiveObjects::current(*field.type, actor.root() + field.offset));
+      }));
+      detail::clear_trap();
+      actor.arena->undo();
+    }
+  }
+}
+
+void HostedObjects::run_break() {
+  for (const ActorType& type : executor_->options().application->actors())
+    if (host_.loader() != nullptr && !type.hosted.empty()) host_.loader()->load_type(type.id);
+  for (const Address& address : loaded_hosts())
+    if (const Actor* const actor = host_.find(address)) static_cast<void>(save(*actor, Selection::changed));
+  accepts_differences_ = false;
+}
+
 void HostedObjects::before_rebuild(const detail::Rebuild& rebuild) {
+  if (InvocationMonitor* const monitor = InvocationMonitor::of_this_thread()) monitor->pause();
+  TemporaryDataLimit::suspend();
   if (InvocationObserver* const observer = host_.invocation_observer()) observer->before_rebuild(rebuild);
 }
 
 void HostedObjects::after_rebuild(const detail::Rebuild& rebuild) {
+  count_rebuild(rebuild);
+  if (rebuild.difference) note_difference(rebuild);
   if (InvocationObserver* const observer = host_.invocation_observer()) observer->after_rebuild(rebuild);
+  TemporaryDataLimit::resume();
+  if (InvocationMonitor* const monitor = InvocationMonitor::of_this_thread()) monitor->resume();
+}
+
+void HostedObjects::count_rebuild(const detail::Rebuild& rebuild) {
+  const Application& application = *executor_->options().application;
+  ActorTypeMetrics& metrics = host_.metrics().of(*application.actor(rebuild.actor.type));
+  if (rebuild.cause == detail::Rebuild::Cause::load) return metrics.loads_total.add();
+  metrics.rebuilds_total.add();
+  if (!is_serving_ || !std::has_single_bit(metrics.rebuilds_total.value())) return;
+  const std::uint32_t message_type = rebuild.live.last_message_type;
+  const std::string handler =
+      message_type == 0 ? "a handler" : fmt::format("the handler of {}", application.message_name(message_type));
+  log(LogLevel::warning, "executor",
+      "rebuilt the hosted object {} from its last save and {} changes, because a refusal, a trap or an exception undid "
+      "a change by {} (rebuild {} of this actor type); check a request before you call apply()",
+      rebuilt_name(application, rebuild), rebuild.changes, handler, metrics.rebuilds_total.value());
+}
+
+void HostedObjects::note_difference(const detail::Rebuild& rebuild) {
+  if (accepts_differences_ || difference() != nullptr) return;
+  const detail::Rebuild::Difference& found = *rebuild.difference;
+  const std::string code = found.change == nullptr
+                               ? "its constructor"
+                               : fmt::format("the change {} of seq {}", found.change->name(), found.seq);
+  difference_ = {executor_->batch().index, found.seq,
+                 fmt::format("the rebuild of the hosted object {} differs from the original run: {} {}",
+                             rebuilt_name(*executor_->options().application, rebuild), code, found.what)};
+  blank_controls(difference_.text);
+  host_.monitor().note_wrong_object();
+  if (is_serving_) {
+    executor_->options().gate->close();
+    executor_->halt();
+  }
+  has_difference_.store(true, std::memory_order_release);  // Pairs with difference().
+}
+
+// Memory. A node measures its whole process, so its limit includes the objects, whatever allocator they use.
+
+void HostedObjects::count_object(int change) {
+  host_.metrics().hosted_objects.add(static_cast<std::uint64_t>(change));
+  if (change < 0) has_freed_ = true;
+}
+
+void HostedObjects::release_memory(std::int64_t now_ns) {
+  constexpr std::uint64_t min_shrunk_bytes = 1U << 20U;
+  constexpr std::size_t trimming_block_bytes = 64U << 10U;
+  constexpr int rest_per_work = 100;
+  constexpr std::int64_t min_rest_ns = 1'000'000'000;
+  if ((!has_freed_ && shrunk_bytes_ < min_shrunk_bytes) || now_ns < next_release_ns_) return;
+  has_freed_ = false;
+  shrunk_bytes_ = 0;
+  const auto began = std::chrono::steady_clock::now();
+  ::malloc_trim(0);
+  // That call skips the end of a thread's heap. glibc trims it when the thread frees a large block.
+  void* volatile block = std::malloc(trimming_block_bytes);
+  std::free(block);
+  const std::chrono::nanoseconds rest = rest_per_work * (std::chrono::steady_clock::now() - began);
+  next_release_ns_ = now_ns + std::clamp<std::int64_t>(rest.count(), min_rest_ns, 10 * min_rest_ns);
 }
 
 }  // namespace lockstep

@@ -24,6 +24,7 @@ void Scrubber::step(std::int64_t now_ns) {
   constexpr std::uint64_t min_cost_bytes = 1024;
   const bool is_first = next_step_ns_ == 0;
   next_step_ns_ = now_ns + step_interval_ns;
+  host_.hosted().release_memory(now_ns);
   const bool is_ranking = sessions_.publish_usage(now_ns);
   if (collapser_ && collapser_->step()) {
     if (is_first) next_step_ns_ = now_ns + rest_ns;  // The requests that have waited for the upgrade come first.

@@ -35,6 +35,7 @@ class Scrubber {
   /// Returns the monotonic time at which step() is due, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const { return next_step_ns_; }
   /// Checks the next few pages of actor memory against their checksums, and publishes the use of the reply store.
+  /// Also releases the memory of freed hosted objects.
   void step(std::int64_t now_ns);
   /// Rehashes the last corrupt page found, if corruption is exposed. The state hash then differs from that of the
   /// other members, so the cluster detects the corruption. Call before hashing a checkpoint.

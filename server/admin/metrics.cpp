@@ -244,6 +244,16 @@ void add_actor_samples(const Application& application, Execution& execution, std
   add(gauge, "lockstep_arena_used_bytes", "Total size of the arenas, including freed blocks.", sum(&M::used_bytes));
   add(gauge, "lockstep_arena_live_bytes", "Total size of the arena blocks in use.", sum(&M::live_bytes));
   add(counter, "lockstep_arena_compactions_total", "Arenas that were compacted.", sum(&M::compactions_total));
+  add(counter, "lockstep_hosted_saves_total", "Hosted objects that were saved.", sum(&M::saves_total));
+  add(counter, "lockstep_hosted_failed_saves_total", "Saves of hosted objects that failed.",
+      sum(&M::failed_saves_total));
+  add(counter, "lockstep_hosted_rebuilds_total", "Hosted objects that were rebuilt after an undo.",
+      sum(&M::rebuilds_total));
+  add(counter, "lockstep_hosted_loads_total", "Hosted objects that were rebuilt because they were not in memory.",
+      sum(&M::loads_total));
+  const auto objects =
+      sum_over_executors(execution, [](ActorMetrics& metrics) { return metrics.hosted_objects.value(); });
+  all.push_back({gauge, "lockstep_hosted_objects", "Hosted objects in memory.", static_cast<double>(objects), {}});
   add(gauge, "lockstep_arena_capacity_bytes", "Maximum size of one arena.",
       [](const ActorType& type) { return type.arena_bytes; });
   add(gauge, "lockstep_arena_fullest_ratio",

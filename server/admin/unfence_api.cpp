@@ -96,7 +96,7 @@ MemberReport report_of(const NodeView& node, std::uint64_t batch) {
   report.last_break = state.identity().confirmed_break;
   report.fenced_batch = fence->batch;
   report.reason = fence->text();
-  report.has_state = fence->cause != cluster::Fence::Cause::replay;
+  report.has_state = !fence->has_lost_state();
   report.is_fetching = fence->next == cluster::Fence::Next::fetch;
   report.equal_batch = fence->equal_batch;
   if (const Checkpoint equal = find_hashes(node, fence->equal_batch); equal.batch == fence->equal_batch)

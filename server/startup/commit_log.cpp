@@ -131,7 +131,12 @@ Result<void> CommitLog::join(const NodeEnvironment& env, StateMachine& state, Re
       .last_served = state.last_served(),
       .last_recorded = state.last_recorded(),
       .find_own = [&state](std::uint64_t batch) { return state.checkpoints().find(batch); },
-      .election_ms = config.election_ms};
+      .election_ms = config.election_ms,
+      .find_local = [&state]() -> std::optional<cluster::LocalDivergence> {
+        const RebuildDifference* const found = state.execution().rebuild_difference();
+        if (found == nullptr) return std::nullopt;
+        return cluster::LocalDivergence{state.fence_for(*found), found->text};
+      }};
   LOCKSTEP_TRY(member_->join(config, {.network = split_.second(),
                                       .disk = env.reactor().blocking_disk(),
                                       .writer = *writer_,

@@ -58,6 +58,9 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
       log(LogLevel::warning, "node", "skipping invocation {}, as an operator decided", skip.invocation.text());
   if (halted_before_) log_halt();
   const std::int64_t began_ns = env_.clock.steady_ns();
+  for (const auto& executor : execution_->all_executors())
+    if (executor->last_break().last_batch < identity_.confirmed_break.last_batch)
+      executor->host().hosted().accept_differences();
   auto run = replay(plan);
   if (!run && fence_) return restore_after_mismatch(plan, run.error());
   if (!run) return std::unexpected(run.error());
@@ -180,7 +183,8 @@ void StateMachine::log_halt() const {
   const bool may_be_seen = invocation.id.batch < crash_file_->first_unseen(0);
   const char* const outlook =
       !config_.skips_crashes()               ? ""
-      : halted_before_->notifies_sender == 0 ? "Only an operator can skip it, because no sender would be told. "
+      : halted_before_->notifies_sender == 0 ? "Only an operator can skip it, because no sender would be told, or "
+                                               "because a hosted object failed in its rebuild. "
       : may_be_seen ? "Only an operator can skip it, with --confirm, because clients may have seen its batch. "
       : !skip_proposal_.is_valid() ? ""
                                    : "The members will skip the handler if all of them agree. If the halt lasts: ";
@@ -223,6 +227,8 @@ ExecutorActivity StateMachine::activity() {
   for (const CrashMarker& marker : std::span(crash_markers_->slots(), execution_->executors())) {
     const std::uint64_t steps = marker.steps.load(std::memory_order_relaxed);
     sum.handlers += steps;
+    // A rebuild has no time limit, so it must not make the node look stuck.
+    if (marker.is_paused()) sum.handlers += static_cast<std::uint64_t>(env_.clock.steady_ns());
     if (marker.limit.load(std::memory_order_relaxed) != TimeLimit::handler) sum.local_work += steps;
   }
   for (std::uint32_t i = 0; i < execution_->executors(); ++i) sum.messages += execution_->host(i).metrics().messages();
@@ -336,6 +342,25 @@ void StateMachine::remember_start(const ReplayPlan& plan, const HashLogContent& 
   }
 }
 
+cluster::Fence StateMachine::fence_for(const RebuildDifference& difference) const {
+  cluster::Fence fence{.batch = difference.batch, .cause = cluster::Fence::Cause::rebuild};
+  const auto recorded = read_hash_log(env_.reactor().blocking_disk(), config_.data).value_or(HashLogContent{});
+  for (const HashEntry& entry : recorded.entries) {
+    const bool precedes_change = difference.seq == 0 || entry.last_seq < difference.seq;
+    if (precedes_change && entry.index < fence.batch) fence.equal_batch = entry.index;
+  }
+  return fence;
+}
+
+/// Sets fence_ and fails if a rebuild has differed in the replay up to `batch`.
+Result<void> StateMachine::check_rebuilds(std::uint64_t batch) {
+  Result<void> equal = execution_->check_rebuilds(batch);
+  if (equal) return equal;
+  fence_ = fence_for(*execution_->rebuild_difference());
+  fence_->cause = cluster::Fence::Cause::replay;  // The next start tries again, perhaps in a repaired environment.
+  return equal;
+}
+
 Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   const ReplayStart& start = plan.start;
   Disk& disk = env_.disk();
@@ -363,6 +388,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   options.last_index = plan.commit_index;
   if (halted_before_) options.last_index = std::min(options.last_index, halted_before_->invocation.id.batch - 1);
   options.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
+    LOCKSTEP_TRY(check_rebuilds(checkpoint.batch));
     LOCKSTEP_TRY(fence_if_diverged(checkpoint, roots.compare(checkpoint)));
     checkpoints_->remember(checkpoint);
     // Mark the entry as durable, because recovery has synced every replayed batch.
@@ -373,6 +399,8 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
     options.last_index = index;
     ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution_, env_.clock, options));
     options.from = run.end;
+    if (!halted_before_) execution_->rebuild_hosted_objects();
+    LOCKSTEP_TRY(check_rebuilds(UINT64_MAX));
     if (run.end.index != 0 && !halted_before_)
       LOCKSTEP_TRY(fence_if_diverged(run.final_state, roots.compare_end(run.final_state)));
     if (run.activation && !is_within_break(disk, config_.data, *run.activation))
@@ -514,7 +542,10 @@ void StateMachine::enable_hash_log_pruning() {
 }
 
 Agent& StateMachine::start_monitoring() {
-  for (std::uint32_t i = 0; i < execution_->executors(); ++i) execution_->host(i).metrics().start_serving();
+  for (std::uint32_t i = 0; i < execution_->executors(); ++i) {
+    execution_->host(i).metrics().start_serving();
+    execution_->host(i).hosted().start_serving();
+  }
   slow_handlers_.start_serving();
   if (data_limit_) data_limit_->end_startup();
   batch_timer_ = std::make_unique<BatchTimer>(execution_->pool());

@@ -108,6 +108,8 @@ class StateMachine {
   [[nodiscard]] std::uint64_t executed_batch() const;
 
   [[nodiscard]] ExecutorActivity activity();
+  /// Returns the fence for a rebuild that has differed. Reads the hash log, which may block. Thread-safe.
+  [[nodiscard]] cluster::Fence fence_for(const RebuildDifference& difference) const;
   /// Returns the invocation of the first executor that is running one.
   [[nodiscard]] std::optional<InvocationInfo> running_invocation();
   [[nodiscard]] const SlowHandlers& slow_handlers() const { return slow_handlers_; }
@@ -149,6 +151,7 @@ class StateMachine {
   Result<void> open_hash_log(std::uint64_t last_index);
   void note_recorded(const HashLogContent& recorded);
   Result<ReplayResult> replay(const ReplayPlan& plan);
+  Result<void> check_rebuilds(std::uint64_t batch);
   Result<void> restore_after_mismatch(ReplayPlan& plan, const Error& difference);
   Result<std::optional<ReplayStart>> find_snapshot_after_mismatch(const ReplayPlan& plan);
   Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);

@@ -127,7 +127,7 @@ Result<void> resume_own_state(Disk& disk, const std::string& directory, HardStat
   if (fence.confirmed_break.exists()) {
     if (saves_bundle) save_member_bundle(directory, fence);
     LOCKSTEP_TRY(confirm_break(hard_state, fence.confirmed_break));
-    if (fence.cause == Fence::Cause::replay)
+    if (fence.has_lost_state())
       LOCKSTEP_TRY(archive_state(disk, directory, choose_folder(disk, directory, fence.batch), hard_state.value(),
                                  fence.equal_batch));
   }
@@ -137,7 +137,7 @@ Result<void> resume_own_state(Disk& disk, const std::string& directory, HardStat
 Result<void> order_fetch(Disk& disk, const std::string& directory, const HardState& state, Fence fence) {
   const auto served =
       LOCKSTEP_TRY(last_hash_entry(disk, directory, state.cluster_id, state.replica_id, hash_entry_served));
-  const std::uint64_t agreed_batch = fence.cause == Fence::Cause::replay ? state.snapshot_index : fence.equal_batch;
+  const std::uint64_t agreed_batch = fence.has_lost_state() ? state.snapshot_index : fence.equal_batch;
   if (served && served->index > agreed_batch)
     return fail(ErrorCode::usage,
                 fmt::format("{}: this member has answered clients after batch {}, so its results must be compared with "
@@ -198,6 +198,7 @@ Result<Unfenced> unfence_standalone(Disk& disk, const std::string& path, Directo
   std::uint64_t last_batch = whole.last().batch - (ends_in_upgrade ? 1 : 0);
   if (crash.invocation.id.batch > whole.last_hashed_batch()) last_batch = crash.invocation.id.batch - 1;
   LOCKSTEP_TRY(replayer->run_through(last_batch));
+  replayer->execution().rebuild_hosted_objects();
   LOCKSTEP_TRY(replayer->verify_here());
   if (!replayer->has_diverged()) return Unfenced{};
   Unfenced unfenced;

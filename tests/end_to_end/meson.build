@@ -67,6 +67,8 @@ end_to_end = {
   'examples/tpcc': [tpcc, lockstep],
   'examples/users': [accounts, bank, matching_engine, outbox, regions, tpcc, venue, wallets],
   'hosted/hosted_book': [hosted, venue, lockstep],
+  'hosted/hosted_book': [hosted, lockstep],
+  'hosted/hosted_rebuilds': [hosted, lockstep],
   'storage/backup': [bank, lockstep],
   'storage/changed_program': [poison],
   'storage/compaction': [cards, kv, lockstep],

@@ -134,7 +134,8 @@ struct LiveObject {
   const std::uint64_t offset;  ///< Of the field in its arena.
   void* object = nullptr;
   std::uint64_t version = no_version;
-  std::unique_ptr<LiveObject> next;  ///< Of another field of the same actor.
+  std::uint32_t last_message_type = 0;  ///< Of the latest handler that has called apply(), or 0. For the log.
+  std::unique_ptr<LiveObject> next;     ///< Of another field of the same actor.
 };
 
 /// Describes the rebuild of an object from its saved form and its changes.
@@ -165,6 +166,8 @@ class RebuildObserver {
   /// If there is a difference, the handler or query then continues with the object as it is. It traps if the
   /// constructor has failed.
   virtual void after_rebuild(const Rebuild& rebuild) = 0;
+  /// Called with 1 when a field gets its LiveObject, and with -1 when that is freed.
+  virtual void count_object(int /*change*/) {}
 
  protected:
   ~RebuildObserver() = default;
@@ -211,6 +214,7 @@ class RunningChange {
   RunningChange(const HostedType& type, std::byte* field, std::span<const std::byte> change);
 
   [[nodiscard]] void* object() const { return live_.object; }
+  void note_handler(std::uint32_t message_type) { live_.last_message_type = message_type; }
   /// Adds the change to the log. Returns true if a save is due.
   [[nodiscard]] bool finish(std::uint32_t kind, std::uint64_t seq, std::uint64_t checksum);
 

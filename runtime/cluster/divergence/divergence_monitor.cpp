@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cerrno>
 
 #include "base/log.hpp"
 
@@ -18,7 +19,7 @@ DivergenceMonitor::DivergenceMonitor(Context& context, LeadershipTransfer& trans
       matched_batch_(options_.last_served.batch),
       awaits_break_(context.snapshots != nullptr && context.writer.hard_state().confirmed_break.exists()) {
   context.agreement.detect_down_with([&context](consensus::NodeId node) { return !context.peers.is_connected(node); });
-  if (!fence_ || fence_->cause == Fence::Cause::replay) return;
+  if (!fence_ || fence_->has_lost_state()) return;
   // The last recorded hashes are those that diverged.
   const bool has_served = options_.last_served.batch >= fence_->batch;
   newest_served_ = has_served ? options_.last_served : fence_->expected.value_or(Checkpoint());
@@ -106,21 +107,42 @@ void DivergenceMonitor::note_served(const Checkpoint& served) {
 
 // Leaving the service.
 
-/// Writes the marker file. `peer` has other hashes than this member.
+/// Writes the marker file. Returns false if that has failed the node.
+bool DivergenceMonitor::store_fence(const Fence& fence, const std::string& details) {
+  if (auto written = append_marker(context_.disk, context_.directory, fence_line(fence) + details); !written) {
+    context_.state.fail_with({written.error().code, fmt::format("this member {}, and cannot write the marker file: {}",
+                                                                fence.text(), written.error().message)});
+    return false;
+  }
+  log(LogLevel::error, "cluster",
+      "this member {}, and is fenced: it stores the log and votes, but does not execute (details in {}/{}):\n{}",
+      fence.text(), context_.directory, fence_marker_name, details);
+  return true;
+}
+
+/// The executors cannot reach a final checkpoint, so to its peers this member ends as in a crash.
+void DivergenceMonitor::leave_at_once(const LocalDivergence& found) {
+  if (context_.is_standalone)
+    return context_.state.fail_with(
+        {ErrorCode::diverged,
+         fmt::format("{0}: {1}. No client has seen the wrong object. Start the node again; if it still diverges, run: "
+                     "{2} cluster unfence --data {0}",
+                     context_.directory, found.details, program_invocation_name)});
+  if (!store_fence(found.fence, found.details + "\n")) return;
+  fence_ = found.fence;
+  is_fenced_ = true;
+  context_.engine.may_lead(false);
+  context_.state.request_reopening();
+}
+
+/// `peer` has other hashes than this member.
 void DivergenceMonitor::begin_fence(Fence fence, consensus::NodeId peer) {
   // The effects hash is cumulative, but a root can become equal again.
   if (fence.equal_batch >= fence.batch) fence.equal_batch = 0;
   if (listener_) listener_({fence.batch, fence.equal_batch, peer, false});
   if (const std::uint64_t snapshot = context_.writer.hard_state().snapshot_index; snapshot < fence.batch)
     fence.equal_batch = std::max(fence.equal_batch, snapshot);
-  const std::string known = context_.agreement.describe(fence.batch);
-  if (auto written = append_marker(context_.disk, context_.directory, fence_line(fence) + known); !written)
-    return context_.state.fail_with(
-        {written.error().code,
-         fmt::format("this member {}, and cannot write the marker file: {}", fence.text(), written.error().message)});
-  log(LogLevel::error, "cluster",
-      "this member {}, and is fenced: it stores the log and votes, but does not execute (hashes in {}/{}):\n{}",
-      fence.text(), context_.directory, fence_marker_name, known);
+  if (!store_fence(fence, context_.agreement.describe(fence.batch))) return;
   // If the effects differ, rule 2 leaves no member to take over.
   const auto own = options_.find_own(fence.batch);
   must_transfer_ = own && fence.expected && own->effects == fence.expected->effects;
@@ -151,6 +173,10 @@ void DivergenceMonitor::reopen_fenced() {
 
 consensus::NodeId DivergenceMonitor::poll() {
   if (context_.state.has_ended()) return 0;
+  if (const auto found = options_.find_local ? options_.find_local() : std::nullopt) {
+    leave_at_once(*found);
+    return 0;
+  }
   if (awaits_break_ && !fence_) append_break();
   if (!fence_) return 0;
   if (context_.is_log_only) return pass_on_log();

@@ -16,6 +16,7 @@
 #include <map>
 #include <optional>
 #include <set>
+#include <string>
 #include <utility>
 
 #include "runtime/cluster/context.hpp"
@@ -33,6 +34,12 @@ struct DivergenceAlarm {
 };
 using DivergenceListener = std::function<void(const DivergenceAlarm&)>;
 
+/// A divergence that a node has found without its peers. Its executors have stopped.
+struct LocalDivergence {
+  Fence fence;
+  std::string details;
+};
+
 class DivergenceMonitor {
  public:
   struct Options {
@@ -42,6 +49,7 @@ class DivergenceMonitor {
     /// Returns this member's hashes of a recent batch, which may be from the replay at startup.
     std::function<std::optional<Checkpoint>(std::uint64_t batch)> find_own = {};
     std::uint64_t election_ms = 0;
+    std::function<std::optional<LocalDivergence>()> find_local = {};
   };
 
   DivergenceMonitor(Context& context, LeadershipTransfer& transfer, Options options);
@@ -76,6 +84,8 @@ class DivergenceMonitor {
   void compare_served(const Checkpoint& own);
   void note_served(const Checkpoint& served);
   void begin_fence(Fence fence, consensus::NodeId peer);
+  void leave_at_once(const LocalDivergence& found);
+  [[nodiscard]] bool store_fence(const Fence& fence, const std::string& details);
   void stop_serving();
   void reopen_fenced();
   void append_break();

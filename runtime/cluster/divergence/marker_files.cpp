@@ -17,7 +17,7 @@ namespace {
 
 constexpr std::string_view fenced_at = "fenced at batch ";
 constexpr std::string_view undecided_at = "undecided at batch ";  // Only version 0.4.0 and earlier write this.
-constexpr std::array<std::string_view, 4> cause_names{"majority", "leader", "undecided", "replay"};
+constexpr std::array<std::string_view, 5> cause_names{"majority", "leader", "undecided", "replay", "rebuild"};
 constexpr std::array<std::string_view, 4> next_names{"wait", "fetch", "load", "resume"};
 constexpr std::uint64_t last_lines_bytes = 64U << 10U;
 
@@ -84,6 +84,8 @@ std::string Fence::text() const {
       return fmt::format("diverged from the leader, which had answered the clients, at batch {}", batch);
     case Cause::undecided:
       return fmt::format("diverged at batch {}, where no majority of members agreed on the state", batch);
+    case Cause::rebuild:
+      return fmt::format("diverged when it rebuilt a hosted object at batch {}", batch);
     case Cause::replay:
       break;
   }

@@ -32,6 +32,7 @@ struct Fence {
     leader,     ///< The hashes of the member that answered the clients.
     undecided,  ///< Those of some peers, and no state has a majority.
     replay,     ///< Its own hash log. The state that the member had is lost.
+    rebuild,    ///< The checksums that a hosted object had before its rebuild. That object is lost.
   };
   enum class Next : std::uint8_t {
     wait,    ///< For an operator.
@@ -48,6 +49,7 @@ struct Fence {
   std::uint64_t fetched_batch = 0;    ///< For Next::load.
   HistoryBreak confirmed_break = {};  ///< For Next::resume.
 
+  [[nodiscard]] bool has_lost_state() const { return cause == Cause::replay || cause == Cause::rebuild; }
   /// Returns a text such as "diverged from the majority at batch 64". Its subject is the member.
   [[nodiscard]] std::string text() const;
   friend bool operator==(const Fence&, const Fence&) = default;

@@ -6,6 +6,7 @@
 #include <stdexcept>
 #include <vector>
 
+#include "cache.hpp"
 #include "hosted_bfbs_generated.h"
 #include "hosted_generated.h"
 #include "planted_engine.hpp"
@@ -69,5 +70,5 @@ struct Book {
 
 int main(int argc, char** argv) {
   const lockstep::Program program{.release = HOSTED_RELEASE};
-  return lockstep::run<hosted::Book>(argc, argv, program);
+  return lockstep::run<hosted::Book, hosted::Cache>(argc, argv, program);
 }

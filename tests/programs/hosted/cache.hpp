@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A hosted object whose rebuilds fail. HOSTED_FAULT selects what happens when a rebuild repeats a change:
+///
+///     slow_rebuild      It uses 600 ms of CPU time.
+///     wrong_rebuild     It adds 1000 too much.
+///     crashing_rebuild  It calls abort().
+
+#include <lockstep/actor.hpp>
+
+#include <array>
+#include <cstdint>
+#include <cstdlib>
+#include <ctime>
+#include <list>
+
+#include "faults.hpp"
+#include "hosted_bfbs_generated.h"
+#include "hosted_generated.h"
+
+namespace hosted {
+
+inline thread_local bool is_original_run = false;
+
+inline std::int64_t thread_cpu_ms() {
+  timespec now{};
+  clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+  return now.tv_sec * 1000 + now.tv_nsec / 1'000'000;
+}
+
+/// Holds heap memory in small blocks, which its saved form only counts.
+struct Blocks {
+  struct Saved {
+    std::uint64_t kib = 0;
+  };
+  using Changes = lockstep::Changes<Grow>;
+
+  explicit Blocks(const Saved& saved) : blocks(saved.kib) {}
+  void save(Saved& saved) const { saved.kib = blocks.size(); }
+  [[nodiscard]] std::uint64_t checksum() const { return blocks.size(); }
+  void apply(const Grow& grow) {
+    blocks.resize(blocks.size() + grow.kib());
+    if (is_original_run || HOSTED_RELEASE != 1) return;
+    if (fault == "wrong_rebuild") blocks.resize(blocks.size() + 1000);
+    if (fault == "crashing_rebuild") std::abort();
+    if (fault != "slow_rebuild") return;
+    for (const std::int64_t end_ms = thread_cpu_ms() + 600; thread_cpu_ms() < end_ms;) continue;
+  }
+
+  std::list<std::array<char, 1024>> blocks;
+};
+
+struct Cache {
+  static constexpr auto name = "hosted.Cache";
+  using Accepts = lockstep::Accepts<Grow, GetSize, SumSizes, Stop>;
+  using Schema = StopBinarySchema;
+
+  lockstep::Hosted<Blocks> memory;
+
+  void on(const Grow& grow, lockstep::Context& cx) {
+    const std::uint64_t kib = memory->blocks.size() + grow.kib();
+    is_original_run = true;
+    memory.apply(cx, grow);
+    is_original_run = false;
+    if (grow.refuses()) return cx.refuse<CacheSize>(kib);
+    cx.reply<CacheSize>(kib);
+  }
+  void on(const Stop&, lockstep::Context& cx) { cx.stop(); }
+  void on(const GetSize&, lockstep::Query& q) const { q.reply<CacheSize>(memory->blocks.size()); }
+  void on(const SumSizes& sum, lockstep::GlobalQuery& q) const {
+    const auto size_of = [](const Cache& cache) { return cache.memory->blocks.size(); };
+    q.reply<CacheSize>(size_of(*this) + q.read(lockstep::ref<Cache>(sum.other()), size_of).value_or(0));
+  }
+};
+
+}  // namespace hosted

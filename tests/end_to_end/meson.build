@@ -67,7 +67,6 @@ end_to_end = {
   'examples/tpcc': [tpcc, lockstep],
   'examples/users': [accounts, bank, matching_engine, outbox, regions, tpcc, venue, wallets],
   'hosted/hosted_book': [hosted, venue, lockstep],
-  'hosted/hosted_book': [hosted, lockstep],
   'hosted/hosted_rebuilds': [hosted, lockstep],
   'storage/backup': [bank, lockstep],
   'storage/changed_program': [poison],

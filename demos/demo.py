@@ -94,17 +94,18 @@ class LocalCluster:
         subprocess.run([self.program, *arguments], cwd=self.data, timeout=600, check=True)
 
     def wait_caught_up(self):
-        """Waits until all nodes have executed the same batches."""
+        """Waits until each node has executed the batches that any node had executed before."""
 
-        def is_caught_up():
+        def applied_batches():
             done = subprocess.run(
                 [self.program, "cluster", "status", "--strict", "--json", "--admin", *self.addresses("admin")],
                 capture_output=True,
             )
             page = done.returncode == 0 and json.loads(done.stdout)
-            return page and len({member["applied_batch"] for member in page["members"]}) == 1
+            return page and [member["applied_batch"] for member in page["members"]]
 
-        wait_for("the nodes to catch up", is_caught_up)
+        latest = max(wait_for("all nodes to be healthy", applied_batches))
+        wait_for("the nodes to catch up", lambda: (batches := applied_batches()) and min(batches) >= latest)
 
     def stop(self):
         self.process.terminate()

@@ -19,8 +19,9 @@ SUITES = {"node", "unit", "simulation", "source", "readme", "end_to_end", "campa
 # or a group of packages.list, or one of PREPARED_BY_DEV.
 NEEDS = {
     "alerts": "promtool",
+    "box2d": "game hosted_world",
     "chromium chromium-driver chromium-sandbox python3-selenium": (
-        "client_scenario console exchange_demo samples typescript_client"
+        "client_scenario console exchange_demo game samples typescript_client"
     ),
     "cmake make": "sdk",
     "console": "console samples tutorial",
@@ -49,7 +50,7 @@ NEEDS = {
     "sql": "history_campaign",
     "strace": "backup quiet_executor",
     "typescript": (
-        "client_packages client_scenario exchange_demo identity_providers keyed_clients "
+        "client_packages client_scenario exchange_demo game identity_providers keyed_clients "
         "samples session_clients typescript_client websocket"
     ),
     "vm": "vm_kernel vm_large_host vm_memory vm_systemd",

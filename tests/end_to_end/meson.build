@@ -59,6 +59,7 @@ end_to_end = {
   'docs/sdk': [sdk],
   'docs/tutorial': [sdk],
   'examples/exchange_demo': [bank, matching_engine, typescript],
+  'examples/game': [game, typescript],
   'examples/kafka': [accounts],
   'examples/kv_commands': [kv],
   'examples/matching_engine': [matching_engine, lockstep],
@@ -68,6 +69,7 @@ end_to_end = {
   'examples/users': [accounts, bank, matching_engine, outbox, regions, tpcc, venue, wallets],
   'hosted/hosted_book': [hosted, venue, lockstep],
   'hosted/hosted_rebuilds': [hosted, lockstep],
+  'hosted/hosted_world': [worlds, lockstep],
   'storage/backup': [bank, lockstep],
   'storage/changed_program': [poison],
   'storage/compaction': [cards, kv, lockstep],
@@ -104,7 +106,7 @@ if get_option('b_sanitize') == 'none'
 endif
 # Starting the longest tests first shortens a parallel run.
 long_tests = ['backup', 'bisect', 'client_scenario', 'console', 'divergence_recovery', 'far_follower', 'hostile_clients', 'kv_commands', 'procedures', 'sdk', 'tutorial']
-campaigns = ['client_packages', 'existing_code', 'go_and_java', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
+campaigns = ['client_packages', 'existing_code', 'go_and_java', 'hosted_world', 'hostile_clients', 'kv_commands', 'libraries', 'memory', 'samples']
 foreach path, programs : end_to_end
   name = path.split('/')[1]
   test(name, python, args: [pytest, files(path + '_test.py')], env: pytest_env, depends: programs,

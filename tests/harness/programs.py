@@ -16,6 +16,8 @@ wallets, regions = f"{build}/examples/bank/wallets", f"{build}/examples/bank/reg
 accounts = f"{build}/examples/accounts/accounts"
 venue = f"{build}/examples/venue/venue"
 hosted = [f"{build}/tests/programs/hosted/hosted-{release}" for release in (1, 2)]
+game = f"{build}/examples/game/game"
+worlds = [f"{build}/tests/programs/world/world-{release}" for release in (1, 2)]
 canvas, cards, echo, market, poison = (
     f"{build}/tests/programs/{name}/{name}" for name in ("canvas", "cards", "echo", "market", "poison")
 )
@@ -32,6 +34,11 @@ profiler = f"{build}/tests/programs/ledger/libprofiler.so"
 corpus, corpus_second = f"{build}/tests/divergence/corpus", f"{build}/tests/divergence/corpus_second"
 depot = f"{build}/tests/golden/depot"
 tatp, tatp_client = f"{build}/bench/large/tatp-1", f"{build}/bench/large/tatp_client"
+
+
+def has_box2d():
+    """Returns whether the build has `game` and `worlds`."""
+    return "examples/game/game" in (build / "build.ninja").read_text()
 
 
 def sdk_prefix():

@@ -12,6 +12,7 @@ subdir('hosted')
 subdir('inspected')
 subdir('market')
 subdir('poison')
+subdir('world')
 
 # The tests share one installed SDK and one compiled TypeScript client.
 sdk = custom_target(output: 'sdk', depends: [installed_lib, c_client_lib, browser_client, lockstep],

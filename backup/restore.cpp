@@ -35,6 +35,15 @@ struct OriginalRun final : RequestLog {
   std::multiset<DeliveryKey> skipped;
 };
 
+/// Returns skips of only the saves that `skips` cover. A save has no delivery that ChangedRun could match.
+std::vector<Skip> skips_of_saves(const std::vector<Skip>& skips) {
+  std::vector<Skip> result;
+  for (const Skip& skip : skips)
+    if (skip.covers_saves())
+      result.push_back({.invocation = skip.invocation, .last_batch = skip.end_batch(), .actor_type = UINT32_MAX});
+  return result;
+}
+
 /// Observes the changed run, and makes it skip the same deliveries.
 struct ChangedRun final : RequestLog {
   ChangedRun(Execution& execution, OriginalRun& of) : RequestLog(execution), original(of) {}
@@ -153,8 +162,9 @@ class Restorer {
     ReplayStart start = position_.index == 0
                             ? ReplayStart{}
                             : LOCKSTEP_TRY(start_from_snapshot(disk, scratch_snapshot(position_.index)));
-    changed_ = LOCKSTEP_TRY(
-        start.execution(application_, genesis, {.max_batch_bytes = batch_bytes_limit, .sparse_buffers = true}));
+    changed_ = LOCKSTEP_TRY(start.execution(
+        application_, genesis,
+        {.max_batch_bytes = batch_bytes_limit, .skips = skips_of_saves(replayer_->skips()), .sparse_buffers = true}));
     return {};
   }
 

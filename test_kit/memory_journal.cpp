@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include "runtime/core/checkpoint.hpp"
 #include "runtime/core/frames.hpp"
 
 namespace lockstep {
@@ -57,6 +58,11 @@ void MemoryJournal::add_resolve(const Address& actor, std::uint64_t call, contro
   fbb.Finish(control::CreateResolve(fbb, call, resolution));
   append({.kind = RecordKind::resolve}, {}, actor, std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())),
          time_ns);
+}
+
+BatchView MemoryJournal::seal_saving_checkpoint() {
+  append({.kind = RecordKind::checkpoint}, saving_checkpoint, time_ns_);
+  return seal(time_ns_);
 }
 
 void MemoryJournal::append(RecordHeader header, const RecordPrefix& prefix, const Address& actor,

@@ -44,6 +44,8 @@ class MemoryJournal {
   void add_resolve(const Address& actor, std::uint64_t call, control::Resolution resolution, std::int64_t time_ns);
   /// Finishes the current batch. A batch without records only advances time to `time_ns`.
   BatchView seal(std::int64_t time_ns);
+  /// Appends a batch that saves all hosted objects. No batch may be open.
+  BatchView seal_saving_checkpoint();
   /// Appends a copy of a batch that continues from end(). No batch may be open.
   BatchView copy(const BatchView& next);
 

@@ -32,6 +32,7 @@ test_kit_tests = files(
   'invariants_test.cpp',
   'lazy_field_test.cpp',
   'migration_test.cpp',
+  'migration_of_objects_test.cpp',
   'periodic_timer_test.cpp',
   'stream_test.cpp',
   'test_input_test.cpp',

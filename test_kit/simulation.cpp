@@ -290,6 +290,7 @@ std::vector<InvariantCount> Simulation::invariant_counts() const {
 }
 
 std::string Simulation::save_snapshot(const std::string& directory) {
+  if (!has_open_batch() && !node_->host(0).unsaved_actors().empty()) run(journal_->seal_saving_checkpoint());
   const SnapshotHeader header = snapshot_header_of(node_->end(), {}, encode(journal_->genesis()));
   or_fail_test(disk_.make_directory(directory));
   or_fail_test(save_shards(disk_, directory, node_->all_executors(), header, application_));

@@ -75,6 +75,7 @@ class Application {
   [[nodiscard]] bool has_sends() const { return has_sends_; }
   /// Returns true if any handler takes a Transaction. The application then needs a single executor.
   [[nodiscard]] bool has_transactions() const { return has_transactions_; }
+  [[nodiscard]] bool has_hosted_objects() const { return has_hosted_objects_; }
   [[nodiscard]] bool has_global_queries() const { return has_global_queries_; }
   [[nodiscard]] bool has_prefetch_hints() const { return has_prefetch_hints_; }
   [[nodiscard]] const Manifest& manifest() const { return manifest_; }
@@ -96,6 +97,7 @@ class Application {
   std::size_t mask_ = 0;
   bool has_sends_ = false;
   bool has_transactions_ = false;
+  bool has_hosted_objects_ = false;
   bool has_global_queries_ = false;
   bool has_prefetch_hints_ = false;
   bool has_only_simple_messages_ = true;  // See fbs::Object::is_simple.

@@ -155,6 +155,9 @@ consteval HostedType make_hosted_type() {
                 "lockstep: checksum() would never be called; declare it as public `std::uint64_t checksum() const`");
   static_assert(has_period || !Declares_changes_per_save<T>,
                 "lockstep: changes_per_save would be ignored; make it public");
+  static_assert(
+      !requires { single_hook(&T::migrate); },
+      "lockstep: the migrate() hook of a hosted class would never run; move it to its Saved struct");
   HostedType type{.log_offset = (sizeof(Saved) + alignof(ChangeLog) - 1) / alignof(ChangeLog) * alignof(ChangeLog),
                   .changes = ChangeTable<T>::value,
                   .destroy = destroy_hosted<T>};

@@ -217,6 +217,7 @@ class TestKitCore {
   /// Returns the hash of all actor state.
   [[nodiscard]] Digest hash() const;
   /// Writes the current state as a snapshot file in `directory`, for the tests of the next release. Returns its path.
+  /// First saves all hosted objects, as an upgrade does.
   std::string save_snapshot(const std::string& directory);
 
   /// Returns an actor's state, which is valid until the next handler runs. Throws TestFailure if the actor does not

@@ -33,6 +33,7 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
   for (const ActorType& actor : actors) {
     has_sends_ = has_sends_ || !actor.sends.empty() || !actor.calls.empty();
     has_transactions_ |= actor.starts_transaction;
+    has_hosted_objects_ |= !actor.hosted.empty();
     const auto add_dispatch = [&](std::uint32_t message_type) -> Dispatch& {
       auto& added = const_cast<Dispatch&>(dispatch(actor.id, message_type));
       added.ids = ids_of(actor.id, message_type);

@@ -137,7 +137,7 @@ class RecordCursor {
          RecordCursor(batch.payload).next();
 }
 
-/// Returns true for record kinds that, when alone in a batch, run no actor code at all, not even timers or deferred
+/// Returns true for record kinds that, when alone in a batch, run no handler at all, not even for timers or deferred
 /// messages. They are a new leader's no-op, a checkpoint and the steps of an upgrade. Such a batch has schema
 /// id 0, because any release of the program can write it.
 [[nodiscard]] constexpr bool is_quiet(RecordKind only_record) {

@@ -40,6 +40,10 @@ struct Skip {
   std::array<std::uint8_t, 16> build = {};  ///< The build that crashed. See LastBuild::id.
 
   [[nodiscard]] bool is_of_handler() const { return last_batch != 0; }
+  /// Returns true if the "handler" is the save of hosted objects that a record demands.
+  [[nodiscard]] bool is_of_saves() const { return is_of_handler() && actor_type != 0 && message_type == 0; }
+  /// Returns true if no record of the skip's batches saves a hosted object.
+  [[nodiscard]] bool covers_saves() const { return is_of_saves() || !is_of_handler(); }
   [[nodiscard]] std::uint64_t end_batch() const { return is_of_handler() ? last_batch : invocation.batch; }
   /// Returns true if the skip applies to any of the batches from `first` to `last`.
   [[nodiscard]] bool overlaps(std::uint64_t first, std::uint64_t last) const {

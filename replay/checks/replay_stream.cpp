@@ -15,6 +15,7 @@
 #include <filesystem>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <optional>
 
 #include "actors/src/state/upgrade_plan.hpp"
 #include "base/child_process.hpp"
@@ -27,6 +28,7 @@
 #include "replay/checks/variation.hpp"
 #include "replay/core/record_printer.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
 
 namespace lockstep {
 namespace {
@@ -109,6 +111,7 @@ std::set<std::string> differing_parts(std::string_view ours, std::string_view th
 
 constexpr std::string_view crash_report_phrase = " crashed the program: ";  // See crash_handler.cpp.
 constexpr const char* deliveries_variable = "LOCKSTEP_DELIVERIES";
+constexpr const char* baseline_variable = "LOCKSTEP_BASELINE";
 constexpr int deliveries_descriptor = 4;
 constexpr std::size_t max_frame_header_bytes = 64;
 constexpr std::size_t max_frame_body_bytes = std::size_t{4} << 30U;
@@ -246,20 +249,76 @@ bool is_next_release(const Application& application, const DataDirectory& direct
   return plan.to == plan.from + 1 || (plan.to != plan.from && plan.is_compatible());
 }
 
+bool describes_hosted_objects(const StateDescriptor& state, const StateType& type) {
+  const auto is_or_contains_one = [&](const StatePart& field) {
+    return describes_hosted_objects(state, state.type(field));
+  };
+  return type.is_hosted() || (type.kind == "struct" && std::ranges::any_of(type.parts, is_or_contains_one));
+}
+
+bool describes_hosted_objects(const Manifest& manifest) {
+  return std::ranges::any_of(
+      manifest.states(), [](const auto& named) { return describes_hosted_objects(named.second, named.second.root()); });
+}
+
+/// Runs the variation "save": saves all hosted objects of the initial state, and writes a snapshot of the result.
+Result<void> write_saved_start(const DataDirectory& directory, const Application& application,
+                               const StreamSettings& settings) {
+  const auto replayer =
+      LOCKSTEP_TRY(Replayer::open(directory, application, settings.from_batch, {.loads_all_actors = true}));
+  send_frame("start", record_stream_version, std::to_string(replayer->start().batch));
+  if (replayer->start().batch != 0) {
+    Execution& execution = replayer->execution();
+    for (const Address& actor : execution.host(0).unsaved_actors())
+      LOCKSTEP_TRY(execution.host(0).save_objects(actor, replayer->start().batch));
+    LOCKSTEP_TRY(execution.check_rebuilds());
+    SnapshotHeader header = snapshot_header_of(replayer->hashes(), {}, encode(replayer->genesis()));
+    header.root = execution.end({}).root;
+    LOCKSTEP_TRY(
+        save_shards(directory.disk(), settings.saved_snapshot, execution.all_executors(), header, application));
+  }
+  send_frame("end", 0, StreamEnd().encode());
+  return {};
+}
+
+/// Has the baseline's executable run write_saved_start(), because this release must not repeat the changes of that one.
+/// Returns the snapshot in `scratch`, or an empty string if the replay starts without one.
+Result<std::string> request_saved_start(const DataDirectory& directory, const StreamSettings& settings,
+                                        const std::string& scratch) {
+  const char* const baseline = std::getenv(baseline_variable);
+  if (baseline == nullptr) return malformed_stream("environment");
+  ReplayProcess saver;
+  LOCKSTEP_TRY(saver.start(baseline, {.data = settings.data,
+                                      .variation = "save",
+                                      .from_batch = settings.from_batch,
+                                      .last_batch = std::min(settings.last_batch, directory.last().batch),
+                                      .saved_snapshot = scratch}));
+  LOCKSTEP_TRY(saver.advance());
+  return saver.start_batch() == 0 ? std::string() : scratch + '/' + snapshot_name(saver.start_batch());
+}
+
 Result<void> stream_frames(const Application& application, const StreamSettings& settings) {
   if (settings.last_batch == StreamSettings::endless) become_expendable_child();
   PosixDisk disk;
   auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, settings.data));
   directory = LOCKSTEP_TRY(directory.only(directory.release_at(settings.last_batch)));
+  if (settings.variation == "save") return write_saved_start(directory, application, settings);
   const bool migrates = settings.variation == "build" && is_next_release(application, directory);
+  std::string snapshot_file = settings.saved_snapshot;
+  std::optional<TemporaryDirectory> scratch;
+  if (migrates && describes_hosted_objects(directory.manifest())) {
+    scratch.emplace(LOCKSTEP_TRY(TemporaryDirectory::create("lockstep-saved")));
+    snapshot_file = LOCKSTEP_TRY(request_saved_start(directory, settings, scratch->path()));
+  }
   if (migrates) directory = LOCKSTEP_TRY(directory.with_manifest(application.manifest()));
   // The matrix verifies the whole snapshot, and a shadow cannot start again from an earlier one.
   const bool loads_all_actors = !settings.describe_all || settings.last_batch == StreamSettings::endless;
   auto opened = Replayer::open(directory, application, settings.from_batch,
                                {.executors = settings.variation == "executors" ? 3U : 1U,
                                 .migrates = migrates,
-                                .snapshot_file = settings.saved_snapshot,
+                                .snapshot_file = snapshot_file,
                                 .loads_all_actors = loads_all_actors});
+  scratch.reset();
   if (!settings.saved_snapshot.empty() && ::unlink(settings.saved_snapshot.c_str()) == 0)
     ::rmdir(std::filesystem::path(settings.saved_snapshot).parent_path().c_str());
   const auto replayer = LOCKSTEP_TRY(std::move(opened));
@@ -417,6 +476,8 @@ Result<void> ReplayProcess::start(const std::string& program, const StreamSettin
                                        {STDERR_FILENO, fileno(error_output_.get())},
                                        {record_stream_descriptor, write_end.get()}},
                        .random_addresses = settings.variation == "addresses"};
+  if (settings.variation == "build")
+    options.variables.push_back(fmt::format("{}=/proc/{}/exe", baseline_variable, ::getpid()));
   if (settings.delivery_file >= 0) {
     options.variables.push_back(fmt::format("{}=1", deliveries_variable));
     options.descriptors.push_back({deliveries_descriptor, settings.delivery_file});

@@ -18,6 +18,8 @@
 ///     hashes INDEX    A StreamedHashes as JSON.
 ///
 /// If the variable LOCKSTEP_DELIVERIES is set, descriptor 4 is a DeliveryFile. The replay named "build" reads it.
+/// That replay finds the baseline's executable in LOCKSTEP_BASELINE, and has it save the hosted objects for a
+/// migration.
 
 #include <chrono>
 #include <cstdint>
@@ -53,8 +55,9 @@ struct StreamSettings {
   /// If `variation` is "restore", the child saves a snapshot after each of these batches and continues in a new
   /// process.
   std::set<std::uint64_t> restore_batches = {};
-  std::string saved_snapshot = {};  ///< Path of the snapshot that the previous process saved.
-  int delivery_file = -1;           ///< The DeliveryFile of one baseline and one other build, or -1. It is not encoded.
+  /// Path of the snapshot that the previous process saved. For the variation "save", the directory for its result.
+  std::string saved_snapshot = {};
+  int delivery_file = -1;  ///< The DeliveryFile of one baseline and one other build, or -1. It is not encoded.
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static Result<StreamSettings> decode(std::string_view text);

@@ -157,6 +157,7 @@ nlohmann::json control_fields(const RecordView& record) {
   if (const auto found = break_in(record)) return *found;
   if (const auto order = BlockOrder::of(record)) return {{"principal", order->principal}};
   if (const auto cause = unbanned_by(record)) return {{"invocation", cause->text()}};
+  if (kind == RecordKind::checkpoint && !payload.empty()) return {{"saves_objects", true}};
   if (kind == RecordKind::checkpoint || kind == RecordKind::lookup || kind == RecordKind::compact)
     return nlohmann::json::object();
   if (std::uint64_t term = 0; kind == RecordKind::no_op && payload.size() == sizeof term) {

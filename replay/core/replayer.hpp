@@ -92,6 +92,7 @@ class Replayer {
   /// Returns the hashes at the end of the last complete batch.
   [[nodiscard]] const Checkpoint& hashes() const { return hashes_; }
   [[nodiscard]] const RecordedRoots& recorded() const { return recorded_; }
+  [[nodiscard]] const std::vector<Skip>& skips() const { return skips_; }
   [[nodiscard]] bool has_diverged() const { return !mismatch_.empty(); }
   [[nodiscard]] std::uint64_t traps() const { return traps_; }
 

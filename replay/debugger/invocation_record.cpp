@@ -46,7 +46,7 @@ EffectRecord decode_effect(const Replayer& replayer, const EffectHeader& effect)
 }  // namespace
 
 const char* invocation_kind_name(InvocationKind kind) {
-  constexpr const char* names[] = {"request", "message", "timer", "answered", "failed", "query", "invoked"};
+  constexpr const char* names[] = {"request", "message", "timer", "answered", "failed", "query", "invoked", "save"};
   return names[std::to_underlying(kind)];
 }
 

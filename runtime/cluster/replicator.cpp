@@ -597,7 +597,7 @@ bool Replicator::is_drained() {
     BatchPool& pool = context_.pool;
     // No client waits for the batches that a full disk holds up, once the perimeters have stopped.
     if (lacks_space() && pool.committed().read() == pool.durable().read()) return true;
-    const std::uint64_t sealed = context_.sequencer.is_hashed() ? pool.sealed() : UINT64_MAX;
+    const std::uint64_t sealed = context_.sequencer.has_last_checkpoint() ? pool.sealed() : UINT64_MAX;
     return pool.executed_by_all() == sealed && pool.durable().read() == sealed;
   }
   // A member waits only for the leadership transfer, because its pending batches may never commit.

@@ -52,6 +52,16 @@ struct ServedBatches {
   return is_checkpoint(batch.header->first_seq, batch.header->record_count, interval);
 }
 
+/// The payload of a checkpoint record that first saves all hosted objects.
+inline constexpr std::byte saving_checkpoint[] = {std::byte{1}};
+
+/// Returns true if this batch saves all hosted objects, so that the next release can take the state after it.
+[[nodiscard]] inline bool saves_objects(const BatchView& batch) {
+  if (!is_quiet(batch)) return false;
+  return is_only(batch, RecordKind::freeze) ||
+         (is_only(batch, RecordKind::checkpoint) && batch.payload.size() > sizeof(RecordHeader));
+}
+
 /// Builds a checkpoint from the digests of all shards, in shard order, using XXH3-128. The result's `root` hashes the
 /// journal's initial settings (`genesis`) and the shards' state. Its `effects` hashes the handlers' output.
 [[nodiscard]] Checkpoint combine(const BatchHeader& batch, const Digest& genesis, std::span<const ShardDigests> shards);

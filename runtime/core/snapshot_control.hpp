@@ -38,6 +38,14 @@ struct SnapshotControl {
   /// Asks the leader's sequencer for a checkpoint, because a follower needs one to start its own snapshot.
   /// The sequencer clears the flag at the next checkpoint.
   std::atomic<bool> checkpoint_wanted{false};
+  /// Like checkpoint_wanted, which must be set too, for a checkpoint that saves all hosted objects.
+  std::atomic<bool> save_wanted{false};
+  /// True if the wanted snapshot must directly follow a batch that saves all hosted objects. `wanted` publishes it.
+  std::atomic<bool> follows_save{false};
+  /// Requests such a snapshot. The SnapshotAgent clears the flag when it begins one.
+  std::atomic<bool> needs_saved{false};
+  /// Batch index of the newest such snapshot that this process has stored.
+  std::atomic<std::uint64_t> saved_index{0};
   /// True while the disk of a sole voter is full and a new snapshot would let it delete old journal segments.
   std::atomic<bool> journal_stalled{false};
   /// Requests a snapshot of this batch or a later one, because peers and backups cannot start from an earlier one.
@@ -78,6 +86,11 @@ struct SnapshotControl {
   [[nodiscard]] bool awaits_checkpoint() const {
     return wanted.load(std::memory_order_relaxed) || checkpoint_wanted.load(std::memory_order_relaxed);
   }
+  [[nodiscard]] bool awaits_save() const {
+    return (wanted.load(std::memory_order_acquire) && follows_save.load(std::memory_order_relaxed)) ||
+           save_wanted.load(std::memory_order_relaxed);
+  }
+  void require_saved_snapshot() { needs_saved.store(true, std::memory_order_relaxed); }
   /// Raises `needed`. Returns false if an earlier request already covers batch `index`.
   bool require_snapshot(std::uint64_t index) {
     for (std::uint64_t seen = needed.load(std::memory_order_relaxed); seen < index;)

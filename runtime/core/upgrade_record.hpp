@@ -6,8 +6,8 @@
 ///     ... | freeze | no-ops of new leaders | activate | batches of the new release ...
 ///     ... | freeze | no-ops of new leaders | abandon  | batches of the old release ...
 ///
-/// A freeze record pauses requests so that the state can be migrated, and its batch is always a checkpoint. An activate
-/// record switches to the new release, and an abandon record resumes the old one. No
+/// A freeze record pauses requests so that the state can be migrated. Its batch saves all hosted objects, and is always
+/// a checkpoint. An activate record switches to the new release, and an abandon record resumes the old one. No
 /// executor runs an activate record: the old release stops before it, and the new release starts after it with the
 /// migrated state. The upgrade of a stopped node needs no freeze record. All functions are pure.
 

@@ -398,16 +398,21 @@ PreparedThread prepare_thread_for_crashes() {
 
 fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation, bool shows_key,
                                        const StringKey& string_key) {
-  constexpr std::array kinds{"request",         "actor message", "timer",  "answer for call",
-                             "failure of call", "query",         "invoked"};
+  constexpr std::array kinds{"request",         "actor message", "timer",   "answer for call",
+                             "failure of call", "query",         "invoked", "save"};
   const auto kind = static_cast<std::size_t>(invocation.kind);
   const ActorType* const actor = application.actor(invocation.actor_type);
   const InvocationId& id = invocation.id;
   fmt::memory_buffer text;
   if (id.is_valid()) append_formatted(text, "invocation {}.{}.{} (", id.batch, id.shard, id.ordinal);
   if (invocation.is_starting != 0) append_formatted(text, "the new actor's constructor or start(), run before ");
-  append_formatted(text, "{} {} to {}", kind < kinds.size() ? kinds[kind] : "?",
-                   application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?");
+  append_formatted(text, "{} ", kind < kinds.size() ? kinds[kind] : "?");
+  if (invocation.kind == InvocationKind::save) {
+    append_formatted(text, "of the hosted objects of ");
+  } else {
+    append_formatted(text, "{} to ", application.message_name(invocation.message_type));
+  }
+  append_formatted(text, "{}", actor != nullptr ? actor->name : "?");
   if (shows_key && (actor == nullptr || actor->keys.is_integer() || !string_key.empty()))
     append_formatted(text, "/{}", detail::PrintedKey({invocation.actor_type, 0, invocation.key, string_key}).view());
   if (invocation.kind == InvocationKind::request || invocation.kind == InvocationKind::invoked)
@@ -419,6 +424,13 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
 std::string describe_skip(const Application& application, const Skip& skip, bool shows_key) {
   const ActorType* const actor = application.actor(skip.actor_type);
   const bool has_key = shows_key && actor != nullptr && actor->keys.is_integer();
+  if (skip.is_of_saves()) {
+    const InvocationInfo save{
+        .id = skip.invocation, .key = skip.key, .actor_type = skip.actor_type, .kind = InvocationKind::save};
+    return fmt::format(
+        "{} crashed the program, so the saves that batches {} to {} demand were skipped; fix save() or the constructor",
+        fmt::to_string(describe_invocation(application, save, has_key)), skip.invocation.batch, skip.last_batch);
+  }
   return fmt::format(
       "invocation {} ({} to {}{}) crashed the program, so that handler was skipped in batches {} to {}; fix the "
       "handler",

@@ -28,6 +28,7 @@ enum class InvocationKind : std::uint32_t {
   failed,    ///< The caller's failed() handler, which runs if the called actor's handler failed.
   query,
   invoked,  ///< A handler that a Transaction runs. A crash marker names only the first handler of a transaction.
+  save,     ///< The save of an actor's hosted objects that a record demands. Its message type is 0.
 };
 
 struct InvocationInfo {

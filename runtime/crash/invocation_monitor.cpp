@@ -65,6 +65,11 @@ bool InvocationMonitor::matches_skip(const InvocationId& id, const Delivery& del
   return id != options_.unskip && (std::ranges::any_of(batch_skips_, matches) || std::ranges::any_of(bans_, is_banned));
 }
 
+bool InvocationMonitor::skips_saves() const {
+  return std::ranges::any_of(
+      batch_skips_, [this](const Skip& skip) { return skip.covers_saves() && skip.invocation != options_.unskip; });
+}
+
 void InvocationMonitor::measure_heap() {
   heap_bytes_ = --measured_batches_ != 0 ? std::optional(heap_bytes()) : std::nullopt;
 }

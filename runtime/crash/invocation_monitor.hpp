@@ -63,6 +63,9 @@ class InvocationMonitor {
   [[nodiscard]] bool is_skipped(const InvocationId& id, const Delivery& delivery) const {
     return batch_has_skips() && matches_skip(id, delivery);
   }
+  /// Returns true if the saves that the records of this batch demand must not run. One skip covers them all, because
+  /// other actors are likely to crash too, and a skipped save loses nothing.
+  [[nodiscard]] bool skips_saves() const;
 
   /// Accounts for the heap memory of a handler that a null dereference or a failed assertion has ended. Such a trap
   /// runs no destructors. `request` is the client's request that led to it, if that is known.

@@ -25,6 +25,7 @@ void RequestBans::ban_after(std::span<const Skip> skips, std::int64_t delay_ns) 
   };
   std::map<HandlerBan, History> histories;
   for (const Skip& skip : skips) {
+    if (skip.is_of_saves()) continue;
     const HandlerBan of_type{skip.actor_type, skip.message_type};
     History& history = histories[of_type];
     history.requests.insert(skip.request);

@@ -7,6 +7,8 @@
 #include <cstring>
 #include <new>
 #include <ranges>
+#include <utility>
+#include <vector>
 
 #include "actors/src/messages/calls.hpp"
 #include "lockstep/context.hpp"
@@ -46,6 +48,12 @@ std::int64_t outcome_retry_delay_ns(std::uint16_t attempts) {
 bool has_held_events(const Actor& actor) {
   return std::ranges::any_of(actor.type->streams, [&](const StreamType& stream) {
     return stream.is_held && stream.log_in(actor.root()).size() != 0;
+  });
+}
+
+bool has_unsaved_changes(const ActorType& type, const std::byte* root) {
+  return std::ranges::any_of(type.hosted, [&](const detail::HostedField& field) {
+    return field.type->log_in(root + field.offset).count != 0;
   });
 }
 
@@ -834,6 +842,45 @@ void ActorHost::renew_streams(std::uint64_t batch) {
       });
     }
   }
+}
+
+[[gnu::cold]] std::vector<Address> ActorHost::unsaved_actors() {
+  for (const ActorType& type : application_.actors())
+    if (loader_ != nullptr && !type.hosted.empty()) loader_->load_type(type.id);
+  std::vector<Address> found;
+  for (const std::uint32_t number : owned()) {
+    const ShardMemory& memory = shard(number).memory;
+    for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
+      if (memory.is_stored(index)) continue;
+      const std::byte* const root = memory.buffer_of(index).data() + sizeof(ArenaHeader) + sizeof(ActorHeader);
+      if (has_unsaved_changes(*application_.actor(memory.short_owner_of(index).type), root))
+        found.push_back(memory.owner_of(index));
+    }
+  }
+  std::ranges::sort(found);
+  return found;
+}
+
+[[gnu::cold]] Result<void> ActorHost::save_objects(const Address& address, std::uint64_t batch) {
+  const Actor* const actor = find(address);
+  if (actor == nullptr || !has_unsaved_changes(*actor->type, actor->root())) return {};
+  if (monitor_.skips_saves()) return fail(ErrorCode::incomplete, "the save was skipped after a crash");
+  const CurrentArena current = enter_thread();
+  const std::uint32_t number = shard_of(address).number;
+  services_.invocations[number] += 1;
+  // The crash handler takes this for a request, which a node may skip by itself.
+  const Delivery request{.target = address};
+  const Delivery* const latest = std::exchange(context_.delivery_, &request);
+  monitor_.enter({.id = {batch, number, services_.invocations[number]},
+                  .key = address.key,
+                  .actor_type = address.type,
+                  .kind = InvocationKind::save});
+  Result<void> saved = hosted_.save(*actor, HostedObjects::Selection::changed);
+  monitor_.leave();
+  context_.delivery_ = latest;
+  // An incomplete save changes the results of queries.
+  if (changes_.watches_handlers()) changes_.note({address.type, 0, address.key}, ChangeWatch::Change::handler);
+  return saved;
 }
 
 void ActorHost::resolve(const Address& address, TimerId id, control::Resolution resolution, Shard& shard,

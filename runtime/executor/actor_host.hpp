@@ -114,6 +114,14 @@ class ActorHost final : private detail::Invoker {
   /// can only be saved afterwards.
   void renew_streams(std::uint64_t batch);
 
+  /// Thread-safe.
+  [[nodiscard]] bool has_hosted_objects() const { return application_.has_hosted_objects(); }
+  /// Returns the actors whose hosted objects have unsaved changes, in ascending order. Loads all that may have any.
+  [[nodiscard]] std::vector<Address> unsaved_actors();
+  /// Saves the changed objects of an actor, after the last handler of `batch`. That counts as an invocation, so that
+  /// a crash or a timeout can be skipped.
+  Result<void> save_objects(const Address& address, std::uint64_t batch);
+
   /// Returns the handle that find() attaches between handlers.
   [[nodiscard]] Arena& arena() { return first_.arena; }
   [[nodiscard]] HandlerEnvironment& environment() { return environment_; }

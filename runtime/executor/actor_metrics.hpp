@@ -116,6 +116,7 @@ class ActorMetrics {
   Counter state_bytes;
   Counter fullest_shard_bytes;
   Counter hosted_objects;  ///< Those that are in memory.
+  Counter save_all_ms;     ///< Duration of the last batch that has saved all hosted objects.
   Counter followed_hints;  ///< See lockstep::Prefetch.
 
  private:

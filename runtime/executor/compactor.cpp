@@ -146,13 +146,16 @@ void Compactor::request(const Address& actor, std::uint64_t attempt) {
   budgets[static_cast<std::uint32_t>(batch.index % shards_)] = max_live_bytes;
   if (const auto shard = shard_of_last_request(records, shards_)) budgets[*shard] = max_live_bytes;
   for (const auto& [address, candidate] : candidates_) {
+    // An operator expects deleted data to be gone afterwards, so the changes and the old saved forms must go too.
+    const Result<void> saved = candidate.attempts.empty() ? Result<void>() : host_.save_objects(address, batch.index);
     const Actor* const actor = host_.find(address);
     if (actor == nullptr) {
       keep_receipts({.failure = "the actor does not exist"}, candidate);
       continue;
     }
     if (candidate.is_requested) {
-      const Result<Receipt> result = compact(*actor, candidate, UINT64_MAX, observer);
+      Result<Receipt> result = compact(*actor, candidate, UINT64_MAX, observer);
+      if (!saved) result = std::unexpected(saved.error());
       keep_receipts(result ? *result : Receipt{.failure = result.error().message}, candidate);
       continue;
     }

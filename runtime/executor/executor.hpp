@@ -138,6 +138,7 @@ class Executor {
 
   void begin(const BatchView& batch);
   [[nodiscard]] bool read_bans(const BatchView& batch);
+  void begin_quiet(const BatchView& batch);
   [[nodiscard]] bool advance_until_blocked();
   [[nodiscard]] bool advance();
   template <Path path>

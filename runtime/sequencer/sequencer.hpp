@@ -68,6 +68,7 @@ class Sequencer final : public Agent {
     std::int64_t idle_checkpoint_ns = 0;
     bool starts_at_checkpoint = false;         ///< The journal's last batch is a checkpoint.
     std::int64_t max_key_wait_ns = INT64_MAX;  ///< See max_key_wait_ns() in runtime/core/genesis.hpp.
+    bool saves_at_stop = false;                ///< The last checkpoint saves all hosted objects.
   };
 
   /// Creates a sequencer whose first batch will follow `end`, the current end of the journal. `pool` must start at the
@@ -85,6 +86,8 @@ class Sequencer final : public Agent {
   /// Returns true if no batch after the last checkpoint runs actor code. Thread-safe. Pairs with the release store in
   /// publish(), so the caller then sees that checkpoint in the pool.
   [[nodiscard]] bool is_hashed() const { return is_hashed_.load(std::memory_order_acquire); }
+  /// Returns true if the log ends with the checkpoint of begin_stopping(). Thread-safe, like is_hashed().
+  [[nodiscard]] bool has_last_checkpoint() const { return is_hashed() && !lacks_last_save(); }
   /// Registers a recovered session. Call before do_work().
   void add_session(std::uint64_t session, std::int64_t last_activity_ns, std::uint32_t expiry_ms = 0,
                    const SessionDirectory::Owner& owner = {}) {
@@ -127,8 +130,8 @@ class Sequencer final : public Agent {
   /// batch. Returns false if the pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
   /// Appends a checkpoint record as a batch of its own. Returns false if sequencing is disabled, an upgrade has paused
-  /// requests, or the batch pool is full.
-  bool seal_checkpoint();
+  /// requests, or the batch pool is full. With `saves_objects`, the batch first saves all hosted objects.
+  bool seal_checkpoint(bool saves_objects = false);
   /// Appends a skip record as a batch of its own. Sequencing must be enabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_skip(const Skip& skip);
   /// Copies a complete batch, such as one from the leader, to the end of the log. The pool must have space for it.
@@ -176,6 +179,10 @@ class Sequencer final : public Agent {
   [[nodiscard]] bool is_checkpoint_wanted() const {
     return options_.snapshots != nullptr && options_.snapshots->awaits_checkpoint();
   }
+  [[nodiscard]] bool lacks_last_save() const {
+    // Pairs with the release store in seal_checkpoint().
+    return options_.saves_at_stop && saved_index_.load(std::memory_order_acquire) != pool_.sealed();
+  }
   int run_duty_cycle(const Now& now);
   void note_activation();
   void note_open(const RecordHeader& record);
@@ -191,6 +198,7 @@ class Sequencer final : public Agent {
   void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
   void publish(const BatchView& view);
   [[nodiscard]] bool takes_snapshot(const BatchHeader& batch, bool is_hashed);
+  [[nodiscard]] bool answer_snapshot_requests(std::uint64_t index);
   [[nodiscard]] std::size_t first_source() const;
   int merge_inbound();
   [[nodiscard]] bool take_frame(ByteRing& ring);
@@ -259,6 +267,7 @@ class Sequencer final : public Agent {
   } idle_;
   std::optional<Activation> activation_;
   std::size_t paused_rings_ = 0;
+  std::atomic<std::uint64_t> saved_index_{0};  ///< The last checkpoint with which this sequencer has saved the objects.
   alignas(128) std::atomic<std::uint64_t> pause_number_{0};
 };
 

@@ -39,6 +39,13 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
   measure_space(INT64_MIN);
 }
 
+std::uint64_t SnapshotAgent::request_snapshot(bool saves_objects) {
+  const std::lock_guard lock(mutex_);
+  const std::uint64_t number = requested_.fetch_add(1, std::memory_order_relaxed) + 1;
+  if (saves_objects && execution_.host(0).has_hosted_objects()) saving_request_ = number;
+  return number;
+}
+
 int SnapshotAgent::do_work(const Now& now) {
   const bool is_requested = requested_.load(std::memory_order_relaxed) != covered_requests_;
   return stage_ != Stage::idle || is_requested || now.steady_ns >= polled_at_ns_ + busy_ns ? poll(now) : 0;
@@ -138,6 +145,7 @@ HistoryLimits SnapshotAgent::history_limits() const {
 bool SnapshotAgent::is_due(std::int64_t now_ns) const {
   if (requested_.load(std::memory_order_relaxed) != covered_requests_) return true;
   if (now_ns < not_before_ns_) return false;
+  if (control_.needs_saved.load(std::memory_order_relaxed)) return true;
   if (newest_index_ < control_.needed.load(std::memory_order_relaxed)) return true;
   if (!options_.triggers.is_automatic()) return false;
   if (control_.journal_stalled.load(std::memory_order_relaxed)) return true;
@@ -157,7 +165,11 @@ int SnapshotAgent::adopt_saved(const Now& now) {
 
 int SnapshotAgent::begin(std::int64_t now_ns) {
   requested_at_ns_ = now_ns;
+  const std::lock_guard lock(mutex_);
+  saves_objects_ =
+      control_.needs_saved.exchange(false, std::memory_order_relaxed) || saving_request_ > covered_requests_;
   covered_requests_ = requested_.load(std::memory_order_relaxed);
+  control_.follows_save.store(saves_objects_ && execution_.host(0).has_hosted_objects(), std::memory_order_relaxed);
   control_.total_bytes.store(0, std::memory_order_relaxed);
   control_.written_bytes.store(0, std::memory_order_relaxed);
   step_bytes_ = 0;
@@ -180,12 +192,16 @@ void SnapshotAgent::rest_if_busy(std::int64_t now_ns) {
   if (now_ns < busy_until_ns_ && !is_awaited_by_peer) rest_until_ns_ = now_ns + busy_ns;
 }
 
+/// The pending snapshot also satisfies requests that arrive later, as long as the sequencer has not yet chosen the
+/// batch at which to take it. The sequencer clears `wanted` when it chooses.
+void SnapshotAgent::cover_later_requests() {
+  const std::lock_guard lock(mutex_);
+  if (!saves_objects_ && saving_request_ > covered_requests_) return;
+  if (control_.wanted.load(std::memory_order_relaxed)) covered_requests_ = requested_.load(std::memory_order_relaxed);
+}
+
 Result<int> SnapshotAgent::take(std::int64_t now_ns) {
-  // The pending snapshot also satisfies requests that arrive later, as long as the sequencer has not yet chosen the
-  // batch at which to take it. The sequencer clears `wanted` when it chooses. Read the request count first, so that if
-  // `wanted` is still set, every counted request arrived before that choice.
-  const std::uint64_t requested = requested_.load(std::memory_order_acquire);
-  if (stage_ == Stage::requested && control_.wanted.load(std::memory_order_relaxed)) covered_requests_ = requested;
+  if (stage_ == Stage::requested) cover_later_requests();
   int taken = 0;
   while (step_bytes_ < bytes_per_step && shard_ < options_.shards) {
     ByteRing& ring = execution_.capture_ring(executor_of(shard_, execution_.executors()));
@@ -348,6 +364,7 @@ int SnapshotAgent::store(std::int64_t now_ns) {
     finish(reply().failure);
     return 1;
   }
+  if (saves_objects_) control_.saved_index.store(index_, std::memory_order_relaxed);
   schedule_.cover(covered_work_);
   metrics_.taken_total.add();
   metrics_.last_index.set(index_);

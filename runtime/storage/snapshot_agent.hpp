@@ -85,8 +85,8 @@ class SnapshotAgent final : public Agent {
   [[nodiscard]] bool is_resting(std::int64_t now_ns) const { return now_ns < rest_until_ns_; }
 
   /// Asks for a snapshot without waiting, and returns the request's number. The snapshot has been written, or has
-  /// failed, once reply().done is at least that number.
-  std::uint64_t request_snapshot() { return requested_.fetch_add(1, std::memory_order_relaxed) + 1; }
+  /// failed, once reply().done is at least that number. With `saves_objects`, all hosted objects are saved first.
+  std::uint64_t request_snapshot(bool saves_objects = false);
   /// The progress of request_snapshot() calls. Requests numbered up to `done` have finished. `failure` is the error of
   /// the last attempt, or empty.
   struct Reply {
@@ -109,6 +109,7 @@ class SnapshotAgent final : public Agent {
   [[nodiscard]] HistoryLimits history_limits() const;
   int adopt_saved(const Now& now);
   int begin(std::int64_t now_ns);
+  void cover_later_requests();
   [[nodiscard]] Result<int> take(std::int64_t now_ns);
   void rest_if_busy(std::int64_t now_ns);
   [[nodiscard]] Result<bool> take_frame(ByteRing& ring, std::span<const std::byte> bytes);
@@ -147,6 +148,7 @@ class SnapshotAgent final : public Agent {
   // State of the current snapshot.
   std::uint64_t covered_requests_ = 0;  // This snapshot satisfies the request_snapshot() calls up to this number.
   std::uint64_t index_ = 0;
+  bool saves_objects_ = false;
   JournalWork covered_work_;
   std::uint64_t catch_up_index_ = 0;
   Checkpoint checkpoint_;
@@ -161,7 +163,8 @@ class SnapshotAgent final : public Agent {
   std::string failure_reason_;
 
   std::atomic<std::uint64_t> requested_{0};
-  mutable std::mutex mutex_;  // Guards reply_.
+  mutable std::mutex mutex_;          // Guards the members below, and the changes of requested_.
+  std::uint64_t saving_request_ = 0;  // The last request with `saves_objects`.
   Reply reply_;
 };
 

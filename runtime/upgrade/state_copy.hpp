@@ -10,7 +10,8 @@
 /// actor in between. Each migration therefore gives the same result as one of the whole state.
 ///
 /// A client could make two images with one digest (base/state_digest.hpp). An update from an Execution therefore also
-/// compares each ActorHeader, which counts the actor's handlers.
+/// compares each ActorHeader, which counts the actor's handlers. A migrated actor had no unsaved changes, so a later
+/// save of a hosted object also follows a handler.
 ///
 /// A changed actor replaces its earlier result in place if it fits, so the copy stays about as large as the state.
 /// Blocking; not thread-safe. The object is unusable after an error.

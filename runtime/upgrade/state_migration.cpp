@@ -21,8 +21,10 @@
 #include "base/error.hpp"
 #include "base/host_limits.hpp"
 #include "base/state_digest.hpp"
+#include "base/text.hpp"
 #include "journal/format/snapshot_format.hpp"
 #include "lockstep/detail/elements.hpp"
+#include "lockstep/detail/hosted_type.hpp"
 #include "lockstep/group_link.hpp"
 #include "runtime/executor/handler_environment.hpp"
 #include "runtime/executor/session_table.hpp"
@@ -33,19 +35,24 @@
 
 namespace lockstep {
 
+/// The old release's manifest, and an upgrade plan that has passed the compatibility checks.
+struct CheckedMigration {
+  Manifest old;
+  UpgradePlan plan;
+  bool keeps_release = false;  ///< A TestKit loads a snapshot of its own program.
+};
+
 /// ActorMigrator converts the arenas of a snapshot to a new release, one at a time. The conversion of an arena does not
 /// depend on any other arena. Not thread-safe; use one migrator per thread.
 class ActorMigrator final : private ArenaOwner {
  public:
-  /// Prepares to convert actors from the release that `old` describes to `application`. Both must outlive the migrator.
-  /// Requires plan.is_compatible().
-  ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan,
-                const HashSecret& hash_secret);
+  /// Prepares to convert actors from the old release of `checked` to `application`. Both must outlive the migrator.
+  ActorMigrator(const CheckedMigration& checked, const Application& application, const HashSecret& hash_secret);
 
   /// Converts `image`, the used bytes of one arena, and updates the size and digest in `entry`. Returns either `image`,
   /// possibly modified in place, or a buffer that is valid until the next call. The result is empty if the new release
-  /// has removed the actor type. Fails if a stored timer, call or deferred message has no handler. The migrator is
-  /// unusable after an error.
+  /// has removed the actor type. Fails if a stored timer, call or deferred message has no handler, or if a hosted
+  /// object has unsaved changes. The migrator is unusable after an error.
   [[nodiscard]] Result<std::span<const std::byte>> migrate(SnapshotArena& entry, std::span<std::byte> image);
   /// Makes migrate() fail with ErrorCode::full instead of building a larger image.
   void limit_memory(std::uint64_t bytes) { max_image_bytes_ = bytes; }
@@ -61,11 +68,13 @@ class ActorMigrator final : private ArenaOwner {
     const StateDescriptor* state = nullptr;
     const ActorType* now = nullptr;                     ///< The type in the new release, or null if it was removed.
     std::optional<detail::ConversionPlan> conversions;  ///< Set if the actors' state must be converted.
+    std::map<std::string, std::uint64_t> change_logs;   ///< Their offsets in an image, by the path of their Hosted.
   };
 
   // These functions throw on failure. migrate() catches the exception and returns it as an error.
   std::span<const std::byte> migrate_actor(OldActorType& type, SnapshotArena& entry, std::span<std::byte> image);
   std::span<const std::byte> rebuild(OldActorType& type, const SnapshotArena& entry, std::span<const std::byte> image);
+  void construct_objects(const ActorType& type, const SnapshotArena& entry, std::span<std::byte> image);
   void check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const;
   void check_deferred(std::span<const std::byte> image) const;
   void check_link(const OldActorType& type, std::span<const std::byte> image) const;
@@ -94,6 +103,8 @@ class ActorMigrator final : private ArenaOwner {
 
 namespace {
 
+constexpr std::uint64_t actor_struct_offset = sizeof(ArenaHeader) + sizeof(ActorHeader);
+
 /// Returns the first `count` objects of the block at `ref` in an arena of the old release. Checks the bounds.
 template <class T>
 std::span<const T> old_block(std::span<const std::byte> image, BlockRef ref, std::uint64_t count = 1) {
@@ -107,16 +118,41 @@ std::span<const TimerSlot> old_timer_slots(std::span<const std::byte> image) {
   return old_block<TimerSlot>(image, header.timer_slots, header.timer_capacity);
 }
 
+void find_change_logs(const StateDescriptor& state, const StateType& type, const std::string& path,
+                      std::uint64_t offset, std::map<std::string, std::uint64_t>& found) {
+  if (type.is_hosted()) {
+    found[path] = offset + type.parts.back().offset;
+  } else if (type.kind == "struct") {
+    for (const StatePart& field : type.parts)
+      find_change_logs(state, state.type(field), path + "." + field.name, offset + field.offset, found);
+  }
+}
+
+/// The new code might give the old changes other results than clients have seen.
+void require_no_changes(std::span<const std::byte> image, const std::string& path, std::uint64_t log_offset) {
+  const std::span<const std::byte> stored = old_block<std::byte>(image, {}, log_offset + sizeof(detail::ChangeLog));
+  std::uint32_t count = 0;
+  std::memcpy(&count, &stored[log_offset + offsetof(detail::ChangeLog, count)], sizeof count);
+  if (count == 0) return;
+  throw detail::ConversionFailure{
+      path, fmt::format("the hosted object has {}, which only the old release can save. If that release has logged a "
+                        "failed or skipped save, correct its cause. Otherwise, for `upgrade --data`, start and stop "
+                        "the old release; for a snapshot file, run `lockstep snapshot take --save-objects`",
+                        pluralize(count, "unsaved change"))};
+}
+
 }  // namespace
 
-ActorMigrator::ActorMigrator(const Manifest& old, const Application& application, const UpgradePlan& plan,
+ActorMigrator::ActorMigrator(const CheckedMigration& checked, const Application& application,
                              const HashSecret& hash_secret)
-    : old_(old), application_(application), environment_(hash_secret) {
-  for (const auto& [name, state] : old.states()) {
+    : old_(checked.old), application_(application), environment_(hash_secret) {
+  const UpgradePlan& plan = checked.plan;
+  for (const auto& [name, state] : old_.states()) {
     OldActorType& type = types_[name_id(name)];
     type.name = name;
     type.state = &state;
     type.now = application.actor(name_id(name));
+    if (!checked.keeps_release) find_change_logs(state, state.root(), "", actor_struct_offset, type.change_logs);
     if (std::ranges::count(plan.migrated_actors, name) != 0) type.conversions.emplace(state, plan.hooks_from, plan.to);
   }
 }
@@ -131,7 +167,9 @@ Result<std::span<const std::byte>> ActorMigrator::migrate(SnapshotArena& entry, 
       throw StateError("the arena is corrupt or has an unknown format");
     const auto type = types_.find(entry.actor_type);
     if (type == types_.end()) throw StateError("the snapshot's manifest lacks this actor type");
-    return migrate_actor(type->second, entry, image);
+    const std::span<const std::byte> migrated = migrate_actor(type->second, entry, image);
+    if (!migrated.empty()) construct_objects(*type->second.now, entry, rebuilds(entry) ? scratch_.bytes() : image);
+    return migrated;
   } catch (...) {
     const auto [path, reason] = detail::ConversionFailure::current();
     const ActorType* const now = application_.actor(entry.actor_type);
@@ -159,6 +197,7 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
   }
   if (!type.now->keys.contains(address_in(image)))
     throw StateError("the actor's key is outside the new release's Keys; widen them, or stop the actor first");
+  for (const auto& [path, offset] : type.change_logs) require_no_changes(image, path, offset);
   check_timers(entry.actor_type, image);
   auto& header = *reinterpret_cast<ArenaHeader*>(image.data());
   const bool must_rebuild = type.conversions.has_value();
@@ -210,6 +249,30 @@ std::span<const std::byte> ActorMigrator::rebuild(OldActorType& type, const Snap
   if (detail::pending_trap() != TrapKind::none) throw TrapError(detail::first_trap);
   scratch_used_bytes_ = arena_.image().size();
   return arena_.image();
+}
+
+/// Checks that the new release accepts the saved forms in a migrated image. Does not change the image.
+void ActorMigrator::construct_objects(const ActorType& type, const SnapshotArena& entry, std::span<std::byte> image) {
+  for (const detail::HostedField& field : type.hosted) {
+    const std::byte* const root =
+        old_block<std::byte>(image, Arena::first_block, type.first_block_bytes()).data() + sizeof(ActorHeader);
+    if (field.type->log_in(root + field.offset).version == 0) continue;  // The actor may call assign() before any use.
+    arena_.attach(*this, {image, &unused_sum_, unused_pages_.data()});
+    const CurrentArena current(arena_);
+    const SealedArena sealed;
+    detail::clear_trap();
+    try {
+      guard_.run(entry, [&] {
+        environment_.enter_thread();
+        field.type->destroy(field.type->construct(root + field.offset));
+      });
+      if (detail::pending_trap() != TrapKind::none) throw TrapError(detail::first_trap);
+    } catch (...) {
+      throw detail::ConversionFailure{
+          fmt::format(".{}", field.name),
+          "the new release cannot construct the hosted object: " + detail::ConversionFailure::current().reason};
+    }
+  }
 }
 
 void ActorMigrator::check_timers(std::uint32_t actor_type, std::span<const std::byte> image) const {
@@ -296,12 +359,6 @@ std::string ActorMigrator::old_name(std::uint32_t id) const {
 
 namespace {
 
-/// The old release's manifest, and an upgrade plan that has passed the compatibility checks.
-struct CheckedMigration {
-  Manifest old;
-  UpgradePlan plan;
-};
-
 Digest root_of_contents(const SnapshotContents& contents) {
   std::vector<Digest> shards;
   auto arena = contents.arenas.begin();
@@ -326,7 +383,9 @@ Result<CheckedMigration> check_migration(const std::string& path, const Snapshot
   const Genesis old_genesis = LOCKSTEP_TRY(decode_genesis(encoded_genesis_of(contents.header)));
   LOCKSTEP_ASSERT(genesis.hash_secret == old_genesis.hash_secret, "an upgrade must keep the hash secret");
   UpgradePlan plan = plan_upgrade(*old, old_genesis, application, genesis, old_genesis.history);
-  if (plan.is_compatible()) return CheckedMigration{std::move(*old), std::move(plan)};
+  const bool keeps_release =
+      plan.from == plan.to && genesis.release <= old_genesis.release && genesis.application == old_genesis.application;
+  if (plan.is_compatible()) return CheckedMigration{std::move(*old), std::move(plan), keeps_release};
   std::string text = fmt::format("cannot upgrade from release {} to release {}:", plan.from, plan.to);
   for (const std::string& problem : plan.problems) text += "\n  " + problem;
   return fail(ErrorCode::incompatible, text);
@@ -402,7 +461,7 @@ Result<UpgradePlan> migrate_saved_arenas(SnapshotReader& old, SnapshotContents& 
                                          LongIndexEntries* long_entries = nullptr) {
   LOCKSTEP_TRY(check_actor_hashes(old.path(), contents));
   const CheckedMigration checked = LOCKSTEP_TRY(check_migration(old.path(), contents, application, genesis));
-  ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
+  ActorMigrator migrator(checked, application, genesis.hash_secret);
   migrator.limit_memory(spare_bytes);
   std::uint64_t total_bytes = 0;
   for (const SnapshotArena& arena : contents.arenas) total_bytes += arena.image_bytes;
@@ -616,7 +675,7 @@ Result<SnapshotContents> migrate_snapshot(MemorySnapshot& snapshot, MemorySnapsh
   LOCKSTEP_TRY(snapshot.begin_update(contents.header));
   InPlaceMigration migration(snapshot, view, contents.arenas, !checked.plan.migrated_actors.empty());
   LOCKSTEP_TRY(run_on_threads(migration_threads(pending_bytes), [&] {
-    ActorMigrator migrator(checked.old, application, checked.plan, genesis.hash_secret);
+    ActorMigrator migrator(checked, application, genesis.hash_secret);
     return migration.run(migrator);
   }));
   LOCKSTEP_TRY(finish_contents(contents, application, genesis));

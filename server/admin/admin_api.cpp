@@ -468,7 +468,7 @@ std::string hash_page(const NodeView& node) {
   return encode_hash_response({origin, node.state.checkpoints().recent()});
 }
 
-std::string snapshot_page(const NodeView& node, bool request) {
+std::string snapshot_page(const NodeView& node, bool saves_objects, bool request) {
   SnapshotAgent* const snapshots = node.state.snapshots();
   nlohmann::json page{{"schema", "lockstep.snapshot/1"}, {"data", node.env.config.data}};
   if (snapshots == nullptr) {
@@ -477,7 +477,7 @@ std::string snapshot_page(const NodeView& node, bool request) {
                           : "cannot take a snapshot: the node is halted, because a handler keeps crashing";
     return json_text(page);
   }
-  if (request) page["requested"] = snapshots->request_snapshot();
+  if (request) page["requested"] = snapshots->request_snapshot(saves_objects);
   const SnapshotAgent::Reply reply = snapshots->reply();
   page["done"] = reply.done;
   page["batch"] = reply.last_index;
@@ -522,7 +522,7 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
   return {.metrics = [node] { return prometheus_text(node_samples(node)); },
           .status = std::bind_front(status_page, node),
           .hash = std::bind_front(hash_page, node),
-          .snapshot = std::bind_front(snapshot_page, node),
+          .snapshot = std::bind_front(snapshot_page, node, /*saves_objects=*/false),
           .cluster =
               [node, &member](const std::string& verb, const Parameters& parameters) {
                 if (verb == "unfence") return handle_unfence_request(node, parameters);
@@ -545,7 +545,8 @@ AdminHandlers make_admin_handlers(const NodeView& node) {
               },
           .upgrade = std::bind_front(handle_upgrade_request, std::ref(node.upgrades), std::cref(node.log.clock())),
           .backup = std::bind_front(answer_backup_request, std::ref(node.backup)),
-          .traffic = [node] { return node.health.traffic().json(); }};
+          .traffic = [node] { return node.health.traffic().json(); },
+          .saved_snapshot = [node] { return snapshot_page(node, /*saves_objects=*/true, /*request=*/true); }};
 }
 
 Result<cluster::MembershipRequest> read_membership_request(const std::string& verb, const Parameters& parameters) {

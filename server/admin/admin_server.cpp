@@ -71,6 +71,7 @@ HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& req
     return {400, fmt::format("{} takes no parameters, but got '{}'\n", path, request.query.begin()->first)};
   if (is_post && path == "/clock/accept" && handlers.accept_clock) return json_response(handlers.accept_clock());
   if (is_post && path == "/snapshot") return json_response(handlers.snapshot(true));
+  if (is_post && path == "/snapshot/saved" && handlers.saved_snapshot) return json_response(handlers.saved_snapshot());
   if (request.method != "GET" && request.method != "HEAD") return {404};
   if (path == "/traffic" && handlers.traffic) return json_response(handlers.traffic());
   if (path == "/hash") return json_response(handlers.hash());

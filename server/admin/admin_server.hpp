@@ -51,6 +51,8 @@ struct AdminHandlers {
   std::function<std::string()> traffic = {};
   /// Serves /principal?issuer=ISSUER&subject=SUBJECT.
   std::function<Result<Principal>(const std::string& issuer, const std::string& subject)> principal = {};
+  /// Serves POST /snapshot/saved, which starts a snapshot after a save of all hosted objects.
+  std::function<std::string()> saved_snapshot = {};
 };
 
 /// Answers a request for /metrics, /livez or /readyz. Returns status 404 for anything else.

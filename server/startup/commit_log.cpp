@@ -19,6 +19,9 @@ std::uint32_t session_limit(const NodeConfig& config, const Genesis& genesis) {
 
 std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachine& state, BatchPool& pool,
                                           const JournalPosition& after, SnapshotControl* snapshots) {
+  // `upgrade --data` has only the new code, so it cannot save the objects itself.
+  const bool saves_at_stop = env.application.has_hosted_objects() && env.config.snapshot_on_shutdown &&
+                             !env.is_member() && !state.is_log_only();
   const Sequencer::Options options{.seal_depth = env.config.seal_depth,
                                    .spare_buffers = env.is_member() ? env.config.batch_buffers / 4 : 0,
                                    .schema_id = env.application.schema_id(),
@@ -29,7 +32,8 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
                                    .hash_secret = state.genesis().hash_secret,
                                    .idle_checkpoint_ns = std::int64_t{env.config.idle_checkpoint_ms} * 1'000'000,
                                    .starts_at_checkpoint = state.checkpoints().find(after.index).has_value(),
-                                   .max_key_wait_ns = max_key_wait_ns(state.genesis())};
+                                   .max_key_wait_ns = max_key_wait_ns(state.genesis()),
+                                   .saves_at_stop = saves_at_stop};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
   Execution& execution = state.execution();
   for (const auto& [number, session] : execution.sessions())

@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <bit>
 #include <ranges>
+#include <utility>
 
 #include "base/host_limits.hpp"
 #include "base/log.hpp"
@@ -389,13 +390,19 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   settings.own_threads = !env.config.is_simulated;
   settings.from = plan.start.position;
   settings.last_index = hashes.entries.empty() ? 0 : hashes.entries.back().index;
-  if (std::max(settings.last_index, tail_index) <= settings.from.index) return TrialResult{settings.from.index};
+  const bool has_batches = std::max(settings.last_index, tail_index) > settings.from.index;
+  const bool has_objects = env.application.has_hosted_objects() && plan.start.snapshot.has_value();
+  if (!has_batches && !has_objects) return TrialResult{settings.from.index};
   RecordedRoots recorded(std::move(hashes));
   if (plan.start.snapshot) LOCKSTEP_TRY(recorded.begin_at(checkpoint_of(plan.start.snapshot->header())));
   settings.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
   if (plan.progress) settings.on_progress = [&](std::uint64_t seq) { return plan.progress(seq, plan.journal_end.seq); };
 
   const auto execution = LOCKSTEP_TRY(trial_execution(env, genesis, plan));
+  // The replay would miss the unsaved changes of the objects that no later handler uses.
+  execution->rebuild_hosted_objects();
+  LOCKSTEP_TRY(execution->check_rebuilds());
+  if (!has_batches) return TrialResult{settings.from.index};
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
   const ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
   if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));

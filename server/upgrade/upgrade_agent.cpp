@@ -45,6 +45,14 @@ Result<bool> is_running_executable(const std::string& directory, const Genesis& 
                           running.release, installed->path(), running.release + 1, number));
 }
 
+/// Returns how long the latest save of all hosted objects took. The pause of an upgrade begins with another one.
+std::uint32_t longest_save_ms(Execution& execution) {
+  std::uint64_t longest = 0;
+  for (std::uint32_t i = 0; i < execution.executors(); ++i)
+    longest = std::max(longest, execution.host(i).metrics().save_all_ms.value());
+  return static_cast<std::uint32_t>(longest);
+}
+
 }  // namespace
 
 /// One node's part in one attempt at an online upgrade. The node's own state is only read.
@@ -53,6 +61,8 @@ Result<bool> is_running_executable(const std::string& directory, const Genesis& 
 /// 2. Catch-up: the node takes another snapshot and copies the actors that differ. The next release migrates those.
 /// 3. Migration: the leader pauses writes with a freeze record in the log. After executing that record, the node copies
 ///    the actors that differ again, now from its own memory, and the next release migrates those.
+///
+/// Each of the three states directly follows a batch that saves all hosted objects.
 ///
 /// Runs on the sequencer's thread. The destructor may block, and may run on any thread.
 class MemberMigration {
@@ -115,7 +125,7 @@ MemberMigration::MemberMigration(const NodeEnvironment& env, StateMachine& state
   } else {
     log(LogLevel::info, "upgrade", "starting a trial migration to release {}", order.release);
     next_ = env.config.next_release();
-    snapshot_request_ = state.snapshots()->request_snapshot();
+    snapshot_request_ = state.snapshots()->request_snapshot(/*saves_objects=*/true);
   }
 }
 
@@ -133,7 +143,8 @@ void MemberMigration::on_order(const UpgradeMessageHeader& order) {
   if (!report_ || report_->header.step != required)
     return finish(upgrade_failure("the node restarted after the trial migration; run the command again"));
   report_.reset();
-  if (order.step == UpgradeStep::catch_up) snapshot_request_ = state_.snapshots()->request_snapshot();
+  if (order.step == UpgradeStep::catch_up)
+    snapshot_request_ = state_.snapshots()->request_snapshot(/*saves_objects=*/true);
 }
 
 bool MemberMigration::poll() {
@@ -179,6 +190,7 @@ Result<UpgradeMessage> MemberMigration::run_trial(const MigrationTask& task) {
   // Two processes have migrated this snapshot. That finds a nondeterministic hook even on a standalone node.
   if (checked_root) LOCKSTEP_TRY(require_same_migration(*checked_root, result.record.new_root));
   LOCKSTEP_TRY(copy_->keep_result());
+  if (!env_.config.is_simulated) result.header.pause_ms += longest_save_ms(state_.execution());
   result.record.new_root = {};  // The members have snapshots of different batches, so their hashes would differ.
   return result;
 }

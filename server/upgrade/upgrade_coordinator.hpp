@@ -5,7 +5,7 @@
 ///
 ///     rehearsing ──▶ migrating ──▶ activating        The log holds: freeze, activate.
 ///         │              └───────▶ abandoned         The log holds: freeze, abandon.
-///         └──▶ rehearsed (a dry run) or abandoned    The log is unchanged.
+///         └──▶ rehearsed (a dry run) or abandoned    The log holds only checkpoints.
 ///
 /// The rehearsal is a trial migration on one member after the other, so that it can harm at most one. All members
 /// then catch up together with the actors that have changed meanwhile, once or twice. The freeze record pauses writes

@@ -70,6 +70,7 @@ end_to_end = {
   'hosted/hosted_book': [hosted, venue, lockstep],
   'hosted/hosted_rebuilds': [hosted, lockstep],
   'hosted/hosted_world': [worlds, lockstep],
+  'hosted/hosted_upgrade': [hosted, lockstep],
   'storage/backup': [bank, lockstep],
   'storage/changed_program': [poison],
   'storage/compaction': [cards, kv, lockstep],

@@ -26,6 +26,7 @@ namespace {
 struct SnapshotTakeOptions {
   std::string admin;  ///< The node's admin address, as HOST:PORT.
   int timeout_ms = default_timeout_ms(60'000);
+  bool saves_objects = false;
   bool json = false;
 };
 
@@ -50,7 +51,8 @@ Result<nlohmann::json> parse_page(const Result<std::string>& body, const std::st
 Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
   const auto at = LOCKSTEP_TRY(parse_admin_address(options.admin));
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
-  auto page = parse_page(admin_post(at, "/snapshot", options.timeout_ms), options.admin);
+  const std::string path = options.saves_objects ? "/snapshot/saved" : "/snapshot";
+  auto page = parse_page(admin_post(at, path, options.timeout_ms), options.admin);
   if (!page) return page;
   if (!page->contains("requested")) return fail(ErrorCode::unsupported, page->value("failure", ""));
   const auto request_id = page->at("requested").get<std::uint64_t>();
@@ -118,6 +120,8 @@ void add_snapshot(cli::Command parent) {
                                 [taken] { return snapshot_take_command(*taken); });
   take.text("ADMIN,--admin", &taken->admin, "Admin address (HOST:PORT) of the node").required();
   take.integer("--timeout-ms", &taken->timeout_ms, "Time to wait for the snapshot", 1, 86'400'000);
+  take.flag("--save-objects", &taken->saves_objects,
+            "Save all hosted objects first, so that the next release can read the snapshot");
   add_admin_options(take);
   take.json_flag(&taken->json);
 

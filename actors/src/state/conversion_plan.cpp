@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <span>
 #include <utility>
 
 namespace lockstep::detail {
@@ -14,6 +15,11 @@ using ConversionStep = Conversion::Step;
 
 bool is_retired(const TypeCode* owner, std::string_view name) {
   return owner != nullptr && std::ranges::count(owner->retires, name) != 0;
+}
+
+/// Returns true for a Hosted whose saved form is no struct, and so is its only field.
+bool hosts_one_value(const StateType& type) {
+  return type.is_hosted() && type.parts.size() == 2 && type.parts[0].name == "saved";
 }
 
 std::string hook_advice(std::uint32_t from) {
@@ -158,6 +164,7 @@ void ConversionPlan::find_unchanged() {
 const Conversion& ConversionPlan::plan(const StateType& was, TargetType is, const std::string& path,
                                        const TypeCode* owner) {
   const bool is_struct = is->kind == "struct";
+  if (!is_struct && hosts_one_value(was)) return plan(old_.type(was.parts[0]), is, path, owner);
   const auto [entry, is_new] = conversions_.try_emplace({&was, &is.code(), is_struct ? nullptr : owner});
   Conversion& result = entry->second;
   if (!is_new) return result;
@@ -256,8 +263,15 @@ bool ConversionPlan::plan_container(Conversion& container, const std::string& pa
 
 bool ConversionPlan::plan_struct(Conversion& structure, const std::string& path) {
   plan_hook(structure, path);
-  if (structure.was->kind != "struct") return structure.hook != nullptr;
-  for (const StatePart& field : structure.was->parts)
+  if (structure.was->kind != "struct") {
+    if (structure.hook != nullptr || !hosts_one_value(*structure.is)) return structure.hook != nullptr;
+    structure.parts.push_back({&plan(*structure.was, structure.is.part(0), path, nullptr), 0, 0, "saved"});
+    return true;
+  }
+  // The change log is the last field. It is empty in a migration.
+  const bool drops_log = structure.was->is_hosted() && !structure.is->is_hosted();
+  for (const StatePart& field :
+       std::span(structure.was->parts).first(structure.was->parts.size() - (drops_log ? 1 : 0)))
     plan_field(structure, field, path.empty() ? field.name : path + "." + field.name);
   if (!structure.parts.empty() && is_plain_copy(structure)) structure.step = ConversionStep::copy;
   return true;

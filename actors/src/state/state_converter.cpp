@@ -12,6 +12,7 @@
 #include "actors/src/state/state_copier.hpp"
 #include "actors/src/state/state_text.hpp"
 #include "lockstep/detail/canonical_nan.hpp"
+#include "lockstep/detail/hosted_type.hpp"
 #include "lockstep/string.hpp"
 
 namespace lockstep::detail {
@@ -165,6 +166,9 @@ void StateConverter::convert_struct(const Conversion& how, std::uint64_t at, std
     }
   }
   if (how.hook != nullptr) how.hook(to, view(how, at));
+  // The converted value counts as a save.
+  if (how.is->is_hosted() && !how.was->is_hosted())
+    reinterpret_cast<ChangeLog*>(to + how.is->parts.back().offset)->restart();
 }
 
 void StateConverter::convert_container(const Conversion& how, std::uint64_t at, std::byte* to) {

@@ -12,7 +12,8 @@ Result<BatchFetch> read_batch_fetch(std::span<const std::byte> body) {
     return fail(ErrorCode::corrupt, "invalid peer frame: batch_fetch has the wrong length");
   std::memcpy(&wanted, body.data(), sizeof wanted);
   if (wanted.first == 0 || wanted.zero != 0 ||
-      (wanted.flags & ~(batch_fetch_snapshot | batch_fetch_proven | batch_fetch_checkpoint | batch_fetch_state)) != 0)
+      (wanted.flags & ~(batch_fetch_snapshot | batch_fetch_proven | batch_fetch_checkpoint | batch_fetch_state |
+                        batch_fetch_save)) != 0)
     return fail(ErrorCode::corrupt, "invalid peer frame: malformed batch_fetch");
   return wanted;
 }

@@ -46,6 +46,8 @@ inline constexpr std::uint32_t batch_fetch_proven = 2;
 inline constexpr std::uint32_t batch_fetch_checkpoint = 4;
 /// The requester is fenced, and needs a snapshot of batch `first` or a later one.
 inline constexpr std::uint32_t batch_fetch_state = 8;
+/// With batch_fetch_checkpoint: the checkpoint must save all hosted objects.
+inline constexpr std::uint32_t batch_fetch_save = 16;
 
 struct BatchFetch {
   std::uint64_t first = 0;

@@ -88,7 +88,7 @@ TEST_CASE("malformed repair frames are rejected") {
 
   CHECK(read_batch_fetch(object_bytes(BatchFetch{.first = 3, .last = 5, .flags = batch_fetch_snapshot})));
   CHECK_FALSE(read_batch_fetch(object_bytes(BatchFetch{.first = 0, .last = 5})));
-  CHECK_FALSE(read_batch_fetch(object_bytes(BatchFetch{.first = 3, .last = 5, .flags = 16})));
+  CHECK_FALSE(read_batch_fetch(object_bytes(BatchFetch{.first = 3, .last = 5, .flags = 32})));
   CHECK_FALSE(read_batch_fetch(object_bytes(BatchFetch{.first = 3, .last = 5, .zero = 1})));
   CHECK_FALSE(read_batch_fetch(object_bytes(std::uint64_t{3})));
 }

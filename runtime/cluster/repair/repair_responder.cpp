@@ -73,7 +73,8 @@ constexpr std::uint64_t ignore_corruption_ms = 60'000;
 /// their expected hash. Sends none during a local truncation, when the journal may differ from the committed log.
 void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) {
   if (!context_.state.is_working()) return;
-  if ((wanted.flags & batch_fetch_checkpoint) != 0) return snapshots_.request_checkpoint();
+  if ((wanted.flags & batch_fetch_checkpoint) != 0)
+    return snapshots_.request_checkpoint((wanted.flags & batch_fetch_save) != 0);
   if ((wanted.flags & batch_fetch_state) != 0) return snapshots_.offer_state_to(peer, wanted.first);
   const consensus::Status& status = context_.engine.status();
   // Serve only durable batches, and report how many of them are committed. Take the commit index from the batch pool,

@@ -184,14 +184,17 @@ void SnapshotTransfer::ask_for_checkpoint() {
   const std::uint64_t now_ms = context_.state.now_ms();
   if (status.role != consensus::Role::follower || status.leader == 0 || now_ms < ask_at_ms_.value_or(0)) return;
   // A snapshot can start only at a checkpoint, so ask the leader to append one. A busy leader soon reaches
-  // one without being asked, so the first call only starts a timer.
-  if (std::exchange(ask_at_ms_, now_ms + checkpoint_request_ms))
+  // one without being asked, so the first call only starts a timer. It never saves the objects without being asked.
+  const std::uint32_t save_flag = control_->awaits_save() ? batch_fetch_save : 0;
+  if (std::exchange(ask_at_ms_, now_ms + checkpoint_request_ms).has_value() || save_flag != 0)
     context_.peers.send(status.leader, PeerFrameKind::batch_fetch,
-                        object_bytes(BatchFetch{.first = 1, .flags = batch_fetch_checkpoint}));
+                        object_bytes(BatchFetch{.first = 1, .flags = batch_fetch_checkpoint | save_flag}));
 }
 
-void SnapshotTransfer::request_checkpoint() {
-  if (control_ != nullptr) control_->checkpoint_wanted.store(true, std::memory_order_relaxed);
+void SnapshotTransfer::request_checkpoint(bool saves_objects) {
+  if (control_ == nullptr) return;
+  if (saves_objects) control_->save_wanted.store(true, std::memory_order_relaxed);
+  control_->checkpoint_wanted.store(true, std::memory_order_relaxed);
 }
 
 /// Called when the snapshot of batch `index` was unreadable here or arrived corrupt at `peer`. If that is the newest

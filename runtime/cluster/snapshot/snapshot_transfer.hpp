@@ -65,7 +65,7 @@ class SnapshotTransfer {
   /// Like offer_to(), but first takes a snapshot of batch `index` or a later one. `peer` is fenced.
   void offer_state_to(consensus::NodeId peer, std::uint64_t index);
   /// Call on the leader when a follower wants to take a snapshot, which can start only at a checkpoint.
-  void request_checkpoint();
+  void request_checkpoint(bool saves_objects);
 
   /// Holds back an InstallSnapshot message until the file that it names is downloaded. Returns false if the message
   /// needs no download (for example, it is stale); the caller then passes it to Raft.

@@ -3,12 +3,16 @@
 
 /// The faults that plant.sed puts into the book. The environment variable HOSTED_FAULT selects one.
 ///
+///     newest_first   Release 1 fills orders as release 2 does.
+///     cannot_save    If the best bid is 13, save() throws. If it is 666, save() aborts.
+///     cannot_load    The constructor of release 2 throws if the saved form has orders.
 ///     stale_level    A fill of a paired order does not reduce the quantity of its level.
 ///     pointer_order  cancel_all() iterates over a container that is ordered by pointer.
 
 #include <cstdint>
 #include <cstdlib>
 #include <map>
+#include <stdexcept>
 #include <string_view>
 #include <vector>
 
@@ -18,6 +22,16 @@ inline const std::string_view fault = [] {
   const char* const name = std::getenv("HOSTED_FAULT");
   return name == nullptr ? "" : name;
 }();
+
+inline void before_save(std::int64_t best_bid) {
+  if (fault != "cannot_save") return;
+  if (best_bid == 13) throw std::runtime_error("an unlucky price");
+  if (best_bid == 666) std::abort();
+}
+
+inline void before_construction(std::uint64_t orders) {
+  if (fault == "cannot_load" && HOSTED_RELEASE == 2 && orders != 0) throw std::runtime_error("an unknown order");
+}
 
 std::vector<std::uint64_t> by_address(std::vector<std::uint64_t> ids, const auto& orders) {
   std::map<const void*, std::uint64_t> sorted;

@@ -4,7 +4,9 @@ s|#include "book.hpp"|#include "planted_book.hpp"|
 s|#include <vector>|#include "faults.hpp"|
 
 # Release 2 fills the newest order of a price first.
-s|best->second.queue.front()|(HOSTED_RELEASE == 1 ? & : best->second.queue.back())|
+s|best->second.queue.front()|(HOSTED_RELEASE == 1 \&\& hosted::fault != "newest_first" ? & : best->second.queue.back())|
+s|saved.turnover = book.turnover();|hosted::before_save(book.best_bid()); &|
+s|explicit Engine(const Saved. saved).*{|& hosted::before_construction(saved.orders.size());|
 
 s|maker.level->quantity -= quantity;|if (hosted::fault != "stale_level" \|\| maker.other == nullptr) &|
 s|for (const std::uint64_t id : ids) cancel(id);|if (hosted::fault == "pointer_order") { ids = hosted::by_address(ids, orders_); } &|

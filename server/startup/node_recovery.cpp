@@ -406,7 +406,6 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
   const ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
   if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));
-  execution->rebuild_hosted_objects();
   LOCKSTEP_TRY(execution->check_rebuilds());
   if (tail_index == 0 || run.activation) return TrialResult{run.end.index, 0, run.handlers};
   settings.from = run.end;

@@ -9,6 +9,7 @@
 #include <chrono>
 #include <cstdlib>
 #include <utility>
+#include <vector>
 
 #include "actors/src/trap_landing.hpp"
 #include "base/log.hpp"
@@ -152,25 +153,12 @@ void HostedObjects::check_room(const Actor& actor, const detail::HostedField& fi
 
 // Rebuilds.
 
-/// Returns the loaded actors whose types have hosted objects, in an order that does not depend on arena numbers.
-std::vector<Address> HostedObjects::loaded_hosts() const {
-  const Application& application = *executor_->options().application;
-  std::vector<Address> actors;
-  if (std::ranges::all_of(application.actors(), [](const ActorType& type) { return type.hosted.empty(); }))
-    return actors;
-  for (const std::uint32_t number : host_.owned()) {
-    const ShardMemory& memory = host_.shard(number).memory;
-    for (std::uint32_t index = 0; index != memory.arena_count(); ++index) {
-      if (memory.is_stored(index) || application.actor(memory.short_owner_of(index).type)->hosted.empty()) continue;
-      actors.push_back(memory.owner_of(index));
-    }
-  }
-  std::sort(actors.begin(), actors.end());
-  return actors;
-}
-
 void HostedObjects::rebuild_changed() {
-  for (const Address& address : loaded_hosts()) {
+  if (!host_.has_hosted_objects()) return;
+  const std::vector<Address> actors = host_.unsaved_actors();
+  if (!actors.empty())
+    log(LogLevel::info, "executor", "rebuilding hosted objects; actors with unsaved changes: {}", actors.size());
+  for (const Address& address : actors) {
     const Actor& actor = *host_.find(address);
     for (const detail::HostedField& field : actor.type->hosted) {
       if (change_log_of(actor, field).count == 0) continue;
@@ -186,10 +174,8 @@ void HostedObjects::rebuild_changed() {
 }
 
 void HostedObjects::run_break() {
-  for (const ActorType& type : executor_->options().application->actors())
-    if (host_.loader() != nullptr && !type.hosted.empty()) host_.loader()->load_type(type.id);
-  for (const Address& address : loaded_hosts())
-    if (const Actor* const actor = host_.find(address)) static_cast<void>(save(*actor, Selection::changed));
+  for (const Address& actor : host_.unsaved_actors())
+    static_cast<void>(host_.save_objects(actor, executor_->batch().index));
   accepts_differences_ = false;
 }
 

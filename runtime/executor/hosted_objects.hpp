@@ -17,7 +17,6 @@
 #include <atomic>
 #include <cstdint>
 #include <string>
-#include <vector>
 
 #include "base/error.hpp"
 #include "lockstep/detail/hosted_type.hpp"
@@ -55,7 +54,7 @@ class HostedObjects final : private detail::RebuildObserver {
   void connect(Executor& executor) { executor_ = &executor; }
   /// Makes a difference stop the executor, and enables the warnings about rebuilds.
   void start_serving() { is_serving_ = true; }
-  /// Rebuilds each loaded actor's object that has changes and is not current. Call between batches.
+  /// Rebuilds each object that has changes and is not current. Call between batches.
   void rebuild_changed();
   /// Returns the first difference, or null. Thread-safe.
   [[nodiscard]] const RebuildDifference* difference() const {
@@ -77,7 +76,6 @@ class HostedObjects final : private detail::RebuildObserver {
   void count_object(int change) override;
   void count_rebuild(const detail::Rebuild& rebuild);
   void note_difference(const detail::Rebuild& rebuild);
-  [[nodiscard]] std::vector<Address> loaded_hosts() const;
 
   ActorHost& host_;
   Arena arena_{Arena::unlimited_undo_bytes, /*is_preallocated=*/false};

@@ -32,6 +32,7 @@ struct Append {
 
 int live_notebooks = 0;
 int constructions = 0;
+std::uint64_t checksum_error = 0;
 
 /// A list of lines. Its save forgets `unsaved`.
 struct Notebook {
@@ -60,7 +61,7 @@ struct Notebook {
   }
   const std::string& apply(const Do& line) { return lines.emplace_back(line.text()->str()); }
   void apply(const Bump& size) { lines.resize(static_cast<std::size_t>(size.amount())); }
-  [[nodiscard]] std::uint64_t checksum() const { return lines.size() * 100 + unsaved; }
+  [[nodiscard]] std::uint64_t checksum() const { return lines.size() * 100 + unsaved + checksum_error; }
   [[nodiscard]] bool ends_with(std::string_view line) const { return !lines.empty() && lines.back() == line; }
 
   std::vector<std::string> lines;
@@ -136,6 +137,7 @@ class Desks final : private TrapSink {
     const std::span<const std::byte> bytes = node_->host(0).find(ref<Desk>(key).address())->arena->image();
     return {bytes.begin(), bytes.end()};
   }
+  HostedObjects& objects() { return node_->host(0).hosted(); }
   Digest root() { return node_->end().root; }
   ActorTypeMetrics& metrics() { return node_->host(0).metrics().at(0); }
 
@@ -312,6 +314,32 @@ TEST_CASE("a node that restarts has the same object as one that does not, althou
     REQUIRE(steady.lines(key) == restarted.lines(key));
     REQUIRE(steady.root() == restarted.root());
   }
+}
+
+TEST_CASE("a rebuild reports the first change that differs, unless a break is confirmed") {
+  Desks desks;
+  desks.append();
+  checksum_error = 1;
+  std::uint64_t seq = 0;
+  desks.run([&](Desk& desk, Context& cx) {
+    desk.notebook.apply(cx, Append{});
+    seq = cx.seq();
+  });
+  desks.append();
+  checksum_error = 0;
+  desks.restart();
+  const auto before = desks.image();
+  desks.objects().rebuild_changed();
+  CHECK(desks.image() == before);
+  REQUIRE(desks.objects().difference() != nullptr);
+  CHECK(desks.objects().difference()->seq == seq);
+  CHECK(desks.objects().difference()->text.contains("desk/0.notebook"));
+
+  desks.restart();
+  desks.objects().accept_differences();
+  CHECK(desks.lines().size() == 3);
+  CHECK(desks.metrics().loads_total.value() == 1);
+  CHECK(desks.objects().difference() == nullptr);
 }
 
 TEST_CASE("the layout of a hosted object matches the golden file") {

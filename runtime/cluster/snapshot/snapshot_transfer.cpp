@@ -220,8 +220,12 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
 
 void SnapshotTransfer::offer_state_to(consensus::NodeId peer, std::uint64_t index) {
   if (control_ == nullptr || index > context_.engine.status().last_index + 1) return;
-  control_->require_snapshot(index);
   const auto& newest = retention_.newest();
+  const std::uint64_t covered_index =
+      std::max(control_->needed.load(std::memory_order_relaxed), newest ? newest->mark.index : 0);
+  // The unsaved changes of a hosted object could make the peer diverge again.
+  if (covered_index < index) control_->require_saved_snapshot();
+  control_->require_snapshot(index);
   if (newest && newest->mark.index >= control_->needed.load(std::memory_order_relaxed)) offer_to(peer);
 }
 

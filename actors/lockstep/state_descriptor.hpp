@@ -57,6 +57,10 @@ struct StateType {
   /// no struct is one field, named `saved`. The parameter is a hash of the kinds of change.
   [[nodiscard]] bool is_hosted() const { return parameter != 0 && kind == "struct"; }
   static constexpr std::string_view change_log_field = "unsaved_changes";
+  /// Returns the parts without the `change_log_field`, which tools do not show.
+  [[nodiscard]] std::span<const StatePart> shown_parts() const {
+    return std::span(parts).first(parts.size() - (is_hosted() ? 1U : 0U));
+  }
   /// Returns true for a Table with a primary_key<>. An entry is then only the row, whose first fields are the key.
   [[nodiscard]] bool has_keys_in_rows() const { return kind == "table/2"; }
 

@@ -9,7 +9,7 @@
 ///
 /// A path consists of field names and subscripts. A subscript is an index, a Pool slot, or a key as text() prints it:
 /// `[19]`, `["alice"]`, `[{price: 1.50, id: 7}]`. An Optional needs no step in a path: the path continues into its
-/// value.
+/// value. In the saved form of a Hosted, `[id=7]` selects the first element of a Vector that has that value in a field.
 ///
 /// The image is untrusted. Any function throws StateError if it meets a reference that is out of bounds, a cycle, or
 /// more than `max_depth` levels of nesting. The descriptor and the image must outlive the view and stay unchanged.
@@ -133,6 +133,7 @@ class StateView {
   const StateType* type_;
   std::uint64_t offset_;
   std::uint32_t depth_ = 0;
+  bool is_saved_ = false;  // The value is a part of a saved form.
 };
 
 /// A field of a struct or an element of a container.
@@ -159,7 +160,7 @@ struct StateDifference {
 
 /// Returns the first `limit` values that differ. Does not compare timers, container capacities or block offsets, so the
 /// result can be empty even if the two states have different hashes. Throws StateError if the two views have different
-/// types.
+/// types. In a saved form, the elements of a Vector are matched by their values, so an insertion is one difference.
 [[nodiscard]] std::vector<StateDifference> diff(const StateView& left, const StateView& right,
                                                 std::uint64_t limit = StateView::all);
 

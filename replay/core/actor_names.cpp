@@ -18,7 +18,7 @@ PathStep take_field_step(const StateType& type, std::string_view& path) {
   const std::string_view name = path.substr(0, path.find_first_of(".["));
   path.remove_prefix(name.size());
   std::string names;
-  for (std::uint64_t i = 0; i < type.parts.size(); ++i) {
+  for (std::uint64_t i = 0; i < type.shown_parts().size(); ++i) {
     if (type.parts[i].name == name) return {i};
     names += (i == 0 ? "" : ", ") + type.parts[i].name;
   }
@@ -89,9 +89,13 @@ Result<std::vector<PathStep>> parse_field_path(const StateDescriptor& descriptor
   std::vector<PathStep> steps;
   try {
     const StateType* type = &descriptor.root();
+    bool is_saved = false;
     for (std::string_view rest = field; !rest.empty();) {
       if (steps.size() == StateView::max_depth) throw StateError("the path is nested too deeply");
-      steps.push_back(take_path_step(descriptor, *type, rest));
+      is_saved |= type->is_hosted();
+      const bool has_selector = is_saved && type->kind.starts_with("vector") &&
+                                detail::take_selector(descriptor, descriptor.type(type->parts[0]), rest);
+      steps.push_back(has_selector ? PathStep{} : take_path_step(descriptor, *type, rest));
       type = &descriptor.type(type->kind == "struct" ? type->parts[steps.back().index] : type->parts.back());
     }
   } catch (const StateError& error) {

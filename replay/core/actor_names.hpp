@@ -53,7 +53,8 @@ struct PathStep {
 };
 
 /// Splits a path such as "accounts[19]" into one step for each field name or subscript. If the path continues into
-/// the value of an Optional, the result has an extra step with index 0 for that value.
+/// the value of an Optional, the result has an extra step with index 0 for that value. The step of a subscript such as
+/// `[id=7]` is empty, so only StateView::find() can follow it.
 [[nodiscard]] Result<std::vector<PathStep>> parse_field_path(const StateDescriptor& descriptor, std::string_view field);
 
 }  // namespace lockstep

@@ -8,8 +8,10 @@
 #include <ranges>
 
 #include "replay/debugger/change_tracker.hpp"
+#include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "replay/debugger/record_finder.hpp"
+#include "replay/debugger/step_search.hpp"
 #include "replay/debugger/store_watch.hpp"
 #include "replay/debugger/verified_queue.hpp"
 #include "runtime/core/frames.hpp"
@@ -75,9 +77,14 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
         locator_(*replayer.directory().descriptor_of(path.actor.type), std::move(steps)),
         field_(path.field),
         tracker_(path.field),
+        is_hosted_(is_hosted_path(*replayer.directory().descriptor_of(path.actor.type), path.field)),
+        hosted_(replayer.directory(), *replayer.application().actor(path.actor.type), saver_, path.field),
         records_(replayer.directory()) {
     exists_ = existed_ = !image.empty();
-    tracker_.follow(locator_.find(image), {image});
+    tracker_.follow(locate(image), {image});
+    if (exists_ && !hosted_.is_empty()) {
+      if (const Actor* const actor = replayer_.execution().host(0).find(address_)) hosted_.follow(*actor);
+    }
     replayer_.execution().executor(0).observe_deliveries(this);
   }
   ~ValueWatcher() { replayer_.execution().executor(0).observe_deliveries(nullptr); }
@@ -85,9 +92,25 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   ValueWatcher& operator=(const ValueWatcher&) = delete;
 
   [[nodiscard]] bool actor_existed() const { return existed_; }
-  [[nodiscard]] std::optional<StateView> value_in(std::span<const std::byte> image) { return locator_.find(image); }
+  /// Returns the text of the value at the position of the replay, if the value exists.
+  [[nodiscard]] Result<std::optional<std::string>> value_text() {
+    auto image = LOCKSTEP_TRY(replayer_.image(address_));
+    if (image.empty()) return std::nullopt;
+    if (!hosted_.is_empty()) {
+      const auto current = save_aside(replayer_, saver_, image);
+      if (!current) return "(" + current.error().message + ")";
+      image = *current;
+    }
+    const StateView actor(*replayer_.directory().descriptor_of(address_.type), image);
+    return actor.find(field_).transform([](const StateView& value) { return value.text(8); });
+  }
 
  private:
+  /// Returns the value for tracker_.
+  std::optional<StateView> locate(std::span<const std::byte> image) {
+    return is_hosted_ ? std::nullopt : locator_.find(image);
+  }
+
   void begin_delivery(const ObservedDelivery& observed) override {
     const bool is_blamed = observed.delivery.target == address_;
     if (observed.delivery.is_timer()) timers_.note_firing(observed, is_blamed);
@@ -104,6 +127,7 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
     actor_ = &invocation.actor;
     id_ = invocation.info.id;
     if (invocation.delivery.is_invoked) invoked_ = invocation.delivery;
+    if (exists_) hosted_.update(*actor_, hosted_changes_, "an earlier save");
   }
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override {
     if (actor_ != nullptr && &arena == actor_->arena && event != WriteEvent::inspect)
@@ -114,6 +138,14 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
     has_committed_ = true;
     image_ = actor.header().stopped == 0 ? actor.arena->image() : std::span<const std::byte>{};
     for (const StagedTimer& timer : timers) timers_.note_set(actor, timer.id, id_);
+    if (hosted_.is_empty()) return;
+    applied_ = hosted_.applied(actor);
+    image_.empty() ? hosted_.remove(hosted_changes_) : hosted_.update(actor, hosted_changes_);
+  }
+  void after_save(const Actor& actor, const detail::HostedField&) override {
+    if (&actor != actor_) return;
+    image_ = actor.arena->image();
+    hosted_.update(actor, hosted_changes_, "a save");
   }
 
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
@@ -121,7 +153,8 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
     if (!has_committed_) return;
     has_committed_ = false;
     const WrittenImage image{image_, writes_};
-    if (locator_.may_have_moved(image) || tracker_.may_have_changed(image)) compare_value(observed, effects);
+    if (!hosted_changes_.empty() || locator_.may_have_moved(image) || tracker_.may_have_changed(image))
+      compare_value(observed, effects);
     exists_ = !image_.empty();
     existed_ = true;
   }
@@ -129,18 +162,21 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   void compacted(const Actor& actor) override {
     if (actor.address() != address_) return;
     tracker_ = ChangeTracker(field_);
-    tracker_.follow(locator_.find(actor.arena->image()), {actor.arena->image()});
+    tracker_.follow(locate(actor.arena->image()), {actor.arena->image()});
   }
 
   [[gnu::noinline]] void compare_value(const ObservedDelivery& observed, std::span<const std::byte> effects) {
     std::vector<WrittenRange> places;
-    std::vector<FieldChange> changes = tracker_.update(locator_.find(image_), {image_, writes_}, &places);
+    std::vector<FieldChange> changes = tracker_.update(locate(image_), {image_, writes_}, &places);
+    changes.insert(changes.end(), hosted_changes_.begin(), hosted_changes_.end());
+    hosted_changes_.clear();
     if (changes.empty()) return;
     const ObservedDelivery own =
         invoked_ ? ObservedDelivery{id_, InvocationKind::invoked, observed.round, *invoked_, observed.host} : observed;
     BlameEntry entry{begin_record(own), cause_of(observed), std::move(places)};
     entry.invocation.request = request_of(observed.delivery);
     decode_delivery(replayer_, own.delivery, invoked_ ? std::span<const std::byte>() : effects, entry.invocation);
+    entry.invocation.applied = applied_;
     entry.invocation.changes = std::move(changes);
     entry.invocation.created = !exists_;
     entry.invocation.stopped = image_.empty();
@@ -166,6 +202,10 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   ValueLocator locator_;
   std::string field_;
   ChangeTracker tracker_;
+  bool is_hosted_;  // The whole value is in a hosted object.
+  AsideSaver saver_;
+  HostedTracker hosted_;
+  std::vector<FieldChange> hosted_changes_;  // For the next entry.
   RecordFinder records_;
   TimerCauses timers_;
   bool exists_ = false;
@@ -178,6 +218,71 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   bool has_committed_ = false;
   std::span<const std::byte> image_;  // Empty if the actor has stopped.
   std::vector<WrittenRange> writes_;
+  std::vector<AppliedChange> applied_;
+};
+
+/// Compares two changes without their subscripts, because an element may move again in the same handler.
+bool is_same_change(const FieldChange& one, const FieldChange& other) {
+  const auto last_fields = [](std::string_view path) { return path.substr(path.rfind(']') + 1); };
+  return one.before == other.before && one.after == other.after && last_fields(one.path) == last_fields(other.path);
+}
+
+/// Adds the lines of hosted code to the `stores` of entries.
+class HostedLineFinder final : InvocationObserver {
+ public:
+  HostedLineFinder(Replayer& replayer, const ActorPath& path, std::deque<BlameEntry>& entries)
+      : replayer_(replayer), path_(path), entries_(entries) {
+    replayer_.execution().host(0).observe_invocations(this);
+  }
+  ~HostedLineFinder() { replayer_.execution().host(0).observe_invocations(nullptr); }
+  HostedLineFinder(const HostedLineFinder&) = delete;
+  HostedLineFinder& operator=(const HostedLineFinder&) = delete;
+
+ private:
+  void before(const Invocation& invocation) override {
+    ++depth_;
+    if (next_ == entries_.size() || entries_[next_].invocation.id != invocation.info.id) return;
+    BlameEntry& entry = entries_[next_++];
+    wanted_.clear();
+    // The changes outside hosted objects come first, and each has a place.
+    for (const FieldChange& change : std::views::drop(entry.invocation.changes, std::ssize(entry.places)))
+      if (change.cause.empty() && wanted_.size() < StoreWatch::max_ranges) wanted_.push_back(change);
+    if (wanted_.empty() || entry.invocation.stopped) return;
+    const Actor& actor = invocation.actor;
+    rebuild_objects(actor);
+    tracker_.emplace(replayer_.directory(), *actor.type, saver_, path_.field).follow(actor);
+    entry.lacks_lines = true;
+    for (const Backtrace& stack : search_.run(wanted_.size(), [this, &actor] { return finished_changes(actor); })) {
+      const auto frame = innermost_user_frame(stack.program_addresses(), /*crosses_host=*/false, symbolizer_);
+      if (!frame) continue;
+      entry.lacks_lines = false;
+      if (std::ranges::count(entry.stores, frame->text(), &SourceFrame::text) == 0) entry.stores.push_back(*frame);
+    }
+  }
+  void after(TrapKind, std::span<const std::byte>) override {
+    if (--depth_ == 0) search_.end_handler();
+  }
+
+  /// Returns a bit for each wanted change that the running handler has made.
+  [[nodiscard]] std::optional<std::uint32_t> finished_changes(const Actor& actor) const {
+    const auto changes = tracker_->peek(actor);
+    if (!changes) return std::nullopt;
+    std::uint32_t bits = 0;
+    for (std::size_t i = 0; i < wanted_.size(); ++i)
+      for (const FieldChange& change : *changes) bits |= is_same_change(change, wanted_[i]) ? 1U << i : 0U;
+    return bits;
+  }
+
+  Replayer& replayer_;
+  const ActorPath& path_;
+  std::deque<BlameEntry>& entries_;
+  std::size_t next_ = 0;
+  std::size_t depth_ = 0;
+  std::vector<FieldChange> wanted_;
+  AsideSaver saver_;
+  std::optional<HostedTracker> tracker_;
+  StepSearch search_;
+  Symbolizer symbolizer_;
 };
 
 std::string cause_line(const BlameEntry& entry) {
@@ -204,12 +309,11 @@ Result<BlameSummary> blame_in_replay(Replayer& replayer, const BlameOptions& opt
   try {
     const auto first_image = LOCKSTEP_TRY(replayer.image(options.path.actor));
     ValueWatcher watcher(replayer, options.path, std::move(steps), first_image, entries);
-    if (const auto value = watcher.value_in(first_image)) summary.first_value = value->text(8);
+    summary.first_value = LOCKSTEP_TRY(watcher.value_text());
     LOCKSTEP_TRY(replayer.run_through(summary.to.completed_batch(), [&] { return entries.is_dropping(); }));
     if (!entries.is_dropping()) LOCKSTEP_TRY(replayer.run_to(summary.to));
     summary.actor_existed = watcher.actor_existed();
-    const auto last_image = LOCKSTEP_TRY(replayer.image(options.path.actor));
-    if (const auto value = watcher.value_in(last_image)) summary.value = value->text(8);
+    summary.value = LOCKSTEP_TRY(watcher.value_text());
   } catch (const StateError& error) {
     return fail(ErrorCode::corrupt, fmt::format("{}: {}; run `replay verify --checked`",
                                                 directory.name_of(options.path.actor), error.what()));
@@ -258,21 +362,56 @@ Result<BlameSummary> blame(const DataDirectory& directory, const Application& ap
   });
 }
 
+Result<BlameSummary> blame_newest(const DataDirectory& directory, const Application& application, BlameOptions options,
+                                  std::uint64_t count, std::deque<BlameEntry>& newest) {
+  const Position first = options.from.value_or(directory.first());
+  const std::uint64_t last_batch = options.to.value_or(directory.last()).batch;
+  bool is_whole = hosted_paths(*directory.descriptor_of(options.path.actor.type), options.path.field).empty();
+  for (std::uint64_t batches = 4;; batches *= 4) {
+    // The search of a large part would mostly be repeated.
+    is_whole = is_whole || first.batch + 4 * batches > last_batch;
+    options.from = LOCKSTEP_TRY(is_whole ? Result<Position>(first) : directory.after_batch(last_batch - batches));
+    newest.clear();
+    auto summary = blame(directory, application, options, [&](const BlameEntry& entry) {
+      if (newest.size() == count) newest.pop_front();
+      newest.push_back(entry);
+    });
+    if (!summary || is_whole || newest.size() == count) return summary;
+  }
+}
+
 Result<void> find_source_lines(const DataDirectory& directory, const Application& application,
                                const BlameOptions& options, std::deque<BlameEntry>& entries) {
   if (entries.empty()) return {};
   const std::uint64_t start_batch = entries.front().invocation.id.batch - 1;
-  auto replayer =
-      LOCKSTEP_TRY(Replayer::open(directory, application, start_batch, {.on_progress = options.on_progress}));
-  return retry_before_damage(replayer, [&](Replayer& each) { return find_lines_in_replay(each, entries); });
+  const auto replay = [&](const std::function<Result<void>(Replayer&)>& attempt) -> Result<void> {
+    auto replayer =
+        LOCKSTEP_TRY(Replayer::open(directory, application, start_batch, {.on_progress = options.on_progress}));
+    return retry_before_damage(replayer, attempt);
+  };
+  const StateDescriptor& actor = *directory.descriptor_of(options.path.actor.type);
+  if (!is_hosted_path(actor, options.path.field))
+    LOCKSTEP_TRY(replay([&](Replayer& each) { return find_lines_in_replay(each, entries); }));
+  if (hosted_paths(actor, options.path.field).empty()) return {};
+  const Position last = LOCKSTEP_TRY(directory.resolve(entries.back().invocation.id.text()));
+  return replay([&](Replayer& each) {
+    HostedLineFinder finder(each, options.path, entries);
+    return each.run_to(last);
+  });
 }
 
 std::string BlameEntry::text(std::size_t max_changes) const {
   std::string result = invocation.cause_text() + '\n';
-  const InvocationRecord changes_only{
-      .created = invocation.created, .stopped = invocation.stopped, .changes = invocation.changes};
+  const InvocationRecord changes_only{.created = invocation.created,
+                                      .stopped = invocation.stopped,
+                                      .applied = invocation.applied,
+                                      .changes = invocation.changes};
   for (const std::string& line : changes_only.lines(max_changes)) result += "  " + line + '\n';
   for (const SourceFrame& store : stores) result += "  written by " + store.text() + '\n';
+  if (lacks_lines)
+    result += fmt::format(
+        "  found no line in the hosted code; the search needs x86-64, and a handler of at most {} instructions\n",
+        StepSearch::max_instructions);
   return fmt::format("{}  in {}\n{}", result, invocation.heading(), cause_line(*this));
 }
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Finds the invocations that changed one value. Checking an invocation that does not change the value takes only a few
-/// comparisons.
+/// comparisons. For a value in a hosted object, each change of that object takes a save (hosted_tracker.hpp).
 
 #include <deque>
 #include <functional>
@@ -42,6 +42,7 @@ struct BlameEntry {
   BlameCause cause;
   std::vector<WrittenRange> places = {};  ///< Where the changed values are in the actor's arena.
   std::vector<SourceFrame> stores = {};   ///< The code that wrote them. Set by find_source_lines().
+  bool lacks_lines = false;               ///< That function has found no code for a change in a hosted object.
 
   /// Returns the entry as lines of text, with at most `max_changes` field changes.
   [[nodiscard]] std::string text(std::size_t max_changes) const;
@@ -63,6 +64,12 @@ struct BlameSummary {
 [[nodiscard]] Result<BlameSummary> blame(const DataDirectory& directory, const Application& application,
                                          const BlameOptions& options,
                                          const std::function<void(const BlameEntry&)>& receive);
+
+/// Sets `newest` to the last `count` changes, oldest first. For a value with hosted objects, searches ever longer ends
+/// of the range, and the summary describes the last of those.
+[[nodiscard]] Result<BlameSummary> blame_newest(const DataDirectory& directory, const Application& application,
+                                                BlameOptions options, std::uint64_t count,
+                                                std::deque<BlameEntry>& newest);
 
 /// Replays the batches of `entries` again, to set their `stores`. The entries must come from blame(), oldest first. See
 /// store_watch.hpp for the side effects on the process.

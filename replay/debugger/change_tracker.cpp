@@ -17,9 +17,11 @@ void sort_unique(std::vector<T>& values) {
   values.erase(std::ranges::unique(values).begin(), values.end());
 }
 
-FieldValue field_value(const StateView& view) {
-  constexpr std::uint64_t shown_elements = 8;
-  return {view.text(shown_elements), view.json()};
+bool has_hosted_part(const StateDescriptor& descriptor, const StateType& type) {
+  const auto is_or_has = [&](const StatePart& part) {
+    return descriptor.type(part).is_hosted() || has_hosted_part(descriptor, descriptor.type(part));
+  };
+  return type.kind == "struct" && std::ranges::any_of(type.parts, is_or_has);
 }
 
 /// Returns the size of a value, excluding the arena blocks that it points to. For a stream event, the size includes the
@@ -52,6 +54,7 @@ struct StructImages {
 bool add_plain_changes(const StructImages& images, const StateView& value, const std::string& path,
                        std::vector<FieldChange>& changes) {
   using Reader = detail::StateReader;
+  if (value.type().is_hosted()) return true;
   if (std::memcmp(&images.before[value.offset()], &images.after[value.offset()], value.type().bytes) == 0) return true;
   const StateType& type = detail::stored_type(value.descriptor(), value.type());
   if (Reader::kind_of(type) == Reader::Kind::structure)
@@ -59,7 +62,7 @@ bool add_plain_changes(const StructImages& images, const StateView& value, const
       return add_plain_changes(images, field.value, field.path(path), changes);
     });
   if (Reader::kind_of(type) != Reader::Kind::number && !type.is_fixed_string()) return false;
-  changes.push_back({path, field_value(Reader::in_image(value, images.before)), field_value(value)});
+  changes.push_back({path, FieldValue::of(Reader::in_image(value, images.before)), FieldValue::of(value)});
   return true;
 }
 
@@ -84,9 +87,12 @@ void TouchedDiff::collect_blocks(const StateView& value, Blocks& blocks) {
 }
 
 void TouchedDiff::compare(const std::optional<StateView>& left, const std::optional<StateView>& right) {
-  if (left && right) return compare_values(*left, *right);
   if (!left && !right) return;
-  if (path_.empty() && trail_.empty())  // The whole actor was added or removed, so report each field.
+  const StateView& either = left ? *left : *right;
+  if (either.type().is_hosted()) return;  // See HostedTracker.
+  if (left && right) return compare_values(*left, *right);
+  // If the whole actor was added or removed, report each field.
+  if ((path_.empty() && trail_.empty()) || has_hosted_part(either.descriptor(), either.type()))
     return left ? merge(left->entries(), {}) : merge({}, right->entries());
   left ? collect_blocks(*left, left_blocks_) : collect_blocks(*right, right_blocks_);
   report_difference(left, right);
@@ -226,7 +232,7 @@ std::vector<FieldChange> ChangeTracker::update(const std::optional<StateView>& v
   std::vector<FieldChange> changes;
   const std::string fault = apply(value, image, [&](const StateDifference& difference) {
     changes.push_back(
-        {difference.path, difference.left.transform(field_value), difference.right.transform(field_value)});
+        {difference.path, difference.left.transform(FieldValue::of), difference.right.transform(FieldValue::of)});
     const StateView& changed = difference.right ? *difference.right : *difference.left;
     if (places != nullptr) places->push_back({changed.offset(), changed.type().bytes});
   });

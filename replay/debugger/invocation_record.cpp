@@ -50,8 +50,14 @@ const char* invocation_kind_name(InvocationKind kind) {
   return names[std::to_underlying(kind)];
 }
 
+FieldValue FieldValue::of(const StateView& view) {
+  constexpr std::uint64_t shown_elements = 8;
+  return {view.text(shown_elements), view.json()};
+}
+
 std::string FieldChange::text() const {
-  return fmt::format("{}: {} -> {}", path, before ? before->text : "none", after ? after->text : "none");
+  return fmt::format("{}: {} -> {}{}", path, before ? before->text : "none", after ? after->text : "none",
+                     cause.empty() ? "" : " (changed by " + cause + ")");
 }
 
 std::string EffectRecord::text() const {
@@ -77,6 +83,9 @@ std::vector<std::string> InvocationRecord::lines(std::size_t max_changes) const 
   std::vector<std::string> result;
   if (created) result.emplace_back("create the actor");
   for (const std::string& line : log) result.push_back("log: " + line);
+  for (std::size_t i = 0; i < applied.size() && i < max_changes; ++i)
+    result.push_back(fmt::format("apply {} to {}", applied[i].change.text(), applied[i].object));
+  if (applied.size() > max_changes) result.push_back("apply " + pluralize(applied.size() - max_changes, "more change"));
   for (std::size_t i = 0; i < changes.size() && i < max_changes; ++i) result.push_back(changes[i].text());
   if (changes.size() > max_changes) result.push_back("and " + pluralize(changes.size() - max_changes, "more change"));
   for (const TimerRecord& timer : timers_cancelled) result.push_back(timer_record_text("cancel", timer));
@@ -98,6 +107,7 @@ void to_json(nlohmann::json& out, const DecodedMessage& message) {
 
 void to_json(nlohmann::json& out, const FieldChange& change) {
   out["path"] = change.path;
+  if (!change.cause.empty()) out["changed_by"] = change.cause;
   if (change.before) out["before"] = parse_json_or_throw(change.before->json);
   if (change.after) out["after"] = parse_json_or_throw(change.after->json);
   if (change.before) out["before_text"] = change.before->text;
@@ -125,6 +135,8 @@ void to_json(nlohmann::json& out, const InvocationRecord& record) {
          {"round", record.round},     {"time", time_text(record.time_ns)},
          {"actor", record.actor},     {"message", record.message},
          {"changes", record.changes}, {"effects", record.effects}};
+  for (const AppliedChange& each : record.applied)
+    out["applied"].push_back({{"object", each.object}, {"change", each.change}});
   if (record.parent) out["parent"] = record.parent->text();
   if (const auto& request = record.request)
     out["request"] = {{"seq", request->seq}, {"session", request->requester.bits()}, {"number", request->number}};

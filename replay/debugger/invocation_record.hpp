@@ -27,6 +27,8 @@ struct DecodedMessage {
 struct FieldValue {
   std::string text;  ///< Shows only the first elements of a container.
   std::string json;  ///< The whole value.
+
+  [[nodiscard]] static FieldValue of(const StateView& view);
   friend bool operator==(const FieldValue&, const FieldValue&) = default;
 };
 
@@ -34,10 +36,17 @@ struct FieldChange {
   std::string path;                  ///< Relative to the actor, such as `accounts[19]`.
   std::optional<FieldValue> before;  ///< Empty if the value was added.
   std::optional<FieldValue> after;   ///< Empty if the value was removed.
+  std::string cause = {};  ///< "a save" or "an earlier save", if a hosted object changed when it was constructed again.
 
   /// Returns a line such as `accounts[19]: 50 -> 51`.
   [[nodiscard]] std::string text() const;
   friend bool operator==(const FieldChange&, const FieldChange&) = default;
+};
+
+/// A call of Hosted::apply().
+struct AppliedChange {
+  std::string object;  ///< The path of the Hosted.
+  DecodedMessage change;
 };
 
 struct EffectRecord {
@@ -106,6 +115,7 @@ struct InvocationRecord {
   std::string sender = {};
   DecodedMessage message = {};  ///< For answered(), this is the answer. For failed(), it has only the request's type.
   TrapKind call_failure = TrapKind::none;  ///< Why the call failed, if the handler is failed().
+  std::vector<AppliedChange> applied = {};
   std::vector<FieldChange> changes = {};
   std::vector<EffectRecord> effects = {};
   std::optional<LinkEntry> published_entry = {};

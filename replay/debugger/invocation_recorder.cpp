@@ -81,6 +81,8 @@ InvocationRecorder::~InvocationRecorder() {
 }
 
 void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
+  constexpr std::size_t max_hosted_trackers = 64;
+  if (hosted_.size() > max_hosted_trackers) hosted_.clear();
   entries_.clear();
   open_count_ = settled_count_ = 0;
   elapsed_ns_ = 0;
@@ -118,9 +120,29 @@ void InvocationRecorder::open_actor(const Actor& actor) {
   open.writes.clear();
   open.plain_changes.reset();
   open.last_events.clear();
+  open.hosted = follow_objects(actor, entry.detail);
   entry.record.created = actor.is_new();
   for (const StreamType& stream : actor.type->streams)
     open.last_events.push_back(actor.is_new() ? 0 : stream.log_in(actor.root()).stored().last);
+}
+
+HostedTracker* InvocationRecorder::follow_objects(const Actor& actor, RecordDetail detail) {
+  if (actor.type->hosted.empty()) return nullptr;
+  const Address address = entries_.back().record.address;
+  if (detail != RecordDetail::full) {
+    hosted_.erase(address);
+    return nullptr;
+  }
+  const std::string path = focus_ && focus_->actor == address ? focus_->field : "";
+  HostedTracker& tracker = hosted_.try_emplace(address, replayer_.directory(), *actor.type, saver_, path).first->second;
+  tracker.follow(actor);
+  return &tracker;
+}
+
+void InvocationRecorder::after_save(const Actor& actor, const detail::HostedField&) {
+  for (const OpenActor& open : std::span(open_).first(open_count_))
+    if (open.actor == &actor && open.hosted != nullptr)
+      open.hosted->update(actor, entries_[open.entry].record.changes, "a save");
 }
 
 void InvocationRecorder::add_invoked(const Invocation& invocation) {
@@ -185,6 +207,9 @@ void InvocationRecorder::settled(const Actor& actor, TrapKind trap, std::span<co
   }
   track_changes(open, trap == TrapKind::none);
   if (trap == TrapKind::none && entry.detail == RecordDetail::full) track_events(open);
+  if (trap != TrapKind::none || open.hosted == nullptr) return;
+  entry.record.applied = open.hosted->applied(actor);
+  open.hosted->update(actor, entry.record.changes);
 }
 
 /// Takes what track_changes() needs of an actor's old state from the undo log, which the commit will discard.
@@ -273,6 +298,7 @@ void InvocationRecorder::on_trap(const TrapReport& report) {
 void InvocationRecorder::end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) {
   host_->traps().report_to(nullptr);
   host_->log_to(nullptr);
+  open_count_ = settled_count_ = 0;
   const bool has_failed = entries_.front().record.trap != TrapKind::none;
   finish(entries_.front(), observed.delivery, effects);
   for (Entry& entry : std::span(entries_).subspan(1)) {

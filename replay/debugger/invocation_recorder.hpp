@@ -13,6 +13,7 @@
 #include "replay/core/replayer.hpp"
 #include "replay/debugger/change_tracker.hpp"
 #include "replay/debugger/cpu_stopwatch.hpp"
+#include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_record.hpp"
 #include "runtime/executor/observers.hpp"
 
@@ -56,7 +57,7 @@ enum class RecordDetail {
   none,
   digest,  ///< Records hashes of the results. Decodes no messages and copies no state.
   /// Also records messages and field changes. Copies a large actor once, when a handler changes one of its containers.
-  /// Otherwise, the cost of an invocation is proportional to what it writes.
+  /// Otherwise, the cost of an invocation is proportional to what it writes, and to the hosted objects that it changes.
   full,
 };
 
@@ -81,6 +82,8 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   void forget_causes() { links_ = {}; }
   /// Makes the recorder time the handlers. The times include the tracking of their writes and log lines.
   void measure_time(CpuStopwatch::ReadClock read_clock) { stopwatch_.emplace(read_clock); }
+  /// Limits the changes of hosted objects to one value. Call before the replay advances.
+  void focus_on(ActorPath path) { focus_ = std::move(path); }
 
  private:
   struct Tracked {
@@ -103,6 +106,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
     std::vector<std::uint64_t> last_events;  ///< The last event number of each stream, before the transaction.
     std::vector<WrittenRange> writes;
     std::optional<std::vector<FieldChange>> plain_changes;  ///< Set if the changes were found without a tracker.
+    HostedTracker* hosted = nullptr;  ///< Set if the actor has hosted objects, and is recorded in full.
   };
 
   void begin_delivery(const ObservedDelivery& observed) override;
@@ -114,6 +118,9 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
   void before_load() override { pause_time(); }
   void after_load() override { resume_time(); }
+  void before_rebuild(const detail::Rebuild&) override { pause_time(); }
+  void after_rebuild(const detail::Rebuild&) override { resume_time(); }
+  void after_save(const Actor& actor, const detail::HostedField& field) override;
   void write(std::string_view line) override;
   void on_trap(const TrapReport& report) override;
 
@@ -123,6 +130,7 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   void resume_time();
   void add_invoked(const Invocation& invocation);
   void open_actor(const Actor& actor);
+  [[nodiscard]] HostedTracker* follow_objects(const Actor& actor, RecordDetail detail);
   static void keep_invoked_effects(Entry& entry, std::span<const std::byte> effects);
   void prepare_tracking(OpenActor& open);
   void track_changes(const OpenActor& open, bool has_committed);
@@ -135,6 +143,9 @@ class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, 
   Receive receive_;
   CausalLinks links_;
   std::map<Address, Tracked> tracked_;
+  AsideSaver saver_;
+  std::map<Address, HostedTracker> hosted_;
+  std::optional<ActorPath> focus_;
   std::optional<CpuStopwatch> stopwatch_;
 
   // The current transaction.

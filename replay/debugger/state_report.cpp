@@ -99,7 +99,7 @@ std::vector<StatePage::Column> columns_of(const StateDescriptor& descriptor, con
         continue;
       }
       count += type->parts.size() - 1;
-      for (const StatePart& part : type->parts)
+      for (const StatePart& part : type->shown_parts())
         expanded.emplace_back(path.empty() ? part.name : path + '.' + part.name, &descriptor.type(part));
     }
     fields = std::move(expanded);
@@ -202,7 +202,13 @@ class StatePageReader {
       const Address actor = actors[i];
       name_ = actor_name(source_.manifest(), actor);
       const auto image = LOCKSTEP_TRY(source_.image(actor));
-      add_entry(name_, name_, {actor_descriptor(source_.manifest(), actor), image}, memory_of_actor(image));
+      if (const auto current = source_.with_current_objects(actor, image)) {
+        add_entry(name_, name_, {actor_descriptor(source_.manifest(), actor), *current}, memory_of_actor(image));
+      } else {
+        const StateValue unknown{"unknown", "(" + current.error().message + ")", "null"};
+        page_.entries.push_back({name_, name_, unknown, std::vector(page_.columns.size(), StatePage::Cell{"unknown"}),
+                                 memory_of_actor(image)});
+      }
     }
     for (const auto& [name, descriptor] : source_.manifest().states())
       if (selection.contains({.type = name_id(name)})) page_.actor_counts[name] = counts[name_id(name)];
@@ -211,7 +217,8 @@ class StatePageReader {
 
   Result<void> read_value(const Address& actor, const std::string& field) {
     name_ = actor_name(source_.manifest(), actor);
-    const auto image = LOCKSTEP_TRY(source_.image(actor));
+    const auto stored = LOCKSTEP_TRY(source_.image(actor));
+    const auto image = LOCKSTEP_TRY(source_.with_current_objects(actor, stored, field));
     if (image.empty()) return missing(name_, other_actors(actor.type));
     const StateView root(actor_descriptor(source_.manifest(), actor), image);
     std::optional<StateView> view = root.find(field);
@@ -222,7 +229,7 @@ class StatePageReader {
     if (const StateType& type = view->type(); type.kind != "struct" && page_.total != 0)
       page_.columns = columns_of(view->descriptor(), view->descriptor().type(type.parts.back()));
     const StateDescriptor layout = with_indexes(root.descriptor(), actor.type);
-    page_.memory = field.empty() ? memory_of_actor(image) : measure(*view, layout, image);
+    page_.memory = field.empty() ? memory_of_actor(stored) : measure(*view, layout, image);
     for (const StateEntry& entry : view->entries(paging_.offset, paging_.limit)) {
       const bool is_field = !entry.name.empty();
       add_entry(entry.path(), entry.path(page_.path), entry.value,
@@ -387,7 +394,9 @@ class StateDiffer {
       const auto find = [&](Image image) {
         return image.empty() ? std::nullopt : StateView(descriptor, image).find(field);
       };
-      compare_values(join_state_path(name, field), find(left), find(right));
+      const Image current_left = LOCKSTEP_TRY(left_.with_current_objects(actor, left, field));
+      const Image current_right = LOCKSTEP_TRY(right_.with_current_objects(actor, right, field));
+      compare_values(join_state_path(name, field), find(current_left), find(current_right));
       if (!field.empty() || left.empty() || right.empty()) return {};
       compare_timers(name, left, right);
     } catch (const StateError& error) {

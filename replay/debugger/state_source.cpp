@@ -6,10 +6,13 @@
 #include <algorithm>
 #include <ranges>
 
+#include "actors/src/state/arena_check.hpp"
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/text.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
+#include "replay/core/actor_names.hpp"
+#include "replay/debugger/hosted_tracker.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep {
@@ -20,9 +23,11 @@ using StateFallback = std::function<Result<std::unique_ptr<StateSource>>(const E
 
 class SnapshotState final : public StateSource {
  public:
-  /// Reads only the table of contents. `disk` must outlive this object.
-  Result<void> open(Disk& disk, const std::string& path, StateFallback fallback) {
-    auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
+  /// Reads only the table of contents. The disk and the application must outlive this object.
+  Result<void> open(const StateAccess& access, const std::string& path, StateFallback fallback) {
+    auto reader = LOCKSTEP_TRY(SnapshotReader::open(access.disk, path));
+    if (access.application != nullptr && access.application->digest() == xxh3_64(reader.manifest()))
+      application_ = access.application;
     auto decoded = Manifest::decode(reader.manifest());
     if (!decoded) return fail(ErrorCode::incompatible, fmt::format("{}: {}", path, decoded.error()));
     decoder_ = LOCKSTEP_TRY(attach_decoder(manifest_.emplace(std::move(*decoded))));
@@ -60,6 +65,16 @@ class SnapshotState final : public StateSource {
   }
 
  private:
+  std::optional<Result<AsideSaver::Image>> save_objects(AsideSaver& saver, const Address& actor,
+                                                        AsideSaver::Image image) override {
+    if (application_ == nullptr) return std::nullopt;
+    const ActorType& type = *application_->actor(actor.type);
+    if (const std::string defect = detail::find_arena_defect(image, type.describe()); !defect.empty())
+      throw StateError(defect);
+    return saver.save(type, image);
+  }
+
+  const Application* application_ = nullptr;  // Null unless it has written the snapshot.
   std::string path_;
   SnapshotHeader header_;
   std::optional<Manifest> manifest_;
@@ -69,10 +84,10 @@ class SnapshotState final : public StateSource {
   std::unique_ptr<StateSource> replacement_;  // The result of fallback_.
 };
 
-Result<std::unique_ptr<StateSource>> open_snapshot_state(Disk& disk, const std::string& path,
+Result<std::unique_ptr<StateSource>> open_snapshot_state(const StateAccess& access, const std::string& path,
                                                          StateFallback fallback = {}) {
   auto state = std::make_unique<SnapshotState>();
-  LOCKSTEP_TRY(state->open(disk, path, std::move(fallback)));
+  LOCKSTEP_TRY(state->open(access, path, std::move(fallback)));
   return std::unique_ptr<StateSource>(std::move(state));
 }
 
@@ -118,6 +133,11 @@ class ReplayedState final : public StateSource {
   }
 
  private:
+  std::optional<Result<AsideSaver::Image>> save_objects(AsideSaver& saver, const Address&,
+                                                        AsideSaver::Image image) override {
+    return save_aside(*replayer_, saver, image);
+  }
+
   /// Calls `step`. While that fails at a damaged actor, returns to the same position from an earlier snapshot, and
   /// calls it again.
   template <class T>
@@ -178,7 +198,7 @@ Result<std::unique_ptr<StateSource>> open_state_at(const StateAccess& access, co
     log(LogLevel::warning, "snapshot", "skipped: {}", damage.message);
     return replay_state(access, directory, position.batch - 1, position);
   };
-  auto state = open_snapshot_state(access.disk, directory.path() + "/" + snapshot_name(position.batch), fallback);
+  auto state = open_snapshot_state(access, directory.path() + "/" + snapshot_name(position.batch), fallback);
   if (!state) return fallback(state.error());
   return state;
 }
@@ -238,6 +258,32 @@ Result<StatePair> open_directories(const StateAccess& access, const std::string&
 
 }  // namespace
 
+Result<AsideSaver::Image> StateSource::with_current_objects(const Address& actor, AsideSaver::Image image,
+                                                            const std::string& field) {
+  if (image.empty() || plain_types_.contains(actor.type)) return image;
+  const StateDescriptor& descriptor = actor_descriptor(manifest(), actor);
+  const std::vector<std::string> objects = hosted_paths(descriptor, field);
+  if (objects.empty() && field.empty()) plain_types_.insert(actor.type);
+  if (objects.empty()) return image;
+  if (const auto given = current_images_.find(actor); given != current_images_.end())
+    return AsideSaver::Image(given->second);
+  if (auto saved = save_objects(saver_, actor, image)) return std::move(*saved);
+  for (const std::string& object : objects) {
+    const auto count = StateView(descriptor, image)[object][StateType::change_log_field]["count"].as<std::uint64_t>();
+    if (count == 0) continue;
+    return fail(ErrorCode::incomplete,
+                fmt::format("the hosted object {}.{} has {} since its last save; to see it, run this command with the "
+                            "executable of release {} of your application",
+                            actor_name(manifest(), actor), object, pluralize(count, "change"), manifest().release()));
+  }
+  return image;
+}
+
+void StateSource::add_current_image(std::vector<std::byte> image) {
+  const Address actor = address_in(image);
+  current_images_[actor] = std::move(image);
+}
+
 std::string StateOrigin::text() const {
   return fmt::format("{}, {} {}", position.text(), is_replayed ? "replayed from" : "read from", path);
 }
@@ -253,7 +299,7 @@ void to_json(nlohmann::json& out, const StateOrigin& origin) {
 Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const std::string& path,
                                                 const std::string& at) {
   if (!is_directory_on(access.disk, path)) {
-    auto state = LOCKSTEP_TRY(open_snapshot_state(access.disk, path));
+    auto state = LOCKSTEP_TRY(open_snapshot_state(access, path));
     if (at.empty() || at == std::to_string(state->position().seq)) return state;
     return fail(ErrorCode::usage, fmt::format("{} holds only the state at {}; use a data directory for other positions",
                                               path, state->position().text()));

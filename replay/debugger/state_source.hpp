@@ -6,17 +6,20 @@
 /// an application logs a warning, and replays from an earlier snapshot if there is one. Blocking and not thread-safe.
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <nlohmann/json_fwd.hpp>
 #include <set>
 #include <span>
 #include <string>
+#include <vector>
 
 #include "lockstep/application.hpp"
 #include "replay/core/actor_list.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/core/replayer.hpp"
 #include "runtime/core/checkpoint.hpp"
+#include "runtime/executor/aside_saver.hpp"
 
 namespace lockstep {
 
@@ -55,6 +58,22 @@ class StateSource {
   [[nodiscard]] virtual Result<std::span<const std::byte>> image(const Address& actor) = 0;
   /// Checks the state against the node's recorded hashes. The state cannot be read afterwards.
   [[nodiscard]] virtual Result<StateOrigin> finish() = 0;
+
+  /// Takes a result of image(), and returns an image in which the value at `field` shows the current hosted objects.
+  /// It is valid until the next call of either function. Fails if that needs code which this program lacks.
+  [[nodiscard]] Result<AsideSaver::Image> with_current_objects(const Address& actor, AsideSaver::Image image,
+                                                               const std::string& field = {});
+  /// Supplies a result of with_current_objects() that the executable of another release has computed.
+  void add_current_image(std::vector<std::byte> image);
+
+ private:
+  /// Returns nullopt if this program did not write the state.
+  [[nodiscard]] virtual std::optional<Result<AsideSaver::Image>> save_objects(AsideSaver& saver, const Address& actor,
+                                                                              AsideSaver::Image image) = 0;
+
+  AsideSaver saver_;
+  std::set<std::uint32_t> plain_types_;  // Actor types that are known to have no hosted object.
+  std::map<Address, std::vector<std::byte>> current_images_;
 };
 
 struct StateAccess {

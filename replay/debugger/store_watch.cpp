@@ -18,6 +18,8 @@ namespace {
 
 std::atomic<StoreWatch*> active_store_watch = nullptr;  // Sequentially consistent.
 
+}  // namespace
+
 void set_single_step([[maybe_unused]] void* context, [[maybe_unused]] bool enabled) {
 #ifdef __x86_64__
   constexpr greg_t trap_flag = 0x100;
@@ -34,7 +36,6 @@ const std::uint8_t* instruction_of([[maybe_unused]] const void* context) {
 #endif
 }
 
-/// Returns true if the next instruction may block SIGTRAP. A further step would then kill the process.
 bool is_at_signal_mask_change([[maybe_unused]] const void* context) {
 #ifdef __x86_64__
   const greg_t* const registers = static_cast<const ucontext_t*>(context)->uc_mcontext.gregs;
@@ -45,14 +46,6 @@ bool is_at_signal_mask_change([[maybe_unused]] const void* context) {
 #endif
 }
 
-void replace_handler(int signal, void (*handler)(int, siginfo_t*, void*), struct sigaction& previous) {
-  struct sigaction action = {};
-  action.sa_sigaction = handler;
-  action.sa_flags = SA_SIGINFO;
-  ::sigaction(signal, &action, &previous);
-}
-
-/// A call of invoke() has frames of the ActorHost above it. Set `crosses_host` to search past those.
 std::optional<SourceFrame> innermost_user_frame(std::span<const std::uintptr_t> stack, bool crosses_host,
                                                 Symbolizer& symbolizer) {
   for (const std::uintptr_t address : stack) {
@@ -65,6 +58,15 @@ std::optional<SourceFrame> innermost_user_frame(std::span<const std::uintptr_t> 
     }
   }
   return std::nullopt;
+}
+
+namespace {
+
+void replace_handler(int signal, void (*handler)(int, siginfo_t*, void*), struct sigaction& previous) {
+  struct sigaction action = {};
+  action.sa_sigaction = handler;
+  action.sa_flags = SA_SIGINFO;
+  ::sigaction(signal, &action, &previous);
 }
 
 /// Like Backtrace::program_addresses(), for the calling code.

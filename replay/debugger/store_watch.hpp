@@ -22,6 +22,16 @@
 
 namespace lockstep {
 
+// These three functions take the ucontext_t of a signal.
+void set_single_step(void* context, bool enabled);
+[[nodiscard]] const std::uint8_t* instruction_of(const void* context);
+/// Returns true if the next instruction may block SIGTRAP. A further step would then kill the process.
+[[nodiscard]] bool is_at_signal_mask_change(const void* context);
+
+/// A call of invoke() has frames of the ActorHost above it. Set `crosses_host` to search past those.
+[[nodiscard]] std::optional<SourceFrame> innermost_user_frame(std::span<const std::uintptr_t> stack, bool crosses_host,
+                                                              Symbolizer& symbolizer);
+
 class StoreWatch {
  public:
 #ifdef __x86_64__

@@ -209,7 +209,7 @@ class StateExporter {
                    add_column(scope.table, "has_" + (name.empty() ? "value" : name), ColumnType::integer)};
       mapping.parts.push_back(plan(value, scope, name));
     } else if (kind == ValueKind::structure) {
-      for (const StatePart& field : type.parts)
+      for (const StatePart& field : type.shown_parts())
         mapping.parts.push_back(
             plan(descriptor_->type(field), scope, name + (name.empty() ? "" : "_") + field.name, is_key));
     } else {
@@ -359,7 +359,8 @@ class StateExporter {
     std::ranges::fill(row, TableCell());
     row[0] = key_cell(actor);
     if (!wants_state_of(mapping, row[0]) && !wants_timers_of(actor)) return sink_.add(mapping.table, row);
-    const auto image = LOCKSTEP_TRY(source_.image(actor));
+    auto image = LOCKSTEP_TRY(source_.image(actor));
+    if (wants_state_of(mapping, row[0])) image = LOCKSTEP_TRY(source_.with_current_objects(actor, image));
     walk_ = {};
     LOCKSTEP_TRY(fill(row, mapping, StateView(descriptor, image)));
     if (is_wanted_[mapping.table]) LOCKSTEP_TRY(sink_.add(mapping.table, row));

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <fstream>
 #include <nlohmann/json.hpp>
 
 #include "base/child_process.hpp"
@@ -15,6 +16,7 @@
 #include "replay/core/releases.hpp"
 #include "replay/core/replayer.hpp"
 #include "replay/core/stored_manifest.hpp"
+#include "replay/debugger/hosted_tracker.hpp"
 
 namespace lockstep {
 namespace {
@@ -233,6 +235,35 @@ class ReleaseRunner {
   nlohmann::json first_gap_;
 };
 
+/// A temporary file beside a snapshot. It holds one image after another, for StateSource::add_current_image().
+constexpr const char* current_images_name = "/current-images";
+
+Result<void> write_current_images(Replayer& replayer, const std::string& directory) {
+  std::vector<Address> actors;
+  replayer.for_each_actor([&](const ActorSummary& actor) {
+    if (!replayer.application().actor(actor.address.type)->hosted.empty()) actors.push_back(actor.address);
+  });
+  AsideSaver saver;
+  std::ofstream file(directory + current_images_name, std::ios::binary);
+  for (const Address& actor : actors) {
+    const auto stored = LOCKSTEP_TRY(replayer.image(actor));
+    // The reader reports a missing image if it needs that actor.
+    if (const auto image = save_aside(replayer, saver, stored))
+      file.write(reinterpret_cast<const char*>(image->data()), std::ssize(*image));
+  }
+  if (!file.flush()) return system_failure("write", directory + current_images_name, errno);
+  return {};
+}
+
+void read_current_images(const std::string& directory, StateSource& source) {
+  std::ifstream file(directory + current_images_name, std::ios::binary);
+  for (ArenaHeader header{}; file.read(reinterpret_cast<char*>(&header), sizeof header);) {
+    std::vector<std::byte> image(std::max(header.high_water_bytes, sizeof header));
+    file.seekg(-std::streamoff{sizeof header}, std::ios::cur);
+    if (file.read(reinterpret_cast<char*>(image.data()), std::ssize(image))) source.add_current_image(std::move(image));
+  }
+}
+
 }  // namespace
 
 Result<DataDirectory> ReleaseOptions::open(Disk& disk, const std::string& data) const {
@@ -282,8 +313,11 @@ Result<std::unique_ptr<StateSource>> open_release_state(const StateAccess& acces
   const auto status = executable->run(
       {"replay", "boundary", "last", "--to", at, "--data", data, "--part", release, "--part-states", states.path()});
   if (!status) return std::unexpected(status.error());
-  if (*status == 0) return open_state(access, states.path() + "/" + snapshot_name(position.batch), "");
-  return fail(ErrorCode::incomplete, fmt::format("{} could not reproduce the state at {}", executable->path(), at));
+  if (*status != 0)
+    return fail(ErrorCode::incomplete, fmt::format("{} could not reproduce the state at {}", executable->path(), at));
+  auto state = open_state(access, states.path() + "/" + snapshot_name(position.batch), "");
+  if (state) read_current_images(states.path(), **state);
+  return state;
 }
 
 Result<void> save_first_state(const Application& application, const ReleaseOptions& options, const std::string& data) {
@@ -318,6 +352,7 @@ Result<void> save_state_at(const Application& application, const ReleaseOptions&
       LOCKSTEP_TRY(Replayer::open(directory, application, position.batch, {.loads_all_actors = true}));
   LOCKSTEP_TRY(replayer->run_to(position));
   LOCKSTEP_TRY(save_snapshot(*replayer, options.states));
+  LOCKSTEP_TRY(write_current_images(*replayer, options.states));
   const Verification verification = LOCKSTEP_TRY(replayer->verify());
   if (verification.verdict == Verification::Verdict::equal) return {};
   return fail(ErrorCode::incomplete, verification.reason);

@@ -9,11 +9,15 @@
 
 namespace lockstep {
 
-const void* current_object_of(const Actor& actor, const detail::HostedField& field) {
-  const std::byte* const place = actor.root() + field.offset;
+const detail::LiveObject* live_object_of(const Actor& actor, const detail::HostedField& field) {
   const detail::LiveObjects* const objects = actor.arena->owner().objects;
   if (objects == nullptr) return nullptr;
-  const detail::LiveObject* const live = objects->find(actor.arena->index(), actor.arena->offset_of(place));
+  return objects->find(actor.arena->index(), actor.arena->offset_of(actor.root() + field.offset));
+}
+
+const void* current_object_of(const Actor& actor, const detail::HostedField& field) {
+  const std::byte* const place = actor.root() + field.offset;
+  const detail::LiveObject* const live = live_object_of(actor, field);
   return live != nullptr && live->version == field.type->log_in(place).version ? live->object : nullptr;
 }
 
@@ -35,8 +39,10 @@ Result<AsideSaver::Image> AsideSaver::save(const ActorType& type, Image image) {
   return save_fields(type, type.hosted, nullptr);
 }
 
-Result<AsideSaver::Image> AsideSaver::save_only(const Actor& actor, const detail::HostedField& field) {
-  if (current_object_of(actor, field) == nullptr) {
+Result<AsideSaver::Image> AsideSaver::save_only(const Actor& actor, const detail::HostedField& field,
+                                                const void* object) {
+  if (object == nullptr) object = current_object_of(actor, field);
+  if (object == nullptr) {
     copy(*actor.arena);
   } else {
     const std::uint32_t root_bytes = actor.type->first_block_bytes();
@@ -44,7 +50,7 @@ Result<AsideSaver::Image> AsideSaver::save_only(const Actor& actor, const detail
     Arena::format(buffer_.data(), actor.type->arena_bytes, root_bytes);
     std::memcpy(buffer_.data() + sizeof(ArenaHeader), actor.arena->first_block_data(), root_bytes);
   }
-  return save_fields(*actor.type, {&field, 1}, &actor);
+  return save_fields(*actor.type, {&field, 1}, nullptr, object);
 }
 
 /// Makes the buffer all zeros, and at least `bytes` long.
@@ -65,10 +71,9 @@ void AsideSaver::copy(const Arena& arena) {
   std::memcpy(buffer_.data(), &arena.header(), sizeof(ArenaHeader));
 }
 
-/// Replaces fields of the image in the buffer. replay/debugger/gdb/debuggee.py knows the name of this function.
-[[gnu::noinline]] Result<AsideSaver::Image> AsideSaver::save_fields(const ActorType& type,
-                                                                    std::span<const detail::HostedField> fields,
-                                                                    const Actor* original) {
+/// Replaces fields of the image in the buffer. Saves the objects of `original`, or else the `given` one.
+Result<AsideSaver::Image> AsideSaver::save_fields(const ActorType& type, std::span<const detail::HostedField> fields,
+                                                  const Actor* original, const void* given) {
   reinterpret_cast<ArenaHeader*>(buffer_.data())->capacity_pages = Arena::max_capacity_bytes / page_bytes;
   arena_.attach(*this, grow(0, 0));
   const Actor aside{&type, &arena_};
@@ -77,7 +82,7 @@ void AsideSaver::copy(const Arena& arena) {
     static_cast<void>(arena_.begin_step(type.first_block_bytes()));
     std::string failure = detail::run_hidden([&] {
       std::byte* const place = aside.root() + field.offset;
-      const void* object = original == nullptr ? nullptr : current_object_of(*original, field);
+      const void* object = original == nullptr ? given : current_object_of(*original, field);
       if (object == nullptr) object = detail::LiveObjects::current(*field.type, place).object;
       std::memset(place, 0, field.type->log_offset + sizeof(detail::ChangeLog));  // Empties the containers.
       field.type->save(object, place);

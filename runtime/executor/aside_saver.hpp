@@ -29,13 +29,15 @@ class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
   /// Rebuilds temporary objects from a valid image, which the running release has written.
   [[nodiscard]] Result<Image> save(const ActorType& type, Image image);
   /// A faster save(), in whose result only `field` may be read. Copies no container if the live object is current.
-  [[nodiscard]] Result<Image> save_only(const Actor& actor, const detail::HostedField& field);
+  /// Saves `object` in its place, unless that is null.
+  [[nodiscard]] Result<Image> save_only(const Actor& actor, const detail::HostedField& field,
+                                        const void* object = nullptr);
 
  private:
   void clear(std::uint64_t bytes);
   void copy(const Arena& arena);
   [[nodiscard]] Result<Image> save_fields(const ActorType& type, std::span<const detail::HostedField> fields,
-                                          const Actor* original);
+                                          const Actor* original, const void* given = nullptr);
   ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) override;
   void before_rebuild(const detail::Rebuild&) override {}
   void after_rebuild(const detail::Rebuild& rebuild) override;
@@ -48,6 +50,8 @@ class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
   std::string rebuild_failure_;
 };
 
+/// Returns the entry of a field, or null. Its object may be out of date.
+[[nodiscard]] const detail::LiveObject* live_object_of(const Actor& actor, const detail::HostedField& field);
 /// Returns the live object of a field, or null if it is missing or out of date.
 [[nodiscard]] const void* current_object_of(const Actor& actor, const detail::HostedField& field);
 

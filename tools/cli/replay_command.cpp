@@ -36,6 +36,7 @@
 #include "replay/debugger/blame.hpp"
 #include "replay/debugger/entry_points.hpp"
 #include "replay/debugger/gdb/gdb.hpp"
+#include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/profile.hpp"
 #include "replay/debugger/state_report.hpp"
 #include "replay/debugger/trace.hpp"
@@ -343,6 +344,18 @@ struct BlameCommand {
   ReleaseOptions releases = {};
   bool json = false;
 
+  void print_hosted_notes(const BlameOptions& options) const {
+    constexpr std::uint64_t many_records = 20'000;
+    if (options.path.field.contains('[') && !options.path.field.contains('='))
+      fmt::print(stderr,
+                 "note: an index in a saved Vector is only a position; to follow one element, select it by a field, as "
+                 "in [id=7]\n");
+    if (last == 0 && !finds_lines && options.to->seq > options.from->seq + many_records)
+      fmt::print(
+          stderr,
+          "note: this search saves the hosted object after each change; to shorten it, add --last N or --from\n");
+  }
+
   Result<BlameSummary> run_blame(const std::function<void(const BlameEntry&)>& receive) const {
     PosixDisk disk;
     const auto directory = LOCKSTEP_TRY(releases.open(disk, data));
@@ -354,16 +367,17 @@ struct BlameCommand {
     Progress progress("replaying", "messages", options.to->seq);
     options.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
     install_crash_handler();
-    const std::uint64_t kept = last == 0 && finds_lines ? 1000 : last;
-    std::deque<BlameEntry> newest;
-    auto summary = blame(directory, application, options, [&](const BlameEntry& entry) {
-      if (kept == 0) {
+    const StateDescriptor& actor = *directory.descriptor_of(options.path.actor.type);
+    const bool has_objects = !hosted_paths(actor, options.path.field).empty();
+    if (has_objects && !json) print_hosted_notes(options);
+    if (last == 0 && !finds_lines)
+      return blame(directory, application, options, [&](const BlameEntry& entry) {
         progress.finish();
-        return receive(entry);
-      }
-      if (newest.size() == kept) newest.pop_front();
-      newest.push_back(entry);
-    });
+        receive(entry);
+      });
+    const std::uint64_t default_last = has_objects ? 10 : 1000;
+    std::deque<BlameEntry> newest;
+    auto summary = blame_newest(directory, application, options, last != 0 ? last : default_last, newest);
     if (summary && finds_lines) LOCKSTEP_TRY(find_source_lines(directory, application, options, newest));
     progress.finish();
     for (const BlameEntry& entry : newest) receive(entry);
@@ -429,7 +443,7 @@ void add_blame(cli::Command replay, const Application& application) {
   command.text("--to", &own->to, "Last sequence number or timestamp to include").show_default();
   command.integer("--last", &own->last, "List only the newest N invocations", 1, 100'000);
   command.flag("--lines", &own->finds_lines,
-               "Replay again to name the source line of each change; --last defaults to 1000");
+               "Replay again to name the source line of each change; --last defaults to 1000, or 10 if hosted");
   command.integer("--max-changes", &own->max_changes, "Field changes to print for each invocation").show_default();
   command.flag("--ignore-mismatch", &own->ignore_mismatch, "Show results even if the replay fails the hash check");
   add_release_options(command, own->releases);

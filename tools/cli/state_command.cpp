@@ -79,7 +79,7 @@ void print_state_page(const StateOptions& options, const StatePage& page) {
   for (const auto& [type, count] : page.actor_counts) fmt::print("{}: {}\n", type, pluralize(count, "actor"));
   if (page.value && page.total == 0) {
     fmt::print("{} = {}\n", page.path, page.value->text);
-  } else if (page.value && page.value->type.starts_with("struct")) {
+  } else if (page.value && (page.value->type.starts_with("struct") || page.value->type == "hosted")) {
     fmt::print("{}{}\n", page.path, page_memory_text(page, ": "));
   } else if (page.value) {
     fmt::print("{}: {}, {}{}\n", page.path, page.value->type, pluralize(page.total, "element"),

@@ -194,6 +194,7 @@ StateView StateReader::child(std::size_t index, std::uint64_t offset) const {
   view.type_ = &part(index);
   view.offset_ = offset;
   view.depth_ += 1;
+  view.is_saved_ |= type_.is_hosted();
   return view;
 }
 
@@ -215,7 +216,7 @@ std::uint64_t StateReader::size() const {
     case Kind::stream:
       return stream().last - stream().dropped;
     case Kind::structure:
-      return type_.parts.size();
+      return type_.shown_parts().size();
     case Kind::array:
       return type_.parameter;
     case Kind::optional:
@@ -237,7 +238,7 @@ std::uint64_t StateReader::size() const {
 std::optional<StateEntry> StateReader::at(std::uint64_t index) const {
   if (kind_ == Kind::pool) return pool_slot(index);
   if (kind_ == Kind::stream) return event(index);
-  if (index >= size()) return std::nullopt;
+  if (index >= (kind_ == Kind::structure ? type_.parts.size() : size())) return std::nullopt;
   if (kind_ == Kind::structure)
     return StateEntry{child(index, view_.offset_ + type_.parts[index].offset), type_.parts[index].name};
   if (kind_ == Kind::optional) return StateEntry{child(0, view_.offset_)};

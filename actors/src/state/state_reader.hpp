@@ -87,6 +87,10 @@ class StateReader {
     return kind_ == Kind::number || kind_ == Kind::string || kind_ == Kind::event;
   }
   [[nodiscard]] bool is_map() const { return kind_ == Kind::map || kind_ == Kind::hash_map; }
+  /// Returns true for a Vector in the saved form of a Hosted. An index does not identify its elements over time.
+  [[nodiscard]] bool is_saved_vector() const { return kind_ == Kind::vector && view_.is_saved_; }
+  /// Returns the bytes of all elements of a Vector.
+  [[nodiscard]] std::string_view element_bytes() const { return read(storage(), size() * part(0).bytes); }
   /// A set is a map whose values are empty structs. A Table has Kind::map.
   [[nodiscard]] bool is_set() const {
     return is_map() && part(1).kind == "struct" && part(1).parts.empty() && part(1).bytes == 1;

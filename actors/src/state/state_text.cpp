@@ -321,4 +321,20 @@ std::strong_ordering compare_keys(const StateDescriptor& descriptor, const State
   return type.is_string() ? a <=> b : compare_next_parts(descriptor, type, a, b);
 }
 
+std::optional<FieldSelector> take_selector(const StateDescriptor& descriptor, const StateType& element,
+                                           std::string_view& text) {
+  const std::size_t end = text.find_first_of("=]");
+  if (!text.starts_with('[') || end == std::string_view::npos || text[end] != '=') return std::nullopt;
+  const std::string_view name = text.substr(1, end - 1);
+  for (const StatePart& field : element.parts) {
+    const StateType& type = descriptor.type(field);
+    if (name.empty() || field.name != name || !stored_type(descriptor, type).parts.empty()) continue;
+    text.remove_prefix(end + 1);
+    FieldSelector selector{&field, take_key(descriptor, type, text)};
+    take_token(text, "]");
+    return selector;
+  }
+  throw StateError(fmt::format("the elements have no number or string that is named '{}'", name));
+}
+
 }  // namespace lockstep::detail

@@ -47,4 +47,14 @@ void take_token(std::string_view& text, std::string_view token);
 [[nodiscard]] std::strong_ordering compare_keys(const StateDescriptor& descriptor, const StateType& type,
                                                 std::string_view a, std::string_view b);
 
+/// A subscript such as `[id=7]`.
+struct FieldSelector {
+  const StatePart* field;
+  std::string value;  ///< As from take_key().
+};
+/// Removes such a subscript from the start of `text`, if there is one. Throws StateError unless it names a number or a
+/// string among the fields of `element`.
+[[nodiscard]] std::optional<FieldSelector> take_selector(const StateDescriptor& descriptor, const StateType& element,
+                                                         std::string_view& text);
+
 }  // namespace lockstep::detail

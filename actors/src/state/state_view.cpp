@@ -5,10 +5,12 @@
 
 #include <algorithm>
 
+#include "actors/src/state/sequence_alignment.hpp"
 #include "actors/src/state/state_reader.hpp"
 #include "actors/src/state/state_text.hpp"
 #include "base/json_writer.hpp"
 #include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 namespace {
@@ -31,12 +33,31 @@ std::optional<StateEntry> take_field(const StateView& view, const StateReader& r
     if (reader.type().parts[i].name == name) return reader.at(i);
   }
   std::string names;
-  for (const StatePart& field : reader.type().parts) names += (names.empty() ? "" : ", ") + field.name;
+  for (const StatePart& field : reader.type().shown_parts()) names += (names.empty() ? "" : ", ") + field.name;
   throw StateError(fmt::format("no field is named '{}'; the fields are: {}", name, names));
+}
+
+std::optional<StateEntry> select_element(const StateView& view, const StateReader& reader,
+                                         const detail::FieldSelector& selector) {
+  const StatePart& field = *selector.field;
+  const bool is_string = view.descriptor().type(field).is_string();
+  const std::uint64_t stride = view.descriptor().type(reader.type().parts[0]).bytes;
+  const std::string_view elements = reader.element_bytes();
+  for (std::uint64_t i = 0; i * stride < elements.size(); ++i) {
+    const std::string_view value = is_string ? reader.at(i)->value[field.name].as<std::string_view>()
+                                             : elements.substr(i * stride + field.offset, selector.value.size());
+    if (value == selector.value) return reader.at(i);
+  }
+  return std::nullopt;
 }
 
 std::optional<StateEntry> take_element(const StateView& view, const StateReader& reader, std::string_view& path) {
   if (reader.is_scalar() || reader.kind() == StateKind::structure) throw_wrong_type(view, "a container");
+  if (reader.is_saved_vector()) {
+    const StateType& element = view.descriptor().type(reader.type().parts[0]);
+    if (const auto selector = detail::take_selector(view.descriptor(), element, path))
+      return select_element(view, reader, *selector);
+  }
   const StateType index{"uint", 8, 8};
   const StateType& subscript = reader.is_map() ? view.descriptor().type(reader.type().parts[0]) : index;
   detail::take_token(path, "[");
@@ -154,6 +175,10 @@ class StateLocator {
       trail_.push_back(entry);
       return false;
     });
+    if (trail_.empty() && view.type().is_hosted() && search(view[StateType::change_log_field])) {
+      trail_.clear();
+      walk_.met_target = true;  // The log counts as the object's bookkeeping data.
+    }
     const bool in_block = std::exchange(walk_.met_target, parent_met_target);
     if (!trail_.empty()) return true;
     in_value_ = !in_block || reader.is_scalar();
@@ -164,6 +189,43 @@ class StateLocator {
   std::vector<StateEntry> trail_;  // The entries that lead to the byte, innermost first.
   bool in_value_ = true;
 };
+
+/// Returns true if a value of `type` owns no blocks.
+bool is_flat_type(const StateDescriptor& descriptor, const StateType& declared) {
+  const StateType& type = detail::stored_type(descriptor, declared);
+  const StateKind kind = StateReader::kind_of(type);
+  if (kind == StateKind::number || type.is_fixed_string()) return true;
+  return (kind == StateKind::structure || kind == StateKind::array || kind == StateKind::optional) &&
+         std::ranges::all_of(type.parts,
+                             [&](const StatePart& part) { return is_flat_type(descriptor, descriptor.type(part)); });
+}
+
+std::uint64_t hash_of_chars(std::string_view text) {
+  return xxh3_64(std::as_bytes(std::span(text)));
+}
+
+std::vector<std::uint64_t> element_hashes(const StateDescriptor& descriptor, const StateReader& vector) {
+  const StateType& element = descriptor.type(vector.type().parts[0]);
+  const bool is_flat = is_flat_type(descriptor, element);
+  const std::string_view bytes = vector.element_bytes();
+  std::vector<std::uint64_t> hashes(vector.size());
+  StateWalk walk;
+  for (std::size_t i = 0; i < hashes.size(); ++i)
+    hashes[i] = is_flat ? hash_of_chars(bytes.substr(i * element.bytes, element.bytes))
+                        : hash_of_chars(text_of(vector.at(i)->value, StateView::all, walk));
+  return hashes;
+}
+
+/// Hashes the first field of each element in a range, which is often an ID. An element without fields is hashed whole.
+std::vector<std::uint64_t> identity_hashes(const StateReader& vector, std::size_t first, std::size_t count) {
+  std::vector<std::uint64_t> hashes;
+  for (const StateEntry& entry : vector.entries(first, count)) {
+    const StateType& type = entry.value.type();
+    const bool has_fields = type.kind == "struct" && !type.parts.empty();
+    hashes.push_back(hash_of_chars((has_fields ? entry.value[type.parts[0].name] : entry.value).text()));
+  }
+  return hashes;
+}
 
 class StateComparison {
  public:
@@ -184,8 +246,36 @@ class StateComparison {
   void compare_values(const StateView& left, const StateView& right) {
     const StateReader left_reader(left, left_walk_);
     const StateReader right_reader(right, right_walk_);
+    if (left_reader.is_saved_vector()) return align(left.descriptor(), left_reader, right_reader);
     if (!left_reader.is_scalar()) return merge(sorted_entries(left_reader), sorted_entries(right_reader));
     if (left_reader.bytes() != right_reader.bytes()) report(left, right);
+  }
+
+  /// Skips equal elements. Among the others, compares those with an equal first field, and runs of equal length.
+  void align(const StateDescriptor& descriptor, const StateReader& left, const StateReader& right) {
+    for (const detail::Hunk& hunk :
+         detail::align_sequences(element_hashes(descriptor, left), element_hashes(descriptor, right))) {
+      if (differences_.size() >= limit_) return;
+      std::size_t i = hunk.left;
+      std::size_t j = hunk.right;
+      for (const detail::Hunk& part :
+           detail::align_sequences(identity_hashes(left, i, hunk.removed), identity_hashes(right, j, hunk.added))) {
+        if (part.removed == part.added) continue;
+        while (i < hunk.left + part.left) compare_elements(left.at(i++), right.at(j++));
+        for (std::size_t n = 0; n < part.removed; ++n) compare_elements(left.at(i++), std::nullopt);
+        for (std::size_t n = 0; n < part.added; ++n) compare_elements(std::nullopt, right.at(j++));
+      }
+      while (i < hunk.left + hunk.removed) compare_elements(left.at(i++), right.at(j++));
+    }
+  }
+
+  void compare_elements(const std::optional<StateEntry>& left, const std::optional<StateEntry>& right) {
+    if (differences_.size() >= limit_) return;
+    const auto value_of = [](const StateEntry& entry) { return entry.value; };
+    trail_.push_back(right ? &*right : &*left);
+    left&& right ? compare_values(left->value, right->value)
+                 : report(left.transform(value_of), right.transform(value_of));
+    trail_.pop_back();
   }
 
   void merge(const std::vector<StateEntry>& lefts, const std::vector<StateEntry>& rights) {
@@ -250,6 +340,7 @@ StateView StateView::operator[](std::string_view path) const {
     StateView child = *this;
     child.type_ = &descriptor_->type(field);
     child.offset_ += field.offset;
+    child.is_saved_ |= type_->is_hosted();
     return child;
   }
   const std::optional<StateView> view = find(path);

@@ -7,6 +7,7 @@
 #include <random>
 #include <set>
 
+#include "actors/src/state/sequence_alignment.hpp"
 #include "actors/testing/sample_state.hpp"
 #include "lockstep/address.hpp"
 
@@ -195,6 +196,35 @@ TEST_CASE("a state view stays within a randomly corrupted image") {
     failures += testing::read_corrupt_sample(edits);
   }
   CHECK(failures > 0);
+}
+
+TEST_CASE("the hunks of an alignment turn one sequence into the other") {
+  std::mt19937_64 random(1);
+  for (int round = 0; round < 2000; ++round) {
+    const std::uint64_t values = round % 2 == 0 ? 3 : UINT64_MAX;
+    std::vector<std::uint64_t> left(random() % 30);
+    for (std::uint64_t& value : left) value = random() % values;
+    std::vector<std::uint64_t> right;
+    std::size_t edits = 0;
+    for (const std::uint64_t value : left) {
+      const std::uint64_t choice = random() % 12;
+      if (choice == 0) right.push_back(random() % values);
+      if (choice != 1) right.push_back(value);
+      edits += choice < 2 ? 1U : 0U;
+    }
+    std::vector<std::uint64_t> patched;
+    std::size_t next = 0;
+    std::size_t reported = 0;
+    for (const detail::Hunk& hunk : detail::align_sequences(left, right)) {
+      while (next < hunk.left) patched.push_back(left.at(next++));
+      for (std::size_t i = 0; i < hunk.added; ++i) patched.push_back(right.at(hunk.right + i));
+      next += hunk.removed;
+      reported += std::max(hunk.removed, hunk.added);
+    }
+    while (next < left.size()) patched.push_back(left[next++]);
+    REQUIRE(patched == right);
+    if (values == UINT64_MAX) REQUIRE(reported <= edits);
+  }
 }
 
 }  // namespace lockstep::state_view_test

@@ -10,7 +10,7 @@ import gdb.printing
 
 from .debuggee import Inspector, read, read_control, running_handler
 from .navigator import Interrupted, Navigator
-from .printers import Printers, element_limit
+from .printers import HostedFunction, Printers, element_limit
 
 
 def parse_count(text):
@@ -107,6 +107,7 @@ def start(package_directory, replay_command, position, path):
     for name in ("goto", "next", "previous", "watch", "state", "message"):
         Command(f"lockstep {name}", getattr(commands, name))
     gdb.printing.register_pretty_printer(gdb.current_progspace(), Printers(inspector))
+    HostedFunction()
     for setting in (
         "print static-members off",
         "print thread-events off",

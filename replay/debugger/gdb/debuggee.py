@@ -39,6 +39,8 @@ class Control(ctypes.Structure):
         ("string_key", ctypes.c_char * 64),
         *words("handler payload payload_bytes piece_count"),
         ("pieces", ctypes.c_uint64 * 2 * 64),
+        *words("upkeep_depth"),
+        ("objects", ctypes.c_uint64 * 2 * 32),
     ]
 
     @property

@@ -18,6 +18,7 @@
 #include "lockstep/actor.hpp"
 #include "replay/core/actor_names.hpp"
 #include "replay/core/replayer.hpp"
+#include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "replay/gdb_modules.hpp"
 #include "runtime/executor/observers.hpp"
@@ -43,11 +44,6 @@ StateType state_type_of(const nlohmann::json& type) {
 Address actor_of(const nlohmann::json& request) {
   return {request.at("actor").at(0), 0, request.at("actor").at(1),
           StringKey::of(request.at("actor").at(2).get<std::string>())};
-}
-
-bool path_contains(std::string_view outer, std::string_view inner) {
-  return outer.empty() || outer == inner ||
-         (inner.starts_with(outer) && std::string_view(".[").contains(inner[outer.size()]));
 }
 
 /// Locates the value at `path`, and each value that contains it, in the actor's memory (`image`). Returns a JSON array
@@ -128,14 +124,22 @@ struct Control {
   std::uint64_t payload_bytes;
   std::uint64_t piece_count;                            ///< 0 between handlers.
   std::array<std::array<std::uint64_t, 2>, 64> pieces;  ///< Address and size of each contiguous part of the arena.
+  std::uint64_t upkeep_depth;                           ///< Not 0 while a hosted object is being saved or rebuilt.
+  /// For each Hosted of the running actor, its address and that of the pointer to its object. The rest is 0.
+  std::array<std::array<std::uint64_t, 2>, 32> objects;
 };
-static_assert(sizeof(Control) == 1264);
+static_assert(sizeof(Control) == 1784);
 
 extern "C" {
 [[gnu::used]] Control lockstep_gdb_control{};
 
 [[gnu::noinline, gnu::used]] void lockstep_gdb_pause() {
   asm volatile("" : : "r"(&lockstep_gdb_control) : "memory");
+}
+
+/// Tells gdb that Control::upkeep_depth has changed. The `nop` keeps a linker from merging the two functions.
+[[gnu::noinline, gnu::used]] void lockstep_gdb_upkeep() {
+  asm volatile("nop" : : "r"(&lockstep_gdb_control) : "memory");
 }
 }
 
@@ -175,6 +179,7 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
     has_run_ = true;
     latest_ = invocation.info.id;
     running_.push_back({invocation, control_.previous, at_goal_});
+    if (at_goal_ && invocation.is_first) rebuild_objects(invocation.actor);
     describe(invocation);
     if (at_goal_) pause_for(Event::before_handler);
   }
@@ -191,6 +196,11 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
     arena_ = nullptr;
   }
 
+  void before_save(const Actor&, const detail::HostedField&) override { set_upkeep(control_.upkeep_depth + 1); }
+  void after_save(const Actor&, const detail::HostedField&) override { set_upkeep(control_.upkeep_depth - 1); }
+  void before_rebuild(const detail::Rebuild&) override { set_upkeep(control_.upkeep_depth + 1); }
+  void after_rebuild(const detail::Rebuild&) override { set_upkeep(control_.upkeep_depth - 1); }
+
   void after_load() override {
     has_met_damage_ = replayer_->has_damaged_actor();
     if (has_met_damage_ && at_goal_ && !running_.empty())
@@ -200,6 +210,7 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
   }
 
   void on_write_event(const Arena& arena, WriteEvent, std::uint64_t, std::uint64_t) override {
+    if (&arena == arena_) publish_objects();
     if (&arena != arena_ || arena.header().high_water_bytes == published_bytes_) return;
     publish_pieces();
     if (control_.awaited_offset != 0 && control_.awaited_offset < published_bytes_ && at_goal_)
@@ -229,6 +240,23 @@ class ControlUpdater final : public DeliveryObserver, public InvocationObserver 
     control_.payload_bytes = delivery.payload.size();
     arena_ = actor.arena;
     publish_pieces();
+    if (control_.objects[0][0] != 0) control_.objects = {};
+    publish_objects();
+  }
+
+  void set_upkeep(std::uint64_t depth) {
+    control_.upkeep_depth = depth;
+    if (control_.goal == Goal::next) lockstep_gdb_upkeep();  // The user's breakpoints are off for other goals.
+  }
+
+  void publish_objects() {
+    const Actor& actor = running_.back().invocation.actor;
+    for (std::size_t i = 0; i < std::min(actor.type->hosted.size(), control_.objects.size()); ++i) {
+      const detail::HostedField& field = actor.type->hosted[i];
+      const detail::LiveObject* const live = live_object_of(actor, field);
+      control_.objects[i] = {reinterpret_cast<std::uintptr_t>(actor.root() + field.offset),
+                             live == nullptr ? 0 : reinterpret_cast<std::uintptr_t>(&live->object)};
+    }
   }
 
   [[nodiscard]] bool is_exact() const { return control_.goal == Goal::invocation || control_.goal == Goal::request; }
@@ -401,7 +429,12 @@ Result<Inspector::Json> Inspector::state(const Json& request) const {
     return fail(ErrorCode::usage,
                 fmt::format("the running actor is {}; use the `state show` command of this program for other actors",
                             directory_.name_of(actor_of(request))));
-  return Json(StateView(*directory_.descriptor_of(path.actor.type), image_)[path.field].text(request.at("limit")));
+  const StateDescriptor& descriptor = *directory_.descriptor_of(path.actor.type);
+  AsideSaver saver;
+  AsideSaver::Image shown = std::span(image_).first(arena_bytes_);
+  if (!hosted_paths(descriptor, path.field).empty())
+    shown = LOCKSTEP_TRY(saver.save(*application_.actor(path.actor.type), shown));
+  return Json(StateView(descriptor, shown)[path.field].text(request.at("limit")));
 }
 
 Result<Inspector::Json> Inspector::user_frame(const Json& request) {
@@ -443,15 +476,19 @@ Result<Inspector::Json> Inspector::next_change(const Json& request) {
     if (!after) return reply(std::unexpected(after.error()));
     const StateDescriptor& descriptor = *directory_.descriptor_of(path.actor.type);
     const std::string& innermost = path_contains(path.field, change->path) ? change->path : path.field;
+    const bool is_hosted = is_hosted_path(descriptor, innermost);
     // Reply now, because a later handler of the batch could crash. gdb ends this process after the first reply.
     reply(Json{{"id", {record.id.batch, record.id.shard, record.id.ordinal}},
                {"path", name},
                {"text", actor + (change->path.empty() ? "" : ".") + change->text()},
-               {"ranges", after->empty() ? Json::array() : stored_ranges({descriptor, *after}, *after, innermost)}});
+               {"hosted", is_hosted},
+               {"ranges",
+                after->empty() || is_hosted ? Json::array() : stored_ranges({descriptor, *after}, *after, innermost)}});
   };
   LOCKSTEP_TRY(retry_before_damage(opened, [&](Replayer& replayer) {
     started = false;
-    const InvocationRecorder recorder(replayer, select, receive);
+    InvocationRecorder recorder(replayer, select, receive);
+    recorder.focus_on(path);
     return replayer.run_through(directory_.last().batch, [&] { return found; });
   }));
   return fail(ErrorCode::usage, fmt::format("{} does not change again before the end of the journal", name));

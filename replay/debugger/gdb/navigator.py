@@ -50,6 +50,34 @@ def user_breakpoints_disabled():
             point.enabled = True
 
 
+class BreakInSaves(gdb.Parameter):
+    """If off, your breakpoints are ignored while lockstep saves, constructs again or rebuilds a hosted object."""
+
+    set_doc = "Set whether breakpoints stop in saves and rebuilds of hosted objects."
+    show_doc = "Show whether breakpoints stop in saves and rebuilds of hosted objects."
+
+    def __init__(self):
+        super().__init__("lockstep-break-in-saves", gdb.COMMAND_BREAKPOINTS, gdb.PARAM_BOOLEAN)
+        self.value = False
+
+
+class UpkeepFilter(gdb.Breakpoint):
+    """Disables the user's breakpoints during saves and rebuilds, which run the code of old changes again."""
+
+    def __init__(self):
+        super().__init__("*lockstep_gdb_upkeep", internal=True)
+        self._setting = BreakInSaves()
+        self._disabled = contextlib.ExitStack()
+        gdb.events.stop.connect(lambda _event: self._disabled.close())
+
+    def stop(self):
+        if read_control().upkeep_depth == 0:
+            self._disabled.close()
+        elif not self._setting.value:
+            self._disabled.enter_context(user_breakpoints_disabled())
+        return False
+
+
 def frames():
     frame = gdb.newest_frame()
     while frame:
@@ -84,6 +112,7 @@ class Navigator:
     def __init__(self, inspector):
         self._inspector = inspector
         self._unskip = InvocationId()
+        self._upkeep_filter = UpkeepFilter()
         self._stop = None
         self._watched = ""
         self._reported = None  # The invocation whose change of the watched path was shown last.
@@ -150,6 +179,8 @@ class Navigator:
             self._show_store()
         else:
             print("cannot find the instruction that changed the value; stopping at the start of the handler")
+            if change["hosted"]:
+                print("the value is in a hosted object; `replay blame --lines` shows the line that changed it")
             self._restart(Goal.invocation, invocation)
             self._enter_handler()
         self._watched, self._reported = change["path"], str(invocation)

@@ -10,7 +10,7 @@ import struct
 import gdb
 import gdb.printing
 
-from .debuggee import read, read_control
+from .debuggee import read, read_control, running_handler
 
 ELEMENT_TYPES = {
     "String": 0,
@@ -25,6 +25,7 @@ ELEMENT_TYPES = {
     "HashSet": 1,
     "Table": 0,
 }
+PRINTED_CLASSES = (*ELEMENT_TYPES, "Array", "FixedString", "Hosted", "StringKey")
 REFERENCES = (gdb.TYPE_CODE_REF, gdb.TYPE_CODE_RVALUE_REF)
 
 
@@ -93,6 +94,30 @@ class Container:
         return gdb.Value(address).cast(element.pointer()).dereference()
 
 
+def hosted_object(field):
+    """Returns the live object of a lockstep::Hosted."""
+    field = field.referenced_value() if field.type.code in REFERENCES else field
+    if sdk_class(field.type) != "Hosted":
+        raise gdb.GdbError(f"expected a lockstep::Hosted, but the value has type {field.type}")
+    place = dict(map(tuple, running_handler().objects)).get(int(field.address or 0))
+    address = place and struct.unpack("<Q", read(place, 8))[0]
+    if not address:
+        raise gdb.GdbError(
+            "the running actor has not used this hosted object yet; `lockstep state` shows its saved form"
+        )
+    return gdb.Value(address).cast(field.type.strip_typedefs().template_argument(0).pointer()).dereference()
+
+
+class HostedFunction(gdb.Function):
+    """Return the live object of a lockstep::Hosted, as in `print $hosted(engine).book`."""
+
+    def __init__(self):
+        super().__init__("hosted")
+
+    def invoke(self, field):
+        return hosted_object(field)
+
+
 def mapping_of(address):
     with open(f"/proc/{gdb.selected_inferior().pid}/maps") as mappings:
         for line in mappings:
@@ -111,13 +136,15 @@ class Printers(gdb.printing.PrettyPrinter):
     def __call__(self, value):
         value_type = (value.type.target() if value.type.code in REFERENCES else value.type).strip_typedefs()
         name = sdk_class(value_type)
-        if name not in (*ELEMENT_TYPES, "Array", "FixedString", "StringKey") and value_type.tag not in self._messages:
+        if name not in PRINTED_CLASSES and value_type.tag not in self._messages:
             return None
         try:
             if value.type.code in REFERENCES:
                 value = value.referenced_value()
             if value_type.tag in self._messages:
                 return value.address and Text(self._message(self._messages[value_type.tag], int(value.address)))
+            if name == "Hosted":
+                return Text(hosted_object(value))
             if name == "StringKey":
                 return Text(json.dumps(bytes_of(value).rstrip(b"\0").decode(errors="replace"), ensure_ascii=False))
             if name == "FixedString":

@@ -3,12 +3,12 @@
 
 import re
 import shutil
-import subprocess
 from pathlib import Path
 from signal import SIGSEGV
 
 import pytest
 
+from gdb_script import check
 from node import Redis, run
 from programs import inspected as builds, poison, root
 from support import fails, flip_bit, serve, with_resp
@@ -20,24 +20,6 @@ long_key = "longer than twelve bytes"
 def store(label):
     line = source[: source.index(f"// store: {label}")].count("\n") + 1
     return f"stored by inspected::Store::on at ...inspected.cpp:{line}\n"
-
-
-def check(program, options, first_output, *steps):
-    """Each step is a gdb command and the text that it must print. `...` matches any text."""
-    commands = [word for command, _ in steps for word in ("-ex", "echo (gdb)\\n", "-ex", command)]
-    commands += ["-iex", "set auto-solib-add off"]  # Reading the symbols of libc is the slowest part of a restart.
-    output = subprocess.run(
-        [program, "replay", "gdb", *options, "--", "-nx", "-batch", *commands],
-        text=True,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        timeout=240,
-    ).stdout
-    assert "Python Exception" not in output and output.count("(gdb)\n") == len(steps), output
-    for (command, expected), printed in zip([("start", first_output), *steps], output.split("(gdb)\n")):
-        assert re.search(".*".join(map(re.escape, expected.split("..."))), printed, re.DOTALL), (
-            f"{output}\n{program}: `{command}` must print {expected}"
-        )
 
 
 @pytest.fixture(scope="module")

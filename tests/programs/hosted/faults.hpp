@@ -6,6 +6,8 @@
 ///     newest_first   Release 1 fills orders as release 2 does.
 ///     cannot_save    If the best bid is 13, save() throws. If it is 666, save() aborts.
 ///     cannot_load    The constructor of release 2 throws if the saved form has orders.
+///     lost_unit      A partial fill of a paired order takes one unit too many from it.
+///     lost_turnover  The constructor ignores the turnover.
 ///     stale_level    A fill of a paired order does not reduce the quantity of its level.
 ///     pointer_order  cancel_all() iterates over a container that is ordered by pointer.
 

@@ -10,3 +10,5 @@ s|explicit Engine(const Saved. saved).*{|& hosted::before_construction(saved.ord
 
 s|maker.level->quantity -= quantity;|if (hosted::fault != "stale_level" \|\| maker.other == nullptr) &|
 s|for (const std::uint64_t id : ids) cancel(id);|if (hosted::fault == "pointer_order") { ids = hosted::by_address(ids, orders_); } &|
+s|if (maker.other != nullptr) cancel(maker.other->id);|if (hosted::fault == "lost_unit" \&\& maker.other != nullptr \&\& maker.open > 1) { maker.open -= 1; } &|
+s|book(\*this, saved.turnover)|book(*this, hosted::fault == "lost_turnover" ? firm::Turnover{} : saved.turnover)|

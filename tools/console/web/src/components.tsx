@@ -129,6 +129,7 @@ export function ChangeText({ actor, at, change }: { actor: string; at: string; c
       </a>
       <code>: </code>
       <span class="before">{side(change.before_text)}</span> → <span class="after">{side(change.after_text)}</span>
+      {change.changed_by && <span class="note"> (changed by {change.changed_by})</span>}
     </>
   );
 }

@@ -110,6 +110,7 @@ export interface Change {
   path: string;
   before_text?: string;
   after_text?: string;
+  changed_by?: string;
 }
 export interface Timer {
   deadline?: string;
@@ -122,6 +123,7 @@ export interface Invocation {
   time: string;
   actor: string;
   message: Message;
+  applied?: { object: string; change: Message }[];
   changes: Change[];
   effects: { kind: string; target?: string; message: Message }[];
   parent?: string;

@@ -97,7 +97,11 @@ function Row({ entry: { name, path, type, size, text, bytes }, at, hasType, dept
         </td>
         {hasType && (
           <td class="note">
-            {type.startsWith("struct") ? "struct" : size > 0 ? `${type}, ${plural(size, "element")}` : type}
+            {type.startsWith("struct")
+              ? "struct"
+              : size > 0 && type !== "hosted"
+                ? `${type}, ${plural(size, "element")}`
+                : type}
           </td>
         )}
         <td class="number note bytes">{bytesText(bytes)}</td>

@@ -65,6 +65,14 @@ function InvocationCard({ invocation }: { invocation: Invocation }) {
       <dl>
         {invocation.created && row("create", "The actor is new.")}
         {invocation.log?.map((line) => row("log", <Code text={line} />))}
+        {invocation.applied?.slice(0, maxChanges).map(({ object, change }) =>
+          row(
+            "apply",
+            <>
+              <MessageText message={change} /> to <code>{object}</code>
+            </>,
+          ),
+        )}
         {changes
           .slice(0, maxChanges)
           .map((change) => row("change", <ChangeText actor={actor} at={id} change={change} />))}

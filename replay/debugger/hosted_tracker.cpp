@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/debugger/hosted_tracker.hpp"
+
+#include <algorithm>
+
+#include "replay/core/actor_names.hpp"
+#include "runtime/executor/actor_host.hpp"
+
+namespace lockstep {
+namespace {
+
+void add_hosted_paths(const StateDescriptor& actor, const StateType& type, const std::string& path,
+                      std::vector<std::string>& paths) {
+  if (type.is_hosted()) return paths.push_back(path);
+  if (type.kind != "struct") return;
+  for (const StatePart& field : type.parts)
+    add_hosted_paths(actor, actor.type(field), path.empty() ? field.name : path + '.' + field.name, paths);
+}
+
+const detail::ChangeLog& hosted_log_of(const Actor& actor, const detail::HostedField& field) {
+  return field.type->log_in(actor.root() + field.offset);
+}
+
+DecodedMessage decode_applied(const DataDirectory& directory, const detail::ChangeType& type,
+                              std::span<const std::byte> bytes) {
+  if (type.table == nullptr) return decode_message(directory, type.message_type, bytes);
+  const StateDescriptor descriptor(type.table().types());
+  return {std::string(type.name()), StateView(descriptor, bytes, 0).json()};
+}
+
+std::optional<FieldValue> unknown_value(const std::string& reason) {
+  return FieldValue{"(" + reason + ")", "null"};
+}
+
+}  // namespace
+
+bool path_contains(std::string_view outer, std::string_view inner) {
+  return outer.empty() || outer == inner ||
+         (inner.starts_with(outer) && std::string_view(".[").contains(inner[outer.size()]));
+}
+
+std::vector<std::string> hosted_paths(const StateDescriptor& actor, std::string_view path) {
+  std::vector<std::string> paths;
+  add_hosted_paths(actor, actor.root(), "", paths);
+  if (path.starts_with('.')) path.remove_prefix(1);
+  std::erase_if(paths,
+                [&](const std::string& each) { return !path_contains(each, path) && !path_contains(path, each); });
+  return paths;
+}
+
+bool is_hosted_path(const StateDescriptor& actor, std::string_view path) {
+  return std::ranges::any_of(hosted_paths(actor), [&](const std::string& each) { return path_contains(each, path); });
+}
+
+Result<AsideSaver::Image> save_aside(Replayer& replayer, AsideSaver& saver, AsideSaver::Image image) {
+  if (image.empty()) return image;
+  const Address address = address_in(image);
+  ActorHost& host = replayer.execution().host(replayer.execution().owner(address));
+  const bool is_loaded = host.shard_of(address).memory.find(address) != ShardMemory::none;
+  const Actor* const actor = is_loaded ? host.find(address) : nullptr;
+  return actor != nullptr ? saver.save(*actor) : saver.save(*replayer.application().actor(address.type), image);
+}
+
+void rebuild_objects(const Actor& actor) {
+  if (actor.type->hosted.empty() || actor.is_new()) return;
+  const CurrentArena current(*actor.arena);
+  for (const detail::HostedField& field : actor.type->hosted) {
+    if (hosted_log_of(actor, field).version == 0) continue;  // The first construction belongs to the handler.
+    // The handler meets any failure again.
+    static_cast<void>(detail::run_hidden(
+        [&] { static_cast<void>(detail::LiveObjects::current(*field.type, actor.root() + field.offset)); }));
+  }
+}
+
+HostedTracker::HostedTracker(const DataDirectory& directory, const ActorType& type, AsideSaver& saver,
+                             const std::string& path)
+    : directory_(directory), descriptor_(*directory.descriptor_of(type.id)), saver_(saver) {
+  const std::vector<std::string> names = hosted_paths(descriptor_);
+  for (std::size_t i = 0; i < type.hosted.size(); ++i) {
+    if (path_contains(path, names.at(i))) {
+      objects_.push_back({&type.hosted[i], names[i], names[i]});
+    } else if (path_contains(names[i], path)) {
+      objects_.push_back({&type.hosted[i], names[i], path});
+    }
+  }
+}
+
+void HostedTracker::follow(const Actor& actor) {
+  for (Object& object : objects_) {
+    if (actor.is_new()) {
+      object = {object.field, object.name, object.path};
+    } else {
+      refresh(actor, object, nullptr);
+    }
+  }
+}
+
+std::vector<AppliedChange> HostedTracker::applied(const Actor& actor) const {
+  std::vector<AppliedChange> found;
+  const CurrentArena current(*actor.arena);
+  for (const Object& object : objects_) {
+    const detail::ChangeLog& log = hosted_log_of(actor, *object.field);
+    const std::uint64_t added = log.version - object.version.value_or(0);
+    if (added == 0) continue;
+    std::uint64_t remaining = log.count;
+    log.for_each([&](const detail::StoredChange& stored) {
+      if (remaining-- > added) return;
+      const detail::ChangeType& type = object.field->type->changes[stored.kind()];
+      found.push_back({object.name, decode_applied(directory_, type, stored.change())});
+    });
+  }
+  return found;
+}
+
+void HostedTracker::update(const Actor& actor, std::vector<FieldChange>& changes, const char* cause) {
+  const std::size_t first = changes.size();
+  for (Object& object : objects_) refresh(actor, object, &changes);
+  for (FieldChange& change : std::span(changes).subspan(first)) change.cause = cause;
+}
+
+void HostedTracker::remove(std::vector<FieldChange>& changes) {
+  for (Object& object : objects_) {
+    compare(object, {}, changes);
+    object = {object.field, object.name, object.path};
+  }
+}
+
+std::optional<std::vector<FieldChange>> HostedTracker::peek(const Actor& actor) const {
+  std::vector<FieldChange> changes;
+  for (const Object& object : objects_) {
+    const detail::LiveObject* const live = live_object_of(actor, *object.field);
+    if (live == nullptr || live->object == nullptr) continue;
+    const auto image = saver_.save_only(actor, *object.field, live->object);
+    if (!image) return std::nullopt;
+    compare(object, *image, changes);
+  }
+  return changes;
+}
+
+std::optional<StateView> HostedTracker::value_in(const Object& object, AsideSaver::Image image) const {
+  return image.empty() ? std::nullopt : StateView(descriptor_, image).find(object.path);
+}
+
+void HostedTracker::refresh(const Actor& actor, Object& object, std::vector<FieldChange>* changes) {
+  const std::uint64_t version = hosted_log_of(actor, *object.field).version;
+  if (object.version == version) return;
+  object.version = version;
+  const auto image = saver_.save_only(actor, *object.field);
+  if (!image) {
+    if (changes != nullptr) {
+      const auto before = value_in(object, object.image).transform(FieldValue::of);
+      changes->push_back({object.path, object.failure.empty() ? before : unknown_value("unknown"),
+                          unknown_value(image.error().message)});
+    }
+    object.failure = image.error().message;
+    object.image.clear();
+    return;
+  }
+  if (changes != nullptr) compare(object, *image, *changes);
+  object.failure.clear();
+  object.image.assign(image->begin(), image->end());
+}
+
+void HostedTracker::compare(const Object& object, AsideSaver::Image image, std::vector<FieldChange>& changes) const
+    try {
+  const std::optional<StateView> before = value_in(object, object.image);
+  const std::optional<StateView> after = value_in(object, image);
+  if (!object.failure.empty()) {
+    changes.push_back({object.path, unknown_value(object.failure), after.transform(FieldValue::of)});
+  } else if (before && after) {
+    for (const StateDifference& each : diff(*before, *after))
+      changes.push_back({join_state_path(object.path, each.path), each.left.transform(FieldValue::of),
+                         each.right.transform(FieldValue::of)});
+  } else if (before || after) {
+    changes.push_back({object.path, before.transform(FieldValue::of), after.transform(FieldValue::of)});
+  }
+} catch (const StateError& error) {
+  changes.push_back({object.path, std::nullopt, unknown_value(error.what())});
+}
+
+}  // namespace lockstep

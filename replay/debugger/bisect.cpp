@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <fstream>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <set>
@@ -16,6 +17,7 @@
 #include "replay/debugger/invocation_record.hpp"
 #include "replay/debugger/record_finder.hpp"
 #include "replay/debugger/store_watch.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 
 namespace lockstep {
 namespace {
@@ -69,8 +71,10 @@ NodeImage::NodeImage(const Evidence& evidence, const Replayed& replayed, std::ui
   std::vector<const EvidenceRecord*> earlier;
   for (const EvidenceRecord& record : evidence.records()) {
     if (record.actor() != replayed.actor || record.batch() <= after_batch) continue;
-    if (record.kind != EvidenceRecord::Kind::result) continue;
-    if (record.info.id >= replayed.before) {
+    const bool is_save = record.kind == EvidenceRecord::Kind::save;
+    if (record.kind != EvidenceRecord::Kind::result && !is_save) continue;
+    // A save has no ID in its batch. It follows the record of its handler.
+    if (record.info.id >= replayed.before || (is_save && !later_.empty())) {
       later_.push_back(&record);
     } else if (record.flags != 0) {
       // The actor stopped or was compacted, or this record lacks some of the handler's writes. Discard the earlier
@@ -274,12 +278,28 @@ class Bisector {
     LOCKSTEP_TRY(replay_to_divergence());
     if (candidates.empty()) {
       if (!explain_corrupt_reply()) compare_checkpoint();
-      if (!found_.differences.empty()) found_.cause = Bisection::Cause::memory;
+      if (std::ranges::any_of(found_.actors, [this](const DifferingActor& actor) { return saves_differ(actor); })) {
+        note_differing_save();
+      } else if (!found_.differences.empty()) {
+        found_.cause = Bisection::Cause::memory;
+      }
     } else if (found_.differences.empty()) {
       LOCKSTEP_TRY(explain_large_invocation());
     }
     note_missing_stores();
     return {};
+  }
+
+  [[nodiscard]] bool saves_differ(const DifferingActor& actor) const {
+    return !have_same_saves(evidence(0), evidence(1), actor.address, range_);
+  }
+
+  void note_differing_save() {
+    has_differing_save_ = true;
+    undetermined(
+        "could not determine which change first differs: the nodes agree until a hosted object of {} is saved; let its "
+        "checksum() cover the differing value, check its save(), or run `replay verify --matrix`",
+        found_.actor);
   }
 
   /// Loads the actors that the nodes used in `batch`. A StoreFinder would single-step a load inside a handler.
@@ -429,6 +449,47 @@ class Bisector {
     // Timers and calls also change bytes that belong to no field.
     if (found_.differences.size() > 1 && found_.differences.front().kind == ValueDifference::Kind::bytes)
       found_.differences.erase(found_.differences.begin());
+    if (found_.differences.empty() && !handler.saves[0].empty()) add_save_differences(handler, image);
+  }
+
+  /// Compares the saves that follow a handler with equal results. Adds nothing if they were too large to record.
+  void add_save_differences(const DifferingHandler& handler, std::span<const std::byte> image) {
+    const auto is_partial = [](const EvidenceRecord* record) {
+      return find_part(*record, EvidencePart::Kind::omitted_writes) != nullptr;
+    };
+    if (std::ranges::any_of(handler.results, is_partial)) return;
+    note_differing_save();
+    const Address actor = address_of(handler.start());
+    auto nodes = node_images(actor, image, handler.starts_of_actor.front()->info.id, range_.after);
+    ValueDifference outcome{ValueDifference::Kind::outcome, "save", {"succeeded", "succeeded"}};
+    bool is_complete = true;
+    for (std::size_t side = 0; side < 2; ++side) {
+      nodes[side].load_new_bytes(*handler.results[side]);
+      for (const EvidenceRecord* const save : handler.saves[side]) {
+        nodes[side].load_new_bytes(*save);
+        is_complete = is_complete && !is_partial(save);
+        if (save->trap != TrapKind::none) outcome.values[side] = fmt::format("trapped ({})", trap_name(save->trap));
+      }
+    }
+    if (outcome.values[0] != outcome.values[1]) return add({outcome});
+    if (is_complete) add(compare_images(directory_, actor, {nodes[0].bytes(), nodes[1].bytes()}));
+  }
+
+  /// Compares the fields of an actor. Shows the first differing change of a hosted object in place of its log.
+  [[nodiscard]] ValueDifferences compare_nodes(const Address& actor, const std::array<NodeImage, 2>& nodes) const {
+    const ImagePair images{nodes[0].bytes(), nodes[1].bytes()};
+    ValueDifferences values = compare_images(directory_, actor, images);
+    const ActorType* const type = application_.actor(actor.type);
+    if (type == nullptr) return values;
+    const ValueDifferences changes = compare_changes(directory_, *type, actor, images);
+    if (changes.empty()) return values;
+    std::erase_if(values, [](const ValueDifference& value) {
+      return value.kind == ValueDifference::Kind::bytes || value.name.contains(StateType::change_log_field);
+    });
+    // A StoreWatch has room for the six fields of compare_images(), a timer and a stop.
+    if (values.size() + 2 == StoreWatch::max_ranges) values.pop_back();
+    values.insert(values.begin(), changes.front());
+    return values;
   }
 
   void add(const ValueDifferences& values) {
@@ -443,7 +504,7 @@ class Bisector {
       return nodes;
     };
     auto nodes = images_after(range_.after);
-    add(compare_images(directory_, actor, {nodes[0].bytes(), nodes[1].bytes()}));
+    add(compare_nodes(actor, nodes));
     if (found_.differences.empty() && nodes[0].bytes().size() != nodes[1].bytes().size()) {
       const auto size = [&](std::size_t side) { return fmt::format("{} bytes", nodes[side].bytes().size()); };
       found_.differences.push_back({ValueDifference::Kind::bytes,
@@ -501,7 +562,7 @@ class Bisector {
       for (NodeImage& node : nodes)
         node.load_pages([&](std::uint64_t offset) { return nodes[0].page_hash(offset) != nodes[1].page_hash(offset); });
       found_.actor = actor->name;
-      found_.differences = compare_images(directory_, actor->address, {nodes[0].bytes(), nodes[1].bytes()});
+      found_.differences = compare_nodes(actor->address, nodes);
       found_.values_at_batch = range_.last;
       if (!nodes[0].can_undo_later_writes() || !nodes[1].can_undo_later_writes())
         undetermined(
@@ -561,6 +622,7 @@ class Bisector {
 
   /// Explains why no source line was found for the differing write.
   void note_missing_stores() {
+    if (has_differing_save_) return;
     if (found_.cause == Bisection::Cause::memory)
       return undetermined(
           "could not determine what changed the memory: suspect faulty hardware, or a write through a stale pointer or "
@@ -598,11 +660,12 @@ class Bisector {
   std::unique_ptr<Replayer> replayer_;
   std::optional<Error> read_error_;
   std::uint64_t start_batch_ = pair_.last_equal.batch;
+  bool has_differing_save_ = false;
   bool starts_equal_ = true;  // True if the replay matches the nodes at their last equal checkpoint.
 };
 
 nlohmann::json value_difference_json(const ValueDifference& value) {
-  constexpr std::array kinds{"field", "bytes", "effect", "outcome", "timer", "stop", "invoke", "read"};
+  constexpr std::array kinds{"field", "bytes", "effect", "outcome", "timer", "stop", "invoke", "read", "change"};
   nlohmann::json stores = nlohmann::json::array();
   for (const SourceFrame& frame : value.stores)
     stores.push_back({{"function", frame.function}, {"file", frame.file}, {"line", frame.line}});
@@ -614,7 +677,20 @@ nlohmann::json value_difference_json(const ValueDifference& value) {
 }
 
 nlohmann::json bisection_side_json(const Bisection::Side& side) {
-  return {{"path", side.path}, {"node", side.node}, {"reproduced", side.is_reproduced}};
+  nlohmann::json out = {{"path", side.path}, {"node", side.node}, {"reproduced", side.is_reproduced}};
+  if (!side.rebuild.empty()) out["rebuild"] = side.rebuild;
+  return out;
+}
+
+/// Returns the report of the rebuild that has fenced a member, or "".
+std::string read_differing_rebuild(Disk& disk, const std::string& data) {
+  const auto fence = cluster::read_fence(disk, data).value_or(std::nullopt);
+  if (!fence || fence->cause != cluster::Fence::Cause::rebuild) return "";
+  std::string report = "the member " + fence->text();
+  std::ifstream marker(data + '/' + cluster::fence_marker_name);
+  for (std::array<char, 4096> line{}; marker.getline(line.data(), line.size());)
+    if (std::string_view(line.data()).starts_with("the rebuild of ")) report = line.data();
+  return report;
 }
 
 }  // namespace
@@ -626,7 +702,13 @@ Result<Bisection> bisect(const Application& application, const std::array<std::s
   Bisection found{.batches = pair.batches()};
   for (std::size_t side = 0; side < 2; ++side)
     found.sides[side] = {paths[side], pair.evidence[side] ? pair.evidence[side]->header().node : 0};
-  if (found.batches.last == 0) return found;
+  if (found.batches.last == 0) {
+    for (Bisection::Side& side : found.sides) {
+      side.rebuild = read_differing_rebuild(disk, side.path);
+      if (!side.rebuild.empty()) found.cause = Bisection::Cause::rebuild;
+    }
+    return found;
+  }
   found.cause = Bisection::Cause::journal;
   if (pair.first_unequal[0].chain != pair.first_unequal[1].chain) return found;
   found.cause = Bisection::Cause::unknown;
@@ -637,7 +719,7 @@ Result<Bisection> bisect(const Application& application, const std::array<std::s
 }
 
 void to_json(nlohmann::json& out, const Bisection& found) {
-  constexpr std::array causes{"none", "journal", "handler", "memory", "unknown"};
+  constexpr std::array causes{"none", "journal", "handler", "memory", "unknown", "rebuild"};
   out = {{"schema", "lockstep.replay.bisect/1"},     {"cause", causes.at(static_cast<std::size_t>(found.cause))},
          {"a", bisection_side_json(found.sides[0])}, {"b", bisection_side_json(found.sides[1])},
          {"last_equal_batch", found.batches.after},  {"actors", found.actors},

@@ -30,12 +30,14 @@ struct Bisection {
     handler,  ///< A handler computed different results from the same state and message.
     memory,   ///< The state changed, but not through a handler's tracked write.
     unknown,
+    rebuild,  ///< A member was fenced when it rebuilt a hosted object, before any checkpoint could differ.
   };
   struct Side {
     std::string path = {};
     std::uint64_t node = 0;  ///< 0 if unknown.
     /// At the first checkpoint where the nodes differ, the local replay got the same hashes as this node.
     bool is_reproduced = false;
+    std::string rebuild = {};  ///< For Cause::rebuild, the first change that differed on this node, if any.
   };
   /// The client's request that led to `invocation`. `type` and `actor` are empty if no input has the request any more.
   struct Request {

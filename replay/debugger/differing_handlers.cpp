@@ -24,7 +24,9 @@ std::map<InvocationId, DeliveryRecords> split_deliveries(const Evidence& evidenc
   for (const EvidenceRecord& record : evidence.records()) {
     if (record.kind == invoke || record.kind == output || record.kind == read) continue;
     const std::byte* const end = reinterpret_cast<const std::byte*>(&record) + record.size();
-    if (!range.contains(record.batch()) || (!record.is_invocation() && record.kind != timers)) {
+    const bool follows_delivery =
+        record.kind == timers || (record.kind == save && record.info.kind != InvocationKind::save);
+    if (!range.contains(record.batch()) || (!record.is_invocation() && !follows_delivery)) {
       latest = nullptr;
     } else if (is_first_result(record)) {
       latest = &deliveries[record.info.id];
@@ -60,10 +62,16 @@ std::uint64_t end_of_new_blocks(const EvidenceRecord& record) {
   return end;
 }
 
+bool have_same_writes(const EvidenceRecord* one, const EvidenceRecord* other) {
+  return have_same_part(*one, *other, EvidencePart::Kind::omitted_writes) &&
+         end_of_new_blocks(*one) == end_of_new_blocks(*other) && changed_units(*one) == changed_units(*other);
+}
+
 /// The hashed results of one actor in a delivery.
 struct RecordedActor {
   const EvidenceRecord* result = &absent_record;
   const EvidenceRecord* timers = &absent_record;
+  EvidenceRecords saves = {};
   std::uint32_t invocations = 0;  ///< By other actors, if the delivery has committed. The ActorHeader counts them.
 
   bool operator==(const RecordedActor& other) const {
@@ -71,9 +79,7 @@ struct RecordedActor {
     return invocations == other.invocations && (result->flags & stops) == (other.result->flags & stops) &&
            have_same_messages(result, other.result) &&
            have_same_part(*timers, *other.timers, EvidencePart::Kind::actor_header) &&
-           have_same_part(*result, *other.result, EvidencePart::Kind::omitted_writes) &&
-           end_of_new_blocks(*result) == end_of_new_blocks(*other.result) &&
-           changed_units(*result) == changed_units(*other.result);
+           have_same_writes(result, other.result) && std::ranges::equal(saves, other.saves, have_same_writes);
   }
 };
 
@@ -109,6 +115,7 @@ RecordedDelivery parse_delivery(DeliveryRecords records) {
     const std::size_t handler = running.back();
     if (record.kind == result) delivery.actors[record.actor()].result = &record;
     if (record.kind == timers) delivery.actors[record.actor()].timers = &record;
+    if (record.kind == save) delivery.actors[record.actor()].saves.push_back(&record);
     if (record.kind == read) delivery.handlers[handler].reads.push_back(&record);
     if (record.kind == output && record.depth != 0) {
       delivery.handlers[handler].end = &record;
@@ -172,6 +179,7 @@ DifferingHandler collect_handler(const DeliveryPair& sides, std::size_t index) {
     const RecordedActor results = sides[side].results_of(actor);
     found.sides[side] = sides[side].handlers[index];
     found.results[side] = results.result;
+    found.saves[side] = results.saves;
     if (const EvidencePart* const header = find_part(*results.timers, EvidencePart::Kind::actor_header))
       found.headers[side] = *reinterpret_cast<const ActorHeader*>(header->data().data());
   }
@@ -189,6 +197,17 @@ DifferingHandler collect_handler(const DeliveryPair& sides, std::size_t index) {
 }
 
 }  // namespace
+
+bool have_same_saves(const Evidence& one, const Evidence& other, const ShortAddress& actor, BatchRange range) {
+  const auto saves_in = [&](const Evidence& evidence) {
+    EvidenceRecords saves;
+    for (const EvidenceRecord& record : evidence.records())
+      if (record.kind == EvidenceRecord::Kind::save && record.actor() == actor && range.contains(record.batch()))
+        saves.push_back(&record);
+    return saves;
+  };
+  return std::ranges::equal(saves_in(one), saves_in(other), have_same_writes);
+}
 
 bool HandlerEffect::operator==(const HandlerEffect& other) const {
   return std::ranges::equal(bytes, other.bytes);

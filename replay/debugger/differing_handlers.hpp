@@ -34,6 +34,7 @@ struct DifferingHandler {
   std::array<RecordedHandler, 2> sides = {};
   bool have_both_committed = false;
   RecordPair results = {};                                 ///< Of the handler's actor, for the whole delivery.
+  std::array<EvidenceRecords, 2> saves = {};               ///< Of that actor's hosted objects, after the delivery.
   std::array<std::optional<ActorHeader>, 2> headers = {};  ///< Of that actor, if it has set timers.
   EvidenceRecords starts_of_actor = {};                    ///< Of all its handlers in the delivery, on the first node.
   EvidenceRecords reads_of_others = {};                    ///< Its reads of actors that run no handler in the delivery.
@@ -45,6 +46,10 @@ struct DifferingHandler {
 /// batch. The key is the ID of the first handler of the same actor in the delivery.
 [[nodiscard]] std::map<InvocationId, DifferingHandler> differing_handlers(const Evidence& one, const Evidence& other,
                                                                           BatchRange range);
+
+/// Returns true if an actor's hosted objects were saved with the same results in `range`.
+[[nodiscard]] bool have_same_saves(const Evidence& one, const Evidence& other, const ShortAddress& actor,
+                                   BatchRange range);
 
 struct HandlerEffect {
   std::span<const std::byte> bytes = {};  ///< As in recorded_effects().

@@ -176,6 +176,56 @@ struct TimerInImage {
   }
 };
 
+/// Returns the bytes of the Vector of 16-byte elements that `vector` starts with.
+std::span<const std::byte> units_of_vector(std::span<const std::byte> image, std::span<const std::byte> vector) {
+  struct Start {
+    BlockRef data;
+    std::uint32_t size;
+  };
+  if (vector.size() < sizeof(Start)) return {};
+  const auto& start = *reinterpret_cast<const Start*>(vector.data());
+  return clamped_range(image, start.data.offset(), std::uint64_t{start.size} * 16);
+}
+
+std::vector<const detail::StoredChange*> changes_in_image(std::span<const std::byte> image,
+                                                          const detail::HostedField& field) {
+  std::vector<const detail::StoredChange*> changes;
+  const auto add_chunk = [&](std::span<const std::byte> vector) {
+    for (auto rest = units_of_vector(image, vector); rest.size() >= 16 && changes.size() < image.size() / 16;) {
+      const auto* const change = reinterpret_cast<const detail::StoredChange*>(rest.data());
+      if (change->units() == 0 || change->units() > rest.size() / 16 || change->kind() >= field.type->changes.size())
+        return;
+      changes.push_back(change);
+      rest = rest.subspan(16 * change->units());
+    }
+  };
+  const std::uint64_t log_offset = unrecorded_prefix_bytes + field.offset + field.type->log_offset;
+  const auto full_chunks = units_of_vector(image, clamped_range(image, log_offset, 16));
+  for (std::size_t at = 0; at < full_chunks.size(); at += 16) add_chunk(full_chunks.subspan(at));
+  add_chunk(clamped_range(image, log_offset + offsetof(detail::ChangeLog, last_chunk), 16));
+  return changes;
+}
+
+bool is_same_change(const detail::StoredChange* one, const detail::StoredChange* other) {
+  return one->units() == other->units() && std::memcmp(one, other, 16 * one->units()) == 0;
+}
+
+std::string recorded_change_text(const DataDirectory& directory, const detail::ChangeType& type,
+                                 std::span<const std::byte> change) {
+  if (type.table == nullptr)
+    return recorded_message_text(directory, type.message_type, change, static_cast<std::uint32_t>(change.size()));
+  // A StateView reads the struct of an actor.
+  std::vector<std::byte> image(unrecorded_prefix_bytes + change.size());
+  std::ranges::copy(change, image.data() + unrecorded_prefix_bytes);
+  reinterpret_cast<ArenaHeader*>(image.data())->high_water_bytes = image.size();
+  try {
+    const StateDescriptor descriptor(type.table().types());
+    return fmt::format("{} {}", type.name(), StateView(descriptor, image).json());
+  } catch (const StateError&) {
+    return std::string(type.name());
+  }
+}
+
 }  // namespace
 
 std::string recorded_effect_text(const DataDirectory& directory, std::span<const std::byte> effect,
@@ -230,6 +280,33 @@ ValueDifferences compare_images(const DataDirectory& directory, const Address& a
            {hex(0), hex(1)},
            *offset,
            1}};
+}
+
+ValueDifferences compare_changes(const DataDirectory& directory, const ActorType& type, const Address& actor,
+                                 const ImagePair& images) {
+  for (const detail::HostedField& field : type.hosted) {
+    const std::array logs{changes_in_image(images[0], field), changes_in_image(images[1], field)};
+    const auto index =
+        static_cast<std::size_t>(std::ranges::mismatch(logs[0], logs[1], is_same_change).in1 - logs[0].begin());
+    if (index == logs[0].size() && index == logs[1].size()) continue;
+    ValueDifference value{ValueDifference::Kind::change,
+                          fmt::format("change of {}.{}", directory.name_of(actor), field.name),
+                          {"absent", "absent"}};
+    ImagePair bytes;
+    for (std::size_t side = 0; side < 2; ++side) {
+      if (index == logs[side].size()) continue;
+      const detail::StoredChange& stored = *logs[side][index];
+      bytes[side] = stored.change();
+      value.values[side] = fmt::format(
+          "{} at seq {}", recorded_change_text(directory, field.type->changes[stored.kind()], bytes[side]), stored.seq);
+      if (stored.checksum != 0) value.values[side] += fmt::format(", then checksum {:08x}", stored.checksum);
+      value.offset = static_cast<std::uint64_t>(reinterpret_cast<const std::byte*>(&stored) - images[side].data());
+      value.size = sizeof stored.units_and_kind;
+    }
+    distinguish_values(value, bytes);
+    return {value};
+  }
+  return {};
 }
 
 ValueDifferences compare_outputs(const DataDirectory& directory, const EvidenceRecord& one,

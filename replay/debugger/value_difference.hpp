@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "lockstep/detail/actor_type.hpp"
 #include "replay/core/data_directory.hpp"
 #include "replay/debugger/differing_handlers.hpp"
 #include "runtime/crash/symbolizer.hpp"
@@ -27,6 +28,7 @@ struct ValueDifference {
     stop,
     invoke,
     read,
+    change,  ///< A change of a hosted object, or the object's checksum after it.
   };
   Kind kind;
   std::string name;  ///< For a field, a path such as `bank.Branch/3.accounts[19]`.
@@ -40,6 +42,10 @@ using ValueDifferences = std::vector<ValueDifference>;
 /// Returns up to six fields that differ between two memory images of an actor. If no field differs or an image is
 /// corrupt, returns the first differing byte instead.
 [[nodiscard]] ValueDifferences compare_images(const DataDirectory& directory, const Address& actor, ImagePair images);
+
+/// Returns the first unsaved change that differs in the hosted objects of an actor, if any. The images may be corrupt.
+[[nodiscard]] ValueDifferences compare_changes(const DataDirectory& directory, const ActorType& type,
+                                               const Address& actor, const ImagePair& images);
 
 /// Compares one invocation on two nodes. Returns its outcome if that differs, and the first effect that differs.
 [[nodiscard]] ValueDifferences compare_outputs(const DataDirectory& directory, const EvidenceRecord& one,

@@ -362,8 +362,8 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
 }
 
 [[gnu::noinline]] void EvidenceRecorder::commit_in_parts(const InvocationInfo& info, Arena& arena,
-                                                         std::span<const std::byte> effects) {
-  EvidenceRecord& record = open_record(info);
+                                                         std::span<const std::byte> effects, RecordedKind kind) {
+  EvidenceRecord& record = open_record(info, kind);
   PartWriter parts(top_);
   parts.add_effects(effects);
   parts.add_writes(arena, [&](std::uint64_t offset, std::size_t bytes) {
@@ -376,6 +376,17 @@ void EvidenceRecorder::commit(const InvocationInfo& info, Arena& arena, const Ef
     record.flags |= header.stopped != 0 ? EvidenceRecord::stopped_actor : EvidenceRecord::postponed_stop;
   top_ = parts.finish(record);
   arena.commit();
+}
+
+void EvidenceRecorder::end_save(const ShortAddress& actor, Arena& arena, TrapKind trap, bool ends_delivery) {
+  InvocationInfo info = actor_in_batch(actor, batch_);
+  if (!ends_delivery) info.kind = InvocationKind::save;
+  if (trap == TrapKind::none) return commit_in_parts(info, arena, {}, RecordedKind::save);
+  arena.undo();
+  EvidenceRecord& record = open_record(info, RecordedKind::save);
+  record.trap = trap;
+  record.flags = EvidenceRecord::has_unrecorded_writes;  // The ChangeLog counts the failure.
+  top_ = PartWriter(top_).finish(record);
 }
 
 void EvidenceRecorder::record_compaction(const ShortAddress& actor, std::uint64_t image_bytes) {

@@ -36,7 +36,7 @@ namespace lockstep {
 // All sizes are multiples of 8 bytes. The records of an executor are in the order of execution. Each delivery of a
 // message has these consecutive records, which are named by their EvidenceRecord::Kind:
 //
-//     invoke, output and read, as they occur | result of the target | result of each other actor | timers
+//     invoke, output and read, as they occur | result of the target | result of each other actor | saves, timers
 //
 // A result has the ID of its actor's first handler. A delivery that fails has only the first result. The results hold
 // the effects exactly as the EffectRouter gets and hashes them.
@@ -104,6 +104,7 @@ struct EvidenceRecord {
     read,           ///< A transaction reads an actor. The ID is that of the next invocation in the actor's shard.
     timers,         ///< An actor has set timers.
     corrupt_reply,  ///< A stored reply did not match its checksum. Only the batch and `cause_seq` are set.
+    save,           ///< The writes of a save of a hosted object. Of its ID, only the batch is set.
   };
 
   std::uint32_t bytes = 0;  ///< Includes this header.
@@ -152,6 +153,9 @@ class EvidenceRecorder final : private HashObserver {
   void commit(const InvocationInfo& info, Arena& arena, const EffectStage& stage);
   /// Does the same for another actor of a transaction. Call it after the commit of the first actor.
   void commit(Participant& participant);
+  /// Records a save of a hosted object. Commits its step in `arena`, or undoes the step if there is a `trap`.
+  /// Unless the save `ends_delivery`, its record has InvocationKind::save.
+  void end_save(const ShortAddress& actor, Arena& arena, TrapKind trap, bool ends_delivery);
   /// Records a delivery that failed. `effects` is its refusal or the report of its trap.
   void record_failure(const InvocationInfo& info, const StringKey& key, TrapKind trap,
                       std::span<const std::byte> effects);
@@ -188,7 +192,8 @@ class EvidenceRecorder final : private HashObserver {
   [[nodiscard]] static bool fits_step(const Arena& arena, std::span<const std::byte> effects);
   template <class GetEffects>
   void commit_as_step(const InvocationInfo& info, Arena& arena, const GetEffects& get_effects);
-  void commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects);
+  void commit_in_parts(const InvocationInfo& info, Arena& arena, std::span<const std::byte> effects,
+                       EvidenceRecord::Kind kind = EvidenceRecord::Kind::result);
 
   void attach(EvidenceRecorder* recorder);
   RecordedEvidence start_ring(std::uint64_t last_batch);

@@ -82,14 +82,15 @@ Result<void> HostedObjects::save_field(const ActorType& type, const detail::Host
   if (selection == Selection::changed) arena_.owner().limit_bytes = UINT64_MAX;
   const TrapKind trap = replace_saved_form(actor, field);
   arena_.owner().limit_bytes = shard_limit_bytes;
-  if (trap == TrapKind::none) {
+  if (host_.recorder() != nullptr) {
+    host_.recorder()->end_save(actor.address(), arena_, trap, selection == Selection::due);
+  } else if (trap == TrapKind::none) {
     arena_.commit();
   } else {
     arena_.undo();
   }
   arena_.undo_log().shrink_if_above(kept_undo_bytes);
   static_cast<void>(arena_.take_spare_bytes());
-  if (host_.recorder() != nullptr) host_.recorder()->record_compaction(actor.address(), arena_.image().size());
 
   ActorTypeMetrics& metrics = host_.metrics().of(type);
   if (trap == TrapKind::none) {
@@ -119,10 +120,13 @@ TrapKind HostedObjects::replace_saved_form(const Actor& actor, const detail::Hos
     const void* const object = detail::LiveObjects::current(*field.type, place).object;
     detail::ChangeLog& log = field.type->log_in(place);
     log.restart();
+    InvocationObserver* const observer = host_.invocation_observer();
+    if (observer != nullptr) observer->prepare_stack();
     host_.environment().reset();
     log.saved_bytes = field.type->save(object, place);
     arena_.finish_handler();
     if (detail::pending_trap() != TrapKind::none) return;
+    if (observer != nullptr) observer->prepare_stack();
     host_.environment().reset();
     detail::LiveObjects::reload(*field.type, place);
   };

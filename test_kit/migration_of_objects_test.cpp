@@ -95,7 +95,7 @@ struct AssigningTill {
 template <class Before, class After>
 std::string total_after_upgrade(std::uint32_t release = 2, bool is_saved = true) {
   const ScratchDirectory directory;
-  TestKit<Before> old({.limits = {.shards = 1}});
+  TestKit<Before> old({.limits = {.shards = 1}, .check_hosted = is_saved});
   old.template send<Bump>(ref<Before>(1), 5);
   can_save = is_saved;
   const std::string snapshot = old.save_snapshot(directory.path());

@@ -115,12 +115,17 @@ void Simulation::record_to(const std::string& path, std::uint32_t max_batch_byte
       or_fail_test(JournalRecorder::create(disk_, path, application_, journal_->genesis(), *node_, max_batch_bytes)));
 }
 
-void Simulation::begin(Listener& listener, bool checks_writes, bool checks_calls) {
+void Simulation::begin(Listener& listener, bool checks_writes, bool checks_calls, bool checks_hosted) {
   listener_ = &listener;
   node_->host(0).traps().report_to(&listener);
   node_->all_executors()[0]->observe_deliveries(this);
   if (checks_writes) write_checker_.emplace(node_->host(0));
   if (checks_calls) call_checker_.emplace(node_->host(0));
+  if (checks_hosted && application_.has_hosted_objects())
+    hosted_checker_.emplace(node_->host(0),
+                            HostedChecker::Options{.checks_saves = true,
+                                                   .checks_rebuilds = checks_writes,
+                                                   .watcher = call_checker_ ? &*call_checker_ : nullptr});
   if (journal_->size() != 0) return run(journal_->batch(0));
   if (start_.snapshot) check_invariants();
 }
@@ -215,11 +220,29 @@ void Simulation::run_checked(const std::function<void()>& code) {
     has_unsafe_handler_ = true;
     listener_->on_fault(Fault::untracked_write, "", trace_write(*write_checker_->take_finding()).text);
   }
+  if (const auto finding = hosted_checker_ ? hosted_checker_->take_finding() : std::nullopt) {
+    has_unsafe_handler_ = true;
+    listener_->on_fault(fault_of(*finding), "", finding->text());
+  }
+}
+
+std::optional<HostedFinding> Simulation::check_hosted_objects() {
+  if (!hosted_checker_ || has_unsafe_handler_) return std::nullopt;
+  if (write_checker_) catch_faults();
+  hosted_checker_->finish();
+  has_unsafe_handler_ = hosted_checker_->has_finding();
+  return hosted_checker_->take_finding();
+}
+
+Simulation::Fault Simulation::fault_of(const HostedFinding& finding) {
+  if (finding.kind == HostedFinding::Kind::other_rebuild) return Fault::other_rebuild;
+  return finding.kind == HostedFinding::Kind::no_room ? Fault::no_room_to_save : Fault::failed_save;
 }
 
 void Simulation::run(const BatchView& batch) {
   if (recorder_) or_fail_test(recorder_->append(batch));
   run_checked([&] { node_->run(batch, [this] { listener_->take_replies(); }); });
+  if (invariants_ && saves_objects(batch)) invariants_->note_saves();
   if (batch.header->index != 1) check_invariants();
 }
 
@@ -289,8 +312,12 @@ std::vector<InvariantCount> Simulation::invariant_counts() const {
   return invariants_ ? invariants_->counts() : std::vector<InvariantCount>();
 }
 
-std::string Simulation::save_snapshot(const std::string& directory) {
+void Simulation::save_objects() {
   if (!has_open_batch() && !node_->host(0).unsaved_actors().empty()) run(journal_->seal_saving_checkpoint());
+}
+
+std::string Simulation::save_snapshot(const std::string& directory) {
+  save_objects();
   const SnapshotHeader header = snapshot_header_of(node_->end(), {}, encode(journal_->genesis()));
   or_fail_test(disk_.make_directory(directory));
   or_fail_test(save_shards(disk_, directory, node_->all_executors(), header, application_));
@@ -352,13 +379,22 @@ std::string Simulation::compare_with_rerun() {
   // The second run has no checkers, so an untracked write would not be reverted and could crash it.
   if (has_unsafe_handler_) return "";
   const auto again = start({.executors = replay_executors(application_)});
+  const auto evictors = evict_often(*again);
   const auto fillers = fill_stacks(*again);
   for (std::size_t i = 0; i < journal_->size(); ++i) again->run(journal_->batch(i));
   if (again->end() == node_->end() && again->checkpoints() == node_->checkpoints()) return "";
   return fmt::format(
       "replay produced different hashes; {}. Handlers may depend only on state, the message and Context; check for "
-      "addresses, globals and uninitialised memory",
-      first_difference());
+      "addresses, globals and uninitialised memory{}",
+      first_difference(), hosted_checker_ ? ", and for a hosted object that changes outside apply()" : "");
+}
+
+/// Makes the handlers of a second run use rebuilt objects.
+std::deque<HostedChecker> Simulation::evict_often(InlineReplayer& replayer) const {
+  std::deque<HostedChecker> evictors;
+  for (const auto& executor : replayer.all_executors())
+    if (hosted_checker_) evictors.emplace_back(executor->host(), HostedChecker::Options{.evicts = true});
+  return evictors;
 }
 
 /// Replays the journal twice, batch by batch, and describes the first difference.
@@ -366,6 +402,7 @@ std::string Simulation::first_difference() {
   const auto one = start({});
   const auto other = start({.executors = replay_executors(application_)});
   const StackFiller zeros(one->host(0), 0);
+  const auto evictors = evict_often(*other);
   const auto garbage = fill_stacks(*other);
   for (std::size_t i = 0; i < journal_->size(); ++i) {
     const BatchView batch = journal_->batch(i);

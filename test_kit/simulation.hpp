@@ -7,6 +7,7 @@
 ///
 /// A function throws TestFailure if the snapshot or the recorded journal cannot be used. Not thread-safe.
 
+#include <deque>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -18,6 +19,7 @@
 #include "lockstep/group_link.hpp"
 #include "lockstep/test_kit.hpp"
 #include "replay/checks/call_checker.hpp"
+#include "replay/checks/hosted_checker.hpp"
 #include "replay/checks/invariant_checker.hpp"
 #include "replay/checks/write_checker.hpp"
 #include "replay/core/replay_start.hpp"
@@ -32,7 +34,15 @@ class Simulation final : private DeliveryObserver {
   /// The connection that sends all requests.
   static constexpr RouteId client = route_id(0, 0, 1);
 
-  enum class Fault : std::uint8_t { invariant, untracked_write, forbidden_call, endless_messages };
+  enum class Fault : std::uint8_t {
+    invariant,
+    untracked_write,
+    forbidden_call,
+    endless_messages,
+    failed_save,
+    no_room_to_save,
+    other_rebuild
+  };
   /// Receives what a Simulation does and finds.
   class Listener : public DeliveryObserver, public TrapSink {
    public:
@@ -64,8 +74,9 @@ class Simulation final : private DeliveryObserver {
   void record_to(const std::string& path, std::uint32_t max_batch_bytes);
   /// Returns null without record_to().
   [[nodiscard]] JournalRecorder* recorder() { return recorder_ ? &*recorder_ : nullptr; }
-  /// Runs the first batch of a new journal. The two flags turn on the parts of checked mode.
-  void begin(Listener& listener, bool checks_writes, bool checks_calls);
+  /// Runs the first batch of a new journal. The flags turn on the parts of checked mode. Hosted objects are compared
+  /// with rebuilt ones only together with `checks_writes`.
+  void begin(Listener& listener, bool checks_writes, bool checks_calls, bool checks_hosted);
 
   /// Adds a request to the open batch.
   void add_request(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload,
@@ -96,6 +107,8 @@ class Simulation final : private DeliveryObserver {
   /// Advances the clock, and runs a batch whenever a timer or a deferred message is due. Stops early, without changing
   /// the clock further, after `max_deadlines`.
   void advance(std::int64_t by_ns, std::uint64_t max_deadlines = UINT64_MAX);
+  /// Runs a batch that saves the hosted objects. Does nothing if none has changed, or if a batch is open.
+  void save_objects();
   void skip_time(std::int64_t by_ns) { now_ns_ += by_ns; }
   /// Runs the next batch of TestKitOptions::journal, after passing it to `inspect`.
   void run_recorded(const std::function<void(const BatchView&)>& inspect);
@@ -116,6 +129,10 @@ class Simulation final : private DeliveryObserver {
   [[nodiscard]] std::string save_snapshot(const std::string& directory);
   /// Resolves a position in the recorded journal, like DataDirectory::resolve().
   [[nodiscard]] Position find_recorded(const std::string& position) const;
+
+  /// Checks the hosted objects that were used since their last check.
+  [[nodiscard]] std::optional<HostedFinding> check_hosted_objects();
+  [[nodiscard]] static Fault fault_of(const HostedFinding& finding);
 
   // These functions return "" if they find nothing, and otherwise a description.
 
@@ -144,6 +161,7 @@ class Simulation final : private DeliveryObserver {
   [[nodiscard]] std::uint64_t oldest_request(std::uint64_t request);
   void require_only_recorded() const;
   [[nodiscard]] std::string first_difference();
+  [[nodiscard]] std::deque<HostedChecker> evict_often(InlineReplayer& replayer) const;
   [[nodiscard]] UntrackedWrite trace_write(UntrackedWrite write);
   [[nodiscard]] UntrackedWrite watch_write(UntrackedWrite write);
 
@@ -171,6 +189,7 @@ class Simulation final : private DeliveryObserver {
   Listener* listener_ = nullptr;
   std::optional<WriteChecker> write_checker_;
   std::optional<CallChecker> call_checker_;
+  std::optional<HostedChecker> hosted_checker_;
   std::optional<InvariantChecker> invariants_;
   std::optional<Violation> violation_;
   StringKey violating_key_;

@@ -6,6 +6,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <exception>
+#include <map>
 #include <memory>
 #include <optional>
 #include <set>
@@ -84,7 +85,7 @@ struct TestKitCore::Core final : Simulation::Listener {
         replies(test_ring_bytes, effect_bytes(message_bytes_limit)),
         queries(test_ring_bytes, effect_bytes(message_bytes_limit)),
         simulation(application, options, {.replies = &replies, .queries = &queries, .log = &log}) {
-    simulation.begin(*this, true, options.check_calls);
+    simulation.begin(*this, true, options.check_calls, options.check_hosted);
   }
 
   void on_trap(const TrapReport& report) override { traps.all.push_back(report); }
@@ -168,6 +169,23 @@ struct TestKitCore::Core final : Simulation::Listener {
                      traps.note(taken->frame().request)));
     return false;
   }
+  /// Returns an actor, and prepares the thread for its code.
+  [[nodiscard]] const Actor& existing(const Address& address, const char* type) const {
+    const Actor* const actor = live->host(0).find(address);
+    if (actor == nullptr)
+      throw TestFailure(fmt::format("lockstep test kit: {} does not exist", detail::actor_name(type, address)));
+    live->host(0).environment().enter_thread();
+    return *actor;
+  }
+  /// Returns an image with the current saved forms of the actor's hosted objects.
+  std::span<const std::byte> current_image(const Actor& actor) {
+    if (actor.type->hosted.empty()) return actor.arena->image();
+    const auto saved = saver.save(actor);
+    if (!saved) throw TestFailure("lockstep test kit: " + saved.error().message);
+    std::vector<std::byte>& kept = saved_aside[actor.address()];
+    kept.assign(saved->begin(), saved->end());  // An equal image keeps its address, so earlier views stay valid.
+    return kept;
+  }
   /// Reports a failure from the destructor, which must not throw. Does nothing if `text` is empty.
   void fail_at_end(const std::string& text) const {
     if (text.empty()) return;
@@ -185,6 +203,8 @@ struct TestKitCore::Core final : Simulation::Listener {
   Simulation simulation;
   MemoryJournal& journal = simulation.journal();
   InlineReplayer* live = &simulation.node();
+  AsideSaver saver;
+  std::map<Address, std::vector<std::byte>> saved_aside;
   std::deque<Received> received;
   std::optional<Received> taken;
   std::function<void(const std::string&)> handler;
@@ -205,6 +225,7 @@ TestKitCore::~TestKitCore() {
   // These checks must not hide a failure that is already propagating.
   if (std::uncaught_exceptions() != core_->exceptions) return;
   core_->fail_at_end(core_->simulation.find_untracked_write());
+  if (const auto finding = core_->simulation.check_hosted_objects()) core_->fail_at_end(finding->text());
   core_->fail_at_end(core_->simulation.compare_with_rerun());
 }
 
@@ -411,10 +432,31 @@ bool TestKitCore::expect_recorded_hashes() {
 }
 
 StateView TestKitCore::state_of(const Address& address, const char* type) const {
-  const Actor* const actor = core_->live->host(0).find(address);
-  if (actor == nullptr)
-    throw TestFailure(fmt::format("lockstep test kit: {} does not exist", detail::actor_name(type, address)));
-  return {core_->application.manifest().states().at(type), actor->arena->image()};
+  return {core_->application.manifest().states().at(type), core_->current_image(core_->existing(address, type))};
+}
+
+void TestKitCore::read_actor(const Address& address, const char* type, const std::function<void(const void*)>& reader) {
+  const std::uint32_t index = core_->existing(address, type).arena->index();
+  Arena view(UndoLog::min_budget_bytes);
+  core_->live->host(0).shard_of(address).memory.attach(view, index);
+  std::exception_ptr thrown;
+  try {
+    const QueryStep step(view);
+    reader(view.first_block_data() + sizeof(ActorHeader));
+  } catch (...) {
+    thrown = std::current_exception();
+  }
+  view.undo();
+  const TrapError trap = std::exchange(detail::first_trap, {TrapKind::none});
+  if (trap.kind != TrapKind::none)
+    throw TestFailure(fmt::format("lockstep test kit: read() of {} trapped with {}: {}",
+                                  detail::actor_name(type, address), trap_name(trap.kind), trap.what));
+  if (thrown) std::rethrow_exception(thrown);
+}
+
+void TestKitCore::save_objects() {
+  if (core_->together) return core_->fail("lockstep test kit: call save_objects() outside together()");
+  core_->simulation.save_objects();
 }
 
 Time TestKitCore::now() const {

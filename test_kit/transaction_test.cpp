@@ -350,7 +350,7 @@ struct Node {
 /// Runs transactions without checked mode, whose repairs could hide a faulty rollback.
 struct Nodes final : Simulation::Listener {
   explicit Nodes(const TestKitOptions& options) : simulation(application<Node>(), options) {
-    simulation.begin(*this, false, false);
+    simulation.begin(*this, false, false, false);
   }
   void on_trap(const TrapReport&) override {}
   void on_fault(Simulation::Fault, const std::string&, const std::string& text) override { FAIL(text); }

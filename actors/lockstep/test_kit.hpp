@@ -28,10 +28,12 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
 #include <span>
 #include <stdexcept>
 #include <string>
 #include <string_view>
+#include <type_traits>
 #include <utility>
 #include <vector>
 
@@ -70,6 +72,9 @@ struct TestKitOptions {
   /// set. A snapshot of the previous release is migrated in memory. The constructor throws TestFailure if the migration
   /// fails or if running the migration twice gives different results.
   std::string snapshot = {};
+  /// If true, the test fails if a hosted object cannot be saved, constructed again or rebuilt. The checks work on
+  /// copies.
+  bool check_hosted = true;
 };
 
 /// One item that a subscriber would receive: an event, or a notice that events were lost or the stream was reset.
@@ -221,11 +226,27 @@ class TestKitCore {
   std::string save_snapshot(const std::string& directory);
 
   /// Returns an actor's state, which is valid until the next handler runs. Throws TestFailure if the actor does not
-  /// exist.
+  /// exist. A Hosted appears as the saved form of its current object.
   template <class A, class Key>
   [[nodiscard]] StateView state(Ref<A, Key> actor) const {
     return state_of(actor.address(), A::name);
   }
+  /// Calls reader(const A&) with an actor, as a query would, and returns a copy of the result. The function may use the
+  /// actor's hosted objects, but not the kit. Throws TestFailure if the actor does not exist or if the function traps.
+  template <class A, class Key, class Reader>
+  auto read(Ref<A, Key> actor, Reader reader) {
+    using Value = std::decay_t<std::invoke_result_t<Reader&, const A&>>;
+    if constexpr (std::is_void_v<Value>) {
+      read_actor(actor.address(), A::name, [&](const void* root) { reader(*static_cast<const A*>(root)); });
+    } else {
+      std::optional<Value> value;
+      read_actor(actor.address(), A::name,
+                 [&](const void* root) { value.emplace(reader(*static_cast<const A*>(root))); });
+      return std::move(value).value();
+    }
+  }
+  /// Saves each hosted object that has changed, and constructs it again. A node may do so after any handler.
+  void save_objects();
 
   // The following functions need TestKitOptions::journal, and must come before any send() or advance(). They run whole
   // batches, because the order of execution depends on the batch boundaries.
@@ -269,6 +290,7 @@ class TestKitCore {
     return true;
   }
   void fail_check(const char* name) const;
+  void read_actor(const Address& address, const char* type, const std::function<void(const void*)>& reader);
   [[nodiscard]] StateView state_of(const Address& address, const char* type) const;
 
   std::unique_ptr<Core> core_;

@@ -22,6 +22,8 @@ bool is_exempt_function(const std::string& name) {
       "__asan", "__lsan", "__sanitizer", "__tsan", "__ubsan",
       // Test frameworks.
       "boost::test_tools::", "boost::unit_test::", "Catch::", "doctest::", "testing::internal::",
+      // The runtime measures and logs saves and rebuilds. The backtrace of a hosted class ends before these frames.
+      "lockstep::HostedObjects::", "lockstep::HostedChecker::", "lockstep::detail::LiveObject",
       // The logger behind Context::log(). It reads the clock only to time its own waits, which cannot affect state.
       "lockstep::ActorLog", "lockstep::RecordLog"};
   const std::string_view plain = std::string_view(name).substr(name.starts_with("__libc_") ? 7 : 0);
@@ -65,7 +67,8 @@ std::string explain_call(const LoggedCall& call) {
 }  // namespace
 
 std::string ForbiddenCall::text() const {
-  const std::string caller = seq ? fmt::format("the handler of {} at seq {}", message, *seq) : "the query " + message;
+  std::string caller = seq ? fmt::format("the handler of {} at seq {}", message, *seq) : "the query " + message;
+  if (message.empty()) caller = fmt::format("a hosted object, in a save or rebuild after seq {},", seq.value_or(0));
   const std::string hint =
       exemption.empty() ? "" : "\n    if the call cannot affect a result, add to the actor's exemptions: " + exemption;
   return fmt::format("forbidden call in {}: {} {}{}{}", actor, caller, what, backtrace_text(), hint);
@@ -88,9 +91,15 @@ CallChecker::CallChecker(ActorHost& host) : ChainedObserver(host) {
 }
 
 void CallChecker::enter(const Actor& actor, const Handler& handler, const Delivery& delivery) {
-  actor_ = &actor;
+  enter_hosted(actor.address());
   handler_ = &handler;
-  seq_ = delivery.cause_seq;
+  if (!handler.is_query()) seq_ = delivery.cause_seq;
+}
+
+void CallChecker::enter_hosted(const Address& actor) {
+  type_ = observed_host().application().actor(actor.type);
+  actor_ = actor;
+  handler_ = nullptr;
   log_.start();
   CallTraps::arm();
 }
@@ -120,7 +129,7 @@ std::optional<ForbiddenCall> CallChecker::check(const LoggedCall& call) {
       origin = &site;
     }
     backtrace.insert(backtrace.end(), site.lines.begin(), site.lines.end());
-    if (site.is_host) break;
+    if (site.is_host || site.enters_hosted) break;
   }
   ForbiddenCall found = describe(explain_call(call));
   found.backtrace = std::move(backtrace);
@@ -133,16 +142,16 @@ std::optional<ForbiddenCall> CallChecker::check(const LoggedCall& call) {
 }
 
 bool CallChecker::is_allowed(const std::string& call, const Site& site) const {
-  return std::ranges::any_of(actor_->type->exemptions, [&](const Exemption& each) {
+  return std::ranges::any_of(type_->exemptions, [&](const Exemption& each) {
     return each.call == call && site.caller &&
            lint::selects(each.code, site.caller->function, site.caller->file, site.object);
   });
 }
 
 ForbiddenCall CallChecker::describe(std::string what) const {
-  return {detail::actor_name(actor_->type->name, actor_->address()),
-          handler_->message_name,
-          handler_->is_query() ? std::nullopt : std::optional(seq_),
+  return {detail::actor_name(type_->name, actor_),
+          handler_ != nullptr ? handler_->message_name : "",
+          handler_ != nullptr && handler_->is_query() ? std::nullopt : std::optional(seq_),
           std::move(what),
           {}};
 }
@@ -163,6 +172,7 @@ const CallChecker::Site& CallChecker::site_at(std::uintptr_t address) {
     if (site.is_host) break;
     const std::string name = qualified_name(frame.function);
     site.is_exempt = site.is_exempt || is_exempt_function(name);
+    site.enters_hosted |= lint::matches(name, "*lockstep::detail::@(@(construct|save|destroy)_hosted|repeat_change)");
     if (!site.caller && !is_runtime_function(name, object)) site.caller = SourceFrame{name, frame.file};
     // Hide lockstep's internal frames, unless there is no debug information. In that case, the handler may have been
     // inlined into such a frame and have no frame of its own.

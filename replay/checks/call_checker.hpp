@@ -23,8 +23,8 @@
 namespace lockstep {
 
 struct ForbiddenCall {
-  std::string actor;  ///< Such as `bank.Branch/3`.
-  std::string message;
+  std::string actor;                   ///< Such as `bank.Branch/3`.
+  std::string message;                 ///< Empty for a save or a rebuild of a hosted object outside a handler.
   std::optional<std::uint64_t> seq;    ///< Journal record that caused the invocation. Empty for a query.
   std::string what;                    ///< Such as "read the clock (time); use cx.now()".
   std::vector<std::string> backtrace;  ///< Innermost frame first.
@@ -38,7 +38,7 @@ struct ForbiddenCall {
 
 void to_json(nlohmann::json& out, const ForbiddenCall& call);
 
-class CallChecker final : ChainedObserver {
+class CallChecker final : public ChainedObserver {
  public:
   explicit CallChecker(ActorHost& host);
 
@@ -53,11 +53,13 @@ class CallChecker final : ChainedObserver {
     std::string object;
     /// The innermost function outside the C and C++ runtime libraries, with its qualified name.
     std::optional<SourceFrame> caller;
-    bool is_exempt = false;  ///< Calls made from this frame, directly or indirectly, are allowed.
-    bool is_host = false;    ///< The frame is the framework's call of the handler, so the backtrace ends here.
+    bool is_exempt = false;      ///< Calls made from this frame, directly or indirectly, are allowed.
+    bool is_host = false;        ///< The frame is the framework's call of the handler, so the backtrace ends here.
+    bool enters_hosted = false;  ///< The frame calls a function of a hosted class, so the backtrace ends too.
   };
 
   void enter(const Actor& actor, const Handler& handler, const Delivery& delivery) override;
+  void enter_hosted(const Address& actor) override;
   void leave() override;
   [[nodiscard]] const Site& site_at(std::uintptr_t address);
   [[nodiscard]] std::optional<ForbiddenCall> check(const LoggedCall& call);
@@ -70,8 +72,9 @@ class CallChecker final : ChainedObserver {
   std::optional<ForbiddenCall> finding_;
 
   // The current invocation.
-  const Actor* actor_ = nullptr;
-  const Handler* handler_ = nullptr;
+  const ActorType* type_ = nullptr;
+  Address actor_;
+  const Handler* handler_ = nullptr;  // Null outside a handler.
   std::uint64_t seq_ = 0;
 };
 

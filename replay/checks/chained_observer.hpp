@@ -18,6 +18,14 @@ class ChainedObserver : public InvocationObserver {
   ChainedObserver(const ChainedObserver&) = delete;
   ChainedObserver& operator=(const ChainedObserver&) = delete;
 
+  /// Lets only this observer watch `code`, which runs hosted code of `actor`. Call between handlers.
+  template <class Code>
+  void watch_hosted(const Address& actor, const Code& code) {
+    enter_hosted(actor);
+    code();
+    leave();
+  }
+
  protected:
   ~ChainedObserver() { host_.observe_invocations(next_); }
 
@@ -26,34 +34,72 @@ class ChainedObserver : public InvocationObserver {
   /// leave(), so this one does not see its activity. Neither does it see the loading of an actor.
   virtual void enter(const Actor&, const Handler&, const Delivery&) {}
   virtual void leave() {}
+  /// Replaces enter() for a save or a rebuild of a hosted object outside a handler.
+  virtual void enter_hosted(const Address&) {}
 
   void before(const Invocation& invocation) override {
-    if (!running_.empty()) leave();
-    running_.push_back(invocation);
+    suspend();
     if (next_ != nullptr) next_->before(invocation);
+    running_.push_back(invocation);
     enter(invocation.actor, invocation.handler, invocation.delivery);
   }
   void after(TrapKind trap, std::span<const std::byte> effects) override {
     leave();
-    if (next_ != nullptr) next_->after(trap, effects);
     running_.pop_back();
-    if (!running_.empty()) enter(running_.back().actor, running_.back().handler, running_.back().delivery);
+    if (next_ != nullptr) next_->after(trap, effects);
+    resume();
+  }
+  void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) override {
+    if (next_ != nullptr) next_->settled(actor, trap, timers);
+  }
+  void before_save(const Actor& actor, const detail::HostedField& field) override {
+    begin_hosted(actor.address(), [&] { next_->before_save(actor, field); });
+  }
+  void after_save(const Actor& actor, const detail::HostedField& field) override {
+    end_hosted([&] { next_->after_save(actor, field); });
+  }
+  void before_rebuild(const detail::Rebuild& rebuild) override {
+    begin_hosted(rebuild.actor, [&] { next_->before_rebuild(rebuild); });
+  }
+  void after_rebuild(const detail::Rebuild& rebuild) override {
+    end_hosted([&] { next_->after_rebuild(rebuild); });
   }
 
+  [[nodiscard]] ActorHost& observed_host() const { return host_; }
+
  private:
+  void suspend() {
+    if (!running_.empty() || !hosted_.empty()) leave();
+  }
+  void resume() {
+    if (!running_.empty()) return enter(running_.back().actor, running_.back().handler, running_.back().delivery);
+    if (!hosted_.empty()) enter_hosted(hosted_.back());
+  }
+  template <class Forward>
+  void begin_hosted(const Address& actor, const Forward& forward) {
+    suspend();
+    if (next_ != nullptr) forward();
+    hosted_.push_back(actor);
+    resume();
+  }
+  template <class Forward>
+  void end_hosted(const Forward& forward) {
+    leave();
+    hosted_.pop_back();
+    if (next_ != nullptr) forward();
+    resume();
+  }
+
   void started() final {
     if (next_ != nullptr) next_->started();
   }
-  void settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) final {
-    if (next_ != nullptr) next_->settled(actor, trap, timers);
-  }
   void before_load() final {
-    if (!running_.empty()) leave();
+    suspend();
     if (next_ != nullptr) next_->before_load();
   }
   void after_load() final {
     if (next_ != nullptr) next_->after_load();
-    if (!running_.empty()) enter(running_.back().actor, running_.back().handler, running_.back().delivery);
+    resume();
   }
   void before_compaction(const Actor& actor) final {
     if (next_ != nullptr) next_->before_compaction(actor);
@@ -65,6 +111,7 @@ class ChainedObserver : public InvocationObserver {
   ActorHost& host_;
   InvocationObserver* next_;
   std::vector<Invocation> running_;
+  std::vector<Address> hosted_;  // The actors of the running save and rebuild.
 };
 
 }  // namespace lockstep

@@ -19,15 +19,20 @@ namespace {
 Result<void> run_checked(Replayer& replayer, std::uint64_t last_batch, CheckedFindings& finding) {
   std::deque<WriteChecker> writes;
   std::deque<CallChecker> calls;
+  std::deque<HostedChecker> hosted;
   Execution& execution = replayer.execution();
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     writes.emplace_back(execution.host(i), finding.write);
-    if (!finding.write) calls.emplace_back(execution.host(i));
+    if (finding.write) continue;
+    calls.emplace_back(execution.host(i));
+    const HostedChecker::Options checks{.checks_saves = true, .checks_rebuilds = true, .watcher = &calls.back()};
+    if (replayer.application().has_hosted_objects()) hosted.emplace_back(execution.host(i), checks);
   }
   const auto traps = finding.write ? std::nullopt : std::make_optional<CallTraps>();
   auto run = replayer.run_through(last_batch, [&] {
     return std::ranges::any_of(writes, &WriteChecker::has_finding) ||
-           std::ranges::any_of(calls, &CallChecker::has_finding);
+           std::ranges::any_of(calls, &CallChecker::has_finding) ||
+           std::ranges::any_of(hosted, &HostedChecker::has_finding);
   });
   const auto keep_earlier = [](auto& kept, auto found) {
     if (found && (!kept || found->seq <= kept->seq)) kept = std::move(found);
@@ -36,10 +41,15 @@ Result<void> run_checked(Replayer& replayer, std::uint64_t last_batch, CheckedFi
     checker.finish();
     keep_earlier(finding.write, checker.take_finding());
   }
+  for (HostedChecker& checker : hosted) {
+    checker.finish();
+    keep_earlier(finding.hosted, checker.take_finding());
+  }
   for (CallChecker& checker : calls) keep_earlier(finding.call, checker.take_finding());
   // Report an untracked write or a forbidden call in preference to a hash mismatch, which it probably caused.
   if (finding.write) return fail(ErrorCode::diverged, finding.write->text);
   if (finding.call) return fail(ErrorCode::diverged, finding.call->text());
+  if (finding.hosted) return fail(ErrorCode::diverged, finding.hosted->text());
   return run;
 }
 

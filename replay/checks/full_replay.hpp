@@ -4,6 +4,7 @@
 /// Replays whole batches and compares every checkpoint with the hash log, for `replay verify`.
 
 #include "replay/checks/call_checker.hpp"
+#include "replay/checks/hosted_checker.hpp"
 #include "replay/checks/write_checker.hpp"
 #include "replay/core/replayer.hpp"
 
@@ -22,6 +23,7 @@ struct FullReplayOptions {
 struct CheckedFindings {
   std::optional<UntrackedWrite> write = {};
   std::optional<ForbiddenCall> call = {};
+  std::optional<HostedFinding> hosted = {};
 };
 
 struct FullReplay {

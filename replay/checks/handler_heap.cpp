@@ -7,6 +7,7 @@
 #include <array>
 #include <atomic>
 #include <cstring>
+#include <new>
 #include <utility>
 
 #include "replay/checks/imports.hpp"
@@ -16,6 +17,9 @@ namespace {
 
 /// The heap that handlers use under a HandlerHeap. It hands out blocks in ascending or descending address order, from
 /// 1 MiB chunks. A chunk is reused once all its blocks are free.
+///
+/// Hosted objects keep blocks between handlers, so a few blocks can occupy every chunk. While half of the chunks are in
+/// use, single blocks are therefore reused too. Any two blocks still have opposite orders in the two kinds of heap.
 class OrderedHeap {
  public:
   bool open(const HandlerHeap::Options& options) {
@@ -33,18 +37,22 @@ class OrderedHeap {
 
   /// Returns null if the block is too large or the heap is full.
   void* allocate(std::size_t bytes) {
-    if (bytes > chunk_bytes / 4) return nullptr;
+    if (bytes > max_block_bytes) return nullptr;
     const std::size_t total = header_bytes + (bytes + 16) / 16 * 16;
-    if (used_ + total > chunk_bytes && !select_chunk(chunk_)) return nullptr;
-    const std::size_t offset = chunk_ * chunk_bytes + std::exchange(used_, used_ + total);
-    std::byte* const header = base_ + (options_.descending ? total_bytes - offset - total : offset);
-    blocks_[chunk_].fetch_add(1, std::memory_order_relaxed);
-    std::memcpy(header, &bytes, sizeof bytes);
-    return fill(header + header_bytes, total - header_bytes);
+    Header*& spare = spares_[bytes / 16];
+    void* const place = spare != nullptr ? std::exchange(spare, spare->next_spare) : take_unused(total);
+    if (place == nullptr) return nullptr;
+    return fill(::new (place) Header{bytes, nullptr} + 1, total - header_bytes);
   }
 
-  void release(void* block) {
+  /// `is_owner` may be true only on the thread that allocates.
+  void release(void* block, bool is_owner) {
     fill(block, size_of(block));
+    if (is_owner && is_crowded_) {
+      Header* const header = static_cast<Header*>(block) - 1;
+      header->next_spare = std::exchange(spares_[header->bytes / 16], header);
+      return;
+    }
     const std::size_t position = offset_of(block) / chunk_bytes;
     blocks_[options_.descending ? chunks - 1 - position : position].fetch_sub(1, std::memory_order_release);
   }
@@ -53,13 +61,18 @@ class OrderedHeap {
     return block != nullptr ? std::memset(block, options_.fill, bytes) : block;
   }
   [[nodiscard]] bool contains(const void* block) const { return offset_of(block) < total_bytes; }
-  static std::size_t size_of(const void* block) {
-    return *reinterpret_cast<const std::size_t*>(static_cast<const std::byte*>(block) - header_bytes);
-  }
+  static std::size_t size_of(const void* block) { return (static_cast<const Header*>(block) - 1)->bytes; }
+  [[nodiscard]] bool has_overflowed() const { return has_overflowed_; }
 
  private:
-  static constexpr std::size_t header_bytes = 16;
+  struct Header {
+    std::size_t bytes;
+    Header* next_spare;
+  };
+
+  static constexpr std::size_t header_bytes = sizeof(Header);
   static constexpr std::size_t chunk_bytes = 1U << 20U;
+  static constexpr std::size_t max_block_bytes = chunk_bytes / 4;
   static constexpr std::size_t chunks = 256;
   static constexpr std::size_t total_bytes = chunks * chunk_bytes;
 
@@ -68,6 +81,21 @@ class OrderedHeap {
   }
   /// Returns true if the chunk holds no allocated blocks. The load pairs with the decrement in release().
   [[nodiscard]] bool is_free(std::size_t chunk) const { return blocks_[chunk].load(std::memory_order_acquire) == 0; }
+
+  void* take_unused(std::size_t total) {
+    if (used_ + total > chunk_bytes) {
+      if (!select_chunk(chunk_)) {
+        has_overflowed_ = true;
+        return nullptr;
+      }
+      std::size_t free_chunks = 0;
+      for (std::size_t chunk = 0; chunk < chunks; ++chunk) free_chunks += is_free(chunk) ? 1U : 0U;
+      is_crowded_ = free_chunks <= chunks / 2;
+    }
+    const std::size_t offset = chunk_ * chunk_bytes + std::exchange(used_, used_ + total);
+    blocks_[chunk_].fetch_add(1, std::memory_order_relaxed);
+    return base_ + (options_.descending ? total_bytes - offset - total : offset);
+  }
 
   bool select_chunk(std::size_t first) {
     for (std::size_t i = first; i < first + chunks; ++i) {
@@ -84,6 +112,9 @@ class OrderedHeap {
   std::array<std::atomic<std::uint32_t>, chunks> blocks_{};
   std::size_t chunk_ = 0;
   std::size_t used_ = 0;
+  std::array<Header*, max_block_bytes / 16 + 1> spares_{};  // Lists of reusable blocks, by size.
+  bool is_crowded_ = false;
+  bool has_overflowed_ = false;
 };
 
 constinit OrderedHeap ordered_heap;
@@ -99,7 +130,7 @@ void* allocate_ordered(void* original, std::size_t bytes) {
 /// Replaces free() or operator delete, whose address is `original`. `extra` forwards the second argument that some
 /// forms of operator delete take.
 void free_ordered(void* original, void* block, std::size_t extra) {
-  if (ordered_heap.contains(block)) return ordered_heap.release(block);
+  if (ordered_heap.contains(block)) return ordered_heap.release(block, uses_ordered_heap);
   reinterpret_cast<void (*)(void*, std::size_t)>(original)(block, extra);
 }
 
@@ -110,7 +141,7 @@ void* reallocate_ordered(void* original, void* block, std::size_t bytes) {
   if (moved == nullptr) moved = ordered_heap.fill(reallocate(nullptr, bytes), bytes);
   if (moved == nullptr) return nullptr;
   std::memcpy(moved, block, std::min(bytes, OrderedHeap::size_of(block)));
-  ordered_heap.release(block);
+  ordered_heap.release(block, uses_ordered_heap);
   return moved;
 }
 
@@ -143,7 +174,15 @@ bool HandlerHeap::install(const Options& options) {
   return is_effective;
 }
 
-void HandlerHeap::enter(const Actor&, const Handler&, const Delivery&) {
+bool HandlerHeap::has_overflowed() {
+  return ordered_heap.has_overflowed();
+}
+
+void HandlerHeap::enter(const Actor&, const Handler&, const Delivery& delivery) {
+  enter_hosted(delivery.target);
+}
+
+void HandlerHeap::enter_hosted(const Address&) {
   ordered_heap.rewind();
   uses_ordered_heap = true;
 }

@@ -67,6 +67,11 @@ void InvariantChecker::note_commit(const Delivery& delivery) {
   for (const Participant* const each : host_.participants()) note_change(each->actor.address());
 }
 
+void InvariantChecker::note_saves() {
+  for (const Address& actor : actors_)
+    if (!application_.actor(actor.type)->hosted.empty()) note_change(actor);
+}
+
 void InvariantChecker::note_time(std::int64_t now_ns) {
   constexpr std::int64_t recheck_interval_ns = 1'000'000'000;
   now_ns_ = std::max(now_ns_, now_ns);
@@ -248,12 +253,14 @@ class CheckedReplay final : DeliveryObserver {
     execution.executor(0).observe_deliveries(this);
     const auto after_batch = [&] {
       const auto finished_before = std::exchange(finished_batch_, execution.pool().executed_by_all());
+      if (finished_before != finished_batch_) check_saves();
       if (finished_before != finished_batch_ && is_check_due_) check_state();
       return result_.violation.has_value();
     };
     if (!result_.violation) LOCKSTEP_TRY(replayer_.run_through(last_batch, after_batch));
     execution.executor(0).observe_deliveries(nullptr);
     finished_batch_ = replayer_.position().batch;
+    check_saves();
     check_state();
     result_.to = replayer_.position();
     result_.counts = checker_.counts();
@@ -273,7 +280,26 @@ class CheckedReplay final : DeliveryObserver {
     is_check_due_ = false;
   }
 
+  [[nodiscard]] std::uint64_t count_saves() {
+    std::uint64_t saves = 0;
+    for (const ActorType& type : replayer_.application().actors())
+      if (!type.hosted.empty()) saves += replayer_.execution().host(0).metrics().of(type).saves_total.value();
+    return saves;
+  }
+
+  /// Checks the state if hosted objects were saved since the last handler.
+  void check_saves() {
+    const std::uint64_t earlier_saves = std::exchange(saves_, count_saves());
+    if (result_.violation || saves_ == earlier_saves) return;
+    checker_.note_saves();
+    check_state();
+    if (!result_.violation) return;
+    result_.invocation = {.batch = finished_batch_};
+    result_.cause = fmt::format("a save of the hosted objects in batch {}", finished_batch_);
+  }
+
   void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override {
+    saves_ = count_saves();
     if (result_.violation) return;
     const Delivery& delivery = observed.delivery;
     if (has_committed(effects)) checker_.note_commit(delivery);
@@ -294,6 +320,7 @@ class CheckedReplay final : DeliveryObserver {
   HistoryCheck result_;
   std::uint64_t finished_batch_ = 0;
   std::uint64_t valid_batch_ = 0;
+  std::uint64_t saves_ = count_saves();
   bool is_check_due_ = false;
 };
 

@@ -43,6 +43,8 @@ class InvariantChecker final : private detail::ActorSource, private detail::Inva
 
   /// Call after each handler or transaction that commits.
   void note_commit(const Delivery& delivery);
+  /// Call after a batch that saves all hosted objects. A save may forget what an invariant needs.
+  void note_saves();
   /// Call between batches, with the time of the journal.
   void note_time(std::int64_t now_ns);
   /// Checks the invariants() of the actors that have changed since the last call, and those across all actors. Returns

@@ -86,6 +86,7 @@ Result<std::vector<VariationResult>> select_variations(const MatrixOptions& opti
   for (const Variation& variation : variations) {
     if (std::ranges::count(options.skipped, variation.name) == 0 &&
         (variation.name != "executors" || !options.has_one_executor) &&
+        (variation.name != "rebuild" || options.has_hosted_objects) &&
         (variation.name != "build" || !options.other_build.empty()))
       selected.push_back({variation});
   }

@@ -14,6 +14,7 @@ struct MatrixOptions {
   std::string to = "end";
   std::string other_build = {};           ///< Another build to compare with. If empty, that comparison is skipped.
   bool has_one_executor = false;          ///< The program cannot run the variation "executors".
+  bool has_hosted_objects = false;        ///< The variation "rebuild" applies to the program.
   std::vector<std::string> skipped = {};  ///< Names of the entries in `variations` that are not run.
   std::uint32_t jobs = 4;  ///< Number of varied replays that run at once. Each holds a copy of the state.
   ComparisonProgress progress = {};

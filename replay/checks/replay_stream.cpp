@@ -137,8 +137,11 @@ class BatchStreamer {
             [this](const InvocationRecord& record) {
               return is_described(record) ? RecordDetail::full : RecordDetail::digest;
             },
-            [this](InvocationRecord&& record) { add(record); }),
-        conditions_(settings.variation, replayer.execution()) {
+            [this](InvocationRecord&& record) {
+              if (record.trap == TrapKind::none) record.digest.state ^= conditions_.take_hosted_digest(record.address);
+              add(record);
+            }),
+        conditions_(settings.variation, replayer.execution(), !settings.describe_all) {
     if (std::getenv(deliveries_variable) != nullptr && replayer.application().actor(detail::link_type) != nullptr)
       deliveries_.emplace(Descriptor(deliveries_descriptor), settings.variation != "build",
                           [this] { return begin_delivery(); });
@@ -161,7 +164,7 @@ class BatchStreamer {
     recorder_.forget_causes();  // The stream does not report them, and they would accumulate.
   }
 
-  [[nodiscard]] const std::string& shortfall() const { return conditions_.shortfall(); }
+  [[nodiscard]] VariedConditions& conditions() { return conditions_; }
 
  private:
   /// Returns the running batch. Sends the previous one even if it is empty, so that the parent does not wait for this
@@ -329,13 +332,15 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
   if (settings.last_batch == StreamSettings::endless) return stream_endlessly(*replayer, streamer, migrates);
   const bool restores = settings.variation == "restore" && !settings.restore_batches.empty();
   const std::uint64_t last = std::min(settings.last_batch, restores ? *settings.restore_batches.begin() : UINT64_MAX);
-  LOCKSTEP_TRY(replayer->run_through(last));
-  streamer.flush();
+  const Result<void> ran = replayer->run_through(last);
+  if (ran) streamer.flush();
+  if (settings.variation == "rebuild") LOCKSTEP_TRY(streamer.conditions().check_rebuilds());
+  LOCKSTEP_TRY(ran);
   if (last < settings.last_batch) return continue_in_new_process(*replayer, settings);
 
   StreamEnd end{.root = migrates ? "" : replayer->hashes().root.hex(),
                 .effects = replayer->hashes().effects.hex(),
-                .shortfall = streamer.shortfall()};
+                .shortfall = streamer.conditions().shortfall()};
   if (settings.variation == "restore" && settings.saved_snapshot.empty())
     end.shortfall = "the journal has too few batches to restart from a snapshot";
   if (settings.variation == "repeat") end.verification = LOCKSTEP_TRY(replayer->verify());

@@ -48,17 +48,46 @@ std::vector<std::string> environment_for(std::string_view variation) {
   return entries;
 }
 
-VariedConditions::VariedConditions(std::string_view variation, Execution& execution)
-    : shortfall_(vary_process(variation)) {
+VariedConditions::VariedConditions(std::string_view variation, Execution& execution, bool hashes_hosted)
+    : shortfall_(vary_process(variation)), varies_heap_(variation.starts_with("heap-")) {
+  const bool has_hosted = hashes_hosted && execution.host(0).application().has_hosted_objects();
+  const bool rebuilds = variation == "rebuild";
   if (variation == "calls") {
     call_checker_.emplace(execution.host(0));
+    if (has_hosted)
+      hosted_.emplace_back(execution.host(0), HostedChecker::Options{.hashes = true, .watcher = call_checker()});
     traps_.emplace();
     return;
   }
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     heaps_.emplace_back(execution.host(i));
+    if (has_hosted)
+      hosted_.emplace_back(
+          execution.host(i),
+          HostedChecker::Options{
+              .hashes = true, .checks_rebuilds = rebuilds, .evicts = rebuilds, .watcher = &heaps_.back()});
     stacks_.emplace_back(execution.host(i), variation == "stack-fill" ? garbage_byte : std::uint8_t{0});
   }
+}
+
+std::string VariedConditions::shortfall() const {
+  if (varies_heap_ && !hosted_.empty() && HandlerHeap::has_overflowed())
+    return "the hosted objects outgrew the 256 MiB of the varied heap; check a journal with a smaller state";
+  return shortfall_;
+}
+
+std::uint64_t VariedConditions::take_hosted_digest(const Address& actor) {
+  std::uint64_t digest = 0;
+  for (HostedChecker& checker : hosted_) digest ^= checker.take_digest(actor);
+  return digest;
+}
+
+Result<void> VariedConditions::check_rebuilds() {
+  for (HostedChecker& checker : hosted_) {
+    checker.finish();
+    if (const auto finding = checker.take_finding()) return fail(ErrorCode::diverged, finding->text());
+  }
+  return {};
 }
 
 }  // namespace lockstep

@@ -12,6 +12,7 @@
 
 #include "replay/checks/call_checker.hpp"
 #include "replay/checks/handler_heap.hpp"
+#include "replay/checks/hosted_checker.hpp"
 #include "replay/checks/stack_filler.hpp"
 #include "runtime/execution/execution.hpp"
 
@@ -35,6 +36,7 @@ inline constexpr Variation variations[] = {
      "a pointer used as a value, or an uninitialised variable"},
     {"executors", "three executors instead of one", "a global variable that actors share"},
     {"restore", "new processes continue from snapshots", "a static, global or thread-local variable"},
+    {"rebuild", "hosted objects are rebuilt often", "a hosted object that changes outside apply()"},
     {"cpu-features", "the C library uses no FMA or AVX", "a libm function such as sin(), exp() or pow()"},
     {"build", "another build", "changed code, or behaviour that depends on the compiler or its library"},
 };
@@ -47,19 +49,25 @@ inline constexpr Variation variations[] = {
 class VariedConditions {
  public:
   /// Applies the conditions named by `variation` to the handlers of `execution`. Those handlers must then run on the
-  /// calling thread.
-  VariedConditions(std::string_view variation, Execution& execution);
+  /// calling thread. `hashes_hosted` turns on take_hosted_digest().
+  VariedConditions(std::string_view variation, Execution& execution, bool hashes_hosted);
 
   /// Returns why the requested conditions could not be fully applied, or an empty string if they were.
-  [[nodiscard]] const std::string& shortfall() const { return shortfall_; }
+  [[nodiscard]] std::string shortfall() const;
   /// Returns null unless this is the "calls" replay, which detects forbidden calls.
   [[nodiscard]] CallChecker* call_checker() { return call_checker_ ? &*call_checker_ : nullptr; }
+  /// See HostedChecker::take_digest().
+  [[nodiscard]] std::uint64_t take_hosted_digest(const Address& actor);
+  /// Fails with ErrorCode::diverged if a rebuild of a hosted object has differed. Call at the end of the replay.
+  [[nodiscard]] Result<void> check_rebuilds();
 
  private:
   std::string shortfall_;
+  bool varies_heap_;
   std::optional<CallTraps> traps_;
   std::optional<CallChecker> call_checker_;
   std::deque<HandlerHeap> heaps_;
+  std::deque<HostedChecker> hosted_;
   std::deque<StackFiller> stacks_;
 };
 

@@ -128,6 +128,7 @@ class WriteChecker final : private InvocationObserver {
   void after(TrapKind trap, std::span<const std::byte> effects) override;
   void settled(const Actor& actor, TrapKind, std::span<const StagedTimer>) override;
   void before_compaction(const Actor& actor) override;
+  void before_save(const Actor& actor, const detail::HostedField&) override { before_compaction(actor); }
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
 
   [[nodiscard]] bool is_watched() const { return watched_ && watched_->address == actor_->address(); }

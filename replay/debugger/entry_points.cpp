@@ -8,7 +8,7 @@ namespace lockstep {
 std::vector<EntryPoint> entry_points(const Application& application) {
   std::vector<EntryPoint> found;
   for (const ActorType& type : application.actors()) {
-    const auto add = [&](auto* function, const char* role, const char* message) {
+    const auto add = [&](auto* function, std::string_view role, std::string_view message) {
       if (function != nullptr)
         found.push_back({fmt::format("{} {}{}", type.name, role, message), reinterpret_cast<std::uintptr_t>(function),
                          type.exemptions});
@@ -17,6 +17,13 @@ std::vector<EntryPoint> entry_points(const Application& application) {
     for (const CallType& call : type.calls) add(call.outcome.handle, "on the outcome of ", call.request_name);
     add(type.construct, "constructor", "");
     add(type.start, "start()", "");
+    for (const detail::HostedField& field : type.hosted) {
+      add(field.type->construct, "constructor of ", field.name);
+      add(field.type->save, "save() of ", field.name);
+      add(field.type->destroy, "destructor of ", field.name);
+      for (const detail::ChangeType& change : field.type->changes)
+        add(change.apply, fmt::format("apply({}) of ", change.name()), field.name);
+    }
     for (std::uint32_t i = 0; i < type.table().types().size(); ++i) {
       for (const detail::MigrateHook& hook : type.table().code(i).hooks) add(hook.run, "migrate()", "");
     }

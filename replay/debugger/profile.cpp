@@ -93,6 +93,8 @@ class HandlerProfiler final : DeliveryObserver, InvocationObserver {
     const Arena* arena = nullptr;  ///< Null unless user code has begun to run.
     std::uint64_t self_ns = 0;
     std::uint64_t written_bytes = 0;
+    HandlerProfile::Work saves = {};
+    HandlerProfile::Work rebuilds = {};
   };
 
   void begin_delivery(const ObservedDelivery& observed) override {
@@ -140,9 +142,29 @@ class HandlerProfiler final : DeliveryObserver, InvocationObserver {
   }
   void after_load() override { stopwatch_.restart(); }
 
-  void stop_time() {
-    const std::int64_t lap_ns = stopwatch_.lap_ns();
-    running_.back().self_ns += static_cast<std::uint64_t>(lap_ns);
+  void before_save(const Actor&, const detail::HostedField&) override { begin_work(); }
+  void after_save(const Actor&, const detail::HostedField&) override { end_work(&Running::saves); }
+  void before_rebuild(const detail::Rebuild&) override { begin_work(); }
+  void after_rebuild(const detail::Rebuild& rebuild) override {
+    if (rebuild.cause == detail::Rebuild::Cause::load) return stopwatch_.restart();
+    end_work(&Running::rebuilds);
+  }
+
+  /// The saves before an upgrade belong to no handler.
+  void begin_work() {
+    if (!running_.empty()) stop_time();
+    stopwatch_.restart();
+  }
+  void end_work(HandlerProfile::Work Running::* kind) {
+    if (!running_.empty()) (running_.back().*kind).add({1, stop_time()});
+    stopwatch_.restart();
+  }
+
+  /// Returns the nanoseconds that it has added to the running invocation.
+  std::uint64_t stop_time() {
+    const auto lap_ns = static_cast<std::uint64_t>(stopwatch_.lap_ns());
+    running_.back().self_ns += lap_ns;
+    return lap_ns;
   }
   void count_writes() {
     Running& current = running_.back();
@@ -163,6 +185,8 @@ class HandlerProfiler final : DeliveryObserver, InvocationObserver {
     if (trap != TrapKind::none) ++(has_refused ? totals.refusals : totals.traps);
     totals.written_bytes += ended.written_bytes;
     totals.total_ns += ended.self_ns;
+    totals.saves.add(ended.saves);
+    totals.rebuilds.add(ended.rebuilds);
     if (ended.self_ns > totals.max_ns || totals.invocations == 1) {
       totals.max_ns = ended.self_ns;
       totals.slowest = ended.id;
@@ -231,6 +255,9 @@ void to_json(nlohmann::json& out, const Profile& profile) {
                   {"p99_ns", row.p99_ns},
                   {"max_ns", row.max_ns},
                   {"slowest", row.slowest.text()}});
+    if (row.saves.count != 0) added.update({{"saves", row.saves.count}, {"saves_ns", row.saves.total_ns}});
+    if (row.rebuilds.count != 0)
+      added.update({{"rebuilds", row.rebuilds.count}, {"rebuilds_ns", row.rebuilds.total_ns}});
   }
   for (const SlowInvocation& slow : profile.slowest) {
     nlohmann::json& added = out["slowest"].emplace_back(profiled_handler_json(slow.handler, profile.release));

@@ -41,6 +41,19 @@ struct HandlerProfile {
   std::uint64_t p99_ns = 0;
   std::uint64_t max_ns = 0;
   InvocationId slowest = {};
+  /// The saves of hosted objects that the handler made due, and its rebuilds after undone changes. `total_ns` includes
+  /// their times. It excludes the first rebuild after the snapshot from which the replay starts.
+  struct Work {
+    std::uint64_t count = 0;
+    std::uint64_t total_ns = 0;
+
+    void add(const Work& other) {
+      count += other.count;
+      total_ns += other.total_ns;
+    }
+  };
+  Work saves = {0, 0};
+  Work rebuilds = {0, 0};
 };
 
 struct SlowInvocation {

@@ -124,6 +124,7 @@ class ActorHost final : private detail::Invoker {
 
   /// Returns the handle that find() attaches between handlers.
   [[nodiscard]] Arena& arena() { return first_.arena; }
+  [[nodiscard]] const Application& application() const { return application_; }
   [[nodiscard]] HandlerEnvironment& environment() { return environment_; }
   [[nodiscard]] DerivedState& derived() { return derived_; }
   [[nodiscard]] ChangeWatch& changes() { return changes_; }

@@ -39,6 +39,12 @@ Result<AsideSaver::Image> AsideSaver::save(const ActorType& type, Image image) {
   return save_fields(type, type.hosted, nullptr);
 }
 
+Result<AsideSaver::Image> AsideSaver::save_into(Image image, const Actor& actor) {
+  clear(image.size());
+  std::memcpy(buffer_.data(), image.data(), image.size());
+  return save_fields(*actor.type, actor.type->hosted, &actor);
+}
+
 Result<AsideSaver::Image> AsideSaver::save_only(const Actor& actor, const detail::HostedField& field,
                                                 const void* object) {
   if (object == nullptr) object = current_object_of(actor, field);

@@ -28,6 +28,8 @@ class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
   [[nodiscard]] Result<Image> save(const Actor& actor);
   /// Rebuilds temporary objects from a valid image, which the running release has written.
   [[nodiscard]] Result<Image> save(const ActorType& type, Image image);
+  /// Saves the live objects of `actor` into a copy of another image of the same state.
+  [[nodiscard]] Result<Image> save_into(Image image, const Actor& actor);
   /// A faster save(), in whose result only `field` may be read. Copies no container if the live object is current.
   /// Saves `object` in its place, unless that is null.
   [[nodiscard]] Result<Image> save_only(const Actor& actor, const detail::HostedField& field,

@@ -489,6 +489,7 @@ class Search {
                                         {"deliveries between groups", has_step(scenario, Kind::deliver)},
                                         {"repeated deliveries", has_step(scenario, Kind::repeat_delivery)},
                                         {"ended sessions", has_step(scenario, Kind::end_session)},
+                                        {"saves of hosted objects", has_step(scenario, Kind::save_objects)},
                                         {"full memory", is_short_of_memory}})
       if (is_used) ++report_.variations[name];
     if (is_short_of_memory || result.is_abandoned) return false;

@@ -163,7 +163,7 @@ class Run final : Simulation::Listener {
   /// Runs the job's scenario up to its open batch, unless the run has started there.
   void run_scenario() {
     if (!job_.directory.empty()) simulation_.record_to(job_.directory, max_batch_bytes());
-    simulation_.begin(*this, job_.checks_determinism, job_.checks_determinism);
+    simulation_.begin(*this, job_.checks_determinism, job_.checks_determinism, /*checks_hosted=*/true);
     if (application_.has_transactions()) invoked_.emplace(host(), *this);
     if (!own_)
       for (int i = 0; i < 4; ++i) sample_state();
@@ -197,6 +197,8 @@ class Run final : Simulation::Listener {
     take(job_.added_requests != 0 ? generator_.last(moment()) : Step{{.kind = Action::Kind::advance}});
     drain_links();
     check_stuck_calls();
+    if (const auto finding = simulation_.check_hosted_objects())
+      on_fault(Simulation::fault_of(*finding), "", finding->text());
     if (job_.checks_determinism) check_determinism();
     if (simulation_.recorder() != nullptr) require(simulation_.recorder()->finish());
     for (const Trial& trial : generator_.trials()) transcript_.trials.add(trial);
@@ -342,6 +344,9 @@ class Run final : Simulation::Listener {
         simulation_.end_session(simulation_.session());
         simulation_.run_batch();
         return simulation_.advance(0);
+      case Action::Kind::save_objects:
+        note(step);
+        return simulation_.save_objects();
       case Action::Kind::restart:
         note(step);
         if (simulation_.recorder() != nullptr) require(simulation_.recorder()->add_snapshot());
@@ -473,15 +478,26 @@ class Run final : Simulation::Listener {
     const bool exists = index != ShardMemory::none &&
                         frame_at<ActorHeader>(memory.image(index).subspan(sizeof(ArenaHeader))).stopped == 0;
     const ActorType& type = *application_.actor(actor.type);
-    const StateRows::Observation observation{.type = type,
-                                             .descriptor = application_.manifest().states().at(type.name),
-                                             .actor = actor,
-                                             .image = exists ? memory.image(index) : std::span<const std::byte>(),
-                                             .handler = handler,
-                                             .sample = generator_.random().next()};
+    const StateRows::Observation observation{
+        .type = type,
+        .descriptor = application_.manifest().states().at(type.name),
+        .actor = actor,
+        .image = exists ? current_image(actor, memory.image(index), handler) : std::span<const std::byte>(),
+        .handler = handler,
+        .sample = generator_.random().next()};
     const bool has_changed = generator_.learn_state(cause != nullptr ? std::optional(cause->attempt) : std::nullopt,
                                                     observation, transcript_.features);
     if (has_changed && cause != nullptr) cause->stored->action.has_changed_state = true;
+  }
+
+  /// Returns `image` with the current saved forms of its hosted objects, unless StateRows would ignore it.
+  std::span<const std::byte> current_image(const Address& actor, std::span<const std::byte> image,
+                                           std::uint64_t handler) {
+    const bool is_ignored = handler != 0 && image.size() > StateRows::max_image_bytes;
+    if (is_ignored || application_.actor(actor.type)->hosted.empty()) return image;
+    ShardMemory& memory = host().shard_of(actor).memory;
+    memory.attach(view_, memory.find(actor));
+    return saver_.save(Actor{application_.actor(actor.type), &view_}).value_or(image);
   }
 
   // Checks at the end.
@@ -644,6 +660,11 @@ class Run final : Simulation::Listener {
   void on_fault(Simulation::Fault fault, const std::string& name, const std::string& text) override {
     using enum Simulation::Fault;
     if (fault == endless_messages) return report(transcript_, {"hang", "the actors never stop sending messages", text});
+    if (fault == no_room_to_save && is_short_of_memory()) return;
+    if (fault == failed_save || fault == no_room_to_save)
+      return report(transcript_, {"failed_save", "a hosted object cannot be saved", text});
+    if (fault == other_rebuild)
+      return report(transcript_, {"nondeterminism", "a rebuild changes a hosted object", text});
     if (fault != invariant)
       return report(
           transcript_,
@@ -664,6 +685,8 @@ class Run final : Simulation::Listener {
   std::optional<Simulation> own_;
   Simulation& simulation_;
   std::optional<InvokedHandlers> invoked_;
+  AsideSaver saver_;
+  Arena view_{UndoLog::min_budget_bytes, /*is_preallocated=*/false};
   std::size_t initial_stuck_calls_;
   RunHistory history_;
   std::map<std::uint64_t, Request> requests_;                     // By sequence number.

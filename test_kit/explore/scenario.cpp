@@ -151,6 +151,8 @@ std::vector<std::string> describe(const Scenario& scenario, const Application& a
         return "a client opens a session for the following requests";
       case Action::Kind::end_session:
         return "that session ends";
+      case Action::Kind::save_objects:
+        return "the hosted objects are saved and constructed again";
       case Action::Kind::restart:
         break;
     }
@@ -222,6 +224,8 @@ std::string test_code(const Scenario& scenario, const Failure& failure, const Ap
                                                                : "[[maybe_unused]] auto session = kit.open_session();");
       case Action::Kind::end_session:
         return add(is_inside, "kit.end_session(session);");
+      case Action::Kind::save_objects:
+        return add(is_inside, "kit.save_objects();");
       case Action::Kind::restart:
         return add(is_inside, "// The fault needs a new process here. TestKit has none, so it may miss the fault.");
     }

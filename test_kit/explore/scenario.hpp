@@ -29,6 +29,7 @@ struct Action {
     open_session,     ///< Ends the open batch, and has a batch of its own, like the next kind. See
                       ///< TestKit::open_session().
     end_session,      ///< Ends the session that is in use.
+    save_objects,     ///< Ends the open batch. See TestKit::save_objects().
   };
 
   Kind kind = Kind::request;
@@ -57,7 +58,7 @@ struct Scenario {
 };
 
 struct Failure {
-  /// "invariant", "trap" (a null dereference or a failed assertion), "crash", "hang", "stuck_call",
+  /// "invariant", "trap" (a null dereference or a failed assertion), "crash", "hang", "stuck_call", "failed_save",
   /// "lost_message" or "nondeterminism".
   std::string kind;
   std::string title;            ///< Equal for two failures that probably have the same cause.

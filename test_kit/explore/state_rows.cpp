@@ -184,7 +184,7 @@ class StateRows::Scan {
 };
 
 StateRows::Change StateRows::update(const Observation& observation, FeatureLog& features) {
-  constexpr std::size_t max_image_bytes = 256U << 10U, max_rows = 1000;
+  constexpr std::size_t max_rows = 1000;
   const std::uint64_t actor = hash_of({observation.actor.type, observation.actor.key});
   if (observation.image.size() > max_image_bytes && observation.handler != 0) return {.has_changed = true};
   const bool is_new = !contents_.contains(actor);

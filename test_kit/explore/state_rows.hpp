@@ -46,6 +46,9 @@ struct Precedent {
 
 class StateRows {
  public:
+  /// A larger actor is followed only in its initial state.
+  static constexpr std::size_t max_image_bytes = 256U << 10U;
+
   /// An actor after one of its handlers has committed.
   struct Observation {
     const ActorType& type;

@@ -61,6 +61,7 @@ StepGenerator::StepGenerator(const Application& application, const Experience& e
   custom_rate_ = options.generate != nullptr ? rate({20, 50, 100}) : 0;
   session_rate_ = rate({0, 0, 0, 5});
   if (application.actor(detail::link_type) != nullptr) delivery_rate_ = rate({10, 40, 70});
+  if (application.has_hosted_objects()) save_rate_ = rate({0, 5, 25});
 }
 
 // Schedules.
@@ -75,6 +76,7 @@ std::vector<Step> StepGenerator::next(const Moment& moment) {
     steps.push_back({{.kind = Action::Kind::fail_call, .message_type = random_.pick(calls_)}});
   if (session_rate_ != 0 && random_.percent(moment.has_session ? session_rate_ : 50))
     steps.push_back({{.kind = moment.has_session ? Action::Kind::end_session : Action::Kind::open_session}});
+  if (save_rate_ != 0 && random_.percent(save_rate_)) steps.push_back({{.kind = Action::Kind::save_objects}});
   while (!moment.links.empty() && random_.percent(delivery_rate_)) {
     const auto kind = random_.percent(15) ? Action::Kind::repeat_delivery : Action::Kind::deliver;
     steps.push_back({{.kind = kind, .target = random_.pick(moment.links)}});

@@ -139,6 +139,7 @@ class StepGenerator final : private Generator {
   std::uint64_t custom_rate_ = 0;
   std::uint64_t session_rate_ = 0;
   std::uint64_t delivery_rate_ = 0;
+  std::uint64_t save_rate_ = 0;
 
   Memory memory_;
   std::vector<Attempt> attempts_;

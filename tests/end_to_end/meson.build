@@ -68,6 +68,7 @@ end_to_end = {
   'examples/tpcc': [tpcc, lockstep],
   'examples/users': [accounts, bank, matching_engine, outbox, regions, tpcc, venue, wallets],
   'hosted/hosted_book': [hosted, venue, lockstep],
+  'hosted/hosted_checks': [hosted, venue, lockstep],
   'hosted/hosted_rebuilds': [hosted, lockstep],
   'hosted/hosted_tools': [hosted, lockstep],
   'hosted/hosted_world': [worlds, lockstep],

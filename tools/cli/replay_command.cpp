@@ -167,6 +167,7 @@ struct ReplayDiffCommand {
 
 ExitCode matrix_command(const Application& application, const std::string& data, MatrixOptions options, bool json) {
   options.has_one_executor = application.has_transactions();
+  options.has_hosted_objects = application.has_hosted_objects();
   const auto matrix = run_comparison(verify_matrix, application, data, std::move(options), json);
   if (!matrix) return report(matrix.error());
   if (!json) print_matrix(*matrix, data);
@@ -505,12 +506,26 @@ struct ProfileCommand {
     print_profile_columns(rows);
   }
 
+  static void print_hosted_work(const Profile& profile) {
+    std::vector<std::vector<std::string>> rows{{"handler", "saves", "total", "rebuilds", "total"}};
+    for (const HandlerProfile& row : profile.handlers) {
+      if (row.saves.count == 0 && row.rebuilds.count == 0) continue;
+      rows.push_back({fmt::format("{} {}", row.handler.type->name, profiled_message_text(row.handler)),
+                      with_separators(row.saves.count), nanoseconds_text(row.saves.total_ns),
+                      with_separators(row.rebuilds.count), nanoseconds_text(row.rebuilds.total_ns)});
+    }
+    if (rows.size() == 1) return;
+    fmt::print("\nthese times include saves of hosted objects, and rebuilds after undone changes:\n");
+    print_profile_columns(rows);
+  }
+
   void print(const Profile& profile) const {
     fmt::print("{} from seq {} to seq {} took {}\n", pluralize(profile.invocations(), "invocation"),
                std::min(profile.from.seq + 1, profile.to.seq), profile.to.seq, nanoseconds_text(profile.total_ns()));
     if (profile.handlers.empty()) return;
     fmt::print("\n");
     print_handlers(profile);
+    print_hosted_work(profile);
     fmt::print("\nslowest invocations:\n");
     for (const SlowInvocation& slow : profile.slowest)
       fmt::print("  {:>7}  {} {} {}\n", nanoseconds_text(slow.self_ns), slow.id.text(), slow.actor,
@@ -684,10 +699,19 @@ void print_bisect_advice(const Bisection& found) {
   fmt::print("next: {}\n", next_command(next, b.is_reproduced && !parse_admin_address(b.path) ? b.path : a.path));
 }
 
+void print_differing_rebuilds(const Bisection& found) {
+  const auto& [a, b] = found.sides;
+  fmt::print("DIVERGED in a rebuild; the hashes are equal up to batch {}\n", found.batches.after);
+  if (!a.rebuild.empty()) fmt::print("On A, {}.\n", a.rebuild);
+  if (!b.rebuild.empty()) fmt::print("On B, {}.\n", b.rebuild);
+  fmt::print("next: {}\n", next_command("replay verify --checked", a.path));
+}
+
 void print_bisection(const Application& application, const Bisection& found) {
   for (char label = 'A'; const Bisection::Side& side : found.sides)
     fmt::print("{}: {}{}\n", label++, side.path, side.node == 0 ? "" : fmt::format(" (node {})", side.node));
   if (found.cause == Bisection::Cause::none) return fmt::print("equal up to batch {}\n", found.batches.after);
+  if (found.cause == Bisection::Cause::rebuild) return print_differing_rebuilds(found);
   fmt::print("DIVERGED: equal up to batch {}, different at batch {}\n", found.batches.after, found.batches.last);
   if (found.cause == Bisection::Cause::journal)
     return fmt::print(
@@ -869,6 +893,8 @@ void print_json_failure(const ReplayCommandOptions& options, const Error& error,
                      {"verdict", error.code == ErrorCode::diverged ? "diverged" : "failed"},
                      {"error", error.message}};
   if (finding.call) out["forbidden_call"] = *finding.call;
+  if (const auto& hosted = finding.hosted)
+    out["hosted_object"] = {{"actor", hosted->actor}, {"seq", hosted->seq}, {"what", hosted->what}};
   if (const auto& write = finding.write)
     out["untracked_write"] = {
         {"actor", write->actor}, {"message", write->message}, {"seq", write->seq}, {"field", write->field}};

@@ -193,6 +193,8 @@ void ReferenceGraph::scan(std::uintptr_t address) {
   if (name.starts_with("typeinfo name "))
     return nodes_[address].hazards.push_back({&rules::compiler_text, "std::type_info::name"});
   if (name.starts_with("typeinfo ")) return;
+  // The functions in this table are entry points of their own.
+  if (name.starts_with("lockstep::detail::hosted_type_of<")) return;
   // If a shared library also defines the symbol, apply the rules for imported symbols. The executable's definition may
   // be only a copy of the library's variable, or a replacement for its function. The exception is a template
   // instantiation that no import rule names: its code is scanned like any other function.

@@ -136,6 +136,8 @@ def test_a_fenced_member_returns_with_the_leaders_object(cluster):
     cluster.wait_converged()
     cluster.restart(follower, {})
     wait_fenced(cluster, follower)
+    paths = cluster.data(cluster.leader()), cluster.data(follower)
+    fails(1, ["On B", difference(paths[0])], program, "replay", "bisect", *paths)
     assert ask(leader(cluster), "Grow", kib=1) == 6
     assert "has the state that clients saw" in run(lockstep, "cluster", "unfence", "--admin", *cluster.admins())
     assert ask(leader(cluster), "Grow", kib=1) == 7

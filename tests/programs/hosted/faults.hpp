@@ -3,13 +3,21 @@
 
 /// The faults that plant.sed puts into the book. The environment variable HOSTED_FAULT selects one.
 ///
-///     newest_first   Release 1 fills orders as release 2 does.
-///     cannot_save    If the best bid is 13, save() throws. If it is 666, save() aborts.
-///     cannot_load    The constructor of release 2 throws if the saved form has orders.
-///     lost_unit      A partial fill of a paired order takes one unit too many from it.
-///     lost_turnover  The constructor ignores the turnover.
-///     stale_level    A fill of a paired order does not reduce the quantity of its level.
-///     pointer_order  cancel_all() iterates over a container that is ordered by pointer.
+///     newest_first             Release 1 fills orders as release 2 does.
+///     cannot_save              If the best bid is 13, save() throws. If it is 666, save() aborts.
+///     cannot_load              The constructor of release 2 throws if the saved form has orders.
+///     lost_unit                A partial fill of a paired order takes one unit too many from it.
+///     lost_turnover            The constructor ignores the turnover.
+///     stale_level              A fill of a paired order does not reduce the quantity of its level.
+///     pointer_order            cancel_all() iterates over a container that is ordered by pointer.
+///     unchecked_pointer_order  There is no checksum, and cancel_all() cancels only the order with the lowest address.
+///     calls                    The constructor, save() and checksum() make system calls.
+///     double_volume            A fill counts twice in the turnover, which the checksum does not cover.
+///     unsavable_pair           save() throws for a paired order.
+///     loads_wrong_level        The constructor gives each level a wrong quantity.
+///     change_outside_apply     The handler of Cancel changes the other orders through pointers.
+
+#include <unistd.h>
 
 #include <cstdint>
 #include <cstdlib>
@@ -41,6 +49,11 @@ std::vector<std::uint64_t> by_address(std::vector<std::uint64_t> ids, const auto
   ids.clear();
   for (const auto& [order, id] : sorted) ids.push_back(id);
   return ids;
+}
+
+void after_load(const auto& book) {
+  if (fault == "calls") getuid();
+  if (fault == "loads_wrong_level") book.for_each([](const auto& order) { order.level->quantity += 1; });
 }
 
 }  // namespace hosted

@@ -30,7 +30,11 @@ struct Book {
     if (!venue::Account::fits(m.account()->string_view())) return cx.refuse<venue::Rejected>(m.id(), "invalid");
     engine.apply(cx, m);
   }
-  void on(const venue::Cancel& m, lockstep::Context& cx) { engine.apply(cx, m); }
+  void on(const venue::Cancel& m, lockstep::Context& cx) {
+    engine.apply(cx, m);
+    if (fault == "change_outside_apply")
+      engine->book.for_each([](const firm::Order& order) { (*order.place)->open += 1; });
+  }
   void on(const venue::CancelAll& m, lockstep::Context& cx) { engine.apply(cx, m); }
 
   void on(const AddThenRefuse& m, lockstep::Context& cx) {

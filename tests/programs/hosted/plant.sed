@@ -12,3 +12,9 @@ s|maker.level->quantity -= quantity;|if (hosted::fault != "stale_level" \|\| mak
 s|for (const std::uint64_t id : ids) cancel(id);|if (hosted::fault == "pointer_order") { ids = hosted::by_address(ids, orders_); } &|
 s|if (maker.other != nullptr) cancel(maker.other->id);|if (hosted::fault == "lost_unit" \&\& maker.other != nullptr \&\& maker.open > 1) { maker.open -= 1; } &|
 s|book(\*this, saved.turnover)|book(*this, hosted::fault == "lost_turnover" ? firm::Turnover{} : saved.turnover)|
+s|for (const std::uint64_t id : ids) cancel(id);|if (hosted::fault == "unchecked_pointer_order") { ids = {hosted::by_address(ids, orders_).at(0)}; } &|
+s|return sum;|return hosted::fault == "unchecked_pointer_order" ? 0 : sum + (hosted::fault == "calls" \&\& getppid() == 0 ? 1U : 0U);|
+s|turnover_.volume += quantity;|& if (hosted::fault == "double_volume") &|
+s|saved.turnover = book.turnover();|& if (hosted::fault == "calls") getgid();|
+s|saved.orders.push_back(|if (hosted::fault == "unsavable_pair" \&\& o.other != nullptr) { throw std::runtime_error("cannot save a pair"); } &|
+s|for (const SavedOrder& o : saved.orders) \(.*\)|for (const SavedOrder\& o : saved.orders) { \1 } hosted::after_load(book);|

@@ -1,0 +1,233 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/checks/hosted_checker.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstring>
+
+#include "journal/format/format.hpp"
+#include "lockstep/state_view.hpp"
+
+namespace lockstep {
+namespace {
+
+/// The average cost of the checks after one handler, in the units of hosted_check_cost(). A rebuild repeats changes,
+/// each of which may take as long as a handler.
+constexpr std::uint64_t save_cost_per_handler = 64;
+constexpr std::uint64_t rebuild_cost_per_handler = 8;
+
+constexpr const char* rebuild_advice =
+    "look for a change outside apply(), through a mutable member or a pointer, for a reference to a change or to the "
+    "saved form, and for code that depends on addresses or global variables";
+
+const detail::ChangeLog& checked_log(const Actor& actor, const detail::HostedField& field) {
+  return field.type->log_in(actor.root() + field.offset);
+}
+
+/// Estimates the work of a check, in changes or elements of a saved form.
+std::uint64_t hosted_check_cost(const Actor& actor) {
+  std::uint64_t cost = actor.arena->image().size() / 1024;
+  for (const detail::HostedField& field : actor.type->hosted)
+    cost += checked_log(actor, field).count + checked_log(actor, field).saved_bytes / 64;
+  return cost;
+}
+
+/// A hash selects the handlers, because a fixed interval could always meet the same kind of request. A check that is
+/// due at one cost is due at each higher `cost_per_handler`.
+bool is_hosted_check_due(const Actor& actor, std::uint64_t cost_per_handler) {
+  constexpr std::uint64_t first_handlers = 32;
+  const std::uint64_t handlers = actor.header().invocations;
+  return handlers <= first_handlers ||
+         xxh3_64(object_bytes(handlers), 0) % (hosted_check_cost(actor) + 1) < cost_per_handler;
+}
+
+std::string rebuild_difference_text(const detail::Rebuild::Difference& difference) {
+  const std::string code = difference.change == nullptr
+                               ? "the constructor"
+                               : fmt::format("the change {} of seq {}", difference.change->name(), difference.seq);
+  return fmt::format("in a rebuild, {} {}; {}", code, difference.what, rebuild_advice);
+}
+
+/// Returns the reason in an error of AsideSaver.
+std::string aside_failure_text(const Error& error) {
+  return error.message.substr(error.message.find(": ") + 2);
+}
+
+std::string first_saved_difference(const ActorType& type, AsideSaver::Image live, AsideSaver::Image rebuilt) {
+  const auto text = [](const std::optional<StateView>& side) { return side ? side->text(8) : "absent"; };
+  const StateDescriptor descriptor = type.describe();
+  try {
+    const auto fields = diff({descriptor, live}, {descriptor, rebuilt}, 1);
+    if (fields.empty()) return "save() writes the same values in another order after a rebuild";
+    return fmt::format("{} is {}, but {} after a rebuild", fields[0].path, text(fields[0].left), text(fields[0].right));
+  } catch (const StateError& error) {
+    return fmt::format("the saved form is corrupt ({})", error.what());
+  }
+}
+
+/// A copy of an actor with objects of its own, as on a node that has restarted.
+class RebuiltActor final : detail::RebuildObserver {
+ public:
+  explicit RebuiltActor(const Actor& original) : actor_{original.type, &arena_} {
+    const std::span<const std::byte> image = original.arena->image();
+    GrowingBuffer buffer(image.size());
+    std::memcpy(buffer.data(), image.data(), image.size());
+    const Result<void> restored =
+        memory_.restore(original.address(), original.arena->capacity_bytes(), image.size(), std::move(buffer));
+    LOCKSTEP_ASSERT(restored.has_value(), "the image of an actor must be valid between handlers");
+    memory_.attach(arena_, 0);
+    memory_.live_objects().observe(this);
+    const QueryStep step(arena_);
+    for (const detail::HostedField& field : actor_.type->hosted) {
+      const auto rebuild = [&] {
+        static_cast<void>(detail::LiveObjects::current(*field.type, actor_.root() + field.offset));
+      };
+      const std::string failure = detail::run_hidden(rebuild);
+      if (!failure.empty() && difference_.empty()) difference_ = rebuild_difference_text({.what = failure});
+    }
+  }
+
+  /// Zeroes the saved forms and the changes, as a save does before it calls save().
+  void wipe() {
+    const std::uint64_t head_bytes = sizeof(ArenaHeader) + actor_.type->first_block_bytes();
+    const std::span<std::byte> rest = arena_.piece_at(0).first(arena_.image().size()).subspan(head_bytes);
+    std::memset(rest.data(), 0, rest.size());
+    for (const detail::HostedField& field : actor_.type->hosted)
+      std::memset(actor_.root() + field.offset, 0, field.type->log_offset);
+  }
+
+  [[nodiscard]] const Actor& actor() const { return actor_; }
+  /// Returns how the rebuild differed from the original run, or "".
+  [[nodiscard]] const std::string& difference() const { return difference_; }
+
+ private:
+  void before_rebuild(const detail::Rebuild&) override {}
+  void after_rebuild(const detail::Rebuild& rebuild) override {
+    if (rebuild.difference && difference_.empty()) difference_ = rebuild_difference_text(*rebuild.difference);
+  }
+
+  ShardMemory memory_{UINT64_MAX, test_hash_secret};
+  Arena arena_{UndoLog::min_budget_bytes, /*is_preallocated=*/false};
+  Actor actor_;
+  std::string difference_;
+};
+
+std::uint64_t hash_of_aside(const Result<AsideSaver::Image>& image) {
+  return image ? xxh3_64(*image, 0) : 0;
+}
+
+}  // namespace
+
+std::string HostedFinding::text() const {
+  return fmt::format("a hosted object of {} {} after seq {}: {}", actor,
+                     kind == Kind::other_rebuild ? "cannot be rebuilt" : "cannot be saved", seq, what);
+}
+
+void HostedChecker::before(const Invocation& invocation) {
+  digests_.clear();
+  is_query_ = invocation.handler.is_query();
+  if (!is_query_) seq_ = invocation.delivery.cause_seq;
+  ChainedObserver::before(invocation);
+}
+
+void HostedChecker::settled(const Actor& actor, TrapKind trap, std::span<const StagedTimer> timers) {
+  ChainedObserver::settled(actor, trap, timers);
+  if (actor.type->hosted.empty() || actor.is_new()) return;
+  if (actor.header().stopped != 0) {
+    unchecked_.erase(actor.address());
+    return;
+  }
+  if (options_.checks_saves || options_.checks_rebuilds) unchecked_.insert(actor.address());
+  if (is_query_ || trap != TrapKind::none || !is_hosted_check_due(actor, save_cost_per_handler)) return;
+  const bool may_rebuild = is_hosted_check_due(actor, rebuild_cost_per_handler);
+  check(actor, may_rebuild);
+  if (may_rebuild && options_.evicts) actor.arena->owner().objects->evict(actor.arena->index());
+}
+
+/// A save would hide an earlier fault. The check copies the actor, so it is omitted if the object is only a small part.
+void HostedChecker::before_save(const Actor& actor, const detail::HostedField& field) {
+  const detail::ChangeLog& changes = checked_log(actor, field);
+  if (actor.arena->image().size() <= 64 * (changes.bytes + changes.saved_bytes + 4096)) check(actor, true);
+  ChainedObserver::before_save(actor, field);
+}
+
+void HostedChecker::after_save(const Actor& actor, const detail::HostedField& field) {
+  ChainedObserver::after_save(actor, field);
+  if (!options_.checks_saves || checked_log(actor, field).count == 0) return;
+  check(actor, true);
+  report(HostedFinding::Kind::no_room, actor.address(),
+         fmt::format("the saved form of {} does not fit; raise arena_bytes or shard_memory_bytes", field.name));
+}
+
+void HostedChecker::after_rebuild(const detail::Rebuild& rebuild) {
+  ChainedObserver::after_rebuild(rebuild);
+  if (rebuild.difference)
+    report(HostedFinding::Kind::other_rebuild, rebuild.actor, rebuild_difference_text(*rebuild.difference));
+}
+
+void HostedChecker::finish() {
+  observed_host().environment().enter_thread();
+  for (const Address& address : std::exchange(unchecked_, {}))
+    if (const Actor* const actor = observed_host().find(address)) check(*actor, true);
+}
+
+std::uint64_t HostedChecker::take_digest(const Address& actor) {
+  const auto entry = digests_.extract(actor);
+  return entry ? entry.mapped() : 0;
+}
+
+void HostedChecker::check(const Actor& actor, bool may_rebuild) {
+  const auto is_unused = [&](const detail::HostedField& field) {
+    return checked_log(actor, field).version == 0 && current_object_of(actor, field) == nullptr;
+  };
+  if (!options_.hashes && !options_.checks_saves) return;
+  if (may_rebuild) unchecked_.erase(actor.address());
+  // A digest must not depend on which objects are live.
+  if (!options_.hashes && (has_reported_ || std::ranges::all_of(actor.type->hosted, is_unused))) return;
+  if (options_.watcher == nullptr) return run_checks(actor, may_rebuild);
+  options_.watcher->watch_hosted(actor.address(), [&] { run_checks(actor, may_rebuild); });
+}
+
+void HostedChecker::run_checks(const Actor& actor, bool may_rebuild) {
+  const Result<AsideSaver::Image> live = live_saver_.save(actor);
+  if (options_.hashes) digests_[actor.address()] = hash_of_aside(live);
+  if (live && may_rebuild && options_.checks_rebuilds) compare_with_rebuilt(actor, *live);
+  if (!options_.checks_saves) return;
+  const Result<AsideSaver::Image> reloaded = live ? other_saver_.save(*actor.type, *live) : live;
+  if (reloaded) return;
+  if (const RebuiltActor rebuilt(actor); !rebuilt.difference().empty())
+    return report(HostedFinding::Kind::other_rebuild, actor.address(), rebuilt.difference());
+  report(HostedFinding::Kind::failed_save, actor.address(), aside_failure_text(reloaded.error()));
+}
+
+void HostedChecker::compare_with_rebuilt(const Actor& actor, AsideSaver::Image live) {
+  const auto differs = [&](std::string what) {
+    report(HostedFinding::Kind::other_rebuild, actor.address(), std::move(what));
+  };
+  const std::span<const std::byte> image = actor.arena->image();
+  RebuiltActor rebuilt(actor);
+  if (!rebuilt.difference().empty()) return differs(rebuilt.difference());
+  if (std::memcmp(rebuilt.actor().arena->image().data(), image.data(), image.size()) != 0)
+    return differs("it writes to its saved form or to a change; check for mutable and const_cast");
+
+  const Result<AsideSaver::Image> intact = other_saver_.save(rebuilt.actor());
+  if (!intact) return differs(fmt::format("{}; {}", aside_failure_text(intact.error()), rebuild_advice));
+  const std::uint64_t expected = xxh3_64(live, 0);
+  if (hash_of_aside(intact) != expected)
+    return differs(fmt::format("{}; {}", first_saved_difference(*actor.type, live, *intact), rebuild_advice));
+
+  rebuilt.wipe();
+  const Result<AsideSaver::Image> wiped = other_saver_.save_into(image, rebuilt.actor());
+  if (hash_of_aside(wiped) == expected) return;
+  differs(fmt::format("it keeps a pointer or a string_view into a change or its saved form, so {}; copy the value",
+                      wiped ? first_saved_difference(*actor.type, live, *wiped) : aside_failure_text(wiped.error())));
+}
+
+void HostedChecker::report(HostedFinding::Kind kind, const Address& actor, std::string what) {
+  if (std::exchange(has_reported_, true)) return;
+  const ActorType& type = *observed_host().application().actor(actor.type);
+  finding_ = HostedFinding{kind, detail::actor_name(type.name, actor), seq_, std::move(what)};
+}
+
+}  // namespace lockstep

@@ -8,7 +8,6 @@
 ///     cannot_load              The constructor of release 2 throws if the saved form has orders.
 ///     lost_unit                A partial fill of a paired order takes one unit too many from it.
 ///     lost_turnover            The constructor ignores the turnover.
-///     stale_level              A fill of a paired order does not reduce the quantity of its level.
 ///     pointer_order            cancel_all() iterates over a container that is ordered by pointer.
 ///     unchecked_pointer_order  There is no checksum, and cancel_all() cancels only the order with the lowest address.
 ///     calls                    The constructor, save() and checksum() make system calls.

@@ -8,7 +8,6 @@ s|best->second.queue.front()|(HOSTED_RELEASE == 1 \&\& hosted::fault != "newest_
 s|saved.turnover = book.turnover();|hosted::before_save(book.best_bid()); &|
 s|explicit Engine(const Saved. saved).*{|& hosted::before_construction(saved.orders.size());|
 
-s|maker.level->quantity -= quantity;|if (hosted::fault != "stale_level" \|\| maker.other == nullptr) &|
 s|for (const std::uint64_t id : ids) cancel(id);|if (hosted::fault == "pointer_order") { ids = hosted::by_address(ids, orders_); } &|
 s|if (maker.other != nullptr) cancel(maker.other->id);|if (hosted::fault == "lost_unit" \&\& maker.other != nullptr \&\& maker.open > 1) { maker.open -= 1; } &|
 s|book(\*this, saved.turnover)|book(*this, hosted::fault == "lost_turnover" ? firm::Turnover{} : saved.turnover)|

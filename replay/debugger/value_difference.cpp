@@ -206,7 +206,7 @@ std::vector<const detail::StoredChange*> changes_in_image(std::span<const std::b
   return changes;
 }
 
-bool is_same_change(const detail::StoredChange* one, const detail::StoredChange* other) {
+bool is_same_stored_change(const detail::StoredChange* one, const detail::StoredChange* other) {
   return one->units() == other->units() && std::memcmp(one, other, 16 * one->units()) == 0;
 }
 
@@ -287,7 +287,7 @@ ValueDifferences compare_changes(const DataDirectory& directory, const ActorType
   for (const detail::HostedField& field : type.hosted) {
     const std::array logs{changes_in_image(images[0], field), changes_in_image(images[1], field)};
     const auto index =
-        static_cast<std::size_t>(std::ranges::mismatch(logs[0], logs[1], is_same_change).in1 - logs[0].begin());
+        static_cast<std::size_t>(std::ranges::mismatch(logs[0], logs[1], is_same_stored_change).in1 - logs[0].begin());
     if (index == logs[0].size() && index == logs[1].size()) continue;
     ValueDifference value{ValueDifference::Kind::change,
                           fmt::format("change of {}.{}", directory.name_of(actor), field.name),

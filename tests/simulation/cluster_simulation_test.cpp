@@ -309,13 +309,17 @@ TEST_CASE("a follower installs a snapshot while received batches wait for its ex
 /// LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED. LOCKSTEP_SECONDS
 /// limits the run time. `test_case` selects the caller on the command line.
 void run_random_faults(Durability durability, std::string_view test_case) {
+  constexpr std::uint64_t default_seeds = 20;
+  constexpr std::uint64_t queries_per_seed = 40;
   const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
   const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
-  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 20);
+  const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", default_seeds);
   SeedProgress progress(from_environment("LOCKSTEP_SECONDS", 0));
   CampaignStats sum;
   std::uint64_t run = 0;
-  for (; run < seeds && !progress.is_over(); ++run) {
+  // The number of queries varies widely between seeds, so a short run continues until it has enough.
+  const auto lacks_queries = [&] { return one == 0 && run < default_seeds && sum.queries <= queries_per_seed * run; };
+  for (; (run < seeds || lacks_queries()) && !progress.is_over(); ++run) {
     // Odd seeds enable snapshots and pruning.
     ClusterCampaign campaign(campaign_application(), first + run, {}, (first + run) % 2 == 0 ? 0 : snapshots_often,
                              durability);
@@ -330,7 +334,7 @@ void run_random_faults(Durability durability, std::string_view test_case) {
   MESSAGE(run, " seeds: ", sum.text());
   if (one != 0) return;  // Skip the minimum request counts, which a single seed may not reach.
   CHECK(sum.replied > 100 * run);
-  CHECK(sum.queries > 40 * run);
+  CHECK(sum.queries > queries_per_seed * run);
   CHECK(sum.maintenance.changes >= run / 2);
   CHECK(sum.maintenance.shutdowns >= run / 2);
 }

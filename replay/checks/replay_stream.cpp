@@ -27,6 +27,7 @@
 #include "replay/checks/delivery_file.hpp"
 #include "replay/checks/variation.hpp"
 #include "replay/core/record_printer.hpp"
+#include "replay/debugger/hosted_tracker.hpp"
 #include "replay/debugger/invocation_recorder.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 
@@ -252,16 +253,8 @@ bool is_next_release(const Application& application, const DataDirectory& direct
   return plan.to == plan.from + 1 || (plan.to != plan.from && plan.is_compatible());
 }
 
-bool describes_hosted_objects(const StateDescriptor& state, const StateType& type) {
-  const auto is_or_contains_one = [&](const StatePart& field) {
-    return describes_hosted_objects(state, state.type(field));
-  };
-  return type.is_hosted() || (type.kind == "struct" && std::ranges::any_of(type.parts, is_or_contains_one));
-}
-
 bool describes_hosted_objects(const Manifest& manifest) {
-  return std::ranges::any_of(
-      manifest.states(), [](const auto& named) { return describes_hosted_objects(named.second, named.second.root()); });
+  return std::ranges::any_of(manifest.states(), [](const auto& named) { return !hosted_paths(named.second).empty(); });
 }
 
 /// Runs the variation "save": saves all hosted objects of the initial state, and writes a snapshot of the result.

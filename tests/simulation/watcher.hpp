@@ -101,8 +101,10 @@ class Watcher {
   static History history_in(const regions::Total& total) { return {total.completed(), total.cents()}; }
 
   void watch() {
-    connection_.open(static_cast<std::uint32_t>(linked_.below(linked_.groups[group_].size())), linked_.below(3),
-                     uses_websocket_);
+    // Compilers evaluate arguments in different orders, so each draw is a statement.
+    const std::uint64_t perimeter = linked_.below(3);
+    const auto member = static_cast<std::uint32_t>(linked_.below(linked_.groups[group_].size()));
+    connection_.open(member, perimeter, uses_websocket_);
     has_ended_ = false;
     has_result_ = false;
     owed_bytes_ = 0;

@@ -408,7 +408,10 @@ class Campaign {
     for (Subscriber& subscriber : subscribers_) subscriber.poll();
     for (Client& client : clients_) {
       if (!client.poll() || !sends_requests_ || below(32) != 0) continue;
-      if (below(3) == 0) client.query(any_target(), below(4) == 0);
+      if (below(3) == 0) {
+        const bool is_stale = below(4) == 0;
+        client.query(any_target(), is_stale);
+      }
       for (std::uint64_t burst = below(6); burst > 0; --burst) {
         const Route route = below(4) != 0 ? Route::direct : below(4) != 0 ? Route::call : Route::send;
         const auto fault = static_cast<Fault>(below(fault_odds_) != 0 ? 0 : below(std::to_underlying(Fault::count)));

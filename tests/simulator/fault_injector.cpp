@@ -207,11 +207,12 @@ void FaultInjector::inject_disk_fault(std::uint32_t member) {
     case 1:
       members_.trace("node {}'s disk is slow", member + 1);
       return members_.set_disk(member, below(4) == 0 ? Pace::very_slow : Pace::slow);
-    case 2:
+    case 2: {
       if (!members_.tolerates_power_cut(member)) return;
       members_.trace("disk error scheduled on node {}", member + 1);
-      return members_.fail_disk(member, 1 + below(30),
-                                below(2) == 0 ? MemoryDisk::Fault::error : MemoryDisk::Fault::short_write);
+      const MemoryDisk::Fault fault = below(2) == 0 ? MemoryDisk::Fault::error : MemoryDisk::Fault::short_write;
+      return members_.fail_disk(member, 1 + below(30), fault);
+    }
     default:
       for (std::uint32_t i = 0; i < members_.size(); ++i) members_.set_disk(i, Pace::normal);
   }

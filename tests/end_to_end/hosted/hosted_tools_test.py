@@ -9,9 +9,9 @@ import pytest
 from lockstep import Client, RequestFailed
 
 from gdb_script import check
-from node import run, timeout_s
+from node import Node, run, timeout_s
 from programs import hosted, lockstep, root
-from support import fails, run_json, serve
+from support import fails, node_settings, run_json, serve, write_config
 
 program = hosted[0]
 engine = "hosted.Book/1.engine"
@@ -22,8 +22,8 @@ def line_of(code):
     return source[: source.index(code)].count("\n") + 1
 
 
-def start(data="data", **options):
-    return serve(program, data, "--http", "127.0.0.1:0", **options)
+def start(data="data"):
+    return serve(program, data, "--http", "127.0.0.1:0")
 
 
 def send(node, message, **fields):
@@ -156,7 +156,8 @@ def test_diff_across_releases_uses_the_code_of_each():
     os.mkdir("releases")
     for each in hosted[:2]:
         os.symlink(each, "releases/" + os.path.basename(each))
-    node = start(settings={"node.releases": os.path.abspath("releases")})
+    write_config("node.toml", node_settings, {"node.releases": os.path.abspath("releases")})
+    node = Node(program, "data", "--config", os.path.abspath("node.toml"), "--http", "127.0.0.1:0")
     for id in 1, 2, 3:
         add(node, id, 100, sell=id == 3)
     snapshot(node)

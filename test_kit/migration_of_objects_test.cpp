@@ -33,7 +33,7 @@ auto& number_in(auto& saved) {
   }
 }
 
-bool can_save = true;
+constexpr int unsavable_total = 13;
 
 /// Adds `factor` times each amount. With a negative factor, it rejects a positive sum.
 template <class Form, int factor, class... OtherChanges>
@@ -45,7 +45,7 @@ struct Sum {
     if (factor < 0 && total > 0) throw std::runtime_error("a positive sum");
   }
   void save(Saved& saved) const {
-    if (!can_save) throw std::runtime_error("cannot save");
+    if (total == unsavable_total) throw std::runtime_error("cannot save");
     number_in(saved) = total;
   }
   void apply(const Bump& bump) { total += factor * static_cast<int>(bump.amount()); }
@@ -91,17 +91,16 @@ struct AssigningTill {
   void on(const Bump&, Context&) { latest_total = sum->total; }
 };
 
-/// Adds 5 in the old program, and 100 in the new one. Returns the total, or the failure of the migration.
+/// Adds `amount` in the old program, and 100 in the new one. Returns the total, or the failure of the migration.
 template <class Before, class After>
-std::string total_after_upgrade(std::uint32_t release = 2, bool is_saved = true) {
+std::string total_after_upgrade(std::uint32_t release = 2, int amount = 5) {
   const ScratchDirectory directory;
+  const bool is_saved = amount != unsavable_total;
   TestKit<Before> old({.limits = {.shards = 1}, .check_hosted = is_saved});
-  old.template send<Bump>(ref<Before>(1), 5);
-  can_save = is_saved;
+  old.template send<Bump>(ref<Before>(1), amount);
   const std::string snapshot = old.save_snapshot(directory.path());
   try {
-    can_save = true;
-    TestKit<After> kit({.release = release, .snapshot = snapshot});
+    TestKit<After> kit({.release = release, .snapshot = snapshot, .check_hosted = is_saved});
     kit.template send<Bump>(ref<After>(1), 100);
     return std::to_string(latest_total);
   } catch (const TestFailure& failure) {
@@ -133,9 +132,9 @@ TEST_CASE("a migration fails if the new release cannot construct an object") {
 
 TEST_CASE("only the same release takes a snapshot with unsaved changes") {
   constexpr const char* error = "till/1.drawer.sum: the hosted object has 1 unsaved change";
-  CHECK(total_after_upgrade<OldTill, OldTill>(2, false).contains(error));
-  CHECK(total_after_upgrade<OldTill, Till<Cents>>(1, false).contains(error));
-  CHECK(total_after_upgrade<OldTill, OldTill>(1, false) == "105");
+  CHECK(total_after_upgrade<OldTill, OldTill>(2, unsavable_total).contains(error));
+  CHECK(total_after_upgrade<OldTill, Till<Cents>>(1, unsavable_total).contains(error));
+  CHECK(total_after_upgrade<OldTill, OldTill>(1, unsavable_total) == "113");
 }
 
 }  // namespace lockstep::migration_of_objects_test

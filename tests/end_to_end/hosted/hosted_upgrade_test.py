@@ -8,23 +8,25 @@ import signal
 import pytest
 from lockstep import Client
 
-from node import Process, capture, run, timeout_s
+from cluster import write_config
+from node import Node, Process, capture, run, timeout_s
 from programs import hosted, lockstep
-from support import any_ports, fails, patched_build, run_json, serve, serve_fails
+from support import any_ports, fails, journal_records, node_settings, patched_build, run_json, serve, serve_fails
 
 first, second = hosted[:2]
 unsaved = "cannot migrate hosted.Book/1.engine: the hosted object has"
 
 
-def start(program=first, settings=None):
-    return serve(program, "data", "--http", "127.0.0.1:0", settings=settings)
+def start(program=first):
+    return serve(program, "data", "--http", "127.0.0.1:0")
 
 
 def start_with_releases():
     os.mkdir("releases")
     for program in first, second:
         os.symlink(program, "releases/" + os.path.basename(program))
-    return start(settings={"node.releases": os.path.abspath("releases")})
+    write_config("node.toml", node_settings, {"node.releases": os.path.abspath("releases")})
+    return Node(first, "data", "--config", "node.toml", "--http", "127.0.0.1:0")
 
 
 def connect(node):
@@ -84,7 +86,8 @@ def test_a_lazy_replay_saves_the_actors_that_it_has_not_loaded():
     trade(node, 2)
     snapshot(node, "--save-objects")
     node.stop()
-    profile = run_json(first, "replay", "profile", "--data", "data", "--from", "9")
+    seq = journal_records(first, "data", "--type", "venue.Add")[-1]["seq"]
+    profile = run_json(first, "replay", "profile", "--data", "data", "--from", str(seq))
     assert profile["verification"]["verdict"] == "equal", profile
 
 
@@ -146,7 +149,7 @@ def test_a_new_build_must_repeat_the_unsaved_changes(monkeypatch):
     with start() as node:
         trade(node)
         snapshot(node)
-        rebuilt = patched_build(first, node.status()["build"], "./rebuilt")
+        rebuilt = patched_build(first, run_json(first, "--version")["build"], "./rebuilt")
     monkeypatch.setenv("HOSTED_FAULT", "newest_first")
     serve_fails(1, ["this build computes", "hosted.Book/1.engine", "another checksum"], rebuilt, "data")
     monkeypatch.delenv("HOSTED_FAULT")
@@ -159,7 +162,7 @@ def test_a_new_build_can_fix_a_save(monkeypatch):
     with start() as node:
         trade(node, price=13)
         fails(4, [unsaved], second, "upgrade", "--check", snapshot(node, "--save-objects"))
-        fixed = patched_build(first, node.status()["build"], "./fixed")
+        fixed = patched_build(first, run_json(first, "--version")["build"], "./fixed")
     monkeypatch.delenv("HOSTED_FAULT")
     start(fixed).stop()
     run(second, "upgrade", "--data", "data")

@@ -51,7 +51,7 @@ struct CheckedTally {
   std::uint64_t digest = 0;
   std::uint64_t unsaved = 0;
   std::int64_t wrong_tallies = 0;
-  std::int64_t early_saves = 0;  ///< Only an attempt to upgrade may cause one.
+  std::int64_t early_saves = 0;  ///< Only an operator's command or a clean stop may cause one.
 
   void add(Context& cx, std::uint64_t value) {
     if (!is_used) return;

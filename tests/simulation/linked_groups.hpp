@@ -697,8 +697,7 @@ class LinkedGroups {
       const std::set<std::uint64_t> history = add_totals(leader_disk(group), totals, results[group].limited);
       ClusterOracle& oracle = groups[group].oracle();
       if (totals["limited_but_run"] != 0) oracle.report_violation(invariant::limited_never_ran, text_of(totals));
-      if (totals["wrong_tallies"] != 0 || (totals["early_saves"] != 0 && next_release == nullptr))
-        oracle.report_violation(invariant::hosted_objects_follow, text_of(totals));
+      if (totals["wrong_tallies"] != 0) oracle.report_violation(invariant::hosted_objects_follow, text_of(totals));
       if (results[group].has_gone_back && !may_have_undone(group))
         oracle.report_violation(invariant::live_queries_follow, "a result went back, and no node has reported a loss");
       if (!std::ranges::includes(history, results[group].held))

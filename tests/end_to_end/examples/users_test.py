@@ -46,7 +46,7 @@ def test_a_user_can_do_nothing_with_the_actors_of_others(program):
     if creator:
         assert example.status(None, "/v1/" + creator, **{"cents" if program == regions else "amount": 1}) == 200
     if program == venue:
-        assert example.status(None, "/v1/Book/0/CancelAll", account="a") == 204
+        assert example.status(None, "/v1/Book/0/CancelAll", account="a") == 200
 
     def smallest(schema):
         if "$ref" in schema:

@@ -23,7 +23,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 DOCS = ROOT / "docs"
 CONTENTS = DOCS / "README.md"
-IMAGE_SUFFIXES = {".png", ".svg"}
+IMAGE_SUFFIXES = {".jpg", ".png", ".svg"}
 # The languages that Pygments knows by another name, or for which it has only a similar one.
 LANGUAGES = {"build": "meson", "fbs": "protobuf", "h": "c", "hpp": "cpp", "mjs": "js", "service": "ini", "yml": "yaml"}
 

@@ -124,7 +124,6 @@ function clear() {
     pen.lineCap = pen.lineJoin = "round";
     drawArena();
     backdrop.getContext("2d").drawImage(canvas, 0, 0);
-    pen.clip(outline);
   }
   at({}, () => {
     pen.resetTransform();
@@ -141,8 +140,11 @@ export function draw(frame, nameOf) {
   }
   previous = frame;
   clear();
+  pen.save();
+  pen.clip(outline);
   for (const crate of frame.bodies.filter(({ id }) => id > ballId)) at(crate, () => drawCrate(crate.id));
   drawSparks(frame.tick);
   drawBall(body(ballId));
   for (const player of frame.players) at({ ...body(player.seat), angle: 0 }, () => drawPod(player, nameOf(player)));
+  pen.restore();
 }

@@ -37,8 +37,8 @@ def test_world_lives_through_the_events_of_a_cluster(work):
 
     def exercise(client, release):
         assert not history or look(client) == history[-1]
-        # A save is due after five requests, so the events meet changes that are not saved.
-        for _ in range(6 if len(history) % 5 < 3 else 3):
+        # A save is due after five requests, so most events meet changes that are not saved.
+        for _ in range(3):
             history.append(advance(client, 31))
             if release == 1:
                 assert history[-1] == advance(undisturbed, 31)

@@ -10,8 +10,7 @@ build=$(readlink -f "${1:?usage: floats.sh BUILD [PROBE]}")
 
 particles=$build/tests/determinism/particles
 start_node capture "$particles" --data "$work/data"
-# Some requests trap, which bench reports in its exit status.
-"$particles" bench --connect "$(address capture listen)" --requests 5000 >/dev/null 2>&1 || true
+"$particles" bench --connect "$(address capture listen)" --requests 5000 >/dev/null
 stop_node "$node_pid"
 expected=$("$particles" replay verify --data "$work/data" --json) || die "particles cannot replay its own journal"
 grep -q 'does not fit in the integer' "$work/capture.log" || die "no conversion trapped"

@@ -175,6 +175,6 @@ def test_members_warn_if_the_program_uses_libm_and_its_results_differ(program, t
         if program == corpus:
             cluster.nodes[0].wait_log("libm gives other results on node 3")
             cluster.nodes[2].wait_log("libm gives other results on node 1")
-            assert "libm gives other results on node 2" not in cluster.nodes[0].log()
+            assert "libm gives other results on node 2" not in cluster.nodes[0].log_text()
         else:
-            assert not any("libm gives" in node.log() for node in cluster.nodes)
+            assert not any("libm gives" in node.log_text() for node in cluster.nodes)

@@ -253,8 +253,9 @@ class HostedLineFinder final : InvocationObserver {
     tracker_.emplace(replayer_.directory(), *actor.type, saver_, path_.field).follow(actor);
     entry.lacks_lines = true;
     for (const Backtrace& stack : search_.run(wanted_.size(), [this, &actor] { return finished_changes(actor); })) {
-      const auto frame = innermost_user_frame(stack.program_addresses(), /*crosses_host=*/false, symbolizer_);
+      auto frame = innermost_user_frame(stack.program_addresses(), /*crosses_host=*/false, symbolizer_);
       if (!frame) continue;
+      frame->function = qualified_name(frame->function);
       entry.lacks_lines = false;
       if (std::ranges::count(entry.stores, frame->text(), &SourceFrame::text) == 0) entry.stores.push_back(*frame);
     }

@@ -21,6 +21,21 @@ const detail::ChangeLog& hosted_log_of(const Actor& actor, const detail::HostedF
   return field.type->log_in(actor.root() + field.offset);
 }
 
+/// Returns the last `count` changes, oldest first. Reads only the chunks that hold them.
+std::vector<const detail::StoredChange*> newest_changes(const detail::ChangeLog& log, std::uint64_t count) {
+  std::vector<const detail::StoredChange*> changes;
+  const auto full = log.full_chunks.view();
+  for (std::size_t age = 0; age <= full.size() && changes.size() < count; ++age) {
+    const auto units = (age == 0 ? log.last_chunk : full[full.size() - age]).view();
+    std::vector<const detail::StoredChange*> chunk;
+    for (std::size_t at = 0; at < units.size(); at += chunk.back()->units())
+      chunk.push_back(reinterpret_cast<const detail::StoredChange*>(&units[at]));
+    const auto taken = static_cast<std::ptrdiff_t>(std::min(chunk.size(), count - changes.size()));
+    changes.insert(changes.begin(), chunk.end() - taken, chunk.end());
+  }
+  return changes;
+}
+
 DecodedMessage decode_applied(const DataDirectory& directory, const detail::ChangeType& type,
                               std::span<const std::byte> bytes) {
   if (type.table == nullptr) return decode_message(directory, type.message_type, bytes);
@@ -100,14 +115,10 @@ std::vector<AppliedChange> HostedTracker::applied(const Actor& actor) const {
   const CurrentArena current(*actor.arena);
   for (const Object& object : objects_) {
     const detail::ChangeLog& log = hosted_log_of(actor, *object.field);
-    const std::uint64_t added = log.version - object.version.value_or(0);
-    if (added == 0) continue;
-    std::uint64_t remaining = log.count;
-    log.for_each([&](const detail::StoredChange& stored) {
-      if (remaining-- > added) return;
-      const detail::ChangeType& type = object.field->type->changes[stored.kind()];
-      found.push_back({object.name, decode_applied(directory_, type, stored.change())});
-    });
+    for (const detail::StoredChange* const stored : newest_changes(log, log.version - object.version.value_or(0))) {
+      const detail::ChangeType& type = object.field->type->changes[stored->kind()];
+      found.push_back({object.name, decode_applied(directory_, type, stored->change())});
+    }
   }
   return found;
 }

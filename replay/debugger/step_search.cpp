@@ -98,14 +98,15 @@ void StepSearch::on_step(int, siginfo_t*, void* context) {
   set_single_step(context, true);
   if (!is_in_executable(reinterpret_cast<std::uintptr_t>(instruction_of(context)))) return;
   self.steps_ += 1;
-  if (self.steps_ == self.goal_ || self.has_ended_ != 0) self.report();
+  if (self.steps_ == self.goal_ || self.has_ended_ != 0) self.report(*static_cast<ucontext_t*>(context));
 }
 
-void StepSearch::report() {
+void StepSearch::report(ucontext_t& registers) {
   const itimerval cpu_limit{.it_interval = {}, .it_value = {.tv_sec = 1, .tv_usec = 0}};
   ::setitimer(ITIMER_PROF, &cpu_limit, nullptr);
   Probe result{steps_};
   result.stack.capture();
+  result.stack.retry_from_caller(registers);  // The last step before a shared library is in a linker stub.
   result.conditions = evaluate_();
   ::_exit(::write(pipe_, &result, sizeof result) < 0 ? 1 : 0);
 }

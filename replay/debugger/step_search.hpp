@@ -45,7 +45,7 @@ class StepSearch {
   [[nodiscard]] const Probe& probe(std::uint32_t step);
   void start_stepping();
   static void on_step(int signal, siginfo_t* info, void* context);
-  [[noreturn]] void report();
+  [[noreturn]] void report(ucontext_t& registers);
 
   Evaluate evaluate_;
   std::map<std::uint32_t, Probe> probes_;

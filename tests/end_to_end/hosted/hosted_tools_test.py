@@ -132,10 +132,14 @@ def test_blame_locates_a_planted_bug(monkeypatch):
     add(node, 3, 100, 2, sell=True)
     add(node, 4, 100, 2, sell=True)
     node.stop()
-    _, wrong, right = blame("data", ".orders[id=2].open", "--lines")
+    added, wrong, right = blame("data", ".orders[id=2].open", "--lines")
     assert changes_of(wrong) == [("engine.orders[id=2].open", 9, 6)]
     assert wrong["applied"] == [{"object": "engine", "change": wrong["message"]}]
-    for invocation, code in (wrong, "cancel(maker.other->id)"), (right, "maker.open -= quantity"):
+    for invocation, code in (
+        (added, "queue.insert"),
+        (wrong, "cancel(maker.other->id)"),
+        (right, "maker.open -= quantity"),
+    ):
         [store] = invocation["stores"]
         assert store["file"].endswith("book.hpp") and store["line"] == line_of(code)
 

@@ -685,11 +685,14 @@ nlohmann::json bisection_side_json(const Bisection::Side& side) {
 /// Returns the report of the rebuild that has fenced a member, or "".
 std::string read_differing_rebuild(Disk& disk, const std::string& data) {
   const auto fence = cluster::read_fence(disk, data).value_or(std::nullopt);
-  if (!fence || fence->cause != cluster::Fence::Cause::rebuild) return "";
-  std::string report = "the member " + fence->text();
+  if (!fence || !fence->has_lost_state()) return "";
+  std::string report;
   std::ifstream marker(data + '/' + cluster::fence_marker_name);
-  for (std::array<char, 4096> line{}; marker.getline(line.data(), line.size());)
-    if (std::string_view(line.data()).starts_with("the rebuild of ")) report = line.data();
+  for (std::array<char, 8192> buffer{}; marker.getline(buffer.data(), buffer.size());) {
+    const std::string_view line(buffer.data());
+    const std::size_t start = line.find("the rebuild of ");
+    if (start != std::string_view::npos) report = line.substr(start);
+  }
   return report;
 }
 
@@ -698,17 +701,19 @@ std::string read_differing_rebuild(Disk& disk, const std::string& data) {
 Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
                          std::optional<RemoteBundle> remote, const std::function<void(std::uint64_t)>& on_progress) {
   PosixDisk disk;
-  ReplicaPair pair = LOCKSTEP_TRY(open_replica_pair(disk, paths, std::move(remote)));
-  Bisection found{.batches = pair.batches()};
+  Result<ReplicaPair> opened = open_replica_pair(disk, paths, std::move(remote));
+  Bisection found{.batches = opened ? opened->batches() : BatchRange{}};
+  // A member whose rebuild differs stops at once, perhaps before its first checkpoint.
+  if (opened ? found.batches.last == 0 : opened.error().code == ErrorCode::incomplete) {
+    for (std::size_t side = 0; side < 2; ++side) {
+      found.sides[side] = {.path = paths[side], .rebuild = read_differing_rebuild(disk, paths[side])};
+      if (!found.sides[side].rebuild.empty()) found.cause = Bisection::Cause::rebuild;
+    }
+    if (opened || found.cause == Bisection::Cause::rebuild) return found;
+  }
+  ReplicaPair pair = LOCKSTEP_TRY(std::move(opened));
   for (std::size_t side = 0; side < 2; ++side)
     found.sides[side] = {paths[side], pair.evidence[side] ? pair.evidence[side]->header().node : 0};
-  if (found.batches.last == 0) {
-    for (Bisection::Side& side : found.sides) {
-      side.rebuild = read_differing_rebuild(disk, side.path);
-      if (!side.rebuild.empty()) found.cause = Bisection::Cause::rebuild;
-    }
-    return found;
-  }
   found.cause = Bisection::Cause::journal;
   if (pair.first_unequal[0].chain != pair.first_unequal[1].chain) return found;
   found.cause = Bisection::Cause::unknown;

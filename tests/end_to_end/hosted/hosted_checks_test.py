@@ -40,12 +40,13 @@ def record_mixed_flow():
     record([*map(add, range(1, 31)), refusal, *sales, ("venue.CancelAll", {"account": "a"})], snapshot_after=20)
 
 
-def matrix(status):
-    report = run_json(program, "replay", "verify", "--matrix", "--data", "data", status=status)
+def matrix(status, *options):
+    report = run_json(program, "replay", "verify", "--matrix", "--data", "data", *options, status=status)
     return {each["name"]: each for each in report["variations"]}
 
 
 def explore(runs=20_000, status=1):
+    os.environ["HOSTED_ONLY_BOOK"] = "1"
     return run_json(program, "explore", "--seed", "1", "--runs", str(runs), status=status)
 
 
@@ -112,6 +113,21 @@ def test_the_matrix_finds_a_container_that_is_ordered_by_pointer(fault):
     results = matrix(1)
     assert results["heap-order"]["findings"][0]["handler"] == "request venue.CancelAll", results
     assert {results[name]["verdict"] for name in ("calls", "repeat", "heap-fill", "stack-fill")} == {"equal"}, results
+
+
+@x86_only
+@pytest.mark.parametrize("kib, verdict", [(140_000, "diverged"), (270_000, "incomplete")])
+def test_the_matrix_varies_a_crowded_heap_and_reports_a_full_one(kib, verdict):
+    os.environ["HOSTED_FAULT"] = "pointer_order"
+    with serve(program, "data", settings={"snapshots.on_shutdown": False}) as node:
+        send_request(node, "hosted.Cache/1", "hosted.Grow", {"kib": kib})
+        if verdict == "diverged":
+            for request in add(1), add(2), ("venue.Cancel", {"id": 1}), add(3), ("venue.CancelAll", {"account": "a"}):
+                send_request(node, "hosted.Book/1", *request)
+        node.stop()
+    others = "calls repeat heap-fill stack-fill addresses executors restore rebuild cpu-features".split()
+    result = matrix(None, *(f"--skip={name}" for name in others))["heap-order"]
+    assert result["verdict"] == verdict and ("outgrew" in result["reason"]) == (verdict == "incomplete"), result
 
 
 @x86_only

@@ -3,6 +3,7 @@
 #include <lockstep/run.hpp>
 
 #include <cstdint>
+#include <cstdlib>
 #include <stdexcept>
 #include <vector>
 
@@ -74,5 +75,7 @@ struct Book {
 
 int main(int argc, char** argv) {
   const lockstep::Program program{.release = HOSTED_RELEASE};
+  // `explore` would fill the memory with a Cache.
+  if (std::getenv("HOSTED_ONLY_BOOK") != nullptr) return lockstep::run<hosted::Book>(argc, argv, program);
   return lockstep::run<hosted::Book, hosted::Cache>(argc, argv, program);
 }

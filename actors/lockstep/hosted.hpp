@@ -237,6 +237,7 @@ class Hosted {
   }
 
   /// Replaces the object by one that is constructed from `saved`. A migrate() hook may also call this function.
+  /// If the constructor throws, the handler traps even if it catches the exception.
   void assign(Saved saved) {
     state_.saved = std::move(saved);
     detail::clear_padding_of(state_);

@@ -2,6 +2,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <cfenv>
 #include <exception>
@@ -9,6 +10,7 @@
 #include <utility>
 
 #include "actors/src/trap_landing.hpp"
+#include "base/text.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/hosted_type.hpp"
 #include "lockstep/detail/saved_errno.hpp"
@@ -41,13 +43,17 @@ class HiddenFromHandler {
   sigjmp_buf* landing_ = TrapLanding::current;
 };
 
+bool is_out_of_memory(const std::exception& error) {
+  return dynamic_cast<const std::bad_alloc*>(&error) != nullptr &&
+         dynamic_cast<const std::bad_array_new_length*>(&error) == nullptr;
+}
+
 /// Runs a part of a rebuild. Returns how it has failed, or an empty string.
 std::string failure_of(const auto& code) {
   try {
     static_cast<void>(run_with_landing(code));
-  } catch (const std::bad_alloc&) {
-    LOCKSTEP_ASSERT(false, "the host must have enough memory to rebuild a hosted object");
   } catch (const std::exception& error) {
+    LOCKSTEP_ASSERT(!is_out_of_memory(error), "the host must have enough memory to rebuild a hosted object");
     return fmt::format("threw an exception: {:.256}", error.what());
   } catch (...) {
     note_trap(TrapKind::exception, "");
@@ -68,6 +74,8 @@ std::optional<Rebuild::Difference> repeat_changes(const LiveObject& live, const 
       require(stored.kind() < live.type.changes.size(), "a stored change has an invalid kind");
       latest.seq = stored.seq;
       latest.change = &live.type.changes[stored.kind()];
+      std::fesetenv(FE_DFL_ENV);
+      errno = 0;
       std::atomic_signal_fence(std::memory_order_seq_cst);  // A null dereference can end the change.
       checksum = latest.change->apply(live.object, stored.change().data());
       if (StoredChange::shorten(checksum) != stored.checksum && !first)
@@ -119,10 +127,17 @@ bool HostedType::is_due(const ChangeLog& log, std::uint64_t arena_bytes) const {
   return xxh3_64(std::as_bytes(std::span(digests))) | 1U;
 }
 
+std::string Rebuild::Difference::text() const {
+  if (change == nullptr) return "the constructor " + what;
+  return fmt::format("the change {} of seq {} {}", change->name(), seq, what);
+}
+
 void LiveObject::construct(const std::byte* field) {
   discard();
   const SealedArena sealed;
+  errno = 0;
   object = type.construct(field);
+  was_constructed = true;
 }
 
 void LiveObject::discard() noexcept {
@@ -170,32 +185,44 @@ void LiveObjects::reload(const HostedType& type, const std::byte* field) {
   if (Arena::current().owner().objects == nullptr) return;
   Arena::current().clear_noted_padding();  // The constructor must read the same bytes as in a later rebuild.
   LiveObject& live = find_or_add(type, field);
-  live.construct(field);
+  try {
+    live.construct(field);
+  } catch (const std::exception& error) {
+    static constinit thread_local std::array<char, TrapReport::max_what_bytes> text{};
+    format_c_string(text, "{}", error.what());
+    if (!is_out_of_memory(error)) note_trap(TrapKind::exception, text.data());
+    throw;
+  } catch (...) {
+    note_trap(TrapKind::exception, "the constructor of a hosted object has failed");
+    throw;
+  }
   live.version = type.log_in(field).version;
 }
 
 [[gnu::noinline]] void LiveObjects::rebuild(LiveObject& live, const std::byte* field) const {
   const ChangeLog& log = live.type.log_in(field);
   // The very first construction is the handler's own code, so that a crash in it can be skipped.
-  if (log.version != 0 || live.object != nullptr) {
+  if (log.version != 0 || live.was_constructed) {
     const HiddenFromHandler hidden;
     const SealedArena sealed;
-    const Rebuild::Cause cause = live.object == nullptr ? Rebuild::Cause::load : Rebuild::Cause::undo;
+    const Rebuild::Cause cause = live.was_constructed ? Rebuild::Cause::undo : Rebuild::Cause::load;
     Rebuild rebuild{address_in(Arena::current().image()), live, cause, log.count};
     if (observer_ != nullptr) observer_->before_rebuild(rebuild);
     if (std::string failure = failure_of([&] { live.construct(field); }); failure.empty()) {
       rebuild.difference = repeat_changes(live, log);
     } else {
       live.discard();
-      // Without a change, the saved form may come from a migration. The constructor then fails on every node.
-      if (log.count != 0) rebuild.difference = Rebuild::Difference{.what = std::move(failure)};
+      // A save, assign() or a migration has tried every saved form except the default one.
+      if (log.version != 0) rebuild.difference = Rebuild::Difference{.what = std::move(failure)};
     }
     if (observer_ != nullptr) observer_->after_rebuild(rebuild);
   }
   if (live.object == nullptr) {
-    require(log.count == 0, "the constructor of a hosted object has failed on a saved form that it accepted before");
+    require(log.version == 0, "the constructor of a hosted object has failed on a saved form that it accepted before");
     const TrapKind earlier_trap = pending_trap();
+    const int earlier_errno = errno;
     live.construct(field);
+    errno = earlier_errno;                       // On another node, a query may have constructed the object.
     if (pending_trap() != earlier_trap) return;  // The constructor may have caught a TrapError.
   }
   live.version = log.version;
@@ -205,6 +232,12 @@ const LiveObject* LiveObjects::find(std::uint32_t index, std::uint64_t offset) c
   const LiveObject* live = index < by_arena_.size() ? by_arena_[index].get() : nullptr;
   while (live != nullptr && live->offset != offset) live = live->next.get();
   return live;
+}
+
+void LiveObjects::discard_interrupted(std::uint32_t index) {
+  if (index >= by_arena_.size()) return;
+  for (LiveObject* live = by_arena_[index].get(); live != nullptr; live = live->next.get())
+    if (live->version == LiveObject::no_version) live->discard();
 }
 
 void LiveObjects::replace_by_last(std::uint32_t index, std::uint32_t last) {
@@ -221,6 +254,7 @@ void LiveObjects::replace_by_last(std::uint32_t index, std::uint32_t last) {
     add_chunk();
   live_.version = LiveObject::no_version;
   sealed_.emplace();
+  errno = 0;                                            // As in a rebuild.
   std::atomic_signal_fence(std::memory_order_seq_cst);  // A null dereference can end the change.
 }
 

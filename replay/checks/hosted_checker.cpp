@@ -43,10 +43,7 @@ bool is_hosted_check_due(const Actor& actor, std::uint64_t cost_per_handler) {
 }
 
 std::string rebuild_difference_text(const detail::Rebuild::Difference& difference) {
-  const std::string code = difference.change == nullptr
-                               ? "the constructor"
-                               : fmt::format("the change {} of seq {}", difference.change->name(), difference.seq);
-  return fmt::format("in a rebuild, {} {}; {}", code, difference.what, rebuild_advice);
+  return fmt::format("in a rebuild, {}; {}", difference.text(), rebuild_advice);
 }
 
 /// Returns the reason in an error of AsideSaver.

@@ -44,8 +44,6 @@ struct SnapshotControl {
   std::atomic<bool> follows_save{false};
   /// Requests such a snapshot. The SnapshotAgent clears the flag when it begins one.
   std::atomic<bool> needs_saved{false};
-  /// Batch index of the newest such snapshot that this process has stored.
-  std::atomic<std::uint64_t> saved_index{0};
   /// True while the disk of a sole voter is full and a new snapshot would let it delete old journal segments.
   std::atomic<bool> journal_stalled{false};
   /// Requests a snapshot of this batch or a later one, because peers and backups cannot start from an earlier one.

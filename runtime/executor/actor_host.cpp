@@ -293,6 +293,10 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     if (observer_ != nullptr) observer_->after(trap, {});
     if (recorder_ != nullptr) recorder_->record_output(frame.info, depth_, frame.delivery, frame.mark);
   }
+  // The destructor of a half-changed object may crash. This invocation must then be the one that is skipped.
+  shard.memory.live_objects().discard_interrupted(first_.arena.index());
+  for (const Participant* const each : participants_.all())
+    each->shard->memory.live_objects().discard_interrupted(each->arena.index());
   first_.arena.make_current();
   roll_back(trap, shard);
   return end_delivery(delivery(), shard, trap);
@@ -386,10 +390,19 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     recorder_->record_failure(monitor_.current(), delivery.target.string_key, trap, stage_.staged());
   if (delivery.is_outcome()) {
     store_stuck_call(delivery, shard, trap);
-  } else if (trap == TrapKind::skipped && delivery.is_timer()) {
-    change_actor(shard, shard.memory.find(delivery.target),
-                 [&](const Actor& actor) { timers_of(actor).note_skip(delivery.timer); });
+  } else if (trap == TrapKind::skipped) {
+    note_skip(delivery, shard);
   }
+}
+
+[[gnu::noinline]] void ActorHost::note_skip(const Delivery& delivery, Shard& shard) {
+  if (!delivery.is_timer() && !has_hosted_objects()) return;
+  const std::uint32_t index = find_arena(shard, delivery.target);
+  if (index == ShardMemory::none) return;
+  change_actor(shard, index, [&](const Actor& actor) {
+    if (delivery.is_timer()) timers_of(actor).note_skip(delivery.timer);
+    HostedObjects::postpone_saves(actor);
+  });
 }
 
 /// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that
@@ -462,6 +475,8 @@ void ActorHost::note_stop(const Actor& actor) {
   metrics_.remove(actor);
   derived_.remove(actor);
   stopped_.push_back(actor.address());
+  // A destructor runs inside the invocation, so that a crash in it can be skipped.
+  if (!actor.type->hosted.empty()) shard_of(actor.address()).memory.live_objects().evict(actor.arena->index());
 }
 
 void ActorHost::remove_stopped() {
@@ -845,6 +860,7 @@ void ActorHost::renew_streams(std::uint64_t batch) {
 }
 
 [[gnu::cold]] std::vector<Address> ActorHost::unsaved_actors() {
+  if (!has_hosted_objects()) return {};
   for (const ActorType& type : application_.actors())
     if (loader_ != nullptr && !type.hosted.empty()) loader_->load_type(type.id);
   std::vector<Address> found;

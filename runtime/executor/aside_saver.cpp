@@ -116,11 +116,7 @@ ArenaMemory AsideSaver::grow(std::uint32_t, std::uint64_t bytes) {
 
 void AsideSaver::after_rebuild(const detail::Rebuild& rebuild) {
   if (!rebuild.difference) return;
-  const detail::Rebuild::Difference& difference = *rebuild.difference;
-  const std::string code = difference.change == nullptr
-                               ? "its constructor"
-                               : fmt::format("the change {} of seq {}", difference.change->name(), difference.seq);
-  rebuild_failure_ = fmt::format("in a rebuild, {} {}; run `replay verify --matrix`", code, difference.what);
+  rebuild_failure_ = fmt::format("in a rebuild, {}; run `replay verify --matrix`", rebuild.difference->text());
 }
 
 }  // namespace lockstep

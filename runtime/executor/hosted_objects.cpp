@@ -71,6 +71,19 @@ HostedObjects::HostedObjects(ActorHost& host) : host_(host) {
   return result;
 }
 
+void HostedObjects::postpone_saves(const Actor& actor) {
+  for (const detail::HostedField& field : actor.type->hosted) {
+    detail::ChangeLog& log = change_log_of(actor, field);
+    const detail::ChangeLog soon{.full_chunks = {},
+                                 .last_chunk = {},
+                                 .bytes = 2 * log.bytes,
+                                 .saved_bytes = log.saved_bytes,
+                                 .count = 2 * log.count + 1,
+                                 .failed_saves = log.failed_saves};
+    if (field.type->is_due(soon, actor.type->arena_bytes)) log.failed_saves += 1;
+  }
+}
+
 /// Saves one object of the actor to which `arena_` is attached.
 Result<void> HostedObjects::save_field(const ActorType& type, const detail::HostedField& field, Selection selection) {
   constexpr std::size_t kept_undo_bytes = 1U << 20U;
@@ -158,11 +171,11 @@ void HostedObjects::check_room(const Actor& actor, const detail::HostedField& fi
 // Rebuilds.
 
 void HostedObjects::rebuild_changed() {
-  if (!host_.has_hosted_objects()) return;
   const std::vector<Address> actors = host_.unsaved_actors();
   if (!actors.empty())
     log(LogLevel::info, "executor", "rebuilding hosted objects; actors with unsaved changes: {}", actors.size());
   for (const Address& address : actors) {
+    host_.environment().enter_thread();
     const Actor& actor = *host_.find(address);
     for (const detail::HostedField& field : actor.type->hosted) {
       if (change_log_of(actor, field).count == 0) continue;
@@ -215,12 +228,9 @@ void HostedObjects::count_rebuild(const detail::Rebuild& rebuild) {
 void HostedObjects::note_difference(const detail::Rebuild& rebuild) {
   if (accepts_differences_ || difference() != nullptr) return;
   const detail::Rebuild::Difference& found = *rebuild.difference;
-  const std::string code = found.change == nullptr
-                               ? "its constructor"
-                               : fmt::format("the change {} of seq {}", found.change->name(), found.seq);
   difference_ = {executor_->batch().index, found.seq,
-                 fmt::format("the rebuild of the hosted object {} differs from the original run: {} {}",
-                             rebuilt_name(*executor_->options().application, rebuild), code, found.what)};
+                 fmt::format("the rebuild of the hosted object {} differs from the original run: {}",
+                             rebuilt_name(*executor_->options().application, rebuild), found.text())};
   blank_controls(difference_.text);
   host_.monitor().note_wrong_object();
   if (is_serving_) {

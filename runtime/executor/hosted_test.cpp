@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 
 #include <cassert>
+#include <cerrno>
 #include <functional>
 #include <random>
 #include <stdexcept>
@@ -77,7 +78,10 @@ struct Tally {
 
   explicit Tally(const Saved& saved) : total(saved.total) {}
   void save(Saved& saved) const { saved.total = total; }
-  void apply(const Bump& bump) { total += bump.amount(); }
+  void apply(const Bump& bump) {
+    total += bump.amount() + errno;
+    errno = ERANGE;  // No later change may see this.
+  }
 
   std::int64_t total;
 };
@@ -103,7 +107,7 @@ struct Desk {
 
 class Desks final : private TrapSink {
  public:
-  Desks() {
+  explicit Desks(std::vector<Skip> skips = {}) : skips_(std::move(skips)) {
     start();
     node_->run(journal_.batch(0));
   }
@@ -143,7 +147,7 @@ class Desks final : private TrapSink {
 
  private:
   void start() {
-    node_.emplace(application<Desk>(), journal_.genesis(), InlineReplayer::Options{});
+    node_.emplace(application<Desk>(), journal_.genesis(), InlineReplayer::Options{.skips = skips_});
     node_->host(0).traps().report_to(this);
   }
   void on_trap(const TrapReport& report) override { trap_ = report.kind; }
@@ -151,6 +155,7 @@ class Desks final : private TrapSink {
   MemoryJournal journal_{{Limits{.shards = 1, .handler_write_bytes = 64U << 10U}, application<Desk>().digest()},
                          application<Desk>().schema_id(),
                          1};
+  std::vector<Skip> skips_;
   std::optional<InlineReplayer> node_;
   MessageBuilder builder_{4096};
   TrapKind trap_ = TrapKind::none;
@@ -197,6 +202,7 @@ TEST_CASE("a change that fails is undone") {
   desks.append();
   CHECK(desks.append({Fault::throws}) == TrapKind::exception);
   CHECK(desks.append({Fault::asserts}) == TrapKind::assertion);
+  CHECK(live_notebooks == 0);
   CHECK(desks.append({Fault::allocates}) == TrapKind::misuse);
   const auto catch_failure = [](Desk& desk, Context& cx) {
     CHECK_THROWS(desk.notebook.apply(cx, Append{Fault::throws}));
@@ -253,6 +259,28 @@ TEST_CASE("a save that fails loses nothing, and is tried again") {
     CHECK(desks.metrics().saves_total.value() == 1);
     CHECK(desks.lines().size() == 8);
   }
+}
+
+TEST_CASE("a skipped handler postpones the save that may have crashed it") {
+  Desks desks({Skip{InvocationId{.batch = 5, .shard = 0, .ordinal = 1}}});
+  for (int i = 0; i != 3; ++i) desks.append();
+  REQUIRE(desks.append() == TrapKind::skipped);
+  for (int i = 0; i != 4; ++i) desks.append();
+  CHECK(desks.metrics().saves_total.value() == 0);
+  desks.append();
+  CHECK(desks.metrics().saves_total.value() == 1);
+}
+
+TEST_CASE("assign() cannot commit a saved form that the constructor rejects") {
+  Desks desks;
+  desks.append();
+  const auto assign = [](Desk& desk, Context&) {
+    Notebook::Saved saved;
+    saved.emplace_back("unloadable");
+    CHECK_THROWS(desk.notebook.assign(std::move(saved)));
+  };
+  CHECK(desks.run(assign) == TrapKind::exception);
+  CHECK(desks.lines().size() == 1);
 }
 
 TEST_CASE("a save may exceed handler_write_bytes, and a smaller object gives its memory back") {

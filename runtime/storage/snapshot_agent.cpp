@@ -364,7 +364,6 @@ int SnapshotAgent::store(std::int64_t now_ns) {
     finish(reply().failure);
     return 1;
   }
-  if (saves_objects_) control_.saved_index.store(index_, std::memory_order_relaxed);
   schedule_.cover(covered_work_);
   metrics_.taken_total.add();
   metrics_.last_index.set(index_);

@@ -134,6 +134,7 @@ struct LiveObject {
   const std::uint64_t offset;  ///< Of the field in its arena.
   void* object = nullptr;
   std::uint64_t version = no_version;
+  bool was_constructed = false;
   std::uint32_t last_message_type = 0;  ///< Of the latest handler that has called apply(), or 0. For the log.
   std::unique_ptr<LiveObject> next;     ///< Of another field of the same actor.
 };
@@ -149,6 +150,9 @@ struct Rebuild {
     std::uint64_t seq = 0;               ///< As in StoredChange.
     const ChangeType* change = nullptr;  ///< Null if the constructor has failed.
     std::string what = {};               ///< Such as "gave another checksum".
+
+    /// Returns a text such as "the change Add of seq 7 gave another checksum".
+    [[nodiscard]] std::string text() const;
   };
 
   Address actor;
@@ -179,7 +183,7 @@ class LiveObjects {
   /// Returns the object of a field in the current arena. Constructs or rebuilds it if necessary.
   [[nodiscard]] static LiveObject& current(const HostedType& type, const std::byte* field);
   /// Constructs the object of a field in the current arena again, after its saved form was replaced. Does nothing if
-  /// the arena has no live objects, as in a migration. Passes on the exceptions of the constructor.
+  /// the arena has no live objects, as in a migration. Traps if the constructor throws.
   static void reload(const HostedType& type, const std::byte* field);
 
   /// Returns the entry for the field at `offset` in arena `index`, or null. Its object may be out of date.
@@ -191,6 +195,8 @@ class LiveObjects {
   }
   /// Frees the objects of an arena. Their next use rebuilds them.
   void evict(std::uint32_t index) { remove(index, index); }
+  /// Destroys each object of an arena whose apply() has not returned.
+  void discard_interrupted(std::uint32_t index);
   /// Sets the observer, which may be null.
   void observe(RebuildObserver* observer) { observer_ = observer; }
 

@@ -78,6 +78,12 @@ struct DecodedEvent {
 /// Decodes the message of an event. Returns nullopt if its type is unknown or its bytes are invalid.
 using EventDecoder = std::function<std::optional<DecodedEvent>(std::uint32_t message_type, std::span<const std::byte>)>;
 
+/// The place of a Hosted in an enclosing struct.
+struct HostedPart {
+  std::string path;          ///< Such as `market.engine`.
+  std::uint64_t log_offset;  ///< Of its change log in that struct, in bytes.
+};
+
 /// The types, field names and offsets of one actor type's state. It is the same with every compiler.
 class StateDescriptor {
  public:
@@ -97,6 +103,8 @@ class StateDescriptor {
   [[nodiscard]] const StateType& type(const StatePart& part) const { return types_[part.type]; }
   /// Returns the type's name for use in error messages, such as `vector<int64>`.
   [[nodiscard]] std::string name_of(const StateType& entry) const;
+  /// Returns the hosted objects in a struct and in its nested structs, in the order of the fields.
+  [[nodiscard]] std::vector<HostedPart> hosted_parts(const StateType& owner) const;
 
   /// Makes StateView print the events of streams with their fields, instead of in hexadecimal. Not thread-safe.
   void decode_events_with(EventDecoder decoder);

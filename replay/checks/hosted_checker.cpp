@@ -21,15 +21,11 @@ constexpr const char* rebuild_advice =
     "look for a change outside apply(), through a mutable member or a pointer, for a reference to a change or to the "
     "saved form, and for code that depends on addresses or global variables";
 
-const detail::ChangeLog& checked_log(const Actor& actor, const detail::HostedField& field) {
-  return field.type->log_in(actor.root() + field.offset);
-}
-
 /// Estimates the work of a check, in changes or elements of a saved form.
 std::uint64_t hosted_check_cost(const Actor& actor) {
   std::uint64_t cost = actor.arena->image().size() / 1024;
   for (const detail::HostedField& field : actor.type->hosted)
-    cost += checked_log(actor, field).count + checked_log(actor, field).saved_bytes / 64;
+    cost += field.log_in(actor.root()).count + field.log_in(actor.root()).saved_bytes / 64;
   return cost;
 }
 
@@ -44,11 +40,6 @@ bool is_hosted_check_due(const Actor& actor, std::uint64_t cost_per_handler) {
 
 std::string rebuild_difference_text(const detail::Rebuild::Difference& difference) {
   return fmt::format("in a rebuild, {}; {}", difference.text(), rebuild_advice);
-}
-
-/// Returns the reason in an error of AsideSaver.
-std::string aside_failure_text(const Error& error) {
-  return error.message.substr(error.message.find(": ") + 2);
 }
 
 std::string first_saved_difference(const ActorType& type, AsideSaver::Image live, AsideSaver::Image rebuilt) {
@@ -144,14 +135,14 @@ void HostedChecker::settled(const Actor& actor, TrapKind trap, std::span<const S
 
 /// A save would hide an earlier fault. The check copies the actor, so it is omitted if the object is only a small part.
 void HostedChecker::before_save(const Actor& actor, const detail::HostedField& field) {
-  const detail::ChangeLog& changes = checked_log(actor, field);
+  const detail::ChangeLog& changes = field.log_in(actor.root());
   if (actor.arena->image().size() <= 64 * (changes.bytes + changes.saved_bytes + 4096)) check(actor, true);
   ChainedObserver::before_save(actor, field);
 }
 
 void HostedChecker::after_save(const Actor& actor, const detail::HostedField& field) {
   ChainedObserver::after_save(actor, field);
-  if (!options_.checks_saves || checked_log(actor, field).count == 0) return;
+  if (!options_.checks_saves || field.log_in(actor.root()).count == 0) return;
   check(actor, true);
   report(HostedFinding::Kind::no_room, actor.address(),
          fmt::format("the saved form of {} does not fit; raise arena_bytes or shard_memory_bytes", field.name));
@@ -176,7 +167,7 @@ std::uint64_t HostedChecker::take_digest(const Address& actor) {
 
 void HostedChecker::check(const Actor& actor, bool may_rebuild) {
   const auto is_unused = [&](const detail::HostedField& field) {
-    return checked_log(actor, field).version == 0 && current_object_of(actor, field) == nullptr;
+    return field.log_in(actor.root()).version == 0 && current_object_of(actor, field) == nullptr;
   };
   if (!options_.hashes && !options_.checks_saves) return;
   if (may_rebuild) unchecked_.erase(actor.address());
@@ -195,7 +186,7 @@ void HostedChecker::run_checks(const Actor& actor, bool may_rebuild) {
   if (reloaded) return;
   if (const RebuiltActor rebuilt(actor); !rebuilt.difference().empty())
     return report(HostedFinding::Kind::other_rebuild, actor.address(), rebuilt.difference());
-  report(HostedFinding::Kind::failed_save, actor.address(), aside_failure_text(reloaded.error()));
+  report(HostedFinding::Kind::failed_save, actor.address(), (live ? other_saver_ : live_saver_).failure_reason());
 }
 
 void HostedChecker::compare_with_rebuilt(const Actor& actor, AsideSaver::Image live) {
@@ -209,7 +200,7 @@ void HostedChecker::compare_with_rebuilt(const Actor& actor, AsideSaver::Image l
     return differs("it writes to its saved form or to a change; check for mutable and const_cast");
 
   const Result<AsideSaver::Image> intact = other_saver_.save(rebuilt.actor());
-  if (!intact) return differs(fmt::format("{}; {}", aside_failure_text(intact.error()), rebuild_advice));
+  if (!intact) return differs(fmt::format("{}; {}", other_saver_.failure_reason(), rebuild_advice));
   const std::uint64_t expected = xxh3_64(live, 0);
   if (hash_of_aside(intact) != expected)
     return differs(fmt::format("{}; {}", first_saved_difference(*actor.type, live, *intact), rebuild_advice));
@@ -218,7 +209,7 @@ void HostedChecker::compare_with_rebuilt(const Actor& actor, AsideSaver::Image l
   const Result<AsideSaver::Image> wiped = other_saver_.save_into(image, rebuilt.actor());
   if (hash_of_aside(wiped) == expected) return;
   differs(fmt::format("it keeps a pointer or a string_view into a change or its saved form, so {}; copy the value",
-                      wiped ? first_saved_difference(*actor.type, live, *wiped) : aside_failure_text(wiped.error())));
+                      wiped ? first_saved_difference(*actor.type, live, *wiped) : other_saver_.failure_reason()));
 }
 
 void HostedChecker::report(HostedFinding::Kind kind, const Address& actor, std::string what) {

@@ -17,13 +17,6 @@ void sort_unique(std::vector<T>& values) {
   values.erase(std::ranges::unique(values).begin(), values.end());
 }
 
-bool has_hosted_part(const StateDescriptor& descriptor, const StateType& type) {
-  const auto is_or_has = [&](const StatePart& part) {
-    return descriptor.type(part).is_hosted() || has_hosted_part(descriptor, descriptor.type(part));
-  };
-  return type.kind == "struct" && std::ranges::any_of(type.parts, is_or_has);
-}
-
 /// Returns the size of a value, excluding the arena blocks that it points to. For a stream event, the size includes the
 /// message.
 std::uint64_t inline_bytes(const StateView& value) {
@@ -92,7 +85,7 @@ void TouchedDiff::compare(const std::optional<StateView>& left, const std::optio
   if (either.type().is_hosted()) return;  // See HostedTracker.
   if (left && right) return compare_values(*left, *right);
   // If the whole actor was added or removed, report each field.
-  if ((path_.empty() && trail_.empty()) || has_hosted_part(either.descriptor(), either.type()))
+  if ((path_.empty() && trail_.empty()) || !either.descriptor().hosted_parts(either.type()).empty())
     return left ? merge(left->entries(), {}) : merge({}, right->entries());
   left ? collect_blocks(*left, left_blocks_) : collect_blocks(*right, right_blocks_);
   report_difference(left, right);

@@ -9,18 +9,6 @@
 namespace lockstep {
 namespace {
 
-void add_hosted_paths(const StateDescriptor& actor, const StateType& type, const std::string& path,
-                      std::vector<std::string>& paths) {
-  if (type.is_hosted()) return paths.push_back(path);
-  if (type.kind != "struct") return;
-  for (const StatePart& field : type.parts)
-    add_hosted_paths(actor, actor.type(field), path.empty() ? field.name : path + '.' + field.name, paths);
-}
-
-const detail::ChangeLog& hosted_log_of(const Actor& actor, const detail::HostedField& field) {
-  return field.type->log_in(actor.root() + field.offset);
-}
-
 /// Returns the last `count` changes, oldest first. Reads only the chunks that hold them.
 std::vector<const detail::StoredChange*> newest_changes(const detail::ChangeLog& log, std::uint64_t count) {
   std::vector<const detail::StoredChange*> changes;
@@ -56,7 +44,7 @@ bool path_contains(std::string_view outer, std::string_view inner) {
 
 std::vector<std::string> hosted_paths(const StateDescriptor& actor, std::string_view path) {
   std::vector<std::string> paths;
-  add_hosted_paths(actor, actor.root(), "", paths);
+  for (const HostedPart& part : actor.hosted_parts(actor.root())) paths.push_back(part.path);
   if (path.starts_with('.')) path.remove_prefix(1);
   std::erase_if(paths,
                 [&](const std::string& each) { return !path_contains(each, path) && !path_contains(path, each); });
@@ -80,7 +68,7 @@ void rebuild_objects(const Actor& actor) {
   if (actor.type->hosted.empty() || actor.is_new()) return;
   const CurrentArena current(*actor.arena);
   for (const detail::HostedField& field : actor.type->hosted) {
-    if (hosted_log_of(actor, field).version == 0) continue;  // The first construction belongs to the handler.
+    if (field.log_in(actor.root()).version == 0) continue;  // The first construction belongs to the handler.
     // The handler meets any failure again.
     static_cast<void>(detail::run_hidden(
         [&] { static_cast<void>(detail::LiveObjects::current(*field.type, actor.root() + field.offset)); }));
@@ -114,7 +102,7 @@ std::vector<AppliedChange> HostedTracker::applied(const Actor& actor) const {
   std::vector<AppliedChange> found;
   const CurrentArena current(*actor.arena);
   for (const Object& object : objects_) {
-    const detail::ChangeLog& log = hosted_log_of(actor, *object.field);
+    const detail::ChangeLog& log = object.field->log_in(actor.root());
     for (const detail::StoredChange* const stored : newest_changes(log, log.version - object.version.value_or(0))) {
       const detail::ChangeType& type = object.field->type->changes[stored->kind()];
       found.push_back({object.name, decode_applied(directory_, type, stored->change())});
@@ -153,7 +141,7 @@ std::optional<StateView> HostedTracker::value_in(const Object& object, AsideSave
 }
 
 void HostedTracker::refresh(const Actor& actor, Object& object, std::vector<FieldChange>* changes) {
-  const std::uint64_t version = hosted_log_of(actor, *object.field).version;
+  const std::uint64_t version = object.field->log_in(actor.root()).version;
   if (object.version == version) return;
   object.version = version;
   const auto image = saver_.save_only(actor, *object.field);

@@ -52,9 +52,8 @@ bool has_held_events(const Actor& actor) {
 }
 
 bool has_unsaved_changes(const ActorType& type, const std::byte* root) {
-  return std::ranges::any_of(type.hosted, [&](const detail::HostedField& field) {
-    return field.type->log_in(root + field.offset).count != 0;
-  });
+  return std::ranges::any_of(type.hosted,
+                             [&](const detail::HostedField& field) { return field.log_in(root).count != 0; });
 }
 
 /// Checks a handler that has stopped its actor, or that ran while a stop was postponed. If the outcomes of two calls

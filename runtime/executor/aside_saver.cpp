@@ -99,6 +99,7 @@ Result<AsideSaver::Image> AsideSaver::save_fields(const ActorType& type, std::sp
     if (!rebuild_failure_.empty()) failure = std::exchange(rebuild_failure_, {});
     if (!failure.empty()) {
       arena_.undo();
+      failure_reason_ = failure;
       return fail(ErrorCode::incompatible,
                   fmt::format("cannot show the hosted object {}/{}.{}: {}", type.name,
                               detail::PrintedKey(aside.address()).view(), field.name, failure));

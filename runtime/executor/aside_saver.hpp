@@ -35,6 +35,9 @@ class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
   [[nodiscard]] Result<Image> save_only(const Actor& actor, const detail::HostedField& field,
                                         const void* object = nullptr);
 
+  /// Returns the message of the latest error without its first part, "cannot show the hosted object NAME".
+  [[nodiscard]] const std::string& failure_reason() const { return failure_reason_; }
+
  private:
   void clear(std::uint64_t bytes);
   void copy(const Arena& arena);
@@ -50,6 +53,7 @@ class AsideSaver final : private ArenaOwner, private detail::RebuildObserver {
   Arena arena_{Arena::unlimited_undo_bytes, /*is_preallocated=*/false};
   detail::LiveObjects temporaries_;
   std::string rebuild_failure_;
+  std::string failure_reason_;
 };
 
 /// Returns the entry of a field, or null. Its object may be out of date.

@@ -22,10 +22,6 @@
 namespace lockstep {
 namespace {
 
-detail::ChangeLog& change_log_of(const Actor& actor, const detail::HostedField& field) {
-  return field.type->log_in(actor.root() + field.offset);
-}
-
 std::string hosted_name(const ActorType& type, const Address& actor, const detail::HostedField& field) {
   return fmt::format("{}/{}.{}", type.name, detail::PrintedKey(actor).view(), field.name);
 }
@@ -58,7 +54,7 @@ HostedObjects::HostedObjects(ActorHost& host) : host_(host) {
   const std::uint32_t index = actor.arena->index();
   InvocationObserver* const observer = host_.invocation_observer();
   for (const detail::HostedField& field : actor.type->hosted) {
-    const detail::ChangeLog& log = change_log_of(actor, field);
+    const detail::ChangeLog& log = field.log_in(actor.root());
     if (log.count == 0) continue;
     if (selection == Selection::due && !field.type->is_due(log, actor.type->arena_bytes)) continue;
     if (observer != nullptr) observer->before_save(actor, field);
@@ -73,7 +69,7 @@ HostedObjects::HostedObjects(ActorHost& host) : host_(host) {
 
 void HostedObjects::postpone_saves(const Actor& actor) {
   for (const detail::HostedField& field : actor.type->hosted) {
-    detail::ChangeLog& log = change_log_of(actor, field);
+    detail::ChangeLog& log = field.log_in(actor.root());
     const detail::ChangeLog soon{.full_chunks = {},
                                  .last_chunk = {},
                                  .bytes = 2 * log.bytes,
@@ -90,7 +86,7 @@ Result<void> HostedObjects::save_field(const ActorType& type, const detail::Host
   const Actor actor{&type, &arena_};
   const CurrentArena current(arena_);
   const ArenaHeader before = arena_.header();
-  const std::uint64_t old_saved_bytes = change_log_of(actor, field).saved_bytes;
+  const std::uint64_t old_saved_bytes = field.log_in(actor.root()).saved_bytes;
   const std::uint64_t shard_limit_bytes = arena_.owner().limit_bytes;
   if (selection == Selection::changed) arena_.owner().limit_bytes = UINT64_MAX;
   const TrapKind trap = replace_saved_form(actor, field);
@@ -108,7 +104,7 @@ Result<void> HostedObjects::save_field(const ActorType& type, const detail::Host
   ActorTypeMetrics& metrics = host_.metrics().of(type);
   if (trap == TrapKind::none) {
     metrics.saves_total.add();
-    const std::uint64_t saved_bytes = change_log_of(actor, field).saved_bytes;
+    const std::uint64_t saved_bytes = field.log_in(actor.root()).saved_bytes;
     metrics.doubling_bytes.set(std::max(metrics.doubling_bytes.value(), 2 * saved_bytes));
     shrunk_bytes_ = std::max(shrunk_bytes_ + old_saved_bytes, saved_bytes) - saved_bytes;
     metrics.update(actor, before, arena_.header());
@@ -116,7 +112,7 @@ Result<void> HostedObjects::save_field(const ActorType& type, const detail::Host
     return {};
   }
   // The log is in the head of an open arena, which needs no write barrier.
-  if (selection == Selection::due) change_log_of(actor, field).failed_saves += 1;
+  if (selection == Selection::due) field.log_in(actor.root()).failed_saves += 1;
   const std::string message = fmt::format("cannot save the hosted object {}: {}",
                                           hosted_name(type, actor.address(), field), take_save_failure());
   metrics.failed_saves_total.add();
@@ -149,7 +145,7 @@ TrapKind HostedObjects::replace_saved_form(const Actor& actor, const detail::Hos
 /// Keeps room for the next save. A saved form that grows or shrinks leaves free blocks of sizes that it no longer uses.
 void HostedObjects::check_room(const Actor& actor, const detail::HostedField& field, const ArenaHeader& before) {
   const ArenaHeader& arena = arena_.header();
-  const std::uint64_t saved_bytes = change_log_of(actor, field).saved_bytes;
+  const std::uint64_t saved_bytes = field.log_in(actor.root()).saved_bytes;
   const bool is_tight = arena.high_water_bytes > arena.capacity_bytes() / 4;
   // The next changes reuse the memory of those that were dropped.
   const std::uint64_t needed_bytes = std::max(arena.allocated_bytes, is_tight ? 0 : before.allocated_bytes);
@@ -178,7 +174,7 @@ void HostedObjects::rebuild_changed() {
     host_.environment().enter_thread();
     const Actor& actor = *host_.find(address);
     for (const detail::HostedField& field : actor.type->hosted) {
-      if (change_log_of(actor, field).count == 0) continue;
+      if (field.log_in(actor.root()).count == 0) continue;
       // Only a failed constructor traps, and after_rebuild() has noted that.
       static_cast<void>(host_.traps().guard([&] {
         const QueryStep step(*actor.arena);

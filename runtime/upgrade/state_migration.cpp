@@ -68,7 +68,7 @@ class ActorMigrator final : private ArenaOwner {
     const StateDescriptor* state = nullptr;
     const ActorType* now = nullptr;                     ///< The type in the new release, or null if it was removed.
     std::optional<detail::ConversionPlan> conversions;  ///< Set if the actors' state must be converted.
-    std::map<std::string, std::uint64_t> change_logs;   ///< Their offsets in an image, by the path of their Hosted.
+    std::vector<HostedPart> hosted;                     ///< The objects that must have no unsaved changes.
   };
 
   // These functions throw on failure. migrate() catches the exception and returns it as an error.
@@ -118,16 +118,6 @@ std::span<const TimerSlot> old_timer_slots(std::span<const std::byte> image) {
   return old_block<TimerSlot>(image, header.timer_slots, header.timer_capacity);
 }
 
-void find_change_logs(const StateDescriptor& state, const StateType& type, const std::string& path,
-                      std::uint64_t offset, std::map<std::string, std::uint64_t>& found) {
-  if (type.is_hosted()) {
-    found[path] = offset + type.parts.back().offset;
-  } else if (type.kind == "struct") {
-    for (const StatePart& field : type.parts)
-      find_change_logs(state, state.type(field), path + "." + field.name, offset + field.offset, found);
-  }
-}
-
 /// The new code might give the old changes other results than clients have seen.
 void require_no_changes(std::span<const std::byte> image, const std::string& path, std::uint64_t log_offset) {
   const std::span<const std::byte> stored = old_block<std::byte>(image, {}, log_offset + sizeof(detail::ChangeLog));
@@ -152,7 +142,7 @@ ActorMigrator::ActorMigrator(const CheckedMigration& checked, const Application&
     type.name = name;
     type.state = &state;
     type.now = application.actor(name_id(name));
-    if (!checked.keeps_release) find_change_logs(state, state.root(), "", actor_struct_offset, type.change_logs);
+    if (!checked.keeps_release) type.hosted = state.hosted_parts(state.root());
     if (std::ranges::count(plan.migrated_actors, name) != 0) type.conversions.emplace(state, plan.hooks_from, plan.to);
   }
 }
@@ -197,7 +187,8 @@ std::span<const std::byte> ActorMigrator::migrate_actor(OldActorType& type, Snap
   }
   if (!type.now->keys.contains(address_in(image)))
     throw StateError("the actor's key is outside the new release's Keys; widen them, or stop the actor first");
-  for (const auto& [path, offset] : type.change_logs) require_no_changes(image, path, offset);
+  for (const HostedPart& part : type.hosted)
+    require_no_changes(image, '.' + part.path, actor_struct_offset + part.log_offset);
   check_timers(entry.actor_type, image);
   auto& header = *reinterpret_cast<ArenaHeader*>(image.data());
   const bool must_rebuild = type.conversions.has_value();
@@ -256,7 +247,7 @@ void ActorMigrator::construct_objects(const ActorType& type, const SnapshotArena
   for (const detail::HostedField& field : type.hosted) {
     const std::byte* const root =
         old_block<std::byte>(image, Arena::first_block, type.first_block_bytes()).data() + sizeof(ActorHeader);
-    if (field.type->log_in(root + field.offset).version == 0) continue;  // The actor may call assign() before any use.
+    if (field.log_in(root).version == 0) continue;  // The actor may call assign() before any use.
     arena_.attach(*this, {image, &unused_sum_, unused_pages_.data()});
     const CurrentArena current(arena_);
     const SealedArena sealed;

@@ -115,6 +115,10 @@ struct HostedField {
   std::string_view name = {};
   std::uint32_t offset = 0;  ///< Position in the actor struct, in bytes.
   const HostedType* type = nullptr;
+
+  /// `root` is the address of the actor struct.
+  [[nodiscard]] ChangeLog& log_in(std::byte* root) const { return type->log_in(root + offset); }
+  [[nodiscard]] const ChangeLog& log_in(const std::byte* root) const { return type->log_in(root + offset); }
 };
 
 struct LiveObject {

@@ -279,6 +279,21 @@ bool operator==(const StateDescriptor& a, const StateDescriptor& b) {
   return a.types_ == b.types_;
 }
 
+std::vector<HostedPart> StateDescriptor::hosted_parts(const StateType& owner) const {
+  std::vector<HostedPart> found;
+  if (owner.kind != "struct") return found;
+  for (const StatePart& field : owner.parts) {
+    const std::uint64_t offset = field.offset;
+    if (type(field).is_hosted()) {
+      found.push_back({field.name, offset + type(field).parts.back().offset});
+      continue;
+    }
+    for (const HostedPart& inner : hosted_parts(type(field)))
+      found.push_back({fmt::format("{}.{}", field.name, inner.path), offset + inner.log_offset});
+  }
+  return found;
+}
+
 void StateDescriptor::decode_events_with(EventDecoder decoder) {
   event_decoder_ = std::move(decoder);
 }

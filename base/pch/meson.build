@@ -20,8 +20,8 @@ float_args = {
 }
 min_max_args = ['-fno-builtin-fmin', '-fno-builtin-fminf', '-fno-builtin-fmax', '-fno-builtin-fmaxf',
   '-D__builtin_fminf=fminf', '-D__builtin_fmaxf=fmaxf']
-null_args = {'clang': null_args['clang'] + float_args['clang'] + min_max_args, 'gcc': null_args['gcc'] + float_args['gcc']}
-own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? null_args[cpp.get_id()] : [])
+determinism_args = {'clang': null_args['clang'] + float_args['clang'] + min_max_args, 'gcc': null_args['gcc'] + float_args['gcc']}
+own_actor_args = actor_args + (get_option('b_sanitize') == 'none' ? determinism_args[cpp.get_id()] : [])
 actor_code_dep = declare_dependency(compile_args: own_actor_args)
 
 # Cold code omits the passes of g++ that take the most time for the least gain. Only tool code omits branch prediction

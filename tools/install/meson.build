@@ -35,13 +35,13 @@ foreach library : [dw_dep, flatbuffers_dep, fmt_dep, jose_dep, openssl_dep, sqli
   endif
 endforeach
 # One lockstep.pc serves both compilers. It lists clang's options, and a spec file, which only g++ reads, replaces them.
-clang_args = null_args['clang'] + '-Wno-unused-command-line-argument'
+clang_args = determinism_args['clang'] + '-Wno-unused-command-line-argument'
 removals = []
 foreach option : clang_args
   removals += '%<' + option.substring(1)
 endforeach
 configure_file(input: 'gcc.specs.in', output: 'gcc.specs', install_dir: get_option('libdir') / 'lockstep',
-  install_tag: 'devel', configuration: {'options': ' '.join(removals + null_args['gcc'])})
+  install_tag: 'devel', configuration: {'options': ' '.join(removals + determinism_args['gcc'])})
 public_args += actor_args + clang_args + '-specs=${libdir}/lockstep/gcc.specs'
 
 # Pass the library as -llockstep. If it were passed as a build target, Meson would also export its compiler flags.

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Makes the NaNs of an encoded message canonical (canonical_nan.hpp). A message type without floats costs nothing.
+/// Makes the NaNs of an encoded message canonical (canonical_nan.hpp). A message type without floats costs nothing
+/// if lockstep-flatc has generated it.
 
 #include <cstddef>
 

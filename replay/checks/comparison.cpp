@@ -33,7 +33,7 @@ Result<void> compare_invocation(const StreamedInvocation* baseline, const Stream
   using enum InvocationDifference::Ran;
   const auto ran = baseline == nullptr ? only_other : other == nullptr ? only_baseline : both;
   const bool same_digest = ran == both && baseline->digest == other->digest;
-  if (same_digest && baseline->results == other->results) return {};
+  if (same_digest && baseline->results == other->results && !baseline->results.contains(unknown_result)) return {};
   auto results = LOCKSTEP_TRY(
       compare_results(baseline != nullptr ? baseline->results : "", other != nullptr ? other->results : ""));
   if (same_digest && results.empty()) return {};
@@ -144,7 +144,7 @@ void to_json(nlohmann::json& out, const InvocationDifference& difference) {
 }
 
 Result<void> compare_batches(std::string_view baseline, std::string_view other, const DifferenceSink& sink) {
-  if (baseline == other) return {};
+  if (baseline == other && !baseline.contains(unknown_result)) return {};
   const auto ours = LOCKSTEP_TRY(parse_invocations(baseline));
   const auto theirs = LOCKSTEP_TRY(parse_invocations(other));
   std::multimap<std::string_view, std::size_t> unmatched;

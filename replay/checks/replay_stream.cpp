@@ -393,9 +393,11 @@ std::string encode_results(const InvocationRecord& record) {
   for (const EffectRecord& effect : record.effects)
     if (effect.kind != "failure")
       results.push_back({effect.kind, effect.target, effect.message.text(), effect.message.text()});
-  for (const FieldChange& change : record.changes)
+  for (const FieldChange& change : record.changes) {
     results.push_back({"field", change.path, change.after ? change.after->text : "(removed)",
                        change.after ? change.after->json : ""});
+    if (change.after && change.after->is_unknown) results.back()[3] = unknown_result;
+  }
   const auto add_timer = [&](const char* action, const TimerRecord& timer) {
     std::string text = fmt::format("{} at {}", timer.message.text(), time_text(timer.deadline_ns));
     if (timer.period_ns < 0)
@@ -432,6 +434,8 @@ Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, 
       continue;
     }
     const auto& [same_kind, same_name, other_text, other_exact] = *match->second;
+    if (exact == unknown_result && other_exact == unknown_result)
+      return fail(ErrorCode::incomplete, fmt::format("cannot compare the field {} {}", name, text));
     const bool is_abbreviated = text == other_text;
     if (exact != other_exact)
       differing.push_back({kind, name, is_abbreviated ? exact : text, is_abbreviated ? other_exact : other_text,

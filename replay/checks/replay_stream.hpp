@@ -128,7 +128,10 @@ struct DifferingResult {
 [[nodiscard]] std::string encode_results(const InvocationRecord& record);
 /// Encodes `report` in the format of encode_results(), as one result of the kind "forbidden_call".
 [[nodiscard]] std::string encode_forbidden_call(const std::string& report);
-/// Compares two strings from encode_results(). Either may be empty.
+/// Replaces the exact value of an unknown FieldValue. Equal encodings that contain it do not prove equal results.
+inline constexpr std::string_view unknown_result = "(unknown)";
+/// Compares two strings from encode_results(). Either may be empty. Fails with ErrorCode::incomplete if a value is
+/// unknown in both.
 [[nodiscard]] Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, std::string_view other);
 
 inline constexpr const char* this_program = "/proc/self/exe";

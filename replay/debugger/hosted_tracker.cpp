@@ -32,7 +32,7 @@ DecodedMessage decode_applied(const DataDirectory& directory, const detail::Chan
 }
 
 std::optional<FieldValue> unknown_value(const std::string& reason) {
-  return FieldValue{"(" + reason + ")", "null"};
+  return FieldValue{.text = "(" + reason + ")", .json = "null", .is_unknown = true};
 }
 
 }  // namespace

@@ -25,8 +25,9 @@ struct DecodedMessage {
 };
 
 struct FieldValue {
-  std::string text;  ///< Shows only the first elements of a container.
-  std::string json;  ///< The whole value.
+  std::string text;         ///< Shows only the first elements of a container.
+  std::string json;         ///< The whole value.
+  bool is_unknown = false;  ///< A hosted object could not be saved aside. `text` has the reason.
 
   [[nodiscard]] static FieldValue of(const StateView& view);
   friend bool operator==(const FieldValue&, const FieldValue&) = default;

@@ -89,6 +89,16 @@ def test_explore_finds_a_bug_inside_the_book_and_blame_locates_it():
     assert violation["invocation"] in blamed and f"book.hpp:{line}" in blamed, blamed
 
 
+def record_unsavable_book():
+    os.environ["HOSTED_FAULT"] = "cannot_save"
+    record([add(1, price=13), add(2)])
+
+
+def test_diff_is_incomplete_if_neither_build_can_save():
+    record_unsavable_book()
+    fails(5, ["cannot compare", "an unlucky price"], program, "replay", "diff", "--data", "data", "--with", program)
+
+
 def test_explore_finds_a_save_that_fails():
     os.environ["HOSTED_FAULT"] = "unsavable_pair"
     failure = explore()["failure"]

@@ -165,6 +165,18 @@ std::uint64_t HostedChecker::take_digest(const Address& actor) {
   return entry ? entry.mapped() : 0;
 }
 
+std::uint64_t HostedChecker::final_digest() {
+  observed_host().environment().enter_thread();
+  std::uint64_t sum = 0;
+  for (const Address& address : observed_host().unsaved_actors()) {
+    const Actor* const actor = observed_host().find(address);
+    if (actor == nullptr) continue;
+    check(*actor, false);
+    sum += take_digest(address);
+  }
+  return sum;
+}
+
 void HostedChecker::check(const Actor& actor, bool may_rebuild) {
   const auto is_unused = [&](const detail::HostedField& field) {
     return field.log_in(actor.root()).version == 0 && current_object_of(actor, field) == nullptr;
@@ -180,6 +192,7 @@ void HostedChecker::check(const Actor& actor, bool may_rebuild) {
 void HostedChecker::run_checks(const Actor& actor, bool may_rebuild) {
   const Result<AsideSaver::Image> live = live_saver_.save(actor);
   if (options_.hashes) digests_[actor.address()] = hash_of_aside(live);
+  if (!live && digest_failure_.empty()) digest_failure_ = live.error().message;
   if (live && may_rebuild && options_.checks_rebuilds) compare_with_rebuilt(actor, *live);
   if (!options_.checks_saves) return;
   const Result<AsideSaver::Image> reloaded = live ? other_saver_.save(*actor.type, *live) : live;

@@ -50,6 +50,11 @@ class HostedChecker final : ChainedObserver {
   void finish();
   /// Returns a hash of the actor with its current saved forms, or 0 if none was computed for the latest transaction.
   [[nodiscard]] std::uint64_t take_digest(const Address& actor);
+  /// Returns the sum of the digests of all actors that have unsaved changes. The hash of the state covers the saved
+  /// forms of the others. Call between batches.
+  [[nodiscard]] std::uint64_t final_digest();
+  /// Returns the error of the first save that has failed to give a digest, or "".
+  [[nodiscard]] const std::string& digest_failure() const { return digest_failure_; }
   [[nodiscard]] bool has_finding() const { return finding_.has_value(); }
   /// Returns the first finding. The checker reports no other.
   [[nodiscard]] std::optional<HostedFinding> take_finding() { return std::exchange(finding_, std::nullopt); }
@@ -70,6 +75,7 @@ class HostedChecker final : ChainedObserver {
   AsideSaver live_saver_;
   AsideSaver other_saver_;
   std::map<Address, std::uint64_t> digests_;
+  std::string digest_failure_;
   std::set<Address> unchecked_;
   std::optional<HostedFinding> finding_;
   bool has_reported_ = false;

@@ -41,6 +41,7 @@ void set_verdict(VariationResult& result, const ComparedReplay& replay) {
   } else if (end && !replay.same_hashes && result.variation.name != "calls") {
     result.verdict = MatrixVerdict::diverged;
     result.reason = "the final hashes differ, but all handler calls matched; use --checked to find an untracked write";
+    if (end->root.contains('+')) result.reason += ", or give each hosted class a checksum() that covers its results";
   } else if (result.reason.empty()) {
     result.verdict = MatrixVerdict::equal;
   }

@@ -293,6 +293,13 @@ Result<std::string> request_saved_start(const DataDirectory& directory, const St
   return saver.start_batch() == 0 ? std::string() : scratch + '/' + snapshot_name(saver.start_batch());
 }
 
+/// Returns the value of StreamEnd::root.
+std::string final_state_hash(Replayer& replayer, VariedConditions& conditions) {
+  std::string hash = replayer.hashes().root.hex();
+  if (const std::uint64_t digest = conditions.final_hosted_digest(); digest != 0) hash += fmt::format("+{:x}", digest);
+  return hash;
+}
+
 Result<void> stream_frames(const Application& application, const StreamSettings& settings) {
   if (settings.last_batch == StreamSettings::endless) become_expendable_child();
   PosixDisk disk;
@@ -331,9 +338,9 @@ Result<void> stream_frames(const Application& application, const StreamSettings&
   LOCKSTEP_TRY(ran);
   if (last < settings.last_batch) return continue_in_new_process(*replayer, settings);
 
-  StreamEnd end{.root = migrates ? "" : replayer->hashes().root.hex(),
-                .effects = replayer->hashes().effects.hex(),
-                .shortfall = streamer.conditions().shortfall()};
+  const std::string root = migrates ? "" : final_state_hash(*replayer, streamer.conditions());
+  StreamEnd end{
+      .root = root, .effects = replayer->hashes().effects.hex(), .shortfall = streamer.conditions().shortfall()};
   if (settings.variation == "restore" && settings.saved_snapshot.empty())
     end.shortfall = "the journal has too few batches to restart from a snapshot";
   if (settings.variation == "repeat") end.verification = LOCKSTEP_TRY(replayer->verify());

@@ -64,7 +64,9 @@ struct StreamSettings {
 };
 
 struct StreamEnd {
-  std::string root = {};  ///< The hash of the final state, in hex. Empty if the child has migrated it to a new release.
+  /// The hash of the final state, in hex. Empty if the child has migrated it to a new release.
+  /// In the matrix, `+` and a digest of the hosted objects follow if any of them has unsaved changes.
+  std::string root = {};
   std::string effects = {};
   Verification verification = {};  ///< The comparison with the node's hash log.
   /// Why the replay could not fully apply its variation (such as a shifted clock), or empty.

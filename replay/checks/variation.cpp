@@ -73,6 +73,8 @@ VariedConditions::VariedConditions(std::string_view variation, Execution& execut
 std::string VariedConditions::shortfall() const {
   if (varies_heap_ && !hosted_.empty() && HandlerHeap::has_overflowed())
     return "the hosted objects outgrew the 256 MiB of the varied heap; check a journal with a smaller state";
+  for (const HostedChecker& checker : hosted_)
+    if (!checker.digest_failure().empty()) return checker.digest_failure();
   return shortfall_;
 }
 
@@ -80,6 +82,12 @@ std::uint64_t VariedConditions::take_hosted_digest(const Address& actor) {
   std::uint64_t digest = 0;
   for (HostedChecker& checker : hosted_) digest ^= checker.take_digest(actor);
   return digest;
+}
+
+std::uint64_t VariedConditions::final_hosted_digest() {
+  std::uint64_t sum = 0;
+  for (HostedChecker& checker : hosted_) sum += checker.final_digest();
+  return sum;
 }
 
 Result<void> VariedConditions::check_rebuilds() {

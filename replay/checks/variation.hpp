@@ -52,12 +52,14 @@ class VariedConditions {
   /// calling thread. `hashes_hosted` turns on take_hosted_digest().
   VariedConditions(std::string_view variation, Execution& execution, bool hashes_hosted);
 
-  /// Returns why the requested conditions could not be fully applied, or an empty string if they were.
+  /// Returns why the requested conditions could not be fully applied or a hosted object could not be hashed, or "".
   [[nodiscard]] std::string shortfall() const;
   /// Returns null unless this is the "calls" replay, which detects forbidden calls.
   [[nodiscard]] CallChecker* call_checker() { return call_checker_ ? &*call_checker_ : nullptr; }
   /// See HostedChecker::take_digest().
   [[nodiscard]] std::uint64_t take_hosted_digest(const Address& actor);
+  /// See HostedChecker::final_digest().
+  [[nodiscard]] std::uint64_t final_hosted_digest();
   /// Fails with ErrorCode::diverged if a rebuild of a hosted object has differed. Call at the end of the replay.
   [[nodiscard]] Result<void> check_rebuilds();
 

@@ -99,6 +99,13 @@ def test_diff_is_incomplete_if_neither_build_can_save():
     fails(5, ["cannot compare", "an unlucky price"], program, "replay", "diff", "--data", "data", "--with", program)
 
 
+@x86_only
+def test_the_matrix_is_incomplete_if_a_save_fails():
+    record_unsavable_book()
+    result = matrix(5)["repeat"]
+    assert result["verdict"] == "incomplete" and "an unlucky price" in result["reason"], result
+
+
 def test_explore_finds_a_save_that_fails():
     os.environ["HOSTED_FAULT"] = "unsavable_pair"
     failure = explore()["failure"]

@@ -42,8 +42,10 @@ struct SnapshotControl {
   std::atomic<bool> save_wanted{false};
   /// True if the wanted snapshot must directly follow a batch that saves all hosted objects. `wanted` publishes it.
   std::atomic<bool> follows_save{false};
-  /// Requests such a snapshot. The SnapshotAgent clears the flag when it begins one.
+  /// While this is true, each snapshot that begins is of that kind. Written by the replicator.
   std::atomic<bool> needs_saved{false};
+  /// The newest snapshot in which hosted objects may have unsaved changes, or 0. Written before `published` advances.
+  std::atomic<std::uint64_t> unsaved_index{0};
   /// True while the disk of a sole voter is full and a new snapshot would let it delete old journal segments.
   std::atomic<bool> journal_stalled{false};
   /// Requests a snapshot of this batch or a later one, because peers and backups cannot start from an earlier one.
@@ -88,7 +90,6 @@ struct SnapshotControl {
     return (wanted.load(std::memory_order_acquire) && follows_save.load(std::memory_order_relaxed)) ||
            save_wanted.load(std::memory_order_relaxed);
   }
-  void require_saved_snapshot() { needs_saved.store(true, std::memory_order_relaxed); }
   /// Raises `needed`. Returns false if an earlier request already covers batch `index`.
   bool require_snapshot(std::uint64_t index) {
     for (std::uint64_t seen = needed.load(std::memory_order_relaxed); seen < index;)

@@ -36,6 +36,7 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, Options options)
   metrics_.last_index.set(work_.batch);
   reply_.last_index = newest_index_;
   control_.verified_index.store(newest_index_, std::memory_order_relaxed);
+  note_unsaved(newest_index_);
   measure_space(INT64_MIN);
 }
 
@@ -145,7 +146,6 @@ HistoryLimits SnapshotAgent::history_limits() const {
 bool SnapshotAgent::is_due(std::int64_t now_ns) const {
   if (requested_.load(std::memory_order_relaxed) != covered_requests_) return true;
   if (now_ns < not_before_ns_) return false;
-  if (control_.needs_saved.load(std::memory_order_relaxed)) return true;
   if (newest_index_ < control_.needed.load(std::memory_order_relaxed)) return true;
   if (!options_.triggers.is_automatic()) return false;
   if (control_.journal_stalled.load(std::memory_order_relaxed)) return true;
@@ -159,6 +159,7 @@ bool SnapshotAgent::is_due(std::int64_t now_ns) const {
 int SnapshotAgent::adopt_saved(const Now& now) {
   index_ = options_.saved->checkpoint.batch;
   catch_up_index_ = 0;
+  saves_objects_ = false;
   publish(*options_.saved, now);
   return 1;
 }
@@ -166,8 +167,7 @@ int SnapshotAgent::adopt_saved(const Now& now) {
 int SnapshotAgent::begin(std::int64_t now_ns) {
   requested_at_ns_ = now_ns;
   const std::lock_guard lock(mutex_);
-  saves_objects_ =
-      control_.needs_saved.exchange(false, std::memory_order_relaxed) || saving_request_ > covered_requests_;
+  saves_objects_ = control_.needs_saved.load(std::memory_order_relaxed) || saving_request_ > covered_requests_;
   covered_requests_ = requested_.load(std::memory_order_relaxed);
   control_.follows_save.store(saves_objects_ && execution_.host(0).has_hosted_objects(), std::memory_order_relaxed);
   control_.total_bytes.store(0, std::memory_order_relaxed);
@@ -319,7 +319,12 @@ void SnapshotAgent::publish(const WrittenSnapshot& snapshot, const Now& now) {
   if (readable_index != index_ && spare_bytes() / 2 >= schedule_.every_bytes())
     readable_index = std::min(readable_index, control_.keep_from_index);
   control_.catch_up_index = std::max(catch_up_index_, readable_index);
+  if (!saves_objects_) note_unsaved(index_);
   control_.published.publish(index_);
+}
+
+void SnapshotAgent::note_unsaved(std::uint64_t index) {
+  if (execution_.host(0).has_hosted_objects()) control_.unsaved_index.store(index, std::memory_order_relaxed);
 }
 
 /// Decides how much old journal to keep now that a new snapshot covers it. Keeps less than the configured retention if

@@ -116,6 +116,7 @@ class SnapshotAgent final : public Agent {
   [[nodiscard]] Result<int> wait();
   [[nodiscard]] Result<int> verify(const Now& now);
   void publish(const WrittenSnapshot& snapshot, const Now& now);
+  void note_unsaved(std::uint64_t index);
   void plan_pruning(const Now& now);
   int store(std::int64_t now_ns);
   int drain(std::int64_t now_ns);

@@ -139,6 +139,7 @@ Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update
   if (control_ != nullptr && agreed_ != agreed) {
     agreed_ = agreed;
     control_->agreed_index.store(agreed, std::memory_order_relaxed);
+    if (context_.state.now_ms() >= save_until_ms_) control_->needs_saved.store(false, std::memory_order_relaxed);
   }
   return retention_.keep(waits ? 0 : agreed, update);
 }
@@ -221,11 +222,12 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
 void SnapshotTransfer::offer_state_to(consensus::NodeId peer, std::uint64_t index) {
   if (control_ == nullptr || index > context_.engine.status().last_index + 1) return;
   const auto& newest = retention_.newest();
-  const std::uint64_t covered_index =
-      std::max(control_->needed.load(std::memory_order_relaxed), newest ? newest->mark.index : 0);
-  // The unsaved changes of a hosted object could make the peer diverge again.
-  if (covered_index < index) control_->require_saved_snapshot();
-  control_->require_snapshot(index);
+  // The unsaved changes of a hosted object could make the peer diverge again. All snapshots save the objects for as
+  // long as the peer repeats its request, so that no ordinary snapshot replaces the one that it waits for.
+  constexpr std::uint64_t missed_requests = 10;
+  save_until_ms_ = context_.state.now_ms() + missed_requests * checkpoint_request_ms;
+  control_->needs_saved.store(true, std::memory_order_relaxed);
+  control_->require_snapshot(std::max(index, control_->unsaved_index.load(std::memory_order_relaxed) + 1));
   if (newest && newest->mark.index >= control_->needed.load(std::memory_order_relaxed)) offer_to(peer);
 }
 

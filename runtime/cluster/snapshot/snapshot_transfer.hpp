@@ -115,6 +115,7 @@ class SnapshotTransfer {
   /// The oldest snapshot with which this fenced member replaces its state, once it has asked for one.
   std::uint64_t wanted_state_ = UINT64_MAX;
   std::uint64_t next_state_request_ms_ = 0;
+  std::uint64_t save_until_ms_ = 0;  ///< The first agreement after this time clears SnapshotControl::needs_saved.
 };
 
 }  // namespace lockstep::cluster

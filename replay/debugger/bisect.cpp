@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <cstring>
-#include <fstream>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <set>
@@ -682,20 +681,6 @@ nlohmann::json bisection_side_json(const Bisection::Side& side) {
   return out;
 }
 
-/// Returns the report of the rebuild that has fenced a member, or "".
-std::string read_differing_rebuild(Disk& disk, const std::string& data) {
-  const auto fence = cluster::read_fence(disk, data).value_or(std::nullopt);
-  if (!fence || !fence->has_lost_state()) return "";
-  std::string report;
-  std::ifstream marker(data + '/' + cluster::fence_marker_name);
-  for (std::array<char, 8192> buffer{}; marker.getline(buffer.data(), buffer.size());) {
-    const std::string_view line(buffer.data());
-    const std::size_t start = line.find("the rebuild of ");
-    if (start != std::string_view::npos) report = line.substr(start);
-  }
-  return report;
-}
-
 }  // namespace
 
 Result<Bisection> bisect(const Application& application, const std::array<std::string, 2>& paths,
@@ -706,7 +691,8 @@ Result<Bisection> bisect(const Application& application, const std::array<std::s
   // A member whose rebuild differs stops at once, perhaps before its first checkpoint.
   if (opened ? found.batches.last == 0 : opened.error().code == ErrorCode::incomplete) {
     for (std::size_t side = 0; side < 2; ++side) {
-      found.sides[side] = {.path = paths[side], .rebuild = read_differing_rebuild(disk, paths[side])};
+      found.sides[side].path = paths[side];
+      found.sides[side].rebuild = LOCKSTEP_TRY(cluster::read_differing_rebuild(disk, paths[side]));
       if (!found.sides[side].rebuild.empty()) found.cause = Bisection::Cause::rebuild;
     }
     if (opened || found.cause == Bisection::Cause::rebuild) return found;

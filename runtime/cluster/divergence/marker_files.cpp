@@ -62,6 +62,16 @@ std::optional<Fence> parse_fence(std::string_view line) {
   return fence;
 }
 
+std::optional<Fence> last_fence_in(std::string_view lines) {
+  std::optional<Fence> last;
+  std::string_view rest = lines;
+  for (std::size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
+    if (const auto fence = parse_fence(rest.substr(0, end))) last = fence;
+    rest.remove_prefix(end + 1);
+  }
+  return last;
+}
+
 /// Returns the end of the `diverged` marker file, or an empty string if the file does not exist.
 Result<std::string> read_last_lines(Disk& disk, const std::string& directory) {
   const auto names = disk.list(directory);
@@ -136,13 +146,17 @@ Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory
                             "with [cluster] join = true and run 'lockstep cluster add'",
                             directory, removal_name));
   const std::string lines = LOCKSTEP_TRY(read_last_lines(disk, directory));
-  std::optional<Fence> last;
-  std::string_view rest = lines;
-  for (std::size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
-    if (const auto fence = parse_fence(rest.substr(0, end))) last = fence;
-    rest.remove_prefix(end + 1);
-  }
-  return last;
+  return last_fence_in(lines);
+}
+
+Result<std::string> read_differing_rebuild(Disk& disk, const std::string& directory) {
+  const std::string lines = LOCKSTEP_TRY(read_last_lines(disk, directory));
+  const std::optional<Fence> fence = last_fence_in(lines);
+  if (!fence || !fence->has_lost_state()) return std::string();
+  // A rebuild at startup has Cause::replay, so only its RebuildDifference::text identifies it.
+  const std::size_t report = lines.rfind("the rebuild of the hosted object ");
+  if (report != std::string::npos) return lines.substr(report, lines.find('\n', report) - report);
+  return fence->cause == Fence::Cause::rebuild ? "the member " + fence->text() : std::string();
 }
 
 }  // namespace lockstep::cluster

@@ -76,4 +76,7 @@ inline constexpr const char* unfence_advice =
 /// divergence again. Fails with `incompatible` if the member was removed from the cluster.
 [[nodiscard]] Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory);
 
+/// Returns the report of the rebuild of a hosted object that has fenced the member, or "".
+[[nodiscard]] Result<std::string> read_differing_rebuild(Disk& disk, const std::string& directory);
+
 }  // namespace lockstep::cluster

@@ -138,6 +138,11 @@ def test_a_fenced_member_returns_with_the_leaders_object(cluster):
     wait_fenced(cluster, follower)
     paths = cluster.data(cluster.leader()), cluster.data(follower)
     fails(1, ["On B", difference(paths[0])], program, "replay", "bisect", *paths)
+    marker = Path(paths[1], "diverged")
+    original = marker.read_text()
+    marker.write_text(original.replace("cause rebuild", "cause replay"))  # As after a difference in the first replay.
+    fails(1, ["On B", difference(paths[0])], program, "replay", "bisect", *paths)
+    marker.write_text(original)
     assert ask(leader(cluster), "Grow", kib=1) == 6
     assert "has the state that clients saw" in run(lockstep, "cluster", "unfence", "--admin", *cluster.admins())
     assert ask(leader(cluster), "Grow", kib=1) == 7

@@ -226,12 +226,21 @@ void Simulation::run_checked(const std::function<void()>& code) {
   }
 }
 
-std::optional<HostedFinding> Simulation::check_hosted_objects() {
+std::optional<Simulation::Finding> Simulation::check_hosted_objects() {
   if (!hosted_checker_ || has_unsafe_handler_) return std::nullopt;
   if (write_checker_) catch_faults();
-  hosted_checker_->finish();
-  has_unsafe_handler_ = hosted_checker_->has_finding();
-  return hosted_checker_->take_finding();
+  {
+    const auto scope = call_checker_ ? std::make_optional<CallTraps>() : std::nullopt;
+    hosted_checker_->finish();
+  }
+  std::optional<Finding> found;
+  if (const auto call = call_checker_ ? call_checker_->take_finding() : std::nullopt) {
+    found = Finding{Fault::forbidden_call, call->text()};
+  } else if (const auto hosted = hosted_checker_->take_finding()) {
+    found = Finding{fault_of(*hosted), hosted->text()};
+  }
+  has_unsafe_handler_ = found.has_value();
+  return found;
 }
 
 Simulation::Fault Simulation::fault_of(const HostedFinding& finding) {

@@ -130,8 +130,12 @@ class Simulation final : private DeliveryObserver {
   /// Resolves a position in the recorded journal, like DataDirectory::resolve().
   [[nodiscard]] Position find_recorded(const std::string& position) const;
 
+  struct Finding {
+    Fault fault;
+    std::string text;
+  };
   /// Checks the hosted objects that were used since their last check.
-  [[nodiscard]] std::optional<HostedFinding> check_hosted_objects();
+  [[nodiscard]] std::optional<Finding> check_hosted_objects();
   [[nodiscard]] static Fault fault_of(const HostedFinding& finding);
 
   // These functions return "" if they find nothing, and otherwise a description.

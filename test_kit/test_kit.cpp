@@ -225,7 +225,7 @@ TestKitCore::~TestKitCore() {
   // These checks must not hide a failure that is already propagating.
   if (std::uncaught_exceptions() != core_->exceptions) return;
   core_->fail_at_end(core_->simulation.find_untracked_write());
-  if (const auto finding = core_->simulation.check_hosted_objects()) core_->fail_at_end(finding->text());
+  if (const auto finding = core_->simulation.check_hosted_objects()) core_->fail_at_end(finding->text);
   core_->fail_at_end(core_->simulation.compare_with_rerun());
 }
 

@@ -139,6 +139,14 @@ TEST_CASE("one change is enough to test save() and the constructor") {
   CHECK(failures_with(Mistake::save_throws, nullptr, {.check_hosted = false}) == "");
 }
 
+TEST_CASE("the check at the end of a test reports a forbidden call") {
+  const auto spoil_last_check = [](Kit& kit) {
+    kit.query<GetBalance>(ref<Wall>(1), 0U);
+    mistake = Mistake::save_reads_clock;
+  };
+  CHECK(failures_with(Mistake::none, spoil_last_check).contains("read the clock"));
+}
+
 TEST_CASE("a real save is checked for forbidden calls and against the invariants") {
   const auto save = [](Kit& kit) { kit.save_objects(); };
   CHECK(failures_with(Mistake::save_reads_clock, save, {.check_hosted = false}).contains("read the clock"));

@@ -197,8 +197,7 @@ class Run final : Simulation::Listener {
     take(job_.added_requests != 0 ? generator_.last(moment()) : Step{{.kind = Action::Kind::advance}});
     drain_links();
     check_stuck_calls();
-    if (const auto finding = simulation_.check_hosted_objects())
-      on_fault(Simulation::fault_of(*finding), "", finding->text());
+    if (const auto finding = simulation_.check_hosted_objects()) on_fault(finding->fault, "", finding->text);
     if (job_.checks_determinism) check_determinism();
     if (simulation_.recorder() != nullptr) require(simulation_.recorder()->finish());
     for (const Trial& trial : generator_.trials()) transcript_.trials.add(trial);

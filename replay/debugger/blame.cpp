@@ -92,6 +92,13 @@ class ValueWatcher final : DeliveryObserver, InvocationObserver {
   ValueWatcher& operator=(const ValueWatcher&) = delete;
 
   [[nodiscard]] bool actor_existed() const { return existed_; }
+  /// Returns BlameSummary::later_changes. Call at the end of the range.
+  [[nodiscard]] std::vector<FieldChange> later_changes() {
+    if (!exists_ || hosted_.is_empty()) return {};
+    if (const Actor* const actor = replayer_.execution().host(0).find(address_))
+      hosted_.update(*actor, hosted_changes_, "a save");
+    return hosted_changes_;
+  }
   /// Returns the text of the value at the position of the replay, if the value exists.
   [[nodiscard]] Result<std::optional<std::string>> value_text() {
     auto image = LOCKSTEP_TRY(replayer_.image(address_));
@@ -315,12 +322,16 @@ Result<BlameSummary> blame_in_replay(Replayer& replayer, const BlameOptions& opt
     if (!entries.is_dropping()) LOCKSTEP_TRY(replayer.run_to(summary.to));
     summary.actor_existed = watcher.actor_existed();
     summary.value = LOCKSTEP_TRY(watcher.value_text());
+    summary.later_changes = watcher.later_changes();
   } catch (const StateError& error) {
     return fail(ErrorCode::corrupt, fmt::format("{}: {}; run `replay verify --checked`",
                                                 directory.name_of(options.path.actor), error.what()));
   }
   summary.verification = LOCKSTEP_TRY(entries.finish());
-  if (entries.is_dropping()) summary.value.reset();
+  if (entries.is_dropping()) {
+    summary.value.reset();
+    summary.later_changes.clear();
+  }
   return summary;
 }
 
@@ -432,6 +443,7 @@ void to_json(nlohmann::json& out, const BlameSummary& summary) {
          {"actor_existed", summary.actor_existed},
          {"verification", summary.verification}};
   if (summary.value) out["value_text"] = *summary.value;
+  if (!summary.later_changes.empty()) out["later_changes"] = summary.later_changes;
   if (!summary.follows_migration) return;
   // "migrations" is an array, because `--releases` concatenates the summaries of several releases, each of which may
   // start with a migration.

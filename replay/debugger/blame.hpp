@@ -57,6 +57,8 @@ struct BlameSummary {
   Verification verification = {};
   bool follows_migration = false;               ///< True if `from` is the first state after an upgrade.
   std::optional<std::string> first_value = {};  ///< The text of the value at `from`, if the value exists.
+  /// What saves of hosted objects have changed after the actor's last handler. No entry lists these changes.
+  std::vector<FieldChange> later_changes = {};
 };
 
 /// Passes each change to `receive`, oldest first. If the replay diverges from the recorded state hashes, omits the

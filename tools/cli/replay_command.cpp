@@ -394,12 +394,16 @@ struct BlameCommand {
              (request ? std::to_string(request->seq) : entry.cause.firing.value_or(entry.invocation.id).text());
     }));
     if (summary.verification.verdict == Verification::Verdict::diverged && !ignore_mismatch) return summary;
+    const InvocationRecord saves{.changes = summary.later_changes};
+    if (!saves.changes.empty())
+      fmt::print("after the actor's last handler\n  {}\n\n", join(saves.lines(max_changes), "\n  "));
     if (summary.follows_migration)
       fmt::print("after the migration at seq {}, the value {}\n", summary.from.seq,
                  summary.first_value ? "was " + *summary.first_value : "did not exist");
     const char* const absent =
         summary.actor_existed ? "the value does not exist at the end" : "the actor does not exist in this range";
-    fmt::print("{} from seq {} to seq {}; {}\n", pluralize(summary.entries, "change"),
+    fmt::print("{} from seq {} to seq {}; {}\n",
+               pluralize(summary.entries + (saves.changes.empty() ? 0U : 1U), "change"),
                std::min(summary.from.seq + 1, summary.to.seq), summary.to.seq,
                summary.value ? "the last value is " + *summary.value : absent);
     if (next.empty()) next = fmt::format("state show --at {}", summary.to.seq);

@@ -156,6 +156,17 @@ def test_a_save_that_loses_a_value_is_a_change(monkeypatch):
     assert "engine.turnover.volume: 5 -> 0 (changed by a save)" in trace
 
 
+def test_blame_lists_a_save_after_the_last_handler(monkeypatch):
+    monkeypatch.setenv("HOSTED_FAULT", "lost_turnover")
+    node = start()
+    for id in 1, 2:
+        add(node, id, 100, sell=id == 2)
+    run(lockstep, "snapshot", "take", "--save-objects", node.addresses["admin"])
+    node.stop()
+    text = run(program, "replay", "blame", engine + ".turnover.volume", "--data", "data")
+    assert "engine.turnover.volume: 5 -> 0 (changed by a save)" in text
+
+
 def test_diff_across_releases_uses_the_code_of_each():
     os.mkdir("releases")
     for each in hosted[:2]:

@@ -34,13 +34,17 @@ const client = new Client((await post("/sign-in")).members, {
 
 // Only one request is open at a time, so stale controls do not pile up during a failover.
 async function play() {
+  let hasSteered = false; // The first Steer starts the match, so it waits for the player.
   for (let sent = { x: 0, y: 0 }; ;) {
     const pause = sleep(tickMs / 2);
     try {
+      if (seat === undefined && hasSteered) sent = {}; // The room may have other controls by now.
       seat ??= (await client.request(Room, room, "game.Join", {})).body.seat;
       const controls = takeControls();
-      if (controls.blast || controls.x !== sent.x || controls.y !== sent.y)
+      if (controls.blast || controls.x !== sent.x || controls.y !== sent.y) {
+        hasSteered = true;
         await client.request(Room, room, "game.Steer", controls);
+      }
       [sent, problem] = [controls, undefined];
     } catch (error) {
       [seat, problem] = [undefined, refusals[error.refusal?.body.reason] ?? error.message];

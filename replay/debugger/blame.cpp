@@ -260,7 +260,13 @@ class HostedLineFinder final : InvocationObserver {
     tracker_.emplace(replayer_.directory(), *actor.type, saver_, path_.field).follow(actor);
     entry.lacks_lines = true;
     for (const Backtrace& stack : search_.run(wanted_.size(), [this, &actor] { return finished_changes(actor); })) {
-      auto frame = innermost_user_frame(stack.program_addresses(), /*crosses_host=*/false, symbolizer_);
+      auto addresses = stack.program_addresses();
+      // The last step before a shared library is in a linker stub, for which GNU ld writes no symbol.
+      std::erase_if(addresses, [this](std::uintptr_t address) {
+        return std::ranges::all_of(symbolizer_.frames(address),
+                                   [](const SourceFrame& each) { return each.text() == "??"; });
+      });
+      auto frame = innermost_user_frame(addresses, /*crosses_host=*/false, symbolizer_);
       if (!frame) continue;
       frame->function = qualified_name(frame->function);
       entry.lacks_lines = false;

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/text.hpp"
 
+#include <vector>
+
 #include <algorithm>
 #include <bit>
 #include <iterator>
@@ -66,6 +68,37 @@ void vappend_formatted(fmt::memory_buffer& text, fmt::string_view format, fmt::f
 
 std::size_t vformat_into(std::span<char> buffer, fmt::string_view format, fmt::format_args args) {
   return fmt::vformat_to_n(buffer.data(), buffer.size(), format, args).size;
+}
+
+std::string excerpt_strings(std::string_view text, std::string_view other) {
+  constexpr std::size_t max_whole_bytes = 256;
+  constexpr std::size_t context_bytes = 16;
+  const auto difference = static_cast<std::size_t>(std::ranges::mismatch(text, other).in1 - text.begin());
+  std::string result;
+  std::size_t copied = 0;
+  for (std::size_t at = text.find('"'); at < text.size(); at = text.find('"', at + 1)) {
+    std::vector<std::size_t> starts{++at};  // Of each byte of the string, and of the closing quote.
+    while (at < text.size() && text[at] != '"') {
+      const std::size_t escape_size = text.substr(at).starts_with("\\x") ? 4 : 2;
+      at += text[at] == '\\' ? escape_size : 1;
+      starts.push_back(at);
+    }
+    const std::size_t size = starts.size() - 1;
+    if (at >= text.size() || size <= max_whole_bytes) continue;
+    std::size_t first = 0;
+    while (difference <= at && first + context_bytes < size && starts[first + context_bytes + 1] <= difference) ++first;
+    std::size_t end = std::min(size, first + 3 * context_bytes);
+    const auto splits_character = [&](std::size_t i) {
+      return (static_cast<unsigned char>(text[starts[i]]) & 0xC0U) == 0x80U;
+    };
+    while (first > 0 && splits_character(first)) --first;
+    while (splits_character(end)) ++end;
+    result += fmt::format("{}{}\" (bytes {} to {} of {})", text.substr(copied, starts[0] - copied),
+                          text.substr(starts[first], starts[end] - starts[first]), first, end - 1, size);
+    copied = at + 1;
+  }
+  result += text.substr(copied);
+  return result;
 }
 
 }  // namespace lockstep

@@ -43,6 +43,10 @@ void append_escape(std::string& out, const Utf8Char& character);
 /// Overwrites each control character with spaces.
 void blank_controls(std::span<char> text);
 
+/// Shortens each quoted string of more than 256 bytes in `text`, which is from StateView::text(). Keeps the part in
+/// which `text` first differs from `other`, or else the start: `"abc" (bytes 40 to 87 of 12288)`.
+[[nodiscard]] std::string excerpt_strings(std::string_view text, std::string_view other = {});
+
 /// Parses all of `text` as digits, with an optional '-' for signed types. Returns nullopt on other characters, on
 /// overflow, or on a leading zero, which could be mistaken for octal.
 template <std::integral Number>

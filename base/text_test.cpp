@@ -43,4 +43,15 @@ TEST_CASE("overlong, truncated and surrogate sequences are not UTF-8") {
     CHECK_FALSE(is_utf8(text));
 }
 
+TEST_CASE("a long string is shortened around its first difference") {
+  const std::string zeros = fmt::format(R"({{a: "\"", b: "\x00{:0999}"}})", 0);
+  std::string changed = zeros;
+  changed[changed.size() - 3] = '1';
+  const std::string start = fmt::format(R"({{a: "\"", b: "\x00{:047}" (bytes 0 to 47 of 1000)}})", 0);
+  const std::string end = R"({a: "\"", b: "00000000000000001" (bytes 983 to 999 of 1000)})";
+  CHECK(excerpt_strings(zeros) == start);
+  CHECK(excerpt_strings(changed, zeros) == end);
+  CHECK(excerpt_strings(zeros.substr(0, 500)) == zeros.substr(0, 500));
+}
+
 }  // namespace lockstep::text_test

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "base/text.hpp"
 #include "journal/format/format.hpp"
 #include "lockstep/state_view.hpp"
 
@@ -48,7 +49,10 @@ std::string first_saved_difference(const ActorType& type, AsideSaver::Image live
   try {
     const auto fields = diff({descriptor, live}, {descriptor, rebuilt}, 1);
     if (fields.empty()) return "save() writes the same values in another order after a rebuild";
-    return fmt::format("{} is {}, but {} after a rebuild", fields[0].path, text(fields[0].left), text(fields[0].right));
+    const std::string left = text(fields[0].left);
+    const std::string right = text(fields[0].right);
+    return fmt::format("{} is {}, but {} after a rebuild", fields[0].path, excerpt_strings(left, right),
+                       excerpt_strings(right, left));
   } catch (const StateError& error) {
     return fmt::format("the saved form is corrupt ({})", error.what());
   }

@@ -8,6 +8,7 @@
 
 #include "actors/src/links/link_trailer.hpp"
 #include "base/json_text.hpp"
+#include "base/text.hpp"
 #include "replay/core/record_printer.hpp"
 #include "runtime/core/frames.hpp"
 
@@ -56,7 +57,9 @@ FieldValue FieldValue::of(const StateView& view) {
 }
 
 std::string FieldChange::text() const {
-  return fmt::format("{}: {} -> {}{}", path, before ? before->text : "none", after ? after->text : "none",
+  const std::string left = before ? before->text : "none";
+  const std::string right = after ? after->text : "none";
+  return fmt::format("{}: {} -> {}{}", path, excerpt_strings(left, right), excerpt_strings(right, left),
                      cause.empty() ? "" : " (changed by " + cause + ")");
 }
 

@@ -399,13 +399,13 @@ struct BlameCommand {
       fmt::print("after the actor's last handler\n  {}\n\n", join(saves.lines(max_changes), "\n  "));
     if (summary.follows_migration)
       fmt::print("after the migration at seq {}, the value {}\n", summary.from.seq,
-                 summary.first_value ? "was " + *summary.first_value : "did not exist");
+                 summary.first_value ? "was " + excerpt_strings(*summary.first_value) : "did not exist");
     const char* const absent =
         summary.actor_existed ? "the value does not exist at the end" : "the actor does not exist in this range";
     fmt::print("{} from seq {} to seq {}; {}\n",
                pluralize(summary.entries + (saves.changes.empty() ? 0U : 1U), "change"),
                std::min(summary.from.seq + 1, summary.to.seq), summary.to.seq,
-               summary.value ? "the last value is " + *summary.value : absent);
+               summary.value ? "the last value is " + excerpt_strings(*summary.value) : absent);
     if (next.empty()) next = fmt::format("state show --at {}", summary.to.seq);
     fmt::print("next: {}\n", next_command(next + releases_argument(releases), data));
     return summary;

@@ -69,8 +69,11 @@ std::string explain_call(const LoggedCall& call) {
 std::string ForbiddenCall::text() const {
   std::string caller = seq ? fmt::format("the handler of {} at seq {}", message, *seq) : "the query " + message;
   if (message.empty()) caller = fmt::format("a hosted object, in a save or rebuild after seq {},", seq.value_or(0));
-  const std::string hint =
-      exemption.empty() ? "" : "\n    if the call cannot affect a result, add to the actor's exemptions: " + exemption;
+  const std::string hint = exemption.empty()
+                               ? ""
+                               : "\n    if the call only initialises the library, use the library once in main()"
+                                 "\n    if the call cannot affect a result, add to the actor's exemptions: " +
+                                     exemption;
   return fmt::format("forbidden call in {}: {} {}{}{}", actor, caller, what, backtrace_text(), hint);
 }
 

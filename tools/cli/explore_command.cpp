@@ -239,6 +239,9 @@ class ExploreCommand {
     if (report.failure->kind == "lost_message")
       fmt::print(
           "note: nothing repeats this handler after its trap; if that is intended, pass `--skip lost-messages`\n");
+    if (report.failure->kind == "crash" && !report.failure->invocation.empty())
+      fmt::print("note: to see what the handler printed before it crashed, run `{}`\n",
+                 next_command("replay verify", options_.directory));
     if (!report.is_reproduced)
       fmt::print("note: the failure did not recur when the run was saved, so it depends on more than the input\n");
     fmt::print("a TestKit test to paste: {}\nnext: {}\n", test_path(), next_of(report));

@@ -386,7 +386,7 @@ JsonResult<double> parse_real(const Type& type, const JsonValue& in) {
   if (in.kind == JsonValue::Kind::real && (type.bytes == sizeof(double) || std::isfinite(static_cast<float>(number))))
     return number;
   if (names_non_finite(in.text)) return std::strtod(std::string(in.text).c_str(), nullptr);
-  return in.error(fmt::format("must be a {}-bit floating-point number", 8 * type.bytes));
+  return in.error(fmt::format(R"(must be a {}-bit floating-point number, "nan", "inf" or "-inf")", 8 * type.bytes));
 }
 
 JsonResult<std::string_view> parse_base64(const JsonValue& in, std::string& buffer) {

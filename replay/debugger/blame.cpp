@@ -258,7 +258,7 @@ class HostedLineFinder final : InvocationObserver {
     const Actor& actor = invocation.actor;
     rebuild_objects(actor);
     tracker_.emplace(replayer_.directory(), *actor.type, saver_, path_.field).follow(actor);
-    entry.lacks_lines = true;
+    bool has_line = false;
     for (const Backtrace& stack : search_.run(wanted_.size(), [this, &actor] { return finished_changes(actor); })) {
       auto addresses = stack.program_addresses();
       // The last step before a shared library is in a linker stub, for which GNU ld writes no symbol.
@@ -269,9 +269,10 @@ class HostedLineFinder final : InvocationObserver {
       auto frame = innermost_user_frame(addresses, /*crosses_host=*/false, symbolizer_);
       if (!frame) continue;
       frame->function = qualified_name(frame->function);
-      entry.lacks_lines = false;
+      has_line = true;
       if (std::ranges::count(entry.stores, frame->text(), &SourceFrame::text) == 0) entry.stores.push_back(*frame);
     }
+    if (!has_line) entry.no_line_reason = search_.failure_reason();
   }
   void after(TrapKind, std::span<const std::byte>) override {
     if (--depth_ == 0) search_.end_handler();
@@ -394,6 +395,7 @@ Result<BlameSummary> blame_newest(const DataDirectory& directory, const Applicat
       if (newest.size() == count) newest.pop_front();
       newest.push_back(entry);
     });
+    if (summary) summary->is_partial = !is_whole;
     if (!summary || is_whole || newest.size() == count) return summary;
   }
 }
@@ -426,10 +428,7 @@ std::string BlameEntry::text(std::size_t max_changes) const {
                                       .changes = invocation.changes};
   for (const std::string& line : changes_only.lines(max_changes)) result += "  " + line + '\n';
   for (const SourceFrame& store : stores) result += "  written by " + store.text() + '\n';
-  if (lacks_lines)
-    result += fmt::format(
-        "  found no line in the hosted code; the search needs x86-64, and a handler of at most {} instructions\n",
-        StepSearch::max_instructions);
+  if (!no_line_reason.empty()) result += "  found no line in the hosted code; " + no_line_reason + '\n';
   return fmt::format("{}  in {}\n{}", result, invocation.heading(), cause_line(*this));
 }
 

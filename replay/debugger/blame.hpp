@@ -42,7 +42,7 @@ struct BlameEntry {
   BlameCause cause;
   std::vector<WrittenRange> places = {};  ///< Where the changed values are in the actor's arena.
   std::vector<SourceFrame> stores = {};   ///< The code that wrote them. Set by find_source_lines().
-  bool lacks_lines = false;               ///< That function has found no code for a change in a hosted object.
+  std::string no_line_reason = {};        ///< Why that function found no code for a change in a hosted object.
 
   /// Returns the entry as lines of text, with at most `max_changes` field changes.
   [[nodiscard]] std::string text(std::size_t max_changes) const;
@@ -59,6 +59,7 @@ struct BlameSummary {
   std::optional<std::string> first_value = {};  ///< The text of the value at `from`, if the value exists.
   /// What saves of hosted objects have changed after the actor's last handler. No entry lists these changes.
   std::vector<FieldChange> later_changes = {};
+  bool is_partial = false;  ///< True if blame_newest() did not search the start of the range.
 };
 
 /// Passes each change to `receive`, oldest first. If the replay diverges from the recorded state hashes, omits the

@@ -2,6 +2,7 @@
 #include "replay/debugger/step_search.hpp"
 
 #include <fcntl.h>
+#include <fmt/format.h>
 #include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -14,6 +15,10 @@
 
 namespace lockstep {
 namespace {
+
+// Exit statuses of a probe.
+constexpr int probe_ran_too_long = 2;
+constexpr int probe_met_signal_mask = 3;
 
 StepSearch* probing_search = nullptr;  // Set only in a probe.
 
@@ -36,6 +41,17 @@ std::vector<Backtrace> StepSearch::run(std::size_t conditions, Evaluate evaluate
   }
   if (probing_search != nullptr) start_stepping();
   return stacks;
+}
+
+std::string StepSearch::failure_reason() const {
+  if (probing_search != nullptr) return {};  // All probes must run the same instructions.
+  if (!StoreWatch::is_supported) return "the search needs x86-64";
+  const Probe& end = probes_.at(UINT32_MAX);
+  if (end.exit_status == probe_ran_too_long)
+    return fmt::format("the handler runs more than {} instructions", max_instructions);
+  if (end.exit_status == probe_met_signal_mask) return "the handler changes the signal mask";
+  if (!end.conditions) return "the search could not run the handler and save the object";
+  return "no line of the application sets the value in this handler";
 }
 
 /// Returns 0 if the condition holds from the start.
@@ -69,8 +85,10 @@ const StepSearch::Probe& StepSearch::probe(std::uint32_t step) {
   }
   ::close(ends[1]);
   if (child < 0) return result;
-  ::waitpid(child, nullptr, 0);
+  int status = 0;
+  ::waitpid(child, &status, 0);
   if (::read(input.get(), &result, sizeof result) != ssize_t{sizeof result}) result = {};
+  result.exit_status = WEXITSTATUS(status);
   return result;
 }
 
@@ -94,7 +112,8 @@ void StepSearch::end_handler() {
 
 void StepSearch::on_step(int, siginfo_t*, void* context) {
   StepSearch& self = *probing_search;
-  if (++self.instructions_ > max_instructions || is_at_signal_mask_change(context)) ::_exit(1);
+  if (++self.instructions_ > max_instructions) ::_exit(probe_ran_too_long);
+  if (is_at_signal_mask_change(context)) ::_exit(probe_met_signal_mask);
   set_single_step(context, true);
   if (!is_in_executable(reinterpret_cast<std::uintptr_t>(instruction_of(context)))) return;
   self.steps_ += 1;

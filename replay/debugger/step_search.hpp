@@ -14,6 +14,7 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <string>
 #include <vector>
 
 #include "runtime/crash/backtrace.hpp"
@@ -32,6 +33,8 @@ class StepSearch {
   [[nodiscard]] std::vector<Backtrace> run(std::size_t conditions, Evaluate evaluate);
   /// Call directly after the handler. Ends the process if it is a probe.
   void end_handler();
+  /// Says why the last run() found no line. Returns an empty string in a probe.
+  [[nodiscard]] std::string failure_reason() const;
 
  private:
   /// The state before one instruction.
@@ -39,6 +42,7 @@ class StepSearch {
     std::uint32_t step = 0;
     std::optional<std::uint32_t> conditions = {};
     Backtrace stack = {};
+    int exit_status = 0;
   };
 
   [[nodiscard]] std::uint32_t last_step_without(std::uint32_t condition, std::uint32_t end);

@@ -406,6 +406,7 @@ struct BlameCommand {
                pluralize(summary.entries + (saves.changes.empty() ? 0U : 1U), "change"),
                std::min(summary.from.seq + 1, summary.to.seq), summary.to.seq,
                summary.value ? "the last value is " + excerpt_strings(*summary.value) : absent);
+    if (summary.is_partial) fmt::print("earlier changes were not searched; to list more, raise --last\n");
     if (next.empty()) next = fmt::format("state show --at {}", summary.to.seq);
     fmt::print("next: {}\n", next_command(next + releases_argument(releases), data));
     return summary;

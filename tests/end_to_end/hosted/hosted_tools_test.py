@@ -120,6 +120,7 @@ def test_blame_follows_an_order(data, seq):
     for path in "", ".orders[id=3]":
         assert blame(data, path, "--last", "1") == blame(data, path)[-1:]
     assert run_json(program, "replay", "blame", engine, "--last", "1", "--data", data)["from"]["seq"] > int(seq[10])
+    assert "earlier changes were not searched" in run(program, "replay", "blame", engine, "--last", "1", "--data", data)
 
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the search for lines needs x86-64")

@@ -217,6 +217,7 @@ Number number_in(sqlite3_value* value) {
   const auto stored = stored_in(value);
   const std::string text = stored ? stored->text() : plain_text(text_of(value));
   auto number = Number::parse(text, Number::Kind::decimal);
+  if (text == "nan") throw QueryError("a value is NaN; to treat it as null, write nullif(COLUMN, 'nan')");
   if (!number) throw QueryError(fmt::format("'{:.40}' is not a decimal or an integer", escape_controls(text)));
   if (stored) number->kind = stored->kind;
   return *number;

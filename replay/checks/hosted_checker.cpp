@@ -194,10 +194,17 @@ void HostedChecker::check(const Actor& actor, bool may_rebuild) {
 }
 
 void HostedChecker::run_checks(const Actor& actor, bool may_rebuild) {
+  // The copy comes first, because a live object that refers to its arena would read freed memory.
+  const auto rebuilt_image = may_rebuild && options_.checks_rebuilds ? save_rebuilt(actor) : std::nullopt;
+  if (has_reported_ && !options_.hashes) return;
   const Result<AsideSaver::Image> live = live_saver_.save(actor);
   if (options_.hashes) digests_[actor.address()] = hash_of_aside(live);
   if (!live && digest_failure_.empty()) digest_failure_ = live.error().message;
-  if (live && may_rebuild && options_.checks_rebuilds) compare_with_rebuilt(actor, *live);
+  if (live && rebuilt_image && hash_of_aside(*rebuilt_image) != hash_of_aside(live)) {
+    const std::string difference =
+        *rebuilt_image ? first_saved_difference(*actor.type, *live, **rebuilt_image) : other_saver_.failure_reason();
+    report(HostedFinding::Kind::other_rebuild, actor.address(), fmt::format("{}; {}", difference, rebuild_advice));
+  }
   if (!options_.checks_saves) return;
   const Result<AsideSaver::Image> reloaded = live ? other_saver_.save(*actor.type, *live) : live;
   if (reloaded) return;
@@ -206,9 +213,11 @@ void HostedChecker::run_checks(const Actor& actor, bool may_rebuild) {
   report(HostedFinding::Kind::failed_save, actor.address(), (live ? other_saver_ : live_saver_).failure_reason());
 }
 
-void HostedChecker::compare_with_rebuilt(const Actor& actor, AsideSaver::Image live) {
+/// Rebuilds a copy of an actor, and saves it with `other_saver_`. Returns nullopt after it has reported a finding.
+std::optional<Result<AsideSaver::Image>> HostedChecker::save_rebuilt(const Actor& actor) {
   const auto differs = [&](std::string what) {
     report(HostedFinding::Kind::other_rebuild, actor.address(), std::move(what));
+    return std::nullopt;
   };
   const std::span<const std::byte> image = actor.arena->image();
   RebuiltActor rebuilt(actor);
@@ -216,17 +225,14 @@ void HostedChecker::compare_with_rebuilt(const Actor& actor, AsideSaver::Image l
   if (std::memcmp(rebuilt.actor().arena->image().data(), image.data(), image.size()) != 0)
     return differs("it writes to its saved form or to a change; check for mutable and const_cast");
 
-  const Result<AsideSaver::Image> intact = other_saver_.save(rebuilt.actor());
-  if (!intact) return differs(fmt::format("{}; {}", other_saver_.failure_reason(), rebuild_advice));
-  const std::uint64_t expected = xxh3_64(live, 0);
-  if (hash_of_aside(intact) != expected)
-    return differs(fmt::format("{}; {}", first_saved_difference(*actor.type, live, *intact), rebuild_advice));
-
+  Result<AsideSaver::Image> intact = other_saver_.save(rebuilt.actor());
+  if (!intact) return intact;
   rebuilt.wipe();
-  const Result<AsideSaver::Image> wiped = other_saver_.save_into(image, rebuilt.actor());
-  if (hash_of_aside(wiped) == expected) return;
-  differs(fmt::format("it keeps a pointer or a string_view into a change or its saved form, so {}; copy the value",
-                      wiped ? first_saved_difference(*actor.type, live, *wiped) : other_saver_.failure_reason()));
+  const Result<AsideSaver::Image> wiped = live_saver_.save_into(image, rebuilt.actor());
+  if (hash_of_aside(wiped) == hash_of_aside(intact)) return intact;
+  return differs(
+      fmt::format("it keeps a pointer or a string_view into a change or its saved form, so {}; copy the value",
+                  wiped ? first_saved_difference(*actor.type, *intact, *wiped) : live_saver_.failure_reason()));
 }
 
 void HostedChecker::report(HostedFinding::Kind kind, const Address& actor, std::string what) {

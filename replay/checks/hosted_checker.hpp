@@ -68,7 +68,7 @@ class HostedChecker final : ChainedObserver {
 
   void check(const Actor& actor, bool may_rebuild);
   void run_checks(const Actor& actor, bool may_rebuild);
-  void compare_with_rebuilt(const Actor& actor, AsideSaver::Image live);
+  [[nodiscard]] std::optional<Result<AsideSaver::Image>> save_rebuilt(const Actor& actor);
   void report(HostedFinding::Kind kind, const Address& actor, std::string what);
 
   Options options_;

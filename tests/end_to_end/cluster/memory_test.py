@@ -54,6 +54,7 @@ def cluster(work, new_cluster):
     os.mkdir("releases")
     shutil.copy(ledgers[2], "releases")
     settings = {"node.releases": f"{work}/releases", "http.listen": "127.0.0.1:0"}
+    settings["threads.handler_timeout_ms"] = 600_000  # An emulated guest on a busy host can exceed the default.
     with new_cluster(ledgers[1], settings, resp=True, start=False) as members:
         members.cgroups = cgroups
         for i, cgroup in enumerate(cgroups):

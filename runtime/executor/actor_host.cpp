@@ -389,19 +389,10 @@ inline void ActorHost::note_committed(const ActorStep& step, bool has_events, st
     recorder_->record_failure(monitor_.current(), delivery.target.string_key, trap, stage_.staged());
   if (delivery.is_outcome()) {
     store_stuck_call(delivery, shard, trap);
-  } else if (trap == TrapKind::skipped) {
-    note_skip(delivery, shard);
+  } else if (trap == TrapKind::skipped && delivery.is_timer()) {
+    change_actor(shard, shard.memory.find(delivery.target),
+                 [&](const Actor& actor) { timers_of(actor).note_skip(delivery.timer); });
   }
-}
-
-[[gnu::noinline]] void ActorHost::note_skip(const Delivery& delivery, Shard& shard) {
-  if (!delivery.is_timer() && !has_hosted_objects()) return;
-  const std::uint32_t index = find_arena(shard, delivery.target);
-  if (index == ShardMemory::none) return;
-  change_actor(shard, index, [&](const Actor& actor) {
-    if (delivery.is_timer()) timers_of(actor).note_skip(delivery.timer);
-    HostedObjects::postpone_saves(actor);
-  });
 }
 
 /// Keeps the outcome of a call whose answered() or failed() handler has failed, and schedules a retry. A handler that

@@ -223,7 +223,6 @@ class ActorHost final : private detail::Invoker {
   void roll_back(TrapKind trap, Shard& shard);
   [[nodiscard]] std::span<const std::byte> end_delivery(const Delivery& delivery, Shard& shard, TrapKind trap);
   void stage_failure(const Delivery& delivery, Shard& shard, TrapKind trap);
-  void note_skip(const Delivery& delivery, Shard& shard);
   void store_stuck_call(const Delivery& outcome, Shard& shard, TrapKind trap);
 
   // The life cycle of every handler.

@@ -67,19 +67,6 @@ HostedObjects::HostedObjects(ActorHost& host) : host_(host) {
   return result;
 }
 
-void HostedObjects::postpone_saves(const Actor& actor) {
-  for (const detail::HostedField& field : actor.type->hosted) {
-    detail::ChangeLog& log = field.log_in(actor.root());
-    const detail::ChangeLog soon{.full_chunks = {},
-                                 .last_chunk = {},
-                                 .bytes = 2 * log.bytes,
-                                 .saved_bytes = log.saved_bytes,
-                                 .count = 2 * log.count + 1,
-                                 .failed_saves = log.failed_saves};
-    if (field.type->is_due(soon, actor.type->arena_bytes)) log.failed_saves += 1;
-  }
-}
-
 /// Saves one object of the actor to which `arena_` is attached.
 Result<void> HostedObjects::save_field(const ActorType& type, const detail::HostedField& field, Selection selection) {
   constexpr std::size_t kept_undo_bytes = 1U << 20U;

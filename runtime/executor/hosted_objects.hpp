@@ -50,10 +50,6 @@ class HostedObjects final : private detail::RebuildObserver {
   /// also logged and counted. A failure is the same on every node.
   Result<void> save(const Actor& actor, Selection selection);
 
-  /// Doubles the wait for each save of an actor that is almost due. Call in a step, after a handler of the actor was
-  /// skipped. Its save may have caused the crash, and the next change would repeat it.
-  static void postpone_saves(const Actor& actor);
-
   /// Call once, before the first batch.
   void connect(Executor& executor) { executor_ = &executor; }
   /// Makes a difference stop the executor, and enables the warnings about rebuilds.

@@ -107,7 +107,7 @@ struct Desk {
 
 class Desks final : private TrapSink {
  public:
-  explicit Desks(std::vector<Skip> skips = {}) : skips_(std::move(skips)) {
+  Desks() {
     start();
     node_->run(journal_.batch(0));
   }
@@ -147,7 +147,7 @@ class Desks final : private TrapSink {
 
  private:
   void start() {
-    node_.emplace(application<Desk>(), journal_.genesis(), InlineReplayer::Options{.skips = skips_});
+    node_.emplace(application<Desk>(), journal_.genesis(), InlineReplayer::Options{});
     node_->host(0).traps().report_to(this);
   }
   void on_trap(const TrapReport& report) override { trap_ = report.kind; }
@@ -155,7 +155,6 @@ class Desks final : private TrapSink {
   MemoryJournal journal_{{Limits{.shards = 1, .handler_write_bytes = 64U << 10U}, application<Desk>().digest()},
                          application<Desk>().schema_id(),
                          1};
-  std::vector<Skip> skips_;
   std::optional<InlineReplayer> node_;
   MessageBuilder builder_{4096};
   TrapKind trap_ = TrapKind::none;
@@ -259,16 +258,6 @@ TEST_CASE("a save that fails loses nothing, and is tried again") {
     CHECK(desks.metrics().saves_total.value() == 1);
     CHECK(desks.lines().size() == 8);
   }
-}
-
-TEST_CASE("a skipped handler postpones the save that may have crashed it") {
-  Desks desks({Skip{InvocationId{.batch = 5, .shard = 0, .ordinal = 1}}});
-  for (int i = 0; i != 3; ++i) desks.append();
-  REQUIRE(desks.append() == TrapKind::skipped);
-  for (int i = 0; i != 4; ++i) desks.append();
-  CHECK(desks.metrics().saves_total.value() == 0);
-  desks.append();
-  CHECK(desks.metrics().saves_total.value() == 1);
 }
 
 TEST_CASE("assign() cannot commit a saved form that the constructor rejects") {
